@@ -9,19 +9,19 @@ from raftnow.host_ui.model.recording import FAULT
 
 
 def _fault_of(event: Event) -> Fault | None:
-    with suppress(FaultError):  # the recording has been edited
+    # A fault's text can be invalid if the recording has been edited.
+    with suppress(FaultError):
         if event.kind == NOTE and event.text.startswith(FAULT):
             return parse(event.text.removeprefix(FAULT))
     return None
 
 
 def event_text(model: Model, event: Event) -> str:
-    """Return the text of `event` for a user who has clicked, and has not typed, its fault."""
+    """Return the text of `event`, with plain words instead of the syntax of common faults."""
     fault = _fault_of(event)
     if fault and fault.kind in POWER and len(fault.nodes) == 1:
-        return (
-            f"{model.label(fault.nodes[0])} is switched {'off' if fault.kind == 'kill' else 'on'}"
-        )
+        state = "off" if fault.kind == "kill" else "on"
+        return f"{model.label(fault.nodes[0])} is switched {state}"
     return "all faults have ended" if fault == Fault("heal") else event.text
 
 

@@ -3,7 +3,7 @@
 from collections import deque
 from copy import copy
 from dataclasses import fields
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 if TYPE_CHECKING:
     from _typeshed import DataclassInstance
@@ -14,16 +14,23 @@ Record = TypeVar("Record", bound="DataclassInstance")
 def copied(record: Record) -> Record:
     """Copy a dataclass, including the containers and mutable dataclasses in it."""
     other = copy(record)
-    for name in (one.name for one in fields(record)):
-        value = getattr(record, name)
-        if isinstance(value, dict | deque):
-            value = value.copy()
-            if isinstance(value, dict) and _can_change(next(iter(value.values()), None)):
-                value = {key: copied(one) for key, one in value.items()}
-        elif _can_change(value):
-            value = copied(value)
-        setattr(other, name, value)
+    for field in fields(record):
+        value = getattr(record, field.name)
+        setattr(other, field.name, _copied_value(value))
     return other
+
+
+def _copied_value(value: Any) -> Any:
+    if isinstance(value, dict):
+        # The values of a dict all have the same type, so the first one stands for all.
+        first = next(iter(value.values()), None)
+        if _can_change(first):
+            return {key: copied(item) for key, item in value.items()}
+    if isinstance(value, dict | deque):
+        return value.copy()
+    if _can_change(value):
+        return copied(value)
+    return value
 
 
 def _can_change(value: object) -> bool:

@@ -11,9 +11,9 @@ SILENT = "silent"
 BACK = "back"
 FAILURE = "app"  # an error in a node's app, or a warning that its memory is low
 ALARM = "alarm"
-NOTE = "note"  # added by this host: a command's result, or an injected fault
+NOTE = "note"  # a note from this host: a command's result, or an injected fault
 
-FIELDS = ("type", "node")  # by which a user can filter events
+FIELDS = ("type", "node")  # A user can filter events by these fields.
 
 
 @dataclass(slots=True, frozen=True)
@@ -44,7 +44,6 @@ class Mark:
     dst: int | None
     seq: int
     term: int
-    loaded: (
-        bool  # False for a heartbeat, an ack without news, a receipt, and the frames of a pre-vote
-    )
+    # `loaded` is False for a heartbeat, an ack without news, a receipt, and a pre-vote's frames.
+    loaded: bool
     author: int | None = None  # for one hop of a relayed frame: the node that created the frame

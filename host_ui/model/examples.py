@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import NamedTuple
 
-FIRST = "lamp"  # the demo starts with this one
+FIRST = "lamp"  # The demo starts with this example.
 NO_APP = "integers"
 ABOUT = (
     "raftnow lets ESP32 boards, like these simulated ones, share data by radio and carry on when"

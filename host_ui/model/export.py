@@ -22,11 +22,19 @@ def frames_csv(source: Recording | History) -> Iterator[bytes]:
     for item in source.items():
         if isinstance(item, Report):
             continue
-        first_ms = item.at_ms if first_ms is None else first_ms
+        if first_ms is None:
+            first_ms = item.at_ms
+
         utc = _EPOCH + datetime.timedelta(milliseconds=item.at_ms + source.wall_ms)
-        row = {"utc": utc.isoformat(timespec="milliseconds") + "Z"}
-        row["seconds"] = "%.3f" % ((item.at_ms - first_ms) / 1000)
-        row |= {"note": item.text} if isinstance(item, Note) else frames.fields(item)
+        seconds = (item.at_ms - first_ms) / 1000
+        row: dict[str, object] = {
+            "utc": utc.isoformat(timespec="milliseconds") + "Z",
+            "seconds": f"{seconds:.3f}",
+        }
+        if isinstance(item, Note):
+            row["note"] = item.text
+        else:
+            row |= frames.fields(item)
         yield _line([row.get(name) for name in COLUMNS])
 
 
@@ -36,7 +44,9 @@ def _cell(cell: object) -> object:
         return " ".join(map(str, cell))
     if not isinstance(cell, str):
         return cell
-    return printable("'" + cell if cell[:1] in ("=", "+", "@") else cell)
+    if cell.startswith(("=", "+", "@")):
+        cell = "'" + cell
+    return printable(cell)
 
 
 def _line(row: Iterable[object]) -> bytes:

@@ -46,12 +46,14 @@ class Filter:
 
 
 def _test(word: str, names: Iterable[str]) -> _Test:
+    """Compile one word of a filter into a function of (line, field). Raises FilterError."""
     if word.startswith("-") and len(word) > 1:
         wanted = _test(word[1:], names)
         return lambda line, field: not wanted(line, field)
     match = _WORD.fullmatch(word)
     if match is None:
         return lambda line, field: word.lower() in line.lower()
+
     name = match[1].lower()
     operator = match[2]
     value = match[3].lower()
@@ -72,7 +74,9 @@ def _test(word: str, names: Iterable[str]) -> _Test:
 
 def _holds(operator: str, present: object, wanted: str) -> bool:
     if operator == ":":
-        return wanted in present.lower() if isinstance(present, str) else str(present) == wanted
+        if isinstance(present, str):
+            return wanted in present.lower()
+        return str(present) == wanted
     if not isinstance(present, int):
         return False
     return present > int(wanted) if operator == ">" else present < int(wanted)

@@ -31,11 +31,24 @@ from raftnow.raft.message import (
 from raftnow.raft.wire import FIELDS, HEADER_FIELDS, WITH_BYTES, WITH_ENTRIES
 
 _HEADER = [name for name, _, _ in HEADER_FIELDS[3:]]
-_BODIES = dict.fromkeys(field[0] for fields in FIELDS.values() for field in fields)
+_BODIES = dict.fromkeys(name for fields in FIELDS.values() for name, _, _ in fields)
 _HELLO_STATES = dict(enumerate(("new", "ready", "joined", "lost")))
 # The field names that `fields` returns, for filters and tables.
-NAMES = ["type", "node", "way", "dropped", "rssi_dbm", "mac", "bytes", *_HEADER, *_BODIES]
-NAMES += ["entry", "entries", "changes", "data"]
+NAMES = [
+    "type",
+    "node",
+    "way",
+    "dropped",
+    "rssi_dbm",
+    "mac",
+    "bytes",
+    *_HEADER,
+    *_BODIES,
+    "entry",
+    "entries",
+    "changes",
+    "data",
+]
 
 
 def member_name(member: int) -> str:
@@ -43,7 +56,7 @@ def member_name(member: int) -> str:
     if member == EVERYONE:
         return "all"
     if member >= FIRST_CLIENT_ID:
-        return "client %d" % member
+        return f"client {member}"
     return "nobody" if member == NOBODY else str(member)
 
 
@@ -59,13 +72,16 @@ def fields(received: ReceivedFrame) -> dict[str, object]:
     message = received.message
     if message is None:
         return found | {"data": received.frame.hex()}
-    for name in (*_HEADER, *(field[0] for field in FIELDS[message.type])):
+
+    body = [name for name, _, _ in FIELDS[message.type]]
+    for name in _HEADER + body:
         found[name] = getattr(message, name)
     found |= {"type": TYPE_NAMES[message.type], "node": [message.src, message.dst]}
+
     if message.type in WITH_ENTRIES:
         entries = message.entries
         found["entry"] = [message.prev_index + 1 + at for at in range(len(entries))]
-        found["entries"] = " ".join("%d:%d:%s" % (t, k, data.hex()) for t, k, data in entries)
+        found["entries"] = " ".join(f"{term}:{kind}:{data.hex()}" for term, kind, data in entries)
         found["changes"] = "; ".join(entry_text(kind, data) for _, kind, data in entries)
     elif message.type in WITH_BYTES:
         found["data"] = message.data.hex()
@@ -75,14 +91,15 @@ def fields(received: ReceivedFrame) -> dict[str, object]:
 def line(received: ReceivedFrame) -> str:
     """Format a frame as one line: sender, destination, type and the main fields."""
     if received.message is None:
-        return "dropped: %s (%d bytes)" % (received.reason, len(received.frame))
+        return f"dropped: {received.reason} ({len(received.frame)} bytes)"
     return described(received.message).replace("->", "→", 1)
 
 
 def described(message: Message) -> str:
     """Format a message like `line`, but in the ASCII of scenarios: `2 -> 1  term 3  Ack 7`."""
-    who = member_name(message.src), member_name(message.dst)
-    return "%s -> %s  term %d  %s%s" % (*who, message.term, kind_of(message), _details(message))
+    sender = member_name(message.src)
+    addressee = member_name(message.dst)
+    return f"{sender} -> {addressee}  term {message.term}  {kind_of(message)}{_details(message)}"
 
 
 def kind_of(message: Message) -> str:
@@ -97,37 +114,43 @@ def kind_of(message: Message) -> str:
     return name
 
 
+def _append_details(message: Message) -> str:
+    first = message.prev_index + 1
+    last = message.prev_index + len(message.entries)
+    if not message.entries:
+        entries = ""
+    elif first == last:
+        entries = f" {first}"
+    else:
+        entries = f" {first}..{last}"
+
+    previous = f"{message.prev_index} of term {message.prev_term}"
+    return f"{entries} after {previous}, commit {message.commit_index}"
+
+
 def _details(message: Message) -> str:
+    """Return the message's main fields, as the text that follows the name of its type."""
     if message.type == APPEND:
-        first = message.prev_index + 1
-        last = message.prev_index + len(message.entries)
-        entries = " %d" % first + ("..%d" % last if last > first else "") if message.entries else ""
-        before = (entries, message.prev_index, message.prev_term, message.commit_index)
-        return "%s after %d of term %d, commit %d" % before
+        return _append_details(message)
     if message.type == ACK:
         if message.flags & SUCCESS:
-            return " %d" % message.index
-        return ", same log at most up to %d of term %d" % (message.index, message.entry_term)
+            return f" {message.index}"
+        return f", same log at most up to {message.index} of term {message.entry_term}"
     if message.type == VOTE_REQUEST:
-        log = ", log ends at %d of term %d" % (message.last_index, message.last_term)
-        return log + (", asked by the leader" if message.flags & TRANSFER else "")
+        log = f", log ends at {message.last_index} of term {message.last_term}"
+        return f"{log}, asked by the leader" if message.flags & TRANSFER else log
     if message.type == VOTE:
         return ": yes" if message.flags & GRANTED else ": no"
     if message.type == RESULT:
         return ": " + ALL_RESULT_TEXTS.get(message.code, f"code {message.code}")
     if message.type == CATCH_UP:
         last = message.prev_index + len(message.entries)
-        return " %d..%d after term %d" % (message.prev_index + 1, last, message.prev_term)
+        return f" {message.prev_index + 1}..{last} after term {message.prev_term}"
     if message.type == SNAPSHOT:
         last = message.offset + len(message.data)
-        return " up to %d, %d..%d of %d bytes" % (
-            message.last_index,
-            message.offset + 1,
-            last,
-            message.total,
-        )
+        return f" up to {message.last_index}, {message.offset + 1}..{last} of {message.total} bytes"
     if message.type == SNAPSHOT_ACK:
-        return " up to %d, has %d bytes" % (message.last_index, message.offset)
+        return f" up to {message.last_index}, has {message.offset} bytes"
     if message.type == HELLO:
         return ": " + _HELLO_STATES.get(message.state, f"state {message.state}")
     return ""
@@ -143,25 +166,25 @@ def explained(received: ReceivedFrame) -> Iterator[tuple[str, str, str]]:
         yield name, _field_text(message, name), meaning
     if message.type in WITH_ENTRIES:
         for index, (term, kind, data) in enumerate(message.entries, message.prev_index + 1):
-            yield "entry %d" % index, entry_text(kind, data), "of term %d" % term
+            yield f"entry {index}", entry_text(kind, data), f"of term {term}"
     elif message.type in WITH_BYTES:
-        yield "data", message.data.hex(" "), "%d bytes" % len(message.data)
+        yield "data", message.data.hex(" "), f"{len(message.data)} bytes"
 
 
 def _field_text(message: Message, name: str) -> str:
     value = getattr(message, name)
     if name == "operation" and message.type == ADMIN_REQUEST:
-        return "%d  %s" % (value, ADMIN_TEXTS.get(value, "unknown request"))
+        return f"{value}  {ADMIN_TEXTS.get(value, 'unknown request')}"
     if name == "part":
-        return "%d  %s" % (value, PART_TEXTS.get(value, "unknown part"))
+        return f"{value}  {PART_TEXTS.get(value, 'unknown part')}"
     if name == "type":
-        return "%d  %s" % (value, TYPE_NAMES[value])
+        return f"{value}  {TYPE_NAMES[value]}"
     if name in ("src", "dst", "vote", "leader", "argument"):
-        return "%d  %s" % (value, member_name(value)) if value >= FIRST_CLIENT_ID else str(value)
+        return f"{value}  {member_name(value)}" if value >= FIRST_CLIENT_ID else str(value)
     if name == "role" and value < len(ROLE_NAMES):
-        return "%d  %s" % (value, ROLE_NAMES[value])
+        return f"{value}  {ROLE_NAMES[value]}"
     if name == "code":
-        return "%d  %s" % (value, ALL_RESULT_TEXTS.get(value, "unknown code"))
+        return f"{value}  {ALL_RESULT_TEXTS.get(value, 'unknown code')}"
     return str(value)
 
 
@@ -173,29 +196,38 @@ class Search:
         self._history = history
         self.filter = filter
         self._most = most
-        self._top = None
-        self._rest = iter(())
+        self._top = None  # the number of the newest item that has been searched
+        self._rest = iter(())  # the older items that are still to be searched
 
     def go(self, number: int, more: Callable[[], bool]) -> None:
         """Update `found` with the matches up to item `number`, for as long as `more()` is true."""
-        if self._top is None or not self._top <= number <= self._top + self._most:
+        if self._top is not None and self._top <= number <= self._top + self._most:
+            self._add_newer(self._top, number)
+        else:
+            # The position has moved back, or far ahead, so the search starts over.
             self.found = []
             self._rest = self._history.before(number)
-        else:
-            new = []
-            for found in self._history.before(number):
-                if found[0] <= self._top:
-                    break
-                if self._wanted(found[1]):
-                    new.append(found)
-            self.found[:0] = new
-            del self.found[self._most :]
         self._top = number
+        self._add_older(more)
+
+    def _add_newer(self, searched: int, newest: int) -> None:
+        """Add the matches after item number `searched`, up to item number `newest`."""
+        new = []
+        for number, item in self._history.before(newest):
+            if number <= searched:
+                break
+            if self._wanted(item):
+                new.append((number, item))
+        self.found[:0] = new
+        del self.found[self._most :]
+
+    def _add_older(self, more: Callable[[], bool]) -> None:
         while len(self.found) < self._most and more():
             found = next(self._rest, None)
             if found is None:
                 break
-            if self._wanted(found[1]):
+            _, item = found
+            if self._wanted(item):
                 self.found.append(found)
 
     def _wanted(self, item: Item) -> bool:

@@ -2,8 +2,8 @@
 
 A node that answers proves nothing: it may be in a minority, or the leader may not hear it. The
 newest known store is current as of a time only if it has everything that was committed by then. A
-leader tells that in each AppendEntries, and steps down if it loses its quorum. While no leader is
-in range, a linearizable read through another node tells it.
+leader reports its commit index in each AppendEntries, and steps down if it loses its quorum. While
+no leader is in range, a linearizable read through another node gives the commit index instead.
 """
 
 from raftnow.firmware.node.admin import MEMBERS
@@ -13,9 +13,9 @@ from raftnow.host_ui.model.model import Model
 from raftnow.raft.message import LINEARIZABLE
 
 BEHIND_MS = 5000
-ASK_MS = 1000  # between two reads while no leader is in range
-WARNING = "the values may be out of date: no quorum has confirmed them for over %d s" % (
-    BEHIND_MS // 1000
+ASK_MS = 1000  # the interval between reads while no leader is in range
+WARNING = (
+    f"the values may be out of date: no quorum has confirmed them for over {BEHIND_MS // 1000} s"
 )
 
 
@@ -28,7 +28,8 @@ class Freshness:
 
     def __init__(self) -> None:
         self.is_behind = False
-        self._current_ms: int | None = None  # the store has all that was committed by this time
+        # The store has every write that was committed by this time.
+        self._current_ms: int | None = None
         self._goal: tuple[int, int] | None = None  # (a time, the commit index at that time)
         self._reading: Reading | None = None
 
@@ -36,19 +37,27 @@ class Freshness:
         """Compare the newest store of `model` with what is committed, and update `is_behind`."""
         newest = model.newest_store()
         if newest is None:
-            self.is_behind, self._current_ms = False, None  # no value is shown
+            # No values are shown, so none can be out of date.
+            self.is_behind = False
+            self._current_ms = None
             return
         if self._current_ms is None:
             self._current_ms = now_ms
-        self._goal = self._goal or self._newest_commit(model)
-        if self._goal and newest.index >= self._goal[1]:
-            self._current_ms = max(self._current_ms, self._goal[0])
-            self._goal = None
+
+        if self._goal is None:
+            self._goal = self._newest_commit(model)
+        if self._goal is not None:
+            goal_ms, goal_index = self._goal
+            if newest.index >= goal_index:
+                self._current_ms = max(self._current_ms, goal_ms)
+                self._goal = None
+
         if model.leader() is None:
             self._ask(link, model, now_ms)
         self.is_behind = now_ms - self._current_ms >= BEHIND_MS
 
     def _newest_commit(self, model: Model) -> tuple[int, int] | None:
+        """Return the latest known (time, commit index at that time), or None."""
         known = []
         if model.beat_ms is not None and model.commit_index is not None:
             known.append((model.beat_ms, model.commit_index))
@@ -59,8 +68,10 @@ class Freshness:
     def _ask(self, link: Link, model: Model, now_ms: int) -> None:
         """Start a linearizable read if one is due, through the node that has applied the most."""
         nodes = [node for node in model.nodes.values() if not node.silent]
-        if not nodes or (self._reading is not None and now_ms < self._reading.started_ms + ASK_MS):
+        is_due = self._reading is None or now_ms >= self._reading.started_ms + ASK_MS
+        if not nodes or not is_due:
             return
+
         failed = 0
         if self._reading is not None and self._reading.state != DONE:
             link.client.cancel(self._reading, now_ms)

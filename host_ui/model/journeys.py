@@ -32,6 +32,7 @@ class Journeys:
         way = (mark.type, mark.src, mark.dst)
         if way in self._arrivals:
             return None
+
         leaves_ms = mark.at_ms
         for (_, sender, addressee), arrives_ms in self._arrivals.items():
             is_incoming = sender != mark.src and addressee in (mark.src, None)
@@ -41,5 +42,6 @@ class Journeys:
                 leaves_ms = max(leaves_ms, arrives_ms)
         if leaves_ms - mark.at_ms > DELAY_MAX_MS:
             return None
+
         self._arrivals[way] = leaves_ms + HOP_MS
         return leaves_ms - mark.at_ms

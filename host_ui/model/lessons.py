@@ -46,9 +46,9 @@ class Lesson:
     Playback does not pass the question until the user has answered Yes or No.
 
     Attributes:
-        shows: Those of TOPICS that it is about.
+        shows: The TOPICS that the lesson is about.
         following: The name of the next lesson, or None.
-        steps: {number of its item in the history: step}, in ascending order.
+        steps: {item number in the history: step}, in ascending order.
         guessed: The user's answer, or None.
     """
 
@@ -56,17 +56,19 @@ class Lesson:
         self.following = dict(pairwise(LESSONS)).get(name)
         self.guessed: str | None = None
         self._player = player
+
         player.history.read()
         items = enumerate(player.history.items(), 1)
         notes = {number: item for number, item in items if isinstance(item, Note)}
         self.title, shows, *_ = (note.text for note in notes.values())
         self.shows = frozenset(shows.removeprefix(SHOWS).split())
-        self.steps = {
-            number: Step(kind, note.text.removeprefix(kind))
-            for number, note in notes.items()
-            for kind in (STEP, QUESTION, ANSWER)
-            if note.text.startswith(kind)
-        }
+
+        self.steps: dict[int, Step] = {}
+        for number, note in notes.items():
+            for kind in (STEP, QUESTION, ANSWER):
+                if note.text.startswith(kind):
+                    self.steps[number] = Step(kind, note.text.removeprefix(kind))
+
         player.stops = {number: notes[number].at_ms for number in self.steps}
         player.change_speed(_SLOWLY)
         if self.steps:
@@ -82,7 +84,7 @@ class Lesson:
     @property
     def position(self) -> str:
         """The last step that playback has reached, like `step 2 of 5`; "" if there is none."""
-        reached = sum(number <= self._player.number for number in self.steps)
+        reached = len(self._reached())
         return f"step {reached} of {len(self.steps)}" if reached else ""
 
     @property
@@ -105,9 +107,13 @@ class Lesson:
         """True once playback has left the first step."""
         return self._previous() is not None
 
+    def _reached(self) -> list[int]:
+        """Return the item numbers of the steps that playback has reached."""
+        return [number for number in self.steps if number <= self._player.number]
+
     def _previous(self) -> int | None:
         """Return the number of the last step that playback has left, if any."""
-        reached = [number for number in self.steps if number <= self._player.number]
+        reached = self._reached()
         if self.step is not None:
             reached.pop()
         return max(reached, default=None)
@@ -122,7 +128,7 @@ class Lesson:
         self._pause_at(number)
 
     def _pause_at(self, number: int) -> None:
-        # The detour over the previous item makes the time go back, too.
+        # Stepping onto the item from its predecessor also resets the playback time to the item's.
         self._player.step(number - 1 - self._player.number)
         self._player.step(1)
 
@@ -149,9 +155,16 @@ class Lesson:
         """The text to show now: (the verdict on the user's answer, the rest). Both may be empty."""
         step = self.step
         if step is None:
-            return "", "" if self.is_over else "Watch what happens next."
+            text = "" if self.is_over else "Watch what happens next."
+            return "", text
         if step.kind != ANSWER:
             return "", step.text
+
         word, _, why = step.text.partition(". ")
-        verdict = {word: "✓ Right.", None: ""}.get(self.guessed, "✗ Not quite.")
+        if self.guessed is None:
+            verdict = ""
+        elif self.guessed == word:
+            verdict = "✓ Right."
+        else:
+            verdict = "✗ Not quite."
         return verdict, f" The answer is {word.lower()}. {why}"

@@ -15,7 +15,7 @@ from raftnow.host_ui.model.style import term_colour
 from raftnow.raft.membership import decode
 from raftnow.raft.message import CONFIGURATION, LEARNER, VOTER
 
-LETTERS_MAX = 24  # in a cell; its tooltip has the whole entry
+LETTERS_MAX = 24  # A cell's text is cut to this length. Its tooltip has the whole entry.
 APPENDED = "appended"
 COMMITTED = "committed"
 APPLIED = "applied"
@@ -57,29 +57,37 @@ def log_table(
 ) -> tuple[range, dict[int, list[LogCell | None]]]:
     """Return the newest `entries_max` log indexes, and {node id: its entry at each, or None}.
 
-    `shows` is that of a Lesson, in which each cell also names its term.
+    In a lesson, `shows` is `Lesson.shows`, and each cell also names its term.
     """
     logs = [node.log for node in model.nodes.values() if node.log]
     last = max((log.last for log in logs), default=0)
-    first = max(1, min((_first(model, log) for log in logs), default=1), last - entries_max + 1)
+    first_known = min((_first(model, log) for log in logs), default=1)
+    first = max(1, first_known, last - entries_max + 1)
     indexes = range(first, last + 1)
+
+    # Most nodes have the same entries, so each distinct cell is made only once.
     made = {}
 
     def cell(node: NodeState, index: int) -> LogCell | None:
         entry = _observed(model, node, index)
-        if entry and entry not in made:  # most nodes have the same entries
+        if entry and entry not in made:
             made[entry] = _cell(model, *entry, shows)
         return made.get(entry)
 
-    return indexes, {n: [cell(model.nodes[n], at) for at in indexes] for n in model.node_ids()}
+    rows = {}
+    for node_id in model.node_ids():
+        rows[node_id] = [cell(model.nodes[node_id], index) for index in indexes]
+    return indexes, rows
 
 
 def _first(model: Model, log: ObservedLog) -> int:
     """Return the first index whose term is known, even if this host began to listen after it.
 
-    Terms never decrease along a log, so all entries before a committed one of term 1 are that too.
+    Terms never decrease along a log. So if a committed entry has term 1, all earlier entries do.
     """
-    return 1 if log.term_at(log.first) == 1 and model.is_committed(log.first, 1) else log.first
+    if log.term_at(log.first) == 1 and model.is_committed(log.first, 1):
+        return 1
+    return log.first
 
 
 def _observed(model: Model, node: NodeState, index: int) -> tuple[int, int, str] | None:
@@ -90,51 +98,98 @@ def _observed(model: Model, node: NodeState, index: int) -> tuple[int, int, str]
     term = node.log.term_at(observed)
     if term is None:
         return None
+
     if model.is_committed(observed, term):
-        return index, term, APPLIED if index <= (node.last_applied or 0) else COMMITTED
-    return index, term, SUPERSEDED if model.is_overruled(observed, term) else APPENDED
+        is_applied = index <= (node.last_applied or 0)
+        state = APPLIED if is_applied else COMMITTED
+    elif model.is_overruled(observed, term):
+        state = SUPERSEDED
+    else:
+        state = APPENDED
+    return index, term, state
 
 
 def _cell(model: Model, index: int, term: int, state: str, shows: Collection[str]) -> LogCell:
     entry = model.entry(index, term)
     text = ""
     what = "written before this host was listening"
-    clauses = _clauses(*entry) if entry else []
+    is_conditional = False
     if entry:
-        changes, what = list(_changes(clauses)), entry_text(*entry, model.names())
-        text = changes[0] + ", …" if changes[1:] else "".join(changes)
-        if "members" in shows and entry[0] == CONFIGURATION:
-            text = _members(entry[1])
+        kind, data = entry
+        clauses = _clauses(kind, data)
+        is_conditional = any(op == EXPECT for op, _, _ in clauses)
+        what = entry_text(kind, data, model.names())
+        text = _summary(clauses)
+        if "members" in shows and kind == CONFIGURATION:
+            text = _members(data)
     if "terms" in shows:
         text = f"term {term}"
-        note = state
-    elif shows:
-        note = f"term {term}, " * ("members" not in shows) + state if text else str(term)
-    elif text and state == APPLIED:  # a conditional write may have changed nothing
-        note = "conditional" if any(op == EXPECT for op, _, _ in clauses) else ""
-    else:
-        note = state if text else ""
-    texts = shortened(printable(text), LETTERS_MAX), _SIGNS.get(state, "") if text else "", note
-    tip = f"entry {index} of term {term}: {what}\n{_MEANINGS[state]}"
-    return LogCell(term, term_colour(term), state, state in (COMMITTED, APPLIED), *texts, tip)
+
+    note = _lesson_note(text, term, state, shows) if shows else _note(text, state, is_conditional)
+    return LogCell(
+        term=term,
+        colour=term_colour(term),
+        state=state,
+        is_committed=state in (COMMITTED, APPLIED),
+        text=shortened(printable(text), LETTERS_MAX),
+        sign=_SIGNS.get(state, "") if text else "",
+        note=note,
+        tip=f"entry {index} of term {term}: {what}\n{_MEANINGS[state]}",
+    )
+
+
+def _note(text: str, state: str, is_conditional: bool) -> str:
+    """Return the second line of a cell whose first line is `text`."""
+    if not text:
+        return ""
+    if state != APPLIED:
+        return state
+    # A conditional write may have changed nothing, although it was applied.
+    return "conditional" if is_conditional else ""
+
+
+def _lesson_note(text: str, term: int, state: str, shows: Collection[str]) -> str:
+    """Return the second line of a lesson's cell whose first line is `text`."""
+    if not text:
+        return str(term)
+    if "terms" in shows or "members" in shows:
+        return state
+    return f"term {term}, {state}"
+
+
+def _summary(clauses: list[tuple[int, bytes, bytes]]) -> str:
+    """Describe the first change in `clauses`, with an ellipsis if there are more."""
+    changes = list(_changes(clauses))
+    if not changes:
+        return ""
+    return changes[0] if len(changes) == 1 else f"{changes[0]}, …"
 
 
 def _clauses(kind: int, data: bytes) -> list[tuple[int, bytes, bytes]]:
-    return [clause for command in commands_of(kind, data) for clause in parse(command) or ()]
+    clauses = []
+    for command in commands_of(kind, data):
+        if parsed := parse(command):
+            clauses += parsed
+    return clauses
 
 
 def _changes(clauses: list[tuple[int, bytes, bytes]]) -> Iterator[str]:
     """Yield a few words for each change that a user has asked for in a log entry's `clauses`."""
     for op, key, encoded in clauses:
-        if op == EXPECT or (key >= RESERVED and key[:1] != LOCK):
+        is_lock = key[:1] == LOCK
+        is_internal = key >= RESERVED and not is_lock
+        if op == EXPECT or is_internal:
             continue
+
         value = decode_value(encoded)
-        if key[:1] == LOCK:
-            yield f"{'lock' if value else 'unlock'} {key[1:].decode()}"
+        if is_lock:
+            verb = "lock" if value else "unlock"
+            yield f"{verb} {key[1:].decode()}"
         elif value is None:
             yield f"delete {_key_name(key)}"
         else:
-            yield f"{_key_name(key)} {'+=' if op == ADD else '='} {format_text(value)}"
+            operator = "+=" if op == ADD else "="
+            yield f"{_key_name(key)} {operator} {format_text(value)}"
 
 
 def _key_name(key: bytes) -> str:

@@ -28,28 +28,32 @@ class ObservedLog:
     last: int
 
     def __post_init__(self) -> None:
-        starts = [run[0] for run in self.runs]
+        starts = [start for start, _ in self.runs]
         if not starts or starts != sorted(set(starts)) or starts[-1] > self.last:
-            raise ValueError("no log begins at %s and ends at %d" % (starts[:3], self.last))
+            raise ValueError(f"no log begins at {starts[:3]} and ends at {self.last}")
 
     @classmethod
     def segment(cls, prev: int, prev_term: int, terms: Sequence[int] = ()) -> "ObservedLog":
         """Build the segment of an AppendEntries: entry `prev`, followed by entries of `terms`."""
         runs = [(prev, prev_term)]
         for index, term in enumerate(terms, prev + 1):
-            if term != runs[-1][1]:
+            _, last_term = runs[-1]
+            if term != last_term:
                 runs.append((index, term))
         return cls(runs, prev + len(terms))
 
     @property
     def first(self) -> int:
-        return self.runs[0][0]
+        start, _ = self.runs[0]
+        return start
 
     def term_at(self, index: int) -> int | None:
         """Return the term of the entry at `index`, or None if it is absent or unknown."""
         if not self.first <= index <= self.last:
             return None
-        return self.runs[bisect_right(self.runs, index, key=lambda run: run[0]) - 1][1]
+        runs_begun = bisect_right(self.runs, index, key=lambda run: run[0])
+        _, term = self.runs[runs_begun - 1]
+        return term
 
     def up_to(self, last: int) -> "ObservedLog | None":
         """Return this log truncated after index `last`, or None if nothing is left."""
@@ -57,26 +61,35 @@ class ObservedLog:
             return self
         if last < self.first:
             return None
-        return ObservedLog([run for run in self.runs if run[0] <= last], last)
+        return ObservedLog(self._runs_up_to(last), last)
+
+    def _runs_up_to(self, index: int) -> list[tuple[int, int]]:
+        return [(start, term) for start, term in self.runs if start <= index]
 
     def with_segment(self, segment: "ObservedLog") -> "ObservedLog":
         """Return this log updated with the knowledge that it contains a leader's `segment`."""
         runs = list(segment.runs)
         last = segment.last
-        start, term = runs[0]
-        if start >= self.first and self.term_at(last) == runs[-1][1]:
-            return self  # nothing new
-        if self.term_at(start) == term:
-            runs[:1] = [run for run in self.runs if run[0] <= start]
-        elif self.last < start and self.term_at(self.last) == term:
-            runs[:1] = self.runs  # all entries in between have the same term
-        if self.last > last and self.term_at(last) == runs[-1][1]:
-            runs += [run for run in self.runs if run[0] > last]
+        first, first_term = runs[0]
+        _, last_term = runs[-1]
+        agrees_at_end = self.term_at(last) == last_term
+        if first >= self.first and agrees_at_end:
+            return self  # This log already contains the segment.
+
+        # Keep the entries before the segment, if they are known to lead up to it.
+        if self.term_at(first) == first_term:
+            runs[:1] = self._runs_up_to(first)
+        elif self.last < first and self.term_at(self.last) == first_term:
+            runs[:1] = self.runs  # All entries in the gap have the same term.
+
+        # Keep the entries after the segment, unless the segment conflicts with this log.
+        if self.last > last and agrees_at_end:
+            runs += [(start, term) for start, term in self.runs if start > last]
             last = self.last
         return ObservedLog(runs[-RUNS_MAX:], last)
 
     def ending(self, index: int, term: int) -> "ObservedLog":
         """Return this log updated with the knowledge that its last entry is `index`, of `term`."""
         log = self.with_segment(ObservedLog([(index, term)], index)).up_to(index)
-        assert log is not None  # it contains `index`
+        assert log is not None  # The log contains at least the entry at `index`.
         return log

@@ -14,7 +14,7 @@ from raftnow.host_ui.model.active_faults import active_faults
 from raftnow.host_ui.model.recording import FAULT
 from raftnow.host_ui.model.timeline import Live
 
-NOTICED_MS = 3000  # by then, every voter has noticed a partition, and has said so
+NOTICED_MS = 3000  # Within this time, every voter's frames show the effect of a partition.
 
 
 def is_news(command: Command) -> bool:
@@ -39,59 +39,85 @@ class NodeActions:
         self._injector = FaultInjector(client, simulated)
         self._simulated = simulated
         self._begun: dict[Fault, list[Command]] = {}
-        self._heals: int | None = None  # the simulation's count, as last seen
+        self._heals: int | None = None  # the last `SimulationState.heals` that was seen
 
     def offers(self, node: int, is_gone: bool, now_ms: int) -> dict[str, tuple[str, str]]:
-        """Return the actions for `node` as {name: (label, fault text)}. `is_gone`: it is silent."""
-        power = "Restart", "reboot %d"
-        if self._simulated:
-            power = ("Switch on", "start %d") if is_gone else ("Switch off", "kill %d")
-        leads = node == self._history.model.leader()
-        lead = ("Step down", "step-down %d") if leads else ("Make it leader", "transfer %d")
-        offers = {"power": power, "lead": lead, "stall": ("Pause for 2 s", "pause %d")}
-        offers = {name: (label, words % node) for name, (label, words) in offers.items()}
-        return offers | {"split": self._split(node, now_ms)}
+        """Return {name: (label, fault text)} of the actions for `node`, which may be gone."""
+        if not self._simulated:
+            power = ("Restart", f"reboot {node}")
+        elif is_gone:
+            power = ("Switch on", f"start {node}")
+        else:
+            power = ("Switch off", f"kill {node}")
+
+        if node == self._history.model.leader():
+            lead = ("Step down", f"step-down {node}")
+        else:
+            lead = ("Make it leader", f"transfer {node}")
+
+        return {
+            "power": power,
+            "lead": lead,
+            "stall": ("Pause for 2 s", f"pause {node}"),
+            "split": self._split(node, now_ms),
+        }
 
     def _split(self, node: int, now_ms: int) -> tuple[str, str]:
         """Return the action that partitions the node from the others, or reconnects it."""
         apart = self._split_off(now_ms)
-        label = "Reconnect" if node in apart else "Split off"
-        apart ^= {node}
-        sides = apart, set(self._history.model.node_ids()) - apart
-        if not all(sides):
+        if node in apart:
+            label = "Reconnect"
+            apart.remove(node)
+        else:
+            label = "Split off"
+            apart.add(node)
+
+        rest = set(self._history.model.node_ids()) - apart
+        if not apart or not rest:
             return label, "heal"
-        return label, "partition " + " / ".join(" ".join(map(str, sorted(s))) for s in sides)
+        sides = [" ".join(map(str, sorted(side))) for side in (apart, rest)]
+        return label, "partition " + " / ".join(sides)
 
     def _split_off(self, now_ms: int) -> set[int]:
         """Return the nodes that are partitioned off."""
-        faults = active_faults(self._history.model, now_ms)
-        return set(next((f.groups[0] for f in faults if f.kind == "partition"), ()))
+        for fault in active_faults(self._history.model, now_ms):
+            if fault.kind == "partition":
+                return set(fault.groups[0])
+        return set()
 
     def do(self, fault: Fault, now_ms: int) -> list[Command]:
         """Inject `fault`, and return its requests. Raises FaultError if that is not possible."""
-        commands = self._begun[fault] = self._injector.do(fault, now_ms)
+        commands = self._injector.do(fault, now_ms)
+        self._begun[fault] = commands
         self.tick(now_ms)
         return commands
 
     def tick(self, now_ms: int) -> None:
-        """Add a note for each fault that has taken effect, and if somebody else has ended them."""
-        state = self._simulated.state if self._simulated else None
-        heals = self._heals
-        self._heals = state.heals if state else None
-        is_healed = heals is not None and heals != self._heals
+        """Add a note when a fault takes effect, and when another host ends the faults."""
+        self._note_begun_faults(now_ms)
+        self._note_healing(now_ms)
+
+    def _note_begun_faults(self, now_ms: int) -> None:
         for fault, commands in list(self._begun.items()):
-            # A node that does not respond may have applied it too.
+            # A node that does not respond may have applied the fault too.
             has_begun = not commands or any(
-                c.state in (DONE, STATE_INDETERMINATE) for c in commands
+                command.state in (DONE, STATE_INDETERMINATE) for command in commands
             )
             if has_begun:
                 self._note(str(fault), now_ms)
             if has_begun or all(command.finished for command in commands):
                 del self._begun[fault]
-        faults = active_faults(self._history.model, now_ms).items()
-        lasting = [(fault, now_ms - at_ms) for fault, at_ms in faults if fault.kind in LASTING]
-        if any(is_healed or self._is_bridged(*one) for one in lasting):
-            self._note("heal", now_ms)
+
+    def _note_healing(self, now_ms: int) -> None:
+        state = self._simulated.state if self._simulated else None
+        heals_before = self._heals
+        self._heals = state.heals if state else None
+        is_healed = heals_before is not None and heals_before != self._heals
+
+        for fault, at_ms in active_faults(self._history.model, now_ms).items():
+            if fault.kind in LASTING and (is_healed or self._is_bridged(fault, now_ms - at_ms)):
+                self._note("heal", now_ms)
+                return
 
     def _is_bridged(self, fault: Fault, age_ms: int) -> bool:
         """Return True if `fault` is a partition, but voters on two of its sides have one leader.
@@ -103,7 +129,8 @@ class NodeActions:
         model = self._history.model
         nodes = [model.nodes[node] for node in model.followers()]
         led = {node.node_id for node in nodes if node.votes and not node.silent}
-        return sum(not led.isdisjoint(group) for group in fault.groups) > 1
+        led_sides = [group for group in fault.groups if led.intersection(group)]
+        return len(led_sides) > 1
 
     def _note(self, text: str, now_ms: int) -> None:
         self._history.note(now_ms, None, FAULT + text)

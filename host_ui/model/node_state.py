@@ -10,17 +10,25 @@ from raftnow.host_ui.model.logs import ObservedLog
 from raftnow.raft.message import FOLLOWER, LEADER
 
 # {NodeState.role_name: its symbol in tables}
-ROLE_SIGNS = {"leader": "♛", "candidate": "▲", "pre-candidate": "△", "follower": "●"}
-ROLE_SIGNS |= {"learner": "○", "joining": "○", None: "·"}
-DISTANT = "far from host"  # shown instead of the role of a node that `is_distant`
+ROLE_SIGNS = {
+    "leader": "♛",
+    "candidate": "▲",
+    "pre-candidate": "△",
+    "follower": "●",
+    "learner": "○",
+    "joining": "○",
+    None: "·",
+}
+DISTANT = "far from host"  # This text replaces the role of a node that `is_distant`.
 
-# A burst of writes can take this much more than a quiet cluster needs, and the app is then stopped.
+# A burst of writes can take this much more heap than a quiet cluster needs. With less to spare, the
+# app would be stopped.
 LOW_MEMORY_KB = 3
 LOW_MEMORY = "%s is low on memory: at times, only %d KB were free for its app"
-YEARS_LOW = 2  # of the flash's lifetime
+YEARS_LOW = 2  # Users are warned if the flash would wear out within this many years.
 WEARS_OUT = "at this rate, the flash of %s wears out in two years or less"
 WEARS_OUT_ADVICE = "write only values that have changed, and less often or several at once"
-APP_ERROR = "⚠ app error"  # shown beside the role of a node that has an `app_error`
+APP_ERROR = "⚠ app error"  # This text is shown beside the role of a node with an `app_error`.
 
 
 @dataclass(slots=True, frozen=True)
@@ -37,25 +45,33 @@ class Store:
     def read(cls, index: int, snapshot: bytes) -> "Store":
         """Decode snapshot data. Raises ValueError if it is corrupt."""
         store = store_text.store_of(snapshot)
-        owners = store_text.lock_holders(store), store_text.ephemeral_owners(store)
-        return cls(index, store_text.contents(store), *owners, store_text.expiring_keys(store))
+        return cls(
+            index,
+            values=store_text.contents(store),
+            lock_holders=store_text.lock_holders(store),
+            ephemeral_owners=store_text.ephemeral_owners(store),
+            ttls=store_text.expiring_keys(store),
+        )
 
 
 @dataclass(slots=True)
 class NodeState:
-    """The last known state of a node. A field is None while it is unknown."""
+    """The last known state of a node. A field is None while it is unknown.
+
+    Only a simulator's reports set `is_off`, `is_member` and `election_at_ms`.
+    """
 
     node_id: int
     last_seen_ms: int
-    silent: bool = False  # the collector no longer receives it
-    is_distant: bool = False  # it is silent, but the leader still receives it
-    is_off: bool | None = None  # it has no power; known only from a simulator's reports
+    silent: bool = False  # True if the collector no longer receives the node
+    is_distant: bool = False  # True if the node is silent, but the leader still receives it
+    is_off: bool | None = None  # True if the node has no power
     role: int | None = None
     votes: bool = True  # False for a learner
-    is_member: bool = True  # known only from a simulator's reports
-    election_at_ms: int | None = None  # when its election timer expires; likewise
+    is_member: bool = True
+    election_at_ms: int | None = None  # when the election timer expires
     term: int | None = None
-    vote: int | None = None  # in `term`; NOBODY if it has not voted
+    vote: int | None = None  # the node's vote in `term`, or NOBODY
     leader: int | None = None
     log: ObservedLog | None = None
     last_index: int | None = None
@@ -65,23 +81,23 @@ class NodeState:
     store: Store | None = None
     changed_ms: dict[Key, int] = field(default_factory=dict)  # key: when its value changed
     free_kb: int | None = None  # the heap that its app may still allocate; unknown if simulated
-    lowest_free_kb: int | None = None  # since that app was first started
+    lowest_free_kb: int | None = None  # the lowest `free_kb` since the app was first started
     uptime_s: int | None = None
-    leader_rssi: int | None = None  # dBm, of the leader's frames at this node
-    via: int | None = None  # the relay node that it asks to repeat frames; None if it needs none
-    via_ms: int = 0  # when it last asked
+    leader_rssi: int | None = None  # the strength of the leader's frames at this node, in dBm
+    via: int | None = None  # the relay node that this node asks to repeat its frames, if any
+    via_ms: int = 0  # the time of the node's last relay request
     incarnation: int | None = None
     epoch: int | None = None
     seq: int | None = None
-    count: int = 0  # its frame counter, modulo 256
+    count: int = 0  # the node's frame counter, modulo 256
     frames: int = 0
-    missed: int = 0  # frames that it sent and this host did not receive
+    missed: int = 0  # the number of the node's frames that this host did not receive
     wear: dict[str, int] | None = None  # flash wear counters (firmware.node.counts)
     app: str | None = None  # file name of the running app; empty if there is none
     app_error: str | None = None  # the app's error; empty if there is none
     percent: int | None = None  # progress of an incoming app; None if there is no transfer
-    name: str = ""  # empty if it has none
-    settings: dict[str, int] | None = None  # those in which the nodes of a cluster must agree
+    name: str = ""  # empty if the node has no name
+    settings: dict[str, int] | None = None  # the settings in which all nodes must agree
 
     @property
     def label(self) -> str:
@@ -122,4 +138,4 @@ class NodeState:
 
 def following(count: int, known: int) -> str:
     """Say that `count` of the `known` nodes, the leader included, follow the leader."""
-    return "%d of %d nodes follow the leader" % (count, known) if known > 1 else "the only node"
+    return f"{count} of {known} nodes follow the leader" if known > 1 else "the only node"

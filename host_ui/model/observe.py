@@ -31,7 +31,7 @@ from raftnow.host_ui.model.events import (
 )
 from raftnow.host_ui.model.journeys import DELAY_MAX_MS, HOP_MS
 from raftnow.host_ui.model.logs import ObservedLog
-from raftnow.host_ui.model.model import PUSH_MS, SILENT_MS, Model
+from raftnow.host_ui.model.model import PUSH_MS, SILENT_MS, Model, NeighbourTable
 from raftnow.host_ui.model.node_state import LOW_MEMORY, NodeState, Store
 from raftnow.host_ui.model.report import Report
 from raftnow.raft.membership import decode
@@ -61,50 +61,70 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.wire import SRC_AT
 
-VIA_MS = 3000  # a relay request holds this long (firmware.node.relay)
-MARK_MS = DELAY_MAX_MS + HOP_MS  # the topology view shows no older mark
-COMMITS_MAX = 512  # commit events for one frame
+VIA_MS = 3000  # A relay request is valid for this long (firmware.node.relay).
+MARK_MS = DELAY_MAX_MS + HOP_MS  # The topology view shows no mark that is older.
+COMMITS_MAX = 512  # One frame adds at most this many commit events.
 TERMS_MAX = 256
 STORES_MAX = 64
 AGREED_SETTINGS = ("bytes_max", "election_min_ms", "drift_percent")  # fields of a HELLO
 
 
-def frame(model: Model, received: ReceivedFrame) -> None:  # noqa: C901
+def frame(model: Model, received: ReceivedFrame) -> None:
     """Update `model` with the next frame, in the order of reception."""
     model.tick(received.at_ms)
-    message = received.message
-    model.copies += received.is_copy
+    if received.is_copy:
+        model.copies += 1
     for alarm in model.checker.take(received):
         model.alarms += 1
         text = f"{alarm.property}: {alarm.text}"
         model.add_event(received.at_ms, ALARM, alarm.other.node, text)
+
+    message = received.message
     if message is None:
         if received.reason == "unverified":
             model.unverified_ms[received.frame[SRC_AT]] = received.at_ms
         return
+
     if message.type == APP_CHUNK:
         model.app_size = message.total
         model.app_ms = received.at_ms
     if received.ours or message.src >= FIRST_CLIENT_ID:
-        model.has_client |= message.type == FORWARD
+        if message.type == FORWARD:
+            model.has_client = True
         _mark(model, received, message)
         return
     if message.src == NOBODY or message.type in (DISCOVER, ANNOUNCE):
-        return  # from a collector, or with a separate frame counter (raft.wire.Codec)
+        # The frame is from a collector, or has a separate frame counter (raft.wire.Codec).
+        return
+
+    node = _sender(model, message, received.at_ms)
+    if _in_order(model, node, message, received.at_ms):
+        _update_node(model, node, message, received)
+
+
+def _sender(model: Model, message: Message, now_ms: int) -> NodeState:
+    """Return the node that sent `message`, after adding it to the model if it is new."""
     node = model.nodes.get(message.src)
     if node is None:
-        node = model.nodes[message.src] = NodeState(message.src, received.at_ms)
-    if message.type == HELLO:  # the handshake makes this a node's first frame after its boot
+        node = NodeState(message.src, now_ms)
+        model.nodes[message.src] = node
+
+    # Because of the handshake, a HELLO is the first frame accepted after a node's boot.
+    if message.type == HELLO:
         node.name = name_in(message)
         if message.bytes_max:
             node.settings = {name: getattr(message, name) for name in AGREED_SETTINGS}
     if node.epoch is None:
-        model.add_event(received.at_ms, BACK, node.node_id, f"{node.label} is online", True)
-    if not _in_order(model, node, message, received.at_ms):
-        return
+        model.add_event(now_ms, BACK, node.node_id, f"{node.label} is online", is_detail=True)
+    return node
+
+
+def _update_node(model: Model, node: NodeState, message: Message, received: ReceivedFrame) -> None:
+    """Record what the newest frame of `node` reveals."""
     _present(model, node, received)
     _new_term(model, node, message.term)
     before = node.durable_index, node.applied_index
+
     if message.type == APPEND:
         _append(model, node, message, received.at_ms)
     elif message.type == ACK:
@@ -117,17 +137,19 @@ def frame(model: Model, received: ReceivedFrame) -> None:  # noqa: C901
         _status(model, node, message, received)
     elif message.type == RESULT:
         node.leader = message.leader
+
     if message.type == RELAY_REQUEST:
         node.via = message.via
         node.via_ms = received.at_ms
     elif received.at_ms - node.via_ms > VIA_MS or node.role == LEADER:
         node.via = None
+
     is_news = before != (node.durable_index, node.applied_index)
     _mark(model, received, message, is_news)
 
 
 def report(model: Model, report: Report) -> None:
-    """Take a simulator's word for the state of a node."""
+    """Update `model` with a simulator's report of a node's true state."""
     model.tick(report.at_ms)
     node = model.nodes.setdefault(report.node, NodeState(report.node, report.at_ms))
     _new_term(model, node, report.term)
@@ -136,6 +158,7 @@ def report(model: Model, report: Report) -> None:
     else:
         node.last_seen_ms = report.at_ms
         _role(model, node, report.role, report.at_ms)
+
     if store := report.facts["store"]:
         _has_store(node, store, report.at_ms)
     for name, value in report.facts.items():
@@ -146,13 +169,21 @@ def report(model: Model, report: Report) -> None:
 
 
 def _mark(model: Model, received: ReceivedFrame, message: Message, is_news: bool = False) -> None:
-    loaded = {APPEND: bool(message.entries), ACK: is_news}.get(message.type, True)
-    if message.type in (VOTE_REQUEST, VOTE):
+    """Add a mark for the topology view, and evict the marks that are too old to be shown."""
+    if message.type == APPEND:
+        loaded = bool(message.entries)
+    elif message.type == ACK:
+        loaded = is_news
+    elif message.type in (VOTE_REQUEST, VOTE):
         loaded = not message.flags & PRE_VOTE
     elif message.type == RESULT:
         loaded = message.code != ACCEPTED
-    who = message.src, _addressee(model, message), message.seq, message.term
-    model.marks.append(Mark(received.at_ms, message.type, *who, loaded))
+    else:
+        loaded = True
+
+    dst = _addressee(model, message)
+    mark = Mark(received.at_ms, message.type, message.src, dst, message.seq, message.term, loaded)
+    model.marks.append(mark)
     model.mark_count += 1
     while received.at_ms - model.marks[0].at_ms > MARK_MS:
         model.marks.popleft()
@@ -171,7 +202,8 @@ def _in_order(model: Model, node: NodeState, message: Message, now_ms: int) -> b
         # Incarnations only increase. A lower one is a replay, unless the node was silent.
         if message.incarnation < node.incarnation and not node.silent:
             return False
-        if node.incarnation:  # 0 means that it was waiting to join
+        # A node with incarnation 0 was only waiting to join.
+        if node.incarnation:
             text = f"{node.label} is back with an erased flash"
             model.add_event(now_ms, REBOOT, node.node_id, text)
         _reset_volatile(node)
@@ -188,6 +220,7 @@ def _in_order(model: Model, node: NodeState, message: Message, now_ms: int) -> b
             _reset_volatile(node)
         else:
             node.missed += (message.count - node.count - 1) % 256
+
     node.incarnation = message.incarnation
     node.epoch = message.epoch
     node.seq = message.seq
@@ -238,9 +271,9 @@ def _role(model: Model, node: NodeState, role: int, now_ms: int) -> None:
     if node.role == role:
         return
     node.role = role
-    assert node.term is not None  # see _new_term
+    assert node.term is not None  # Every caller has run `_new_term`.
     if role == LEADER and model.leaders.get(node.term) != node.node_id:
-        text = "%s leads term %d" % (node.label, node.term)
+        text = f"{node.label} leads term {node.term}"
         model.add_event(now_ms, ROLE, node.node_id, text)
 
 
@@ -251,16 +284,19 @@ def _append(model: Model, node: NodeState, message: Message, now_ms: int) -> Non
         model.leaders[term] = node.node_id
         for other in model.nodes.values():
             if other.role == LEADER and (other.term or 0) < term:
-                other.role = None  # it may be dead
+                other.role = None  # The old leader may be a follower now, or dead.
     if len(model.leaders) > TERMS_MAX:
         del model.leaders[min(model.leaders)]
-    node.leader = node.vote = node.node_id  # a leader has voted for itself
+
+    node.leader = node.node_id
+    node.vote = node.node_id  # A leader has voted for itself.
     end = message.prev_index + len(message.entries)
-    terms = [entry[0] for entry in message.entries]
+    terms = [entry_term for entry_term, _, _ in message.entries]
     _holds(node, ObservedLog.segment(message.prev_index, message.prev_term, terms))
     node.last_index = max(node.last_index or 0, end)
     node.durable_index = message.durable_index
     node.commit_index = message.commit_index
+
     _leader_commits(model, node, message.commit_index, now_ms)
     if term == model.term:
         model.beat_ms = now_ms
@@ -268,7 +304,7 @@ def _append(model: Model, node: NodeState, message: Message, now_ms: int) -> Non
 
 def _leader_commits(model: Model, leader: NodeState, index: int, now_ms: int) -> None:
     """Record that the log of `leader` is committed up to `index`."""
-    committed = leader.log and leader.log.up_to(index)
+    committed = leader.log.up_to(index) if leader.log else None
     if committed is not None:
         before = model.committed
         model.committed = committed if before is None else before.with_segment(committed)
@@ -287,11 +323,12 @@ def _agrees(model: Model, node: NodeState, index: int, term: int) -> None:
     leader = model.leader_of(term)
     if leader is None or leader.term != term or leader.log is None:
         return
-    of_entry = leader.log.term_at(index)
-    if of_entry is None:
+    entry_term = leader.log.term_at(index)
+    if entry_term is None:
         return
+
     log = node.log
-    if log is None or log.first > leader.log.first or log.term_at(index) != of_entry:
+    if log is None or log.first > leader.log.first or log.term_at(index) != entry_term:
         _holds(node, leader.log.up_to(index))
 
 
@@ -304,23 +341,30 @@ def _ends(model: Model, node: NodeState, message: Message) -> None:
     leader = None if node_id is None else model.nodes[node_id]
     if leader is not None and leader.log is not None and leader.log.term_at(index) == term:
         _holds(node, leader.log.up_to(index))
-    one = ObservedLog.segment(index, term)
-    node.log = one if node.log is None else node.log.ending(index, term)
+
+    if node.log is None:
+        node.log = ObservedLog.segment(index, term)
+    else:
+        node.log = node.log.ending(index, term)
 
 
 def _committed(model: Model, index: int, now_ms: int) -> None:
     """Advance the commit index to `index`, adding an event for each newly committed entry."""
     before = index if model.commit_index is None else model.commit_index
     model.commit_index = max(index, before)
-    for at in range(max(before, index - COMMITS_MAX) + 1, index + 1):
+    first = max(before, index - COMMITS_MAX) + 1
+    for at in range(first, index + 1):
         term = model.committed_term(at)
-        text = "entry %d is committed" % at
         entry = None if term is None else model.entry(at, term)
-        if entry is not None:
-            what = entry_text(*entry, model.names())
+        if entry is None:
+            text = f"entry {at} is committed"
+            is_write = False
+        else:
+            kind, data = entry
+            what = entry_text(kind, data, model.names())
             text = f"{what} (entry {at} of term {term} is committed)"
-        is_write = entry is not None and entry[0] in (COMMAND, SESSION_COMMAND)
-        model.add_event(now_ms, COMMIT, None, text, not is_write)
+            is_write = kind in (COMMAND, SESSION_COMMAND)
+        model.add_event(now_ms, COMMIT, None, text, is_detail=not is_write)
 
 
 def _ack(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
@@ -331,15 +375,24 @@ def _ack(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
         _agrees(model, node, message.index, message.term)
         node.last_index = max(message.index, node.log.last if node.log else 0)
     _memory(model, node, message.heap, now_ms)
-    node.leader_rssi = message.rssi or None  # 0: the frame was relayed
+    # An RSSI of 0 means that the leader's frame was relayed.
+    node.leader_rssi = message.rssi or None
     _applied(model, node, message.applied_index, message.digest, now_ms)
 
 
 def _memory(model: Model, node: NodeState, heap: int, now_ms: int) -> None:
     """Record the field `heap` of a frame, and warn once when the memory has become low."""
     was_low = node.is_low_on_memory
+
+    # Each of the two bytes holds a number of KB plus 1, or 0 if the number is unknown.
     lowest, free = divmod(heap, 256)
-    node.free_kb, node.lowest_free_kb = (free - 1, lowest - 1) if free and lowest else (None, None)
+    if free and lowest:
+        node.free_kb = free - 1
+        node.lowest_free_kb = lowest - 1
+    else:
+        node.free_kb = None
+        node.lowest_free_kb = None
+
     if node.is_low_on_memory and not was_low:
         text = LOW_MEMORY % (node.label, node.lowest_free_kb)
         model.add_event(now_ms, FAILURE, node.node_id, text)
@@ -357,23 +410,28 @@ def _applied(
     node.applied_index = index
     node.commit_index = max(node.commit_index or 0, index)
     if snapshot is not None:
-        with suppress(ValueError):  # the recording has been edited
+        # The snapshot data can be corrupt if the recording has been edited.
+        with suppress(ValueError):
             model.stores[index, digest] = Store.read(index, snapshot)
         if len(model.stores) > STORES_MAX:
-            del model.stores[next(iter(model.stores))]
+            oldest = next(iter(model.stores))
+            del model.stores[oldest]
     if store := model.stores.get((index, digest)):
         _has_store(node, store, now_ms)
 
 
 def _has_store(node: NodeState, store: Store, now_ms: int) -> None:
+    """Record that the node has `store`, and when each of its values has changed."""
     if node.store is not None:
         old = node.store.values
         new = store.values
-        for key in node.changed_ms.keys() - old.keys():  # these were deleted earlier
+        # Forget the keys that were already deleted in the old store.
+        for key in node.changed_ms.keys() - old.keys():
             del node.changed_ms[key]
-        for key in old.keys() | new.keys() if store is not node.store else ():
-            if not is_same(old.get(key), new.get(key)):
-                node.changed_ms[key] = now_ms
+        if store is not node.store:
+            for key in old.keys() | new.keys():
+                if not is_same(old.get(key), new.get(key)):
+                    node.changed_ms[key] = now_ms
     node.store = store
 
 
@@ -382,15 +440,16 @@ def _vote_request(model: Model, node: NodeState, message: Message, now_ms: int) 
         # PreVote (thesis 9.6): the node has neither incremented its term nor voted yet.
         if node.role not in (PRE_CANDIDATE, CANDIDATE):
             text = f"{node.label} has no leader, and asks for pre-votes"
-            model.add_event(now_ms, ELECTION, node.node_id, text, True)
+            model.add_event(now_ms, ELECTION, node.node_id, text, is_detail=True)
         _role(model, node, PRE_CANDIDATE, now_ms)
         node.leader = NOBODY
         return
+
     if node.role != CANDIDATE:
-        text = "%s asks for votes in term %d" % (node.label, message.term)
+        text = f"{node.label} asks for votes in term {message.term}"
         model.add_event(now_ms, ELECTION, node.node_id, text)
     _role(model, node, CANDIDATE, now_ms)
-    node.vote = node.node_id  # §5.2: a candidate votes for itself
+    node.vote = node.node_id  # A candidate votes for itself (§5.2).
     node.leader = NOBODY
     _ends(model, node, message)
 
@@ -400,19 +459,16 @@ def _vote(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
         return
     if message.flags & GRANTED and message.dst < FIRST_CLIENT_ID:
         if node.vote != message.dst:
-            text = "%s votes for %s in term %d" % (
-                node.label,
-                model.label(message.dst),
-                message.term,
-            )
-            model.add_event(now_ms, ELECTION, node.node_id, text, True)
+            text = f"{node.label} votes for {model.label(message.dst)} in term {message.term}"
+            model.add_event(now_ms, ELECTION, node.node_id, text, is_detail=True)
         node.vote = message.dst
         _role(model, node, FOLLOWER, now_ms)
 
 
 def _members(model: Model, members: Iterable[tuple]) -> None:
     votes = {member: role == VOTER for member, _, role, _ in members if role != REMOVED}
-    if votes:  # a new node does not know the members yet
+    # A new node does not know the members yet, and reports none.
+    if votes:
         model.members = votes
         for node in model.nodes.values():
             node.votes = votes.get(node.node_id, False)
@@ -421,17 +477,18 @@ def _members(model: Model, members: Iterable[tuple]) -> None:
 def _find_distant(model: Model, leader: NodeState, table: dict, now_ms: int) -> None:
     """Find the silent nodes whose frames the leader has counted since its previous table."""
     before = model.neighbours
-    model.neighbours = (leader.node_id, leader.epoch, now_ms, table)
-    if before is None or before[:2] != model.neighbours[:2]:
+    model.neighbours = NeighbourTable(leader.node_id, leader.epoch, now_ms, table)
+    if before is None or (before.leader, before.epoch) != (leader.node_id, leader.epoch):
         return
-    before_ms, old = before[2:]
-    if now_ms - before_ms < SILENT_MS:  # too soon to miss a node
+    if now_ms - before.at_ms < SILENT_MS:
+        # The tables are too close in time to show that a node is silent, so keep the older one.
         model.neighbours = before
         return
+
     for node in model.nodes.values():
         seen_ms = max(node.last_seen_ms, model.unverified_ms.get(node.node_id, node.last_seen_ms))
-        was_silent = node.silent and seen_ms + SILENT_MS <= before_ms
-        is_distant = was_silent and table.get(node.node_id) != old.get(node.node_id)
+        was_silent = node.silent and seen_ms + SILENT_MS <= before.at_ms
+        is_distant = was_silent and table.get(node.node_id) != before.links.get(node.node_id)
         if is_distant and not node.is_distant:
             text = f"{node.label} works, but is out of this host's range"
             model.add_event(now_ms, NOTE, node.node_id, text)
@@ -443,6 +500,7 @@ def _running(model: Model, node: NodeState, running: AppStatus, now_ms: int) -> 
     app_error = running.app_error
     share = running.share(model.app_size) if now_ms - model.app_ms < PUSH_MS else None
     node.percent = None if share is None else int(100 * share)
+
     # If the same error occurs on several nodes, only the first one gets an event.
     if app_error and app_error not in [other.app_error for other in model.nodes.values()]:
         text = f"{node.label}: {app_error}"
@@ -460,16 +518,16 @@ def _status(model: Model, node: NodeState, message: Message, received: ReceivedF
     node.commit_index = message.commit_index
     _memory(model, node, message.heap, received.at_ms)
     node.uptime_s = message.uptime_s
-    if message.part == WEAR:
-        with suppress(ValueError):  # not complete yet
+
+    # Decoding fails if the frame has only one chunk of a longer part.
+    with suppress(ValueError):
+        if message.part == WEAR:
             node.wear = decode_wear(message.data)
-    elif message.part == MEMBERS and message.term == model.term:
-        with suppress(ValueError):
+        elif message.part == MEMBERS and message.term == model.term:
             _members(model, decode(message.data).members)
-    elif message.part == NEIGHBOURS and node.role == LEADER and not message.offset:
-        with suppress(ValueError):
+        elif message.part == NEIGHBOURS and node.role == LEADER and not message.offset:
             _find_distant(model, node, decode_neighbours(message.data), received.at_ms)
-    elif message.part == APP_STATUS:
-        with suppress(ValueError):
+        elif message.part == APP_STATUS:
             _running(model, node, AppStatus.read(message.data), received.at_ms)
+
     _applied(model, node, message.applied_index, message.digest, received.at_ms, received.store)

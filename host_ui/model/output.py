@@ -16,7 +16,9 @@ def with_time(text: str, at_ms: int, now_ms: int) -> str:
     """Put the local time of `at_ms` before `text`, with the date unless that is today's."""
     now_s = time.time()
     then = time.localtime(now_s + (at_ms - now_ms) / 1000)
-    form = "%H:%M:%S" if then[:3] == time.localtime(now_s)[:3] else "%Y-%m-%d %H:%M:%S"
+    today = time.localtime(now_s)
+    is_today = (then.tm_year, then.tm_yday) == (today.tm_year, today.tm_yday)
+    form = "%H:%M:%S" if is_today else "%Y-%m-%d %H:%M:%S"
     return f"{time.strftime(form, then)}  {text}"
 
 
@@ -33,36 +35,48 @@ class NodeOutput:
         self.count = 0
         self.clears = 0
         self.has_printed = False
-        self._app_start: dict[int, int] | None = None  # that of the last SimulationState
+        self._app_start: dict[int, int] | None = None  # the last `SimulationState.app_start`
         self._lines: deque[str] = deque(maxlen=LINES_MAX)
         self._follower: LogFollower | None = None
-        self._waiting: dict[int, deque[tuple[int, Line]]] = {}  # by node: (when it is due, line)
+        # Each node's lines wait here to be merged, as (when the line is due, line).
+        self._waiting: dict[int, deque[tuple[int, Line]]] = {}
 
     def follow(self, link: Link) -> None:
         """Ask the nodes for their new lines. Call this as often as `link` is polled."""
-        self._follower = self._follower or LogFollower(link.client)
+        if self._follower is None:
+            self._follower = LogFollower(link.client)
         now_ms = link.now_ms()
+
         state = link.client.subscription.state
         if state is not None:
             if self._app_start not in (None, state.app_start):
                 self.clear(state.app_start)
             self._app_start = state.app_start
+
         for line in self._follower.tick(now_ms):
             self._waiting.setdefault(line.node, deque()).append((now_ms + MERGE_MS, line))
-        count = len(link.listed_nodes | link.client.nodes.keys())  # some may not have been received
+        self._merge(link, now_ms)
+
+    def _merge(self, link: Link, now_ms: int) -> None:
+        """Publish each waiting line once all nodes have printed it, or once it is due."""
+        # The nodes in the cluster file count even if this host has not received them yet.
+        count = len(link.listed_nodes | link.client.nodes.keys())
         while self._waiting:
             heads = [lines[0] for lines in self._waiting.values()]
             due_ms, first = min(heads)
             nodes = [line.node for _, line in heads if line.text == first.text]
             if now_ms < due_ms and len(nodes) < count:
                 return
+
             for node in nodes:
                 self._waiting[node].popleft()
             self._waiting = {node: lines for node, lines in self._waiting.items() if lines}
+
             whose = node_names(nodes, count, link.client.names)
             self._lines.append(with_time(whose + ": " + printable(first.text), first.at_ms, now_ms))
             self.count += 1
-            self.has_printed |= first.text != RESTARTED
+            if first.text != RESTARTED:
+                self.has_printed = True
 
     def after(self, count: int) -> list[str]:
         """Return the lines after the first `count`, except those already evicted."""

@@ -6,7 +6,9 @@ from raftnow.host_ui.model.timeline import Cursor, History
 
 SPEEDS = (0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10, 20, 50)
 REAL_TIME = SPEEDS.index(1)
-FAR_MS = 200  # playback hurries while the next stop is further away
+# While the next stop is more than FAR_MS away, playback is _HURRY times as fast.
+FAR_MS = 200
+_HURRY = 5
 
 
 class Player:
@@ -59,7 +61,9 @@ class Player:
     def speed_text(self) -> str:
         if self.speed == 1:
             return "real time"
-        return f"{self.speed:g}× faster" if self.speed > 1 else "%g× slower" % (1 / self.speed)
+        if self.speed > 1:
+            return f"{self.speed:g}× faster"
+        return f"{1 / self.speed:g}× slower"
 
     def advance(self, clock_ms: int) -> None:
         """Advance playback to the host's time `clock_ms`."""
@@ -67,12 +71,18 @@ class Player:
         self._clock_ms = clock_ms
         if self.live or not self.playing:
             return
+
         stop_ms = next((at_ms for number, at_ms in self.stops.items() if number > self.number), 0)
-        to_ms = self._at_ms + passed_ms * self.speed * (5 if stop_ms - self._at_ms > FAR_MS else 1)
+        played_ms = passed_ms * self.speed
+        if stop_ms - self._at_ms > FAR_MS:
+            played_ms *= _HURRY
+        to_ms = self._at_ms + played_ms
+
         for number, at_ms in self.stops.items():
             if number > self.number and at_ms <= to_ms:
                 self.step(number - self.number)
                 return
+
         self._to(to_ms)
         if self._at_ms >= self.history.last_ms:
             if not self.follows:
@@ -96,7 +106,7 @@ class Player:
 
     def step(self, items: int) -> None:
         """Pause, and step forward by `items`, or backward if it is negative."""
-        cursor = self._cursor or self._leave()
+        cursor = self._leave() if self._cursor is None else self._cursor
         self.playing = False
         cursor.step(items)
         self._at_ms = cursor.at_ms
@@ -132,6 +142,7 @@ class Player:
             self._leave()
 
     def _leave(self) -> Cursor:
+        """Leave live mode, and return a new cursor at the end of the history."""
         self._cursor = Cursor(self.history)
         self._to(self.history.last_ms)
         return self._cursor

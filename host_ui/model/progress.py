@@ -9,9 +9,9 @@ from raftnow.host_ui.model.model import Model
 def write(
     link: Link, model: Model, what: str, key: Key, *texts: str, node: int | None = None
 ) -> requests.Command:
-    """Start a write whose operands are typed. See `read_values`, which raises ValueError."""
+    """Start a write whose operands the user has typed. Raises ValueError, like `read_values`."""
     newest = model.newest_store()
-    present = newest and newest.values.get(key)
+    present = newest.values.get(key) if newest else None
     values = read_values(what, present, *texts, needs_string=link.needs_string(key))
     return link.client.ask(what, node, key, values, link.now_ms())
 
@@ -21,14 +21,19 @@ def steps(command: requests.Command, model: Model) -> list[tuple[str, bool]]:
     index = command.log_index
     term = command.log_term
     nodes = model.nodes.values()
-    voters = sum(node.votes for node in nodes)
-    holders = model.holders(index, term) if index else ()
-    on_flash = sum(node.votes for node in nodes if node.node_id in holders)
-    applied = sum(1 for node in nodes if index and (node.last_applied or 0) >= index)
+    voters = [node for node in nodes if node.votes]
+
+    on_flash = 0
+    applied = 0
+    if index:
+        holders = model.holders(index, term)
+        on_flash = len([node for node in voters if node.node_id in holders])
+        applied = len([node for node in nodes if (node.last_applied or 0) >= index])
+
     committed = command.state == requests.DONE or model.is_committed(index, term)
     return [
         ("in the leader's log", bool(index)),
-        ("saved by %d of %d voters" % (on_flash, voters), on_flash > voters // 2),
+        (f"saved by {on_flash} of {len(voters)} voters", on_flash > len(voters) // 2),
         ("committed", committed),
-        ("applied by %d of %d" % (applied, len(nodes)), committed and applied >= len(nodes)),
+        (f"applied by {applied} of {len(nodes)}", committed and applied >= len(nodes)),
     ]

@@ -68,8 +68,8 @@ _FRAME_FIELDS = {
     "mac": bytes,
     "ours": bool,
     "is_copy": bool,
+    "store": bytes,
 }
-_FRAME_FIELDS["store"] = bytes
 _NOTE = {"at_ms": int, "node": int, "text": str}
 _REPORT = {one.name: int for one in fields(Report)} | {"terms": list, "store": bytes}
 
@@ -82,7 +82,8 @@ def header(cluster: int, wall_ms: int) -> bytes:
 def pack(item: Item) -> bytes:
     """Encode an item as one line."""
     values = {}
-    for name in {Note: _NOTE, Report: _REPORT}.get(type(item), _FRAME_FIELDS):
+    names = {Note: _NOTE, Report: _REPORT}.get(type(item), _FRAME_FIELDS)
+    for name in names:
         value = getattr(item, name)
         if value is not None and value is not False:
             values[name] = value
@@ -91,6 +92,28 @@ def pack(item: Item) -> bytes:
 
 def _line(values: dict) -> bytes:
     return json.dumps(values, separators=(",", ":"), default=bytes.hex).encode() + b"\n"
+
+
+def _item_of(values: dict) -> Item:
+    """Build the item that a line's JSON object describes."""
+    if "text" in values:
+        values = {"node": None} | _decoded(values, _NOTE)
+        return Note(**values)
+    if "terms" in values:
+        return Report(**_decoded(values, _REPORT))
+    return ReceivedFrame(message=None, **_decoded(values, _FRAME_FIELDS))
+
+
+def _decoded(values: dict, types: dict) -> dict:
+    """Check `values` against {name: type}, and return them with their bytes decoded from hex."""
+    decoded = {}
+    for name, value in values.items():
+        if types[name] is bytes:
+            value = bytes.fromhex(value)
+        elif type(value) is not types[name]:
+            raise ValueError(f"{name} is not of type {types[name].__name__}")
+        decoded[name] = value
+    return decoded
 
 
 class Unpacker:
@@ -102,23 +125,12 @@ class Unpacker:
     def unpack(self, line: bytes) -> Item:
         """Decode a line from `pack`. Raises ValueError if it is corrupt."""
         try:
-            values = json.loads(line)
-            types = _NOTE if "text" in values else _REPORT if "terms" in values else _FRAME_FIELDS
-            for name, value in values.items():
-                if types[name] is bytes:
-                    values[name] = bytes.fromhex(value)
-                elif type(value) is not types[name]:
-                    raise ValueError(f"{name} is not of type {types[name].__name__}")
-            if types is _NOTE:
-                item = Note(**{"node": None} | values)
-            elif types is _REPORT:
-                item = Report(**values)
-            else:
-                item = ReceivedFrame(message=None, **values)
+            item = _item_of(json.loads(line))
         except (AttributeError, KeyError, TypeError, RecursionError) as error:
             raise ValueError("not a line of a recording") from error
         if not 0 <= item.at_ms < MS_MAX:
             raise ValueError("the time is out of range")
+
         if isinstance(item, ReceivedFrame) and item.reason is None:
             message = Message()
             item.reason = self._codec.decode(item.frame, len(item.frame), message)
@@ -130,7 +142,8 @@ class _Trusted(SecretRing):
     """A secret ring that accepts everything: recorded frames are already verified and decrypted."""
 
     def __init__(self) -> None:
-        self.secret_number = 0  # and no secrets
+        # The base class is not initialized, because this ring holds no secrets.
+        self.secret_number = 0
 
     def has(self, secret_number: int) -> bool:
         return True
@@ -211,8 +224,10 @@ class Recording:
             text = f"{self.path} is not a recording of raftnow ({SUFFIX})"
             raise RecordingError(text) from None
         if version != VERSION:
-            text = "%s is a %s, and this raftnow reads a %s: update the older one"
-            raise RecordingError(text % (self.path, version, VERSION))
+            raise RecordingError(
+                f"{self.path} is a {version}, and this raftnow reads a {VERSION}:"
+                " update the older one"
+            )
         return values
 
     def lines(self) -> Iterator[tuple[bytes, Item]]:

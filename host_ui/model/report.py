@@ -1,7 +1,7 @@
 """A simulator's report of a node's true state.
 
 Frames tell only what a node has said, and nothing about a node that has no power. A lesson must
-show what is so, and its recording therefore has a report wherever the frames fall short.
+show the true state, so its recording has a report wherever the frames fall short.
 """
 
 from dataclasses import dataclass
@@ -18,7 +18,7 @@ _read_store = lru_cache(maxsize=16)(Store.read)
 
 @dataclass(slots=True, frozen=True)
 class Report:
-    """The state of `node` at `at_ms`. For a node without power, it is that on its flash.
+    """The state of `node` at `at_ms`. For a node without power, this is the state on its flash.
 
     Attributes:
         vote: The id of the node for which it has voted in `term`, or NOBODY.
@@ -51,7 +51,8 @@ class Report:
     def __post_init__(self) -> None:
         numbers = self.node, self.term, self.vote, self.first, self.durable_index, self.commit_index
         is_natural = all(type(one) is int and 0 <= one < 1 << 32 for one in (*numbers, *self.terms))
-        if not (is_natural and self.terms and self.role in (None, *range(len(ROLE_NAMES)))):
+        is_role_valid = self.role is None or self.role in range(len(ROLE_NAMES))
+        if not (is_natural and self.terms and is_role_valid):
             raise ValueError("not the state of a node")
         _read_store(self.applied_index, self.store or b"")
 
@@ -60,14 +61,26 @@ class Report:
         """The reported attributes of a NodeState, by name."""
         log = ObservedLog.segment(self.first, self.terms[0], self.terms[1:])
         is_off = self.role is None
-        facts = {"is_off": is_off, "silent": is_off, "role": self.role, "vote": self.vote}
-        facts |= {"term": self.term, "log": log, "last_index": log.last}
-        facts |= {"votes": self.member == VOTER, "is_member": self.member != REMOVED}
-        facts |= {"leader": self.leader, "election_at_ms": self.election_at_ms}
-        facts["applied_index"] = self.applied_index
-        facts["store"] = None if is_off else _read_store(self.applied_index, self.store or b"")
-        return facts | {"durable_index": self.durable_index, "commit_index": self.commit_index}
+        return {
+            "is_off": is_off,
+            "silent": is_off,
+            "role": self.role,
+            "vote": self.vote,
+            "term": self.term,
+            "log": log,
+            "last_index": log.last,
+            "votes": self.member == VOTER,
+            "is_member": self.member != REMOVED,
+            "leader": self.leader,
+            "election_at_ms": self.election_at_ms,
+            "applied_index": self.applied_index,
+            "store": None if is_off else _read_store(self.applied_index, self.store or b""),
+            "durable_index": self.durable_index,
+            "commit_index": self.commit_index,
+        }
 
     def is_news(self, known: NodeState | None) -> bool:
         """Return True if this differs from what is `known` of the node."""
-        return known is None or any(getattr(known, name) != one for name, one in self.facts.items())
+        if known is None:
+            return True
+        return any(getattr(known, name) != value for name, value in self.facts.items())

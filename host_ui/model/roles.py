@@ -32,15 +32,22 @@ class Roles:
                 # The silence began SILENT_MS before it was detected.
                 self._note(event.node, event.at_ms - SILENT_MS, self.SILENT, None)
         self._event_count = model.event_count
+
         if isinstance(item, Report):
-            state = (self.SILENT, None) if item.role is None else (item.role, item.term)
-            self._note(item.node, item.at_ms, *state)
-        message = item.message if isinstance(item, ReceivedFrame) else None
-        node = message and model.nodes.get(message.src)
-        if node and not node.silent:  # a replayed frame does not count
-            self._note(node.node_id, item.at_ms, node.role, node.term)
+            if item.role is None:
+                self._note(item.node, item.at_ms, self.SILENT, None)
+            else:
+                self._note(item.node, item.at_ms, item.role, item.term)
+        elif isinstance(item, ReceivedFrame) and item.message:
+            node = model.nodes.get(item.message.src)
+            # If the sender still counts as silent, the frame was a replay.
+            if node and not node.silent:
+                self._note(node.node_id, item.at_ms, node.role, node.term)
 
     def _note(self, node: int, at_ms: int, role: int | None, term: int | None) -> None:
         lane = self.lanes.setdefault(node, deque(maxlen=CHANGES_MAX))
-        if not lane or lane[-1][1:] != (role, term):
-            lane.append((at_ms, role, term))
+        if lane:
+            _, last_role, last_term = lane[-1]
+            if (last_role, last_term) == (role, term):
+                return
+        lane.append((at_ms, role, term))

@@ -24,8 +24,10 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.settings import Settings
 
-APART_MS = 1000  # two leaders for a shorter time are normal after an election
-REPLACED_MS = 300  # a replaced leader counts as silent after this long without a frame
+# Two leaders count as a partition only after this time, because they are normal just after an
+# election.
+APART_MS = 1000
+REPLACED_MS = 300  # A replaced leader counts as silent after this long without a frame.
 ELECTION = Settings()  # the nodes' default timeouts
 
 # How a node is drawn. Its sign and its word show the same without colour.
@@ -35,10 +37,16 @@ CAMPAIGNS = "campaigns"
 GONE = "gone"
 _STYLES = {LEADER: LEADS, CANDIDATE: CAMPAIGNS, PRE_CANDIDATE: CAMPAIGNS}
 _COLOURS = {LEADS: "accent", FOLLOWS: "dim", CAMPAIGNS: "warn", GONE: "bad"}
-CROWD = 9  # with more nodes, each has only its sign and its name
+CROWD = 9  # In a larger cluster, a node's card has only its sign and its name.
 
-_SIGNS = {APPEND: "heartbeat", ACK: "ack", VOTE_REQUEST: "vote request", VOTE: "vote"}
-_SIGNS |= {FORWARD: "write or its result", RESULT: "write or its result"}
+_SIGNS = {
+    APPEND: "heartbeat",
+    ACK: "ack",
+    VOTE_REQUEST: "vote request",
+    VOTE: "vote",
+    FORWARD: "write or its result",
+    RESULT: "write or its result",
+}
 
 
 def sign_of(mark: Mark) -> str:
@@ -48,7 +56,11 @@ def sign_of(mark: Mark) -> str:
 
 def word_of(mark: Mark) -> str:
     """Return the caption of the frame's symbol, for a view that has no legend."""
-    return {FORWARD: "write", RESULT: "result"}.get(mark.type) or sign_of(mark)
+    if mark.type == FORWARD:
+        return "write"
+    if mark.type == RESULT:
+        return "result"
+    return sign_of(mark)
 
 
 def routed(marks: Iterable[Mark], model: Model) -> Iterator[Mark]:
@@ -65,20 +77,27 @@ def routed(marks: Iterable[Mark], model: Model) -> Iterator[Mark]:
             yield mark
         elif mark.src == leader:
             targets = model.node_ids() if mark.dst is None else [mark.dst]
-            hops = {hop for to in targets for hop in pairwise([leader, *model.route(to)[::-1]])}
-            yield from (
-                replace(mark, src=a, dst=b, author=mark.src) for a, b in sorted(hops) if a != b
-            )
+            for src, dst in _hops_from(leader, targets, model):
+                yield replace(mark, src=src, dst=dst, author=mark.src)
         elif mark.dst == leader:
-            hops = pairwise([*model.route(mark.src), leader])
-            yield from (replace(mark, src=a, dst=b, author=mark.src) for a, b in hops)
+            for src, dst in pairwise([*model.route(mark.src), leader]):
+                yield replace(mark, src=src, dst=dst, author=mark.src)
         else:
             yield mark
 
 
+def _hops_from(leader: int, targets: list[int], model: Model) -> list[tuple[int, int]]:
+    """Return each (sender, receiver) on the ways from `leader` to `targets`, once."""
+    hops = set()
+    for target in targets:
+        way = [leader, *reversed(model.route(target))]
+        hops.update(pairwise(way))
+    return [(src, dst) for src, dst in sorted(hops) if src != dst]
+
+
 # {kind of part that the user can drag: (minimum, maximum)}
 RANGES = {"slider": (0.0, 1.0), "thermometer": (-10.0, 50.0)}
-_AUDIBLE_HZ = range(20, 5000)  # a buzzer's range; a lamp's PWM is faster
+_AUDIBLE_HZ = range(20, 5000)  # PWM in this range drives a buzzer. A lamp's PWM is faster.
 
 
 def caption_of(part: dict[str, Any]) -> str:
@@ -120,16 +139,16 @@ class SceneNode(NamedTuple):
 
     node_id: int
     style: str  # LEADS, FOLLOWS, CAMPAIGNS or GONE
-    colour: str  # the name of the colour of its sign, its first line and its outline
+    colour: str  # the name of the colour for the sign, the first line and the outline
     sign: str
     title: str
-    word: str  # its role, or why that is not known
+    word: str  # the node's role, or why the role is unknown
     lines: list[str]
     parts: list[dict[str, Any]]
-    warning: str  # empty unless it is reachable, and its app has an error
-    is_on: bool | None  # the position of its power switch; None if it has none
-    timer: float | None  # what is left of the longest election timeout, 0 to 1, if that is shown
-    place: tuple[int, float, float]  # the number of its group, and x and y in that, 0 to 1
+    warning: str  # empty unless the node is reachable and its app has an error
+    is_on: bool | None  # the position of the power switch; None if there is no switch
+    timer: float | None  # the time left, as a fraction of the longest election timeout, if shown
+    place: tuple[int, float, float]  # (group number, x, y), with x and y from 0 to 1 in the group
 
 
 class Scene(NamedTuple):
@@ -195,41 +214,60 @@ class SceneBuilder:
         self._now_ms = now_ms
         parts = parts or {}
         self._detect_faults(model, parts)
-        nodes = {
-            node_id: self._seen(model, model.nodes[node_id], parts, (number, *point))
-            for number, group in enumerate(self.groups or [model.node_ids()])
-            for node_id, point in zip(group, _ring(len(group)), strict=True)
-            if node_id in model.nodes
-        }
-        nodes = dict(sorted(nodes.items()))
-        links = [
-            (node_id, [*model.route(node_id), leader][1])
-            for leader, group in model.groups().items()
-            for node_id in group
-            if node_id != leader and self._can_follow(nodes, node_id, leader)
-        ]
+
+        nodes = self._place_nodes(model, parts)
+        links = self._links(model, nodes)
         titles = [self._title(model, group) for group in self.groups]
-        texts = self._headline(model, nodes)
-        return Scene(nodes, self.groups, titles, links, model.has_client, *texts)
+        headline, summary = self._headline(model, nodes)
+        return Scene(nodes, self.groups, titles, links, model.has_client, headline, summary)
+
+    def _place_nodes(self, model: Model, parts: dict) -> dict[int, SceneNode]:
+        """Return the nodes in the order of their ids, with each group placed on a ring."""
+        groups = self.groups if self.groups else [model.node_ids()]
+        nodes = {}
+        for number, group in enumerate(groups):
+            for node_id, (x, y) in zip(group, _ring(len(group)), strict=True):
+                if node_id in model.nodes:
+                    nodes[node_id] = self._seen(model, model.nodes[node_id], parts, (number, x, y))
+        return dict(sorted(nodes.items()))
+
+    def _links(self, model: Model, nodes: dict[int, SceneNode]) -> list[tuple[int, int]]:
+        """Return (follower, its next hop towards its leader) for each follower."""
+        links = []
+        for leader, group in model.groups().items():
+            for node_id in group:
+                if node_id != leader and self._can_follow(nodes, node_id, leader):
+                    _, *relays = model.route(node_id)
+                    next_hop = relays[0] if relays else leader
+                    links.append((node_id, next_hop))
+        return links
 
     def _can_follow(self, nodes: dict[int, SceneNode], node_id: int, leader: int) -> bool:
-        """Return False if a fault is known that the node's last frame could not report."""
+        """Return False if a known fault separates the node from `leader`, or stops either."""
         is_apart = any((node_id in group) != (leader in group) for group in self.groups)
         has_leader = leader in nodes and nodes[leader].style == LEADS
         return has_leader and nodes[node_id].style != GONE and not is_apart
 
     def _headline(self, model: Model, nodes: dict[int, SceneNode]) -> tuple[str, str]:
+        """Return `Scene.headline` and `Scene.summary`."""
+        if not nodes:
+            return "Looking for the nodes…", ""
         if all(seen.style == GONE for seen in nodes.values()):
-            return "No node is reachable" if nodes else "Looking for the nodes…", ""
+            return "No node is reachable", ""
+
         leader = model.leader()
         if leader is not None and nodes[leader].style != GONE:
-            count = sum(self._can_follow(nodes, node, leader) for node in model.followers())
-            known = sum(node.is_member for node in model.nodes.values())
-            return _leads(model, leader), following(count, known)
+            followers = [
+                node for node in model.followers() if self._can_follow(nodes, node, leader)
+            ]
+            members = [node for node in model.nodes.values() if node.is_member]
+            return _leads(model, leader), following(len(followers), len(members))
+
         for leader, group in model.groups().items():
             votes, voters = self._votes(model, group)
             if 2 * votes > voters and self._may_be_out_of_range(model, leader):
                 return _leads(model, leader), "say the others: this host does not receive it"
+
         votes, voters = self._votes(model, nodes)
         if 2 * votes <= voters:
             return "No leader", f"only {votes} of {voters} voters are reachable: no majority"
@@ -245,11 +283,13 @@ class SceneBuilder:
     def _votes(self, model: Model, group: Collection[int]) -> tuple[int, int]:
         """Return the number of live voters in `group`, and the number of all voters."""
         voters = [node for node in model.nodes.values() if node.votes]
-        return sum(n.node_id in group and not self.is_gone(n) for n in voters), len(voters)
+        live = [node for node in voters if node.node_id in group and not self.is_gone(node)]
+        return len(live), len(voters)
 
     def _title(self, model: Model, group: list[int]) -> str:
         votes, voters = self._votes(model, group)
-        return f"{votes} of {voters} votes: {'a' if 2 * votes > voters else 'no'} majority"
+        verdict = "a majority" if 2 * votes > voters else "no majority"
+        return f"{votes} of {voters} votes: {verdict}"
 
     def _detect_faults(self, model: Model, parts: dict) -> None:
         """Find the nodes that are partitioned or powered off.
@@ -258,30 +298,40 @@ class SceneBuilder:
         follow different leaders.
         """
         now_ms = self._now_ms
-        faults = active_faults(model, now_ms)
-        self._off = {n: at_ms for f, at_ms in faults.items() if f.kind == "kill" for n in f.nodes}
-        self._off |= {node_id: now_ms for node_id, its in parts.items() if its is None}
-        splits = [f.groups for f in faults if f.kind == "partition" and f.amount == 100]
-        split = [list(group) for group in splits[0]] if splits else None
+        self._off = {}
+        split: list[list[int]] = []
+        for fault, at_ms in active_faults(model, now_ms).items():
+            if fault.kind == "kill":
+                self._off |= dict.fromkeys(fault.nodes, at_ms)
+            elif fault.kind == "partition" and fault.amount == 100 and not split:
+                split = [list(group) for group in fault.groups]
+        self._off |= {node_id: now_ms for node_id in parts if parts[node_id] is None}
+
         gone = {node_id for node_id, node in model.nodes.items() if self.is_gone(node)}
         followed = [group for group in model.groups().values() if not gone.issuperset(group)]
         if split or len(followed) < 2:
             self._whole_ms = now_ms
         elif now_ms - self._whole_ms > APART_MS:
             split = followed
-        self.groups = split or []
-        if split:  # nodes without a leader go to the last group
+
+        if split:
+            # Nodes that are in no group, such as those without a leader, go to the last group.
             split[-1] += set(model.node_ids()).difference(*split)
+        self.groups = split
 
     def is_gone(self, node: NodeState) -> bool:
         """Return True if `node` is known to be powered off, or is silent also to the leader."""
         if node.is_off is not None:
             return node.is_off
+
+        # A node that was switched off is gone, unless it has sent a frame well after that time.
         off_ms = self._off.get(node.node_id)
         if off_ms is not None and node.last_seen_ms - off_ms < REPLACED_MS:
             return True
         if node.silent:
             return not node.is_distant
+
+        # A leader that was replaced has no known role, and counts as gone after a shorter silence.
         return node.role is None and self._now_ms - node.last_seen_ms > REPLACED_MS
 
     def _seen(
@@ -291,7 +341,7 @@ class SceneBuilder:
         parts = simulated.get(node.node_id) or []
         style = FOLLOWS
         sign = ROLE_SIGNS[None]
-        term = None  # only a node that this host receives shows its term
+        term = None  # Only a node that this host receives shows its term.
         if is_asleep(parts):
             word = ASLEEP
             parts = parts[:-1]
@@ -308,15 +358,29 @@ class SceneBuilder:
             term = node.term
             if len(route := model.route(node_id)) > 1:
                 word = f"{word} via {model.label(route[1])}"
+
         title = f"{node.label} ({node_id})" if node.name else node.label
         lines = self._lines(model, node, word, term)
         is_on = simulated[node_id] is not None if node_id in simulated else None
         if len(model.nodes) > CROWD:
             title = node.label.removeprefix("node ")
             lines = []
+
         warning = APP_ERROR if node.app_error and style != GONE else ""
-        texts = "bad" if warning else _COLOURS[style], sign, title, word, lines
-        return SceneNode(node_id, style, *texts, parts, warning, is_on, self._timer(node), place)
+        return SceneNode(
+            node_id=node_id,
+            style=style,
+            colour="bad" if warning else _COLOURS[style],
+            sign=sign,
+            title=title,
+            word=word,
+            lines=lines,
+            parts=parts,
+            warning=warning,
+            is_on=is_on,
+            timer=self._timer(node),
+            place=place,
+        )
 
     def _why_gone(self, node_id: int) -> str:
         return "switched off" if node_id in self._off else "silent"
@@ -331,14 +395,14 @@ class SceneBuilder:
 
 
 class LessonSceneBuilder(SceneBuilder):
-    """A builder for a lesson, which knows each node's true state. `shows` is that of the Lesson."""
+    """A builder for a lesson, which knows each node's true state. `shows` is `Lesson.shows`."""
 
     def __init__(self, shows: Collection[str]) -> None:
         super().__init__()
         self._shows = shows
 
     def _lines(self, model: Model, node: NodeState, word: str, term: int | None) -> list[str]:
-        lines = [_with_term(word, node.term)]  # a crashed node still has its term in flash
+        lines = [_with_term(word, node.term)]  # A crashed node still has its term in flash.
         if "votes" in self._shows:
             lines.append(f"voted for {model.label(node.vote)}" if node.vote else "has not voted")
         if "timers" in self._shows:

@@ -28,7 +28,9 @@ class Series:
         newest = model.newest_store()
         if newest is None or newest.values is self._store:
             return
-        store = self._store = newest.values
+        store = newest.values
+        self._store = store
+
         for key in store.keys() | self.points.keys():
             value = store.get(key)
             if not (isinstance(value, int | float) and math.isfinite(value)):
@@ -42,7 +44,8 @@ class Series:
     def steps(self, key: Key, first_ms: float, last_ms: float) -> list[tuple[float, float, float]]:
         """Return (start ms, end ms, value) for each value of `key` within this time range."""
         points = self.points.get(key, ())
-        ends = [*(at_ms for at_ms, _ in points), last_ms][1:]
+        times = [at_ms for at_ms, _ in points] + [last_ms]
+        ends = times[1:]  # Each value ends when the next one begins.
         return [
             (max(start_ms, first_ms), min(end_ms, last_ms), value)
             for (start_ms, value), end_ms in zip(points, ends, strict=True)

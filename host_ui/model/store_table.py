@@ -10,10 +10,10 @@ from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import NodeState, Store
 
 FRESH_MS = 1500  # how long a changed value is highlighted
-WORDS_MAX = 6  # with more nodes, columns are narrow and show symbols instead of words
-UNKNOWN = "·"  # not known
-NOTHING = "–"  # known to be empty
-LETTERS_MAX = 9  # longer strings are truncated; the tooltip shows them in full
+WORDS_MAX = 6  # With more nodes, the columns are narrow and show symbols instead of words.
+UNKNOWN = "·"  # the symbol for a value that is not known
+NOTHING = "–"  # the symbol for a missing key or a free lock
+LETTERS_MAX = 9  # Longer strings are truncated. The tooltip shows them in full.
 
 
 class Cell(NamedTuple):
@@ -34,12 +34,12 @@ class Line(NamedTuple):
 
 
 def node_heads(model: Model, is_narrow: bool = False) -> list[str]:
-    """Return a table header for each node. With `is_narrow`, many nodes lose the word "node"."""
+    """Return a header for each node. With `is_narrow`, a large cluster omits the word "node"."""
     nodes = model.node_ids()
     leader = model.leader()
     if is_narrow and len(nodes) > WORDS_MAX:
         return [model.label(node).removeprefix("node ") for node in nodes]
-    return [f"{'♛ ' if node == leader else ''}{model.label(node)}" for node in nodes]
+    return [f"♛ {model.label(node)}" if node == leader else model.label(node) for node in nodes]
 
 
 _NO_STORE = Cell(UNKNOWN, "this node has not sent its store yet", "dim", "field")
@@ -57,31 +57,39 @@ def store_table(model: Model, now_ms: float) -> list[Line]:
     if newest is None or (not keys and not locks):
         why = "The store is empty." if newest else "No node has sent its store yet."
         return [Line("no values", why, [Cell(UNKNOWN, why, "dim")] * len(model.nodes))]
-    lines = []
-    owners = newest.ephemeral_owners
-    ttls = newest.ttls
-    for key in keys:
-        cells = [_held(model, model.nodes[node], key, newest, now_ms) for node in model.node_ids()]
-        name = shortened(printable(str(key)))
-        tip = f"{key_text(key)}; click a value to change it"
-        if key in owners:
-            owner = model.label(owners[key])
-            name += f" (owner: {owner})"
-            tip = f"{key_text(key)} is ephemeral: it disappears when {owner} or its app stops"
-        if key in ttls:
-            name += f" (ttl: {ttls[key]})"
-            tip = f"{key_text(key)} is deleted {ttls[key]} after it was last written"
-        lines.append(Line(name, tip, cells))
-    for lock in locks:
-        cells = [_holder(model, model.nodes[node], lock) for node in model.node_ids()]
-        tip = "The holder of this lock, according to each node."
-        lines.append(Line(f"lock {shortened(printable(lock))}", tip, cells))
-    return lines
+
+    key_lines = [_key_line(model, key, newest, now_ms) for key in keys]
+    lock_lines = [_lock_line(model, lock) for lock in locks]
+    return key_lines + lock_lines
+
+
+def _key_line(model: Model, key: Key, newest: Store, now_ms: float) -> Line:
+    name = shortened(printable(str(key)))
+    tip = f"{key_text(key)}; click a value to change it"
+    if key in newest.ephemeral_owners:
+        owner = model.label(newest.ephemeral_owners[key])
+        name += f" (owner: {owner})"
+        tip = f"{key_text(key)} is ephemeral: it disappears when {owner} or its app stops"
+    if key in newest.ttls:
+        ttl = newest.ttls[key]
+        name += f" (ttl: {ttl})"
+        tip = f"{key_text(key)} is deleted {ttl} after it was last written"
+
+    cells = [_held(model, model.nodes[node], key, newest, now_ms) for node in model.node_ids()]
+    return Line(name, tip, cells)
+
+
+def _lock_line(model: Model, lock: str) -> Line:
+    cells = [_holder(model, model.nodes[node], lock) for node in model.node_ids()]
+    tip = "The holder of this lock, according to each node."
+    return Line(f"lock {shortened(printable(lock))}", tip, cells)
 
 
 def _holder(model: Model, node: NodeState, lock: str) -> Cell:
+    """Return the cell that shows who holds `lock`, according to `node`."""
     if node.store is None:
         return _NO_STORE
+
     holder = node.store.lock_holders.get(lock)
     text = NOTHING
     tip = "free"
@@ -90,6 +98,7 @@ def _holder(model: Model, node: NodeState, lock: str) -> Cell:
         is_wide = len(model.nodes) <= WORDS_MAX
         text = shortened(model.label(holder), LETTERS_MAX) if is_wide else str(holder)
     tip = f"{tip}, after entry {node.store.index}"
+
     ground = "field"
     if not node.outdated and holder != model.lock_holders().get(lock):
         text = f"{text} (old)"
@@ -98,14 +107,18 @@ def _holder(model: Model, node: NodeState, lock: str) -> Cell:
 
 
 def _held(model: Model, node: NodeState, key: Key, newest: Store, now_ms: float) -> Cell:
+    """Return the cell that shows the value of `key` on `node`."""
     if node.store is None:
         return _NO_STORE
+
     value = node.store.values.get(key)
     text = NOTHING if value is None else printable(format_text(value))
     tip = f"{value_text(value)}, after entry {node.store.index}"
     if not isinstance(value, int):
         text = shortened(text, LETTERS_MAX if len(model.nodes) <= WORDS_MAX else LETTERS_MAX // 2)
-    ground = "fresh" if now_ms - node.changed_ms.get(key, -FRESH_MS) < FRESH_MS else "field"
+
+    is_fresh = now_ms - node.changed_ms.get(key, -FRESH_MS) < FRESH_MS
+    ground = "fresh" if is_fresh else "field"
     if model.differs(node.node_id, key, newest):
         text = f"{text} (old)"
         ground = "differs"
@@ -115,5 +128,6 @@ def _held(model: Model, node: NodeState, key: Key, newest: Store, now_ms: float)
 
 
 def _cell(node: NodeState, text: str, tip: str, ground: str) -> Cell:
-    is_dim = (node.silent or node.outdated) and ground == "field"  # else it lacks contrast
+    # Dim text would lack contrast on a coloured background.
+    is_dim = (node.silent or node.outdated) and ground == "field"
     return Cell(text, tip, "dim" if is_dim else "text", ground)

@@ -28,23 +28,29 @@ _PAIRS = {  # {name: (in the dark theme, in the light theme)}
     "accent": (SKY, BLUE),
     "on_accent": ("#0b1015", "#ffffff"),
     "mark_line": ("#0d0f12", "#2b323b"),  # outline of marks
-    "light": (ORANGE, ORANGE),  # of a lamp
+    "light": (ORANGE, ORANGE),  # the light of a lamp
     "differs": ("#7a3d10", "#ffd9b8"),  # background of a value that differs
     "fresh": ("#1f5c48", "#bfead9"),  # background of a value that has just changed
     "good": ("#35c79a", "#00734f"),
     "bad": ("#ff8a5c", "#b84700"),
     "warn": (ORANGE, "#8a5f00"),
-    "keyword": ("#e0a0c8", "#9a3f78"),  # in source code
+    "keyword": ("#e0a0c8", "#9a3f78"),  # keywords in source code
 }
+
+
+def _paler(colour: str, background: str) -> str:
+    """Mix one part of `colour` with two parts of `background`. All colours are #rrggbb."""
+    channels = zip(bytes.fromhex(colour[1:]), bytes.fromhex(background[1:]), strict=True)
+    mixed = bytes((front + 2 * back) // 3 for front, back in channels)
+    return "#" + mixed.hex()
 
 
 def _colours(column: int) -> dict[str, str]:
     """Return one column of _PAIRS, and for each of TERMS a colour and a paler background."""
     colours = {name: pair[column] for name, pair in _PAIRS.items()}
     for term, colour in enumerate(TERMS):
-        parts = zip(bytes.fromhex(colour[1:]), bytes.fromhex(colours["panel"][1:]), strict=True)
         colours[f"term_{term}"] = colour
-        colours[f"term_{term}_ground"] = "#" + bytes((a + 2 * b) // 3 for a, b in parts).hex()
+        colours[f"term_{term}_ground"] = _paler(colour, colours["panel"])
     return colours
 
 
@@ -85,19 +91,21 @@ EVENT_SIGNS = {  # {kind of event: (symbol, name of its colour)}
     events.ROLE: ("♛", "accent"),
     events.ALARM: ("⚠", "bad"),
 }
-SUBTITLES = {  # of the panels
+SUBTITLES = {  # {panel: its subtitle}
     "store": "each node's copy of the data",
     "logs": "the writes in their agreed order, coloured by the leader's term",
     "output": "what the apps print",
 }
 
 
+def _css_variables(colours: dict[str, str]) -> str:
+    return " ".join(f"--{name.replace('_', '-')}: {colour};" for name, colour in colours.items())
+
+
 def css() -> str:
     """Return THEMES as the text of host_ui/web_ui/palette.css."""
-    dark, light = (
-        " ".join(f"--{name.replace('_', '-')}: {colour};" for name, colour in colours.items())
-        for colours in THEMES.values()
-    )
+    dark = _css_variables(THEMES["dark"])
+    light = _css_variables(THEMES["light"])
     return (
         "/* Made from host_ui/model/style.py by `make regen`. */\n"
         f":root {{ color-scheme: dark; {dark} }}\n"

@@ -38,9 +38,9 @@ from raftnow.raft.message import STALE
 
 KEEP_MS = 600_000
 NEIGHBOURS_MS = 2000  # how often to ask the leader whether it receives the silent nodes
-LINES_MAX = 250_000  # of about 200 bytes each
+LINES_MAX = 250_000  # A line takes about 200 bytes.
 CHECKPOINT_EVERY = 1000  # items per checkpoint; doubles when there are too many checkpoints
-CHECKPOINTS_MAX = 250  # of about 200 KB each
+CHECKPOINTS_MAX = 250  # A checkpoint takes about 200 KB.
 EVENTS_MAX = 100_000
 
 
@@ -100,9 +100,11 @@ class History:
             if len(self.checkpoints) > CHECKPOINTS_MAX:
                 del self.checkpoints[1::2]
                 self._checkpoint_every *= 2
+
         self._lines.append(line)
         self.count += 1
         self._last_ms = item.at_ms
+
         apply(self.model, item)
         self._take_events()
         self.roles.take(self.model, item)
@@ -123,18 +125,22 @@ class History:
 
     def item(self, number: int) -> Item:
         """Return item `number`, which must not have been evicted."""
-        return self._unpacker.unpack(self._lines[number - self.checkpoints[0].number - 1])
+        evicted = self.checkpoints[0].number
+        return self._unpacker.unpack(self._lines[number - evicted - 1])
 
     def before(self, number: int) -> Iterator[tuple[int, Item]]:
         """Yield (number, item) backwards, starting at `number`."""
-        while number > self.checkpoints[0].number:  # more may be evicted during the iteration
+        # The limit is read each time, because items may be evicted during the iteration.
+        while number > self.checkpoints[0].number:
             yield number, self.item(number)
             number -= 1
 
     def next_event(self, at_ms: float, back: bool = False) -> Event | None:
         """Return the first event after `at_ms` (the last one before it if `back`), or None."""
-        bisect = bisect_left if back else bisect_right
-        position = bisect(self.events, at_ms, key=lambda event: event.at_ms) - back
+        if back:
+            position = bisect_left(self.events, at_ms, key=lambda event: event.at_ms) - 1
+        else:
+            position = bisect_right(self.events, at_ms, key=lambda event: event.at_ms)
         return self.events[position] if 0 <= position < len(self.events) else None
 
 
@@ -152,7 +158,7 @@ class Live(History):
         self._writers = []
         self._keep_ms = keep_ms
         self._now_ms = now_ms
-        self._neighbours_ms = now_ms  # when to ask next
+        self._neighbours_ms = now_ms  # when the leader's neighbour table may be read again
         self._freshness = Freshness()
         self._is_deaf = False  # True while no node is reachable
         self._back = ""  # the note to add when nodes are reachable again
@@ -185,10 +191,12 @@ class Live(History):
         self.tick(now_ms)
         self._add_absent(link, now_ms)
         self._ask_about_silent_nodes(link, now_ms)
+
         warning = self.warning
         self._freshness.tick(link, self.model, now_ms)
         if self.warning != warning:
             self.note(now_ms, None, self.warning or "the values are up to date again")
+
         diagnosis = link.diagnosis()
         if self._is_deaf != bool(diagnosis):
             self._is_deaf = bool(diagnosis)
@@ -199,9 +207,11 @@ class Live(History):
         """Add the nodes that have been asleep or off from the start: no frame reveals them."""
         nodes = self.model.nodes
         state = link.client.subscription.state
-        for node_id, parts in state.nodes.items() if state else ():
+        simulated = state.nodes if state else {}
+        for node_id, parts in simulated.items():
             if parts and is_asleep(parts) and node_id not in nodes:
                 nodes[node_id] = NodeState(node_id, now_ms, silent=True, name=parts[-1]["name"])
+
         for node_id, votes in self.model.members.items():
             if node_id not in nodes and now_ms - self.first_ms > SILENT_MS:
                 name = link.client.names.get(node_id, "")
@@ -247,9 +257,12 @@ class Live(History):
     def _forget(self) -> None:
         """Evict the oldest items, one checkpoint interval at a time."""
         checkpoints = self.checkpoints
-        while len(checkpoints) > 1 and (
-            self._last_ms - checkpoints[1].at_ms > self._keep_ms or len(self._lines) > LINES_MAX
-        ):
+        while len(checkpoints) > 1:
+            is_too_old = self._last_ms - checkpoints[1].at_ms > self._keep_ms
+            is_too_long = len(self._lines) > LINES_MAX
+            if not (is_too_old or is_too_long):
+                return
+
             del self._lines[: checkpoints[1].number - checkpoints[0].number]
             del checkpoints[0]
             while self.events and self.events[0].at_ms < self.first_ms:
@@ -307,11 +320,11 @@ class Cursor:
         """Seek to `at_ms`, clamped to the history's range."""
         history = self._history
         at_ms = max(history.first_ms, min(at_ms, history.last_ms))
-        nearest = history.checkpoints[
-            bisect_right(history.checkpoints, at_ms, key=lambda c: c.at_ms) - 1
-        ]
+        position = bisect_right(history.checkpoints, at_ms, key=lambda point: point.at_ms)
+        nearest = history.checkpoints[position - 1]
         if at_ms < self.at_ms or self.number < nearest.number:
             self._begin_at(nearest)
+
         while self.number < history.count:
             item = history.item(self.number + 1)
             if item.at_ms > at_ms:
@@ -326,7 +339,7 @@ class Cursor:
         first = history.checkpoints[0].number
         wanted = max(first, min(self.number + items, history.count))
         if wanted < self.number or self.number < first:
-            position = bisect_right(history.checkpoints, wanted, key=lambda c: c.number)
+            position = bisect_right(history.checkpoints, wanted, key=lambda point: point.number)
             self._begin_at(history.checkpoints[position - 1])
         while self.number < wanted:
             self._take(history.item(self.number + 1))

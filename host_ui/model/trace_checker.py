@@ -13,7 +13,7 @@ nodes. This checker sees only the frames that were received, and its memory is b
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import TypeVar
+from typing import Generic, NamedTuple, TypeVar
 
 from raftnow.firmware.frame_types import ANNOUNCE, DISCOVER, POLL, STATUS
 from raftnow.firmware.node.admin import STORE
@@ -55,31 +55,49 @@ from raftnow.raft.message import (
 
 KEPT = 512  # claims retained per table
 ALARMS_MAX = 100
+_ID_MASK = 0xFF  # An identity has the node id in its low byte, and the incarnation above it.
+_SHOWN_BYTES = 24  # An alarm shows this much of an entry's data.
 _K = TypeVar("_K")
 _V = TypeVar("_V")
+
+
+class Fact(NamedTuple, Generic[_V]):
+    """A `value` that the frame `source` has claimed."""
+
+    value: _V
+    source: Source
+
+
+class Commit(NamedTuple):
+    """The claim of `source` that an entry of `entry_term` was committed no later than `term`."""
+
+    entry_term: int
+    term: int
+    source: Source
 
 
 @dataclass(slots=True)
 class TraceChecker:
     """The nodes' claims so far, each with the Source of its frame."""
 
-    leaders: dict[int, tuple[int, Source]] = field(default_factory=dict)  # by term
-    votes: dict[tuple[int, int], tuple[int, Source]] = field(default_factory=dict)  # (term, voter)
+    # {term: the identity of its leader}
+    leaders: dict[int, Fact[int]] = field(default_factory=dict)
+    # {(term, voter): the candidate that got the vote}
+    votes: dict[tuple[int, int], Fact[int]] = field(default_factory=dict)
     # {(index, term): (term of the preceding entry, kind, data)}
-    entries: dict[tuple[int, int], tuple[tuple[int, int, bytes], Source]] = field(
-        default_factory=dict
-    )
-    # {(leader's term, index): term of the entry in its log}
-    held: dict[tuple[int, int], tuple[int, Source]] = field(default_factory=dict)
-    # {leader's term: the highest commit index that it has reported}
-    commits: dict[int, tuple[int, Source]] = field(default_factory=dict)
-    # {index: (term of the entry, lowest term in which it is known to be committed)}
-    committed: dict[int, tuple[int, int, Source]] = field(default_factory=dict)
-    states: dict[int, tuple[int, Source]] = field(default_factory=dict)  # applied index: digest
+    entries: dict[tuple[int, int], Fact[tuple[int, int, bytes]]] = field(default_factory=dict)
+    # {(leader's term, index): term of the entry in the leader's log}
+    held: dict[tuple[int, int], Fact[int]] = field(default_factory=dict)
+    # {leader's term: the highest commit index that the leader has reported}
+    commits: dict[int, Fact[int]] = field(default_factory=dict)
+    # {index: the earliest known commit of the entry}
+    committed: dict[int, Commit] = field(default_factory=dict)
+    # {applied index: the digest of the store}
+    states: dict[int, Fact[int]] = field(default_factory=dict)
     # {(client, request): the highest index confirmed to any client when the read started}
-    reads: dict[tuple[int, int], tuple[int, Source]] = field(default_factory=dict)
-    confirmed: tuple[int, Source] | None = None  # the highest index confirmed to a client
-    terms: dict[int, tuple[int, Source]] = field(default_factory=dict)  # node: its last term
+    reads: dict[tuple[int, int], Fact[int]] = field(default_factory=dict)
+    confirmed: Fact[int] | None = None  # the highest index confirmed to a client
+    terms: dict[int, Fact[int]] = field(default_factory=dict)  # {identity: its last term}
     now_ms: int = 0
     frames: int = 0
     missed: int = 0  # frames that nodes sent and this host did not receive
@@ -92,19 +110,23 @@ class TraceChecker:
         message = received.message
         if message is None or message.src == NOBODY or message.type in (DISCOVER, ANNOUNCE):
             return ()
-        origin = message.sender, message.epoch, message.seq
-        source = Source(received.at_ms, *origin, message.type, message.count)
+
+        source = Source(
+            received.at_ms, message.sender, message.epoch, message.seq, message.type, message.count
+        )
         self.now_ms = received.at_ms
         before = self.alarm_count
         if message.src >= FIRST_CLIENT_ID:
             if message.type == POLL and message.level != STALE and message.part == STORE:
                 # A retransmitted read keeps its number, and its first transmission counts.
-                self.reads.setdefault((message.src, message.request), self.confirmed or (0, source))
+                confirmed = self.confirmed if self.confirmed else Fact(0, source)
+                self.reads.setdefault((message.src, message.request), confirmed)
                 _bound(self.reads)
             return ()
         if message.incarnation == 0:
             # Ignore a node that has no identity yet (docs/design/protocol.md, joining).
             return ()
+
         self.frames += 1
         self._is_in(message.term, source)
         if message.type in self._CLAIMS:
@@ -114,36 +136,38 @@ class TraceChecker:
 
     def _is_in(self, term: int, source: Source) -> None:
         """Check that a node's term never decreases, and count missed frames."""
-        known, last = self.terms.setdefault(source.who, (term, source))
+        known, last = self.terms.setdefault(source.who, Fact(term, source))
         if not last.before(source):
             return
-        self.missed += (source.count - 1 - (last.count if source.epoch == last.epoch else 0)) % 256
+
+        last_count = last.count if source.epoch == last.epoch else 0
+        self.missed += (source.count - 1 - last_count) % 256
         if term < known:
-            one = Claim("is in term %d" % known, last)
-            self._clash(MONOTONICITY, one, Claim("is in term %d" % term, source))
-        self.terms[source.who] = term, source
+            one = Claim(f"is in term {known}", last)
+            self._clash(MONOTONICITY, one, Claim(f"is in term {term}", source))
+        self.terms[source.who] = Fact(term, source)
 
     # What each type of frame claims.
 
     def _append(self, message: Message, source: Source) -> None:
         term = message.term
         self._leads(term, source)
-        before = message.prev_term
+        entry_term = message.prev_term
         index = message.prev_index
         if index:
-            self._has(term, index, before, source)
+            self._has(term, index, entry_term, source)
         for entry in message.entries:
             index += 1
-            self._entry(index, entry, before, source)
-            before = entry[0]
-            self._has(term, index, before, source)
+            self._entry(index, entry, entry_term, source)
+            entry_term, _, _ = entry
+            self._has(term, index, entry_term, source)
         self._commits(term, message.commit_index, source)
 
     def _catch_up(self, message: Message, source: Source) -> None:
-        before = message.prev_term
+        prev_term = message.prev_term
         for index, entry in enumerate(message.entries, message.prev_index + 1):
-            self._entry(index, entry, before, source)
-            before = entry[0]
+            self._entry(index, entry, prev_term, source)
+            prev_term, _, _ = entry
 
     def _snapshot(self, message: Message, source: Source) -> None:
         """Only a leader sends a snapshot, and its last entry is committed (§7)."""
@@ -153,10 +177,11 @@ class TraceChecker:
 
     def _vote_request(self, message: Message, source: Source) -> None:
         if not message.flags & PRE_VOTE:
-            self._votes(message.term, source, source.who)  # §5.2: for itself
+            # A candidate votes for itself (§5.2).
+            self._votes(message.term, source, source.who)
 
     def _vote(self, message: Message, source: Source) -> None:
-        if message.flags & (GRANTED | PRE_VOTE) == GRANTED:
+        if message.flags & GRANTED and not message.flags & PRE_VOTE:
             candidate = identity(message.dst, message.dst_incarnation)
             self._votes(message.term, source, candidate)
 
@@ -165,17 +190,19 @@ class TraceChecker:
         if message.role == LEADER:
             self._leads(message.term, source)
         self._applied(message, source)
+
         known = self.votes.get((message.term, source.who))
         if message.vote != NOBODY:
             self._votes(message.term, source, message.vote)
-        elif known is not None and known[1].before(source):
-            one = Claim(_vote_text(known[0], message.term), known[1])
-            self._clash(VOTES, one, Claim("has not voted in term %d" % message.term, source))
+        elif known is not None and known.source.before(source):
+            one = Claim(_vote_text(known.value, message.term), known.source)
+            self._clash(VOTES, one, Claim(f"has not voted in term {message.term}", source))
+
         asked = self.reads.get((message.dst, message.request))
         if asked is not None and message.offset == 0:
-            if message.applied_index < asked[0]:
-                one = Claim("confirms entry %d to a client" % asked[0], asked[1])
-                text = "answers a later read with the older entry %d" % message.applied_index
+            if message.applied_index < asked.value:
+                one = Claim(f"confirms entry {asked.value} to a client", asked.source)
+                text = f"answers a later read with the older entry {message.applied_index}"
                 self._clash(READS, one, Claim(text, source))
             self._confirm(message.applied_index, source)
 
@@ -185,9 +212,9 @@ class TraceChecker:
         index = message.index
         term = message.entry_term
         known = self.committed.get(index)
-        if known is not None and known[0] != term:
-            one = Claim(_commit_text(index, known[0]), known[2])
-            text = "confirms entry %d, of term %d, to a client" % (index, term)
+        if known is not None and known.entry_term != term:
+            one = Claim(_commit_text(index, known.entry_term), known.source)
+            text = f"confirms entry {index}, of term {term}, to a client"
             self._clash(DURABILITY, one, Claim(text, source))
         else:
             self._is_committed(index, term, message.term, source)
@@ -198,7 +225,7 @@ class TraceChecker:
     def _claim(
         self,
         name: str,
-        claims: dict[_K, tuple[_V, Source]],
+        claims: dict[_K, Fact[_V]],
         key: _K,
         value: _V,
         source: Source,
@@ -210,41 +237,45 @@ class TraceChecker:
         """
         known = claims.get(key)
         if known is None:
-            claims[key] = (value, source)
+            claims[key] = Fact(value, source)
             _bound(claims)
-        elif known[0] != value:
-            self._clash(name, Claim(text(known[0]), known[1]), Claim(text(value), source))
+        elif known.value != value:
+            self._clash(name, Claim(text(known.value), known.source), Claim(text(value), source))
         return known is None
 
     def _leads(self, term: int, source: Source) -> None:
-        text = "leads term %d" % term
+        text = f"leads term {term}"
         self._claim(ELECTION, self.leaders, term, source.who, source, lambda _: text)
-        self._votes(term, source, source.who)  # a leader has voted for itself
+        self._votes(term, source, source.who)  # A leader has voted for itself.
 
     def _votes(self, term: int, source: Source, candidate: int) -> None:
         key = term, source.who
         known = self.votes.get(key)
-        if known is not None and min(known[0], candidate) <= 0xFF:
+        if known is not None:
             # A STATUS names only the id of the candidate, not its incarnation.
-            if known[0] & 0xFF == candidate & 0xFF:
+            lacks_incarnation = min(known.value, candidate) <= _ID_MASK
+            is_same_id = (known.value & _ID_MASK) == (candidate & _ID_MASK)
+            if lacks_incarnation and is_same_id:
                 return
         self._claim(VOTES, self.votes, key, candidate, source, lambda who: _vote_text(who, term))
 
     def _entry(
-        self, index: int, entry: tuple[int, int, bytes], before: int, source: Source
+        self, index: int, entry: tuple[int, int, bytes], prev_term: int, source: Source
     ) -> None:
         term, kind, data = entry
 
         def text(value: tuple[int, int, bytes]) -> str:
-            return "has entry %d of term %d, %s" % (index, term, self._entry_text(*value))
+            return f"has entry {index} of term {term}, {self._entry_text(*value)}"
 
-        self._claim(MATCHING, self.entries, (index, term), (before, kind, data), source, text)
+        self._claim(MATCHING, self.entries, (index, term), (prev_term, kind, data), source, text)
 
-    def _entry_text(self, before: int, kind: int, data: bytes) -> str:
+    def _entry_text(self, prev_term: int, kind: int, data: bytes) -> str:
         what = entry_text(kind, data)
-        if data:
-            what += " (%s)" % (data.hex() if len(data) <= 24 else data[:24].hex() + "…")
-        return "after one of term %d: %s" % (before, what)
+        if len(data) > _SHOWN_BYTES:
+            what += f" ({data[:_SHOWN_BYTES].hex()}…)"
+        elif data:
+            what += f" ({data.hex()})"
+        return f"after one of term {prev_term}: {what}"
 
     def _has(self, term: int, index: int, entry_term: int, source: Source) -> None:
         """Record that the leader of `term` has an entry of `entry_term` at `index`."""
@@ -252,83 +283,89 @@ class TraceChecker:
         def text(entry_term: int) -> str:
             return _held_text(term, index, entry_term)
 
-        if self._claim(APPEND_ONLY, self.held, (term, index), entry_term, source, text):
-            recorded = self.committed.get(index)
-            if recorded is not None and recorded[1] < term and recorded[0] != entry_term:
-                self._lacks(index, recorded, term, entry_term, source)
-            reported = self.commits.get(term)
-            if reported is not None and index <= reported[0]:
-                self._is_committed(index, entry_term, term, reported[1])
+        is_new = self._claim(APPEND_ONLY, self.held, (term, index), entry_term, source, text)
+        if not is_new:
+            return
+
+        commit = self.committed.get(index)
+        if commit is not None and commit.term < term and commit.entry_term != entry_term:
+            self._lacks(index, commit, term, entry_term, source)
+
+        reported = self.commits.get(term)
+        if reported is not None and index <= reported.value:
+            self._is_committed(index, entry_term, term, reported.source)
 
     def _lacks(
-        self,
-        index: int,
-        recorded: tuple[int, int, Source],
-        term: int,
-        entry_term: int,
-        source: Source,
+        self, index: int, commit: Commit, term: int, entry_term: int, source: Source
     ) -> None:
-        one = Claim(_commit_text(index, recorded[0]), recorded[2])
+        """Raise the alarm that the leader of `term` lacks the entry committed at `index`."""
+        one = Claim(_commit_text(index, commit.entry_term), commit.source)
         self._clash(COMPLETENESS, one, Claim(_held_text(term, index, entry_term), source))
 
     def _commits(self, term: int, index: int, source: Source) -> None:
         """Record that the leader of `term` has committed up to `index`."""
         reported = self.commits.get(term)
-        if reported is not None and index <= reported[0]:
+        if reported is not None and index <= reported.value:
             return
-        self.commits[term] = (index, source)
+        self.commits[term] = Fact(index, source)
         _bound(self.commits)
+
+        first = 1
         if reported is not None:
-            recorded = self.held.get((term, index))
-            if recorded is not None and recorded[0] != term:
-                one = Claim(_held_text(term, index, recorded[0]), recorded[1])
-                text = "commits up to entry %d in term %d, by counting copies" % (index, term)
+            first = reported.value + 1
+            # A leader may advance its commit index only to an entry of its own term (§5.4.2).
+            held = self.held.get((term, index))
+            if held is not None and held.value != term:
+                one = Claim(_held_text(term, index, held.value), held.source)
+                text = f"commits up to entry {index} in term {term}, by counting copies"
                 self._clash(COMMIT_RULE, one, Claim(text, source))
-        first = max(1 if reported is None else reported[0] + 1, index - KEPT)
-        for at in range(first, index + 1):
-            recorded = self.held.get((term, at))
-            if recorded is not None:
-                self._is_committed(at, recorded[0], term, source)
+
+        for at in range(max(first, index - KEPT), index + 1):
+            held = self.held.get((term, at))
+            if held is not None:
+                self._is_committed(at, held.value, term, source)
 
     def _is_committed(self, index: int, entry_term: int, term: int, source: Source) -> None:
         """Record that the entry of `entry_term` at `index` was committed no later than `term`."""
         known = self.committed.get(index)
         if known is None:
-            self.committed[index] = (entry_term, term, source)
+            self.committed[index] = Commit(entry_term, term, source)
             _bound(self.committed)
-        elif known[0] != entry_term:
-            one = Claim(_commit_text(index, known[0]), known[2])
+        elif known.entry_term != entry_term:
+            one = Claim(_commit_text(index, known.entry_term), known.source)
             self._clash(STATE_MACHINE_SAFETY, one, Claim(_commit_text(index, entry_term), source))
             return
-        elif term < known[1]:
-            self.committed[index] = (entry_term, term, source)
+        elif term < known.term:
+            self.committed[index] = Commit(entry_term, term, source)
         else:
             return
-        for later, (_, leader_source) in self.leaders.items():
+
+        # The leader of every later term must have the entry (§5.4).
+        for later, leader in self.leaders.items():
             if later > term:
-                recorded = self.held.get((later, index))
-                if recorded is not None and recorded[0] != entry_term:
-                    self._lacks(index, self.committed[index], later, recorded[0], leader_source)
+                held = self.held.get((later, index))
+                if held is not None and held.value != entry_term:
+                    self._lacks(index, self.committed[index], later, held.value, leader.source)
 
     def _applied(self, message: Message, source: Source) -> None:
         index = message.applied_index
         digest = message.digest
 
         def text(digest: int) -> str:
-            return "has store %08x after entry %d" % (digest, index)
+            return f"has store {digest:08x} after entry {index}"
 
         self._claim(STATE_MACHINE_SAFETY, self.states, index, digest, source, text)
 
     def _confirm(self, index: int, source: Source) -> None:
-        if self.confirmed is None or index > self.confirmed[0]:
-            self.confirmed = (index, source)
+        if self.confirmed is None or index > self.confirmed.value:
+            self.confirmed = Fact(index, source)
 
     # Alarms.
 
     def _clash(self, name: str, one: Claim, other: Claim) -> None:
         if other.source.at_ms < one.source.at_ms:
             one, other = other, one
-        text = "node %d %s, and node %d %s" % (one.node, one.text, other.node, other.text)
+        text = f"node {one.node} {one.text}, and node {other.node} {other.text}"
         if any(alarm.text == text for alarm in self.alarms):
             return
         self.broken[name] = text
@@ -349,22 +386,24 @@ class TraceChecker:
 
 
 def _vote_text(candidate: int, term: int) -> str:
-    return "votes for %s in term %d" % (format_identity(candidate), term)
+    return f"votes for {format_identity(candidate)} in term {term}"
 
 
 def _held_text(term: int, index: int, entry_term: int) -> str:
-    return "leads term %d with an entry of term %d at index %d" % (term, entry_term, index)
+    return f"leads term {term} with an entry of term {entry_term} at index {index}"
 
 
 def _commit_text(index: int, entry_term: int) -> str:
-    return "shows that entry %d, of term %d, is committed" % (index, entry_term)
+    return f"shows that entry {index}, of term {entry_term}, is committed"
 
 
 def _bound(claims: dict) -> None:
+    """Evict the oldest claim if there are more than KEPT."""
     if len(claims) > KEPT:
         del claims[next(iter(claims))]
 
 
 def format_identity(who: int) -> str:
     """Format an identity: 3, or 3.2 for incarnation 2 of node 3."""
-    return "%d" % (who & 0xFF) if who >> 8 in (0, 1) else "%d.%d" % (who & 0xFF, who >> 8)
+    incarnation, node_id = divmod(who, _ID_MASK + 1)
+    return str(node_id) if incarnation in (0, 1) else f"{node_id}.{incarnation}"

@@ -55,6 +55,7 @@ class Watch:
             output.follow(self.link)
             for text in output.after(count):
                 self.live.note(self.link.now_ms(), None, text)
+
         model = self.live.model
         shown = self._shown
         self._shown = model.event_count
