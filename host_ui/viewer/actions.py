@@ -41,6 +41,7 @@ class Actions:
                 self.menus[row.menu].addAction(action)
             self.by_name[row.name] = action
             self.rows.append(row)
+
         # The actions without a menu all concern the nodes.
         self.rows.sort(key=lambda row: MENUS.index(row.menu or NODE))
 

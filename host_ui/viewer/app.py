@@ -64,7 +64,8 @@ def _show(link: Link | None, title: str, seconds: float = 0, **options: Any) -> 
             QTimer.singleShot(round(min(ms, TIMER_MAX_MS)), app.closeAllWindows)
 
         for number in (signal.SIGINT, signal.SIGTERM):
-            # Python may run the handler in the middle of a paint event, so it only schedules this.
+            # Python may run a signal handler during a paint event, so the handler only schedules
+            # the closing.
             before[number] = signal.signal(number, lambda *_: close_after(0))
         not_null(app.styleHints()).colorSchemeChanged.connect(window.appearance.follow_system)
         window.show()

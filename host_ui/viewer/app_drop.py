@@ -42,6 +42,7 @@ class AppDrop:
             raise ValueError(f"{self._name} is still being sent: wait, then drop your app again")
         if self._link.leader() is None:
             raise ValueError("there is no leader: wait for one, then drop your app again")
+
         self._name, bundle, self._number = self._load(path, self._link.is_simulated)
         nodes = [node.node_id for node in model.nodes.values() if not node.silent]
         self._push = Push(self._link.client, self._number, bundle, nodes)
@@ -54,6 +55,7 @@ class AppDrop:
             for node in self._link.client.nodes:
                 # The model picks up the response.
                 self._link.client.read(node, now_ms, STALE, APP_STATUS)
+
         leader = self._link.leader()
         if leader is not None:
             self._led_ms = now_ms
@@ -62,6 +64,7 @@ class AppDrop:
             self._show_text("the app was not deployed: there is no leader")
         if self._push is None or leader is None or not self._push.step(now_ms):
             return
+
         push = self._push
         self._push = None
         if push.problem:

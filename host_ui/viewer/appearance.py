@@ -6,7 +6,10 @@ from PyQt6.QtWidgets import QApplication
 from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.preferences import Preferences
 
-LETTERS_MIN, LETTERS_MAX, LETTERS_STEP = 80, 200, 10  # font size, in percent
+# These font sizes are in percent of the default size.
+LETTERS_MIN = 80
+LETTERS_MAX = 200
+LETTERS_STEP = 10
 
 
 class Appearance:

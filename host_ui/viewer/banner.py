@@ -25,12 +25,16 @@ class Banner(QFrame):
         self.label.setWordWrap(True)
         self.label.setTextFormat(Qt.TextFormat.RichText)
         self.label.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Preferred)
+
         layout = QHBoxLayout(self)
-        layout.setContentsMargins(*[theme.MARGIN, theme.MARGIN if name == "guide" else 4] * 2)
+        vertical = theme.MARGIN if name == "guide" else 4
+        layout.setContentsMargins(theme.MARGIN, vertical, theme.MARGIN, vertical)
         layout.addWidget(self.label, 1)
+
         self.buttons: dict[str, QPushButton] = {}
         for text, do in (buttons or {}).items():
-            button = self.buttons[text] = QPushButton(text)
+            button = QPushButton(text)
+            self.buttons[text] = button
             button.clicked.connect(lambda _, do=do: do())
             layout.addWidget(button)
         self.hide()
@@ -46,5 +50,6 @@ class Banner(QFrame):
         self.label.setMinimumHeight(lines * self.label.fontMetrics().lineSpacing())
         if text != self.label.text():
             self.label.setText(text)
-        if self.isHidden() == bool(text):
-            self.setVisible(bool(text))
+        must_hide = not text
+        if self.isHidden() != must_hide:
+            self.setVisible(not must_hide)

@@ -51,6 +51,7 @@ class ClusterControls:
         self._menu.addAction(faults.hint)
         self._menu.aboutToShow.connect(lambda: faults.update_labels(actions.by_name))
         self._menu.aboutToHide.connect(lambda: faults.enable_shortcuts(actions.by_name))
+
         topology.switched.connect(faults.switch)
         topology.menu_wanted.connect(self._open_menu)
         if feed is not None:
@@ -82,7 +83,7 @@ class ClusterControls:
 
     def _run_nodes_at(self, speed: float) -> None:
         """Toggle the speed of simulated time between `speed` and normal."""
-        assert self._feed is not None  # else the action is disabled
+        assert self._feed is not None  # Without a feed, this action is disabled.
         simulated = self._feed.simulated
         if simulated.state is None:
             self._show_error("Only simulated nodes can be slowed down or stopped.")
@@ -91,7 +92,7 @@ class ClusterControls:
 
     def _set_time(self) -> None:
         """Give the cluster this host's time of day. The result appears among the events."""
-        assert self._feed is not None  # else the action is disabled
+        assert self._feed is not None  # Without a feed, this action is disabled.
         link = self._feed.link
         try:
             link.client.set_time(time.time(), link.now_ms())

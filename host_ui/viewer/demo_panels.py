@@ -22,19 +22,27 @@ class DemoBanner(Banner):
         self.menu = QMenu("Examples", self)
         self.choices = {}
         for name, example in EXAMPLES.items():
-            action = self.choices[name] = not_null(self.menu.addAction(example.title))
+            action = not_null(self.menu.addAction(example.title))
+            self.choices[name] = action
             action.setCheckable(True)
             action.triggered.connect(lambda _, name=name: simulated.run_example(name))
 
     @property
     def example(self) -> str | None:
         """The running example: a key of EXAMPLES, "" for another app, or None if it is unknown."""
-        return self._simulated.state and self._simulated.state.example
+        state = self._simulated.state
+        return state.example if state else None
 
     def refresh(self) -> None:
         """Mark the example that the nodes report, and show its hint."""
         for name, action in self.choices.items():
             action.setChecked(name == self.example)
-        hint = EXAMPLES[self.example].hint if self.example in EXAMPLES else OWN_APP
-        hint = "" if self.example is None else escape(hint, quote=False)
-        self.show_text(f"{ABOUT}<br><b style='color: {look.accent}'>{hint}</b>", 2)
+
+        if self.example is None:
+            hint = ""
+        elif self.example in EXAMPLES:
+            hint = EXAMPLES[self.example].hint
+        else:
+            hint = OWN_APP
+        hint = escape(hint, quote=False)
+        self.show_text(f"{ABOUT}<br><b style='color: {look.accent}'>{hint}</b>", lines=2)

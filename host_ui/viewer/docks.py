@@ -26,9 +26,10 @@ RIGHT = Qt.DockWidgetArea.RightDockWidgetArea
 # The groups on the right, from the top. One panel of each is open at a time.
 GROUPS = (("store",), ("logs", "nodes"), ("events", "plot", "frames"))
 AT_FIRST = ("store", "logs", "events")
-WIDTH, LESSON_WIDTH = 620, 740  # px: width of the panels on the right
+WIDTH = 620  # the width of the panels on the right, in px
+LESSON_WIDTH = 740  # the same width in a lesson
 BELOW = {"timeline": 200, "output": 130}  # the panels below the nodes, and their heights in px
-MOST = 0.55  # of the height on the right, for a panel that has others below it
+MOST = 0.55  # A panel that has others below it takes at most this share of the height.
 
 
 def is_seen(widget: QWidget) -> bool:
@@ -44,7 +45,8 @@ def column(*widgets: QWidget | None, stretched: QWidget | None = None) -> QWidge
     layout.setSpacing(0)
     for widget in widgets:
         if widget is not None:
-            layout.addWidget(widget, widget is stretched)
+            stretch = 1 if widget is stretched else 0
+            layout.addWidget(widget, stretch)
     if stretched is None:
         layout.addStretch(1)
     return stack
@@ -57,7 +59,7 @@ class Docks:
         window: The main window.
         panels: Maps each name in PANELS to its widget, or to None if the window lacks it.
         preferences: Where the layout is saved.
-        shows: That of a Lesson, which opens only the panels that it is about and saves nothing.
+        shows: `Lesson.shows`, or empty. A lesson opens only its own panels, and saves no layout.
     """
 
     def __init__(
@@ -68,46 +70,68 @@ class Docks:
         shows: Collection[str],
     ) -> None:
         self._window = window
-        self._preferences = Preferences() if shows else preferences
-        topics = {"store": "store", "log": "logs"}
-        self._at_first = [topics[one] for one in shows if one in topics] if shows else AT_FIRST
-        self._width = LESSON_WIDTH if shows else WIDTH
+        if shows:
+            panel_of = {"store": "store", "log": "logs"}
+            self._preferences = Preferences()
+            self._at_first = [panel_of[topic] for topic in shows if topic in panel_of]
+            self._width = LESSON_WIDTH
+        else:
+            self._preferences = preferences
+            self._at_first = AT_FIRST
+            self._width = WIDTH
+
         self._titles: dict[str, QLabel] = {}
         self.docks = {}
         self.actions = {}  # panel name -> the action that toggles it
         self.buttons = []  # the same actions as buttons
         self._fitted = set()  # panels that have already been given their preferred width
-        self._offered: dict[str, bool] = {}  # panel that is needed now -> whether it was closed
+        # For each panel that `offer` has opened, this records whether it was closed before.
+        self._offered: dict[str, bool] = {}
         self._heights = {}  # dock -> the height that it was last given
+
         window.setCorner(Qt.Corner.BottomRightCorner, RIGHT)
         window.setTabPosition(RIGHT, QTabWidget.TabPosition.North)
         for name, title, key in PANELS:
-            if panels[name] is None:
-                continue
-            dock = self.docks[name] = QDockWidget(title, window)
-            self._titles[name] = QLabel()
-            self._titles[name].setObjectName("title")
-            dock.setTitleBarWidget(self._titles[name])
-            dock.setObjectName(name)  # Qt needs it to restore the layout
-            dock.setWidget(panels[name])
-            action = self.actions[name] = QAction(title, window)
-            action.setCheckable(True)
-            action.triggered.connect(lambda _, name=name: self._switch(name))
-            action.setShortcut(key)
-            action.setToolTip(f"Show or hide the {title} panel ({key})")
-            window.addAction(action)
-            button = QToolButton()
-            button.setDefaultAction(action)
-            self.buttons.append(button)
+            panel = panels[name]
+            if panel is not None:
+                self._add_dock(name, title, panel)
+                self._add_toggle(name, title, key)
         self.reset()
+
+    def _add_dock(self, name: str, title: str, panel: QWidget) -> None:
+        title_bar = QLabel()
+        title_bar.setObjectName("title")
+        self._titles[name] = title_bar
+
+        dock = QDockWidget(title, self._window)
+        dock.setTitleBarWidget(title_bar)
+        dock.setObjectName(name)  # Qt restores the layout by object names.
+        dock.setWidget(panel)
+        self.docks[name] = dock
+
+    def _add_toggle(self, name: str, title: str, key: str) -> None:
+        """Add the action and the button that show or hide a panel."""
+        action = QAction(title, self._window)
+        action.setCheckable(True)
+        action.triggered.connect(lambda _: self._switch(name))
+        action.setShortcut(key)
+        action.setToolTip(f"Show or hide the {title} panel ({key})")
+        self._window.addAction(action)
+        self.actions[name] = action
+
+        button = QToolButton()
+        button.setDefaultAction(action)
+        self.buttons.append(button)
 
     def reset(self) -> None:
         """Restore the default layout."""
         for dock in self.docks.values():
             dock.setFloating(False)
             dock.hide()
-        for name in (name for name in BELOW if name in self.docks):
-            self._window.addDockWidget(BOTTOM, self.docks[name], Qt.Orientation.Vertical)
+
+        for name in BELOW:
+            if name in self.docks:
+                self._window.addDockWidget(BOTTOM, self.docks[name], Qt.Orientation.Vertical)
         for group in GROUPS:
             first, *others = (self.docks[name] for name in group)
             self._window.addDockWidget(RIGHT, first)
@@ -115,6 +139,7 @@ class Docks:
                 self._window.addDockWidget(RIGHT, other)
                 self._window.tabifyDockWidget(first, other)
             first.setVisible(group[0] in self._at_first)
+
         self._fitted = set()
         self._heights = {}
         self._offered = {}
@@ -144,6 +169,7 @@ class Docks:
             action.setChecked(name in seen)
             subtitle = theme.dimmed(SUBTITLES.get(name, ""))
             self._titles[name].setText(f"<big><b>{action.text()}</b></big> &nbsp;{subtitle}")
+
         resize = self._window.resizeDocks
         for name in set(seen) - self._fitted:
             if name in BELOW:
@@ -151,17 +177,20 @@ class Docks:
             elif not self._fitted:
                 resize([self.docks[name]], [self._width], Qt.Orientation.Horizontal)
         self._fitted.update(seen)
+
         docked = [self.docks[name] for name in seen if not self.docks[name].isFloating()]
         right = [dock for dock in docked if self._window.dockWidgetArea(dock) == RIGHT]
         heights = _share_height(sorted(right, key=QDockWidget.y))
-        if heights != self._heights:  # else the user may have moved a separator
+        # Applying unchanged heights again would undo the user's drag of a separator.
+        if heights != self._heights:
             self._heights = heights
             resize(heights, heights.values(), Qt.Orientation.Vertical)
 
     def show(self, name: str) -> None:
         """Open a panel in place of the others in its group."""
         self.docks[name].show()
-        not_null(self._window.layout()).activate()  # only then does Qt know the other tabs
+        # Qt knows a dock's other tabs only after the layout has been activated.
+        not_null(self._window.layout()).activate()
         for other in self._window.tabifiedDockWidgets(self.docks[name]):
             other.hide()
         self.docks[name].raise_()
@@ -194,5 +223,7 @@ def _share_height(docks: list[QDockWidget]) -> dict[QDockWidget, int]:
         panel = not_null(dock.widget())
         wanted = panel.sizeHint().height() + dock.height() - panel.height()
         wanted = total if dock is docks[-1] else min(wanted, int(MOST * total))
-        heights[dock] += max(0, min(wanted - heights[dock], total - sum(heights.values())))
+        missing = wanted - heights[dock]
+        spare = total - sum(heights.values())
+        heights[dock] += max(0, min(missing, spare))
     return heights

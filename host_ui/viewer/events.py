@@ -34,10 +34,11 @@ _Found = tuple[int, ReceivedFrame]  # an item number of the history, and its fra
 NO_PARENT = QModelIndex()
 
 
-def clock_time(wall_ms: float) -> str:
-    """Format a Unix time in ms as local time of day."""
+def clock_time(wall_ms: float, with_ms: bool = True) -> str:
+    """Format a Unix time in ms as local time of day, with or without its milliseconds."""
     seconds, ms = divmod(int(wall_ms), 1000)
-    return time.strftime("%H:%M:%S", time.localtime(seconds)) + f".{ms:03}"
+    text = time.strftime("%H:%M:%S", time.localtime(seconds))
+    return f"{text}.{ms:03}" if with_ms else text
 
 
 class _Rows(QAbstractListModel):
@@ -92,6 +93,7 @@ class FilteredList(QWidget):
         self.setAttribute(Qt.WidgetAttribute.WA_StyledBackground)
         self._names = names
         self.filter = Filter("", names)
+
         self.line = QLineEdit()
         self.line.setPlaceholderText(f"Filter, for example: {example}")
         self.line.setToolTip("You can filter by: " + ", ".join(names))
@@ -101,16 +103,19 @@ class FilteredList(QWidget):
         self.wrong = QLabel()
         self.wrong.setWordWrap(True)
         self.wrong.hide()
+
         self.model = _Rows(text, colour)
         self.view = QListView()
         self.view.setModel(self.model)
         self.view.setUniformItemSizes(True)
-        self.view.setMinimumHeight(2 * self.fontMetrics().height())  # tables get the rest first
+        # The minimum height is small, so that the tables get the space that they need first.
+        self.view.setMinimumHeight(2 * self.fontMetrics().height())
         self.view.setAccessibleName(name)
         follow_end(not_null(self.view.verticalScrollBar()))
         self.view.setHorizontalScrollBarPolicy(Qt.ScrollBarPolicy.ScrollBarAlwaysOff)
         for signal in (self.view.clicked, self.view.activated):
             signal.connect(lambda index: self.chosen.emit(self.model.rows[index.row()]))
+
         layout = QVBoxLayout(self)
         layout.setContentsMargins(theme.GAP, 0, theme.GAP, theme.GAP)
         for one in (self.line, self.wrong, self.view):
@@ -132,14 +137,17 @@ class FilteredList(QWidget):
         before = self.model.rows
         if rows == before:
             return
+
         bar = not_null(view.verticalScrollBar())
         row = view.currentIndex().row()
         above = bar.value()
         top = before[above] if above < min(bar.maximum(), len(before)) else None
         current = before[row] if 0 <= row < len(before) else None
+
         model.beginResetModel()
         model.rows = rows
         model.endResetModel()
+
         if current in rows:
             view.setCurrentIndex(model.index(rows.index(current)))
         view.scrollToBottom()
@@ -154,10 +162,14 @@ class Events(FilteredList):
         self._has_details = False
 
         def text(event: Event) -> str:
-            at = clock_time(event.at_ms + wall_ms)[: None if self._has_details else -4]
-            return f"{at}  {EVENT_SIGNS[event.kind][0]}  {event_text(model, event)}"
+            at = clock_time(event.at_ms + wall_ms, with_ms=self._has_details)
+            sign, _ = EVENT_SIGNS[event.kind]
+            return f"{at}  {sign}  {event_text(model, event)}"
 
-        colour = lambda event: EVENT_SIGNS[event.kind][1]  # noqa: E731
+        def colour(event: Event) -> str:
+            _, name = EVENT_SIGNS[event.kind]
+            return name
+
         super().__init__("events", "type:election node:4", FIELDS, text, colour)
 
     def show_details(self, on: bool) -> None:
@@ -182,23 +194,29 @@ class Frames(QSplitter):
         wall_ms = history.wall_ms
 
         def text(record: _Found) -> str:
-            return f"{clock_time(record[1].at_ms + wall_ms)}  {frames.line(record[1])}"
+            _, received = record
+            return f"{clock_time(received.at_ms + wall_ms)}  {frames.line(received)}"
 
         def colour(record: _Found) -> str:
-            return "bad" if record[1].reason else "dim" if record[1].ours else "text"
+            _, received = record
+            if received.reason:
+                return "bad"
+            return "dim" if received.ours else "text"
 
         example = "type:vote node:4 term>3"
         self.list = FilteredList("frames", example, frames.NAMES, text, colour)
         not_null(self.list.view.selectionModel()).currentChanged.connect(self._show_fields)
         self._search = frames.Search(history, self.list.filter)
+
         self.fields = QTextEdit()
         self.fields.setReadOnly(True)
         self.fields.setAccessibleName("frame fields")
         self.received = None  # the frame whose fields are shown
+
         self.addWidget(self.list)
         self.addWidget(self.fields)
-        self.setSizes([1000, 1500])  # a ratio
-        self.fields.hide()  # until a frame is selected
+        self.setSizes([1000, 1500])  # Only the ratio of these sizes matters.
+        self.fields.hide()  # The fields appear when a frame is selected.
 
     def refresh(self, number: int, seconds: float = SEARCH_S) -> None:
         """Show the frames up to history item `number`. A longer search resumes in the next call."""

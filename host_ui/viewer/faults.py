@@ -1,5 +1,6 @@
 """Fault injection: the Node menu's actions, the fault dialog and the active faults banner."""
 
+import math
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from html import escape
@@ -76,6 +77,7 @@ class FaultBanner(Banner):
         self._actions = None
         if link is not None and isinstance(player.history, Live):
             self._actions = NodeActions(player.history, link.client, simulated)
+
         self.links = QMenu("Cut its link to", self)
         self.hint = QAction(HOW_TO_ALLOW, self)  # the last line of the Node menu
         self.hint.setEnabled(False)
@@ -85,10 +87,12 @@ class FaultBanner(Banner):
         """Show the active faults."""
         if self._actions:
             self._actions.tick(now_ms)
+
         texts = []
         for fault, at_ms in active_faults(self._model, now_ms).items():
             if fault.kind in LASTING:
-                left_s = (at_ms + fault.lasts_ms - now_ms + 999) // 1000
+                left_s = math.ceil((at_ms + fault.lasts_ms - now_ms) / 1000)
+                # With the default duration, a fault's text does not mention a duration.
                 texts.append(f"{replace(fault, lasts_s=LASTS_S)}: {left_s} s left")
         if not texts and self._topology.scene.groups:
             texts = ["The network is partitioned."]
@@ -102,6 +106,7 @@ class FaultBanner(Banner):
         if self._link is not None:
             self.links.setEnabled(self._is_allowed("cut"))
             self.hint.setVisible(not self._is_allowed("cut"))
+
         model = self._model
         node = self.node
         self.links.clear()
@@ -138,14 +143,16 @@ class FaultBanner(Banner):
 
     def switch(self, node: int, on: bool) -> None:
         """Switch a simulated node on or off."""
-        self.inject(f"{'start' if on else 'kill'} {node}")
+        kind = "start" if on else "kill"
+        self.inject(f"{kind} {node}")
 
     def offered(self, name: str) -> None:
         """Apply the action `name`, a key of NodeActions.offers, to the target node."""
         if self.node is None:
             self._show_error("Select a node first: click it, or press its number.")
         elif self._actions:
-            self.inject(self._offers()[name][1])
+            _, words = self._offers()[name]
+            self.inject(words)
 
     def inject(self, words: str) -> None:
         """Inject the fault `words`, in command line syntax, and show any error in a dialog."""
@@ -156,17 +163,20 @@ class FaultBanner(Banner):
 
     def _do(self, words: str) -> None:
         """Inject a fault, after confirmation if the boards are real. Raises FaultError."""
-        fault = parse(words, self._link and self._link.client.names)
+        names = self._link.client.names if self._link else None
+        fault = parse(words, names)
         if not (self._actions and self._link and self._player.live):
             raise FaultError(IN_THE_PAST)
         if not self._is_allowed(fault.kind):
             raise FaultError(f"These boards reject faults. {HOW_TO_ALLOW}.")
+
         if not (self._is_confirmed or self._simulated):
             question = "This disturbs real boards and their apps. Continue?"
             answer = QMessageBox.question(self.window(), "Faults", question)
             self._is_confirmed = answer == QMessageBox.StandardButton.Yes
             if not self._is_confirmed:
                 return
+
         self._actions.do(fault, self._link.now_ms())
         self._link.flush()
         self.tick(self._link.now_ms())
@@ -176,8 +186,8 @@ class FaultBanner(Banner):
         nodes = self._model.node_ids()
         node = self.node or min(nodes, default=1)
         faults = examples(node, [other for other in nodes if other != node])
-        can = [fault for fault in faults if self._simulated or fault.kind not in POWER]
-        FaultDialog(self.window(), can, self._do, self._is_allowed).open()
+        possible = [fault for fault in faults if self._simulated or fault.kind not in POWER]
+        FaultDialog(self.window(), possible, self._do, self._is_allowed).open()
 
     def heal(self) -> None:
         """End all faults."""
@@ -201,16 +211,21 @@ class FaultDialog(QDialog):
         self._do = do
         self.setWindowTitle("Inject a fault")
         self.setAttribute(Qt.WidgetAttribute.WA_DeleteOnClose)
+
         self.list = QTreeWidget()
         self.list.setColumnCount(2)
         self.list.setHeaderHidden(True)
         self.list.setRootIsDecorated(False)
         self.list.setAccessibleName("faults")
-        items = [QTreeWidgetItem([str(fault), KINDS[fault.kind][0]]) for fault in faults]
-        self.list.addTopLevelItems(items)
-        for item, fault in zip(items, faults, strict=True):
+        items = []
+        for fault in faults:
+            description, _ = KINDS[fault.kind]
+            item = QTreeWidgetItem([str(fault), description])
+            self.list.addTopLevelItem(item)
             item.setDisabled(not is_allowed(fault.kind))
+            items.append(item)
         allowed = [item for item in items if not item.isDisabled()]
+
         self.line = QLineEdit()
         self.line.setAccessibleName("fault")
         self.wrong = QLabel("" if allowed == items else f"{HOW_TO_ALLOW}.")
@@ -218,12 +233,14 @@ class FaultDialog(QDialog):
         self.list.currentItemChanged.connect(lambda item: self.line.setText(item.text(0)))
         self.list.itemDoubleClicked.connect(self.accept)
         self.list.setCurrentItem(allowed[0])
+
         buttons = QDialogButtonBox()
         accept = buttons.addButton("Inject", QDialogButtonBox.ButtonRole.AcceptRole)
         not_null(accept).setObjectName("main")
         buttons.addButton(QDialogButtonBox.StandardButton.Cancel)
         buttons.accepted.connect(self.accept)
         buttons.rejected.connect(self.reject)
+
         layout = QVBoxLayout(self)
         for one in (QLabel(HELP), self.list, self.line, self.wrong, buttons):
             layout.addWidget(one)

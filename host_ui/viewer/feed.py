@@ -39,11 +39,13 @@ class Feed:
         history = self.history
         history.follow(self.link, now_ms)
         history.output.follow(self.link)
+
         for command in self.link.client.finished():
             # A committed write has its event already, from the leader's log.
             is_logged = command.state == DONE and not command.is_admin_request
             if is_news(command) and not is_logged:
                 history.note(now_ms, command.node, f"{command.words}: {command.text}")
+
         # The history only covers ten minutes, so the evidence for an alarm is saved at once.
         if history.model.alarms and not self._is_alarm_saved:
             self._is_alarm_saved = True

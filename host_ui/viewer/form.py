@@ -46,7 +46,7 @@ WHAT = {
 class Form(QWidget):
     """A form that sends writes through `link` and reads their progress from `model`."""
 
-    escaped = pyqtSignal()  # the user wants to leave the form
+    escaped = pyqtSignal()  # The user has pressed Escape to leave the form.
 
     def __init__(self, link: Link, model: Model) -> None:
         super().__init__()
@@ -54,10 +54,12 @@ class Form(QWidget):
         self._model = model
         self.command = None  # the most recent write
         self._shown = None
+
         self.what = QComboBox()
         self.what.addItems(WHAT)
         self.what.setAccessibleName("change")
         self.what.currentTextChanged.connect(self._choose)
+
         self.key = self._field("key", "goal", "An integer, or a name of at most 32 bytes.")
         tip = "If the current value differs, nothing changes. To expect no value, type: nothing"
         self.expected = self._field("if it is", "20", tip)
@@ -65,6 +67,7 @@ class Form(QWidget):
         self.value = self._field("value", "21", tip)
         tip = "The node that forwards the write to the leader. Leave it empty for any node."
         self.node = self._field("node", "any", tip)
+
         self.button = QPushButton("Change")
         self.button.setObjectName("main")
         self.button.setAutoDefault(True)
@@ -72,10 +75,12 @@ class Form(QWidget):
         self.again = QPushButton("Try again")
         self.again.setToolTip("Retry through another node. The write is applied at most once.")
         self.again.clicked.connect(lambda: self._do(self._ask_again))
+
         self.result = QLabel()
         self.result.setWordWrap(True)
         self.result.setAlignment(Qt.AlignmentFlag.AlignTop)
         self.result.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Preferred)
+
         self._lay_out()
         self._choose(SET)
         self.clear()
@@ -94,14 +99,17 @@ class Form(QWidget):
         grid.setContentsMargins(theme.MARGIN, theme.GAP, theme.MARGIN, theme.GAP)
         grid.setHorizontalSpacing(theme.GAP)
         grid.setVerticalSpacing(2)
+
         self._labels = {}
         fields = (self.what, self.key, self.expected, self.value, self.node)
         for column, field in enumerate(fields):
-            label = self._labels[field] = QLabel(field.accessibleName())
+            label = QLabel(field.accessibleName())
+            self._labels[field] = label
             label.setObjectName("dim")
             label.setBuddy(field)
             grid.addWidget(label, 0, column)
             grid.addWidget(field, 1, column)
+
         grid.addWidget(self.button, 1, len(fields))
         grid.addWidget(self.again, 2, len(fields))
         grid.addWidget(self.result, 2, 0, 1, len(fields))
@@ -146,21 +154,30 @@ class Form(QWidget):
             do()
         except ValueError as error:
             self.command = None
-            text = str(error)
-            fields = {"node": self.node, "key": self.key, "expected": self.expected}
-            named = [f for name, f in fields.items() if text.removeprefix("a ").startswith(name)]
-            self._mark(named[0] if named else self.value)
-            self._show_text("✕  " + text, "bad")
+            self._mark(self._field_named_in(str(error)))
+            self._show_text(f"✕  {error}", "bad")
         self.refresh()
+
+    def _field_named_in(self, error: str) -> QLineEdit:
+        """Return the field whose name begins the message `error`, or else the value field."""
+        fields = {"node": self.node, "key": self.key, "expected": self.expected}
+        for name, field in fields.items():
+            if error.removeprefix("a ").startswith(name):
+                return field
+        return self.value
 
     def _submit(self) -> None:
         what = self.what.currentText()
         node = self._node()
         key = read_key(_given(self.key, "key"))
-        texts = [_given(self.expected, "expected value")] if what == CAS else []
-        texts += [_given(self.value, "value")] if what != DELETE else []
-        what = "cas" if what == CAS else what
-        self.command = write(self._link, self._model, what, key, *texts, node=node)
+        texts = []
+        if what == CAS:
+            texts.append(_given(self.expected, "expected value"))
+        if what != DELETE:
+            texts.append(_given(self.value, "value"))
+
+        operation = "cas" if what == CAS else what
+        self.command = write(self._link, self._model, operation, key, *texts, node=node)
         self._link.flush()
 
     def _node(self) -> int | None:
@@ -170,30 +187,36 @@ class Form(QWidget):
             return None
         node = read_node(text, self._link.client.names)
         if node not in self._model.nodes:
-            known = ", ".join(map(str, self._model.node_ids()))
-            raise ValueError(f"node {node} is unknown" + (known and f"; known nodes: {known}"))
+            problem = f"node {node} is unknown"
+            if self._model.nodes:
+                problem += "; known nodes: " + ", ".join(map(str, self._model.node_ids()))
+            raise ValueError(problem)
         return node
 
     def _ask_again(self) -> None:
         """Retry through any node. The write keeps its number, so it is applied at most once."""
-        assert self.command is not None  # else the button is hidden
+        assert self.command is not None  # Without a command, the button is hidden.
         self._link.client.retry(self.command, None, self._link.now_ms())
         self._link.flush()
 
     def refresh(self) -> None:
         """Show the state of the most recent write."""
-        letters = self.fontMetrics()  # the user may have changed the font size
+        # The sizes are set each time, because the user may have changed the font size.
+        letters = self.fontMetrics()
         for field in (self.key, self.expected, self.value, self.node):
             field.setMinimumWidth(letters.horizontalAdvance("leader") + 24)
         self.result.setMinimumHeight(3 * letters.height())
+
         command = self.command
         self.again.setVisible(command is not None and command.state == requests.STATE_INDETERMINATE)
         if command is None:
             return
         text = f"{SIGNS.get(command.state, '→')}  {command.words}: {command.text}"
         if command.state != requests.STATE_REJECTED:
-            reached = steps(command, self._model)
-            text += "\n" + "   ".join(f"{'●' if done else '○'} {step}" for step, done in reached)
+            stages = [
+                f"● {step}" if done else f"○ {step}" for step, done in steps(command, self._model)
+            ]
+            text += "\n" + "   ".join(stages)
         self._show_text(text, COLOURS.get(command.state, "text"))
 
     def _mark(self, wrong: QLineEdit | None) -> None:
@@ -207,11 +230,12 @@ class Form(QWidget):
             wrong.selectAll()
 
     def _show_text(self, text: str, colour: str) -> None:
-        shown = text, getattr(look, colour)
+        rgb = getattr(look, colour)
+        shown = text, rgb
         if shown != self._shown:
             self._shown = shown
             self.result.setText(theme.plain(text))
-            self.result.setStyleSheet(f"color: {shown[1]};")
+            self.result.setStyleSheet(f"color: {rgb};")
 
 
 def _given(field: QLineEdit, name: str) -> str:

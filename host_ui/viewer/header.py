@@ -30,15 +30,21 @@ class Header(QFrame):
         self.label.setObjectName("big")
         self.label.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Preferred)
         self.via = QLabel()
+
         self.buttons = {}
-        for menu in (menu for menu in menus if not menu.isEmpty()):
-            self.buttons[menu.title()] = QPushButton(menu.title() + " ▾")
-            self.buttons[menu.title()].setMenu(menu)
-        button = self.buttons["Details"] = QPushButton("Details")
+        for menu in menus:
+            if not menu.isEmpty():
+                button = QPushButton(f"{menu.title()} ▾")
+                button.setMenu(menu)
+                self.buttons[menu.title()] = button
+
+        button = QPushButton("Details")
+        self.buttons["Details"] = button
         button.setToolTip("Show or hide the menus, the other panels, and all frames and events (D)")
         button.setCheckable(True)
         button.clicked.connect(details.setChecked)
         details.toggled.connect(button.setChecked)
+
         row = QHBoxLayout(self)
         row.setContentsMargins(theme.MARGIN, theme.GAP, theme.MARGIN, theme.GAP)
         row.addWidget(self.label, 1)
@@ -55,9 +61,13 @@ class Header(QFrame):
             via: The board through which the cluster is watched, or "".
         """
         self.via.setText(theme.dimmed(escape(f"through {via}")) if via else "")
-        pace = {1.0: "", 0.0: " · time is stopped"}.get(speed, " · slow motion")
-        summary = theme.dimmed(escape(scene.summary) + pace)
-        self.label.setText(f"<b>{escape(scene.headline)}</b> &nbsp; {summary}")
+
+        summary = escape(scene.summary)
+        if speed == 0:
+            summary += " · time is stopped"
+        elif speed != 1:
+            summary += " · slow motion"
+        self.label.setText(f"<b>{escape(scene.headline)}</b> &nbsp; {theme.dimmed(summary)}")
 
 
 def details_bar(menus: Iterable[QMenu], buttons: Iterable[QWidget]) -> QFrame:

@@ -38,6 +38,7 @@ class InvariantBanner(Banner):
         if checker.broken:
             text = f"✘ violated: {', '.join(checker.broken)}"
         self.summary.setText(text)
+
         new = min(checker.alarm_count - self._seen, len(checker.alarms))
         # The first alarm is usually the cause of the others.
         self._alarm = checker.alarms[-new] if new > 0 else None
@@ -54,7 +55,7 @@ class InvariantBanner(Banner):
         return "<br>".join(lines)
 
     def _go(self) -> None:
-        assert self._alarm is not None  # else the banner is hidden
+        assert self._alarm is not None  # Without an alarm, the banner is hidden.
         self._player.hold_at(self._alarm.at_ms)
 
     def _close(self) -> None:
@@ -67,10 +68,8 @@ class InvariantBanner(Banner):
         rows = ""
         holds = "✔" if checker.frames else "–"
         for name, invariant in PROPERTIES.items():
-            sign, text = (
-                "✘" if name in checker.broken else holds,
-                checker.broken.get(name, invariant),
-            )
+            sign = "✘" if name in checker.broken else holds
+            text = checker.broken.get(name, invariant)
             rows += f"<tr><td>{sign}</td><td><b>{name}</b>&nbsp;</td><td>{escape(text)}</td></tr>"
         received = f"This host has checked {checker.frames} frames, and missed {checker.missed}."
         return f"<table cellpadding='2'>{rows}</table><p>{received}</p>"

@@ -1,5 +1,6 @@
 """Action definitions, from which the menus, the shortcuts and the help sheet are built."""
 
+import math
 from collections.abc import Callable, Container, Iterable, Iterator
 from dataclasses import dataclass
 
@@ -60,7 +61,8 @@ def _sheet(rows: Iterable[Row], panels: Container[str]) -> Iterator[tuple[str, s
 def help_text(rows: Iterable[Row], panels: Container[str]) -> str:
     """Return the help sheet as HTML, for a window that has these `panels`."""
     cells = [f"<td><b>{keys}</b> </td><td>{does} </td>" for keys, does in _sheet(rows, panels)]
-    half = -(-len(cells) // 2)  # two columns, for small screens
+    # The sheet has two columns, so that it fits on a small screen.
+    half = math.ceil(len(cells) / 2)
     lines = "".join(f"<tr>{''.join(cells[at::half])}</tr>" for at in range(half))
     # Keep the message box from breaking lines.
     lines = lines.replace(" ", "&nbsp;").replace("++", "+&#8288;+")

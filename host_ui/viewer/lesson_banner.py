@@ -34,7 +34,7 @@ class LessonBanner(Banner):
         self._step = None  # the step that was shown last
 
     def _open_next(self, teach: Callable[[str], None]) -> None:
-        assert self.lesson.following is not None  # else the button is hidden
+        assert self.lesson.following is not None  # In the last lesson, the button is hidden.
         teach(self.lesson.following)
         not_null(self.window()).close()
 
@@ -42,6 +42,7 @@ class LessonBanner(Banner):
         """Update the text and the buttons for the displayed time."""
         lesson = self.lesson
         lesson.hold()
+
         back, yes, no, resume, following = self.buttons.values()
         back.setEnabled(lesson.can_go_back)
         for one in (yes, no):
@@ -49,11 +50,15 @@ class LessonBanner(Banner):
         resume.setVisible(not lesson.asks and not lesson.is_over)
         resume.setEnabled(lesson.can_continue)
         following.setVisible(lesson.is_over and lesson.following is not None)
+
         position = theme.dimmed(lesson.position)
         verdict, rest = (escape(text, quote=False) for text in lesson.text)
         verdict = f"<b>{verdict}</b>" if verdict else ""
         title = escape(lesson.title, quote=False)
-        self.show_text(f"<b>{title}</b> &nbsp; {position}<br>{verdict}{rest}", 4)
-        if lesson.step not in (None, self._step):  # so that the user can go on by keyboard
-            (yes if lesson.asks else resume).setFocus()
+        self.show_text(f"<b>{title}</b> &nbsp; {position}<br>{verdict}{rest}", lines=4)
+
+        # At each new step, a button gets the focus, so that the user can go on by keyboard.
+        if lesson.step not in (None, self._step):
+            button = yes if lesson.asks else resume
+            button.setFocus()
         self._step = lesson.step

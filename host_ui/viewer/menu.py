@@ -24,10 +24,14 @@ class Menu(QMenu):
         held = event.modifiers() & ~Qt.KeyboardModifier.KeypadModifier
         if key in MOVE or (key == Qt.Key.Key_Space and self.activeAction()):
             return None
+
         pressed = [QKeySequence(QKeyCombination(held, key))]
         # Many keyboard layouts need Shift for symbols such as "?".
         if key < Qt.Key.Key_AsciiTilde and not chr(key).isalnum():
             held &= ~Qt.KeyboardModifier.ShiftModifier
             pressed.append(QKeySequence(QKeyCombination(held, key)))
-        actions = [action for action in self.actions() if action.isEnabled()]
-        return next((a for a in actions if any(one in a.shortcuts() for one in pressed)), None)
+
+        for action in self.actions():
+            if action.isEnabled() and any(keys in action.shortcuts() for keys in pressed):
+                return action
+        return None

@@ -18,7 +18,8 @@ from raftnow.host_ui.model.style import ARROW, FRAME_SIGNS
 from raftnow.host_ui.viewer import theme
 from raftnow.raft.message import FIRST_CLIENT_ID
 
-MARKS_MAX = 600  # beyond this, the oldest marks are dropped
+MARKS_MAX = 600  # If there are more marks, the oldest are dropped.
+BROADCAST_SHARE = 0.85  # The mark of a broadcast travels only this share of the way.
 STANDS_AT = 0.5  # position along the path, 0 to 1, if animation is off
 REACH = 4.5  # px: radius of a mark
 FADING = 0.25  # final fraction of the path, over which a mark fades
@@ -41,7 +42,15 @@ class Flight(NamedTuple):
     mark: Mark
     position: QPointF
     opacity: float  # 0 to 1
-    direction: QPointF  # of length 1
+    direction: QPointF  # a unit vector
+
+
+class _Departure(NamedTuple):
+    """A mark that leaves for the node `target` at `leaves_ms`."""
+
+    mark: Mark
+    target: int
+    leaves_ms: int
 
 
 def paint_arrow(painter: QPainter, flight: Flight, reach: float) -> None:
@@ -57,11 +66,11 @@ class MovingMarks:
     """The marks that are currently in flight. Each takes `lasts_ms` of the displayed time."""
 
     def __init__(self, lasts_ms: int = HOP_MS) -> None:
-        self._marks = deque(maxlen=MARKS_MAX)  # (Mark, receiver, when it leaves in ms)
+        self._marks: deque[_Departure] = deque(maxlen=MARKS_MAX)
         self._journeys = Journeys()
         self._lasts_ms = lasts_ms
-        self.motion = True  # False: animation is off
-        self.beats = True  # False: show only writes and elections, hop by hop
+        self.motion = True  # False if animation is off
+        self.beats = True  # False to hide heartbeats, and show writes and elections hop by hop
 
     def clear(self) -> None:
         """Remove all marks."""
@@ -75,7 +84,9 @@ class MovingMarks:
             if delay_ms is not None:
                 leaves_ms = mark.at_ms + delay_ms
                 targets = receivers(mark.src) if mark.dst is None else (mark.dst,)
-                self._marks.extend((mark, node, leaves_ms) for node in targets if node != mark.src)
+                for node in targets:
+                    if node != mark.src:
+                        self._marks.append(_Departure(mark, node, leaves_ms))
 
     def at(self, now_ms: float, boxes: dict[int, QRectF], reach: float = REACH) -> Iterator[Flight]:
         """Yield each mark that is in flight between the boxes.
@@ -85,21 +96,27 @@ class MovingMarks:
             boxes: Maps each node id to its card. FIRST_CLIENT_ID stands for all clients.
             reach: The radius of a mark in px. A mark passes behind the boxes in its way.
         """
-        while self._marks and now_ms - self._marks[0][2] >= self._lasts_ms:
+        while self._marks and now_ms - self._marks[0].leaves_ms >= self._lasts_ms:
             self._marks.popleft()
+
         for mark, target, leaves_ms in self._marks:
-            one, other = (boxes.get(min(node, FIRST_CLIENT_ID)) for node in (mark.src, target))
+            sender = boxes.get(min(mark.src, FIRST_CLIENT_ID))
+            receiver = boxes.get(min(target, FIRST_CLIENT_ID))
             done = (now_ms - leaves_ms) / self._lasts_ms
-            if one is None or other is None or not 0 <= done < 1:
+            if sender is None or receiver is None or not 0 <= done < 1:
                 continue
-            way = other.center() - one.center()
-            start = _share_inside(one, way, reach)
-            end = 1 - _share_inside(other, way, reach)
-            flown = (done if self.motion else STANDS_AT) * (1 if mark.dst is not None else 0.85)
+
+            way = receiver.center() - sender.center()
+            start = _share_inside(sender, way, reach)
+            end = 1 - _share_inside(receiver, way, reach)
+            flown = done if self.motion else STANDS_AT
+            if mark.dst is None:
+                flown *= BROADCAST_SHARE
+
             direction = way / max(1, math.hypot(way.x(), way.y()))
             # Offset sideways, so that marks in opposite directions do not overlap.
             beside = QPointF(-direction.y(), direction.x()) * reach
-            point = one.center() + way * (start + flown * (end - start)) + beside
+            point = sender.center() + way * (start + flown * (end - start)) + beside
             if not any(box.contains(point) for box in boxes.values()):
                 opacity = min(1.0, (1 - done) / FADING) if self.motion else 1.0
                 yield Flight(mark, point, opacity, direction)

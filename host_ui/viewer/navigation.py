@@ -50,6 +50,7 @@ class Navigation:
         write = Row("write", VIEW, "&Change the store", "W", self._to_form)
         actions.add([write], is_enabled=panels.form is not None)
         actions.add_digits(self.select)
+
         topology.picked.connect(self.select)
         topology.mark_picked.connect(self._to_frame)
         panels.nodes.chosen.connect(lambda _, column: self.select(player.model.node_ids()[column]))
@@ -88,7 +89,8 @@ class Navigation:
             self._show_error(IN_THE_PAST)
         elif form is not None:
             self._is_form_wanted = True
-            self.refresh_form()  # keys may arrive before the next refresh
+            # Show the form at once, because the user may type before the next refresh.
+            self.refresh_form()
             self._docks.show("store")
             field = form.value if form.key.text() else form.key
             field.setFocus()
@@ -97,9 +99,11 @@ class Navigation:
         model = self._player.model
         node = model.nodes[model.node_ids()[column]]
         self.select(node.node_id)
+
         form = self._panels.form if self._player.live else None
         if row >= 0 and form is not None:
             self._to_form()
+
         keys = model.keys()
         if 0 <= row < len(keys):
             self._panels.plot.choose(keys[row])

@@ -14,7 +14,8 @@ class Output(QPlainTextEdit):
         self._shown = 0
         self._clears = 0
         self.setReadOnly(True)
-        self.setMinimumHeight(40)  # tables get their height first
+        # The minimum height is small, so that the tables get the space that they need first.
+        self.setMinimumHeight(40)
         self.setMaximumBlockCount(LINES_MAX)
         self.setAccessibleName("output of the apps")
         self.setPlaceholderText("Nothing has been printed yet.")

@@ -29,7 +29,7 @@ class Panels:
         player: Provides the model at the displayed time.
         feed: The live cluster, or None for a replay, which has no `offer`, `form` and `output`.
         actions: The window's actions by name, for the buttons of the timeline.
-        shows: That of a Lesson; empty for anything else.
+        shows: `Lesson.shows` in a lesson, otherwise empty.
     """
 
     def __init__(
@@ -50,7 +50,8 @@ class Panels:
         self.output = Output(feed.history.output) if feed else None
         self._store_with_form = column(self.store, self.offer, self.form)
         for panel in (self.store, self.logs, self.events.view):
-            panel.setProperty("large", True)  # see the style sheet
+            # The style sheet gives a larger font to widgets with this property.
+            panel.setProperty("large", True)
 
     def by_name(self) -> dict[str, QWidget | None]:
         """Return the widget for each name in PANELS."""
@@ -63,6 +64,7 @@ class Panels:
         model = player.model
         if self.offer is not None:
             self.offer.refresh(model, player.live)
+
         heads = node_heads(model, is_narrow=True)
         if is_seen(self.store):
             self.store.show_lines(heads, store_table(model, player.at_ms))

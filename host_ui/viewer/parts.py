@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from math import isqrt
+from typing import NamedTuple
 
 from PyQt6.QtCore import QPointF, QRectF, QSizeF, Qt
 from PyQt6.QtGui import QColor, QFontMetricsF, QImage, QPainter, QPen
@@ -13,9 +14,9 @@ from raftnow.host_ui.viewer.theme import look
 HIGH = 28
 GAP = 12
 LIGHT = 14  # px between adjacent LEDs of a strip
-LIGHTS_MAX = 12  # further LEDs are not drawn
+LIGHTS_MAX = 12  # Further LEDs of a strip are not drawn.
 SLIDER = 64
-ROW_MAX = 8  # parts; more in one row would be too small to operate
+ROW_MAX = 8  # With more parts in one row, they would be too small to operate.
 DISPLAY_WIDTH = 128
 BEZEL = 3
 TOUCHED = ("button", *RANGES)
@@ -29,6 +30,14 @@ WORDS = {
 }
 
 
+class _Area(NamedTuple):
+    """The `box` on screen in which the mouse hits a `part` of `node`."""
+
+    box: QRectF
+    node: int
+    part: dict
+
+
 class Parts:
     """Paints peripherals and handles mouse input on them.
 
@@ -38,9 +47,9 @@ class Parts:
 
     def __init__(self, touch: Callable[[int, int, float], object]) -> None:
         self._touch = touch
-        self._areas: list[tuple[QRectF, int, dict]] = []  # hit areas: (box, node id, part)
-        self._held: tuple[QRectF, int, dict] | None = None  # the part that the mouse is holding
-        self._caption_px = 0.0  # a click on the caption below a part counts too
+        self._areas: list[_Area] = []
+        self._held: _Area | None = None  # the part that the mouse is holding
+        self._caption_px = 0.0  # the height of a caption, which is clickable like its part
         self._stays = False  # whether the button stays latched after the click
 
     def begin(self) -> None:
@@ -60,7 +69,7 @@ class Parts:
                 painter.setPen(QColor(look.dim))
                 below = QRectF(left - 1, box.bottom() + 1, wide + 2, measure.height())
                 painter.drawText(below, Qt.AlignmentFlag.AlignCenter, _caption(part))
-                self._areas.append((painter.transform().mapRect(box), seen.node_id, part))
+                self._areas.append(_Area(painter.transform().mapRect(box), seen.node_id, part))
                 left += wide + GAP
             top = top + QPointF(0, size_of(row, measure).height())
 
@@ -70,9 +79,12 @@ class Parts:
     def _paint_lights(self, painter: QPainter, box: QRectF, part: dict) -> None:
         for number, colour in enumerate(part["colours"][:LIGHTS_MAX]):
             red, green, blue, *white = colour
-            parts = [min(255, one + sum(white)) for one in (red, green, blue)]
-            brightest = max(parts)
-            pure = QColor(*(255 * one // brightest for one in parts)) if brightest else QColor()
+            channels = [min(255, level + sum(white)) for level in (red, green, blue)]
+            brightest = max(channels)
+            pure = QColor()
+            if brightest:
+                pure = QColor(*(255 * level // brightest for level in channels))
+
             middle = QPointF(box.left() + LIGHT * (number + 0.5), box.center().y())
             # Brightness perception is nonlinear: a tenth of the power still looks bright.
             _shine(painter, middle, LIGHT / 2 - 2, pure, (brightest / 255) ** 0.5)
@@ -82,13 +94,14 @@ class Parts:
         size = DISPLAY_WIDTH, len(part["rows"])
         image = QImage(bits, *size, DISPLAY_WIDTH // 8, QImage.Format.Format_Mono)
         image.setColorTable([QColor("black").rgb(), QColor("white").rgb()])
+
         painter.setPen(QPen(QColor(look.dim), 1.4))
         painter.setBrush(QColor("black"))
         painter.drawRoundedRect(box, BEZEL, BEZEL)
+
         # Scaling down without smoothing would drop whole rows of pixels.
-        painter.setRenderHint(
-            painter.RenderHint.SmoothPixmapTransform, painter.transform().m11() < 1
-        )
+        is_scaled_down = painter.transform().m11() < 1
+        painter.setRenderHint(painter.RenderHint.SmoothPixmapTransform, is_scaled_down)
         painter.drawImage(box.adjusted(BEZEL, BEZEL, -BEZEL, -BEZEL), image)
 
     def _paint_button(self, painter: QPainter, box: QRectF, part: dict) -> None:
@@ -97,7 +110,9 @@ class Parts:
         painter.drawRoundedRect(box, 6, 6)
         painter.setPen(Qt.PenStyle.NoPen)
         painter.setBrush(QColor(look.accent))
-        painter.drawEllipse(box.center(), *((HIGH / 2 - (8 if part["value"] else 5),) * 2))
+        inset = 8 if part["value"] else 5  # A pressed button looks smaller.
+        radius = HIGH / 2 - inset
+        painter.drawEllipse(box.center(), radius, radius)
 
     def _paint_slider(self, painter: QPainter, box: QRectF, part: dict) -> None:
         least, most = range_of(part) or (0, 1)
@@ -113,9 +128,9 @@ class Parts:
 
     # Mouse.
 
-    def _at(self, point: QPointF) -> tuple[QRectF, int, dict] | None:
+    def _at(self, point: QPointF) -> _Area | None:
         for area in self._areas:
-            if area[0].adjusted(-4, -4, 4, self._caption_px).contains(point):
+            if area.box.adjusted(-4, -4, 4, self._caption_px).contains(point):
                 return area
         return None
 
@@ -126,7 +141,7 @@ class Parts:
             Whether there is a button or slider at `point`.
         """
         self._held = self._at(point)
-        if self._held is None or self._held[2]["kind"] not in TOUCHED:
+        if self._held is None or self._held.part["kind"] not in TOUCHED:
             self._held = None
             return False
         _, node, part = self._held
@@ -151,8 +166,8 @@ class Parts:
 
     def release(self) -> None:
         """Handle a mouse release."""
-        if self._held is not None and self._held[2]["kind"] == "button" and not self._stays:
-            self._touch(self._held[1], self._held[2]["pin"], 0)
+        if self._held is not None and self._held.part["kind"] == "button" and not self._stays:
+            self._touch(self._held.node, self._held.part["pin"], 0)
         self._held = None
 
     def words(self, point: QPointF) -> str:
@@ -160,7 +175,7 @@ class Parts:
         area = self._at(point)
         if area is None:
             return ""
-        part = area[2]
+        part = area.part
         if part["pin"] < 0:
             return "part of your own hardware\n" + ("drag it" if range_of(part) else "click it")
         return f"pin {part['pin']}: {WORDS[part['kind']]}"
@@ -168,9 +183,13 @@ class Parts:
 
 def size_of(parts: list[dict], measure: QFontMetricsF) -> QSizeF:
     """Return the size in px of the rows of `parts`, with their captions."""
-    widths = [sum(_full_width(part, measure) + GAP for part in row) - GAP for row in _rows(parts)]
-    high = sum(max(map(_height, row)) + measure.height() + 4 for row in _rows(parts))
-    return QSizeF(max(widths, default=0), high)
+    wide = 0.0
+    high = 0.0
+    for row in _rows(parts):
+        row_width = sum(_full_width(part, measure) + GAP for part in row) - GAP
+        wide = max(wide, row_width)
+        high += max(map(_height, row)) + measure.height() + 4
+    return QSizeF(wide, high)
 
 
 def _caption(part: dict) -> str:
@@ -183,11 +202,15 @@ def _full_width(part: dict, measure: QFontMetricsF) -> float:
 
 def _rows(parts: list[dict]) -> list[list[dict]]:
     """Split `parts` into rows. If the user's own controls need several, they form a keypad."""
-    groups = [(parts, ROW_MAX)]
     own = [part for part in parts if part["pin"] < 0]
-    if len(own) > ROW_MAX:
-        groups = [([part for part in parts if part not in own], ROW_MAX), (own, isqrt(len(own)))]
-    return [group[at : at + size] for group, size in groups for at in range(0, len(group), size)]
+    if len(own) <= ROW_MAX:
+        return _split(parts, ROW_MAX)
+    on_pins = [part for part in parts if part not in own]
+    return _split(on_pins, ROW_MAX) + _split(own, isqrt(len(own)))
+
+
+def _split(parts: list[dict], size: int) -> list[list[dict]]:
+    return [parts[at : at + size] for at in range(0, len(parts), size)]
 
 
 def _height(part: dict) -> int:
@@ -210,6 +233,7 @@ def _shine(painter: QPainter, middle: QPointF, reach: float, colour: QColor, lev
         painter.setPen(Qt.PenStyle.NoPen)
         painter.setBrush(glow)
         painter.drawEllipse(middle, 1.5 * reach, 1.5 * reach)
+
     painter.setPen(QPen(QColor(look.text if level > 0 else look.dim), 1.4))
     painter.setBrush(QColor(look.window))
     painter.drawEllipse(middle, reach, reach)

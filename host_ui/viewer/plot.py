@@ -31,7 +31,8 @@ class Curve(TimeChart):
 
     def refresh(self) -> None:
         """Make space for the labels of the values, and repaint."""
-        widths = map(self.fontMetrics().horizontalAdvance, map(format_text, _limits(self.steps())))
+        labels = [format_text(value) for value in _limits(self.steps())]
+        widths = [self.fontMetrics().horizontalAdvance(label) for label in labels]
         self._left = max(widths, default=0) + 2 * theme.GAP
         self.update()
 
@@ -55,11 +56,15 @@ class Curve(TimeChart):
             painter.setPen(QColor(look.dim))
             box = QRectF(0, y - high / 2, self._left - theme.GAP, high)
             painter.drawText(box, Qt.AlignmentFlag.AlignRight, format_text(value))
+
         path = QPainterPath()
         before_ms = None
         for start_ms, end_ms, value in steps:
             start = QPointF(self.x_of(start_ms), y_of(value))
-            path.lineTo(start) if start_ms == before_ms else path.moveTo(start)
+            if start_ms == before_ms:
+                path.lineTo(start)
+            else:
+                path.moveTo(start)  # The curve has a gap where the key had no number.
             path.lineTo(self.x_of(end_ms), start.y())
             before_ms = end_ms
         painter.strokePath(path, QPen(QColor(look.accent), 2))
@@ -102,9 +107,14 @@ class PlotPanel(QWidget):
             self._keys = keys
             self.choice.clear()
             self.choice.addItems(shortened(printable(str(key))) for key in keys)
+
         if self.curve.key not in keys:
-            self.curve.key = max(keys, key=lambda key: self._points[key][-1][0], default=None)
+            self.curve.key = max(keys, key=self._changed_ms, default=None)
         if self.curve.key is not None:
             self.choice.setCurrentIndex(keys.index(self.curve.key))
         self.choice.setVisible(bool(keys))
         self.curve.refresh()
+
+    def _changed_ms(self, key: Key) -> int:
+        at_ms, _ = self._points[key][-1]
+        return at_ms

@@ -22,8 +22,8 @@ class Preferences:
         """Return the value of `name`, or `default` if it is missing or of another type."""
         try:
             value = json.loads(self._settings.value(name)) if self._settings else default
-        except (TypeError, ValueError, RecursionError):  # missing, or the file is corrupt
-            return default
+        except (TypeError, ValueError, RecursionError):
+            return default  # The value is missing, or the file is corrupt.
         return value if type(value) is type(default) else default
 
     def put(self, name: str, value: Any) -> None:

@@ -24,8 +24,12 @@ def follow_end(bar: QScrollBar) -> None:
         nonlocal is_following
         is_following = bar.sliderPosition() >= bar.maximum()
 
+    def range_changed(_start: int, end: int) -> None:
+        if is_following:
+            bar.setValue(end)
+
     bar.actionTriggered.connect(scrolled)
-    bar.rangeChanged.connect(lambda _, end: is_following and bar.setValue(end))
+    bar.rangeChanged.connect(range_changed)
 
 
 def application() -> QApplication:

@@ -13,12 +13,14 @@ FILTER = f"Recording (*{SUFFIX})"
 
 def ask_to_open(parent: QWidget) -> str:
     """Let the user choose a recording, and return its path, or "" if the user cancels."""
-    return QFileDialog.getOpenFileName(parent, "Open recording", "", FILTER)[0]
+    path, _ = QFileDialog.getOpenFileName(parent, "Open recording", "", FILTER)
+    return path
 
 
 def ask_to_save(parent: QWidget, history: History) -> None:
     """Let the user choose a new file, and save `history` in it. Raises RecordingError."""
-    never = QFileDialog.Option.DontConfirmOverwrite  # we never overwrite a file
+    # The dialog must not offer to overwrite a file, because RecordingWriter never does.
+    never = QFileDialog.Option.DontConfirmOverwrite
     path, _ = QFileDialog.getSaveFileName(parent, "Save recording", "", FILTER, options=never)
     if path:
         RecordingWriter(path.removesuffix(SUFFIX) + SUFFIX, history.written()).close()

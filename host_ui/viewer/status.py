@@ -1,6 +1,7 @@
 """Diagnosis of connection problems and app failures. Independent of Qt."""
 
 from collections import deque
+from typing import NamedTuple
 
 from raftnow.host_ui.client.app_status import app_error_texts
 from raftnow.host_ui.client.link import Link
@@ -8,7 +9,22 @@ from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.host_ui.model.model import Model
 from raftnow.raft.wire import VERSION
 
-LOSS_S, LOSS_MAX = 5, 0.2  # warn if more than this fraction of frames is lost in LOSS_S seconds
+# The user is warned if more than the fraction LOSS_MAX of the frames is lost in LOSS_S seconds.
+LOSS_S = 5
+LOSS_MAX = 0.2
+
+
+class _Counts(NamedTuple):
+    """The counters that tell where frames are lost."""
+
+    sent: int = 0  # frames that the nodes have sent
+    missed: int = 0  # frames of the nodes that this host did not receive
+    rejected: int = 0  # datagrams of this host that the collector rejected
+    dropped: int = 0  # frames for which the USB link had no room
+    lost_datagrams: int = 0  # datagrams from the collector that did not arrive
+
+    def since(self, earlier: "_Counts") -> "_Counts":
+        return _Counts(*(now - then for now, then in zip(self, earlier, strict=True)))
 
 
 class StatusMonitor:
@@ -17,59 +33,66 @@ class StatusMonitor:
     def __init__(self, link: Link, simulated: SimulationControl | None = None) -> None:
         self._link = link
         self._simulated = simulated
-        # One sample per second: (frames sent, missed, rejected, dropped; datagrams lost).
-        self._counts = deque([(0, 0, 0, 0, 0)], maxlen=1 + LOSS_S)
+        self._counts = deque([_Counts()], maxlen=1 + LOSS_S)  # one sample per second
         self._due_ms = 0
         self._app_error = ""  # an app error that a node has reported
 
     def tick(self, model: Model, now_ms: int) -> None:
         """Sample the counters, once per second."""
-        if now_ms >= self._due_ms:
-            self._due_ms = now_ms + 1000
-            nodes = model.nodes.values()
-            client = self._link.client
-            missed = sum(node.missed for node in nodes)
-            sent = missed + sum(node.frames for node in nodes)
-            subscription = client.subscription
-            self._counts.append(
-                (sent, missed, subscription.rejected, subscription.dropped, subscription.lost)
-            )
-            errors = {node.node_id: node.app_error for node in nodes}
-            failed = min(app_error_texts(errors, client.names), default="")
-            is_named = any(name and failed.startswith(name) for name in client.names.values())
-            self._app_error = failed if is_named else failed[:1].upper() + failed[1:]
+        if now_ms < self._due_ms:
+            return
+        self._due_ms = now_ms + 1000
+
+        nodes = model.nodes.values()
+        client = self._link.client
+        missed = sum(node.missed for node in nodes)
+        sent = missed + sum(node.frames for node in nodes)
+        subscription = client.subscription
+        self._counts.append(
+            _Counts(sent, missed, subscription.rejected, subscription.dropped, subscription.lost)
+        )
+
+        errors = {node.node_id: node.app_error for node in nodes}
+        failed = min(app_error_texts(errors, client.names), default="")
+        # A node's name keeps its spelling at the start of a sentence.
+        is_named = any(name and failed.startswith(name) for name in client.names.values())
+        self._app_error = failed if is_named else _as_sentence(failed)
 
     def diagnosis(self) -> str:
         """Return the current problem and its remedy, or "" if there is none."""
         client = self._link.client
         link_problem = self._link.diagnosis()
         if link_problem:
-            return link_problem[0].upper() + link_problem[1:]
+            return _as_sentence(link_problem)
         if client.other_versions:
-            versions = [
-                f"{client.label(n)} uses version {v}" for n, v in client.other_versions.items()
-            ]
-            return (
-                f"{', '.join(versions)} of the protocol, this host {VERSION}: update the older one."
+            versions = ", ".join(
+                f"{client.label(node)} uses version {version}"
+                for node, version in client.other_versions.items()
             )
-        first = self._counts[0]
-        last = self._counts[-1]
-        sent, missed, rejected, dropped, datagrams = (
-            b - a for a, b in zip(first, last, strict=True)
-        )
-        if rejected:
+            return f"{versions} of the protocol, this host {VERSION}: update the older one."
+
+        recent = self._counts[-1].since(self._counts[0])
+        if recent.rejected:
             return f"The collector rejected frames from this host: {client.subscription.rejection}"
-        if len(self._counts) > LOSS_S and missed > LOSS_MAX * max(1, sent):
-            what = f"{100 * missed / sent:.0f} % of the nodes' frames are lost. "
-            if dropped:
-                return what + (
-                    f"The USB link dropped {dropped} in {LOSS_S} s, because it is too slow for"
-                    " them. The cluster is not affected. To see all, use a collector."
-                )
-            if self._simulated:
-                return what + "This host is too busy for so many nodes: close other programs."
-            if datagrams:
-                return what + "Check the network between the collector and this host."
-            board = "the node on USB" if self._link.is_usb else "the collector"
-            return what + f"Move {board} closer to the nodes."
+        has_enough_samples = len(self._counts) > LOSS_S
+        if has_enough_samples and recent.missed > LOSS_MAX * max(1, recent.sent):
+            percent = 100 * recent.missed / recent.sent
+            return f"{percent:.0f} % of the nodes' frames are lost. {self._loss_advice(recent)}"
         return self._app_error
+
+    def _loss_advice(self, recent: _Counts) -> str:
+        if recent.dropped:
+            return (
+                f"The USB link dropped {recent.dropped} in {LOSS_S} s, because it is too slow for"
+                " them. The cluster is not affected. To see all, use a collector."
+            )
+        if self._simulated:
+            return "This host is too busy for so many nodes: close other programs."
+        if recent.lost_datagrams:
+            return "Check the network between the collector and this host."
+        board = "the node on USB" if self._link.is_usb else "the collector"
+        return f"Move {board} closer to the nodes."
+
+
+def _as_sentence(text: str) -> str:
+    return text[:1].upper() + text[1:]

@@ -23,7 +23,7 @@ from raftnow.host_ui.viewer.qt import follow_end, not_null
 from raftnow.host_ui.viewer.theme import look
 from raftnow.raft.message import NOBODY
 
-ENTRIES_MAX = 60  # only the newest log entries are shown
+ENTRIES_MAX = 60  # Only the newest log entries are shown.
 MARK = 10  # px: the side of the mark for an entry without a label
 
 
@@ -45,19 +45,20 @@ class Table(QTableWidget):
         self.setAccessibleName(name)
         self.setShowGrid(False)
         self.setCornerButtonEnabled(False)
-        self.setTabKeyNavigation(False)  # Tab goes to the next widget, not to the next cell
+        self.setTabKeyNavigation(False)  # Tab goes to the next widget, not to the next cell.
         self.setEditTriggers(QAbstractItemView.EditTrigger.NoEditTriggers)
         self.setSelectionMode(QAbstractItemView.SelectionMode.NoSelection)
         self.setHorizontalScrollMode(QAbstractItemView.ScrollMode.ScrollPerPixel)
         self.setTextElideMode(Qt.TextElideMode.ElideNone)
-        not_null(self.horizontalHeader()).setTextElideMode(Qt.TextElideMode.ElideRight)  # names
-        not_null(self.horizontalHeader()).setSectionResizeMode(widths)
+
+        header = not_null(self.horizontalHeader())
+        header.setTextElideMode(Qt.TextElideMode.ElideRight)  # Long node names are shortened.
+        header.setSectionResizeMode(widths)
         not_null(self.verticalHeader()).setSectionResizeMode(QHeaderView.ResizeMode.Fixed)
+
         self.cellClicked.connect(self.chosen)
         self.cellActivated.connect(self.chosen)
-        not_null(self.horizontalHeader()).sectionClicked.connect(
-            lambda at: self.chosen.emit(-1, at)
-        )
+        header.sectionClicked.connect(lambda column: self.chosen.emit(-1, column))
 
     def show_lines(self, heads: Sequence[str], lines: Sequence[Line]) -> bool:
         """Show `lines` under the column headers `heads`, and return whether anything changed."""
@@ -65,6 +66,7 @@ class Table(QTableWidget):
         if shown == self._shown:
             return False
         self._shown = shown
+
         if (self.rowCount(), self.columnCount()) != (len(lines), len(heads)):
             self.setRowCount(len(lines))
             self.setColumnCount(len(heads))
@@ -76,6 +78,7 @@ class Table(QTableWidget):
             self.setVerticalHeaderItem(row, head)
             for column, cell in enumerate(line.cells):
                 self.setItem(row, column, self._item(cell))
+
         widths = map(self.sizeHintForColumn, range(len(heads)))
         not_null(self.horizontalHeader()).setMinimumSectionSize(max(widths, default=0))
         high = self.fontMetrics().height() + round(self.row_padding)
@@ -126,10 +129,11 @@ class LogTable(Table):
         """Show the logs of `model`."""
         indexes, logs = log_table(model, ENTRIES_MAX, self._shows)
         self.cells = list(logs.values())
-        lines = [
-            Line(head, "", [Cell(cell.text, cell.tip) if cell else Cell("") for cell in log])
-            for head, log in zip(node_heads(model), self.cells, strict=True)
-        ]
+        lines = []
+        for head, log in zip(node_heads(model), self.cells, strict=True):
+            cells = [Cell(entry.text, entry.tip) if entry else Cell("") for entry in log]
+            lines.append(Line(head, "", cells))
+
         if self.show_lines([str(index) for index in indexes], lines):
             not_null(self.horizontalHeader()).setMinimumSectionSize(MARK)
             for column, index in enumerate(indexes):
@@ -139,15 +143,22 @@ class LogTable(Table):
 
     def _width(self, entry: LogCell) -> int:
         """Return the width of `entry` in px, which does not depend on its state."""
-        note = entry.note.replace(entry.state, "committed") or "committed" * bool(entry.text)
-        text = self.fontMetrics().horizontalAdvance(entry.text and entry.text + " ✓")
-        return max(text, QFontMetrics(self.small_font()).horizontalAdvance(note)) + 16
+        # The entry is measured with a sign, and with the widest of the states.
+        text = f"{entry.text} ✓" if entry.text else ""
+        note = entry.note.replace(entry.state, "committed")
+        if text and not note:
+            note = "committed"
+
+        text_px = self.fontMetrics().horizontalAdvance(text)
+        note_px = QFontMetrics(self.small_font()).horizontalAdvance(note)
+        return max(text_px, note_px) + 16
 
     def sizeHintForColumn(self, column: int) -> int:
-        return 0  # see `_width`
+        return 0  # `refresh` sets the widths of the columns.
 
     def sizeHint(self) -> QSize:
-        bar = not_null(self.horizontalScrollBar())  # appears when the log becomes long
+        # Leave space for the scroll bar, which appears when the log becomes long.
+        bar = not_null(self.horizontalScrollBar())
         return super().sizeHint() + QSize(0, bar.sizeHint().height())
 
 
@@ -163,30 +174,43 @@ class _EntryPainter(QStyledItemDelegate):
         painter = not_null(painter)
         if entry is None:
             return
+
         box = QRectF(option.rect).adjusted(2.5, 2.5, -2.5, -2.5)
         if not entry.text:
             side = min(box.width(), 2 * MARK) if entry.note else MARK
             box = QRectF(box.center().x() - side / 2, box.center().y() - side / 2, side, side)
+
         painter.save()
         painter.setRenderHint(QPainter.RenderHint.Antialiasing)
-        ground = theme.colour(entry.colour + "_ground" if entry.is_committed else "panel")
-        line = theme.colour(entry.colour if entry.state == APPENDED else "bad")
-        painter.setPen(QPen(ground) if entry.is_committed else QPen(line, 2, Qt.PenStyle.DotLine))
+        self._paint_box(painter, entry, box)
+        box.setLeft(max(0, box.left()))  # The oldest entry in view may be partly scrolled out.
+        self._paint_texts(painter, entry, box, option.fontMetrics.height())
+        painter.restore()
+
+    def _paint_box(self, painter: QPainter, entry: LogCell, box: QRectF) -> None:
+        if entry.is_committed:
+            ground = theme.colour(f"{entry.colour}_ground")
+            painter.setPen(QPen(ground))
+        else:
+            ground = theme.colour("panel")
+            line = theme.colour(entry.colour if entry.state == APPENDED else "bad")
+            painter.setPen(QPen(line, 2, Qt.PenStyle.DotLine))
         painter.setBrush(ground)
         painter.drawRoundedRect(box, 4, 4)
+
+    def _paint_texts(self, painter: QPainter, entry: LogCell, box: QRectF, line_px: int) -> None:
+        """Draw the entry's text above its note, or centred if there is only one of the two."""
+        shift = 0.45 * line_px if entry.text and entry.note else 0.0
+        text = f"{entry.text} {entry.sign}".strip()
         painter.setPen(theme.colour("text"))
-        box.setLeft(max(0, box.left()))  # the oldest entry in view may be partly scrolled out
-        shift = 0.45 * option.fontMetrics.height() * bool(entry.text and entry.note)
-        for text, font, down in (
-            (f"{entry.text} {entry.sign}".strip(), self._table.font(), -0.85 * shift),
-            (entry.note, self._table.small_font(), shift),
-        ):
-            painter.setFont(font)
-            text = painter.fontMetrics().elidedText(
-                text, Qt.TextElideMode.ElideLeft, int(box.width())
-            )
-            painter.drawText(box.translated(0, down), Qt.AlignmentFlag.AlignCenter, text)
-        painter.restore()
+        _draw_elided(painter, box.translated(0, -0.85 * shift), text, self._table.font())
+        _draw_elided(painter, box.translated(0, shift), entry.note, self._table.small_font())
+
+
+def _draw_elided(painter: QPainter, box: QRectF, text: str, font: QFont) -> None:
+    painter.setFont(font)
+    text = painter.fontMetrics().elidedText(text, Qt.TextElideMode.ElideLeft, int(box.width()))
+    painter.drawText(box, Qt.AlignmentFlag.AlignCenter, text)
 
 
 # Nodes.
@@ -197,32 +221,42 @@ def _role(node: NodeState) -> str | None:
         return f"✕ {node.role_name}"
     if node.silent:
         return DISTANT if node.is_distant else "✕ silent"
-    return node.role_name and f"{ROLE_SIGNS[node.role_name]} {node.role_name}"
+    if node.role_name is None:
+        return None
+    return f"{ROLE_SIGNS[node.role_name]} {node.role_name}"
 
 
 def _loss(node: NodeState) -> str:
-    return f"{100 * node.missed / max(1, node.frames + node.missed):.0f}"
+    sent = node.frames + node.missed
+    percent = 100 * node.missed / max(1, sent)
+    return f"{percent:.0f}"
 
 
 def _flash(node: NodeState) -> str | None:
-    return str(node.wear["years"] or "1000+") if node.wear else None
+    if not node.wear:
+        return None
+    years = node.wear["years"]
+    return str(years) if years else "1000+"
 
 
 def _up(node: NodeState) -> str | None:
     if node.uptime_s is None:
         return None
     minutes, seconds = divmod(node.uptime_s, 60)
-    return f"{minutes // 60}:{minutes % 60:02}:{seconds:02}"
+    hours, minutes = divmod(minutes, 60)
+    return f"{hours}:{minutes:02}:{seconds:02}"
 
 
 def _lowest_free(node: NodeState) -> str | int | None:
-    return "⚠ %d" % node.lowest_free_kb if node.is_low_on_memory else node.lowest_free_kb
+    return f"⚠ {node.lowest_free_kb}" if node.is_low_on_memory else node.lowest_free_kb
 
 
 def _app(node: NodeState) -> str | None:
     if node.percent is not None:
         return f"next: {node.percent} %"
-    return node.app_error or (NOTHING if node.app == "" else node.app)
+    if node.app_error:
+        return node.app_error
+    return NOTHING if node.app == "" else node.app
 
 
 _Read = Callable[[NodeState], object]
@@ -234,42 +268,46 @@ FACTS = (
         "\npre-candidate: has no contact with a leader. candidate: requests votes.",
         _role,
     ),
-    ("term", "Each election starts a new term. A term has at most one leader.", lambda b: b.term),
+    (
+        "term",
+        "Each election starts a new term. A term has at most one leader.",
+        lambda node: node.term,
+    ),
     (
         "voted for",
         "A node has one vote in each term, and saves it on flash.",
-        lambda b: NOTHING if b.vote == NOBODY else b.vote,
+        lambda node: NOTHING if node.vote == NOBODY else node.vote,
     ),
-    ("last entry", "The index of the last entry in the node's log.", lambda b: b.last_index),
+    ("last entry", "The index of the last entry in the node's log.", lambda node: node.last_index),
     (
         "on flash",
         "Entries up to this index are durable: they survive a power cut.",
-        lambda b: b.durable_index,
+        lambda node: node.durable_index,
     ),
     (
         "committed",
         "Entries up to this index are stored on a majority, and will never change.",
-        lambda b: b.commit_index,
+        lambda node: node.commit_index,
     ),
     (
         "applied",
         "Entries up to this index have been applied to the node's store.",
-        lambda b: b.applied_index,
+        lambda node: node.applied_index,
     ),
     (
         "signal, dBm",
         "Signal strength of the leader at this node: -40 dBm is very good, -85 dBm very weak.",
-        lambda b: b.leader_rssi,
+        lambda node: node.leader_rssi,
     ),
     ("lost, %", "The share of the node's frames that did not reach this host.", _loss),
     (
         "free heap, KB",
         "The memory that the node's app may still allocate. Simulated nodes cannot tell.",
-        lambda b: b.free_kb,
+        lambda node: node.free_kb,
     ),
     (
         "lowest, KB",
-        "Its lowest value with this app. An app that needs more than is free is stopped.",
+        "The lowest free heap with this app. An app that needs more than is free is stopped.",
         _lowest_free,
     ),
     ("flash, years", "Estimated flash lifetime at the current write rate.", _flash),
@@ -284,16 +322,20 @@ FACTS = (
 
 def of_nodes(model: Model) -> list[Line]:
     """Return the rows of the Nodes panel: one per entry of FACTS, with a column per node."""
-    return [
-        Line(name, tip, [_fact(model, model.nodes[n], tip, read) for n in model.node_ids()])
-        for name, tip, read in FACTS
-    ]
+    nodes = [model.nodes[node_id] for node_id in model.node_ids()]
+    lines = []
+    for name, tip, read in FACTS:
+        cells = [_fact(model, node, tip, read) for node in nodes]
+        lines.append(Line(name, tip, cells))
+    return lines
 
 
 def _fact(model: Model, node: NodeState, tip: str, read: _Read) -> Cell:
     value = read(node)
     text = UNKNOWN if value is None else str(value)
     if read is _role and len(model.nodes) > WORDS_MAX:
-        text = text[0]
+        text = text[0]  # A narrow column shows only the role's sign.
     short = text.replace("pre-candidate", "pre-cand.") if read is _role else shortened(text, 12)
-    return Cell(short, tip if short == text else text, "dim" if node.silent else "text")
+    if short != text:
+        tip = text
+    return Cell(short, tip, "dim" if node.silent else "text")

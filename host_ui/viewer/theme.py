@@ -83,7 +83,8 @@ class Theme(SimpleNamespace):
         """
 
 
-DARK, LIGHT = (Theme(name=name, **THEMES[name]) for name in ("dark", "light"))
+DARK = Theme(name="dark", **THEMES["dark"])
+LIGHT = Theme(name="light", **THEMES["light"])
 look = Theme(**vars(DARK))  # the active theme, shared by all windows
 
 
@@ -92,7 +93,8 @@ def apply(theme: Theme) -> None:
     vars(look).update(vars(theme))
     app = application()
     style_sheet = look.style_sheet(app.font().pointSizeF())
-    if style_sheet != app.styleSheet():  # Qt would restyle every widget of every window
+    # Setting even an unchanged style sheet makes Qt restyle every widget of every window.
+    if style_sheet != app.styleSheet():
         app.setPalette(look.palette())
         app.setStyleSheet(style_sheet)
 

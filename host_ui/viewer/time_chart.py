@@ -53,7 +53,10 @@ class TimeChart(QWidget):
         history = self.player.history
         kept_ms = max(1, history.last_ms - history.first_ms)
         span_ms = min(SPANS_S[self._span] * 1000, kept_ms)
-        last_ms = min(max(player.at_ms + span_ms // 3, history.first_ms + span_ms), history.last_ms)
+
+        # A third of the range follows the playback position, as far as the history allows.
+        last_ms = max(player.at_ms + span_ms // 3, history.first_ms + span_ms)
+        last_ms = min(last_ms, history.last_ms)
         return last_ms - span_ms, last_ms
 
     def x_of(self, ms: float) -> float:
@@ -71,20 +74,28 @@ class TimeChart(QWidget):
 
     def ticks(self) -> list[tuple[float, str]]:
         """Return (x position, time of day) for each label of the axis. All of them fit."""
-        (first_ms, last_ms), wall_ms = self.time_range(), self.player.history.wall_ms
+        first_ms, last_ms = self.time_range()
+        wall_ms = self.player.history.wall_ms
+
+        # Choose the shortest interval at which the labels do not touch.
         wide = self.fontMetrics().horizontalAdvance("00:00:00")
         apart_s = 1.6 * wide / self._space() * (last_ms - first_ms) / 1000
         step_ms = 1000 * next((s for s in TICKS_S if s >= apart_s), TICKS_S[-1])
         start_ms = math.ceil((first_ms + wall_ms) / step_ms) * step_ms
-        times_ms = range(start_ms, int(last_ms + wall_ms) + 1, step_ms)
-        ticks = ((self.x_of(ms - wall_ms), clock_time(ms)[:-4]) for ms in times_ms)
-        return [(x, text) for x, text in ticks if wide / 2 <= x <= self.width() - wide / 2]
+
+        ticks = []
+        for ms in range(start_ms, int(last_ms + wall_ms) + 1, step_ms):
+            x = self.x_of(ms - wall_ms)
+            if wide / 2 <= x <= self.width() - wide / 2:
+                ticks.append((x, clock_time(ms, with_ms=False)))
+        return ticks
 
     # Qt event handlers.
 
     def paintEvent(self, _event: QPaintEvent) -> None:
         painter = QPainter(self)
         painter.setRenderHint(QPainter.RenderHint.Antialiasing)
+
         bottom = self.bottom_px()
         letters = self.fontMetrics()
         painter.setPen(QColor(look.dim))
@@ -93,6 +104,7 @@ class TimeChart(QWidget):
             painter.drawLine(QPointF(x, bottom), QPointF(x, bottom + TICK))
             left = x - letters.horizontalAdvance(text) / 2
             painter.drawText(QPointF(left, bottom + TICK + letters.ascent()), text)
+
         self.paint(painter)
         x = self.x_of(self.player.at_ms)
         painter.setPen(QPen(QColor(look.good if self.player.live else look.warn), 2))

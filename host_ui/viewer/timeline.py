@@ -17,7 +17,8 @@ from raftnow.host_ui.viewer.theme import look
 from raftnow.host_ui.viewer.time_chart import TimeChart
 from raftnow.raft.message import CANDIDATE, LEADER, PRE_CANDIDATE
 
-NEAR_PX = 5  # an event this close to the mouse appears in the tooltip
+NEAR_PX = 5  # An event this close to the mouse appears in the tooltip.
+TIP_EVENTS_MAX = 8
 MARKED = {REBOOT: "warn", NOTE: "text", ALARM: "bad"}  # event kind -> colour of its dot
 
 
@@ -44,8 +45,9 @@ class Lanes(TimeChart):
     def segments(self, node: int) -> Iterator[tuple[float, float, int | None, int | None]]:
         """Yield (start ms, end ms, role, term) for each visible segment of a node's lane."""
         lane = list(self._roles.lanes[node])
-        (first_ms, last_ms) = self.time_range()
-        ends = [change[0] for change in lane[1:]] + [max(last_ms, lane[-1][0])]
+        first_ms, last_ms = self.time_range()
+        starts = [start_ms for start_ms, _, _ in lane]
+        ends = [*starts[1:], max(last_ms, starts[-1])]
         for (start_ms, role, term), end_ms in zip(lane, ends, strict=True):
             if end_ms >= first_ms and start_ms <= last_ms:
                 yield max(start_ms, first_ms), min(end_ms, last_ms), role, term
@@ -65,8 +67,10 @@ class Lanes(TimeChart):
             if event.kind == COMMIT:
                 x = self.x_of(event.at_ms)
                 painter.drawLine(QPointF(x, 0), QPointF(x, self.bottom_px()))
+
         for position, node in enumerate(nodes):
             self._paint_lane(painter, node, *self._lane(position))
+
         for event in events:
             if event.kind in MARKED:
                 position = nodes.index(event.node) if event.node in nodes else 0
@@ -79,11 +83,14 @@ class Lanes(TimeChart):
         middle = top + high / 2
         leads = node == self.player.model.leader()
         letters = QFontMetricsF(self.font())
-        if leads or high > 0.7 * letters.height():  # else the names would overlap
+        # In low lanes the names would overlap, so only the leader's name is drawn.
+        if leads or high > 0.7 * letters.height():
             painter.setPen(QColor(look.text))
             right = Qt.AlignmentFlag.AlignRight | Qt.AlignmentFlag.AlignVCenter
             box = QRectF(0, middle - 20, self.left_px() - theme.GAP, 40)
-            painter.drawText(box, right, "♛ " * leads + self.player.history.model.label(node))
+            label = self.player.history.model.label(node)
+            painter.drawText(box, right, f"♛ {label}" if leads else label)
+
         for start_ms, end_ms, role, term in self.segments(node):
             left = self.x_of(start_ms)
             wide = max(2.0, self.x_of(end_ms) - self.x_of(start_ms))
@@ -94,15 +101,9 @@ class Lanes(TimeChart):
                 if wide > letters.horizontalAdvance(text) + 8 and high > letters.height():
                     painter.setPen(QColor(look.text))
                     painter.drawText(box, Qt.AlignmentFlag.AlignCenter, text)
-                continue
-            pen = QPen(QColor(look.dim), 1.6)
-            if role in (CANDIDATE, PRE_CANDIDATE):
-                pen = QPen(QColor(look.warn), 6)
-            elif role == Roles.SILENT:
-                pen = QPen(QColor(look.bad), 1.6, Qt.PenStyle.DotLine)
-            pen.setCapStyle(Qt.PenCapStyle.FlatCap)
-            painter.setPen(pen)
-            painter.drawLine(QPointF(left, middle), QPointF(left + wide, middle))
+            else:
+                painter.setPen(_pen_for(role))
+                painter.drawLine(QPointF(left, middle), QPointF(left + wide, middle))
 
     # Mouse.
 
@@ -120,8 +121,22 @@ class Lanes(TimeChart):
                     if start_ms <= at_ms <= end_ms:
                         label = self.player.history.model.label(node)
                         lines.append(f"{label}: {_described(role, term)}")
+
         near = [e for e in self._events() if abs(self.x_of(e.at_ms) - point.x()) < NEAR_PX]
-        return "\n".join([*lines, *(event.text for event in near[:8])])
+        lines += [event.text for event in near[:TIP_EVENTS_MAX]]
+        return "\n".join(lines)
+
+
+def _pen_for(role: int | None) -> QPen:
+    """Return the pen for the lane of a node that is not the leader."""
+    if role in (CANDIDATE, PRE_CANDIDATE):
+        pen = QPen(QColor(look.warn), 6)
+    elif role == Roles.SILENT:
+        pen = QPen(QColor(look.bad), 1.6, Qt.PenStyle.DotLine)
+    else:
+        pen = QPen(QColor(look.dim), 1.6)
+    pen.setCapStyle(Qt.PenCapStyle.FlatCap)
+    return pen
 
 
 def _described(role: int | None, term: int | None) -> str:
@@ -141,6 +156,7 @@ class Timeline(QWidget):
         self.lanes = Lanes(player)
         self.moment = QLabel()
         self.moment.setWordWrap(True)
+
         row = QHBoxLayout()
         row.setContentsMargins(theme.MARGIN, 0, theme.MARGIN, theme.GAP)
         for name in self.BUTTONS:
@@ -148,6 +164,7 @@ class Timeline(QWidget):
             button.setDefaultAction(actions[name])
             row.addWidget(button)
         row.addWidget(self.moment, 1)
+
         layout = QVBoxLayout(self)
         layout.setContentsMargins(0, 0, 0, 0)
         layout.addWidget(self.lanes, 1)

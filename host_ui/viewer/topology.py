@@ -4,6 +4,7 @@ Each node is a card that holds all its labels and controls, so that frames have 
 the cards to themselves. During a partition, each group has its own ring.
 """
 
+import math
 from collections.abc import Collection, Iterator
 from itertools import combinations
 
@@ -36,11 +37,13 @@ from raftnow.host_ui.viewer.parts import Parts, size_of
 from raftnow.host_ui.viewer.theme import colour
 from raftnow.raft.message import FIRST_CLIENT_ID
 
-# In px, before the cards are magnified.
-PAD = 10  # inside a card
-APART = 24  # between two cards, and around all
+# These sizes are in px, before the cards are magnified.
+PAD = 10  # the padding inside a card
+APART = 24  # the space between two cards, and the margin of the view
 SWITCH = QSizeF(40, 18)
-ZOOM_AT_PX = 560  # in a larger view, the cards are magnified
+TIMER_HEIGHT = 8
+WIDTH_STEP = 8
+ZOOM_AT_PX = 560  # In a larger view, the cards are magnified.
 STRETCH = 1.4  # the greatest ratio of a ring's width to its height
 SETTLES = 0.25  # fraction of the remaining distance that a node moves in each repaint
 AS_TEXT = "The Nodes and Events panels show the same information as text"
@@ -51,7 +54,7 @@ CENTRE = Qt.AlignmentFlag.AlignCenter
 class TopologyView(QWidget):
     """The widget that draws `model`. Call `show_moment` for each repaint.
 
-    With the `shows` of a Lesson, it shows a frame only while that really is in flight.
+    In a lesson, `shows` is `Lesson.shows`, and a frame is drawn only while it really is in flight.
 
     Attributes:
         boxes: {node id: its card, in px}. FIRST_CLIENT_ID has the client's, if that is shown.
@@ -74,7 +77,7 @@ class TopologyView(QWidget):
         self._builder = LessonSceneBuilder(shows) if shows else SceneBuilder()
         self.scene: Scene = self._builder.show(model, 0)
         self._parts = Parts(self.touched.emit)
-        self._sizes: dict[int, QSizeF] = {}  # of the cards, before `_zoom`
+        self._sizes: dict[int, QSizeF] = {}  # the sizes of the cards, before `_zoom`
         self._zoom = 1.0
         self.boxes: dict[int, QRectF] = {}
         self.switches: dict[int, QRectF] = {}
@@ -83,6 +86,7 @@ class TopologyView(QWidget):
         self.are_marks_clickable = False
         self.past: str | None = None  # the notice shown while the view is in the past
         self.painted = 0  # number of repaints
+
         self.setMinimumSize(320, 240)
         self.setMouseTracking(True)
         self.setFocusPolicy(Qt.FocusPolicy.StrongFocus)
@@ -102,6 +106,7 @@ class TopologyView(QWidget):
             self._model = model
             self.moving.clear()
             self._taken = 0
+
         # Build the scene first: marks only move within the sender's group.
         self.scene = self._builder.show(model, now_ms, parts)
         self.moving.start(routed(model.marks_after(self._taken), model), self._receivers)
@@ -124,23 +129,36 @@ class TopologyView(QWidget):
     def _reach(self) -> float:
         """The radius of a mark. Marks are small where heartbeats at full speed crowd the view."""
         is_crowded = self.moving.beats and not self._is_lesson
-        return REACH * (1.2 if is_crowded else max(1.2, 2 * min(1, self._zoom)))
+        scale = 1.2
+        if not is_crowded:
+            scale = max(scale, 2 * min(1, self._zoom))
+        return REACH * scale
 
     def _size(self, seen: SceneNode) -> QSizeF:
         """Return the size of a node's card. It does not shrink while the node is gone."""
         if seen.style == GONE and seen.node_id in self._sizes:
             return self._sizes[seen.node_id]
+
         letters = QFontMetricsF(self.font())
-        bold = QFontMetricsF(self._font(1.15, True))
-        parts, lines = size_of(seen.parts, letters), [*seen.lines, *filter(None, [seen.warning])]
+        bold = QFontMetricsF(self._font(1.15, bold=True))
+        parts = size_of(seen.parts, letters)
+        lines = _lines_of(seen)
+
         title = bold.horizontalAdvance(f"♛ {seen.title}")
-        title += (SWITCH.width() + PAD) * (seen.is_on is not None)
+        if seen.is_on is not None:
+            title += SWITCH.width() + PAD
         usual = ["pre-candidate, term 1"] if len(self.scene.nodes) <= CROWD else []
-        wide = max(title, parts.width(), *map(letters.horizontalAdvance, lines + usual), 0)
-        high = bold.height() + len(lines) * (letters.height() + 2) + 8 * (seen.timer is not None)
-        high += parts.height() + 4 if seen.parts else 0
-        # In steps, so that the card does not change whenever a reading gets another digit.
-        return QSizeF(-(-wide // 8) * 8 + 2 * PAD, high + 2 * PAD)
+        line_widths = [letters.horizontalAdvance(line) for line in lines + usual]
+        wide = max(title, parts.width(), *line_widths)
+        # The width grows in steps, so that it does not change with each digit of a reading.
+        wide = math.ceil(wide / WIDTH_STEP) * WIDTH_STEP
+
+        high = bold.height() + len(lines) * (letters.height() + 2)
+        if seen.timer is not None:
+            high += TIMER_HEIGHT
+        if seen.parts:
+            high += parts.height() + 4
+        return QSizeF(wide + 2 * PAD, high + 2 * PAD)
 
     def _arrange(self) -> None:
         """Move the cards towards their places, as large as they can be without touching."""
@@ -149,20 +167,17 @@ class TopologyView(QWidget):
         self._sizes = {node: self._size(seen) for node, seen in nodes.items()}
         wide = max((size.width() for size in self._sizes.values()), default=1)
         high = max((size.height() for size in self._sizes.values()), default=1)
+
+        # Each group has a column, in which its ring is `across` px wide and `down` px high.
         column = self.width() / max(1, len(self.scene.groups))
-        top = APART + 2 * line * bool(self.scene.groups or self.past)
-        down = self.height() - top - APART - line  # the last line is for the legend
+        top = APART
+        if self.scene.groups or self.past:
+            top += 2 * line  # This space is for the groups' titles, or the notice about the past.
+        down = self.height() - top - APART - line  # The last line is for the legend.
         across = min(column - 2 * APART, STRETCH * down)
-        zoom = min(
-            max(1, min(self.width(), self.height()) / ZOOM_AT_PX), across / wide, down / high
-        )
-        for one, other in combinations((seen.place for seen in nodes.values()), 2):
-            if one[0] == other[0]:
-                x = abs(one[1] - other[1])
-                y = abs(one[2] - other[2])
-                fits = x * across / (wide * (1 + x) + APART), y * down / (high * (1 + y) + APART)
-                zoom = min(zoom, max(fits))
+        zoom = self._largest_zoom(wide, high, across, down)
         self._zoom = zoom
+
         boxes = {}
         for node, seen in nodes.items():
             group, x, y = seen.place
@@ -171,14 +186,32 @@ class TopologyView(QWidget):
             if node in self.boxes and self.moving.motion:
                 middle += (self.boxes[node].center() - middle) * (1 - SETTLES)
             boxes[node] = _centred(middle, self._sizes[node] * zoom)
+
         middle = QPointF(self.width() / 2, top + 0.54 * down)
         client = _centred(middle, QSizeF(5 * line, 2 * line) * zoom)
         if self.scene.has_client and not any(map(client.intersects, boxes.values())):
             boxes[FIRST_CLIENT_ID] = client
         self.boxes = boxes
 
+    def _largest_zoom(self, wide: float, high: float, across: float, down: float) -> float:
+        """Return the zoom at which cards of `wide` by `high` fit a ring of `across` by `down`."""
+        wanted = max(1, min(self.width(), self.height()) / ZOOM_AT_PX)
+        zoom = min(wanted, across / wide, down / high)
+
+        places = [seen.place for seen in self.scene.nodes.values()]
+        for (group, x, y), (other_group, other_x, other_y) in combinations(places, 2):
+            if group == other_group:
+                # Two cards must be apart either horizontally or vertically.
+                dx = abs(x - other_x)
+                dy = abs(y - other_y)
+                side_by_side = dx * across / (wide * (1 + dx) + APART)
+                stacked = dy * down / (high * (1 + dy) + APART)
+                zoom = min(zoom, max(side_by_side, stacked))
+        return zoom
+
     def resizeEvent(self, _event: QResizeEvent) -> None:
-        self.boxes = {}  # so that no card lags behind, outside the view
+        # The cards jump to their new places, because a gliding card could be outside the view.
+        self.boxes = {}
         self._arrange()
 
     def node_at(self, point: QPointF) -> int | None:
@@ -214,11 +247,13 @@ class TopologyView(QWidget):
         if self.moving.beats:
             self._paint_legend(painter)
         self._paint_marks(painter)
+
         if (client := self.boxes.get(FIRST_CLIENT_ID)) is not None:
             painter.setPen(QPen(colour("line"), 1.5))
             painter.setBrush(colour("panel"))
             painter.drawRoundedRect(client, client.height() / 2, client.height() / 2)
             _text(painter, client, CENTRE, "client", "dim", self._font(self._zoom))
+
         self._parts.begin()
         self.switches = {}
         for node, seen in self.scene.nodes.items():
@@ -227,6 +262,7 @@ class TopologyView(QWidget):
             painter.scale(self._zoom, self._zoom)
             self._paint_node(painter, seen, QRectF(QPointF(), self._sizes[node]))
             painter.restore()
+
         if self.past:
             painter.setPen(QPen(colour("warn"), 4))
             painter.setBrush(Qt.BrushStyle.NoBrush)
@@ -245,6 +281,7 @@ class TopologyView(QWidget):
         flights = list(self.marks_in_flight())
         taken = list(self.boxes.values())
         taken += [_centred(flight.position, QSizeF(2, 2) * reach) for flight in flights]
+
         for flight in flights:
             painter.setOpacity(flight.opacity)
             paint_arrow(painter, flight, reach)
@@ -270,12 +307,14 @@ class TopologyView(QWidget):
         titles = self.scene.titles
         if not titles:
             return
+
         wide = self.width() / len(titles)
-        font = self._font(1.15, True)
+        font = self._font(1.15, bold=True)
         if _widest(titles, font) > wide - 2 * PAD:
             titles = [title.replace(": ", ":\n") for title in titles]
-            fits = 0.85 * wide / _widest(titles, self._font(1, True))
-            font = self._font(min(1, fits), True)
+            fits = 0.85 * wide / _widest(titles, self._font(1, bold=True))
+            font = self._font(min(1, fits), bold=True)
+
         for number, title in enumerate(titles):
             box = QRectF(number * wide, APART, wide, 2 * self.fontMetrics().height())
             _text(painter, box, CENTRE, title, "text", font)
@@ -288,6 +327,7 @@ class TopologyView(QWidget):
         widths = {name: letters.horizontalAdvance(name) + 30 for name in FRAME_SIGNS}
         total = sum(widths.values())
         scale = min(1, self.width() / total)
+
         painter.save()
         painter.translate(self.width() / 2, self.height() - letters.height())
         painter.scale(scale, scale)
@@ -300,18 +340,43 @@ class TopologyView(QWidget):
         painter.restore()
 
     def _paint_node(self, painter: QPainter, seen: SceneNode, card: QRectF) -> None:
+        self._paint_card(painter, seen, card)
+        row = self._paint_title(painter, seen, card)
+
+        for number, text in enumerate(_lines_of(seen)):
+            row = QRectF(PAD, row.bottom() + 2, row.width(), self.fontMetrics().height())
+            shade = seen.colour if number == 0 or text == seen.warning else "dim"
+            _text(painter, row, LEFT, text, shade, self.font())
+
+        if seen.timer is not None:
+            bar = QRectF(PAD, row.bottom() + 4, row.width(), 4)
+            painter.fillRect(bar, colour("line"))
+            bar.setWidth(seen.timer * row.width())
+            painter.fillRect(bar, colour("warn"))
+
+        painter.setFont(self.font())
+        self._parts.paint(painter, seen, QPointF(card.center().x(), row.bottom() + 8))
+
+    def _paint_card(self, painter: QPainter, seen: SceneNode, card: QRectF) -> None:
+        """Draw the card's background and outline, and a frame around the selected card."""
         is_gone = seen.style == GONE
         is_plain = seen.style == FOLLOWS and not seen.warning
-        pen = QPen(colour("line" if is_plain else seen.colour), 1.2 if is_plain or is_gone else 2.2)
+        outline = colour("line" if is_plain else seen.colour)
+        pen = QPen(outline, 1.2 if is_plain or is_gone else 2.2)
         pen.setStyle(Qt.PenStyle.DashLine if is_gone else Qt.PenStyle.SolidLine)
         painter.setPen(pen)
         painter.setBrush(colour("window" if is_gone else "panel"))
         painter.drawRoundedRect(card, PAD, PAD)
+
         if seen.node_id == self.selected:
             painter.setPen(QPen(colour("dim"), 1, Qt.PenStyle.DotLine))
             painter.setBrush(Qt.BrushStyle.NoBrush)
             painter.drawRoundedRect(card.adjusted(-4, -4, 4, 4), PAD + 4, PAD + 4)
-        bold = self._font(1.15, True)
+
+    def _paint_title(self, painter: QPainter, seen: SceneNode, card: QRectF) -> QRectF:
+        """Draw the row with the sign, the title and the power switch, and return its box."""
+        is_gone = seen.style == GONE
+        bold = self._font(1.15, bold=True)
         row = QRectF(PAD, PAD, card.width() - 2 * PAD, QFontMetricsF(bold).height())
         indent = QFontMetricsF(bold).horizontalAdvance("♛ ")
         _text(painter, row, LEFT, seen.sign, seen.colour, bold)
@@ -320,17 +385,7 @@ class TopologyView(QWidget):
         if seen.is_on is not None:
             middle = QPointF(row.right() - SWITCH.width() / 2, row.center().y())
             self._paint_switch(painter, seen, _centred(middle, SWITCH))
-        for at, text in enumerate([*seen.lines, *filter(None, [seen.warning])]):
-            row = QRectF(PAD, row.bottom() + 2, row.width(), self.fontMetrics().height())
-            shade = seen.colour if at == 0 or text == seen.warning else "dim"
-            _text(painter, row, LEFT, text, shade, self.font())
-        if seen.timer is not None:
-            for share, name in ((1, "line"), (seen.timer, "warn")):
-                painter.fillRect(
-                    QRectF(PAD, row.bottom() + 4, share * row.width(), 4), colour(name)
-                )
-        painter.setFont(self.font())
-        self._parts.paint(painter, seen, QPointF(card.center().x(), row.bottom() + 8))
+        return row
 
     def _paint_switch(self, painter: QPainter, seen: SceneNode, box: QRectF) -> None:
         self.switches[seen.node_id] = painter.transform().mapRect(box.adjusted(-4, -4, 4, 4))
@@ -339,10 +394,11 @@ class TopologyView(QWidget):
         painter.setPen(Qt.PenStyle.NoPen)
         painter.setBrush(colour("good" if seen.is_on else "dim"))
         painter.drawRoundedRect(box, radius, radius)
+
         painter.setBrush(colour("panel"))
-        painter.drawEllipse(
-            box.center() + side * (box.width() / 2 - radius), radius - 2, radius - 2
-        )
+        knob = box.center() + side * (box.width() / 2 - radius)
+        painter.drawEllipse(knob, radius - 2, radius - 2)
+
         word = "on" if seen.is_on else "off"
         font = self._font(1)
         font.setPixelSize(10)
@@ -359,10 +415,10 @@ class TopologyView(QWidget):
             if node := self._switch_at(point):
                 self.switched.emit(node, not self.scene.nodes[node].is_on)
                 return
-            if self._parts.press(
-                point, bool(event.modifiers() & Qt.KeyboardModifier.ShiftModifier)
-            ):
+            has_shift = bool(event.modifiers() & Qt.KeyboardModifier.ShiftModifier)
+            if self._parts.press(point, stays=has_shift):
                 return
+
         if node := self.node_at(point):
             self.picked.emit(node)
             if event.button() == Qt.MouseButton.RightButton:
@@ -375,21 +431,35 @@ class TopologyView(QWidget):
 
     def mouseMoveEvent(self, event: QMouseEvent) -> None:
         point = event.position()
-        if self._parts.drag(point):
-            return
-        text = "its power switch" if self._switch_at(point) else self._parts.words(point)
-        if not text and (node := self._model.nodes.get(self.node_at(point) or 0)):
-            text = node.label + (f" runs {node.app}" if node.app else "")
-            text += "\nright-click: split it off, pause it, and more"
-        elif not text and (mark := self.mark_at(point)):
-            ends = [self._name(node) for node in (mark.src, mark.dst)]
-            text = f"{TYPE_NAMES[mark.type]}: {' → '.join(ends)}\nclick: show its fields"
-        theme.show_tip(self, event, text)
+        if not self._parts.drag(point):
+            theme.show_tip(self, event, self._tip_at(point))
+
+    def _tip_at(self, point: QPointF) -> str:
+        if self._switch_at(point):
+            return "its power switch"
+        if words := self._parts.words(point):
+            return words
+
+        node_id = self.node_at(point)
+        if node_id in self._model.nodes:
+            node = self._model.nodes[node_id]
+            text = f"{node.label} runs {node.app}" if node.app else node.label
+            return f"{text}\nright-click: split it off, pause it, and more"
+
+        if mark := self.mark_at(point):
+            way = f"{self._name(mark.src)} → {self._name(mark.dst)}"
+            return f"{TYPE_NAMES[mark.type]}: {way}\nclick: show its fields"
+        return ""
 
     def _name(self, node: int | None) -> str:
         if node is None:
             return "all nodes (receivers unknown)"
         return "client" if node >= FIRST_CLIENT_ID else self._model.label(node)
+
+
+def _lines_of(seen: SceneNode) -> list[str]:
+    """Return the lines of text on a node's card, including its warning."""
+    return [*seen.lines, seen.warning] if seen.warning else seen.lines
 
 
 def _widest(texts: list[str], font: QFont) -> float:

@@ -56,9 +56,9 @@ from raftnow.host_ui.viewer.recordings import ask_to_open, ask_to_save
 from raftnow.host_ui.viewer.topology import TopologyView
 
 FRAME_MS = 25
-TEXT_MS = 100  # texts and tables change less often than the topology view
+TEXT_MS = 100  # Texts and tables are updated less often than the topology view.
 READ_S = 0.008  # time budget for loading a recording in each repaint
-SIZE = 1366, 820  # px, if the screen is large enough
+SIZE = 1366, 820  # the window's size in px, if the screen is large enough
 FRAME = 4, 48  # px allowed for borders and title bar, whose real size is only known later
 FOLDER = "recordings"
 OWN_KEYS = (
@@ -84,7 +84,8 @@ class Window(QMainWindow):
         offers_examples: Whether this is the demo, whose examples the user can choose.
     """
 
-    others = []  # lesson and recording windows, referenced so that they are not destroyed
+    # The windows of lessons and recordings are kept here, or Python would destroy them.
+    others = []
 
     def __init__(
         self,
@@ -123,7 +124,8 @@ class Window(QMainWindow):
         self.setWindowTitle(self.lesson.lesson.title if self.lesson else title)
         self.setAcceptDrops(self._drop is not None)
         for field in self.findChildren(QLineEdit):
-            field.setAcceptDrops(False)  # it would paste the path of a dropped app
+            # A text field would paste the path of a dropped app.
+            field.setAcceptDrops(False)
 
         self._show_texts()
         self._timer = QTimer(self)
@@ -155,7 +157,7 @@ class Window(QMainWindow):
         self.invariants = InvariantBanner(player, self._explain)
         self.error_banner = Banner("error")
 
-        self.commands = Actions(self)  # Qt has taken the name `actions`
+        self.commands = Actions(self)  # Qt already uses the name `actions`.
         self.commands.add(self._rows())
         self.commands.add(playback_rows(player))
         self.panels = Panels(player, feed, self.commands.by_name, shows)
@@ -178,9 +180,9 @@ class Window(QMainWindow):
             Row("theme", VIEW, "&Light or dark", "Ctrl+T", appearance.toggle_theme),
             Row("bigger", VIEW, "&Bigger text", "Ctrl++; Ctrl+=", appearance.bigger),
             Row("smaller", VIEW, "&Smaller text", "Ctrl+-", appearance.smaller),
-            Row("whole", VIEW, "&Full screen", "F11", self._use_whole_screen, True),
-            Row("details", VIEW, "&Details", "D", self._show_details, True),
-            Row("motion", VIEW, "&Animation", "", self._animate, True),
+            Row("whole", VIEW, "&Full screen", "F11", self._use_whole_screen, is_switch=True),
+            Row("details", VIEW, "&Details", "D", self._show_details, is_switch=True),
+            Row("motion", VIEW, "&Animation", "", self._animate, is_switch=True),
             Row("layout", VIEW, "&Reset layout", "", lambda: self.docks.reset()),
             Row("invariants", HELP, "Safety &invariants", "F3", self._explain),
             Row("help", HELP, "&Keys", "F1; ?", self._help),
@@ -193,7 +195,8 @@ class Window(QMainWindow):
         self._bar = details_bar(menus.values(), [self.invariants.summary, *self.docks.buttons])
 
         self.lessons = QMenu("Lessons", self)
-        for number, (name, title) in enumerate(LESSONS.items() if self._run_scenario else (), 1):
+        lessons = LESSONS if self._run_scenario else {}
+        for number, (name, title) in enumerate(lessons.items(), 1):
             action = not_null(self.lessons.addAction(f"&{number}  {title}"))
             action.triggered.connect(lambda _, name=name: self._teach(name))
         choices = [self.lessons, self.demo.menu] if self.demo else [self.lessons]
@@ -202,7 +205,8 @@ class Window(QMainWindow):
         banners = self.demo, self.lesson, self.invariants, self.error_banner, self.faults
         self.setMenuWidget(column(self.header, self._bar, *banners))
         space = not_null(self.screen()).availableSize() - QSize(*FRAME)
-        self.setMinimumSize(720, 480)  # else Qt reserves the height of banners wrapped to 320 px
+        # Without a minimum size, Qt would reserve the height of banners wrapped to 320 px.
+        self.setMinimumSize(720, 480)
         self.resize(space.boundedTo(QSize(*SIZE)))
 
     def _restore_preferences(self) -> None:
@@ -225,12 +229,16 @@ class Window(QMainWindow):
             self.faults.tick(now_ms)
         elif not self._is_read:
             self._is_read = self.history.read(READ_S)
+
         self.player.advance(now_ms)
         state = self.link.client.subscription.state if self.link and self.player.live else None
         is_fast = self.player.live and (state is None or state.speed >= 1)
         self.topology.are_marks_clickable = not is_fast
-        self.topology.show_moment(self.player.model, self.player.at_ms, state and state.nodes)
-        if clock_ms() >= self._text_due_ms:  # host time, as simulated time may be stopped
+        parts = state.nodes if state else None
+        self.topology.show_moment(self.player.model, self.player.at_ms, parts)
+
+        # This timer uses the host's clock, because simulated time may be stopped.
+        if clock_ms() >= self._text_due_ms:
             self._text_due_ms = clock_ms() + TEXT_MS
             self._show_texts()
 
@@ -241,6 +249,7 @@ class Window(QMainWindow):
         is_past = player.follows and not player.live
         self.topology.past = f"{ago_s:.1f} s ago. Press End to return to now" if is_past else None
         self.commands.by_name["pause"].setText("&Pause" if player.playing else "&Play")
+
         state = feed.simulated.state if feed else None
         via = self.link.via() if self.link else ""
         self.header.refresh(self.topology.scene, state.speed if state else 1, via)
@@ -248,11 +257,13 @@ class Window(QMainWindow):
             banner.refresh()
         self.navigation.refresh_form()
         self.panels.refresh()
+
         if feed is not None:
             self.error_banner.show_text("<br>".join(map(escape, feed.problems())))
             # Real boards print at every boot, which is no reason to open the panel.
             self.docks.offer("output", feed.history.output.has_printed and self.demo is not None)
-        self.docks.offer("timeline", is_past or not (player.follows or self.lesson))
+        is_recording = not player.follows and self.lesson is None
+        self.docks.offer("timeline", is_past or is_recording)
         self.docks.fit()
 
     # User actions.
@@ -277,7 +288,8 @@ class Window(QMainWindow):
         if not on and self.isVisible():
             self.navigation.leave_form()
             self.docks.reset()
-        self.topology.setFocus()  # so that single-key shortcuts work until a field is clicked
+        # With the focus on the view, single-key shortcuts work until a field is clicked.
+        self.topology.setFocus()
 
     def _open(self) -> None:
         """Let the user choose a recording, and show it in another window."""
@@ -328,7 +340,7 @@ class Window(QMainWindow):
 
     def dropEvent(self, event: QDropEvent) -> None:
         """Send the dropped app to all nodes."""
-        assert self._drop is not None  # else the window accepts no drops
+        assert self._drop is not None  # Without an AppDrop, the window accepts no drops.
         urls = not_null(event.mimeData()).urls()
         try:
             if len(urls) > 1:
@@ -339,7 +351,9 @@ class Window(QMainWindow):
 
     def closeEvent(self, event: QCloseEvent) -> None:
         self._timer.stop()
-        for other in self.others if self.link is not None else ():
-            other.close()
-        self.docks.save()  # last, so that the layout of this window is kept
+        if self.link is not None:
+            for other in self.others:
+                other.close()
+        # This window saves its layout last, so that the other windows do not overwrite it.
+        self.docks.save()
         super().closeEvent(event)
