@@ -32,13 +32,21 @@ from raftnow.raft.message import NOBODY
 SHOW_S = 0.2
 FACTS = ("node", "role", "term", "vote", "last", "flash", "commit", "apply", "KB free/low")
 WIDTHS = (6, 10, 5, 5, 5, 6, 7, 6, 12)
-NARROW = 70  # characters per line: a narrower terminal, such as on a phone, hides DETAILS
-DETAILS = range(2, 7)  # column indices
-MEMORY = 8  # that column is also hidden while no node reports it, as in the demo
+NARROW = 70  # A terminal with fewer characters per line, such as on a phone, hides DETAILS.
+DETAILS = range(2, 7)  # the indices of the columns from "term" to "commit"
+MEMORY = 8  # The memory column is also hidden while no node reports its memory, as in the demo.
 VALUE_WIDTH = 5
 LETTERS_MAX = 12  # maximum displayed length of a key or value
-COLOURS = {"alarm": "bold red", "silent": "red", "role": "bold yellow", "election": "yellow"}
-COLOURS |= {"app": "red", "reboot": "yellow", "commit": "green", "back": "green"}
+COLOURS = {
+    "alarm": "bold red",
+    "silent": "red",
+    "role": "bold yellow",
+    "election": "yellow",
+    "app": "red",
+    "reboot": "yellow",
+    "commit": "green",
+    "back": "green",
+}
 SIMULATED_ONLY = ("move", "select", "press", "switch")  # actions that real boards do not offer
 
 
@@ -82,7 +90,7 @@ class Terminal(App):
         self._events = []  # events held back while paused
         self._paused = False
         self._filter = Filter("", FIELDS)
-        self._columns = None
+        self._columns = None  # the table's layout: (node ids, keys, widths, hidden columns)
         self._simulated = SimulationControl(watching.link)
         self._node_actions = NodeActions(watching.live, watching.link.client, self._simulated)
         self._selected = 1  # the id of the simulated node on which the keys act
@@ -124,21 +132,18 @@ class Terminal(App):
         model = self._watching.live.model
         link = self._watching.link
         self._state.update(printable(_state(self._watching.live, link)))
+
         nodes = model.node_ids()
         keys = model.keys()
         names = [f"[{shortened(printable(str(key)), LETTERS_MAX)}]" for key in keys]
-        widths = [
-            max([VALUE_WIDTH, len(name) + 1, *(len(_value(model, n, key)) + 2 for n in nodes)])
-            for name, key in zip(names, keys, strict=True)
-        ]
-        first = max([WIDTHS[0], *(len(_heading("●", node)) + 1 for node in model.nodes.values())])
-        widths = [first, *WIDTHS[1:], *widths]
+        widths = _column_widths(model, keys, names)
         hidden = [*DETAILS, MEMORY] if self.size.width < NARROW else []
         if all(node.free_kb is None for node in model.nodes.values()):
             hidden.append(MEMORY)
         if (nodes, keys, widths, hidden) != self._columns:
             self._columns = nodes, keys, widths, hidden
             self._lay_out(nodes, [*FACTS, *names], widths, hidden)
+
         simulated = link.client.subscription.state
         for node_id in nodes:
             parts = simulated.nodes.get(node_id, []) if simulated else []
@@ -152,7 +157,8 @@ class Terminal(App):
         """Mark the row of the selected node."""
         if self._table.cursor_type != "row":
             self._table.cursor_type = "row"
-            self.refresh_bindings()  # the nodes have turned out to be simulated
+            # The nodes have turned out to be simulated, so more keys are available.
+            self.refresh_bindings()
         if self._table.cursor_row != row:
             self._table.move_cursor(row=row)
 
@@ -163,7 +169,8 @@ class Terminal(App):
         self._table.clear(columns=True)
         for column, (name, width) in enumerate(zip(names, widths, strict=True)):
             if column not in hidden:
-                self._table.add_column(Text(name), key=str(column), width=width)  # no markup
+                # A plain string would be read as markup.
+                self._table.add_column(Text(name), key=str(column), width=width)
         for node in nodes:
             self._table.add_row(*("" for _ in self._table.columns), key=str(node))
 
@@ -178,7 +185,8 @@ class Terminal(App):
     def on_data_table_row_highlighted(self, _event: DataTable.RowHighlighted) -> None:
         """Select the node on which the user has clicked."""
         if self._table.has_focus and self._columns:
-            self._selected = self._columns[0][self._table.cursor_row]
+            nodes, _, _, _ = self._columns
+            self._selected = nodes[self._table.cursor_row]
 
     def action_select(self, node_id: int) -> None:
         if node_id in self._watching.live.model.nodes:
@@ -193,7 +201,8 @@ class Terminal(App):
 
     def _selected_parts(self) -> list[dict] | None:
         """Return the parts of the selected node, or None if it is switched off."""
-        assert self._simulated.state is not None  # see check_action
+        # `check_action` offers the calling actions only for simulated nodes.
+        assert self._simulated.state is not None
         return self._simulated.state.nodes.get(self._selected)
 
     def action_press(self) -> None:
@@ -243,28 +252,46 @@ class Terminal(App):
         self._write(list(self._watching.live.model.events))
 
 
+def _column_widths(model: Model, keys: list[Key], headers: list[str]) -> list[int]:
+    """Return the widths of the columns for FACTS and for `keys`, which have these `headers`."""
+    widths: list[int] = list(WIDTHS)
+    for node in model.nodes.values():
+        widths[0] = max(widths[0], len(_heading("●", node)) + 1)
+
+    for key, header in zip(keys, headers, strict=True):
+        value_widths = [len(_value(model, node_id, key)) + 2 for node_id in model.nodes]
+        widths.append(max(VALUE_WIDTH, len(header) + 1, *value_widths))
+    return widths
+
+
 def _state(live: Live, link: Link) -> str:
+    """Return the status line at the top of the terminal."""
     model = live.model
-    diagnosis = link.diagnosis() or live.warning
-    if diagnosis or not model.nodes:
-        return diagnosis or "looking for the nodes …"
+    problem = link.diagnosis() or live.warning
+    if problem:
+        return problem
+    if not model.nodes:
+        return "looking for the nodes …"
+
     leader = model.leader()
-    state = f"no leader, term {model.term}"
-    if leader is not None:
-        state = "♛ %s leads term %d" % (model.label(leader), model.term)
-    online = sum(not node.silent or node.is_distant for node in model.nodes.values())
-    state += "  ·  %s" % (
-        following(len(model.followers()), len(model.nodes))
-        if leader is not None
-        else "%d of %d nodes online" % (online, len(model.nodes))
-    )
+    online = len([node for node in model.nodes.values() if not node.silent or node.is_distant])
+    if leader is None:
+        facts = [f"no leader, term {model.term}", f"{online} of {len(model.nodes)} nodes online"]
+    else:
+        facts = [
+            f"♛ {model.label(leader)} leads term {model.term}",
+            following(len(model.followers()), len(model.nodes)),
+        ]
+
     if failed := [node_id for node_id, node in model.nodes.items() if _has_app_error(node)]:
-        state += f"  ·  {APP_ERROR} on {node_names(failed, online, link.client.names)}"
+        facts.append(f"{APP_ERROR} on {node_names(failed, online, link.client.names)}")
     if model.commit_index is not None:
-        state += "  ·  commit %d" % model.commit_index
+        facts.append(f"commit {model.commit_index}")
     for lock, holder in model.lock_holders().items():
-        state += f"  ·  {model.label(holder)} holds {lock}"
-    return state + ("  ·  ⚠ %d alarms" % model.alarms if model.alarms else "")
+        facts.append(f"{model.label(holder)} holds {lock}")
+    if model.alarms:
+        facts.append(f"⚠ {model.alarms} alarms")
+    return "  ·  ".join(facts)
 
 
 def _has_app_error(node: NodeState) -> bool:
@@ -282,31 +309,48 @@ def _heading(sign: str, node: NodeState) -> str:
 def _memory(node: NodeState) -> str | None:
     if node.free_kb is None:
         return None
-    return "%d/%d%s" % (node.free_kb, node.lowest_free_kb, " ⚠" * node.is_low_on_memory)
+    text = f"{node.free_kb}/{node.lowest_free_kb}"
+    return f"{text} ⚠" if node.is_low_on_memory else text
+
+
+def _role_and_sign(node: NodeState, parts: list[dict] | None) -> tuple[str | None, str]:
+    if parts is None:
+        return "off", "✕"
+    if is_asleep(parts):
+        return ASLEEP, ROLE_SIGNS[None]
+    if node.is_distant:
+        return "far", ROLE_SIGNS[None]
+    if node.silent:
+        return "silent", "✕"
+    return node.role_name, ROLE_SIGNS[node.role_name]
 
 
 def _row(model: Model, node_id: int, keys: list[Key], parts: list[dict] | None) -> Iterator[Text]:
     """Yield the cells of a node. `parts` is None if it is simulated and switched off."""
     node = model.nodes[node_id]
-    role = "silent" if node.silent else node.role_name
-    sign = "✕" if node.silent else ROLE_SIGNS[role]
-    if parts is None:
-        role = "off"
-        sign = "✕"
-    elif is_asleep(parts):
-        role = ASLEEP
-        sign = ROLE_SIGNS[None]
-    elif node.is_distant:
-        role = "far"
-        sign = ROLE_SIGNS[None]
-    style = "dim" if node.silent else "bold" if node_id == model.leader() else ""
+    role, sign = _role_and_sign(node, parts)
+    style = ""
+    if node.silent:
+        style = "dim"
+    elif node_id == model.leader():
+        style = "bold"
     if _has_app_error(node):
         sign = "⚠"
         style = style + " red"
+
     vote = "–" if node.vote == NOBODY else node.vote
     short = "pre-cand." if role == "pre-candidate" else role
-    facts = [_heading(sign, node), short, node.term, vote, node.last_index, node.durable_index]
-    facts += [node.commit_index, node.applied_index, _memory(node)]
+    facts = [
+        _heading(sign, node),
+        short,
+        node.term,
+        vote,
+        node.last_index,
+        node.durable_index,
+        node.commit_index,
+        node.applied_index,
+        _memory(node),
+    ]
     for fact in facts:
         yield Text("·" if fact is None else str(fact), style)
     for key in keys:

@@ -18,7 +18,7 @@ def line(event: Event, since_ms: int, label: Callable[[int], str]) -> str:
     """Format an event as one line, with its time relative to `since_ms`. `label` names a node."""
     node = "     -" if event.node is None else label(event.node)
     at_s = (event.at_ms - since_ms) / 1000
-    return "%8.3f s  %-9s %-9s %s" % (at_s, event.kind, node, printable(event.text))
+    return f"{at_s:8.3f} s  {event.kind:9} {node:9} {printable(event.text)}"
 
 
 @contextlib.contextmanager
@@ -54,7 +54,7 @@ def watch(
         plain: Print lines even in a terminal.
         record: The path of a new recording to write, if any.
         with_output: Show what the nodes print among the events.
-        hints: Lines that have been printed, which the terminal UI shows because it covers them.
+        hints: Lines that were printed earlier. The terminal UI covers them, so it repeats them.
 
     Raises:
         LinkError: If the collector's address is unusable.
@@ -66,6 +66,7 @@ def watch(
         with Watch(cluster, record, with_output) as watching:
             Terminal(watching, seconds, hints).run()
         return
+
     with quietly(), Watch(cluster, record, with_output) as watching:
         while not seconds or watching.link.now_ms() - watching.started_ms < seconds * 1000:
             for event in watching.poll():
@@ -77,10 +78,12 @@ def invariant_report(history: History) -> Iterator[str]:
     """Yield a report: which Raft invariants hold in `history`, and the frames behind each alarm."""
     checker = history.model.checker
     for name, invariant in PROPERTIES.items():
-        yield "%s %-21s %s" % ("✘" if name in checker.broken else "✔", name, invariant)
+        sign = "✘" if name in checker.broken else "✔"
+        yield f"{sign} {name:21} {invariant}"
+
     for alarm in checker.alarms:
         yield f"✘ {alarm.property}: {alarm.text}"
         for claim in (alarm.one, alarm.other):
             at_s = (claim.source.at_ms - history.first_ms) / 1000
-            yield "    node %d, %.3f s, %s: %s" % (claim.node, at_s, claim.frame, claim.text)
-    yield "%d frames were checked, and %d missed" % (checker.frames, checker.missed)
+            yield f"    node {claim.node}, {at_s:.3f} s, {claim.frame}: {claim.text}"
+    yield f"{checker.frames} frames were checked, and {checker.missed} missed"

@@ -17,7 +17,7 @@ import weakref
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
-from aiohttp import WSMsgType, web
+from aiohttp import WSCloseCode, WSMsgType, web
 from aiohttp.typedefs import Handler
 
 from raftnow.host_ui.client.cluster_config import ClusterConfig
@@ -30,7 +30,7 @@ COOKIE = "raftnow"
 PAGES_MAX = 16  # simultaneous WebSocket connections
 COMMAND_MAX = 10_000  # bytes
 REFRESH_S = 0.05
-GUESS_S = 1  # after a wrong password, no password is checked for this long
+GUESS_S = 1  # After a wrong password, no password is checked for this long.
 
 
 class PasswordCheck:
@@ -43,7 +43,7 @@ class PasswordCheck:
     def __init__(self, password: str) -> None:
         self._password = password
         self._due_s = 0.0
-        self._turn = asyncio.Lock()  # first come, first served
+        self._turn = asyncio.Lock()  # This lock serves its waiters in the order of their arrival.
         self._queues = weakref.WeakValueDictionary[str | None, asyncio.Lock]()
 
     async def accepts(self, address: str | None, given: str) -> bool:
@@ -94,7 +94,8 @@ class Server:
         async def listen() -> None:
             while True:
                 self._watch.poll()
-                self._watch.link.client.finished()  # discard: each page tracks its own commands
+                # The finished commands are discarded, because each page tracks its own.
+                self._watch.link.client.finished()
                 await asyncio.sleep(POLL_S / 2)
 
         with self._watch:
@@ -117,11 +118,12 @@ class Server:
     async def _knows_password(self, request: web.Request) -> bool:
         if _same(request.cookies.get(COOKIE, ""), self._ticket):
             return True
+
         scheme, _, pair = request.headers.get("Authorization", "").partition(" ")
         if scheme.lower() != "basic":
             return False
         try:
-            given = base64.b64decode(pair).decode().partition(":")[2]
+            _, _, given = base64.b64decode(pair).decode().partition(":")
         except ValueError:
             return False
         return await self._check.accepts(request.remote, given)
@@ -132,25 +134,32 @@ class Server:
         path = FILES / (request.match_info["name"] or "index.html")
         if path.suffix not in TYPES or not path.is_file():
             raise web.HTTPNotFound
+
         response = web.Response(text=path.read_text("utf-8"), content_type=TYPES[path.suffix])
-        response.headers["Cache-Control"] = "no-cache"  # no stale files after an update
+        # A browser must not use stale files after raftnow has been updated.
+        response.headers["Cache-Control"] = "no-cache"
         response.headers["Content-Security-Policy"] = "frame-ancestors 'none'"
-        if self._password:  # browsers do not send basic authentication with a WebSocket
+        # The cookie is needed because browsers send no basic authentication with a WebSocket.
+        if self._password:
             response.set_cookie(COOKIE, self._ticket, httponly=True, samesite="Strict")
         return response
 
     async def _source(self, _request: web.Request) -> web.Response:
-        return web.json_response({})  # no source: the page uses the WebSocket
+        # An empty object tells the page to use the WebSocket instead of the in-browser demo.
+        return web.json_response({})
 
     async def _socket(self, request: web.Request) -> web.WebSocketResponse:
-        if request.headers.get("Origin", "").partition("://")[2] != request.host:
+        _, _, origin = request.headers.get("Origin", "").partition("://")
+        if origin != request.host:
             raise web.HTTPForbidden
+
         browser = web.WebSocketResponse(max_msg_size=COMMAND_MAX, heartbeat=10)
         await browser.prepare(request)
         if self._pages >= PAGES_MAX:
             text = b"Too many pages show this cluster: close one."
-            await browser.close(code=1013, message=text)
+            await browser.close(code=WSCloseCode.TRY_AGAIN_LATER, message=text)
             return browser
+
         self._pages += 1
         presenter = Presenter(self._watch.link, self._watch.live)
         drawing = asyncio.create_task(self._draw(browser, presenter))
@@ -164,7 +173,8 @@ class Server:
         return browser
 
     async def _draw(self, browser: web.WebSocketResponse, presenter: Presenter) -> None:
-        with contextlib.suppress(ConnectionError):  # the browser has disconnected
+        # Sending fails once the browser has disconnected.
+        with contextlib.suppress(ConnectionError):
             await browser.send_json({"about": {"name": self._name}})
             while True:
                 await browser.send_json({"viewState": presenter.view_state()})
@@ -176,9 +186,13 @@ def is_ours(host: str) -> bool:
 
     Other names are rejected because anyone can point a domain at this host (DNS rebinding).
     """
-    name = host.rpartition(":")[0] if host.rpartition(":")[2].isdigit() else host
+    name, _, port = host.rpartition(":")
+    if not port.isdigit():
+        name = host
+
     with contextlib.suppress(ValueError):
-        return bool(ipaddress.ip_address(name.strip("[]")))
+        ipaddress.ip_address(name.strip("[]"))
+        return True
     own = socket.gethostname().lower()
     return name.lower() in ("localhost", own, own + ".local")
 

@@ -12,7 +12,8 @@ const LINES_MAX = 200;
 const COPIED_MS = 2000;
 const FAILURE = /\bapp\.py,? line (\d+):? (.*)/;
 
-/** `examples` is a list of {name, title, hint, source}, and `first` is one's name. `sendCommand` is the source's. */
+/** `examples` is a list of {name, title, hint, source}, and `first` names the example to start with.
+ * `sendCommand` sends a command to the backend. */
 export class Apps {
   constructor(examples, first, sendCommand) {
     this.sendCommand = sendCommand;
@@ -61,13 +62,14 @@ export class Apps {
     this.showStatus();
   }
 
-  /** Give new nodes the first example. Not its draft, which may be what blocked the last ones. */
+  /** Run the first example on new nodes. Its draft is not used, because it may have blocked the old nodes. */
   restart() {
     this.start(this.first, this.first.source);
   }
 
   async run() {
-    const [example, source] = [this.example, this.editor.text];
+    const example = this.example;
+    const source = this.editor.text;
     this.editor.clearFailure();
     if (source !== example.source || example.isUntrusted) {
       // The simulated nodes run CPython, which accepts more than a board does.

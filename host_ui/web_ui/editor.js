@@ -5,7 +5,8 @@ import { pythonLanguage } from "@codemirror/lang-python";
 import { bracketMatching, indentOnInput, indentUnit, syntaxHighlighting } from "@codemirror/language";
 import { EditorState, StateEffect, StateField } from "@codemirror/state";
 import { Decoration, EditorView, keymap, lineNumbers, placeholder } from "@codemirror/view";
-import { classHighlighter } from "@lezer/highlight"; // the colours are in page.css
+// The colours of the highlighter's classes are in page.css.
+import { classHighlighter } from "@lezer/highlight";
 
 const setFailure = StateEffect.define();
 
@@ -26,7 +27,8 @@ export class Editor {
     this.extensions = [
       lineNumbers(),
       placeholder("No app. Write one here, or choose an example."),
-      matchMedia("(min-width: 600px)").matches ? EditorView.lineWrapping : [], // a phone would wrap every line
+      // Lines wrap only on a wide screen, because a phone would wrap every line.
+      matchMedia("(min-width: 600px)").matches ? EditorView.lineWrapping : [],
       history(),
       pythonLanguage,
       indentUnit.of("    "),

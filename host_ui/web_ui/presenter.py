@@ -3,6 +3,7 @@
 import inspect
 import time
 from collections.abc import Callable, Collection
+from typing import Any
 
 from raftnow.host_ui.client.faults import FaultError, parse
 from raftnow.host_ui.client.link import Link, clock_ms
@@ -36,10 +37,10 @@ from raftnow.host_ui.model.style import ARROW, EVENT_SIGNS, FRAME_SIGNS, SUBTITL
 from raftnow.host_ui.model.timeline import History, Live
 from raftnow.raft.message import FIRST_CLIENT_ID
 
-EVENTS_MAX = 60  # per view state
+EVENTS_MAX = 60  # the most events in one view state
 MARKS_MAX = 60
-ENTRIES_MAX = 16  # of each node's log
-NUMBER_MAX = 1 << 53  # JavaScript's integers are exact up to here
+ENTRIES_MAX = 16  # the most entries shown of each node's log
+NUMBER_MAX = 1 << 53  # JavaScript's integers are exact up to this value.
 
 
 class Presenter:
@@ -73,7 +74,8 @@ class Presenter:
         self._builder = LessonSceneBuilder(self._lesson.shows) if self._lesson else SceneBuilder()
         self._journeys = Journeys()
         self._model = None  # the Model of the last view state
-        self._events = self._marks = 0  # number of that Model's events and marks already sent
+        self._events = 0  # the number of that Model's events already sent
+        self._marks = 0  # the number of that Model's marks already sent
 
     # View states.
 
@@ -85,32 +87,23 @@ class Presenter:
         player.advance(clock_ms() if self._lesson else now_ms)
         if self._lesson:
             self._lesson.hold()
+
         model = player.model
         state = self._simulated.state if player.live else None
-        scene = self._builder.show(model, player.at_ms, state and state.nodes)
-        is_new = model is not self._model or model.event_count < self._events
-        if is_new:
-            self._model = model
-            self._events = 0
-            self._marks = model.mark_count
-            self._journeys = Journeys()
-        events = model.events_after(self._events)[-EVENTS_MAX:]
-        marks = model.marks_after(self._marks)
-        marks = [] if self._lesson else list(routed(marks, model))  # see _in_flight
-        self._events = model.event_count
-        self._marks = model.mark_count
+        parts = state.nodes if state else None
+        scene = self._builder.show(model, player.at_ms, parts)
+        is_new = self._switch_to(model)
+        events = self._take_events(model)
+        marks = self._take_marks(model)
+
         diagnosis = self._link.diagnosis() if player.live else ""
-        output = self._live.output
-        output.follow(self._link)
-        printed = output.after(self._printed)
-        self._printed = output.count
+        warning = self._live.warning if player.live else ""
+        output = self._take_output()
         shows = self._lesson.shows if self._lesson else ()
-        is_output_new = self._clears != output.clears
-        self._clears = output.clears
         return {
             "title": "No node is reachable" if diagnosis and not scene.nodes else scene.headline,
             "summary": scene.summary,
-            "error": diagnosis or (self._live.warning if player.live else ""),
+            "error": diagnosis or warning,
             "nodes": [self._node(seen, model, now_ms) for seen in scene.nodes.values()],
             "groups": scene.groups,
             "titles": scene.titles,
@@ -121,20 +114,53 @@ class Presenter:
             "keys": self._keys(model),
             "is_new": is_new,
             "events": [self._event(model, event) for event in events],
-            "marks": [self._mark(mark) for mark in marks[-MARKS_MAX:]],
+            "marks": [self._mark(mark) for mark in marks],
             "hop_ms": HOP_MS,
             "arrow": ARROW,
             "signs": FRAME_SIGNS,
             "subtitles": SUBTITLES,
-            "printed": printed,
-            "has_printed": output.has_printed,
-            "is_output_new": is_output_new,
+            **output,
             "time": self._time(),
-            "lesson": self._lesson and self._asked(self._lesson),
+            "lesson": self._asked(self._lesson) if self._lesson else None,
             "notices": self._news(),
-            # If this is less than the page has sent, it lacks a result.
+            # If the page has sent more commands than this, it still waits for a result.
             "finished": self._executed - len(self._commands),
         }
+
+    def _switch_to(self, model: Model) -> bool:
+        """Start over, and return True, if `model` does not continue the last view state."""
+        if model is self._model and model.event_count >= self._events:
+            return False
+        self._model = model
+        self._events = 0
+        self._marks = model.mark_count
+        self._journeys = Journeys()
+        return True
+
+    def _take_events(self, model: Model) -> list[Event]:
+        events = model.events_after(self._events)
+        self._events = model.event_count
+        return events[-EVENTS_MAX:]
+
+    def _take_marks(self, model: Model) -> list[Mark]:
+        marks = model.marks_after(self._marks)
+        self._marks = model.mark_count
+        if self._lesson:
+            return []  # A lesson's frames come from `_in_flight` instead.
+        return list(routed(marks, model))[-MARKS_MAX:]
+
+    def _take_output(self) -> dict:
+        """Return the fields of the view state that describe the nodes' new output."""
+        output = self._live.output
+        output.follow(self._link)
+        fields = {
+            "printed": output.after(self._printed),
+            "has_printed": output.has_printed,
+            "is_output_new": self._clears != output.clears,
+        }
+        self._printed = output.count
+        self._clears = output.clears
+        return fields
 
     def _mark(self, mark: Mark) -> list:
         """Return [sign, sender, addressee, caption, the result of `Journeys.schedule`]."""
@@ -145,16 +171,20 @@ class Presenter:
         offers = {}
         if self._player.live and self._simulated and seen.style != GONE:
             offers = self._actions.offers(seen.node_id, False, now_ms)
+        term = "" if node.term is None else f"term {node.term}"
         return seen._asdict() | {
             "parts": [_part(part) for part in seen.parts],
-            "facts": [node.term is not None and f"term {node.term}", _memory(node), node.app_error],
+            "facts": [term, _memory(node), node.app_error],
             "offers": [offer for name, offer in offers.items() if name != "power"],
         }
 
     def _logs(self, model: Model, shows: Collection[str]) -> dict:
         indexes, logs = log_table(model, ENTRIES_MAX, shows)
-        cells = [[cell and cell._asdict() for cell in log] for log in logs.values()]
-        return {"indexes": list(indexes), "rows": list(zip(node_heads(model), cells, strict=True))}
+        rows = []
+        for head, log in zip(node_heads(model), logs.values(), strict=True):
+            cells = [cell._asdict() if cell else None for cell in log]
+            rows.append((head, cells))
+        return {"indexes": list(indexes), "rows": rows}
 
     def _keys(self, model: Model) -> list[list]:
         """Return [key, its newest value or None] for the store's first rows."""
@@ -167,8 +197,10 @@ class Presenter:
     def _event(self, model: Model, event: Event) -> list:
         """Return [its time for `do_go`, its Unix time in ms, sign, colour, text, is_detail]."""
         history = self._player.history
-        times = event.at_ms - history.first_ms, event.at_ms + history.wall_ms
-        return [*times, *EVENT_SIGNS[event.kind], event_text(model, event), event.is_detail]
+        offset_ms = event.at_ms - history.first_ms
+        unix_ms = event.at_ms + history.wall_ms
+        sign, colour = EVENT_SIGNS[event.kind]
+        return [offset_ms, unix_ms, sign, colour, event_text(model, event), event.is_detail]
 
     def _time(self) -> dict:
         player = self._player
@@ -204,17 +236,22 @@ class Presenter:
         """
         model = self._player.model
         at_ms = self._player.at_ms
-        marks = routed((mark for mark in model.marks if at_ms - mark.at_ms < FLIGHT_MS), model)
-        return [[sign_of(one), one.src, one.dst, (at_ms - one.at_ms) / FLIGHT_MS] for one in marks]
+        recent = [mark for mark in model.marks if at_ms - mark.at_ms < FLIGHT_MS]
+        return [
+            [sign_of(mark), mark.src, mark.dst, (at_ms - mark.at_ms) / FLIGHT_MS]
+            for mark in routed(recent, model)
+        ]
 
     def _news(self) -> list[tuple[str, str]]:
         """Return and clear the pending notices, including the results of finished commands."""
-        for command in [command for command in self._commands if command.finished]:
+        finished = [command for command in self._commands if command.finished]
+        for command in finished:
             self._commands.remove(command)
             if not is_news(command):
                 continue
             kind = {DONE: "good", STATE_REJECTED: "bad"}.get(command.state, "warn")
             self._notices.append((kind, f"{command.words}: {command.text}"))
+
         notices = self._notices
         self._notices = []
         return notices
@@ -230,14 +267,20 @@ class Presenter:
         """
         self._executed += 1
         try:
-            name, *args = command if isinstance(command, list | tuple) and command else [""]
-            method = getattr(self, "do_" + name, None) if isinstance(name, str) else None
-            if method is None or not _accepts(method, args):
-                raise ValueError("the page has sent a malformed command: reload it")
+            method, args = self._parse(command)
             method(*args)
             self._link.flush()
         except (FaultError, ValueError) as error:
             self._notices.append(("bad", str(error)))
+
+    def _parse(self, command: object) -> tuple[Callable, list]:
+        """Return the method and the arguments of an untrusted `command`. Raises ValueError."""
+        if isinstance(command, list | tuple) and command:
+            name, *args = command
+            method = getattr(self, f"do_{name}", None) if isinstance(name, str) else None
+            if method is not None and _accepts(method, args):
+                return method, args
+        raise ValueError("the page has sent a malformed command: reload it")
 
     def do_set(self, key: str, value: str) -> None:
         """Set a key. Both arguments are parsed as user input."""
@@ -304,20 +347,25 @@ class Presenter:
 def _accepts(method: Callable, args: list) -> bool:
     """Return whether `args` have the types in the signature of `method`, and are not huge."""
     kinds = [parameter.annotation for parameter in inspect.signature(method).parameters.values()]
-    return len(args) == len(kinds) and all(
-        (type(arg) is kind or (type(arg), kind) == (int, float))
-        and (kind is str or abs(arg) < NUMBER_MAX)  # False for NaN, too
-        for arg, kind in zip(args, kinds, strict=True)
-    )
+    if len(args) != len(kinds):
+        return False
+    return all(_is_valid(arg, kind) for arg, kind in zip(args, kinds, strict=True))
+
+
+def _is_valid(arg: Any, kind: type) -> bool:
+    if kind is str:
+        return type(arg) is str
+    allowed = (int, float) if kind is float else (kind,)
+    # The comparison also rejects NaN.
+    return type(arg) in allowed and abs(arg) < NUMBER_MAX
 
 
 def _memory(node: NodeState) -> str:
     if node.free_kb is None:
         return ""
-    text = "%d KB free for the app, lowest %d KB" % (node.free_kb, node.lowest_free_kb or 0)
-    return "⚠ " * node.is_low_on_memory + text
+    text = f"{node.free_kb} KB free for the app, lowest {node.lowest_free_kb} KB"
+    return f"⚠ {text}" if node.is_low_on_memory else text
 
 
 def _part(part: dict) -> dict:
-    texts = {"caption": caption_of(part), "label": label_of(part)}
-    return part | texts | {"range": range_of(part)}
+    return part | {"caption": caption_of(part), "label": label_of(part), "range": range_of(part)}

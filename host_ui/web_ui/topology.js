@@ -6,8 +6,8 @@ import { $, make, renew, set, shade } from "./dom.js";
 const SMALL = 5.4; // px: the radius of a mark among heartbeats at full speed
 const LARGE = 9;
 const TITLE_EMS = 16; // the width of a group's title, with its margins
-const APART = 24; // px between two cards, and around all
-const ZOOM_AT_PX = 560; // in a larger view, the cards are magnified
+const APART = 24; // px: the space between two cards, and the margin of the view
+const ZOOM_AT_PX = 560; // In a larger view, the cards are magnified.
 const STRETCH = 1.4; // the greatest ratio of a ring's width to its height
 const SVG = "http://www.w3.org/2000/svg";
 const still = matchMedia("(prefers-reduced-motion: reduce)");
@@ -35,7 +35,7 @@ function traveller(sign, arrow, angle, reach, caption = "") {
   return draw("g", { class: "traveller" }, draw("g", { transform: `scale(${reach})` }, pointer, mark(sign)), text);
 }
 
-/** Draws into `root`. `sendCommand` is the source's; `choose(id)` is called when a node is clicked. */
+/** Draws into `root`. `sendCommand` sends a command to the backend. A click on a node calls `choose(id)`. */
 export class TopologyView {
   constructor(root, sendCommand, choose) {
     Object.assign(this, { root, sendCommand, choose, nodes: new Map(), boxes: new Map(), flying: 0 });
@@ -50,6 +50,7 @@ export class TopologyView {
     const { nodes, groups, marks, signs, arrow, hop_ms, time, lesson } = viewState;
     const symbol = (sign) => draw("svg", { viewBox: "-1.5 -1.5 3 3" }, mark(sign));
     renew($("legend"), signs, () => Object.entries(signs).map(([name, sign]) => make("span", {}, symbol(sign), name)));
+
     for (const [id, node] of this.nodes) {
       if (nodes.some((seen) => seen.node_id === id)) continue;
       node.root.remove();
@@ -57,6 +58,7 @@ export class TopologyView {
     }
     for (const seen of nodes) this.node(seen.node_id).show(seen, seen.node_id === chosen);
     this.arrange(viewState);
+
     const alive = nodes.filter((seen) => seen.style !== "gone").map((seen) => seen.node_id);
     const listeners = (id) => alive.filter((other) => groups.every((group) => group.includes(id) === group.includes(other)));
     const paths = (from, to) =>
@@ -70,7 +72,8 @@ export class TopologyView {
         else this.fly(traveller(signs[name], arrow, path.angle, LARGE, caption), path, hop_ms / speed, delayMs / speed);
       }
     }
-    // A lesson says where each frame is.
+
+    // In a lesson, the view state gives each frame's position, so nothing is animated here.
     for (const old of this.air.querySelectorAll(lesson ? ".traveller" : ".placed")) old.remove();
     for (const [name, from, to, share] of lesson?.in_flight ?? []) {
       for (const path of paths(from, to)) {
@@ -98,19 +101,23 @@ export class TopologyView {
     const known = JSON.stringify([width, height, sizes, nodes.map((seen) => seen.place), titles, links, client]);
     if (known === this.known || !width) return;
     this.known = known;
+
     const [wide, high] = [0, 1].map((axis) => Math.max(1, ...sizes.map((size) => size[axis])));
     const column = width / Math.max(1, titles.length);
     const margin = Math.min(APART, width / 40);
     const top = margin + (titles.length ? 28 : 0);
     const down = height - top - margin;
     const across = Math.min(column - 2 * margin, STRETCH * down);
+
     let zoom = Math.min(Math.max(1, Math.min(width, height) / ZOOM_AT_PX), across / wide, down / high);
     for (const { place: one } of nodes) {
       for (const { place: other } of nodes.filter(({ place }) => place !== one && place[0] === one[0])) {
-        const [x, y] = [Math.abs(one[1] - other[1]), Math.abs(one[2] - other[2])];
+        const x = Math.abs(one[1] - other[1]);
+        const y = Math.abs(one[2] - other[2]);
         zoom = Math.min(zoom, Math.max((x * across) / (wide * (1 + x) + APART), (y * down) / (high * (1 + y) + APART)));
       }
     }
+
     this.root.style.setProperty("--zoom", zoom);
     this.boxes = new Map(); // id: [x and y of the centre, width, height]
     const put = (id, element, x, y, size) => {
@@ -121,11 +128,13 @@ export class TopologyView {
       const middle = [(group + 0.5) * column + (x - 0.5) * (across - zoom * wide), top + down / 2 + (y - 0.5) * (down - zoom * high)];
       put(node_id, this.node(node_id).root, ...middle, sizes[at]);
     });
+
     const middle = [width / 2, top + 0.54 * down];
     const covers = ([x, y, w, h]) => Math.abs(x - middle[0]) < w / 2 + 37 * zoom && Math.abs(y - middle[1]) < h / 2 + 14 * zoom;
     this.clientId = client;
     this.client.hidden = !client || [...this.boxes.values()].some(covers);
     if (!this.client.hidden) put(client, this.client, ...middle, [74, 28]);
+
     const line = ([x1, y1], [x2, y2], kind = "") => draw("line", { x1, y1, x2, y2, class: kind });
     const style = `font-size: min(1em, ${column / TITLE_EMS}px)`;
     this.ground.replaceChildren(
@@ -140,9 +149,11 @@ export class TopologyView {
   path(from, to, isForAll) {
     const [start, end] = [from, to].map((id) => this.boxes.get(Math.min(id, this.clientId ?? id)));
     if (!start || !end || start === end) return null;
-    const [dx, dy] = [end[0] - start[0], end[1] - start[1]];
+    const dx = end[0] - start[0];
+    const dy = end[1] - start[1];
     const inside = ([, , wide, high]) => 0.5 / Math.max(Math.abs(dx) / (wide + 36), Math.abs(dy) / (high + 36), 1);
-    const aside = 6 / Math.hypot(dx, dy); // so that marks in opposite directions do not overlap
+    // Marks are offset sideways, so that those in opposite directions do not overlap.
+    const aside = 6 / Math.hypot(dx, dy);
     const at = (done) => {
       const flown = (still.matches ? 0.5 : done) * (isForAll ? 0.85 : 1);
       const share = inside(start) + flown * (1 - inside(end) - inside(start));
@@ -154,7 +165,8 @@ export class TopologyView {
   /** Animate `element` along `path`. The times are in ms. */
   fly(element, path, duration, delay) {
     if (this.flying > 150 || document.hidden) return;
-    element.style.opacity = 0; // until its delay has passed
+    // The mark is invisible until its delay has passed.
+    element.style.opacity = 0;
     this.air.append(element);
     this.flying += 1;
     const steps = [{ transform: path.at(0), opacity: 1 }, { opacity: 1, offset: 0.75 }, { transform: path.at(1), opacity: 0 }];
@@ -181,7 +193,8 @@ class NodeView {
     this.root.onclick = ({ target }) => target.closest(".power, .parts figure") || choose(id);
   }
 
-  /** Return the card's [width, height] before it is magnified. In steps, so that a longer reading moves no node. */
+  /** Return the card's [width, height] before it is magnified.
+   * The width grows in steps, so that a longer reading moves no node. */
   size() {
     return [8 * Math.ceil(this.root.offsetWidth / 8), this.root.offsetHeight];
   }
@@ -190,7 +203,11 @@ class NodeView {
     // A node that is gone has no parts, but its card keeps its size.
     if (seen.style === "gone" && this.parts.size) {
       Object.assign(this.root.style, { width: `${this.root.offsetWidth}px`, height: `${this.root.offsetHeight}px` });
-    } else if (seen.parts.length || seen.is_on === null) this.root.style.width = this.root.style.height = "";
+    } else if (seen.parts.length || seen.is_on === null) {
+      this.root.style.width = "";
+      this.root.style.height = "";
+    }
+
     set(this.root, { className: `node ${seen.style} ${seen.warning && "failed"} ${seen.lines.length ? "" : "small"}` });
     this.root.style.setProperty("--colour", shade(seen.colour));
     set(this.sign, { textContent: seen.sign });
@@ -199,9 +216,11 @@ class NodeView {
     set(this.timer, { hidden: seen.timer === null, value: seen.timer ?? 0 });
     set(this.power, { hidden: seen.is_on === null, ariaChecked: String(seen.is_on), textContent: seen.is_on ? "on" : "off" });
     set(this.power, { ariaLabel: `Power of ${seen.title}` });
+
     const lit = seen.parts.filter((part) => part.kind === "lamp").map((part) => (part.level > 0 ? "lamp on" : "lamp off"));
     const words = [seen.title, seen.word, ...lit, seen.warning && "its app failed"];
     set(this.title, { ariaLabel: words.filter(Boolean).join(", "), ariaPressed: String(isChosen) });
+
     for (const [pin, part] of this.parts) {
       if (seen.parts.some((one) => one.pin === pin && one.kind === part.kind)) continue;
       part.root.remove();
@@ -264,7 +283,8 @@ const PARTS = {
       show({ rows }) {
         if (shown === rows.join()) return;
         shown = rows.join();
-        Object.assign(root, { width: 128, height: rows.length }); // this also clears it
+        // Setting the size also clears the canvas.
+        Object.assign(root, { width: 128, height: rows.length });
         const pen = Object.assign(root.getContext("2d"), { fillStyle: "white" });
         rows.forEach((row, y) => {
           for (let x = 0; x < 128; x++) if (parseInt(row[x >> 2], 16) & (8 >> x % 4)) pen.fillRect(x, y, 1, 1);
@@ -288,7 +308,8 @@ const PARTS = {
 
   slider(part, setInput, id) {
     const [min, max] = part.range;
-    const what = part.pin < 0 ? part.name : part.kind === "slider" ? "Knob" : "Temperature";
+    const sensor = part.kind === "slider" ? "Knob" : "Temperature";
+    const what = part.pin < 0 ? part.name : sensor;
     const ariaLabel = `${what} of node ${id}, ${where(part)}`;
     const slider = make("input", { type: "range", min, max, step: "any", ariaLabel });
     slider.oninput = () => setInput(slider.valueAsNumber);

@@ -6,9 +6,11 @@ import { make, set } from "./dom.js";
 const KINDS = ["switch", "number", "text"];
 const ON_OFF = { 1: "0", 0: "1", true: "false", false: "true", on: "off", off: "on" };
 const NOTICE_MS = 8000;
-const WANTED_MS = 2000; // a write shows in its tile within this time
+// A write appears in its tile within this time.
+const WANTED_MS = 2000;
 
-/** `tiles`, `notices` and `choices` are container elements, `sendCommand` is the source's, `name` is the cluster's. */
+/** `tiles`, `notices` and `choices` are container elements. `sendCommand` sends a command to the backend.
+ * `name` is the cluster's name. */
 export class Wall {
   constructor(tiles, notices, choices, sendCommand, name) {
     Object.assign(this, { tiles, notices, choices, sendCommand });
@@ -16,7 +18,8 @@ export class Wall {
     this.chosen = JSON.parse(localStorage.getItem(this.storageKey) ?? "{}"); // key: {kind, name}
     this.shown = new Map();
     this.known = "";
-    this.isTyping = false; // a rebuild would then discard the text
+    // The tiles are not rebuilt while the user types, because the text would be lost.
+    this.isTyping = false;
     for (const parent of [tiles, choices]) {
       parent.addEventListener("input", () => (this.isTyping = true));
       for (const type of ["change", "focusout"]) parent.addEventListener(type, () => (this.isTyping = false));
@@ -36,7 +39,8 @@ export class Wall {
 
   /** Show the result of a write, unless it succeeded. */
   showNotice(kind, text) {
-    if (kind === "good") return; // the tile already shows the new value
+    // After a successful write, the tile already shows the new value.
+    if (kind === "good") return;
     const notice = make("p", { className: kind, role: "alert", textContent: text });
     this.notices.append(notice);
     setTimeout(() => notice.remove(), NOTICE_MS);
@@ -73,14 +77,17 @@ export class Wall {
     const seen = (selected.length ? selected : keys).map(([key, value]) => {
       const { kind = usual(value), name = "" } = this.chosen[key] ?? {};
       // A second click continues from the first, even if the tile does not show that yet.
-      let [latest, wanted, wantedUntil] = [value, null, 0];
+      let latest = value;
+      let wanted = null;
+      let wantedUntil = 0;
       const [tile, show] = TILES[kind](name || key, (next) => {
         wanted = next(performance.now() < wantedUntil ? wanted : latest);
         if (this.sendCommand("set", key, wanted)) wantedUntil = performance.now() + WANTED_MS;
       });
       this.shown.set(key, (now) => {
         if (now === wanted) wantedUntil = 0;
-        show((latest = now));
+        latest = now;
+        show(now);
       });
       show(value);
       return tile;
