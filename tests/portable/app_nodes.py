@@ -10,7 +10,7 @@ TURN_MS = 5  # interval at which the apps' tasks run
 
 
 class Nodes:
-    """Three nodes, each with the `Cluster` that its app gets."""
+    """Three nodes. `nodes[node_id]` is the `Cluster` that the app of that node gets."""
 
     def __init__(self, **settings):
         self.testbed = running(**settings)
@@ -59,6 +59,7 @@ class Nodes:
         async def both():
             task = asyncio.create_task(caught())
             for _ in range(ms // TURN_MS):
+                # Let the app's tasks run, including any that they wake in turn.
                 for _ in range(8):
                     await asyncio.sleep(0)
                 if task.done():

@@ -54,7 +54,8 @@ class Memory:
     def open(self):
         self._medium = MemoryStorage(self._medium.image)
         self.storage = Watched(self._medium, lambda storage, size: len(storage.image) - size)
-        self.storage.is_late = True  # a record is written only by `sync`
+        # A record is written only by `sync`.
+        self.storage.is_late = True
         return self.storage
 
     def flip(self, at, bit):

@@ -9,7 +9,6 @@ SLOW = {
     "test_odd_values_in_any_argument_do_not_reach_the_node",
     "test_random_faults_never_let_an_older_change_overwrite_a_newer_one",
     "test_restarted_node_catches_up_under_sustained_large_writes",
-    "test_router_scans_back_off_while_there_is_no_router",
     "test_transfer_ends_whenever_either_end_restarts_or_its_spool_fails",
     "test_gateway_recovers_from_router_restarts_channel_changes_and_rejections",
 }

@@ -3,12 +3,15 @@
 import os
 import sys
 
+_S_IFDIR = 0x4000  # the mode bit of a directory
+
 
 class TemporaryFolder:
     """A context manager that changes the working directory to an empty folder in build/."""
 
     def __init__(self, name):
-        self._name = name + "." + sys.implementation.name  # both interpreters may run at once
+        # Both interpreters may run at once.
+        self._name = name + "." + sys.implementation.name
 
     def __enter__(self):
         self._back = os.getcwd()
@@ -28,7 +31,8 @@ class TemporaryFolder:
 def _empty(folder):
     for name in os.listdir(folder):
         path = folder + "/" + name
-        if os.stat(path)[0] & 0x4000:
+        mode = os.stat(path)[0]
+        if mode & _S_IFDIR:
             _empty(path)
             os.rmdir(path)
         else:

@@ -30,7 +30,8 @@ class Home:
 
     poll_ms = 10
     round_trip_ms = 0
-    result = COMMITTED  # with `write`, this is the connection's GatewayWriter
+    # This attribute and the method `write` let a Home serve as the connection's GatewayWriter.
+    result = COMMITTED
 
     def __init__(self, entities: dict) -> None:
         self.now_ms = 0
@@ -44,7 +45,8 @@ class Home:
         """Replace the gateway with one that has these settings."""
         settings = {"wifi": "Home", "broker": "10.0.0.5", "entities": entities} | others
         stream = self.broker.connect(None, "", 0, False)
-        in_flight = self._in_flight = []
+        in_flight = []
+        self._in_flight = in_flight
         self._arrive = stream.send_raw
         stream.send_raw = lambda data: in_flight.append((self.now_ms, data))
         self._connection = BrokerConnection(
@@ -54,9 +56,16 @@ class Home:
     def run(self, ms: int) -> None:
         for _ in range(ms // self.poll_ms):
             self.now_ms += self.poll_ms
-            while self._in_flight and self._in_flight[0][0] + self.round_trip_ms <= self.now_ms:
-                self._arrive(self._in_flight.pop(0)[1])
+            self._deliver_due_packets()
             self._connection.poll(self.now_ms)
+
+    def _deliver_due_packets(self) -> None:
+        while self._in_flight:
+            sent_ms, data = self._in_flight[0]
+            if sent_ms + self.round_trip_ms > self.now_ms:
+                return
+            del self._in_flight[0]
+            self._arrive(data)
 
     def lose_connection_after(self, count: int) -> None:
         """Run for a second, in which only the first `count` packets reach the broker."""
@@ -73,7 +82,8 @@ class Home:
         self.broker.handle_packet = handle_packet
 
     def write(self, command: bytes, header: int = AS_OWNER) -> None:
-        if command[0] < AS_OWNER:
+        has_header = command[0] >= AS_OWNER
+        if not has_header:
             command = with_header(header, bytes(LEASE_SIZE), command)
         assert self.store.apply(command) == COMMITTED
 

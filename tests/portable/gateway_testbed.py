@@ -1,5 +1,7 @@
 """A testbed with a router and an MQTT broker."""
 
+from collections import namedtuple
+
 from raftnow.firmware.node import metadata
 from raftnow.firmware.wifi.gateway_appointer import ACTIVE, Appointer, read_status
 from raftnow.tools.sim.medium.memory_router import MemoryRouter
@@ -9,6 +11,16 @@ from tests.portable.testbed import Testbed
 
 ENTITIES = {"lamp": {"component": "switch", "like": False}}
 SETTINGS = {"wifi": "Home", "broker": "10.0.0.5", "entities": ENTITIES}
+
+
+# A packet type and some reason codes of MQTT 5.
+DISCONNECT = 0xE0
+BAD_CREDENTIALS = 0x86
+NOT_AUTHORIZED = 0x87
+SERVER_UNAVAILABLE = 0x88
+SERVER_SHUTTING_DOWN = 0x8B
+
+GatewayStatus = namedtuple("GatewayStatus", ("node", "channel", "state", "detail"))
 
 
 class GatewayTestbed(Testbed):
@@ -26,10 +38,12 @@ class GatewayTestbed(Testbed):
 
     def start(self, number):
         if number not in self.settings.get("gateway_nodes", [number]):
-            self[number].configure(gateway=None)  # as the host does
+            # The host gives the gateway's settings only to the nodes that may be gateways.
+            self[number].configure(gateway=None)
         wlan = WifiDriver(
             clock=lambda: self.now_ms,
-            block=lambda ms: None,  # no work takes time on this testbed
+            # No work takes time on this testbed.
+            block=lambda ms: None,
             in_range=lambda: self.broker.in_range_of(number),
             on_tune=lambda channel: None,
         )
@@ -38,7 +52,13 @@ class GatewayTestbed(Testbed):
         self.boot(number)
         gateway = self[number].driver.replica.find(Appointer)
         tick = gateway.tick
-        gateway.tick = lambda now_ms: now_ms + 1 if now_ms % self.turn_ms else tick(now_ms)
+
+        def tick_once_per_turn(now_ms):
+            if now_ms % self.turn_ms:
+                return now_ms + 1
+            return tick(now_ms)
+
+        gateway.tick = tick_once_per_turn
 
     def reaches(self, number, to):
         if not super().reaches(number, to):
@@ -47,7 +67,8 @@ class GatewayTestbed(Testbed):
 
     def run(self, ms):
         for _ in range(0, ms, 1000):
-            self.frames = []  # hours of frames would not fit into MicroPython's heap
+            # Hours of frames would not fit into MicroPython's heap.
+            self.frames = []
             super().run(min(ms, 1000))
 
     def gateway_id(self):
@@ -55,17 +76,23 @@ class GatewayTestbed(Testbed):
         return self.leader().raft.sessions.metadata[metadata.GATEWAY] & 0xFF
 
     def status(self):
-        return read_status(self.leader().driver.replica.find(Appointer).status())
+        """Return the GatewayStatus that the leader reports, or None."""
+        fields = read_status(self.leader().driver.replica.find(Appointer).status())
+        return None if fields is None else GatewayStatus(*fields)
+
+    def has_status(self, state, detail):
+        status = self.status()
+        return status.state == state and status.detail == detail
 
     def is_online(self):
         """Return whether a gateway is connected to the broker and the leader sees it as active."""
         if self.broker.connection is None or self.leader() is None:
             return False
         status = self.status()
-        return status is not None and status[2] == ACTIVE
+        return status is not None and status.state == ACTIVE
 
     def kill(self, number: int) -> None:
-        """Cut a node's power. If it is the gateway, the broker notices at once."""
+        """Cut a node's power. If that node is the gateway, the broker notices at once."""
         if number == self.gateway_id() and self.broker.connection is not None:
             self.broker.connection.close()
         self[number].off()

@@ -3,6 +3,8 @@
 Runs on CPython and on MicroPython.
 """
 
+from collections import namedtuple
+
 from raftnow.firmware.auth import SecretRing
 from raftnow.firmware.frame_types import Codec
 from raftnow.firmware.store.kvstore import KeyValueStore, delete_command, set_command
@@ -30,13 +32,18 @@ from raftnow.raft.proposals import Proposals
 from raftnow.raft.reads import ReadQueue
 from raftnow.raft.settings import Settings
 from raftnow.raft.snapshot import Snapshot
-from raftnow.raft.wire import FRAME_MAX
+from raftnow.raft.wire import FRAME_MAX, TYPE_AT
 from raftnow.tools.sim.hardware.memory_storage import MemorySpool
 
 SECRET = b"0123456789abcdef"
-LONG_MS = 1000  # longer than any timeout or lease grant
+# No timeout or lease grant lasts this long.
+LONG_MS = 1000
 
-begin_ms = 0  # start time of each Network; run.py may override it
+# Each Network starts at this time, which run.py may override.
+begin_ms = 0
+
+# One frame on its way to one receiver.
+Delivery = namedtuple("Delivery", ("src", "dst", "frame"))
 
 
 def raises(error, function, *arguments):
@@ -53,8 +60,10 @@ def holding(values, store=None):
 
     `values` is a dict, or a list of the values for keys 0, 1, 2, ...
     """
-    store = store or KeyValueStore()
-    values = values if isinstance(values, dict) else dict(enumerate(values))
+    if store is None:
+        store = KeyValueStore()
+    if not isinstance(values, dict):
+        values = dict(enumerate(values))
     for key, _ in store.items():
         store.apply(delete_command(key))
     for key in values:
@@ -101,7 +110,11 @@ def new_core(node_id, configuration, settings=None, random_below=lambda n: 0):
 def drain(raft, *fields):
     """Empty the outbox of `raft`, and return a tuple of these fields for each message."""
     found = []
-    raft.outbox.drain(lambda m: found.append(tuple([getattr(m, field) for field in fields])), True)
+
+    def note(message):
+        found.append(tuple([getattr(message, field) for field in fields]))
+
+    raft.outbox.drain(note, True)
     return found
 
 
@@ -139,22 +152,31 @@ class Network:
     """Raft cores with ids 1..n.
 
     By default, all followers ack immediately; with `scheduled_acks` they follow the ack schedule,
-    as real nodes do. `frames` holds the (src, dst, bytes) in flight, oldest first.
+    as real nodes do.
+
+    Attributes:
+        first: The ids of the initial voters.
+        voters: The ids of all nodes, including learners that have joined later.
+        frames: The Deliveries in flight, oldest first.
+        cut: The (src, dst) links that drop all frames.
+        drop: None, or a function (dst, frame) that returns True to drop that delivery.
+        sent_results: The (request, code, index) of each RESULT that was sent.
+        sent_outputs: The payload of each RESULT that was sent.
     """
 
     def __init__(self, n=3, settings=None, scheduled_acks=False):
         self.settings = settings or Settings()
         self.scheduled_acks = scheduled_acks
-        self.first = range(1, n + 1)  # the initial voters
+        self.first = range(1, n + 1)
         self.voters = list(self.first)
         self.now_ms = begin_ms
         self.members = {}
         self.frames = []
         self.decoder = Codec(1, SecretRing(SECRET), 0, 1, 1)
-        self.cut = set()  # (src, dst) links that drop all frames
-        self.drop = None  # or a function (dst, frame) that returns True to drop that delivery
-        self.sent_results = []  # (request, code, index) of each RESULT
-        self.sent_outputs = []  # and its payload
+        self.cut = set()
+        self.drop = None
+        self.sent_results = []
+        self.sent_outputs = []
         for node_id in self.voters:
             self._start_member(node_id, None)
 
@@ -212,12 +234,14 @@ class Network:
         elif message.type == RESULT:
             self.sent_results.append((message.request, message.code, message.index))
             self.sent_outputs.append(message.data)
-        frame = bytes(buf[: self.members[src].codec.encode(message, buf)])
+        length = self.members[src].codec.encode(message, buf)
+        frame = bytes(buf[:length])
+        is_overheard = message.type in (ACK, SNAPSHOT)
         for dst in self.voters:
             if dst == src or (src, dst) in self.cut:
                 continue
-            if message.dst in (dst, EVERYONE) or message.type in (ACK, SNAPSHOT):
-                self.frames.append((src, dst, frame))
+            if message.dst in (dst, EVERYONE) or is_overheard:
+                self.frames.append(Delivery(src, dst, frame))
 
     def read(self, frame):
         """Decode `frame` into a Message."""
@@ -241,7 +265,8 @@ class Network:
 
     def deliver_next(self):
         """Deliver the oldest frame in flight."""
-        self.deliver(*self.frames.pop(0)[1:])
+        _, dst, frame = self.frames.pop(0)
+        self.deliver(dst, frame)
 
     def deliver_all(self, frames):
         """Deliver each (src, dst, frame) of `frames`, but not the responses to them."""
@@ -257,6 +282,14 @@ class Network:
         frames = self.frames
         self.frames = []
         return frames
+
+    def take_for(self, dst):
+        """Remove all frames in flight, and return the Deliveries to `dst`."""
+        return [delivery for delivery in self.take() if delivery.dst == dst]
+
+    def in_flight(self, kind):
+        """Return the Deliveries in flight whose frame is of type `kind`."""
+        return [delivery for delivery in self.frames if delivery.frame[TYPE_AT] == kind]
 
     def settle(self):
         """Deliver frames until none is in flight."""
@@ -290,7 +323,8 @@ class Network:
         self.now_ms += LONG_MS
         self[node_id].election_at_ms = self.now_ms
         self.run(0, [node_id])
-        self.tick(0, [node_id])  # a single voter leads one step after persisting its vote
+        # A single voter leads one step after persisting its vote.
+        self.tick(0, [node_id])
         assert self[node_id].role == LEADER, "no majority for %d" % node_id
         self.replicate(node_id)
 
@@ -329,7 +363,8 @@ class Network:
             self.now_ms += ms
             self[leader].set_time(self.now_ms)
             if self[leader].role == LEADER:
-                adjust_voters(self[leader])  # The firmware does this, not the core.
+                # The core never adjusts the voters by itself. On a node, the firmware does.
+                adjust_voters(self[leader])
             self[leader].tick(self.now_ms)
             for node_id in self.voters:
                 self[node_id].now_ms = self.now_ms
@@ -340,6 +375,10 @@ class Network:
         """Partition `nodes` from the other nodes."""
         side = {node_id: node_id in nodes for node_id in self.voters}
         self.cut = {(a, b) for a in side for b in side if side[a] != side[b]}
+
+    def heal(self):
+        """Restore all links."""
+        self.cut = set()
 
     def join(self, leader, node_id):
         """Start `node_id`, and have `leader` add it as a learner."""

@@ -32,14 +32,17 @@ async def use(cluster, name, arguments):
         result = getattr(cluster, name)
         if callable(result):
             result = result(*arguments)
-        return await result if hasattr(result, "send") else result
+        is_coroutine = hasattr(result, "send")
+        if is_coroutine:
+            return await result
+        return result
     except Exception as error:
         return error
 
 
 def finish(nodes, coroutine):
     """Run the nodes until `coroutine` finishes. An exception in a node's loop propagates."""
-    result = nodes.do(coroutine, 4000)
+    result = nodes.do(coroutine, ms=4000)
     nodes.run(TURN_MS)
     return result
 

@@ -16,8 +16,10 @@ first = time.ticks_ms()
 network = Network()
 network.elect(1)
 clock = MonotonicClock()
-ahead_ms = network.now_ms  # the election advanced network time beyond the clock
+# The election advanced network time beyond the clock.
+ahead_ms = network.now_ms
 writes = 0
+# Run until the ticks have wrapped and then passed LONG_MS.
 while not LONG_MS < time.ticks_ms() < first:
     passed_ms = ahead_ms + clock.now_ms() - network.now_ms
     assert 0 <= passed_ms < 100, passed_ms

@@ -1,5 +1,7 @@
 """Clusters of RawNode, built from the names that `raftnow.raft` exports and nothing else."""
 
+from collections import namedtuple
+
 from raftnow.raft import (
     BUSY,
     COMMAND_MAX,
@@ -17,9 +19,11 @@ from raftnow.raft import (
 )
 from rigs.rng import Rng
 
+Delivery = namedtuple("Delivery", ("arrival_ms", "receiver", "frame"))
+
 
 class History:
-    """A state machine that lists its commands. The output of each is its position."""
+    """A state machine that lists its commands. A command's output is its position in the list."""
 
     def __init__(self):
         self.commands = []
@@ -44,14 +48,17 @@ class Cluster:
         self.settings = settings
         self.rng = Rng(seed)
         self.now_ms = 1_000_000
-        self.nodes, self.histories = {}, {}  # of the nodes that are running
+        # Only running nodes are in `nodes`. A node's `records` outlast its crashes.
+        self.nodes = {}
+        self.histories = {}
         self.records = {node_id: [] for node_id in ids}
-        self.in_flight = []  # (time of arrival, receiver's id, frame)
+        self.in_flight = []
         for node_id in ids:
             self.start(node_id)
 
     def start(self, node_id):
-        history = self.histories[node_id] = History()
+        history = History()
+        self.histories[node_id] = history
         records = self.records[node_id]
         self.nodes[node_id] = RawNode(node_id, self.voters, history, self.settings, None, records)
 
@@ -72,8 +79,8 @@ class Cluster:
     def run(self, duration_ms):
         for _ in range(duration_ms // 5):
             self.now_ms += 5
-            arrived = [each for each in self.in_flight if each[0] <= self.now_ms]
-            self.in_flight = [each for each in self.in_flight if each[0] > self.now_ms]
+            arrived = [each for each in self.in_flight if each.arrival_ms <= self.now_ms]
+            self.in_flight = [each for each in self.in_flight if each.arrival_ms > self.now_ms]
             for node_id in sorted(self.nodes):
                 node = self.nodes[node_id]
                 for _, receiver, frame in arrived:
@@ -96,13 +103,14 @@ class Cluster:
             self.records[node_id] = earlier + [record]
 
     def send(self, sender, receiver, frame):
-        self.in_flight.append((self.now_ms, receiver, frame))
+        self.in_flight.append(Delivery(self.now_ms, receiver, frame))
 
 
 class RandomRun(Cluster):
-    """Random requests under random faults. It checks all that a user of RawNode can observe."""
+    """Random requests under random faults, with checks of all that a user can observe."""
 
-    FORGETFUL = 5  # this node returns from a crash with old records, or with none
+    # This node returns from a crash with old records, or with none.
+    FORGETFUL = 5
 
     def __init__(self, seed):
         settings = Settings(snapshot_entries=12, keep_entries=2, log_bytes=2048)
@@ -155,7 +163,8 @@ class RandomRun(Cluster):
                 assert output > earlier
                 assert history.commands[output - 1] == command
 
-        self.results[command], self.pending[command] = None, self.nodes[node_id]
+        self.results[command] = None
+        self.pending[command] = self.nodes[node_id]
         padding = b" " * self.rng.number(0, COMMAND_MAX - len(command))
         self.nodes[node_id].propose(command + padding, done)
 
@@ -184,13 +193,14 @@ class RandomRun(Cluster):
                 node.change_member(other, role)
         except (NotLeader, ChangePending, ValueError):
             return
-        self.events.add(
-            {LEARNER: "learner", VOTER: "voter", REMOVED: "removal"}.get(role, "transfer")
-        )
+
+        events = {LEARNER: "learner", VOTER: "voter", REMOVED: "removal", None: "transfer"}
+        self.events.add(events[role])
 
     def finish_step(self, node_id):
         if self.is_faulty and self.rng.one_in(300):
-            if self.rng.one_in(2):  # the crash comes after the write, but before the frames
+            if self.rng.one_in(2):
+                # The crash comes after the write, but before the frames.
                 self.persist(node_id)
             del self.nodes[node_id]
             self.events.add("crash")
@@ -203,10 +213,11 @@ class RandomRun(Cluster):
         if not self.is_faulty:
             super().send(sender, receiver, frame)
         elif (sender in self.isolated) == (receiver in self.isolated):
-            for _ in range(rng.pick((0, 1, 1, 1, 1, 1, 1, 2))):
+            copies = rng.pick((0, 1, 1, 1, 1, 1, 1, 2))
+            for _ in range(copies):
                 delay_ms = rng.below(1000 if rng.one_in(30) else 15)
                 copy = rng.damaged(frame) if rng.one_in(50) else frame
-                self.in_flight.append((self.now_ms + delay_ms, receiver, copy))
+                self.in_flight.append(Delivery(self.now_ms + delay_ms, receiver, copy))
 
     def check(self, node_id):
         status = self.nodes[node_id].status()
@@ -224,6 +235,7 @@ class RandomRun(Cluster):
                 self.start(node_id)
         self.run(4000)
         assert not any(node in self.nodes.values() for node in self.pending.values())
+
         status = self.leader().status()
         members = status.voters + status.learners
         for node_id in members:
@@ -232,6 +244,7 @@ class RandomRun(Cluster):
         assert all(self.histories[node_id].commands == self.longest for node_id in members)
         for number in range(len(self.results) - len(members), len(self.results)):
             assert self.results[b"%d" % number] == COMMITTED
+        # A command's result says how often it may have been applied.
         copies = {COMMITTED: (1,), NO_LEADER: (0,), BUSY: (0,), INDETERMINATE: (0, 1), None: (0, 1)}
         for command, code in self.results.items():
             assert self.longest.count(command) in copies[code], (command, code)

@@ -24,7 +24,8 @@ for name in names:
     for test in sorted(dir(module)):
         if not test.startswith("test_"):
             continue
-        gc.collect()  # the previous test's garbage must not affect this one
+        # The previous test's garbage must not affect this one.
+        gc.collect()
         try:
             getattr(module, test)()
             passed += 1

@@ -23,7 +23,7 @@ from raftnow.raft.message import (
     Message,
 )
 from raftnow.raft.sessions import client_name
-from raftnow.raft.wire import COPY, FRAME_MAX
+from raftnow.raft.wire import COPY, FRAME_MAX, TYPE_AT
 from raftnow.tools.sim.hardware.memory_storage import MemoryFiles, MemoryIdentity, MemoryStorage
 from tests.portable.network import make_message
 
@@ -35,7 +35,7 @@ CLIENT = client_name(CLIENT_ID, 77, 1)
 class FakeRadio:
     """A radio that receives the frames in `inbox`, and calls `send` with each outgoing frame.
 
-    It receives them on any channel. If it has a `router`, that keeps the channel.
+    Frames arrive on any channel. If there is a `router`, its Wi-Fi driver determines the channel.
     """
 
     router = None
@@ -51,7 +51,8 @@ class FakeRadio:
         if not self.inbox:
             return 0
         frame = self.inbox.pop(0)
-        self.frame[:] = frame  # shrinks to the frame's length, as on a board
+        # The buffer shrinks to the frame's length, as it does on a board.
+        self.frame[:] = frame
         return len(frame)
 
     @property
@@ -72,7 +73,7 @@ class FakeRadio:
 class DriverNode:
     """The flash, chip and power of one node.
 
-    `number` identifies it in the testbed. It differs from `node_id` for clones and replacements.
+    `number` is the node's key in the testbed. For clones and replacements, it is not `node_id`.
     """
 
     def __init__(self, testbed, number, node_id, voters):
@@ -152,7 +153,7 @@ class DriverNode:
 
     @property
     def leases(self):
-        """The node's leases, which this loads if necessary."""
+        """The node's lease service, which is loaded on first use."""
         return self.driver.replica.find_or_add(Leases)
 
     def for_update(self):
@@ -193,19 +194,21 @@ class Testbed:
         done: The pauses and restarts that were requested.
     """
 
-    __test__ = False  # pytest would otherwise collect any class named Test*
+    # Without this, pytest would collect the class because of its name.
+    __test__ = False
     check_ms = 0  # the least time between two checks of `until`
 
     def __init__(self, n=3, chips=True, step_ms=5, **settings):
         self.now_ms = 0
         self.step_ms = step_ms
         self.settings = settings
-        self.voters = [
-            [node_id, 1, 1000 + node_id] if chips else node_id for node_id in range(1, n + 1)
-        ]
-        self.nodes = {
-            node_id: DriverNode(self, node_id, node_id, self.voters) for node_id in range(1, n + 1)
-        }
+        ids = range(1, n + 1)
+        if chips:
+            # Each voter is [id, incarnation, chip].
+            self.voters = [[node_id, 1, 1000 + node_id] for node_id in ids]
+        else:
+            self.voters = list(ids)
+        self.nodes = {node_id: DriverNode(self, node_id, node_id, self.voters) for node_id in ids}
         self.routers = {}  # {number: MemoryRouter} of nodes that may be gateways
         self.cut = set()
         self.drop = None
@@ -221,6 +224,7 @@ class Testbed:
         return [node for node in self.nodes.values() if node.driver]
 
     def said(self, number, frame):
+        """Record a frame that node `number` sends, and queue it at every node that it reaches."""
         self.frames.append((number, frame))
         for node in self.on():
             to = node.number
@@ -235,7 +239,7 @@ class Testbed:
     def read(self, frame):
         """Decode `frame` into a Message."""
         message = Message()
-        original = frame[:1] + bytes([frame[1] & ~COPY]) + frame[2:]
+        original = frame[:1] + bytes([frame[TYPE_AT] & ~COPY]) + frame[2:]
         assert self.client_codec.decode(original, len(frame), message) is None
         return message
 
@@ -249,7 +253,7 @@ class Testbed:
         """Run until `is_done()`, for at most `ms`, and return the elapsed milliseconds."""
         began_ms = self.now_ms
         while not is_done():
-            assert self.now_ms - began_ms < ms, "it is still not done"
+            assert self.now_ms - began_ms < ms, "the condition is still false"
             self.run(max(self.step_ms, self.check_ms))
         return self.now_ms - began_ms
 
@@ -266,6 +270,10 @@ class Testbed:
     def isolate(self, *alone):
         """Cut all links of these nodes, and restore the others."""
         self.cut = {(a, b) for a in self.nodes for b in self.nodes if a in alone or b in alone}
+
+    def heal(self):
+        """Restore all links."""
+        self.cut = set()
 
     def join(self, number, node_id):
         """Switch on a new node that has no initial configuration."""
@@ -293,7 +301,13 @@ class Testbed:
 
     def members(self):
         """Return the leader's configuration as {id: (incarnation, role)}."""
-        return {m[0]: (m[1], m[2]) for m in self.leader().raft.configuration.members}
+        members = self.leader().raft.configuration.members
+        return {node_id: (incarnation, role) for node_id, incarnation, role, _ in members}
+
+    def role_of(self, node_id):
+        """Return the role of `node_id` in the leader's configuration."""
+        _, role = self.members()[node_id]
+        return role
 
     def other_than(self, *numbers):
         """Return the number of a non-leader that is not in `numbers`."""
@@ -313,9 +327,13 @@ class Testbed:
         self.run(300)
         assert answers == [COMMITTED], answers
 
+    def _sent_by(self, number):
+        """Return the frames that node `number` has sent, or all frames if `number` is None."""
+        return [frame for sender, frame in self.frames if number is None or sender == number]
+
     def recorded(self, kind, number=None):
         """Return the sent frames of type `kind`, optionally only those of node `number`."""
-        return [f for n, f in self.frames if f[1] == kind and number in (None, n)]
+        return [frame for frame in self._sent_by(number) if frame[TYPE_AT] == kind]
 
     def of(self, kind, number=None):
         """Return the frames of `recorded` as decoded Messages."""
@@ -323,13 +341,12 @@ class Testbed:
 
     def kinds(self, number=None):
         """Return the types of the sent frames, optionally only those of node `number`."""
-        return {f[1] for n, f in self.frames if number in (None, n)}
+        return {frame[TYPE_AT] for frame in self._sent_by(number)}
 
     def made(self, type, src, incarnation=1, **fields):
         """Forge an authentic frame from node `src`."""
-        return self.sealed(
-            Codec(self.client_codec.cluster, SecretRing(SECRET), src, incarnation, 9), type, fields
-        )
+        codec = Codec(self.client_codec.cluster, SecretRing(SECRET), src, incarnation, 9)
+        return self.sealed(codec, type, fields)
 
     def hello(self, src, incarnation, state, chip, answers=(), dst=EVERYONE):
         """Forge a Hello from node `src` that echoes the current clocks of the nodes `answers`."""
@@ -344,9 +361,11 @@ class Testbed:
         return self.made(HELLO, src, incarnation, **fields)
 
     def sealed(self, codec, type, fields):
+        """Return a frame with these fields, encrypted and numbered by `codec`."""
         buf = bytearray(FRAME_MAX)
         codec.now_ms = self.now_ms
-        return bytes(buf[: codec.encode(make_message(type, codec.src, **fields), buf)])
+        length = codec.encode(make_message(type, codec.src, **fields), buf)
+        return bytes(buf[:length])
 
     def deliver_to(self, number, *frames, ms=20):
         """Deliver `frames` to node `number`, and run for `ms` after each."""
@@ -374,8 +393,13 @@ class Testbed:
         return found
 
     def introduce(self, dst, *asked):
-        """Complete the handshake by which node `dst` verifies the client."""
-        self.client_sends(*asked or (POLL, dst))
+        """Complete the handshake by which node `dst` verifies the client.
+
+        `asked` are the arguments of `client_sends` for the first frame, which is a poll by default.
+        """
+        if not asked:
+            asked = (POLL, dst)
+        self.client_sends(*asked)
         self.run(60)
         self.client_sends(HELLO, dst, 0, echo(self.client_receives(HELLO)[0], False))
         self.run(5)
@@ -406,5 +430,5 @@ def bootstrapped(n=3, chips=True):
     """Return a Testbed of `n` nodes that bootstrapped together and committed one write."""
     testbed = Testbed(n, chips, **QUICK).start_all(1500)
     testbed.write(7)
-    assert all(b.state == JOINED for b in testbed.nodes.values())
+    assert all(node.state == JOINED for node in testbed.nodes.values())
     return testbed

@@ -11,7 +11,8 @@ from rigs.rng import Rng
 from tests.portable.app_nodes import TURN_MS, Nodes, together
 from tests.portable.network import raises
 
-QUORUM_BOUND_MS = 2000  # as documented for `has_quorum`
+# The documentation of `has_quorum` promises this bound.
+QUORUM_BOUND_MS = 2000
 
 
 def test_every_public_name_can_be_imported():
@@ -25,6 +26,7 @@ def test_every_public_name_can_be_imported():
 
 def test_any_node_reads_what_any_other_has_written():
     nodes = Nodes()
+
     for number, value in enumerate((0, -5, 21.5, False, "", "grün", b"\xff")):
         assert nodes.do(nodes[1 + number % 3].set(7, value)) is None
         for node_id in (1, 2, 3):
@@ -32,7 +34,9 @@ def test_any_node_reads_what_any_other_has_written():
                 read = nodes.do(nodes[node_id].get("7", "default", stale=stale))
                 assert read == value
                 assert type(read) is type(value)
+
     nodes.do(nodes[2].delete(7))
+
     assert nodes.do(nodes[1].get(7)) is None
     assert nodes.do(nodes[3].get(7, [])) == []
 
@@ -40,6 +44,7 @@ def test_any_node_reads_what_any_other_has_written():
 def test_concurrent_adds_return_their_own_sums():
     nodes = Nodes()
     adds = [nodes[node_id].add("ticket") for node_id in (1, 2, 3) for _ in range(3)]
+
     assert sorted(nodes.do(together(*adds))) == list(range(1, 10))
     assert nodes.do(nodes[1].add("ticket", -9)) == 0
 
@@ -49,6 +54,7 @@ def test_cas_and_update_return_whether_their_expectations_held():
     tries = [nodes[node_id].cas("winner", None, node_id) for node_id in (1, 2, 3)]
     won = nodes.do(together(*tries))
     assert sorted(won) == [False, False, True]
+
     winner = won.index(True) + 1
     changes = {"a/2": 2, "a/1": 1.5, "winner": None}
     assert nodes.do(nodes[1].update(changes, expect={"winner": 9})) is False
@@ -60,7 +66,9 @@ def test_cas_and_update_return_whether_their_expectations_held():
 
 def test_rejected_writes_raise_and_change_nothing():
     nodes = Nodes(bytes_max=100)
+
     nodes.do(nodes[1].update({"text": "a", "top": (1 << 31) - 1}))
+
     assert "integer" in str(raises(raftnow.Rejected, nodes.do, nodes[2].add("text")))
     assert "32 bits" in str(raises(raftnow.Rejected, nodes.do, nodes[2].add("top")))
     raises(raftnow.StoreFull, nodes.do, nodes[2].set("text", 100 * "a"))
@@ -72,25 +80,29 @@ def test_write_that_was_sent_is_indeterminate_and_one_that_was_not_is_unavailabl
     nodes = Nodes()
     node_id = nodes.leader()
     cluster = nodes[node_id]
+
     nodes.do(cluster.set("sent", 1))
-    nodes.testbed.cut = {(other, node_id) for other in (1, 2, 3)}  # it is heard, but hears nobody
+    # The others hear the leader, but the leader hears nobody.
+    nodes.testbed.cut = {(other, node_id) for other in (1, 2, 3)}
     raises(raftnow.Indeterminate, nodes.do, cluster.set("sent", 2), 3100)
     raises(raftnow.Unavailable, nodes.do, cluster.set("unsent", 1), 3100)
     raises(raftnow.Unavailable, nodes.do, cluster.get("sent"), 3100)
     assert nodes.do(cluster.get("sent", stale=True), TURN_MS) == 1
-    nodes.isolate()
+
+    nodes.testbed.heal()
     nodes.run(1000)
     assert nodes.do(cluster.items()) == [("sent", 2)]
 
 
 def test_call_waits_for_a_quorum_that_returns_in_time():
     nodes = Nodes()
+
     nodes.isolate(1, 2, 3)
     nodes.run(2000)
 
     async def heal():
         await nodes.sleep(1500)
-        nodes.isolate()
+        nodes.testbed.heal()
 
     assert nodes.do(together(nodes[1].add("a"), nodes[2].get("b", 5), heal()), 3000) == [1, 5, None]
 
@@ -99,15 +111,16 @@ def test_more_calls_than_the_queues_hold_wait_for_their_turn():
     nodes = Nodes()
     cluster = nodes[nodes.follower()]
     count = 3 * CAPACITY
-    assert nodes.do(together(*[cluster.add("n") for _ in range(count)]), 3000) == list(
-        range(1, count + 1)
-    )
-    assert nodes.do(together(*[cluster.get("n") for _ in range(30)]), 3000) == 30 * [count]
+    sums = nodes.do(together(*[cluster.add("n") for _ in range(count)]), ms=3000)
+
+    assert sums == list(range(1, count + 1))
+    assert nodes.do(together(*[cluster.get("n") for _ in range(30)]), ms=3000) == 30 * [count]
 
 
 def test_cancelled_writes_that_were_not_sent_are_never_committed():
     nodes = Nodes()
     node_id = nodes.follower()
+
     nodes.isolate(node_id)
     nodes.run(500)
 
@@ -116,11 +129,11 @@ def test_cancelled_writes_that_were_not_sent_are_never_committed():
         await nodes.sleep(50)
         for task in tasks:
             task.cancel()
-        nodes.isolate()
+        nodes.testbed.heal()
         await nodes.sleep(500)
         return await nodes[node_id].add("n")
 
-    assert nodes.do(cancel(), 2000) == 1
+    assert nodes.do(cancel(), ms=2000) == 1
 
 
 def test_every_call_lets_other_tasks_run():
@@ -129,7 +142,8 @@ def test_every_call_lets_other_tasks_run():
         nodes.do(nodes[node_id].set("key", node_id))
     for node_id in [other for other in (1, 2, 3) if other != nodes.leader()]:
         nodes.testbed.at_leader(membership.change_role, node_id, LEARNER)
-    cluster = nodes[nodes.leader()]  # the only voter confirms a read at once
+    # The only voter confirms a read at once.
+    cluster = nodes[nodes.leader()]
 
     async def nothing():
         pass
@@ -176,15 +190,17 @@ def test_watch_yields_the_current_values_and_then_only_changes():
         for task in tasks:
             task.cancel()
 
-    nodes.do(scenario(), 2000)
+    nodes.do(scenario(), ms=2000)
+
     assert one == [("5", None), ("5", 1), ("5", True), ("5", None)]
     assert one[2][1] is True
     assert some == [("t/a", 1), ("t/b", 2), ("t/a", None)]
-    assert every == some[:2] + [("u", 3)] + one[1:3] + some[2:] + one[3:]
+    at_the_start = [("t/a", 1), ("t/b", 2), ("u", 3)]
+    assert every == at_the_start + [("5", 1), ("5", True), ("t/a", None), ("5", None)]
 
 
 def test_watcher_ends_with_the_store_across_snapshots_overflows_and_cancellations():
-    """Values only grow, so a watcher that went back or repeated itself would show it."""
+    """Values only grow, which exposes a watcher that goes back or repeats a change."""
     nodes = Nodes()
     store = nodes.testbed[1].driver.state_machine
     random = Rng(1)
@@ -202,7 +218,8 @@ def test_watcher_ends_with_the_store_across_snapshots_overflows_and_cancellation
                 del copy[key]
             else:
                 assert value > latest.get(key, 0)
-                copy[key] = latest[key] = value
+                copy[key] = value
+                latest[key] = value
 
     async def scenario(prefix):
         watcher = nodes[1].watch(prefix=prefix)
@@ -217,15 +234,19 @@ def test_watcher_ends_with_the_store_across_snapshots_overflows_and_cancellation
                 other.restore([store.snapshot()])
                 change(other, 10)
                 store.restore([other.snapshot()])
-            for _ in range(random.below(30) if number % 10 else 400):
+            # Every tenth task gets the time to catch up. The others are cancelled at random.
+            may_finish = number % 10 == 0
+            for _ in range(400 if may_finish else random.below(30)):
                 nodes[1]._backend.wake_tasks()
                 await asyncio.sleep(0)
-            assert number % 10 or copy == dict(store.items(prefix))
+            if may_finish:
+                assert copy == dict(store.items(prefix))
             assert not task.done()
             task.cancel()
 
     for prefix in ("", "a"):
-        nodes.start_app(1)  # a Cluster belongs to one event loop
+        # A Cluster belongs to one event loop.
+        nodes.start_app(1)
         asyncio.run(scenario(prefix))
 
 
@@ -243,10 +264,12 @@ def test_nodes_are_the_current_members():
     follower = nodes[nodes.follower()]
     assert follower.leader != follower.node
     assert follower.leader.id == cluster.node.id
+
     node = follower.node
     nodes.testbed.at_leader(membership.change_role, node.id, LEARNER)
     assert not node.voter
     assert len(cluster.nodes) == 3
+
     nodes.testbed.at_leader(membership.change_role, node.id, REMOVED)
     assert [one.id for one in cluster.nodes] == [one for one in (1, 2, 3) if one != node.id]
 
@@ -256,11 +279,13 @@ def test_isolated_node_loses_its_quorum_within_the_bound_and_regains_it():
         nodes = Nodes()
         cluster = nodes[choose(nodes)]
         assert cluster.has_quorum
+
         nodes.isolate(cluster.node.id)
         nodes.run(QUORUM_BOUND_MS)
         assert not cluster.has_quorum
         assert cluster.leader is None
-        nodes.isolate()
+
+        nodes.testbed.heal()
         nodes.run(1500)
         assert cluster.has_quorum
         assert cluster.leader.id == nodes.leader()
@@ -272,29 +297,35 @@ def test_follower_of_a_leader_without_quorum_detects_the_loss_within_the_bound()
     leader = nodes.leader()
     gone = nodes.follower()
     other = nodes.testbed.other_than(gone)
+
     nodes.isolate(gone)
     nodes.run(500)
     assert nodes[other].has_quorum
+
     nodes.testbed.cut.add((other, leader))
     nodes.run(QUORUM_BOUND_MS)
     assert not nodes[other].has_quorum
 
 
 def test_follower_that_is_not_heard_has_no_quorum():
-    """If it has missed an entry, its store is frozen, because it cannot ask for a repetition."""
+    """A follower that has missed an entry cannot ask for it, so its store stays frozen."""
     for has_gap, bound_ms in ((True, QUORUM_BOUND_MS), (False, 2 * QUORUM_BOUND_MS)):
         nodes = Nodes()
         mute = nodes.follower()
         leader = nodes.leader()
         unheard = {(mute, other) for other in nodes.seen}
-        nodes.testbed.cut = unheard | ({(leader, mute)} if has_gap else set())
+
+        nodes.testbed.cut = set(unheard)
+        if has_gap:
+            nodes.testbed.cut.add((leader, mute))
         nodes.do(nodes[leader].set("lamp", True))
         nodes.testbed.cut = unheard
         nodes.run(bound_ms)
         assert nodes.do(nodes[mute].get("lamp", False, stale=True)) is not has_gap
         assert not nodes[mute].has_quorum
         assert nodes[mute].leader is None
-        nodes.isolate()
+
+        nodes.testbed.heal()
         nodes.run(QUORUM_BOUND_MS)
         assert nodes[mute].has_quorum
         assert nodes.do(nodes[mute].get("lamp", stale=True))
@@ -303,13 +334,16 @@ def test_follower_that_is_not_heard_has_no_quorum():
 def test_no_node_has_a_quorum_while_heartbeats_arrive_but_entries_do_not():
     nodes = Nodes()
     nodes.testbed.drop = lambda message, to: message.type == APPEND and len(message.entries) > 0
+
     nodes.testbed.leader().driver.replica.append(set_command("lamp", True))
     nodes.run(QUORUM_BOUND_MS)
     assert all([nodes[node_id].has_quorum for node_id in (1, 2, 3)])
+
     nodes.run(1000)
     testbed = nodes.testbed
     booted_ms = nodes.testbed.now_ms
-    testbed[nodes.follower()].clock_ms = lambda: testbed.now_ms - booted_ms  # as on a board
+    # The follower's clock restarts at 0, as the clock of a board does.
+    testbed[nodes.follower()].clock_ms = lambda: testbed.now_ms - booted_ms
     nodes.restart(nodes.follower())
     for _ in range(20):
         nodes.run(200)
@@ -324,12 +358,16 @@ def test_freshness_bound_counts_from_a_commit_that_the_leader_has_missed():
     leader = nodes.leader()
     ahead = nodes.follower()
     behind = nodes.testbed.other_than(ahead)
-    nodes.testbed.drop = lambda message, to: (
-        (message.src, to) == (ahead, leader)
-        or (to == behind and message.type == APPEND and len(message.entries) > 0)
-    )
+
+    def is_dropped(message, to):
+        if message.src == ahead and to == leader:
+            return True
+        return to == behind and message.type == APPEND and len(message.entries) > 0
+
+    nodes.testbed.drop = is_dropped
     nodes.testbed[leader].driver.replica.append(set_command("lamp", True))
     nodes.run(2 * QUORUM_BOUND_MS)
+
     assert [node.number for node in nodes.testbed.on() if "lamp" in node.values] == [ahead]
     assert not nodes[behind].has_quorum
     assert not nodes[leader].has_quorum
@@ -339,6 +377,7 @@ def test_restarted_node_has_no_quorum_until_it_has_caught_up():
     nodes = Nodes(snapshot_entries=4, keep_entries=0)
     late = nodes.follower()
     leader = nodes.leader()
+
     nodes.testbed[late].off()
     for number in range(12):
         nodes.do(nodes[leader].set(number, 100 * "x"))
@@ -346,6 +385,7 @@ def test_restarted_node_has_no_quorum_until_it_has_caught_up():
     for _ in range(QUORUM_BOUND_MS):
         if not nodes[late].has_quorum:
             nodes.run(1)
+
     assert nodes[late].has_quorum
     assert len(nodes.testbed[late].values) == 12
 
@@ -366,8 +406,11 @@ def test_clock_goes_on_after_a_node_that_has_just_booted_becomes_leader():
     nodes.testbed[leader].off()
     nodes.restart(booted)
     clock = nodes.testbed[booted].driver.replica.cluster_clock
-    clock._set_back(nodes.testbed.now_ms)  # the testbed's own clock does not restart
+
+    # The testbed's own clock does not restart.
+    clock._set_back(nodes.testbed.now_ms)
     nodes.run(1000)
+
     assert nodes.testbed[booted].raft.role == LEADER
     assert abs(survivor.clock_ms() - before_ms - 1000) <= 2
     assert abs(survivor.clock_ms() - nodes[booted].clock_ms()) <= 2
@@ -378,10 +421,13 @@ def test_clock_pauses_instead_of_stepping_back_a_little():
     node_id = nodes.follower()
     nodes.isolate(node_id)
     before_ms = nodes[node_id].clock_ms()
-    for _ in range(8):  # enough heartbeats to be believed
+
+    # The clock accepts an earlier time only from several heartbeats.
+    for _ in range(8):
         clock = nodes.testbed[node_id].driver.replica.cluster_clock
         clock.on_heartbeat(before_ms - 100, 1, nodes.testbed.now_ms)
     nodes.run(60)
     assert nodes[node_id].clock_ms() == before_ms
+
     nodes.run(60)
     assert nodes[node_id].clock_ms() == before_ms + 20

@@ -17,25 +17,36 @@ from tests.portable.odd_arguments import (
 )
 
 
+def with_one_odd_value(valid):
+    """Yield the arguments `valid`, with each of them in turn replaced by each odd value."""
+    for position in range(len(valid)):
+        for odd in ODD_VALUES:
+            yield valid[:position] + (odd,) + valid[position + 1 :]
+
+
 def test_odd_values_in_any_argument_do_not_reach_the_node():
     nodes = Nodes()
+
     for node_id in (nodes.leader(), nodes.follower()):
         for name in PUBLIC_NAMES:
             valid = VALID_ARGUMENTS.get(name, ())
-            assert not isinstance(finish(nodes, use(nodes[node_id], name, valid)), Exception), name
-            for position in range(len(valid)):
-                for odd in ODD_VALUES:
-                    arguments = valid[:position] + (odd,) + valid[position + 1 :]
-                    result = finish(nodes, use(nodes[node_id], name, arguments))
-                    if isinstance(result, Exception):
-                        assert isinstance(result, (TypeError, ValueError, Error)), (name, result)
-                    nodes.testbed.frames.clear()
+            result = finish(nodes, use(nodes[node_id], name, valid))
+            assert not isinstance(result, Exception), name
+
+            for arguments in with_one_odd_value(valid):
+                result = finish(nodes, use(nodes[node_id], name, arguments))
+                if isinstance(result, Exception):
+                    assert isinstance(result, (TypeError, ValueError, Error)), (name, result)
+                nodes.testbed.frames.clear()
+
             check_still_commits(nodes)
 
 
 def test_bad_arguments_raise_at_once_even_without_a_quorum():
     nodes = Nodes()
+
     nodes.isolate(1)
+
     cluster = nodes[1]
     for call, kind, text in (
         (cluster.set(2, 1 << 31), ValueError, "32 bits"),
@@ -47,6 +58,7 @@ def test_bad_arguments_raise_at_once_even_without_a_quorum():
         (cluster.items(5), TypeError, "a prefix must be a string"),
     ):
         assert text in str(raises(kind, nodes.do, call, TURN_MS)), text
+
     raises(TypeError, cluster.watch, 1.5)
     raises(TypeError, lambda: cluster.watch(prefix=5))
     assert "not both" in str(raises(TypeError, lambda: cluster.watch("a", prefix="b")))

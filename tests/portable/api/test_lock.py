@@ -14,11 +14,13 @@ def test_tasks_of_all_nodes_enter_one_at_a_time_with_rising_tokens():
     async def work(node_id):
         async with nodes[node_id].lock("pump") as lock:
             events.append(lock.token)
-            await nodes[node_id].set("pump", node_id)  # another namespace
+            # A key does not collide with a lock of the same name.
+            await nodes[node_id].set("pump", node_id)
             assert await nodes[node_id].items() == [("pump", node_id)]
             events.append(lock.token)
 
-    nodes.do(together(work(1), work(2), work(2), work(3)), 3000)
+    nodes.do(together(work(1), work(2), work(2), work(3)), ms=3000)
+
     assert events == sorted(events)
     assert len(set(events)) == 4
 
@@ -36,7 +38,8 @@ def test_body_is_cancelled_once_and_lock_lost_is_raised_even_if_it_catches_that(
                     await nodes.sleep(ms)
                 except asyncio.CancelledError:
                     cancelled.append(nodes.testbed.now_ms)
-                    nodes.isolate()  # too late
+                    # Healing the partition now is too late to save the lock.
+                    nodes.testbed.heal()
 
     assert raises(raftnow.LockLost, nodes.do, stubborn(), 2500)
     assert len(cancelled) == 1
@@ -72,11 +75,15 @@ def test_cancellation_from_outside_stays_a_cancellation_and_frees_the_lock():
                 pass
         await hold(3, 0)
 
-    nodes.do(main(), 1000)
+    nodes.do(main(), ms=1000)
 
 
 def ending_of_a_holder(body, steps):
-    """Let a holder's lease run out, take `steps` before it runs, and return what it raises."""
+    """Return the types of the exceptions that a holder raises after its lease has run out.
+
+    The `steps` happen before the holder runs again: "cancel" cancels its task from outside,
+    and "lose" lets its node notice the expiry.
+    """
     nodes = Nodes()
     raised = []
     cluster = nodes[nodes.follower()]
@@ -92,13 +99,20 @@ def ending_of_a_holder(body, steps):
         holder = asyncio.create_task(hold())
         await nodes.sleep(400)
         nodes.isolate(cluster.node.id)
-        nodes.testbed.run(600)  # the app is paused
+        # The app is paused.
+        nodes.testbed.run(600)
         for step in steps:
-            holder.cancel() if step == "cancel" else cluster._backend.wake_tasks()
-        await holder
-        assert not getattr(holder, "cancelling", int)() or "cancel" in steps  # for asyncio.timeout
+            if step == "cancel":
+                holder.cancel()
+            else:
+                cluster._backend.wake_tasks()
 
-    nodes.do(main(), 1000)
+        await holder
+        # CPython counts cancellations, and one that is left over would confuse asyncio.timeout.
+        if hasattr(holder, "cancelling") and "cancel" not in steps:
+            assert not holder.cancelling()
+
+    nodes.do(main(), ms=1000)
     return raised
 
 
@@ -127,9 +141,11 @@ def test_update_with_a_lock_commits_only_while_it_is_held():
             assert not await cluster.update({"a": 2}, expect={"a": 0}, lock=lock)
             await nodes.sleep(200)
             nodes.testbed.leader().leases.tick(nodes.testbed.now_ms + 2001)
-            await cluster.update({"a": 3}, expect=expect, lock=lock)  # it follows the expiry
+            # This update follows the lock's expiry in the log.
+            await cluster.update({"a": 3}, expect=expect, lock=lock)
 
-    for expect in (None, {"a": 0}):  # it raises even if an expectation fails too
+    # The update raises LockLost even if its expectation fails too.
+    for expect in (None, {"a": 0}):
         assert raises(raftnow.LockLost, nodes.do, main(expect), 1000)
     assert raises(raftnow.LockLost, nodes.do, cluster.update({"a": 4}, lock=cluster.lock("x")))
     assert raises(TypeError, nodes.do, cluster.update({"a": 5}, lock="pump"))
@@ -148,11 +164,12 @@ def test_an_app_that_keeps_the_read_queue_full_does_not_lose_its_lock():
         async with cluster.lock("pump", ttl=1):
             await together(*[read(nodes.testbed.now_ms + 800) for _ in range(20)])
 
-    nodes.do(main(), 2000)
+    nodes.do(main(), ms=2000)
 
 
 def test_bad_arguments_raise():
     nodes = Nodes()
+
     for name, ttl in (("", 2), ("x" * 33, 2), ("x", 0.5), ("x", 3601), ("x", float("nan"))):
         assert raises(ValueError, lambda name=name, ttl=ttl: nodes[1].lock(name, ttl=ttl))
     for name, ttl in ((1, 2), ("x", "2"), ("x", True)):
@@ -164,13 +181,17 @@ def test_full_store_has_space_for_five_locks_with_the_longest_names():
         if count:
             async with nodes[1].lock("%32d" % count):
                 await enter(count - 1)
-        else:  # a write that needs no more space still succeeds
+        else:
+            # A write that needs no more space still succeeds.
             await nodes[2].update(values)
 
-    for values in {"a": "x" * 97}, {key: 0 for key in range(11)}:  # all bytes, all keys
+    # The first values use all bytes of the store, and the second ones all its keys.
+    for values in {"a": "x" * 97}, {key: 0 for key in range(11)}:
         nodes = Nodes(bytes_max=100)
+
         nodes.do(nodes[2].update(values))
-        nodes.do(enter(5), 3000)
+        nodes.do(enter(5), ms=3000)
+
         assert raises(raftnow.StoreFull, nodes.do, nodes[2].set("b", 0))
         assert raises(raftnow.StoreFull, nodes.do, enter(7), 3000)
 
@@ -179,15 +200,19 @@ def test_only_its_owner_changes_an_ephemeral_key_and_it_ends_with_the_app():
     nodes = Nodes()
     owner = nodes[1]
     other = nodes[2]
+
     nodes.do(owner.set("a", 1, ephemeral=True))
     nodes.do(owner.set("b", 1, ephemeral=True))
     for call in (other.set("a", 2), other.set("a", 2, ephemeral=True), other.delete("a")):
         assert raises(raftnow.Rejected, nodes.do, call)
+
     nodes.do(owner.set("a", 2))
     assert nodes.do(owner.add("a")) == 3
+
     nodes.do(owner.delete("b"))
     nodes.do(other.set("b", "stays"))
     assert nodes.do(other.items()) == [("a", 3), ("b", "stays")]
+
     owner._backend.end_leases()
     nodes.run(100)
     assert nodes.do(other.items()) == [("b", "stays")]
@@ -197,15 +222,18 @@ def test_ephemeral_key_of_an_unreachable_node_is_deleted_until_it_is_set_again()
     nodes = Nodes(ephemeral_s=1)
     node_id = nodes.follower()
     leader = nodes[nodes.leader()]
+
     nodes.do(nodes[node_id].set("a", 1, ephemeral=True))
     nodes.run(1500)
     nodes.isolate(node_id)
     nodes.run(800)
     assert nodes.do(leader.get("a")) == 1
+
     nodes.run(300)
-    nodes.isolate()
+    nodes.testbed.heal()
     nodes.run(300)
     assert nodes.do(nodes[node_id].get("a")) is None
+
     nodes.do(nodes[node_id].set("a", 2, ephemeral=True))
     nodes.run(1500)
     assert nodes.do(leader.get("a")) == 2
@@ -233,10 +261,12 @@ def test_timeout_limits_the_wait_but_not_the_body():
             has_entered, waited_ms = await attempt(nodes, node_id, timeout)
             assert not has_entered
             assert 0 <= waited_ms - 1000 * timeout <= 10
-        assert (await attempt(nodes, 3, 5))[0]
-        assert (await holder)[0]
+        waiter_has_entered, _ = await attempt(nodes, 3, 5)
+        holder_has_entered, _ = await holder
+        assert waiter_has_entered
+        assert holder_has_entered
 
-    nodes.do(main(), 2000)
+    nodes.do(main(), ms=2000)
 
 
 def test_timeout_of_zero_acquires_a_free_lock_even_before_its_last_release_is_committed():
@@ -244,21 +274,24 @@ def test_timeout_of_zero_acquires_a_free_lock_even_before_its_last_release_is_co
 
     async def main():
         for timeout in (0, 0, 0.001):
-            assert (await attempt(nodes, 2, timeout))[0]
+            has_entered, _ = await attempt(nodes, 2, timeout)
+            assert has_entered
         await nodes.sleep(50)
         results = await together(*[attempt(nodes, node_id, 0, 200) for node_id in (1, 2, 3)])
         assert sorted([has_entered for has_entered, _ in results]) == [False, False, True]
 
-    nodes.do(main(), 1500)
+    nodes.do(main(), ms=1500)
 
 
 def test_wait_without_a_quorum_ends_and_leaves_no_lock_behind():
     nodes = Nodes()
     node_id = nodes.follower()
+
     nodes.isolate(node_id)
-    assert nodes.do(attempt(nodes, node_id, 0.5), 600) == (False, 500)
-    assert nodes.do(attempt(nodes, node_id, 0), 3100) == (False, 3000)
-    nodes.isolate()
+    assert nodes.do(attempt(nodes, node_id, 0.5), ms=600) == (False, 500)
+    assert nodes.do(attempt(nodes, node_id, 0), ms=3100) == (False, 3000)
+
+    nodes.testbed.heal()
     nodes.run(700)
     assert nodes.do(nodes[nodes.leader()].holder("pump")) is None
 
@@ -274,8 +307,9 @@ def test_holder_names_the_node_that_is_inside():
                 assert await cluster.holder("other") is None
         assert await nodes[2].holder("pump", stale=True) is None
 
-    nodes.do(main(), 1000)
+    nodes.do(main(), ms=1000)
     nodes.isolate(3)
+
     raises(raftnow.Unavailable, nodes.do, nodes[3].holder("pump"), 3500)
 
 

@@ -56,7 +56,9 @@ class AppFolder(TemporaryFolder):
 
 
 def bundle_of(letter, size=_SIZE):
-    return (b"lamp %d rooms 100\n" % (size - 117) + letter * size)[:size]
+    """Return a bundle of `size` bytes, whose modules "lamp" and "rooms" are full of `letter`."""
+    header = b"lamp %d rooms 100\n" % (size - 117)
+    return (header + letter * size)[:size]
 
 
 def arrive(bundle, rng):
@@ -67,12 +69,18 @@ def arrive(bundle, rng):
     while offsets:
         assert download.wanted() == min(offsets)
         assert not app_files.is_intact(FILES, number)
+
         offset = offsets[rng.below(len(offsets))]
-        assert download.missing()[offset // APP_CHUNK_MAX // 8] >> offset // APP_CHUNK_MAX % 8 & 1
+        byte, bit = divmod(offset // APP_CHUNK_MAX, 8)
+        assert download.missing()[byte] & (1 << bit)
+
         offsets.remove(offset)
         data = bundle[offset : offset + APP_CHUNK_MAX]
-        assert download.take(offset, data) == (not offsets)
-        assert not offsets or not download.take(offset, data)
+        is_complete = download.take(offset, data)
+        assert is_complete == (not offsets)
+        if offsets:
+            assert not download.take(offset, data)
+
     assert [found for found in download.check() if found is not None] == [True]
     return number
 
@@ -85,12 +93,15 @@ def test_chunks_may_arrive_in_any_order_with_little_flash_wear():
         for letter in b"abcde":
             bundle = bundle_of(bytes([letter]))
             erases = folder.disk.erases if folder.disk else 0
+
             if len(kept) > 2:
                 app_files.remove(FILES, kept[-3])
             kept.append(arrive(bundle, rng))
             if folder.disk:
-                assert folder.disk.erases - erases <= -(-_SIZE // _BLOCK) + 4
+                app_blocks = (_SIZE + _BLOCK - 1) // _BLOCK
+                assert folder.disk.erases - erases <= app_blocks + 4
             app = app_files.load(FILES, kept[-1])
+
             assert b"".join([app.read(at) for at in range(0, _SIZE, APP_CHUNK_MAX)]) == bundle
             assert app.read(300) == bundle[300 : 2 * APP_CHUNK_MAX]
             app.close()
@@ -100,12 +111,12 @@ def test_chunks_may_arrive_in_any_order_with_little_flash_wear():
 
 def test_the_modules_of_an_app_are_files_in_a_folder():
     with AppFolder("apps"):
-        folder = app_files.AppFileSystem(
-            app_files.load(FILES, arrive(bundle_of(b"a", 500), Rng(2)))
-        )
+        number = arrive(bundle_of(b"a", 500), Rng(2))
+        folder = app_files.AppFileSystem(app_files.load(FILES, number))
         assert folder.names == ["lamp", "rooms"]
         raises(OSError, folder.stat, "/lamp.py")
         assert folder.stat("/rooms.mpy")[0] == 0x8000
+
         file = folder.open("/lamp.mpy", "rb")
         buffer = bytearray(300)
         assert [file.readinto(buffer) for _ in range(3)] == [300, 83, 0]
@@ -115,18 +126,20 @@ def test_the_modules_of_an_app_are_files_in_a_folder():
 def test_an_incomplete_or_damaged_app_is_deleted():
     bundle = bundle_of(b"a", 500)
     number = number_of(bundle)
+
     with AppFolder("apps"):
         download = Download(FILES, number, len(bundle))
+
         download.take(0, bundle[:APP_CHUNK_MAX])
         download.close()
         assert not app_files.is_intact(FILES, number)
+
         arrive(bundle, Rng(3))
         with open("raftnow-pushed/%d" % number, "r+b") as file:
             file.seek(250)
             file.write(b"b")
-        assert not app_files.is_intact(FILES, number) and FILES.names() == [], (
-            "the damaged file must be deleted"
-        )
+        assert not app_files.is_intact(FILES, number)
+        assert FILES.names() == [], "the damaged file must be deleted"
         for size in (0, 1, 2, 5):
             with open("raftnow-pushed/%d" % number, "wb") as file:
                 file.write(b"\xff" * size)
@@ -145,7 +158,9 @@ def test_invalid_chunk_is_ignored():
             (9999, whole),
         ):
             assert not download.take(offset, data)
+
         assert download.wanted() == 0
+
         download.close()
         raises(OSError, Download, FILES, 1, 0xFFFF)
 
@@ -155,7 +170,8 @@ def test_app_that_does_not_fit_leaves_no_file():
     bundle = bundle_of(b"a", 40 * APP_CHUNK_MAX)
     for free in range(0, 4 * _BLOCK, _BLOCK):
         with AppFolder("apps") as folder:
-            os.mkdir("raftnow-pushed")  # as a board does before it starts any app
+            # A board creates this folder before it starts any app.
+            os.mkdir("raftnow-pushed")
             if folder.disk:
                 fill(free)
             download = Download(FILES, number_of(bundle), len(bundle))
@@ -164,7 +180,9 @@ def test_app_that_does_not_fit_leaves_no_file():
                     download.take(offset, bundle[offset : offset + APP_CHUNK_MAX])
             except OSError:
                 pass
+
             download.close()
+
             assert FILES.names() == []
 
 
@@ -175,6 +193,7 @@ def test_download_succeeds_while_the_running_app_fills_the_flash():
         list(FILES.keep_reserve())
         kept_kb = FILES.reserve_kb()
         assert kept_kb > app_files.APP_CHUNKS_MAX * APP_CHUNK_MAX // 1024 + SPARE_KB
+
         for stops_after in (30, 50):
             download = Download(FILES, number_of(bundle), len(bundle))
             for offset in range(0, stops_after * APP_CHUNK_MAX, APP_CHUNK_MAX):
@@ -183,8 +202,11 @@ def test_download_succeeds_while_the_running_app_fills_the_flash():
             if stops_after < 50:
                 download.close()
                 assert FILES.reserve_kb() == kept_kb
+
         assert True in download.check()
-        assert not folder.disk or 0 < FILES.reserve_kb() < kept_kb
+        if folder.disk:
+            assert 0 < FILES.reserve_kb() < kept_kb
+
         use_all_space(folder)
         app_files.remove(FILES, number_of(bundle))
         list(FILES.keep_reserve())
@@ -223,17 +245,23 @@ def unpacked(number, paths):
 
 
 def test_power_cut_at_any_flash_operation_leaves_the_old_files_or_the_new_ones():
-    """That is so whichever app the node runs afterwards. What the app has saved is not touched."""
+    """The node may run either app afterwards. A file that the app has saved is not touched."""
     with AppFolder("apps") as folder:
-        apps = [(with_files(files), files | {"same.json": b"saved"}) for files in (OLD, NEW)]
-        assert unpacked(apps[0][0], OLD) == OLD
+        old_app = with_files(OLD)
+        new_app = with_files(NEW)
+        saved = {"same.json": b"saved"}
+        apps = [(old_app, OLD | saved), (new_app, NEW | saved)]
+        assert unpacked(old_app, OLD) == OLD
+
         with open("same.json", "wb") as file:
             file.write(b"saved")
-        before = folder.disk and folder.disk.image
-        for operation in range(1, 1000 if before else 0):
+        # Only MicroPython has a simulated flash whose power can be cut.
+        before = folder.disk.image if folder.disk else None
+        operations = range(1, 1000) if folder.disk else ()
+        for operation in operations:
             folder.mount(before).cut_at = operation
             try:
-                list(unpack(FILES, apps[1][0]))
+                list(unpack(FILES, new_app))
                 assert operation > 10
                 break
             except FlashPowerCut:
@@ -243,19 +271,21 @@ def test_power_cut_at_any_flash_operation_leaves_the_old_files_or_the_new_ones()
                 assert unpacked(number, files) == files, operation
                 assert ("gone" in os.listdir()) == ("gone" in files), operation
                 assert ("empty" in os.listdir("www")) == ("www/empty" in files), operation
-        assert unpacked(apps[1][0], NEW) == apps[1][1]
+        assert unpacked(new_app, NEW) == NEW | saved
 
 
 def test_file_that_the_next_app_lacks_is_deleted_unless_it_was_changed():
     """The flash is full meanwhile."""
     with AppFolder("apps") as folder:
         number = with_files(OLD)
+
         unpacked(number, OLD)
         with open("goal", "wb") as file:
             file.write(b"19")
         use_all_space(folder)
         list(unpack(FILES, None))
         assert [path for path in OLD if FILES.size(path)] == ["goal"]
+
         if folder.disk:
             os.remove("other")
         assert unpacked(number, OLD) == OLD | {"goal": b"19"}
@@ -265,12 +295,14 @@ def test_file_that_does_not_fit_changes_nothing():
     with AppFolder("apps") as folder:
         old = with_files(OLD)
         new = with_files(OLD | {"goal": bytes(3 * _BLOCK)})
+
         unpacked(old, OLD)
         if folder.disk:
             use_all_space(folder)
             raises(OSError, list, unpack(FILES, new))
             assert "raftnow-new" not in os.listdir()
             assert FILES.size("goal") == 2
+
         assert unpacked(old, OLD) == OLD
 
 

@@ -16,28 +16,34 @@ def ask(console, log, position, size=1000):
     """Return (end, bytes left, seconds, data)."""
     answer = console.read_log(pack(QUERY, log, position), size)
     assert len(answer) <= size
-    return unpack(HEAD, answer[: calcsize(HEAD)]) + (answer[calcsize(HEAD) :],)
+    head_size = calcsize(HEAD)
+    return unpack(HEAD, answer[:head_size]) + (answer[head_size:],)
 
 
 def test_time_follows_new_output_at_most_once_a_second():
     console, _ = new_console()
+
     for text, now_s in (b"", 15), (b"a", 16), (b"b", 16), (b"", 17), (b"", 18):
         assert console.write(bytearray(text)) == len(text)
         console.note_time(now_s)
-    assert ask(console, 0, 0) == (10, 10, 26, b"a\x1e10\x1fb\x1e11\x1f")
-    assert ask(console, 0, 4, calcsize(HEAD) + 2) == (10, 6, 26, b"\x1fb")
-    assert ask(console, 0, 10) == (10, 0, 26, b"")
+
+    assert ask(console, log=0, position=0) == (10, 10, 26, b"a\x1e10\x1fb\x1e11\x1f")
+    assert ask(console, log=0, position=4, size=calcsize(HEAD) + 2) == (10, 6, 26, b"\x1fb")
+    assert ask(console, log=0, position=10) == (10, 0, 26, b"")
 
 
 def test_only_the_newest_output_is_kept_also_when_the_position_wraps():
     console, _ = new_console()
     console.end = POSITION_MASK - 700
     written = b""
+
     for number, size in enumerate((1, 300, 146, 1, 2000, 446, 447, 448, 0, 5)):
         data = bytes([65 + (number + at) % 26 for at in range(size)])
+
         written += data
         console.write(bytearray(data))
-        end, left, _, kept = ask(console, 0, POSITION_MASK - 700)
+        end, left, _, kept = ask(console, log=0, position=POSITION_MASK - 700)
+
         assert kept == written[-447:]
         assert left == len(kept)
         assert end == (POSITION_MASK - 700 + len(written)) & POSITION_MASK
@@ -45,13 +51,15 @@ def test_only_the_newest_output_is_kept_also_when_the_position_wraps():
 
 def test_both_files_of_the_crash_log_are_read_from_any_position():
     console, files = new_console()
+
     list(crashes.write(files, "older"))
     files.rename(crashes.LOG, crashes.OLD_LOG)
-    assert ask(console, 1, 0) == (0, 0, 26, b"")
+    assert ask(console, log=1, position=0) == (0, 0, 26, b"")
+
     list(crashes.write(files, "new"))
-    assert ask(console, 1, 1) == (5, 4, 26, b"ew\n\n")
-    assert ask(console, 1, 99) == (5, 0, 26, b"")
-    assert ask(console, 2, 0)[3] == b"older\n\n"
+    assert ask(console, log=1, position=1) == (5, 4, 26, b"ew\n\n")
+    assert ask(console, log=1, position=99) == (5, 0, 26, b"")
+    assert ask(console, log=2, position=0)[3] == b"older\n\n"
 
 
 def test_malformed_query_has_an_empty_answer():

@@ -6,6 +6,7 @@ from raftnow.firmware.board import crashes
 from raftnow.firmware.board.crashes import CRASHES_MAX, LOG, LOG_MAX, OLD_LOG, Crashes
 from raftnow.firmware.board.files import Files
 from raftnow.firmware.flash.nvs import RESTARTS
+from raftnow.firmware.flash.records import FULL
 from raftnow.tools.sim.hardware.memory_storage import MemoryIntegers
 from tests.portable.folder import TemporaryFolder
 from tests.portable.network import raises
@@ -38,6 +39,7 @@ def test_several_crashes_in_a_row_stop_the_node_only_once():
     for n in range(1, CRASHES_MAX):
         assert Crashes(numbers).crashed()
         assert boot(numbers, RESET) == (None, False), n
+
     Crashes(numbers).crashed()
     assert boot(numbers, RESET) == (None, True)
     assert boot(numbers, RESET) == (None, False)
@@ -55,6 +57,7 @@ def test_healthy_run_resets_the_crash_count():
 
 def test_power_cuts_and_manual_restarts_are_not_crashes():
     numbers = MemoryIntegers()
+
     for cause in (POWER_ON, SOFT, POWER_ON, SOFT, 0):
         assert boot(numbers, cause) == (None, False)
     for _ in range(2 * CRASHES_MAX):
@@ -64,31 +67,39 @@ def test_power_cuts_and_manual_restarts_are_not_crashes():
 
 def test_power_cuts_and_crashes_count_as_restarts_until_the_node_sleeps():
     numbers = MemoryIntegers()
+
     for cause in (POWER_ON, POWER_ON, WATCHDOG):
         boot(numbers, cause)
-    Crashes(numbers).record_clean_stop()  # as before flashing
+    # A node stops cleanly before it is flashed, for example.
+    Crashes(numbers).record_clean_stop()
     boot(numbers, POWER_ON)
     assert numbers.get(RESTARTS) == 2
+
     boot(numbers, DEEP_SLEEP)
     assert numbers.get(RESTARTS) == 0
 
 
 def test_a_crash_that_the_firmware_could_not_log_is_counted():
     numbers = MemoryIntegers()
+
     boot(numbers, POWER_ON)
     crash, stops = boot(numbers, WATCHDOG)
     assert "watchdog" in crash
     assert not stops
+
     crash, stops = boot(numbers, RESET)
     assert "panicked" in crash
     assert not stops
-    assert boot(numbers, WATCHDOG)[1]
-    assert boot(numbers, WATCHDOG) == (None, False), "it was at the REPL"
+
+    _, stops = boot(numbers, WATCHDOG)
+    assert stops
+    assert boot(numbers, WATCHDOG) == (None, False), "the node was at the REPL"
 
 
 def test_if_nvs_is_full_nothing_is_counted():
     numbers = MemoryIntegers()
     numbers.set = lambda name, value: False
+
     for node in (Crashes(numbers), Crashes(None)):
         node.record_start()
         assert not node.crashed()
@@ -104,8 +115,10 @@ def test_if_nvs_is_full_any_reset_may_be_a_crash_loop():
             if is_full:
                 numbers.set = lambda name, value: False
             node = Crashes(numbers)
+
             node.count_unlogged(cause)
             node.record_start()
+
             assert node.is_last_try() == (is_full and cause in (RESET, WATCHDOG)), cause
 
 
@@ -118,6 +131,7 @@ def test_the_log_keeps_the_last_entries_and_stays_small():
         write("first")
         write("second", lambda stream: stream.write(b"why"))
         assert read() == "first\n\nsecond\nwhy\n"
+
         for n in range(100):
             write("entry %d" % n, lambda stream: stream.write(b"x" * 300))
             for path in (LOG, OLD_LOG):
@@ -142,12 +156,13 @@ def test_long_entry_is_truncated():
 
 def test_on_a_full_flash_older_entries_are_deleted():
     append = crashes._append
-    full = [2]
+    failures_left = 2
 
     def fails(files, head, tell):
-        if full[0]:
-            full[0] -= 1
-            raise OSError(28)
+        nonlocal failures_left
+        if failures_left:
+            failures_left -= 1
+            raise OSError(FULL)
         return append(files, head, tell)
 
     with TemporaryFolder("crashes"):
@@ -159,7 +174,7 @@ def test_on_a_full_flash_older_entries_are_deleted():
             write("new")
             assert read() == "new\n\n"
             assert os.listdir(crashes.FOLDER) == ["crash.log"]
-            full[0] = 3
+            failures_left = 3
             raises(OSError, write, "newer")
         finally:
             crashes._append = append

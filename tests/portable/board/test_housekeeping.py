@@ -24,9 +24,11 @@ class Hardware:
 def test_watchdog_is_not_fed_while_work_is_overdue():
     hardware = Hardware()
     watchdog = Watchdog(hardware.feed, hardware.forget_crashes, 0)
+
     watchdog.check(50, 10)
     watchdog.check(50, 20)
     assert hardware.feeds == 2, "nothing is due yet"
+
     for now_ms in range(50, 100_000, 10):
         watchdog.check(50, now_ms)
     assert hardware.feeds == 2
@@ -36,17 +38,21 @@ def test_watchdog_is_not_fed_while_work_is_overdue():
 def test_the_watchdog_is_fed_if_the_loop_is_late_but_works():
     hardware = Hardware()
     watchdog = Watchdog(hardware.feed, hardware.forget_crashes, 0)
+
     for now_ms in range(0, 1000, 10):
         watchdog.check(now_ms - 500, now_ms)
+
     assert hardware.feeds == 100
 
 
 def test_crash_count_is_reset_once_after_a_healthy_minute():
     hardware = Hardware()
     watchdog = Watchdog(hardware.feed, hardware.forget_crashes, 7)
+
     for now_ms in range(7, HEALTHY_MS, 100):
         watchdog.check(now_ms + 1, now_ms)
     assert hardware.forgets == 0
+
     for now_ms in range(HEALTHY_MS, 3 * HEALTHY_MS, 100):
         watchdog.check(now_ms + 1, now_ms)
     assert hardware.forgets == 1
@@ -65,6 +71,7 @@ def test_radio_that_cannot_send_is_detected_immediately():
     radio = CountingRadio()
     check = RadioCheck(radio)
     assert check.failure(1000) is None
+
     radio.is_silent = True
     assert "stopped sending" in check.failure(1010, has_leader=True)
 
@@ -73,14 +80,16 @@ def test_silence_restarts_only_espnow_and_only_once_a_minute():
     for has_leader, restarts in (False, 3), (True, 0):
         radio = CountingRadio()
         check = RadioCheck(radio)
+
         radio.received = 1200
+
         for now_ms in range(0, 200_000, 1000):
             assert check.failure(now_ms, has_leader) is None
         assert radio.restarts == restarts
 
 
 class Heap:
-    """A fake heap. The tests allocate 1200 bytes of it per frame."""
+    """A fake heap with `size` bytes free after a collection, and `left` bytes free now."""
 
     def __init__(self, free):
         self.size = free
@@ -101,10 +110,13 @@ def test_garbage_is_collected_in_quiet_moments_before_the_threshold_is_reached()
     heap = Heap(120_000)
     garbage = IdleGc(heap.collect, heap.free)
     least = heap.left
+
     for received in range(1, 10_000):
-        heap.left -= 800  # bytes per frame: see tools/sim/timing/costs.json
+        # A frame leaves about this much garbage (tools/sim/timing/costs.json).
+        heap.left -= 800
         least = min(least, heap.left)
         garbage.collect_if_quiet(received, lambda received=received: received % 10 == 0)
+
     assert heap.size - least < GARBAGE_MAX
     assert heap.collections == 500
 
@@ -112,9 +124,11 @@ def test_garbage_is_collected_in_quiet_moments_before_the_threshold_is_reached()
 def test_node_that_is_never_quiet_still_measures_its_heap():
     heap = Heap(120_000)
     garbage = IdleGc(heap.collect, heap.free)
+
     heap.size = 90_000
     for frames in range(1000):
         garbage.collect_if_quiet(frames, lambda: False)
+
     assert garbage.free() == (90_000, 90_000)
     assert heap.collections == 2
 
@@ -122,11 +136,13 @@ def test_node_that_is_never_quiet_still_measures_its_heap():
 def test_free_heap_is_measured_rarely_and_only_after_a_collection():
     heap = Heap(120_000)
     garbage = IdleGc(heap.collect, heap.free)
+
     heap.size = 90_000
     for frames in range(1000):
         heap.left -= 1200
         garbage.collect_if_quiet(frames, lambda: True)
         assert garbage.free()[0] in (120_000, 90_000)
+
     assert garbage.free() == (90_000, 90_000)
     assert heap.measurements < 10
 
@@ -134,9 +150,12 @@ def test_free_heap_is_measured_rarely_and_only_after_a_collection():
 def test_lowest_free_heap_is_kept_until_another_app_begins():
     heap = Heap(20_000)
     garbage = IdleGc(heap.collect, heap.free)
-    for heap.size in (3000, 9000):
-        assert garbage.measure(0) == heap.size
+
+    for size in (3000, 9000):
+        heap.size = size
+        assert garbage.measure(0) == size
     assert garbage.free() == (9000, 3000)
+
     garbage.forget_lowest()
     garbage.measure(0)
     assert garbage.free() == (9000, 9000)
@@ -145,9 +164,12 @@ def test_lowest_free_heap_is_kept_until_another_app_begins():
 def test_no_garbage_is_collected_while_busy_or_if_there_is_little():
     heap = Heap(120_000)
     garbage = IdleGc(heap.collect, heap.free)
-    for received in range(512):  # until a measurement is due
+    # After 512 frames, a measurement would be due, and would cause a collection.
+    for received in range(512):
         garbage.collect_if_quiet(received, lambda: False)
     garbage = IdleGc(heap.collect, heap.free)
+
     for _ in range(1000):
         garbage.collect_if_quiet(0, lambda: True)
-    assert heap.collections == 2, "one at the start of each"
+
+    assert heap.collections == 2, "each IdleGc collects once when it is created"

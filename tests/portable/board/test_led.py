@@ -31,7 +31,7 @@ def flashes(pattern, begin_ms=0):
     """Return (number of flashes, milliseconds that the LED is on) for one period."""
     is_lit = [is_on(pattern, begin_ms + ms) for ms in range(_PERIOD_MS)]
     begins = [is_lit[ms] and not is_lit[ms - 1] for ms in range(_PERIOD_MS)]
-    return sum(begins), sum(is_lit)
+    return begins.count(True), is_lit.count(True)
 
 
 def test_each_state_has_its_pattern():
@@ -62,9 +62,11 @@ def test_the_led_is_switched_only_when_it_changes():
     switched = []
     led = Led(switched.append)
     follower = FakeRaft()
+
     for ms in range(2 * _PERIOD_MS):
         led.show(follower, True, ms)
     assert switched == [True, False, True, False]
+
     leader = FakeRaft(LEADER, 1)
     for ms in range(_PERIOD_MS):
         led.show(leader, True, ms)

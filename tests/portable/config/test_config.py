@@ -15,6 +15,7 @@ NODE = {
 
 def test_a_node_has_defaults():
     config = Config(NODE)
+
     assert (config.id, config.channel) == (2, 1)
     assert config.initial_configuration.members == (
         (1, 1, VOTER, 0),
@@ -29,6 +30,7 @@ def test_a_node_has_defaults():
 
 def test_a_collector_has_only_the_discovery_key():
     values = {"role": "collector", "channel": 6, "udp_port": 5999, "cluster": "demo"}
+
     raises(ConfigError, Config, values)
     config = Config(values | {"discovery_key": "00" * 32})
     assert (config.channel, config.collector.udp_port) == (6, 5999)
@@ -71,6 +73,7 @@ def test_an_error_names_the_wrong_setting():
     ):
         error = raises(ConfigError, Config, NODE | {name: value})
         assert name in str(error), (name, str(error))
+
     raises(ConfigError, Config, [])
     raises(ConfigError, Config, NODE | {"election_max_ms": 100})
 

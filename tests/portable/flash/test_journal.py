@@ -73,11 +73,13 @@ def test_a_rewritten_journal_replaces_the_old_one():
         for term in range(1, 40):
             journal.hard_state(term, 1)
         log = Log()
+
         log.restart(7, 3)
         log.append((3, COMMAND, b"eight"))
         journal.rewrite(40, 2, Snapshot(7, 3, [bytes(500)]), log)
         journal.hard_state(41, 3)
         journal.sync()
+
         found = recovered(backend)
         assert found.identity == (3, 2, 77)
         assert (found.term, found.vote) == (41, 3)
@@ -90,8 +92,10 @@ def test_an_empty_log_is_rewritten_without_a_snapshot():
     for backend in backends():
         journal = begun(backend)
         log = Log()
+
         log.append((1, NOOP, b""))
         journal.rewrite(1, 2, Snapshot(0, 0), log)
+
         found = recovered(backend)
         assert found.snapshot is None
         assert found.entries == [(1, NOOP, b"")]
@@ -99,9 +103,12 @@ def test_an_empty_log_is_rewritten_without_a_snapshot():
 
 def test_a_damaged_journal_can_be_reset():
     for backend in backends():
-        backend.flip(written(backend)[1][0] + 12, 0)
+        second_record_at, _ = written(backend)[1]
+
+        backend.flip(second_record_at + 12, 0)
         journal = Journal(backend.open())
         raises(JournalDamaged, journal.recover)
+
         journal.reset(3, 9, 77)
         found = recovered(backend)
         assert found.identity == (3, 9, 77)
@@ -119,7 +126,8 @@ def test_a_flipped_bit_in_an_acknowledged_record_is_damage():
                 if at == begin:
                     check_complete(recovered(backend))
                     if backend.name == "ring":
-                        continue  # the journal has corrected it
+                        # The recovery has corrected the mark, so the bit must not be flipped back.
+                        continue
                 else:
                     raises(JournalDamaged, recovered, backend)
                 backend.flip(at, at % 8)
@@ -146,7 +154,7 @@ def test_records_that_the_firmware_never_writes_are_damage():
 
 
 def test_growing_journal_requests_compaction():
-    """Even if there are only elections and no snapshot."""
+    """Elections alone make the journal grow, without any snapshot that would compact it."""
     for backend in backends():
         journal = begun(backend)
         for term in range(1, 4000):
@@ -171,10 +179,11 @@ def test_truncation_at_any_byte_loses_only_the_torn_record():
     backend = Memory()
     ends = [end for _, end in written(backend)]
     image = backend.storage.image
+
     for length in range(len(image)):
         found, left = recovered_from(image[:length])
         whole = [end for end in ends if end <= length]
-        assert left.image == image[: whole[-1] if whole else 0], length
+        assert left.image == image[: max(whole, default=0)], length
         assert found.epoch == (1 if whole else 0)
 
 
@@ -182,9 +191,11 @@ def test_torn_tail_is_truncated_and_the_journal_stays_writable():
     backend = Memory()
     written(backend)
     torn = MemoryStorage(backend.storage.image[:-3])
+
     journal = opened(torn)
     journal.hard_state(8, 1)
     journal.sync()
+
     assert recovered_from(torn.image)[0].term == 8
 
 
@@ -198,12 +209,14 @@ def test_a_snapshot_discards_entries_of_another_leader():
     for term, left in ((3, 2), (4, 0)):
         storage = MemoryStorage()
         journal = opened(storage)
+
         for index in range(1, 10):
             journal.entry(index, (3, COMMAND, b"x"))
         journal.snapshot(Snapshot(7, term, [b"state"]))
         journal.snapshot(Snapshot(7, term, [b"state"]))
         journal.sync()
         found = recovered_from(storage.image)[0]
+
         assert found.snapshot.index == 7
         assert len(found.entries) == left
 
@@ -211,11 +224,13 @@ def test_a_snapshot_discards_entries_of_another_leader():
 def test_applied_index_beyond_the_log_is_damage():
     for backend in backends():
         journal = begun(backend)
+
         journal.entry(1, (1, COMMAND, b"x"))
         journal.applied(1)
         journal.sync()
         journal = Journal(backend.open())
         assert journal.recover().applied_index == 1
+
         journal.applied(2)
         journal.sync()
         assert "an applied entry is missing" in str(raises(JournalDamaged, recovered, backend))

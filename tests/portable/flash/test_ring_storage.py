@@ -10,6 +10,16 @@ from rigs.rng import Rng
 from tests.portable.backends import IMAGE, blank_flash
 from tests.portable.network import raises
 
+# Offsets in a sector, as in firmware/flash/ring_storage.py.
+HEADER_AT = 12
+COMPLETE_MARK_AT = 28
+CLOSED_MARK_AT = 29
+RECORDS_AT = 32
+
+RECORD_SIZE = 21  # bytes in each record that `fill` writes
+IOCTL_ERASE = 6
+EIO = 5
+ENOSPC = 28
 NO_SNAPSHOT = Snapshot(0, 0)
 
 
@@ -18,10 +28,22 @@ def opened(chip):
     return journal, journal.recover()
 
 
+def recovered(chip):
+    """Return the state that a node would find on `chip` at its next boot."""
+    _, found = opened(chip)
+    return found
+
+
+def end_of(journal):
+    """Return the address at which `journal` will write its next record."""
+    return journal.storage._newest * SECTOR + journal.storage._at
+
+
 def blank(kind=MemoryFlash):
     """Return (an erased flash chip of class `kind`, its journal)."""
     chip = blank_flash(kind)
-    return chip, opened(chip)[0]
+    journal, _ = opened(chip)
+    return chip, journal
 
 
 def begun():
@@ -51,108 +73,126 @@ def filled(end, kind=MemoryFlash):
 def test_the_mark_of_a_record_is_programmed_last():
     """A complete record without a mark is kept, and marked at the next start."""
     chip, journal = filled(4)
-    at = journal.storage._newest * SECTOR + journal.storage._at - 21
+    at = end_of(journal) - RECORD_SIZE
     assert chip.image[at] == 0
+
     chip.image[at] = 0xFF
-    assert opened(chip)[1].term == 3
+    assert recovered(chip).term == 3
     assert chip.image[at] == 0
 
 
 def test_after_a_torn_record_the_next_sector_is_used():
     chip, journal = filled(4)
     first = journal.storage._newest
-    chip.image[first * SECTOR + journal.storage._at + 30] = 0
+
+    chip.image[end_of(journal) + 30] = 0
     journal, found = opened(chip)
     assert found.term == 3
+
     fill(journal, range(4, 6))
     assert journal.storage._newest != first
-    assert opened(chip)[1].term == 5
+    assert recovered(chip).term == 5
+
     # The new sector's header references the preceding record, so the journal detects the loss of
     # that record even while the new sector is empty.
-    last = journal.storage._newest * SECTOR + 32
-    chip.image[last : last + 42] = ERASED[:42]
-    assert opened(chip)[1].term == 3
-    at = first * SECTOR + 32 + 2 * 21
-    chip.image[at : at + 21] = ERASED[:21]
+    last = journal.storage._newest * SECTOR + RECORDS_AT
+    chip.image[last : last + 2 * RECORD_SIZE] = ERASED[: 2 * RECORD_SIZE]
+    assert recovered(chip).term == 3
+
+    at = first * SECTOR + RECORDS_AT + 2 * RECORD_SIZE
+    chip.image[at : at + RECORD_SIZE] = ERASED[:RECORD_SIZE]
     raises(JournalDamaged, opened, chip)
 
 
 def test_one_flipped_bit_neither_sets_nor_clears_a_mark():
     for bit in range(8):
         chip, journal = filled(4)
-        begin = journal.storage._newest * SECTOR + journal.storage._at
+        begin = end_of(journal)
+
         chip.image[begin + 4] = 0
         chip.image[begin] ^= 1 << bit
-        assert opened(chip)[1].term == 3, "torn"
-        chip.image[begin - 21] ^= 1 << bit
+        assert recovered(chip).term == 3, "the last record counts as torn"
+
+        chip.image[begin - RECORD_SIZE] ^= 1 << bit
         chip.image[begin - 10] ^= 1 << bit
         raises(JournalDamaged, opened, chip)
 
 
 def test_a_missing_sector_is_damage_not_an_older_state():
     chip, journal = begun()
+
     fill(journal, range(1, 400))
     journal.rewrite(400, 1, NO_SNAPSHOT, Log())
     fill(journal, range(401, 700))
     image = bytes(chip.image)
     chain = list(journal.storage._chain)
     assert len(chain) == 2
+
     for how in (b"\xff", b"\0", b"\x55"):
         for sector in chain:
             chip.image[:] = image
             chip.image[sector * SECTOR : (sector + 1) * SECTOR] = how * SECTOR
             raises(JournalDamaged, opened, chip)
+
     # A flipped bit in the header is damage, too.
     for sector in chain:
-        for at in range(12, 28):
+        for at in range(HEADER_AT, COMPLETE_MARK_AT):
             chip.image[:] = image
-            chip.image[sector * SECTOR + at] ^= 1 << at % 8
+            chip.image[sector * SECTOR + at] ^= 1 << (at % 8)
             raises(JournalDamaged, opened, chip)
+
     # A flipped bit in a mark does nothing, nor does damage in replaced sectors.
     for sector in chain:
         for at in (0, 3, 4, 8, 28, 29, 30):
             chip.image[:] = image
-            chip.image[sector * SECTOR + at] ^= 1 << at % 8
-            assert opened(chip)[1].term == 699
+            chip.image[sector * SECTOR + at] ^= 1 << (at % 8)
+            assert recovered(chip).term == 699
     for sector in range(8):
         if sector not in chain:
             chip.image[:] = image
             chip.image[sector * SECTOR : (sector + 1) * SECTOR] = b"\x5a" * SECTOR
-            assert opened(chip)[1].term == 699
+            assert recovered(chip).term == 699
 
 
 def test_a_lost_header_is_damage_not_an_empty_journal():
     chip, journal = filled(4)
-    chip.image[journal.storage._newest * SECTOR + 13] ^= 1
+    chip.image[journal.storage._newest * SECTOR + HEADER_AT + 1] ^= 1
     assert "header" in str(raises(JournalDamaged, opened, chip))
 
 
 def test_wear_is_levelled_and_counted():
     chip, journal = begun()
+
     for term in range(1, 5000):
         fill(journal, [term])
         if term % 150 == 0:
             journal.rewrite(term, 1, NO_SNAPSHOT, Log())
         journal.storage.background_erase()
+
     storage = journal.storage
     assert storage.forced == 0
     assert max(storage._erases) - min(storage._erases) <= 1
     assert storage.erases == sum(storage._erases) == chip.erases > 30
-    # At least one erase is needed for each sector that was filled.
+    # Apart from the first erase of each of the 8 sectors, a rewrite costs about one erase.
     assert storage.erases < 8 + 5000 // 150 + 2
+
     again = RingStorage(chip)
     again.find()
     assert sum(again._erases) == storage.erases
     # The initial erases at first boot do not count towards the wear rate.
     owed = storage.erases_incurred()
     assert storage.erases - 8 <= owed <= storage.erases
-    assert storage.years(36_000) == 100_000 * 8 * 36_000 // owed // 31_536_000 > 2
+    endurance = 100_000 * 8  # erase cycles of all sectors together
+    year_s = 31_536_000
+    assert storage.years(36_000) == endurance * 36_000 // owed // year_s
+    assert storage.years(36_000) > 2
     assert storage.years(60) == 1, "0 would be reported as unknown"
 
 
 def test_storage_requests_background_erase_before_a_write_would_block():
     chip, journal = begun()
     waits = 0
+
     for term in range(1, 2000):
         needed_erase = journal.storage.needs_erase()
         before = journal.storage.forced
@@ -162,62 +202,74 @@ def test_storage_requests_background_erase_before_a_write_would_block():
         if journal.storage.forced > before:
             waits += 1
             assert needed_erase, "the storage did not request a background erase"
+
     assert waits > 3
-    assert opened(chip)[1].term == 1999
+    assert recovered(chip).term == 1999
 
 
 def test_a_bad_sector_is_skipped():
-    """Whether it was bad from the beginning or fails later."""
+    """A sector may be bad from the beginning, or fail later."""
     chip = blank_flash()
+
     chip.bad = {4, 5}
     for round_ in range(4):
         journal, found = opened(chip)
         journal.identity(3, 2, 77)
         last = found.term + 500
-        fill(journal, range(found.term + 1, last + 1), 100)
-        assert round_ or journal.storage.bad == 2
-        assert opened(chip)[1].term == last
+
+        fill(journal, range(found.term + 1, last + 1), every=100)
+
+        if round_ == 0:
+            assert journal.storage.bad == 2
+        assert recovered(chip).term == last
         chip.bad.add(round_)
 
 
 def test_an_unreadable_sector_is_damage_if_it_is_in_use():
     chip, journal = filled(400)
     chain = journal.storage._chain
+
     for sector in range(8):
         chip.unreadable = {sector}
         if sector in chain:
             raises(JournalDamaged, opened, chip)
         else:
-            assert opened(chip)[1].term == 399
+            assert recovered(chip).term == 399
 
 
 def test_a_full_storage_raises_an_error_and_loses_nothing():
     chip, journal = blank()
     term = 0
+
     try:
         while term < 10_000:
             fill(journal, [term + 1])
             term += 1
     except OSError as error:
-        assert error.args[0] == 28
+        assert error.args[0] == ENOSPC
+
     assert 1000 < term < 10_000
+
     journal, found = opened(chip)
     assert found.term == term
+
     # The journal can still be reset.
     journal.reset(3, 3, 77)
-    assert opened(chip)[1].identity == (3, 3, 77)
+    assert recovered(chip).identity == (3, 3, 77)
 
 
 def test_random_bytes_on_the_flash_are_an_empty_journal():
     chip = blank_flash()
     rng = Rng(5)
+
     for at in range(len(chip.image)):
         chip.image[at] = rng.below(256)
     journal, found = opened(chip)
     assert found.term == 0
     assert found.identity is None
+
     fill(journal, range(1, 400))
-    assert opened(chip)[1].term == 399
+    assert recovered(chip).term == 399
 
 
 def test_a_partition_that_is_too_small_is_rejected():
@@ -225,13 +277,14 @@ def test_a_partition_that_is_too_small_is_rejected():
 
 
 def test_a_failed_write_is_noticed():
-    """Such as a bit that was not erased."""
+    """The write fails because its bytes on the flash were not erased."""
     chip, journal = filled(4)
-    storage = journal.storage
-    at = storage._newest * SECTOR + storage._at
-    chip.image[at : at + 21] = bytes(21)
+    at = end_of(journal)
+
+    chip.image[at : at + RECORD_SIZE] = bytes(RECORD_SIZE)
     journal.hard_state(4, 1)
-    assert raises(OSError, journal.sync).args[0] == 5
+
+    assert raises(OSError, journal.sync).args[0] == EIO
 
 
 class Stuck(MemoryFlash):
@@ -246,9 +299,11 @@ class Stuck(MemoryFlash):
 
 def test_journal_recovers_after_a_write_to_a_stuck_bit():
     chip, journal = filled(4, Stuck)
-    at = journal.storage._newest * SECTOR + journal.storage._at
+    at = end_of(journal)
     before = bytes(IMAGE)
-    for chip.at in range(at, at + 21):
+
+    for stuck_at in range(at, at + RECORD_SIZE):
+        chip.at = stuck_at
         IMAGE[:] = before
         journal, _ = opened(chip)
         try:
@@ -269,7 +324,7 @@ class FailingErase(MemoryFlash):
 
     def ioctl(self, op, arg):
         answer = super().ioctl(op, arg)
-        if op == 6 and self.rejections:
+        if op == IOCTL_ERASE and self.rejections:
             self.rejections -= 1
             self.image[arg * SECTOR + 4000] = 0xFE
         return answer
@@ -277,18 +332,20 @@ class FailingErase(MemoryFlash):
 
 def test_a_failed_erase_is_noticed():
     chip = blank_flash(FailingErase)
+
     chip.rejections = 2
     journal, _ = opened(chip)
     assert journal.storage.bad == 2
+
     fill(journal, range(1, 400))
-    assert opened(chip)[1].term == 399
+    assert recovered(chip).term == 399
 
 
 class HalfErasing(MemoryFlash):
     """Flash that loses power during an erase, leaving the first bytes of the sector intact."""
 
     def ioctl(self, op, arg):
-        if op != 6 or not self.cut_at:
+        if op != IOCTL_ERASE or not self.cut_at:
             return super().ioctl(op, arg)
         self.image[arg * SECTOR + 12 : arg * SECTOR + 100] = ERASED[:88]
         raise FlashPowerCut()
@@ -296,6 +353,7 @@ class HalfErasing(MemoryFlash):
 
 def test_a_half_erased_sector_is_not_taken_for_an_erased_one():
     chip, journal = blank(HalfErasing)
+
     journal.identity(3, 2, 77)
     while journal.storage.dirty:
         journal.storage.background_erase()
@@ -310,16 +368,20 @@ def test_a_half_erased_sector_is_not_taken_for_an_erased_one():
         chip.cut_at = 1_000_000
         if not journal.storage.dirty:
             break
+
     chip.cut_at = 0
     fill(journal, range(401, 1600))
-    assert opened(chip)[1].term == 1599
+
+    assert recovered(chip).term == 1599
 
 
 def test_a_missing_page_is_damage_not_a_torn_record():
-    """The mark is missing, too, but more than one record follows."""
+    """As with a torn record, the mark is missing. But here, further records follow."""
     chip, journal = filled(60)
-    at = journal.storage._newest * SECTOR + 32 + 10 * 21
+    at = journal.storage._newest * SECTOR + RECORDS_AT + 10 * RECORD_SIZE
+
     chip.image[at : at + 256] = ERASED[:256]
+
     raises(JournalDamaged, opened, chip)
 
 
@@ -331,11 +393,16 @@ def test_missing_marks_are_completed_at_the_next_start():
     journal.rewrite(10, 1, NO_SNAPSHOT, Log())
     fill(journal, range(11, 250))
     first, second = journal.storage._chain
-    for sector, at, torn in ((older, 29, 0xFF), (first, 28, 0x07), (first, 29, 0x3F)):
+
+    for sector, at, torn in (
+        (older, CLOSED_MARK_AT, 0xFF),
+        (first, COMPLETE_MARK_AT, 0x07),
+        (first, CLOSED_MARK_AT, 0x3F),
+    ):
         address = sector * SECTOR + at
         assert chip.image[address] == 0
         chip.image[address] = torn
-        assert opened(chip)[1].term == 249
+        assert recovered(chip).term == 249
         assert chip.image[address] == 0, (sector, at)
 
 
@@ -343,11 +410,13 @@ def test_incomplete_rewrite_is_erased_newest_sector_first():
     """A power cut during the cleanup thus leaves no sector without its predecessors."""
     chip, journal = begun()
     fill(journal, range(1, 10))
-    journal.storage.finish = lambda: None  # power is lost before the rewrite is complete
+    # Power is lost before the rewrite is complete.
+    journal.storage.finish = lambda: None
     log = Log()
     log.restart(1, 1)
     journal.rewrite(10, 1, Snapshot(1, 1, [bytes(6000)]), log)
     before = bytes(chip.image)
+
     for seed in range(40):
         chip = MemoryFlash(8, Rng(seed), IMAGE)
         chip.image[:] = before
@@ -357,15 +426,17 @@ def test_incomplete_rewrite_is_erased_newest_sector_first():
         except FlashPowerCut:
             pass
         chip.power_on()
-        assert opened(chip)[1].term == 9
+        assert recovered(chip).term == 9
 
 
 def test_erase_counts_survive_a_power_cut():
-    """Even if it comes between an erase and the write of the new count."""
+    """The power is cut between an erase and the write of the new count."""
     chip, journal = filled(4)
     chip.image[7 * SECTOR : 7 * SECTOR + 12] = ERASED[:12]
     storage = RingStorage(chip)
+
     storage.find()
+
     assert min(storage._erases) > 0
 
 
@@ -395,36 +466,45 @@ def test_weak_bit_is_resolved_at_the_next_boot():
                 journal.storage.background_erase()
             fill(journal, range(1, 250))
             first, newest = journal.storage._chain
-            at = newest * SECTOR + 12
+
             if where == "record":
-                at = newest * SECTOR + journal.storage._at - 2
-                chip.image[newest * SECTOR + journal.storage._at - 21] = 0xFF  # no mark yet
+                at = end_of(journal) - 2
+                # The last record has no mark yet.
+                chip.image[end_of(journal) - RECORD_SIZE] = 0xFF
             else:
-                chip.image[newest * SECTOR + 32 : newest * SECTOR + SECTOR] = ERASED[32:]
-                chip.image[first * SECTOR + 29] = 0xFF  # not closed yet
+                start = newest * SECTOR
+                at = start + HEADER_AT
+                # The newest sector has no records yet, and the one before it is not closed.
+                chip.image[start + RECORDS_AT : start + SECTOR] = ERASED[RECORDS_AT:]
+                chip.image[first * SECTOR + CLOSED_MARK_AT] = 0xFF
             make_weak(chip, at)
             chip._rng = WeakBitReads(before)
             journal, found = opened(chip)
             fill(journal, (1000,))
             chip._rng = WeakBitReads(after)
-            assert opened(chip)[1].term == 1000, (where, before)
+
+            assert recovered(chip).term == 1000, (where, before)
 
 
 def test_spool_survives_a_compaction_and_leaves_nothing_behind():
     chip, journal = begun()
     spool = journal.storage.spool
     data = bytes(range(250)) * 20
+
     spool.reset(len(data))
     for offset in (4000, 0, 3000, 2000, 1000):
         spool.write(offset, data[offset : offset + 1000])
     fill(journal, range(1, 20), every=5)
     assert spool.read(0, 9999) == data
     assert spool.read(4060, 8) == data[4060:4068]
+
     journal, found = opened(chip)
     assert found.term == 19
     assert not journal.storage.spool.size
-    fill(journal, range(20, 100), every=5)  # uses every sector again
-    assert opened(chip)[1].term == 99
+
+    # These writes use every sector again.
+    fill(journal, range(20, 100), every=5)
+    assert recovered(chip).term == 99
     assert not journal.storage.bad
 
 
@@ -435,6 +515,7 @@ def test_spool_does_not_return_to_a_sector_with_a_stuck_bit():
     data = bytes(100)
     chip.at = (storage._newest + 1) * SECTOR + 50
     is_intact = []
+
     for _ in range(2):
         while storage.dirty:
             storage.background_erase()
@@ -442,6 +523,7 @@ def test_spool_does_not_return_to_a_sector_with_a_stuck_bit():
         storage.spool.write(0, data)
         is_intact.append(storage.spool.read(0, len(data)) == data)
         storage.spool.reset(0)
+
     assert is_intact == [False, True]
 
 
@@ -449,10 +531,13 @@ def test_journal_takes_precedence_over_the_spool():
     _, journal = begun()
     journal.sync()
     spool = journal.storage.spool
+
     spool.reset(8 * 4000)
     assert not spool.size
+
     spool.reset(7 * 4000)
     assert spool.size
+
     fill(journal, range(1, 6), every=5)
     spool.write(0, b"lost")
     assert not spool.size

@@ -14,14 +14,17 @@ def follow(delays, drift_ppm=0, begin=1_000_000, leader_ms=777, clock=None):
     clock = clock or ClusterClock()
     errors = []
     for beat, delay in enumerate(delays):
-        now_ms = begin + (beat * _BEAT_MS + delay) * (1_000_000 + drift_ppm) // 1_000_000
-        clock.on_heartbeat((leader_ms + beat * _BEAT_MS) % _WRAP_MS, 5, now_ms)
-        errors.append(difference(clock.at(now_ms), leader_ms + beat * _BEAT_MS + delay))
+        sent_ms = beat * _BEAT_MS
+        arrived_ms = sent_ms + delay
+        now_ms = begin + arrived_ms * (1_000_000 + drift_ppm) // 1_000_000
+        clock.on_heartbeat((leader_ms + sent_ms) % _WRAP_MS, 5, now_ms)
+        errors.append(difference(clock.at(now_ms), leader_ms + arrived_ms))
     return clock, errors
 
 
 def test_least_delayed_heartbeat_sets_the_clock():
     _, errors = follow([9, 30, 2, 80, 7, 3, 1, 15, 22, 40, 3])
+
     assert errors[0] == -9
     assert errors[2:6] == [-2] * 4
     assert all(-4 <= error <= 0 for error in errors[2:])
@@ -35,6 +38,7 @@ def test_a_clock_that_drifts_is_corrected():
 
 def test_clock_wraps_around_at_2_to_the_30():
     _, errors = follow([0] * 40, leader_ms=_WRAP_MS - 1000)
+
     assert set(errors) == {0}
     assert difference(5, _WRAP_MS - 5) == 10
     assert difference(_WRAP_MS - 5, 5) == -10
@@ -43,10 +47,12 @@ def test_clock_wraps_around_at_2_to_the_30():
 def test_very_different_time_is_adopted_only_from_an_older_base_or_from_the_leader():
     clock, _ = follow([0], begin=0, leader_ms=100)
     assert not clock.on_heartbeat(9000, 6, 0)
+
     for base_term, is_from_leader in (0, True), (6, True), (5, False):
         clock.on_hello(9000, base_term, is_from_leader, 0)
         assert clock.at(0) == 100
     clock.on_hello(9000, 5, True, 0)
     assert clock.at(0) == 9000
+
     clock.on_hello(3000, 4, False, 0)
     assert (clock.at(0), clock.base_term) == (3000, 4)

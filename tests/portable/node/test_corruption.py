@@ -38,8 +38,10 @@ def test_damage_is_found_on_a_follower_and_on_the_leader():
     for is_leader in (False, True):
         testbed = bootstrapped()
         node = testbed.leader() if is_leader else testbed[testbed.other_than()]
+
         damage(node)
         testbed.run(3000)
+
         assert diverged(testbed) == [node.number]
         assert not node.driver.replica.is_current()
         assert testbed.leader() is not node
@@ -49,6 +51,7 @@ def test_damage_is_found_on_a_follower_and_on_the_leader():
 
 def test_learners_that_are_awake_decide_between_two_voters():
     testbed = bootstrapped(5)
+
     for number in (3, 4, 5):
         testbed[number].raft.renounce_vote()
     testbed.run(3000)
@@ -56,18 +59,21 @@ def test_learners_that_are_awake_decide_between_two_voters():
     testbed[5].off()
     damage(testbed[2])
     testbed.run(3000)
+
     assert diverged(testbed) == [2]
 
 
 def test_diverged_node_stays_out_after_a_restart_and_returns_after_a_repair():
     testbed = bootstrapped()
     number = testbed.other_than()
+
     damage(testbed[number])
     testbed.run(3000)
     testbed.boot(number)
     testbed.run(2000)
     assert diverged(testbed) == [number]
     assert testbed.members()[number] == (1, LEARNER)
+
     repair(testbed, number)
     assert diverged(testbed) == []
     assert testbed[number].values == {"0": 7}
@@ -77,12 +83,14 @@ def test_diverged_node_stays_out_after_a_restart_and_returns_after_a_repair():
 def test_diverged_node_gives_a_client_neither_a_read_nor_a_result():
     testbed = bootstrapped()
     number = testbed.other_than()
+
     testbed.open_session(number)
     damage(testbed[number])
     testbed.run(3000)
     testbed.client_sends(FORWARD, number, 2, CLIENT, OPEN_SESSION)
     testbed.client_sends(POLL, number, 3, level=LINEARIZABLE)
     testbed.run(300)
+
     assert [(m.request, m.code) for m in testbed.client_receives(RESULT)] == [(3, admin.DIVERGED)]
 
 
@@ -90,10 +98,12 @@ def test_repair_waits_until_the_others_can_do_without_the_node():
     testbed = bootstrapped()
     number = testbed.other_than()
     dead = testbed.other_than(number)
+
     testbed[dead].off()
     testbed.run(500)
     repair(testbed, number)
     assert testbed.members()[number] == (1, VOTER)
+
     testbed.write(8)
     testbed.boot(dead)
     testbed.run(2000)
@@ -102,10 +112,12 @@ def test_repair_waits_until_the_others_can_do_without_the_node():
 
 def test_nodes_that_all_differ_stop_and_spread_nothing_until_they_are_repaired():
     testbed = bootstrapped()
+
     for node in testbed.on():
         damage(node, -node.number)
     testbed.run(4000)
     assert diverged(testbed) == [1, 2, 3]
+
     last = testbed.leader().number
     first, second = [number for number in (1, 2, 3) if number != last]
     for number in range(12):
@@ -113,6 +125,7 @@ def test_nodes_that_all_differ_stop_and_spread_nothing_until_they_are_repaired()
         testbed.run(100)
     repair(testbed, first)
     assert not testbed.recorded(SNAPSHOT)
+
     repair(testbed, last)
     repair(testbed, second)
     assert diverged(testbed) == []

@@ -25,8 +25,10 @@ from raftnow.raft.message import (
     RESULT,
     TIMEOUT_NOW,
     VOTE,
+    id_of,
 )
 from raftnow.raft.sessions import commands_entry
+from raftnow.raft.wire import TYPE_AT
 from tests.portable.network import holding, make_message, raises
 from tests.portable.testbed import CLIENT, CLIENT_ID, SECRET, Testbed, bootstrapped, running
 
@@ -41,7 +43,9 @@ def test_replayed_request_opens_no_session():
     recorded = testbed.client_sends(FORWARD, leader, 1, CLIENT, OPEN_SESSION)
     testbed.run(100)
     last = testbed.leader().raft.log.last_index
+
     testbed.deliver_to(leader, recorded, ms=100)
+
     assert testbed[leader].driver.transport.drops["replay"] == 1
     assert testbed.leader().raft.log.last_index == last
 
@@ -56,17 +60,20 @@ def test_restarted_node_rejects_replayed_command():
         FORWARD, follower, 5, commands_entry(session, 1, 0, set_command(2, 34))
     )
     testbed.run(1)
-    testbed.cut = set()
+    testbed.heal()
     testbed.boot(follower)
     testbed.run(300)
     before = testbed[follower].driver.transport.drops["unverified"]
+
     testbed.deliver_to(follower, recorded, ms=300)
+
     assert testbed[follower].values == {}
     assert testbed[follower].driver.transport.drops["unverified"] == before + 1
 
 
 def test_a_poll_is_answered_with_state_and_store():
     testbed = running()
+
     testbed.write(7)
     testbed.run(100)
     testbed.introduce(2)
@@ -78,6 +85,7 @@ def test_a_poll_is_answered_with_state_and_store():
     assert status.total == len(status.data)
     assert status.commit_index == status.applied_index == testbed.leader().raft.commit_index > 1
     assert status.digest == testbed[2].driver.state_machine.digest()
+
     testbed[2].radio.inbox += 100 * [recorded]
     before = testbed[2].driver.transport.drops["replay"]
     testbed.run(200)
@@ -90,6 +98,7 @@ def test_retried_admin_request_is_executed_once():
     testbed = running()
     leader = testbed.leader().number
     other = testbed.other_than()
+
     testbed.introduce(leader)
     for _ in range(2):
         testbed.client_receives(RESULT)
@@ -97,8 +106,10 @@ def test_retried_admin_request_is_executed_once():
         testbed.run(500)
         assert [answer.code for answer in testbed.client_receives(RESULT)] == [ACCEPTED]
         assert testbed.leader().number == other
+
     testbed.client_sends(ADMIN_REQUEST, leader, 10, operation=ADMIN_TRANSFER, argument=leader)
     testbed.run(500)
+
     assert [answer.code for answer in testbed.client_receives(RESULT)] == [NO_LEADER]
 
 
@@ -110,11 +121,12 @@ def test_a_vote_is_on_flash_before_it_is_sent():
     def watch(message, to):
         if message.type == VOTE and message.flags == GRANTED:
             found = testbed[message.src].found()
-            spoken.append((message.dst, message.term) == (found.vote & 0xFF, found.term))
+            spoken.append(message.dst == id_of(found.vote) and message.term == found.term)
         return False
 
     testbed.drop = watch
-    testbed.start_all(800)
+    testbed.start_all(ms=800)
+
     assert spoken
     assert all(spoken)
 
@@ -123,11 +135,13 @@ def test_if_the_journal_fails_nothing_is_sent():
     testbed = running()
     leader = testbed.leader()
     follower = testbed[testbed.other_than()]
+
     follower.storage.failing = True
     leader.propose(set_command(0, 1))
     testbed.now_ms += 1
     leader.driver.step()
     testbed.frames = []
+
     raises(OSError, follower.driver.step)
     assert testbed.frames == []
 
@@ -136,8 +150,10 @@ def test_acknowledged_writes_survive_a_power_cut_of_all_nodes():
     testbed = running()
     testbed.write(11)
     next_epochs = [node.driver.transport.codec.epoch + 1 for node in testbed.on()]
+
     testbed.boot(1, 2, 3)
     assert [node.driver.transport.codec.epoch for node in testbed.on()] == next_epochs
+
     testbed.run(800)
     assert [node.values["0"] for node in testbed.on()] == [11, 11, 11]
 
@@ -146,12 +162,14 @@ def test_random_frames_do_no_harm_and_are_counted():
     testbed = running()
     node_id = testbed.other_than()
     node = testbed[node_id]
+
     for n in range(300):
         node.radio.inbox.append(bytes((n * 7 + i * 13) & 0xFF for i in range(n % 260 + 1)))
     testbed.run(50)
     assert sum(node.driver.transport.codec.drops.values()) == 300
+
     testbed.introduce(node_id)
-    assert testbed.poll(node_id, 3)
+    assert testbed.poll(node_id, request=3)
 
 
 def test_frames_for_others_are_skipped_unless_they_are_counted():
@@ -162,7 +180,7 @@ def test_frames_for_others_are_skipped_unless_they_are_counted():
     decode = node.driver.transport.codec.decode
 
     def counted(frame, length, message):
-        read.append(frame[1])
+        read.append(frame[TYPE_AT])
         return decode(frame, length, message)
 
     node.driver.transport.codec.decode = counted
@@ -170,7 +188,9 @@ def test_frames_for_others_are_skipped_unless_they_are_counted():
     node.radio.inbox = [poll]
     node.driver.step()
     assert read == []
-    testbed.client_sends(POLL, 1, part=NEIGHBOURS)  # from now on, it counts all frames
+
+    # After this poll, the node counts all frames for its link statistics.
+    testbed.client_sends(POLL, 1, part=NEIGHBOURS)
     node.radio.inbox.append(poll)
     node.driver.step()
     assert read == [POLL, POLL]
@@ -182,11 +202,14 @@ def test_redundant_acks_and_votes_are_skipped():
     leader = testbed.leader().number
     other = testbed.other_than()
     third = testbed.other_than(other)
+
     for number, kind in ((other, ACK), (leader, VOTE)):
         node = testbed[number]
         frame = testbed.made(kind, third, dst=leader)
+
         node.radio.frame[: len(frame)] = frame
         assert node.driver.transport.can_skip(len(frame), testbed.now_ms)
+
         node.raft.become_follower(1, leader)
         node.raft.log.append((1, NOOP, b""))
         assert not node.driver.transport.can_skip(len(frame), testbed.now_ms)
@@ -199,6 +222,7 @@ def test_overloaded_leader_drops_proposals():
     session = testbed.open_session(leader.number)
     write = commands_entry(session, 1, 1, set_command(0, 5))
     poll = testbed.client_sends(POLL, leader.number)
+
     for _ in range(110):
         testbed.now_ms += 1
         leader.radio.inbox = [poll] * 40
@@ -209,6 +233,7 @@ def test_overloaded_leader_drops_proposals():
     last = leader.raft.log.last_index
     assert leader.driver.transport.drops["late"] == 1
     assert last == session
+
     testbed.client_sends(FORWARD, leader.number, 9, write)
     leader.driver.step()
     assert leader.driver.transport.drops["late"] == 1
@@ -238,6 +263,7 @@ def test_a_proposal_that_arrives_during_a_stall_is_accepted():
         last_index = leader.raft.log.last_index
         leader.driver.step()
         assert leader.raft.log.last_index == last_index + 1
+
     journal.sync = sync
     testbed.run(1000)
 
@@ -249,7 +275,9 @@ def test_a_proposal_that_arrives_during_a_stall_is_accepted():
     journal.storage.background_erase = erase
     journal.storage.dirty = 1
     last_index = leader.raft.log.last_index
+
     testbed.run(300)
+
     assert leader.driver.transport.drops["late"] == 0
     assert leader.raft.log.last_index == last_index + 1
 
@@ -260,18 +288,22 @@ def test_restarted_node_has_its_last_values_without_a_quorum():
     leader.propose(set_command("lamp", 1))
     testbed.run(5000)
     digest = leader.driver.state_machine.digest()
+
     for node in testbed.on():
         node.off()
     leader.boot()
+
     assert leader.driver.state_machine.digest() == digest
 
 
 def test_replay_of_own_frame_is_dropped():
     testbed = running()
     leader = testbed.leader()
+
     testbed.frames = []
     testbed.run(60)
     testbed.deliver_to(leader.number, testbed.recorded(APPEND)[0], ms=1)
+
     assert leader.driver.transport.drops["own"] == 1
     assert leader.raft.role == LEADER
 
@@ -288,18 +320,22 @@ def test_a_second_leader_in_a_term_is_counted_and_ignored():
         APPEND, leader.number, epoch=leader.driver.transport.codec.epoch, seq=testbed.now_ms
     )
     proof = testbed.sealed(other, HELLO, {"data": echo(received, False)})
+
     testbed.deliver_to(
         leader.number, proof, testbed.sealed(other, APPEND, {"term": leader.raft.term})
     )
+
     assert leader.driver.transport.drops["contradiction"] == 1
     assert leader.raft.role == LEADER
 
 
 def test_nodes_stay_awake_while_the_leader_is_missing():
     testbed = running()
+
     testbed.run(300)
     follower = testbed[testbed.other_than()]
     assert not follower.driver.expects_frames()
+
     testbed.leader().off()
     testbed.run(120)
     assert follower.driver.expects_frames()
@@ -311,10 +347,12 @@ def test_follower_stays_awake_briefly_after_overhearing_a_forward():
     testbed.run(300)
     writer = testbed.other_than()
     bystander = testbed[testbed.other_than(writer)]
+
     forward = testbed.made(FORWARD, writer, dst=testbed.leader().number)
     testbed.deliver_to(bystander.number, forward, ms=1)
     assert bystander.driver.sleep_ms() == 0
     assert bystander.driver.expects_frames()
+
     testbed.run(30)
     assert not bystander.driver.expects_frames()
 
@@ -344,7 +382,7 @@ def test_leader_sends_heartbeats_while_it_saves_a_snapshot_or_rewrites_its_journ
         send = leader.radio.send
 
         def note_heartbeat(frame, testbed=testbed, beats_ms=beats_ms, send=send):
-            if frame[1] == APPEND:
+            if frame[TYPE_AT] == APPEND:
                 beats_ms.append(testbed.now_ms)
             send(frame)
 
@@ -355,9 +393,11 @@ def test_leader_sends_heartbeats_while_it_saves_a_snapshot_or_rewrites_its_journ
         raft.settings.snapshot_entries = 1
         leader.for_update().propose(set_command("last", 1))
         began_ms = testbed.now_ms
+
         testbed.run(50)
         assert leader.found().snapshot.index == raft.log.last_index
         assert testbed.now_ms - began_ms > raft.settings.election_min_ms
+
         beats_ms.append(testbed.now_ms)
         longest_ms = max([beats_ms[n + 1] - beats_ms[n] for n in range(len(beats_ms) - 1)])
         assert longest_ms <= raft.settings.heartbeat_ms + record_ms
@@ -370,11 +410,14 @@ def test_follower_reads_the_heartbeats_that_arrived_during_a_stall_before_it_cam
     for node in [leader] + testbed.on():
         node.driver.step()
     asked = [node for node in testbed.on() if node.raft.ack_state.is_requested]
-    follower = [node for node in asked if node.raft.ack_state.due_ms][0]  # awaits its ack slot
+    # Choose a follower that is still waiting for its ack slot.
+    follower = [node for node in asked if node.raft.ack_state.due_ms][0]
     raft = follower.raft
+
     testbed.now_ms += raft.settings.election_max_ms
     leader.driver.step()
     follower.driver.step()
+
     assert raft.leader == leader.raft.id
 
 
@@ -395,6 +438,7 @@ def test_busy_leader_erases_right_after_a_heartbeat_and_stays_leader():
     for _ in range(500):
         leader.driver.replica.wake()
         testbed.run(1)
+
     assert testbed.leader() is leader
     assert raft.term == term
     assert len(silences_ms) > 3
@@ -403,13 +447,16 @@ def test_busy_leader_erases_right_after_a_heartbeat_and_stays_leader():
 
 def test_app_error_is_broadcast_immediately_and_included_in_poll_responses():
     testbed = running()
+
     testbed.run(1200)
     testbed[2].apps.failed("app.py line 6: " + "long " * 99)
     testbed.run(5)
     message = testbed.client_receives(STATUS, EVERYONE)[0]
     assert message.data[calcsize(HEAD) :].startswith(b"\napp.py line 6: long long")
+
     testbed.introduce(2)
-    assert testbed.poll(2, 9, part=APP_STATUS)[-1].data == message.data
+    assert testbed.poll(2, request=9, part=APP_STATUS)[-1].data == message.data
+
     testbed[2].apps.started("app")
     testbed.run(5)
     assert testbed.client_receives(STATUS, EVERYONE)[-1].data[calcsize(HEAD) :] == b"app\n"
@@ -417,13 +464,17 @@ def test_app_error_is_broadcast_immediately_and_included_in_poll_responses():
 
 def test_a_poll_shows_the_wear_of_the_flash():
     testbed = running()
+
     testbed.run(1200)
     testbed.introduce(2)
-    wear = decode_wear(testbed.poll(2, 9, part=WEAR)[0].data)
+    wear = decode_wear(testbed.poll(2, request=9, part=WEAR)[0].data)
+
     storage = testbed[2].storage
-    assert wear["records"] == storage.writes > 2
+    assert wear["records"] == storage.writes
+    assert storage.writes > 2
     assert wear["bytes"] == storage.written
-    assert wear["saves"] == storage.saves > 0
+    assert wear["saves"] == storage.saves
+    assert storage.saves > 0
     assert wear["years"] == 0
 
 
@@ -435,8 +486,10 @@ def test_lease_poll_after_a_stall_needs_a_new_lease():
     testbed = running()
     testbed.run(200)
     leader = testbed.leader()
+
     testbed.introduce(leader.number)
     assert leader.raft.has_lease()
+
     stalled = leader.driver
     leader.off()
     testbed.run(1000)
@@ -464,12 +517,14 @@ def test_node_deletes_the_old_secret_on_a_frame_with_the_next_secret():
     leader = testbed.leader().number
     assert answers(thief, leader), "until then, the old secret is valid"
     assert answers(owner, leader % 3 + 1)
+
     testbed.run(400)
     testbed.boot(1)
     testbed.run(400)
     testbed.write(34)
     for node_id, node in testbed.nodes.items():
         assert node.values["0"] == 34
+
         rejected = node.driver.transport.codec.drops["secret"]
         testbed.client_codec = thief
         testbed.client_sends(POLL, node_id)
@@ -481,11 +536,13 @@ def test_node_deletes_the_old_secret_on_a_frame_with_the_next_secret():
 def test_a_change_between_two_steps_is_sent_by_the_next_step():
     testbed = Testbed().start_all(2000)
     driver = testbed.leader().driver
+
     for change in (
         lambda: driver.replica.send(TIMEOUT_NOW, 9),
         lambda: driver.replica.find(AppManager).failed("an error"),
     ):
         assert driver.step() > testbed.now_ms, "no timer is due"
+
         testbed.frames.clear()
         change()
         driver.step()

@@ -6,12 +6,16 @@ from raftnow.raft.message import COMMITTED, LEADER
 from tests.portable.testbed import SECRET, FakeRadio, Testbed, running
 
 END_MS = 2**30
+# An epoch ends this long before its frame numbers reach END_MS.
+EPOCH_MARGIN_MS = 2**20
+EPOCH_AT = 8  # the offset of the epoch's lowest byte in a frame
 
 
 def age(testbed, number):
     """Advance the frame numbers of node `number` until they are almost exhausted."""
     codec = testbed[number].driver.transport.codec
-    codec.began_ms -= END_MS - 2**20 - 100 - codec.clock(testbed.now_ms)
+    almost_exhausted = END_MS - EPOCH_MARGIN_MS - 100
+    codec.began_ms -= almost_exhausted - codec.clock(testbed.now_ms)
     testbed[number].driver.replica.schedule(testbed[number].driver.transport)
 
 
@@ -22,13 +26,16 @@ def test_before_frame_numbers_run_out_a_new_epoch_begins():
     for node_id in testbed.nodes:
         age(testbed, node_id)
     silent_ms = 0
+
     for _ in range(2000):
         testbed.run(1)
-        silent_ms += testbed.leader() is None
+        if testbed.leader() is None:
+            silent_ms += 1
+
     for node_id, node in testbed.nodes.items():
         assert node.driver.transport.codec.epoch == epochs[node_id] + 1 == node.raft.epoch
         assert node.driver.transport.codec.seq < 10_000
-    assert testbed[leader].raft.role != LEADER, "it has transferred leadership"
+    assert testbed[leader].raft.role != LEADER, "the leader has transferred its leadership"
     assert silent_ms < 300
     testbed.open_session(testbed.leader().number)
 
@@ -38,12 +45,15 @@ def test_writes_before_during_and_after_an_epoch_change_are_committed():
     writer = testbed[testbed.other_than()]
     epoch = writer.driver.transport.codec.epoch
     results = []
+
     for value in range(20):
         if value == 5:
             age(testbed, writer.number)
         results.append(writer.propose(set_command(0, value)))
         testbed.run(33)
+
     testbed.run(500)
+
     assert writer.driver.transport.codec.epoch == epoch + 1
     assert results == [[COMMITTED]] * 20
 
@@ -52,9 +62,11 @@ def test_a_leader_without_a_successor_begins_its_next_epoch_a_minute_later():
     testbed = Testbed(1, step_ms=50).start_all(1000)
     codec = testbed[1].driver.transport.codec
     epoch = codec.epoch
+
     age(testbed, 1)
     testbed.run(59_000)
     assert codec.epoch == epoch
+
     testbed.run(2000)
     assert codec.epoch == epoch + 1
     testbed.write(7)
@@ -65,14 +77,18 @@ def test_after_a_power_cut_no_frame_number_is_used_again():
     age(testbed, 2)
     testbed.run(500)
     epoch = testbed[2].driver.transport.codec.epoch
+
     testbed.boot(2)
+
     assert testbed[2].driver.transport.codec.epoch == epoch + 1
 
 
 def test_a_collector_begins_new_epochs_too():
     epochs = set()
-    radio = FakeRadio(lambda view: epochs.add(view[8]))
+    radio = FakeRadio(lambda view: epochs.add(view[EPOCH_AT]))
     finder = ChannelFinder((1,), SECRET, 0, radio, bytes, 0, lambda _: None, lambda _: None)
-    for now_ms in range(0, 2 * END_MS, 2**18):  # an epoch ends 2**20 ms before END_MS
+
+    for now_ms in range(0, 2 * END_MS, EPOCH_MARGIN_MS // 4):
         finder.tick(now_ms)
+
     assert epochs == {0, 1, 2}

@@ -27,6 +27,7 @@ from raftnow.raft.message import (
     VOTER,
     identity,
 )
+from raftnow.raft.wire import TYPE_AT
 from raftnow.tools.sim.hardware.memory_storage import MemoryIdentity, MemoryStorage
 from tests.portable.network import make_message, raises, with_leader
 from tests.portable.testbed import bootstrapped
@@ -38,15 +39,16 @@ def test_a_lost_node_only_sends_hello_until_it_has_an_identity():
     number = testbed.other_than()
     node = testbed[number]
     early = []
+
     testbed.frames = []
     testbed.drop = lambda message, to: message.type == WELCOME
-    testbed.lose_flash(number, 1500)
+    testbed.lose_flash(number, ms=1500)
     assert node.state == LOST
     assert testbed.kinds(number) == {HELLO}
     assert node.raft.term == 0
     assert node.raft.log.last_index == 0
-    assert len(testbed.of(WELCOME)) > 2, "it is repeated"
-    assert testbed.members()[number] == (2, LEARNER), "it is offered the same identity each time"
+    assert len(testbed.of(WELCOME)) > 2, "the Welcome is repeated"
+    assert testbed.members()[number] == (2, LEARNER), "each Welcome offers the same identity"
 
     def watch(message, to):
         if message.src == number and message.incarnation == 2:
@@ -61,7 +63,7 @@ def test_a_lost_node_only_sends_hello_until_it_has_an_identity():
 
 
 def test_node_is_lost_if_its_journal_is_foreign_empty_or_damaged():
-    """Also covers similar cases in which it is not lost."""
+    """The test also covers similar cases in which the node is not lost."""
     testbed = bootstrapped()
     number = testbed.other_than()
     node = testbed[number]
@@ -69,6 +71,7 @@ def test_node_is_lost_if_its_journal_is_foreign_empty_or_damaged():
     whole = bytes(node.storage.image)
 
     def boots(image, chip=1000 + number, mark=True):
+        """Boot from the journal `image`. Return (the node's state, why it is lost or None)."""
         node.storage = MemoryStorage(image)
         node.identity = MemoryIdentity(chip, mark)
         node.boot()
@@ -85,10 +88,11 @@ def test_node_is_lost_if_its_journal_is_foreign_empty_or_damaged():
 
 
 def test_a_node_that_lost_its_flash_gets_the_next_incarnation():
-    """It joins as a learner with an empty journal, and never under an identity that was used."""
+    """The node joins as a learner with an empty journal, and never under a used identity."""
     testbed = bootstrapped()
     number = testbed.other_than()
     node = testbed[number]
+
     for incarnation in (2, 3):
         testbed.lose_flash(number)
         assert testbed.members()[number] == (incarnation, LEARNER)
@@ -97,22 +101,27 @@ def test_a_node_that_lost_its_flash_gets_the_next_incarnation():
         assert node.driver.persistence.lost is None
         epoch = node.driver.transport.codec.epoch
         assert epoch == node.raft.epoch == node.found().epoch
+
         testbed.run(1500)
         assert testbed.members()[number] == (incarnation, VOTER)
         assert node.values["0"] == 7
+
     testbed.boot(number)
+
     assert node.state == JOINED
     assert node.raft.identity == identity(number, 3)
     assert node.driver.transport.codec.epoch == node.raft.epoch == epoch + 1
 
 
 def test_replayed_hello_admits_no_node():
-    """It echoes an older boot of the leader."""
+    """The replayed Hello echoes an older boot of the leader."""
     testbed = bootstrapped()
-    testbed.join(4, 4)
+
+    testbed.join(number=4, node_id=4)
     testbed.run(600)
     recorded = testbed.recorded(HELLO, 4)
     assert [m.state for m in testbed.of(HELLO, 4)].count(LOST) > 0
+
     testbed[4].off()
     testbed.boot(1, 2, 3)
     testbed.run(1000)
@@ -125,15 +134,17 @@ def test_replayed_hello_admits_no_node():
 
 
 def test_a_node_whose_identity_was_replaced_gets_a_new_one():
-    """Two leaders admitted the node, and it accepted the first identity. It keeps its log."""
+    """Two leaders admitted the node, which accepted the first identity. The node keeps its log."""
     testbed = bootstrapped()
     number = testbed.other_than()
     node = testbed[number]
     leader = testbed.leader()
     testbed.write(8)
     last = node.raft.log.last_index
+
     testbed.at_leader(change, number, 2, LEARNER, 1000 + number)
     testbed.run(2200)
+
     assert node.raft.identity == identity(number, 3)
     assert node.found().identity[1] == 3
     assert node.raft.log.last_index > last
@@ -146,6 +157,7 @@ def test_clone_gets_no_identity_while_the_original_is_reachable():
     testbed = bootstrapped()
     number = testbed.other_than()
     before = testbed.members()
+
     testbed.clone(number, 9)
     testbed.frames = []
     testbed.run(4000)
@@ -154,6 +166,7 @@ def test_clone_gets_no_identity_while_the_original_is_reachable():
     assert not testbed.of(WELCOME)
     search_for_a_leader = {RELAY_REQUEST, DISCOVER, ANNOUNCE}
     assert testbed.kinds(9) - search_for_a_leader == {HELLO}
+
     testbed.write(9)
     assert testbed[number].values["0"] == 9
 
@@ -163,11 +176,13 @@ def test_invalid_identity_is_rejected():
     testbed = bootstrapped()
     leader = testbed.leader()
     before = testbed.members()
+
     for src in (NOBODY, FIRST_CLIENT_ID):
         testbed.deliver_to(leader.number, testbed.hello(src, 0, LOST, 9, [leader.number]), ms=100)
         raises(ValueError, change, leader.raft, src, 1, LEARNER, 9)
     assert testbed.members() == before
     assert leader.driver.transport.drops["no node"] == 1
+
     testbed.at_leader(change, 9, 65535, LEARNER, 7)
     testbed.deliver_to(leader.number, testbed.hello(9, 0, LOST, 7, [leader.number]), ms=100)
     assert testbed.members()[9] == (65535, LEARNER)
@@ -178,12 +193,14 @@ def test_two_nodes_do_not_exchange_hellos_for_ever():
     """Otherwise each would answer the other's Hello until a frame is lost."""
     testbed = bootstrapped()
     number = testbed.other_than()
+
     testbed[number].off()
     testbed.run(400)
     testbed.at_leader(change_role, number, REMOVED)
     testbed.boot(number)
     testbed.run(3000)
-    assert testbed.members()[number][1] != REMOVED, "it is a member again"
+    assert testbed.role_of(number) != REMOVED, "the node is a member again"
+
     testbed.frames = []
     testbed.run(5000)
     assert len(testbed.of(HELLO)) < 10, "%d Hellos in 5 s" % len(testbed.of(HELLO))
@@ -197,8 +214,10 @@ def test_replayed_hello_of_a_lost_node_removes_no_voter():
     """
     testbed = bootstrapped()
     number = testbed.other_than()
-    testbed.lose_flash(number, 2500)
+
+    testbed.lose_flash(number, ms=2500)
     assert testbed.members()[number] == (2, VOTER)
+
     leader = testbed.leader()
     hellos = testbed.recorded(HELLO, number)
     leader.radio.inbox += [frame for frame in hellos if testbed.read(frame).state == LOST]
@@ -210,11 +229,14 @@ def test_replayed_hello_removes_no_voter_under_the_next_leader():
     """All nodes received the original Hello, so a later leader must reject the replay too."""
     testbed = bootstrapped()
     number = testbed.other_than()
-    testbed.lose_flash(number, 2500)
+
+    testbed.lose_flash(number, ms=2500)
     assert testbed.members()[number] == (2, VOTER)
+
     first = testbed.leader()
     testbed.at_leader(Raft.transfer, testbed.other_than(number))
     assert testbed.leader() not in (first, testbed[number])
+
     for frame in testbed.recorded(HELLO, number):
         testbed.deliver_to(testbed.leader().number, frame, ms=100)
     assert testbed.members()[number] == (2, VOTER), testbed.members()
@@ -235,18 +257,20 @@ def test_uncommitted_identity_is_not_assigned_again():
     joining = Joining(replica, raft, peers, persistence, JOINED, 1)
 
     def greets():
-        joining.on_hello(make_message(HELLO, 4, state=LOST, chip=77))
+        joining.on_hello(make_message(HELLO, src=4, state=LOST, chip=77))
 
     network.isolate(1)
     greets()
     assert network[1].configuration.find(4) == (1, LEARNER, 77)
+
     network.elect(2)
     change(network[2], 4, 1, LEARNER, 88)
     network.replicate(2)
-    network.cut = set()
+    network.heal()
     network.run_heartbeats(2)
     network.elect(1)
     assert network[1].configuration.find(4) == (1, LEARNER, 88)
+
     network.flush(1)
     greets()
     assert network[1].outbox.find(WELCOME) is None
@@ -256,9 +280,10 @@ def test_idle_learner_can_be_promoted_at_any_moment_while_a_voter_is_dead():
     """An idle learner acks less often than once per election timeout."""
     for delay_ms in range(0, 400, 80):
         testbed = bootstrapped()
-        testbed.join(4, 4)
+
+        testbed.join(number=4, node_id=4)
         testbed.run(3000)
-        testbed[testbed.leader().number % 3 + 1].driver = None
+        testbed[testbed.leader().number % 3 + 1].off()
         testbed.run(1000 + delay_ms)
         testbed.at_leader(change_role, 4, VOTER)
 
@@ -272,25 +297,30 @@ def test_stale_leader_does_not_assign_an_identity_twice():
     """
     testbed = bootstrapped()
     stale = testbed.leader()
-    testbed.join(4, 4)
+
+    testbed.join(number=4, node_id=4)
     while testbed[4].state != JOINED:
         testbed.run(5)
         testbed.cut = {(4, stale.number)} if testbed[4].state == JOINED else set()
     greeting = testbed.recorded(HELLO, stale.number)[-1]
     assert stale.raft.followers[identity(4, 1)].acked_seq == 0
+
     sleeping = stale.driver
-    stale.driver = None  # it stalls
+    # Without its driver, the leader takes no steps, as in a stall.
+    stale.driver = None
     testbed.run(1500)
     testbed.at_leader(change_role, 4, VOTER)
     testbed.write(9)
     assert testbed.members()[4] == (1, VOTER)
     assert testbed[4].values["0"] == 9
+
     testbed[4].wipe()
     # When node 4 returns, only the stalled leader receives its frames.
     testbed.cut = {(4, n) for n in testbed.nodes if n != stale.number}
     testbed.cut |= {(n, 4) for n in testbed.nodes if n != stale.number}
     testbed.boot(4)
-    testbed[4].radio.inbox.append(greeting)  # a replayed or delayed frame
+    # An old Hello of the stalled leader is replayed or arrives late.
+    testbed[4].radio.inbox.append(greeting)
     stale.radio.inbox = []
     stale.driver = sleeping
     awake = testbed.nodes
@@ -298,25 +328,28 @@ def test_stale_leader_does_not_assign_an_identity_twice():
     testbed[4].driver.step()
     testbed.now_ms += 200
     testbed[4].driver.step()
-    stale.radio.inbox = [f for f in stale.radio.inbox if f[1] == HELLO]
+    stale.radio.inbox = [frame for frame in stale.radio.inbox if frame[TYPE_AT] == HELLO]
     stale.driver.step()
     testbed[4].driver.step()
     testbed.nodes = awake
-    assert not testbed.of(WELCOME, stale.number)[1:], "a used identity is assigned again"
+    assert len(testbed.of(WELCOME, stale.number)) <= 1, "a used identity is assigned again"
     assert testbed[4].state == LOST
 
 
 def test_node_with_an_older_image_of_its_flash_reports_no_write_that_was_not_applied():
-    """It repeats an epoch, whose session has cached results for the same sequence numbers."""
+    """The node repeats an epoch, whose session has results for the same sequence numbers."""
     testbed = bootstrapped()
     node = testbed[testbed.other_than()]
     image = bytes(node.storage.image)
+
     for value in (1, 2):
         node.storage.image = bytearray(image)
         node.boot()
-        testbed.run(3000 * value)  # until its sequence numbers exceed those of the last boot
+        # Run until the node's frame numbers exceed those of its last boot.
+        testbed.run(3000 * value)
         answers = node.propose(set_command("k", value))
         testbed.write(value)
+
         assert answers == [COMMITTED]
         assert testbed.leader().values["k"] == value
 
@@ -326,17 +359,22 @@ def test_boards_can_be_replaced_for_ever_and_no_identity_is_used_twice():
     testbed.step_ms = 25
     first = 4
     used = set()
+
     for node_id in list(range(first, MEMBERS_MAX + 4)) + [first + 1]:
         testbed.join(100 + node_id, node_id)
         testbed.run(500)
         node = testbed[100 + node_id]
-        assert testbed.members()[node_id][1] == LEARNER
+        assert testbed.role_of(node_id) == LEARNER
         assert node.raft.identity not in used
+
         used.add(node.raft.identity)
         node.off()
         testbed.at_leader(change_role, node_id, REMOVED)
+
     assert first not in testbed.members()
-    testbed.boot(100 + first)  # it still has its journal
+
+    # The first board returns with its old journal.
+    testbed.boot(100 + first)
     testbed.run(3000)
-    assert testbed.members()[first][1] == LEARNER
+    assert testbed.role_of(first) == LEARNER
     assert testbed[100 + first].raft.identity not in used

@@ -6,21 +6,26 @@ from tests.portable.testbed import QUICK, Testbed
 
 
 def test_lone_new_node_waits_and_only_looks_for_the_others():
-    """It cannot tell whether it is new or has lost its flash, so it does not participate."""
+    """The node cannot tell whether it is new or has lost its flash, so it takes no part."""
     testbed = Testbed(**QUICK)
+
     testbed.boot(2)
     testbed.run(4000)
+
     assert testbed[2].state == NEW
     assert testbed[2].found().identity is None
-    assert testbed.kinds() == {HELLO, DISCOVER}  # its cluster might be on another channel
+    # The node also sends DISCOVER, because its cluster might be on another channel.
+    assert testbed.kinds() == {HELLO, DISCOVER}
     assert {m.state for m in testbed.of(HELLO)} == {NEW}
 
 
 def test_majority_of_new_nodes_bootstraps_the_cluster():
     testbed = Testbed(5, **QUICK)
+
     testbed.boot(1, 2)
     testbed.run(2000)
     assert testbed[1].state == testbed[2].state == NEW
+
     testbed.boot(3)
     testbed.run(500)
     for number in (1, 2, 3):
@@ -31,10 +36,12 @@ def test_majority_of_new_nodes_bootstraps_the_cluster():
 def test_a_majority_waits_a_moment_for_the_other_nodes():
     """A node that starts after the first election is treated as if it had lost its flash."""
     testbed = Testbed(**QUICK)
+
     testbed.boot(1, 2)
     testbed.run(950)
     assert testbed[1].state == READY
     assert not testbed.of(VOTE_REQUEST)
+
     testbed.run(900)
     assert testbed.leader() is not None
     assert testbed[1].state == JOINED
@@ -43,9 +50,11 @@ def test_a_majority_waits_a_moment_for_the_other_nodes():
 def test_replayed_hello_does_not_count_as_a_new_node():
     """Replay protection rule: the Hello may date from before the cluster was bootstrapped."""
     testbed = Testbed(**QUICK)
+
     testbed.boot(1)
     testbed.run(200)
     testbed.deliver_to(1, testbed.hello(2, 1, NEW, 1), testbed.hello(3, 1, READY, 1), ms=100)
+
     assert testbed[1].state == NEW
 
 
@@ -57,13 +66,15 @@ def test_hellos_back_off():
     first = len(testbed.of(HELLO))
     testbed.run(20_000)
     before = len(testbed.of(HELLO))
+
     testbed.run(10_000)
     assert first >= 6
     assert len(testbed.of(HELLO)) - before <= 8
+
     for _ in range(1000):
         testbed.now_ms += 2000
         testbed[2].driver.step()
-    assert testbed[2].driver.joining._tries // 8 < 24, "beyond 30 bits"
+    assert testbed[2].driver.joining._tries // 8 < 24, "the backoff would exceed 30 bits"
 
 
 def test_initial_voter_with_unknown_chip_is_admitted_promptly():
@@ -73,19 +84,23 @@ def test_initial_voter_with_unknown_chip_is_admitted_promptly():
     `replace_ms`, which is ten minutes by default.
     """
     testbed = Testbed(3, False, **QUICK)
+
     testbed.boot(1, 2)
     testbed.run(2500)
     testbed.boot(3)
     testbed.run(QUICK["replace_ms"] - 2500)
+
     assert testbed[3].state == JOINED
 
 
 def test_new_chip_gets_id_of_dead_node_although_leaders_keep_changing():
     testbed = Testbed(**QUICK).start_all(1500)
     dead = testbed.other_than()
+
     testbed[dead].wipe()
-    testbed.join(4, dead)
+    testbed.join(number=4, node_id=dead)
     for _ in range(2 * QUICK["replace_ms"] // 2000):
         testbed.run(2000)
         testbed.leader().for_update().transfer_to_successor()
+
     assert testbed[4].state == JOINED

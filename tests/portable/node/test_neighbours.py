@@ -12,41 +12,48 @@ def receive(table, src, count, rssi=-50, epoch=1):
 
 def test_gaps_in_the_count_are_missed_frames():
     table = Neighbours()
+
     for count in (253, 254, 1, 2):
-        receive(table, 3, count)
+        receive(table, src=3, count=count)
     assert decode(table.encode()) == {3: (-50, 4, 2)}
-    receive(table, 3, 1, epoch=2)
-    assert decode(table.encode()) == {3: (-50, 5, 2)}, "it has restarted"
+
+    receive(table, src=3, count=1, epoch=2)
+    assert decode(table.encode()) == {3: (-50, 5, 2)}, "a restart is no gap"
 
 
 def test_the_rssi_is_smoothed():
     table = Neighbours()
-    receive(table, 3, 1, -40)
+
+    receive(table, src=3, count=1, rssi=-40)
     for seq in range(2, 60):
-        receive(table, 3, seq, -80)
-    assert -81 <= decode(table.encode())[3][0] <= -78
+        receive(table, src=3, count=seq, rssi=-80)
+
+    rssi, _, _ = decode(table.encode())[3]
+    assert -81 <= rssi <= -78
 
 
 def test_clients_are_not_counted():
     table = Neighbours()
-    receive(table, FIRST_CLIENT_ID, 1)
+    receive(table, FIRST_CLIENT_ID, count=1)
     assert table.encode() == b""
 
 
 def test_new_node_is_counted_however_many_came_before_it():
     table = Neighbours()
     for src in range(1, 100):
-        receive(table, src, 1)
+        receive(table, src, count=1)
         assert src in decode(table.encode())
         assert len(table.encode()) <= 180
 
 
 def test_the_numbers_do_not_grow_without_limit():
     table = Neighbours()
-    message = make_message(ACK, 1)
+    message = make_message(ACK, src=1)
+
     for seq in range(1, 70000):
         message.count = 2 * seq & 0xFF
         table.note(message, -50)
+
     found = decode(table.encode())
     _, received, missed = found[1]
     assert 30000 < received + missed <= 65535

@@ -12,7 +12,8 @@ from rigs.rng import Rng
 from tests.portable import testbed as testbeds
 from tests.portable.network import make_message, raises
 
-ONLINE_BOUND_MS = 4000  # as documented for `Node.online`
+# The documentation of `Node.online` promises this bound.
+ONLINE_BOUND_MS = 4000
 NAMES = {1: "shed", 2: "K\u00fcche", 4: "x" * NAME_MAX_BYTES}
 
 
@@ -23,7 +24,7 @@ def started(own, **settings):
         testbed.nodes[node_id] = testbeds.DriverNode(testbed, node_id, node_id, [])
     for node_id in own:
         testbed[node_id].configure(**own[node_id])
-    testbed.start_all(3000)
+    testbed.start_all(ms=3000)
     assert len(testbed.members()) == 5
     return testbed
 
@@ -42,8 +43,10 @@ def names_at(node):
 
 def test_own_name_is_known_without_a_quorum():
     testbed = testbeds.Testbed(3)
+
     testbed[1].configure(name="shed")
     testbed.boot(1, 2)
+
     assert [cluster_of(node).node.name for node in testbed.on()] == ["shed", "node2"]
 
 
@@ -51,6 +54,7 @@ def test_all_nodes_know_all_names_also_after_a_restart_and_a_renaming():
     testbed = named()
     expected = [NAMES.get(node_id, "node%d" % node_id) for node_id in range(1, 6)]
     assert [names_at(node) for node in testbed.on()] == 5 * [expected]
+
     testbed[4].configure(name="porch")
     testbed.boot(4)
     testbed.run(1000)
@@ -61,23 +65,28 @@ def test_all_nodes_know_all_names_also_after_a_restart_and_a_renaming():
 def test_name_whose_hello_was_lost_is_requested():
     testbed = named()
     testbed.drop = lambda message, to: message.type == HELLO and (message.src, to) == (4, 5)
+
     testbed.boot(5)
     testbed.run(6000)
     testbed.drop = None
     assert names_at(testbed[5])[3] == "node4"
+
     testbed.run(2000)
     assert names_at(testbed[5])[3] == NAMES[4]
 
 
 def test_board_with_a_duplicate_id_does_not_rename_the_node():
     testbed = named()
-    hello = make_message(HELLO, 1, state=LOST, chip=7, data=b"\xffother")
+    hello = make_message(HELLO, src=1, state=LOST, chip=7, data=b"\xffother")
+
     testbed[5].driver.joining.on_hello(hello)
+
     assert names_at(testbed[5])[0] == "shed"
 
 
 def test_bad_names_are_rejected():
     testbed = testbeds.Testbed(1)
+
     for name in ("", "x" * 17, "\u00fc" * 9, "a/b", "a,b", "a\n", " a", "7", "node2", 5, None):
         error = raises(ConfigError, lambda name=name: testbed[1].configure(name=name))
         assert "node 1 cannot have the name" in str(error)
@@ -86,14 +95,17 @@ def test_bad_names_are_rejected():
 
 
 def test_node_with_vote_false_never_becomes_a_voter():
-    """It sleeps and wakes, leaders change, and each leader is asked again and again."""
+    """Node 4 sleeps and wakes, leaders change, and each leader is often asked to promote it."""
     for seed in range(2):
         random = Rng(seed + 1)
         testbed = started({4: {"vote": False}}, **testbeds.QUICK)
         rejections = 0
+
         for _ in range(25):
             leader = testbed.leader()
-            node = (random.below(2) and leader) or testbed[4]
+            node = testbed[4]
+            if random.below(2) and leader is not None:
+                node = leader
             if node.driver and node is not leader:
                 node.off()
             else:
@@ -108,14 +120,19 @@ def test_node_with_vote_false_never_becomes_a_voter():
                     rejections += 1
                 except membership.ChangePending:
                     pass
-                assert all([on.raft.configuration.find(4)[1] != VOTER for on in testbed.on()])
+                for powered in testbed.on():
+                    _, role, _ = powered.raft.configuration.find(4)
+                    assert role != VOTER
+
         assert rejections > 25
 
 
 def test_learner_with_vote_false_is_no_spare():
     testbed = started({4: {"vote": False}, 5: {"vote": False}}, **testbeds.QUICK)
+
     testbed[testbed.other_than(4, 5)].off()
     testbed.run(testbeds.QUICK["replace_ms"] + 1000)
+
     roles = [role for _, (_, role) in sorted(testbed.members().items())]
     assert roles == 3 * [VOTER] + 2 * [LEARNER]
 
@@ -123,9 +140,11 @@ def test_learner_with_vote_false_is_no_spare():
 def test_request_to_promote_a_node_with_vote_false_gets_its_own_error():
     testbed = started({4: {"vote": False}})
     leader = testbed.leader().number
+
     testbed.introduce(leader)
     testbed.client_sends(ADMIN_REQUEST, leader, 1, operation=admin.ADMIN_PROMOTE, argument=4)
     testbed.run(20)
+
     assert [result.code for result in testbed.client_receives(RESULT)] == [admin.MAY_NOT_VOTE]
 
 
@@ -133,18 +152,21 @@ def test_voter_or_leader_whose_setting_changes_to_vote_false_is_replaced():
     for is_leader in (False, True):
         testbed = started({5: {"vote": False}}, **testbeds.QUICK)
         node_id = testbed.leader().number if is_leader else testbed.other_than(4, 5)
+
         testbed[node_id].raft.renounce_vote()
         testbed.run(2000)
+
         voters = [member for member, (_, role) in testbed.members().items() if role == VOTER]
         assert sorted(voters) == [member for member in (1, 2, 3, 4) if member != node_id]
         assert testbed.leader().number in voters
 
 
 def test_voter_that_the_others_cannot_spare_hands_its_vote_to_a_learner():
-    """Once as the only voter, and once beside a dead one."""
+    """In the first case the leader is the only voter. In the second, another voter is dead."""
     for is_alone in (True, False):
         testbed = started({5: {"vote": False}}, promote_ms=500)
         leader = testbed.leader().number
+
         if is_alone:
             testbed[4].off()
             for node_id in {1, 2, 3} - {leader}:
@@ -156,8 +178,9 @@ def test_voter_that_the_others_cannot_spare_hands_its_vote_to_a_learner():
         testbed.run(1000)
         testbed[leader].raft.renounce_vote()
         testbed.run(2000)
-        assert testbed.members()[leader][1] == LEARNER
-        assert testbed.members()[4][1] == VOTER
+
+        assert testbed.role_of(leader) == LEARNER
+        assert testbed.role_of(4) == VOTER
 
 
 def online_at(node):
@@ -165,32 +188,46 @@ def online_at(node):
 
 
 def test_online_is_right_on_all_nodes_within_its_bound_and_stays_right():
-    """Random nodes die and return, including leaders and so many voters that none is left."""
+    """Random nodes die and return, including leaders, and at times the quorum is lost."""
     random = Rng(3)
     testbed = started({})
     cases = set()
+
     for _ in range(14):
         leader = testbed.leader()
-        node = testbed[1 + random.below(5)] if random.below(3) or not leader else leader
+        node = leader
+        if random.below(3) or leader is None:
+            node = testbed[1 + random.below(5)]
         cases.add((node is leader, node.driver is None, leader is None))
-        node.off() if node.driver else node.boot()
+        if node.driver:
+            node.off()
+        else:
+            node.boot()
         testbed.run(ONLINE_BOUND_MS)
         alive = sorted([on.number for on in testbed.on()])
         has_quorum = len([number for number in alive if number <= 3]) >= 2
+
         for _ in range(4):
             for on in testbed.on():
                 assert online_at(on) == (alive if has_quorum else [on.number])
             testbed.run(300)
-    assert {(True, False, False), (False, True, False), (False, True, True)} <= cases
+
+    # Each case is (the node was the leader, the node was off, there was no leader).
+    leader_dies = (True, False, False)
+    returns_to_a_leader = (False, True, False)
+    returns_without_a_leader = (False, True, True)
+    assert {leader_dies, returns_to_a_leader, returns_without_a_leader} <= cases
 
 
 def test_returned_node_is_online_within_the_bound_although_no_timer_runs():
     testbed = testbeds.bootstrapped()
     gone = testbed.other_than()
     observer = testbed[testbed.other_than(gone)]
+
     testbed[gone].off()
     testbed.run(ONLINE_BOUND_MS)
     assert gone not in online_at(observer)
+
     testbed.boot(gone)
     testbed.run(ONLINE_BOUND_MS)
     assert gone in online_at(observer)
@@ -198,18 +235,22 @@ def test_returned_node_is_online_within_the_bound_although_no_timer_runs():
 
 def test_returned_node_is_online_even_if_the_report_of_that_is_lost():
     testbed = started({})
+
     testbed[5].off()
     testbed.run(ONLINE_BOUND_MS)
     testbed.drop = lambda message, to: message.type == MEMBER_TIMERS
     testbed.boot(5)
     testbed.run(ONLINE_BOUND_MS)
     assert 5 not in online_at(testbed[4])
+
     testbed.run(9000)
     assert 5 in online_at(testbed[4])
 
 
 def test_promotion_before_the_first_ack_is_to_be_retried():
     raft = testbeds.bootstrapped().leader().raft
+
     membership.change(raft, 4, 1, LEARNER, 4)
     raft.commit(raft.log.last_index)
+
     raises(membership.ChangePending, membership.change_role, raft, 4, VOTER)

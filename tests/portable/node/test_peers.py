@@ -3,9 +3,17 @@
 from raftnow.firmware.frame_types import HELLO, POLL, Codec
 from raftnow.firmware.node.peers import Peers, echo, find_echo
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.raft.message import ACK, APPEND, EVERYONE, FIRST_CLIENT_ID, FORWARD, VOTE_REQUEST
+from raftnow.raft.message import (
+    ACK,
+    APPEND,
+    EVERYONE,
+    FIRST_CLIENT_ID,
+    FORWARD,
+    VOTE_REQUEST,
+    id_of,
+)
 from raftnow.raft.sessions import commands_entry
-from raftnow.raft.wire import BODY_MAX, BODY_SIZES
+from raftnow.raft.wire import BODY_MAX, BODY_SIZES, SRC_AT
 from rigs.rng import Rng
 from tests.portable.network import make_message
 from tests.portable.testbed import Testbed
@@ -25,19 +33,20 @@ class Pair:
         self.ahead = ahead
 
     def message_at(self, at_ms, kind=ACK, epoch=1, **fields):
-        return make_message(kind, 2, epoch=epoch, seq=at_ms + self.ahead, **fields)
+        return make_message(kind, src=2, epoch=epoch, seq=at_ms + self.ahead, **fields)
 
     def hello(self, at_ms, received_ms, epoch=7, sender_epoch=1):
         """Return a Hello that echoes the frame that node 1 sent at `received_ms` in `epoch`."""
-        received = make_message(ACK, 1, epoch=epoch, seq=received_ms)
+        received = make_message(ACK, src=1, epoch=epoch, seq=received_ms)
         return self.message_at(at_ms, HELLO, epoch=sender_epoch, data=echo(received))
 
 
 def test_peer_that_echoes_our_clock_is_verified():
     pair = Pair()
+
     assert pair.peers.drop_reason(pair.message_at(100), 101) == "unverified"
     assert pair.peers.due_ms == 101, "a Hello is due"
-    assert pair.peers.drop_reason(pair.hello(110, 105), 111) is None
+    assert pair.peers.drop_reason(pair.hello(at_ms=110, received_ms=105), 111) is None
     assert pair.peers.drop_reason(pair.message_at(120), 121) is None
     assert pair.peers.drop_reason(pair.message_at(120), 122) == "replay"
     assert pair.peers.drop_reason(pair.message_at(115), 123) == "replay"
@@ -46,33 +55,39 @@ def test_peer_that_echoes_our_clock_is_verified():
 def test_a_delayed_frame_is_rejected_even_if_its_hello_was_delayed_too():
     for held_ms in (0, 100, 299):
         pair = Pair()
-        pair.peers.drop_reason(pair.hello(100, 100), 100 + held_ms)
+        pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=100), 100 + held_ms)
         assert pair.peers.drop_reason(pair.message_at(1000), 1000 + LATE_MS) is None
         assert pair.peers.drop_reason(pair.message_at(1001), 1001 + LATE_MS + 1) == "unverified"
+
     pair = Pair()
+
     assert pair.peers.drop_reason(pair.hello(100, 100), 100 + LATE_MS + 1) == "unverified"
 
 
 def test_echo_is_valid_only_for_the_current_epochs():
     pair = Pair()
+
     assert pair.peers.drop_reason(pair.hello(100, 95, epoch=6), 101) == "unverified"
-    assert pair.peers.drop_reason(pair.hello(110, 105), 111) is None
+    assert pair.peers.drop_reason(pair.hello(at_ms=110, received_ms=105), 111) is None
     assert pair.peers.drop_reason(pair.message_at(120, epoch=2), 121) == "unverified"
 
 
 def test_an_echo_of_an_old_frame_does_no_harm():
     """A node has stalled for half a second, and answers an old frame from its buffer."""
     pair = Pair()
-    pair.peers.drop_reason(pair.hello(100, 95), 100)
-    assert pair.peers.drop_reason(pair.hello(1000, 500), 1001) is None
+
+    pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=95), 100)
+
+    assert pair.peers.drop_reason(pair.hello(at_ms=1000, received_ms=500), 1001) is None
     assert pair.peers.drop_reason(pair.message_at(1100), 1101) is None
 
 
 def test_frames_of_an_earlier_epoch_are_not_accepted_again():
     """Found by the simulator: the node restarts within 50 ms."""
     pair = Pair()
-    last = pair.hello(100, 95)
+    last = pair.hello(at_ms=100, received_ms=95)
     assert pair.peers.drop_reason(last, 100) is None
+
     pair.ahead = -150
     assert pair.peers.drop_reason(pair.hello(160, 155, sender_epoch=2), 160) is None
     assert pair.peers.drop_reason(last, 165) == "unverified"
@@ -82,37 +97,43 @@ def test_frames_of_an_earlier_epoch_are_not_accepted_again():
 def test_an_erased_node_may_have_any_epoch():
     pair = Pair()
     assert pair.peers.drop_reason(pair.hello(100, 95, sender_epoch=9), 100) is None
+
     pair.ahead = -5000
     assert pair.peers.drop_reason(pair.hello(5100, 200), 205) == "unverified", "it may be a replay"
-    assert pair.peers.drop_reason(pair.hello(5500, 500), 505) is None
+    assert pair.peers.drop_reason(pair.hello(at_ms=5500, received_ms=500), 505) is None
 
 
 def test_nodes_stay_verified_while_their_clocks_drift():
     """An active peer is verified again in time. A silent one expires after ten minutes."""
     for ppm in (-100, 100):
         pair = Pair()
-        pair.peers.drop_reason(pair.hello(1, 1), 1)
+        pair.peers.drop_reason(pair.hello(at_ms=1, received_ms=1), 1)
         rejected = 0
         for now_ms in range(1000, 3_600_000, 1000):
             sent_ms = now_ms + now_ms * ppm // 1_000_000
-            rejected += pair.peers.drop_reason(pair.message_at(sent_ms), now_ms) is not None
+            if pair.peers.drop_reason(pair.message_at(sent_ms), now_ms) is not None:
+                rejected += 1
             if pair.peers.due_ms is not None:
-                pair.peers.fill(make_message(HELLO, 1), now_ms)
+                pair.peers.fill(make_message(HELLO, src=1), now_ms)
                 pair.peers.drop_reason(pair.hello(sent_ms + 5, now_ms), now_ms + 5)
         assert not rejected
+
     pair = Pair()
-    pair.peers.drop_reason(pair.hello(1, 1), 1)
+    pair.peers.drop_reason(pair.hello(at_ms=1, received_ms=1), 1)
+
     assert pair.peers.drop_reason(pair.message_at(601_000), 601_000) == "unverified"
 
 
 def test_replayed_frames_cost_little_airtime():
     pair = Pair()
     hellos_sent = 0
+
     for now_ms in range(0, 10_000, 5):
         pair.peers.drop_reason(pair.message_at(100), now_ms)
         if pair.peers.due_ms is not None and now_ms >= pair.peers.due_ms:
-            pair.peers.fill(make_message(HELLO, 1), now_ms)
+            pair.peers.fill(make_message(HELLO, src=1), now_ms)
             hellos_sent += 1
+
     assert hellos_sent <= 6 + 10_000 // 400
 
 
@@ -121,20 +142,24 @@ def test_replays_do_not_prevent_peer_verification():
     pair = Pair()
     for now_ms, epoch in ((101, 1), (110, 3), (100, 1), (112, 2)):
         pair.peers.drop_reason(pair.message_at(now_ms, epoch=epoch), 112)
-    question = make_message(HELLO, 1)
+    question = make_message(HELLO, src=1)
+
     pair.peers.fill(question, 112)
+
     peer_codec = Codec(1, None, 2, 1, 1)
-    assert find_echo(question, peer_codec) == (100 + 1 + pair.ahead, True), (
-        "the newest frame of its current epoch"
-    )
+    # The Hello echoes the newest frame of the peer's current epoch.
+    assert find_echo(question, peer_codec) == (101 + pair.ahead, True)
 
 
 def test_one_handshake_verifies_a_peer_again_after_a_clock_jump():
     for jump_ms in (-3_600_000, -400, 400, 3_600_000):
         pair = Pair(4_000_000)
-        pair.peers.drop_reason(pair.hello(100, 100), 100)
+
+        pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=100), 100)
         pair.ahead += jump_ms
-        now_ms = 1000 - min(jump_ms, 0)  # a clock falls behind by stopping
+
+        # A clock falls behind by stopping.
+        now_ms = 1000 - min(jump_ms, 0)
         assert pair.peers.drop_reason(pair.message_at(now_ms), now_ms) == "unverified"
         assert pair.peers.drop_reason(pair.hello(now_ms + 5, now_ms + 1), now_ms + 6) is None
         assert pair.peers.drop_reason(pair.message_at(now_ms + 50), now_ms + 51) is None
@@ -143,8 +168,10 @@ def test_one_handshake_verifies_a_peer_again_after_a_clock_jump():
 def test_forgotten_hello_is_not_accepted_again_while_our_seq_is_ahead_of_our_clock():
     """Found by the fuzzer: `seq` increases with each frame, even while the clock is stopped."""
     pair = Pair()
+
     pair.peers.codec.seq = 103
-    hello = pair.hello(100, 103)
+    hello = pair.hello(at_ms=100, received_ms=103)
+
     assert pair.peers.drop_reason(hello, 100) is None
     assert pair.peers.drop_reason(pair.message_at(600), 100) == "unverified"
     assert pair.peers.drop_reason(hello, 100) == "unverified"
@@ -153,10 +180,12 @@ def test_forgotten_hello_is_not_accepted_again_while_our_seq_is_ahead_of_our_clo
 def test_clock_jump_does_not_make_old_frames_acceptable():
     for jump_ms in (LATE_MS - 50, 400, 5000):
         pair = Pair()
-        hello = pair.hello(100, 100)
+        hello = pair.hello(at_ms=100, received_ms=100)
+
         pair.peers.drop_reason(hello, 100)
         pair.ahead += jump_ms
         pair.peers.drop_reason(pair.message_at(110), 110)
+
         assert pair.peers.drop_reason(hello, 111) is not None
         held_ms = max(jump_ms, LATE_MS + 1)
         assert pair.peers.drop_reason(pair.message_at(120), 120 + held_ms) == "unverified"
@@ -165,16 +194,17 @@ def test_clock_jump_does_not_make_old_frames_acceptable():
 def test_clock_drift_of_two_percent_costs_single_frames():
     for percent in (-2, 2):
         pair = Pair()
-        pair.peers.drop_reason(pair.hello(1, 1), 1)
+        pair.peers.drop_reason(pair.hello(at_ms=1, received_ms=1), 1)
         in_a_row = 0
         for now_ms in range(BEAT_MS, 60_000, BEAT_MS):
             sent_ms = now_ms + now_ms * percent // 100
-            in_a_row = (
-                in_a_row + 1 if pair.peers.drop_reason(pair.message_at(sent_ms), now_ms) else 0
-            )
+            if pair.peers.drop_reason(pair.message_at(sent_ms), now_ms):
+                in_a_row += 1
+            else:
+                in_a_row = 0
             assert in_a_row <= 1
             if pair.peers.due_ms is not None:
-                pair.peers.fill(make_message(HELLO, 1), now_ms)
+                pair.peers.fill(make_message(HELLO, src=1), now_ms)
                 pair.peers.drop_reason(pair.hello(sent_ms + 5, now_ms), now_ms + 5)
 
 
@@ -185,15 +215,17 @@ def of_client(number, kind=POLL, seq=100, **fields):
 
 
 def client_hello(number, received_ms):
-    return of_client(number, HELLO, data=echo(make_message(ACK, 1, epoch=7, seq=received_ms)))
+    return of_client(number, HELLO, data=echo(make_message(ACK, src=1, epoch=7, seq=received_ms)))
 
 
 def test_hello_for_the_leader_is_not_addressed_to_a_client_that_has_left():
     peers = Pair().peers
-    hello = make_message(HELLO, 1, dst=EVERYONE)
+    hello = make_message(HELLO, src=1, dst=EVERYONE)
+
     peers.drop_reason(of_client(0), 100)
     peers.schedule_hello(100)
     peers.fill(hello, 100)
+
     assert hello.data
     assert hello.dst == EVERYONE
 
@@ -203,8 +235,10 @@ def test_hello_fits_into_a_frame_despite_a_replay_flood():
     for number in range(100):
         pair.peers.drop_reason(of_client(number), 100)
         pair.peers.ask(2 + number % 19, 100)
-    hello = make_message(HELLO, 1)
+    hello = make_message(HELLO, src=1)
+
     pair.peers.fill(hello, 100)
+
     assert len(hello.data) <= BODY_MAX - BODY_SIZES[HELLO]
 
 
@@ -218,15 +252,18 @@ def test_well_timed_replays_do_not_crowd_a_peer_out_of_our_hellos():
                 pair.peers.drop_reason(of_client(number), now_ms)
                 if number == peer_at:
                     pair.peers.drop_reason(pair.message_at(now_ms), now_ms)
-            hello = make_message(HELLO, 1)
+            hello = make_message(HELLO, src=1)
             pair.peers.fill(hello, now_ms)
-            echoed += find_echo(hello, Codec(1, None, 2, 1, 1)) == (now_ms + pair.ahead, True)
-        assert echoed >= 10, "of 100 Hellos, each with 23 of 101 senders"
+            if find_echo(hello, Codec(1, None, 2, 1, 1)) == (now_ms + pair.ahead, True):
+                echoed += 1
+        assert echoed >= 10, "each of the 100 Hellos has space for 23 of the 101 senders"
 
 
 def test_replayed_hellos_evict_no_verified_peer():
     pair = Pair()
-    pair.peers.drop_reason(pair.hello(100, 100), 100)
+
+    pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=100), 100)
+
     for number in range(100):
         assert pair.peers.drop_reason(client_hello(number, 200 + number), 10_000) == "unverified"
     assert pair.peers.drop_reason(pair.message_at(10_000), 10_000) is None
@@ -234,12 +271,14 @@ def test_replayed_hellos_evict_no_verified_peer():
 
 def test_many_clients_evict_no_active_peer_and_no_evicted_hello_counts_twice():
     pair = Pair()
-    pair.peers.drop_reason(pair.hello(100, 100), 100)
+    pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=100), 100)
     hellos = []
+
     for now_ms in range(110, 1000, 10):
         hellos.append(client_hello(now_ms, now_ms))
         assert pair.peers.drop_reason(hellos[-1], now_ms) is None
         assert pair.peers.drop_reason(pair.message_at(now_ms), now_ms) is None
+
     assert all(pair.peers.drop_reason(hello, 1000) for hello in hellos)
 
 
@@ -247,7 +286,8 @@ class Recorded(Testbed):
     """A Testbed with a leader, in which an attacker records all frames."""
 
     def __init__(self):
-        super().__init__(step_ms=1, relay=False)  # or a node that is cut off gets fresh frames
+        # With relaying, a node that is cut off from the leader would still get fresh frames.
+        super().__init__(step_ms=1, relay=False)
         self.start_all(800)
         self.old = self.leader().number
         self.others = [node_id for node_id in self.nodes if node_id != self.old]
@@ -282,9 +322,11 @@ def test_replayed_heartbeat_neither_prevents_election_nor_sets_clock_back():
     testbed.run(2000)
     testbed[testbed.old].off()
     clock = testbed[testbed.others[0]].driver.replica.cluster_clock
+
     ahead_ms = clock.at(0)
+
     rejected = testbed.rejections()
-    assert testbed.play([heartbeat] * 500, 10, 5000) < ELECTED_MS
+    assert testbed.play([heartbeat] * 500, pause_ms=10, ms=5000) < ELECTED_MS
     assert abs(clock.at(0) - ahead_ms) < 10
     assert testbed.rejections() > rejected + 10
 
@@ -295,34 +337,40 @@ def test_replayed_vote_request_does_not_prevent_election():
     testbed[testbed.old].off()
     testbed.until(lambda: any([request.term > 1 for request in testbed.of(VOTE_REQUEST)]))
     requests = [frame for frame in testbed.recorded(VOTE_REQUEST) if testbed.read(frame).term > 1]
-    candidate = requests[0][4]
+    candidate = requests[0][SRC_AT]
+
     testbed[candidate].off()
     testbed.run(1)
-    assert [node.raft.vote & 0xFF for node in testbed.on()] == [candidate]
+    assert [id_of(node.raft.vote) for node in testbed.on()] == [candidate]
+
     testbed.boot(testbed.old)
-    assert testbed.play(requests[:1] * 500, 10, 5000) < 2 * ELECTED_MS
+    assert testbed.play(requests[:1] * 500, pause_ms=10, ms=5000) < 2 * ELECTED_MS
 
 
 def test_replayed_heartbeats_are_rejected_by_a_node_that_missed_them():
-    """For this node, each of them is new."""
+    """The node has seen none of these heartbeats, so only their age gives them away."""
     testbed = Recorded()
+
     testbed.cut = {(testbed.old, testbed.others[0])}
     testbed.run(3000)
     testbed[testbed.old].off()
-    assert testbed.play(testbed.recorded(APPEND, testbed.old), BEAT_MS, 5000) < ELECTED_MS
+
+    assert testbed.play(testbed.recorded(APPEND, testbed.old), BEAT_MS, ms=5000) < ELECTED_MS
 
 
 def test_increasingly_delayed_heartbeats_are_rejected():
     """Otherwise, an attacker could build up a backlog to replay after the leader fails."""
     testbed = Recorded()
     deaf = testbed.others[0]
+
     testbed.cut = {(testbed.old, deaf)}
     for beat in range(100):
         testbed.run(BEAT_MS)
         testbed[deaf].radio.inbox.append(testbed.recorded(APPEND, testbed.old)[beat * 4 // 5])
-    assert testbed[deaf].raft.leader != testbed.old, "a second late"
+    assert testbed[deaf].raft.leader != testbed.old, "the heartbeats are now a second late"
+
     testbed[testbed.old].off()
-    assert testbed.play(testbed.recorded(APPEND, testbed.old)[80:], BEAT_MS, 5000) < ELECTED_MS
+    assert testbed.play(testbed.recorded(APPEND, testbed.old)[80:], BEAT_MS, ms=5000) < ELECTED_MS
 
 
 def test_jammed_command_cannot_be_replayed_later():
@@ -332,10 +380,12 @@ def test_jammed_command_cannot_be_replayed_later():
     session = testbed.open_session(leader)
     command = commands_entry(session, 1, 0, set_command(0, 1))
     held = testbed.client_sends(FORWARD, leader, 2, command)
+
     testbed[leader].radio.inbox.clear()
     testbed.run(CLIENT_LATE_MS + 100)
     testbed.deliver_to(leader, held, ms=300)
     assert testbed[leader].values == {}
+
     testbed.client_sends(FORWARD, leader, 2, command)
     testbed.run(300)
     assert testbed[leader].values["0"] == 1, "the client is still verified"
@@ -345,27 +395,41 @@ def test_replayed_frames_do_not_count_as_cluster_airtime():
     """Otherwise, replays could exhaust the airtime budget and silence the cluster."""
     testbed = Recorded()
     leader = testbed.leader()
-    recorded = testbed.recorded(ACK)[:1] * 50
+    transport = leader.driver.transport
+    testbed.run(200)
+    recorded = [testbed.recorded(ACK)[0]] * 50
+
     testbed.deliver_to(leader.number, *recorded, ms=2)
-    assert leader.driver.transport.airtime.has_headroom()
-    credit_us = leader.driver.transport.airtime._credit_us
-    testbed.deliver_to(leader.number, *recorded, ms=0)
-    assert leader.driver.transport.airtime._credit_us == credit_us
+    assert transport.airtime.has_headroom()
+
+    # The clock stands still from here on, so the credit does not grow either.
+    leader.driver.step()
+    credit_us = transport.airtime._credit_us
+    replays = transport.drops["replay"]
+    for frame in recorded:
+        leader.radio.inbox.append(frame)
+        leader.driver.step()
+    assert transport.drops["replay"] == replays + len(recorded)
+    assert transport.airtime._credit_us == credit_us
 
 
 def test_replayed_hellos_trigger_few_hellos():
     """The Hellos are from the first boot of five nodes, and request a reply from every node."""
     testbed = Testbed(5)
     for _ in range(2):
-        testbed.start_all(1000)
+        testbed.start_all(ms=1000)
     recorded = testbed.recorded(HELLO)
-    for _ in range(2):  # the first round uses up the burst allowance
+
+    # The first round uses up the burst allowance.
+    for _ in range(2):
         testbed.frames = []
         for number in range(100):
             for node in testbed.on():
                 node.radio.inbox.append(recorded[number % len(recorded)])
             testbed.run(BEAT_MS)
+
     assert len(testbed.recorded(HELLO)) <= 5 * (1 + 100 * BEAT_MS // 400)
+
     testbed.boot(testbed.other_than())
     testbed.run(500)
     testbed.write(7)
@@ -382,7 +446,10 @@ def unheard_by_leader():
 
 def test_follower_with_one_way_link_follows_after_a_restart():
     testbed, follower = unheard_by_leader()
+
     testbed.boot(follower)
-    testbed.run(2500)  # it first waits for a direct handshake, and then asks for a relay node
+    # The follower first waits for a direct handshake, and then asks for a relay node.
+    testbed.run(2500)
     testbed.write(7)
+
     assert testbed[follower].values["0"] == 7

@@ -7,6 +7,7 @@ from raftnow.firmware.node.corruption import CorruptionCheck
 from raftnow.firmware.node.recovery import MustRejoin
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import LEADER, LEARNER, REMOVED
+from raftnow.raft.wire import TYPE_AT
 from raftnow.tools.sim.hardware.memory_storage import MemoryStorage
 from tests.portable.network import raises
 from tests.portable.testbed import QUICK, Testbed
@@ -37,9 +38,15 @@ class Generations(Testbed):
         """Do what `raftnow cluster recover` does to the surviving node."""
         node = self.nodes[number]
         node.off()
-        values = {"id": number, "cluster": "demo", "secret": "30" * 16, "generation": generation}
-        values["voters"] = [[number, node.found().identity[1], 1000 + number]]
-        values["promote_ms"] = 500
+        _, incarnation, _ = node.found().identity
+        values = {
+            "id": number,
+            "cluster": "demo",
+            "secret": "30" * 16,
+            "generation": generation,
+            "voters": [[number, incarnation, 1000 + number]],
+            "promote_ms": 500,
+        }
         node.config = Config(values)
         node.boot()
 
@@ -67,12 +74,14 @@ def power_cut(storage):
 def test_a_power_cut_during_the_recovery_does_no_harm():
     testbed = majority_gone()
     finish = MemoryStorage.finish
+
     MemoryStorage.finish = power_cut
     try:
         raises(OSError, testbed.recover, 4, 2)
     finally:
         MemoryStorage.finish = finish
     assert testbed[4].found().identity == (4, 1, 1004)
+
     testbed.boot(4)
     testbed.run(1500)
     assert testbed.leader().number == 4
@@ -81,16 +90,19 @@ def test_a_power_cut_during_the_recovery_does_no_harm():
 
 def test_diverged_node_does_not_continue_the_cluster():
     testbed = majority_gone()
+
     testbed[4].driver.replica.find(CorruptionCheck).mark_diverged()
     testbed.recover(4, 2)
     testbed[4].driver.replica.find(CorruptionCheck).repair()
     testbed.boot(4)
     testbed.run(1500)
+
     assert testbed.leader() is None
     assert testbed.rejoined == []
 
 
 def recovered():
+    """Return a testbed in which node 4 has recovered the cluster as generation 2."""
     testbed = majority_gone()
     testbed.recover(4, 2)
     testbed.run(1500)
@@ -103,55 +115,64 @@ def test_one_node_continues_and_the_other_joins_it():
     testbed = recovered()
     assert testbed.rejoined == [5]
     assert testbed.leader().raft.sessions.metadata[metadata.CHANNEL] == 6
-    assert testbed.members()[5] == (2, LEARNER), "with a new identity"
+    assert testbed.members()[5] == (2, LEARNER), "node 5 has a new identity"
     assert {testbed.members()[n] for n in (1, 2, 3)} == {(1, REMOVED)}
+
     testbed.write(8)
     assert testbed.values() == {4: 8, 5: 8}
+
     testbed.boot(4, 5)
     testbed.run(1500)
-    assert testbed.leader().number == 4 and testbed.values() == {4: 8, 5: 8}, "it is durable"
+    assert testbed.leader().number == 4, "the recovery is durable"
+    assert testbed.values() == {4: 8, 5: 8}
     assert testbed.rejoined == [5]
 
 
 def test_node_out_of_range_of_the_recovered_one_joins_it():
     testbed = majority_gone()
+
     testbed.boot(3)
     testbed.cut = {(3, 5), (5, 3)}
     testbed.recover(5, 2)
     testbed.run(8000)
+
     assert sorted(testbed.rejoined) == [3, 4]
 
 
 def test_lost_nodes_that_return_become_learners():
-    """They are a majority of the old generation, but elect no second leader."""
+    """The lost nodes are a majority of the old generation, but elect no second leader."""
     testbed = recovered()
+
     testbed.write(8)
     testbed.boot(1, 2, 3)
     testbed.run(5000)
     assert sorted(testbed.rejoined) == [1, 2, 3, 5]
-    assert {leadership[0] for leadership in testbed.leaders} == {2}, (
-        "nobody leads the old generation"
-    )
+    led_generations = {generation for generation, _, _ in testbed.leaders}
+    assert led_generations == {2}, "nobody leads the old generation"
     assert {testbed.members()[n][0] for n in (1, 2, 3, 5)} == {2}
     assert testbed.values() == {n: 8 for n in range(1, 6)}
+
     testbed.write(9)
     assert len(set(testbed.values().values())) == 1
 
 
 def test_lost_nodes_discard_their_divergent_writes():
-    """They kept running as a cluster while they were partitioned from the others."""
+    """The lost nodes keep running as a cluster while they are partitioned from the others."""
     testbed = recovered()
+
     testbed.cut = {(a, b) for a in range(1, 6) for b in range(1, 6) if (a < 4) != (b < 4)}
     testbed.boot(1, 2, 3)
     testbed.run(1500)
-    assert {leadership[0] for leadership in testbed.leaders} == {1, 2}
+    assert {generation for generation, _, _ in testbed.leaders} == {1, 2}
+
     old = [n for n in (1, 2, 3) if testbed[n].raft.role == LEADER][0]
     testbed[old].propose(set_command(0, 66))
     testbed.run(300)
     assert testbed.values() == {1: 66, 2: 66, 3: 66, 4: 7, 5: 7}
+
     testbed.now_ms += 2**30  # 12 days
     testbed.run(1500)
-    testbed.cut = set()
+    testbed.heal()
     testbed.run(5000)
     assert testbed.values() == {n: 7 for n in range(1, 6)}
     assert [n for n in testbed.nodes if testbed[n].raft.role == LEADER] == [4]
@@ -159,11 +180,13 @@ def test_lost_nodes_discard_their_divergent_writes():
 
 def test_lost_nodes_wait_until_the_new_generation_has_a_leader():
     testbed = recovered()
+
     testbed[4].off()
     testbed.boot(1, 2, 3)
     testbed.run(3000)
     assert testbed.rejoined == [5]
     assert testbed.leader().driver.persistence.journal.generation == 1
+
     testbed.boot(4)
     testbed.run(5000)
     assert sorted(testbed.rejoined) == [1, 2, 3, 5]
@@ -173,7 +196,9 @@ def test_lost_nodes_wait_until_the_new_generation_has_a_leader():
 def recording():
     """Return (a healthy first-generation cluster, all frames of a second generation)."""
     testbed = recovered()
-    frames = [f for _, f in testbed.frames if f[2:4] == testbed.frames[-1][1][2:4]]
+    # Bytes 2 and 3 of a frame are the cluster's hash, which differs between generations.
+    _, newest = testbed.frames[-1]
+    frames = [frame for _, frame in testbed.frames if frame[2:4] == newest[2:4]]
     healthy = Generations(3).start_all(1500)
     healthy.write(7)
     return healthy, frames
@@ -181,13 +206,15 @@ def recording():
 
 def test_replay_of_a_later_generation_does_no_harm():
     testbed, frames = recording()
-    assert any(f[1] == HELLO for f in frames)
+    assert any(frame[TYPE_AT] == HELLO for frame in frames)
+
     leaders = set(testbed.leaders)
     for _ in range(3):
         for frame in frames:
             for node in testbed.nodes.values():
                 node.radio.inbox.append(frame)
             testbed.run(5)
+
     assert testbed.rejoined == []
     assert testbed.leaders == leaders
     testbed.write(8)
@@ -197,6 +224,7 @@ def test_replay_of_a_later_generation_delays_only_one_election():
     testbed, frames = recording()
     leader = testbed.leader().number
     rest = [n for n in (1, 2, 3) if n != leader]
+
     for least_ms, most_ms in ((1000, 2500), (0, 1000)):
         testbed[leader].off()
         testbed.leaders.clear()
@@ -206,7 +234,9 @@ def test_replay_of_a_later_generation_delays_only_one_election():
                 testbed[number].radio.inbox.append(frames[-1])
             testbed.run(5)
             assert testbed.now_ms - since_ms < most_ms
+
         assert testbed.now_ms - since_ms >= least_ms
+
         testbed.boot(leader)
         testbed.run(1000)
         leader = testbed.leader().number

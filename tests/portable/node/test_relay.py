@@ -2,7 +2,7 @@
 
 from raftnow.firmware.frame_types import HELLO, RELAY_REQUEST
 from raftnow.raft.message import APPEND, OUT_OF_RANGE, SNAPSHOT, VOTE_REQUEST
-from raftnow.raft.wire import COPY
+from raftnow.raft.wire import COPY, TYPE_AT
 from tests.portable.network import make_message
 from tests.portable.testbed import bootstrapped, running
 
@@ -19,12 +19,17 @@ def row(**settings):
 
 def test_far_node_receives_one_copy_of_each_frame_of_the_leader():
     testbed, leader, middle, far = row()
+
     testbed.frames = []
     testbed.write(7)
     assert testbed[far].raft.applied_index == testbed[leader].raft.applied_index
+
     testbed.run(250)
-    while testbed.frames[-1][1] == APPEND:  # its copy is still to come
+    # If the newest frame is an original, its copy is still to come.
+    _, newest = testbed.frames[-1]
+    while newest[TYPE_AT] == APPEND:
         testbed.run(1)
+        _, newest = testbed.frames[-1]
     copies = [frame[2:] for frame in testbed.recorded(APPEND + COPY, middle)]
     assert copies[-5:] == [frame[2:] for frame in testbed.recorded(APPEND, leader)][-5:]
     assert testbed[leader].driver.transport.airtime.copies == 1
@@ -32,8 +37,10 @@ def test_far_node_receives_one_copy_of_each_frame_of_the_leader():
 
 def test_vote_requests_are_not_relayed():
     testbed, _, middle, far = row()
+
     testbed[far].for_update().set_election_timer(0)
     testbed.run(20)
+
     assert testbed.recorded(VOTE_REQUEST, far)
     assert VOTE_REQUEST + COPY not in testbed.kinds(middle)
 
@@ -41,9 +48,11 @@ def test_vote_requests_are_not_relayed():
 def test_snapshot_ends_the_relaying_of_votes_as_a_heartbeat_does():
     testbed, leader, middle, _ = row()
     relay = testbed[middle].driver.transport.relay
+
     relay._election.wants_request(testbed[middle].raft.now_ms)
     later_ms = testbed[middle].raft.now_ms + 4000
     assert relay._election.is_stuck(later_ms)
+
     relay.on_frame(make_message(SNAPSHOT, leader), 0, later_ms)
     assert not relay._election.is_stuck(later_ms)
 
@@ -51,10 +60,12 @@ def test_snapshot_ends_the_relaying_of_votes_as_a_heartbeat_does():
 def test_replayed_requests_neither_prolong_nor_restart_relaying():
     testbed, _, middle, far = row()
     request = testbed.recorded(RELAY_REQUEST, far)[-1]
+
     testbed[far].off()
     testbed.deliver_to(middle, *[request] * 33, ms=100)
     testbed.frames = []
     testbed.deliver_to(middle, request, ms=200)
+
     assert max(testbed.kinds(middle)) < COPY
     assert not testbed[middle].driver.transport.airtime.copies
 
@@ -65,8 +76,10 @@ def test_forged_headers_do_not_put_a_majority_in_range():
     middle = testbed.other_than(far)
     others = [number for number in testbed.nodes if number not in (middle, far)]
     forged = [testbed.recorded(HELLO, number)[-1][:-8] + bytes(8) for number in others]
+
     testbed.cut = set([(far, number) for number in others] + [(number, far) for number in others])
     testbed.deliver_to(far, *forged * 50)
+
     assert testbed[far].driver.transport.relay.census.ack_flags == OUT_OF_RANGE
 
 

@@ -10,9 +10,10 @@ from raftnow.raft import message as codes
 from raftnow.raft import wire
 from tests.portable.testbed import Testbed, running
 
-PING = 31  # a frame type that the firmware does not have
-PINGS_HEARD = 200  # likewise a status part
-FORGET = 201  # and an admin operation
+# The firmware uses none of these codes.
+PING = 31  # a frame type
+PINGS_HEARD = 200  # a status part
+FORGET = 201  # an admin operation
 
 
 class Pings:
@@ -60,7 +61,8 @@ def test_a_new_service_has_a_timer_a_frame_type_a_status_part_and_an_operation()
         for node in testbed.on():
             node.driver.replica.add(Pings(node.driver.replica))
         testbed.run(950)
-        testbed.client_sends(PING, 1, index=99)  # clients may not send it
+        # The node must ignore this PING, because it comes from a client.
+        testbed.client_sends(PING, 1, index=99)
         testbed[2].driver.replica.send_admin(1, FORGET, 3)
         testbed.run(5)
         assert [bytes(m.data) for m in testbed.poll(1, part=PINGS_HEARD)] == [bytes([10])]
@@ -74,6 +76,7 @@ def test_a_service_is_woken_by_its_events_and_no_others():
     testbed.write(1)
     replica = testbed[testbed.other_than()].driver.replica
     services = [Recorder(events) for events in (0, door.APPLIED, door.METADATA, door.LEADER_CHANGE)]
+
     for service in services:
         replica.add(service)
 
@@ -86,10 +89,13 @@ def test_a_service_is_woken_by_its_events_and_no_others():
 
     assert woken() == [True] * 4
     assert woken() == [False] * 4
+
     testbed.write(2)
     assert woken() == [False, True, False, False]
+
     testbed.leader().driver.replica.set_metadata({APP: 7})
     assert woken() == [False, True, True, False]
+
     testbed.leader().driver.replica.step_down()
     assert woken() == [False, True, True, True]
 
@@ -125,31 +131,38 @@ def test_watchdog_is_fed_while_a_slow_follower_keeps_waking_a_service():
     leader.propose(set_command(0, 1))
     leader.driver.step()
     feeds = []
+
     watchdog = Watchdog(lambda: feeds.append(1), lambda: None, testbed.now_ms)
     for _ in range(20):
         watchdog.check(follower.driver.step(), testbed.now_ms)
+
     assert len(feeds) == 20
 
 
 def test_follower_reads_its_frames_before_it_campaigns_after_a_service_has_stalled():
     testbed = running()
     follower = testbed[testbed.other_than()]
+
     testbed.write(1)
     testbed.run(follower.driver.persistence._applied_ms - testbed.now_ms - 1)
     stall_in_syncs(testbed, follower, 400)
     follower.driver.replica.read(lambda code: None)
     testbed.frames = []
     testbed.run(50)
+
     assert not testbed.recorded(codes.VOTE_REQUEST)
 
 
 def test_node_that_has_just_stepped_down_does_not_act_as_leader_for_a_service():
     testbed = Testbed(1, step_ms=1).start_all(1500)
-    testbed[1].for_update().withhold_votes(testbed.now_ms + 100)  # as at the end of an epoch
+
+    # The leader steps down as it does at the end of an epoch.
+    testbed[1].for_update().withhold_votes(testbed.now_ms + 100)
     testbed[1].channels._moved_ms -= 10_000
     testbed[1].driver.replica.send_admin(1, ADMIN_MOVE, 6)
     testbed.run(1500)
     assert testbed[1].channels.home == 1
+
     testbed[1].driver.replica.send_admin(1, ADMIN_MOVE, 6)
     testbed.run(1500)
     assert testbed[1].channels.home == 6
@@ -161,7 +174,12 @@ def test_name_that_a_service_keeps_asking_for_arrives_soon_after_an_outage():
     replica = testbed[requester].driver.replica
     named = testbed.other_than(requester)
     service = Recorder(0)
-    service.tick = lambda now_ms: replica.name_of(named) or now_ms + 10
+
+    def ask_for_name(now_ms):
+        replica.name_of(named)
+        return now_ms + 10
+
+    service.tick = ask_for_name
     testbed.run(3000)
     del replica.names[named]
     testbed.drop = lambda message, to: message.type == frame_types.HELLO and to == requester
@@ -169,4 +187,5 @@ def test_name_that_a_service_keeps_asking_for_arrives_soon_after_an_outage():
     testbed.run(1500)
     testbed.drop = None
     testbed.run(1500)
+
     assert named in replica.names

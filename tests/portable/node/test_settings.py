@@ -42,11 +42,13 @@ def test_store_keeps_the_capacity_with_which_it_was_created():
 def test_node_with_another_capacity_does_not_join():
     testbed = full_store()
     new = testbed.other_than()
+
     testbed[new].wipe()
     restart(testbed, new, bytes_max=6000)
     testbed.run(3000)
     assert testbed[new].state == LOST
     assert testbed.leader().driver.transport.drops["settings"]
+
     restart(testbed, new)
     testbed.run(3000)
     assert sorted(testbed[new].values) == ["a", "b"]
@@ -54,8 +56,10 @@ def test_node_with_another_capacity_does_not_join():
 
 def test_new_cluster_is_formed_only_by_nodes_with_the_same_capacity():
     testbed = Testbed(**QUICK)
+
     testbed[1].configure(bytes_max=6000)
-    testbed.start_all(3000)
+    testbed.start_all(ms=3000)
+
     assert [node.state for node in testbed.on()] == [NEW, JOINED, JOINED]
     testbed.write(7)
 
@@ -64,9 +68,11 @@ def test_node_with_other_timing_takes_no_part():
     for settings in (SLOW, {"drift_percent": 0}):
         testbed = running()
         odd = testbed.other_than()
+
         restart(testbed, odd, **settings)
         testbed.run(2000)
         testbed.write(7)
+
         assert testbed[odd].values == {}
         assert not testbed[odd].driver.replica.is_current()
 
@@ -75,6 +81,7 @@ def test_lease_grant_outlasts_restarts_with_a_shorter_election_timeout():
     testbed = Testbed(step_ms=1, **SLOW).start_all(4000)
     old = testbed.leader()
     assert old.raft.has_lease()
+
     testbed.frames = []
     for _ in range(2):
         for node in testbed.on():
@@ -82,16 +89,20 @@ def test_lease_grant_outlasts_restarts_with_a_shorter_election_timeout():
                 restart(
                     testbed, node.number, election_min_ms=60, election_max_ms=120, heartbeat_ms=20
                 )
+
     testbed.run(SLOW["election_min_ms"] - 1)
     assert not testbed.recorded(VOTE)
+
     testbed.run(1000)
     assert testbed.leader() is not old
 
 
 def test_nodes_work_together_whatever_their_other_settings_are():
     testbed = running()
+
     restart(testbed, 1, relay=False, planned_voters=1, ephemeral_s=60, rate="far", txpower=8)
     restart(testbed, 2, faults=True, planned_voters=7, watchdog_s=5, cpu_mhz=80, channel=6)
     testbed.run(1000)
     testbed.write(7)
+
     assert all(node.values == {"0": 7} for node in testbed.on())

@@ -28,12 +28,14 @@ def test_leadership_that_keeps_coming_back_is_yielded_ever_more_rarely():
         rng = Rng(seed)
         testbed = Testbed(step_ms=10).start_all(1000)
         times_ms = {number: [] for number in testbed.nodes}
+
         for _ in range(150):
             testbed.cut = {(1 + rng.below(3), 1 + rng.below(3))}
             testbed.run(10 + 10 * rng.below(35))
             for node in testbed.on():
                 if attempts(node, "gateway"):
                     times_ms[node.number].append(node.driver.replica.now_ms())
+
         assert max(map(len, times_ms.values())) >= 3
         for own_ms in times_ms.values():
             for count in range(len(own_ms) - 1):
@@ -44,6 +46,7 @@ def test_pause_for_one_reason_does_not_delay_another():
     testbed = Testbed(step_ms=10).start_all(1000)
     node = testbed.leader()
     assert attempts(node, "gateway")
+
     take_back(testbed, node)
     assert not attempts(node, "gateway")
     assert attempts(node, "restart")
@@ -52,6 +55,7 @@ def test_pause_for_one_reason_does_not_delay_another():
 def test_back_off_ends_after_a_quiet_minute():
     testbed = Testbed(step_ms=10).start_all(1000)
     node = testbed.leader()
+
     for wait_ms in (0, FIRST_PAUSE_MS + 60_000, FIRST_PAUSE_MS):
         testbed.run(wait_ms)
         assert attempts(node, "gateway")
@@ -61,9 +65,11 @@ def test_back_off_ends_after_a_quiet_minute():
 def test_leader_without_a_successor_yields_as_soon_as_it_has_one():
     testbed = Testbed(step_ms=10).start_all(1000)
     node = testbed.leader()
+
     testbed.cut = {(number, node.number) for number in testbed.nodes}
     testbed.run(700)
     assert not attempts(node, "gateway")
-    testbed.cut = set()
+
+    testbed.heal()
     testbed.run(200)
     assert attempts(node, "gateway")

@@ -16,6 +16,7 @@ from raftnow.raft.message import (
     identity,
 )
 from raftnow.raft.settings import Settings
+from raftnow.raft.wire import TYPE_AT
 from tests.portable.network import LONG_MS, Network, make_message, name, with_leader
 
 ENTRY = (1, COMMAND, set_command(0, 7))
@@ -26,7 +27,7 @@ def append(entries, prev_index=0, prev_term=0, term=1, **fields):
     values = {"durable_index": 0, "ack_mask": 0, "seq": 1} | fields
     values["count"] = values["seq"]
     values |= {"prev_index": prev_index, "prev_term": prev_term, "entries": list(entries)}
-    return make_message(APPEND, 1, term, **values)
+    return make_message(APPEND, src=1, term=term, **values)
 
 
 def ack(src, index, term=1, flags=SUCCESS, **fields):
@@ -43,14 +44,15 @@ def follower(entries=1, durable_index=1, ack_mask=0):
 def receive(network, message, node_id=5):
     network[node_id].step(message, network.now_ms)
     network.flush(node_id)
-    network.tick(0, [node_id])  # ack slots are counted from the end of the write
+    # Ack slots are counted from the end of the write.
+    network.tick(0, only=[node_id])
 
 
 def sent(network, kind=ACK):
     """Return the distinct messages of type `kind` that were sent since the last call."""
     frames = []
     for _, _, frame in network.take():
-        if frame[1] == kind and frame not in frames:
+        if frame[TYPE_AT] == kind and frame not in frames:
             frames.append(frame)
     return [network.read(frame) for frame in frames]
 
@@ -58,9 +60,10 @@ def sent(network, kind=ACK):
 def test_acks_of_former_members_do_not_pile_up_within_a_term():
     network, raft = follower()
     members = raft.configuration.members
+
     for incarnation in range(2, 100):
         raft.configuration = Configuration(members).changed(2, incarnation, LEARNER, 2)
-        receive(network, ack(2, 1, incarnation=incarnation))
+        receive(network, ack(2, index=1, incarnation=incarnation))
         assert identity(2, incarnation) in raft.ack_state.acks
         assert len(raft.ack_state.acks) <= MEMBERS_MAX + 1
 
@@ -71,7 +74,8 @@ def test_acks_of_former_members_do_not_pile_up_within_a_term():
 def test_follower_commits_on_overheard_majority():
     network, raft = follower()
     assert raft.commit_index == 0, "leader and this node are two of five"
-    receive(network, ack(2, 1))
+
+    receive(network, ack(2, index=1))
     assert raft.commit_index == raft.applied_index == 1
 
 
@@ -85,100 +89,121 @@ def learner():
 
 def test_learner_commits_on_overheard_acks_without_counting_itself():
     network = learner()
+
     receive(network, append([ENTRY], durable_index=1))
-    receive(network, ack(2, 1))
+    receive(network, ack(2, index=1))
     assert network[5].commit_index == 0, "two of the four voters"
-    receive(network, ack(3, 1))
+
+    receive(network, ack(3, index=1))
     assert network[5].commit_index == 1
 
 
 def test_leader_counts_only_up_to_its_reported_durable_index():
     network, raft = follower(durable_index=0)
-    receive(network, ack(2, 1))
+
+    receive(network, ack(2, index=1))
     assert raft.commit_index == 0
-    receive(network, append([], 1, 1, durable_index=1, seq=2))
+
+    receive(network, append([], prev_index=1, prev_term=1, durable_index=1, seq=2))
     assert raft.commit_index == 1
 
 
 def test_follower_counts_itself_only_once_entry_is_durable():
     network = Network(5, scheduled_acks=True)
     raft = network[5]
+
     raft.step(append([ENTRY], durable_index=1), 0)
-    raft.step(ack(2, 1), 0)
+    raft.step(ack(2, index=1), 0)
     assert raft.commit_index == 0
+
     network.flush(5)
     assert raft.commit_index == 1
 
 
 def test_overheard_acks_of_another_term_are_ignored():
     network, raft = follower()
-    receive(network, ack(2, 1, term=0))
+
+    receive(network, ack(2, index=1, term=0))
     assert raft.commit_index == 0
-    receive(network, ack(3, 1, term=2))
+
+    receive(network, ack(3, index=1, term=2))
     assert raft.commit_index == 0
     assert raft.term == 1
-    receive(network, ack(2, 1))
+
+    receive(network, ack(2, index=1))
     assert raft.commit_index == 1
 
 
 def test_overheard_acks_are_discarded_on_term_change():
     network, raft = follower()
+
     for acker in (2, 3, 4):
-        raft.ack_state.acks[name(acker)] = 2  # for an entry that this node never received
+        # These acks are for an entry that node 5 never received.
+        raft.ack_state.acks[name(acker)] = 2
     raft.become_follower(2, NOBODY)
-    receive(network, append([(2, COMMAND, b"x")], 1, 1, term=2))
+    receive(network, append([(2, COMMAND, b"x")], prev_index=1, prev_term=1, term=2))
+
     assert raft.log.last_index == 2
     assert raft.commit_index == 0
 
 
 def test_gap_report_does_not_count_as_ack():
     network, raft = follower()
-    receive(network, ack(2, 1, flags=0))
+    receive(network, ack(2, index=1, flags=0))
     assert raft.commit_index == 0
 
 
 def test_an_entry_of_an_older_term_is_not_counted():
-    """Figure 8: it could still be overwritten, even though a majority stores it."""
+    """Figure 8: the entry could still be overwritten, even though a majority stores it."""
     network, raft = follower()
+
     raft.become_follower(2, NOBODY)
-    receive(network, append([], 1, 1, 2, durable_index=1, seq=9))
+    receive(network, append([], prev_index=1, prev_term=1, term=2, durable_index=1, seq=9))
     for acker in (2, 3, 4):
-        receive(network, ack(acker, 1, term=2))
+        receive(network, ack(acker, index=1, term=2))
     assert raft.ack_state.matched_index == 1
     assert raft.commit_index == 0
+
     receive(network, append([(2, COMMAND, set_command(0, 1))], 1, 1, 2, durable_index=2, seq=10))
-    receive(network, ack(2, 2, term=2))
+    receive(network, ack(2, index=2, term=2))
     assert raft.commit_index == 2
 
 
 def test_overheard_commit_stops_at_matched_prefix():
     """The follower's stale entries at these indexes differ from the acknowledged ones."""
     network, raft = follower(entries=3, durable_index=0)
+
     raft.become_follower(2, NOBODY)
-    raft.log._terms[2], raft.log._data[2] = 2, b"of nobody"
-    receive(network, append([], 2, 1, 2, durable_index=3, seq=9))
+    raft.log._terms[2] = 2
+    raft.log._data[2] = b"of nobody"
+    receive(network, append([], prev_index=2, prev_term=1, term=2, durable_index=3, seq=9))
     for acker in (2, 3, 4):
-        receive(network, ack(acker, 3, term=2))
+        receive(network, ack(acker, index=3, term=2))
+
     assert raft.commit_index == 0
 
 
 def test_replacing_entries_lowers_matched_index():
     network, raft = follower(entries=3, durable_index=0)
     assert raft.ack_state.matched_index == 3
+
     raft.leader = NOBODY
     raft.leader_contact_ms = -LONG_MS
-    raft.log._terms[1:], raft.log._data[1:] = [0, 0], [b"older", b"older"]
+    raft.log._terms[1:] = [0, 0]
+    raft.log._data[1:] = [b"older", b"older"]
     lent = {"prev_index": 1, "prev_term": 1, "entries": [ENTRY], "last_index": 4, "last_term": 1}
-    receive(network, make_message(CATCH_UP, 2, 1, dst=5, **lent))
+    receive(network, make_message(CATCH_UP, src=2, term=1, dst=5, **lent))
     assert raft.log.last_index == 2
     assert raft.ack_state.matched_index == 1
 
 
 def test_overheard_commit_requires_configuration_within_matched_prefix():
     network, raft = follower()
+
     raft.configuration_index = 2
-    receive(network, ack(2, 1))
-    receive(network, ack(3, 1))
+    receive(network, ack(2, index=1))
+    receive(network, ack(3, index=1))
+
     assert raft.commit_index == 0
 
 
@@ -188,18 +213,20 @@ SLOT_MS = Settings().slot_ms
 
 
 def pass_ms(network, ms, node_id=5):
-    network.tick(ms, [node_id])
+    network.tick(ms, only=[node_id])
 
 
 def test_requested_acks_are_sent_in_consecutive_slots():
     for seq, turns in ((4, {5: 0, 2: 1}), (1, {2: 0, 5: 1})):
         for node_id, turn in turns.items():
             network = Network(5, scheduled_acks=True)
+
             receive(network, append([ENTRY], durable_index=1, ack_mask=0b10010, seq=seq), node_id)
             for _ in range(turn):
                 assert sent(network) == []
                 pass_ms(network, SLOT_MS, node_id)
             answer = sent(network)[0]
+
             assert (answer.src, answer.index, answer.acked_seq) == (node_id, 1, seq)
             assert answer.flags & SUCCESS
 
@@ -207,29 +234,36 @@ def test_requested_acks_are_sent_in_consecutive_slots():
 def test_voters_answer_before_learners():
     """The commit depends only on the voters' acks."""
     network = learner()
+
     receive(network, append([ENTRY], durable_index=1, ack_mask=0b10110, seq=4))
     pass_ms(network, SLOT_MS)
     assert sent(network) == []
+
     pass_ms(network, SLOT_MS)
     assert [answer.src for answer in sent(network)] == [5]
 
 
 def test_unrequested_follower_acks_if_too_few_acks_are_overheard():
     network, raft = follower(ack_mask=0b00110)
-    receive(network, ack(2, 1))
+
+    receive(network, ack(2, index=1))
     pass_ms(network, 5 * SLOT_MS)
     assert sent(network) == [], "the requested nodes may still ack"
+
     pass_ms(network, 15 * SLOT_MS)
     assert [answer.index for answer in sent(network)] == [1]
+
     pass_ms(network, 20 * SLOT_MS)
     assert sent(network) == []
 
 
 def test_a_gap_report_is_always_sent():
     network = Network(5, scheduled_acks=True)
-    receive(network, append([], 4, 1, durable_index=4, ack_mask=0b00110))
+
+    receive(network, append([], prev_index=4, prev_term=1, durable_index=4, ack_mask=0b00110))
     pass_ms(network, 10 * SLOT_MS)
     answer = sent(network)[0]
+
     assert not answer.flags & SUCCESS
     assert answer.index == 0
 
@@ -255,19 +289,21 @@ def beat(network):
 def sent_to(network, node_id):
     """Return the AppendEntries in flight to `node_id`."""
     frames = [frame for _, dst, frame in network.frames if dst == node_id]
-    return [network.read(frame) for frame in frames if frame[1] == APPEND]
+    return [network.read(frame) for frame in frames if frame[TYPE_AT] == APPEND]
 
 
 def test_entries_request_acks_from_a_rotating_majority():
     network = idle()
     bits = []
+
     for value in range(4):
         network[1].propose(set_command(0, value))
-        network.tick(0, [1])
+        network.tick(0, only=[1])
         bits.append(sent_to(network, 2)[0].ack_mask)
         network.settle()
         network.tick(0)
         network.run(SLOT_MS)
+
     assert [bin(asked).count("1") for asked in bits] == [2] * 4
     assert bits[0] | bits[1] == 0b11110
     assert bits[1] | bits[2] == 0b11110
@@ -278,13 +314,16 @@ def test_new_leader_sends_first_entries_immediately_and_requests_all_acks():
     network = Network(5, scheduled_acks=True)
     network.win_election(2, 4, 5)
     asked = []
+
     for value in (1, 2):
-        network.tick(0, [2])
+        network.tick(0, only=[2])
         messages = [network.read(frame) for _, _, frame in network.take()]
         asked += [message.ack_mask for message in messages if message.entries]
         network[2].propose(set_command(0, value))
+
     assert asked == [0b11101] * 8, "two frames, each to four nodes"
-    network.tick(0, [2])
+
+    network.tick(0, only=[2])
     assert not network.frames, "later entries wait for these, and are batched"
 
 
@@ -292,20 +331,32 @@ def test_idle_heartbeats_request_few_acks_and_cover_all_nodes_in_four_rounds():
     for nodes, most in ((5, 1), (9, 2)):
         network = idle(nodes)
         asked = []
+
         for _ in range(8):
             asked += [message.ack_mask for message in beat(network)]
         counts = [bin(bits).count("1") for bits in asked]
-        assert len(asked) == 8 and max(counts) <= most and sum(counts) == 2 * (nodes - 1), counts
+        assert len(asked) == 8, counts
+        assert max(counts) <= most, counts
+        assert sum(counts) == 2 * (nodes - 1), counts
+
         union = 0
         for bits in asked:
             union |= bits
-        assert union == (1 << nodes) - 2
+        all_but_the_leader = (1 << nodes) - 2
+        assert union == all_but_the_leader
 
 
 # Retransmission.
 
 
+def mark_as_lagging(network, node_ids):
+    """Make leader 1 believe that these followers are still catching up."""
+    for node_id in node_ids:
+        network[1].followers[name(node_id)].catch_up_index = 99
+
+
 def gap_report(leader, node_id, index, acked_seq=None):
+    """Return a rejection by which `node_id` says that its log ends at `index`."""
     gap = make_message(ACK, node_id, leader.term, flags=0, index=index, dst_epoch=1)
     gap.entry_term = leader.log.term_at(index)
     gap.acked_seq = leader.append_seq if acked_seq is None else acked_seq
@@ -314,37 +365,37 @@ def gap_report(leader, node_id, index, acked_seq=None):
 
 def test_one_retransmission_serves_all_followers_with_the_same_gap():
     network = idle()
+
     network.cut = {(1, 4), (1, 5)}
     network[1].propose(set_command(0, 1))
     beat(network)
     network.cut = {(1, 4), (1, 5), (4, 1), (5, 1)}
     for node_id in (4, 5):
-        network[1].step(gap_report(network[1], node_id, 1), network.now_ms)
-    network.cut = set()
+        network[1].step(gap_report(network[1], node_id, index=1), network.now_ms)
+    network.heal()
     network.flush(1)
     (frame,) = sent_to(network, 4)
     assert (frame.dst, frame.prev_index, frame.ack_mask) == (EVERYONE, 1, 0b11000)
+
     for _ in range(2):
         beat(network)
     for node_id in (4, 5):
-        assert (
-            network[node_id].log.last_index
-            == network[1].log.last_index
-            == network[node_id].commit_index
-        )
+        assert network[node_id].log.last_index == network[1].log.last_index
+        assert network[node_id].commit_index == network[1].log.last_index
 
 
 def test_no_new_entries_are_broadcast_while_a_majority_lags():
     network = idle()
-    for node_id in (2, 3, 4):
-        network[1].followers[name(node_id)].catch_up_index = 99
+    mark_as_lagging(network, (2, 3, 4))
     sent_index = network[1].sent_index
+
     network[1].propose(set_command(0, 1))
-    network.tick(50, [1])
+    network.tick(50, only=[1])
     assert [len(message.entries) for message in sent_to(network, 2)] == [0]
     assert network[1].sent_index == sent_index
+
     network[1].followers[name(2)].catch_up_index = 0
-    network.tick(50, [1])
+    network.tick(50, only=[1])
     assert network[1].sent_index == sent_index + 1
 
 
@@ -354,43 +405,50 @@ def report_gap(network, node_id, index, acked_seq=None):
     Returns the resulting retransmissions as (dst, first index, last index, ack requested).
     """
     leader = network[1]
-    network.cut = set()
-    del network.frames[:]
+    network.heal()
+    network.frames.clear()
     leader.step(gap_report(leader, node_id, index, acked_seq), network.now_ms)
     network.flush(1)
-    return [
-        (m.dst, m.prev_index + 1, m.prev_index + len(m.entries), m.ack_mask > 0)
-        for m in sent(network, APPEND)
-        if m.entries
-    ]
+    retransmissions = []
+    for message in sent(network, APPEND):
+        if message.entries:
+            first = message.prev_index + 1
+            last = message.prev_index + len(message.entries)
+            retransmissions.append((message.dst, first, last, message.ack_mask > 0))
+    return retransmissions
 
 
 def test_a_retransmission_carries_no_more_than_what_was_broadcast():
     """A read waits only for the highest index that was broadcast (read index rule)."""
     network = idle()
-    for node_id in (2, 3, 4):
-        network[1].followers[name(node_id)].catch_up_index = 99
+
+    mark_as_lagging(network, (2, 3, 4))
     network[1].propose(set_command(0, 1))
-    network.tick(50, [1])
-    assert network[1].sent_index == 1 < network[1].log.last_index
-    assert report_gap(network, 4, 1) == []
+    network.tick(50, only=[1])
+    assert network[1].sent_index == 1
+    assert network[1].log.last_index > 1
+    assert report_gap(network, 4, index=1) == []
+
     network[1].followers[name(4)].match_index = 0
-    assert [last for _, _, last, _ in report_gap(network, 4, 0)] == [1]
+    assert [last for _, _, last, _ in report_gap(network, 4, index=0)] == [1]
 
 
 def test_retransmission_is_repeated_only_for_a_newer_gap_report():
     """This holds even if the old report was queued for a long time at a busy leader."""
     network = idle()
+
     network.cut = {(1, 4)}
     network[1].propose(set_command(0, 1))
     beat(network)
     acked_seq = network[1].append_seq
-    assert len(report_gap(network, 4, 1)) == 1
+    assert len(report_gap(network, 4, index=1)) == 1
+
     network.now_ms += 100
-    assert report_gap(network, 4, 1, acked_seq) == []
+    assert report_gap(network, 4, index=1, acked_seq=acked_seq) == []
+
     network.cut = {(1, 4)}
     beat(network)
-    assert len(report_gap(network, 4, 1)) == 1
+    assert len(report_gap(network, 4, index=1)) == 1
 
 
 def test_deposed_leader_does_not_report_unwritten_entries_as_durable():
@@ -398,15 +456,20 @@ def test_deposed_leader_does_not_report_unwritten_entries_as_durable():
     for deposed in (False, True):
         network = idle()
         leader = network[1]
+
         network.cut = {(1, 4)}
         leader.propose(set_command(0, 1))
         beat(network)
-        network.cut = set()
+        network.heal()
         leader.propose(set_command(0, 2))
-        leader.step(gap_report(leader, 4, 1), network.now_ms)
+        leader.step(gap_report(leader, 4, index=1), network.now_ms)
         if deposed:
             fields = {"prev_index": 1, "prev_term": 1, "entries": [(2, NOOP, b"")], "seq": 1}
-            leader.step(make_message(APPEND, 3, leader.term + 1, **fields), network.now_ms)
+            leader.step(make_message(APPEND, src=3, term=leader.term + 1, **fields), network.now_ms)
         network.flush(1)
         indexes = [message.durable_index for message in sent(network, APPEND)]
-        assert (max(indexes) == 3) if not deposed else indexes == []
+
+        if deposed:
+            assert indexes == []
+        else:
+            assert max(indexes) == 3

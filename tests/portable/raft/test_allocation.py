@@ -33,12 +33,15 @@ def test_frame_without_entries_allocates_only_for_cryptography_and_one_tuple():
     buf = bytearray(FRAME_MAX)
     message = Message()
     decoded = Message()
+
     for kind in _KINDS:
         message.type = kind
-        message.term = message.index = (1 << 30) - 1
+        message.term = (1 << 30) - 1
+        message.index = (1 << 30) - 1
         length = sender.encode(message, buf)
         end = length - TAG_SIZE
         to_open = allocated(receiver.secrets.open, buf, end, 0)
         fields = 0 if kind == VOTE else allocated(unpack_from, "B" * len(FIELDS[kind]), buf)
+
         assert allocated(receiver.decode, buf, length, decoded) == to_open + fields, kind
         assert allocated(sender.encode, message, buf) == allocated(sender.secrets.seal, buf, end)

@@ -2,6 +2,7 @@
 
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import ACK, CATCH_UP, COMMAND, CONFIGURATION, NOBODY, VOTE_REQUEST
+from raftnow.raft.wire import TYPE_AT
 from tests.portable.network import LONG_MS, make_message, raises, voters_of, with_leader
 
 
@@ -11,14 +12,14 @@ def constrained():
     network.write(1, set_command(0, 1))
     network.cut = {(1, 3), (2, 3)}
     network.write(1, set_command(0, 2))
-    network.cut = set()
+    network.heal()
     make_leaderless(network)
     return network
 
 
 def make_leaderless(network):
     """Put all nodes in the state of having had no leader for longer than elections take."""
-    network.frames[:] = []
+    network.frames.clear()
     network.wait(3 * LONG_MS)
     for node_id in network.voters:
         network[node_id].become_follower(network[node_id].term, NOBODY)
@@ -28,11 +29,11 @@ def make_leaderless(network):
 def request_pre_votes(network, node_id, *at):
     """Send a pre-vote request from `node_id` to the nodes `at`; return their CatchUp frames."""
     network[node_id].election_at_ms = network.now_ms
-    network.tick(0, [node_id])
+    network.tick(0, only=[node_id])
     for _, dst, frame in network.take():
-        if frame[1] == VOTE_REQUEST and dst in at:
+        if frame[TYPE_AT] == VOTE_REQUEST and dst in at:
             network.deliver(dst, frame)
-    return [frame for _, _, frame in network.take() if frame[1] == CATCH_UP]
+    return [frame for _, _, frame in network.take() if frame[TYPE_AT] == CATCH_UP]
 
 
 def test_voter_sends_missing_entries_to_lagging_candidate():
@@ -43,7 +44,9 @@ def test_voter_sends_missing_entries_to_lagging_candidate():
     before = (helper.vote, helper.term, helper.role)
     committed = raft.commit_index
     (sent,) = request_pre_votes(network, 3, 2)
+
     network.deliver(3, sent)
+
     assert (helper.vote, helper.term, helper.role) == before
     assert network.entries(3) == network.entries(2)
     assert raft.commit_index == committed
@@ -64,16 +67,19 @@ def test_catch_up_is_accepted_only_from_a_more_up_to_date_log():
     network[1].become_follower(2, NOBODY)
     network.elect(1)
     network.write(1, set_command(0, 2))
-    network.cut = set()
-    network.crash(3)  # resets its commit index
+    network.heal()
+    # The crash resets the commit index of node 3.
+    network.crash(3)
     make_leaderless(network)
     network[2].become_follower(3, NOBODY)
     held = network.entries(3)
-    offer = make_message(CATCH_UP, 2, network[3].term, dst=3, prev_index=2, prev_term=1)
+    offer = make_message(CATCH_UP, src=2, term=network[3].term, dst=3, prev_index=2, prev_term=1)
     offer.last_index = network[2].log.last_index
     offer.last_term = network[2].log.last_term
+
     assert offer.last_term < network[3].log.last_term
     assert offer.last_index > network[3].log.base_index
+
     offer.entries = [network[2].log.entry(3), network[2].log.entry(4)]
     network[3].step(offer, network.now_ms)
     assert network.entries(3) == held
@@ -81,8 +87,10 @@ def test_catch_up_is_accepted_only_from_a_more_up_to_date_log():
 
 def test_no_catch_up_is_sent_during_or_soon_after_leader_contact():
     network = constrained()
+
     network[2].leader_contact_ms = network.now_ms - 2 * network[2].settings.election_max_ms + 1
     assert request_pre_votes(network, 3, 2) == []
+
     network = constrained()
     network[2].leader = 1
     assert request_pre_votes(network, 3, 2) == []
@@ -94,7 +102,9 @@ def test_catch_up_is_ignored_with_a_leader_or_in_a_later_term():
         (sent,) = request_pre_votes(network, 3, 2)
         network[3].become_follower(network[3].term + terms, leader)
         before = network.entries(3)
+
         network.deliver(3, sent)
+
         assert network.entries(3) == before
 
 
@@ -103,10 +113,12 @@ def test_candidate_backtracks_if_logs_diverge_before_the_catch_up():
     network = constrained()
     (sent,) = request_pre_votes(network, 3, 2)
     message = network.read(sent)
+
     message.prev_index += 1
     network[3].step(message, network.now_ms)
     network.flush(3)
-    answers = [network.read(f) for _, dst, f in network.frames if f[1] == ACK and dst == 2]
+
+    answers = [network.read(frame) for _, dst, frame in network.in_flight(ACK) if dst == 2]
     assert [a.acked_seq for a in answers] == [0]
     assert answers[0].index < message.prev_index
 
@@ -131,16 +143,18 @@ def test_catch_up_never_replaces_committed_entries():
         member.become_follower(3, NOBODY)
         member.saved()
     before = network.entries(3)
+
     (sent,) = request_pre_votes(network, 3, 2)
+
     message = network.read(sent)
     assert message.prev_index == 2
-    assert [entry[0] for entry in message.entries] == [2]
+    assert [term for term, _, _ in message.entries] == [2]
     assert raft.step(message, network.now_ms) is True
     assert network.entries(3) == before
 
 
 def test_candidate_accepts_entries_only_after_its_election_has_ended():
-    """It must count votes under the configuration with which it requested them."""
+    """A candidate must count votes under the configuration with which it requested them."""
     network = constrained()
     raft = network[3]
     (sent,) = request_pre_votes(network, 3, 2)
@@ -148,8 +162,10 @@ def test_candidate_accepts_entries_only_after_its_election_has_ended():
     raft.become_candidate()
     message = network.read(sent)
     message.term = raft.term
+
     raft.step(message, network.now_ms)
     assert network.entries(3) == before
+
     raft.become_pre_candidate()
     raft.step(message, network.now_ms)
     assert network.entries(3) == network.entries(2)

@@ -24,6 +24,7 @@ def test_configuration_round_trips():
     members = [(3, 2, REMOVED, 0), (1, 1, VOTER, 77), (223, 65535, LEARNER, COUNTER_LIMIT - 1)]
     configuration = Configuration(members)
     again = decode(configuration.encode())
+
     assert again.members == configuration.members == tuple(sorted(members))
     assert again.voters == (identity(1, 1),)
     assert again.learners == (identity(223, 65535),)
@@ -43,12 +44,13 @@ def test_malformed_configuration_is_rejected():
     def member(node_id=2, role=VOTER, incarnation=1, chip=0):
         return pack("<BBHI", node_id, role, incarnation, chip)
 
-    bad = [member()[:size] for size in range(2, 8)]
-    bad += [member() + member(3)[:size] for size in range(2, 8)]
-    bad += [member(NOBODY), member(FIRST_CLIENT_ID), member(255)]
-    bad += [member(role=VOTER + 1), member(role=255)]
-    bad += [member(chip=COUNTER_LIMIT), member(chip=(1 << 32) - 1)]
-    for data in bad:
+    truncated_first = [member()[:size] for size in range(2, 8)]
+    truncated_second = [member() + member(3)[:size] for size in range(2, 8)]
+    bad_ids = [member(NOBODY), member(FIRST_CLIENT_ID), member(255)]
+    bad_roles = [member(role=VOTER + 1), member(role=255)]
+    bad_chips = [member(chip=COUNTER_LIMIT), member(chip=(1 << 32) - 1)]
+
+    for data in truncated_first + truncated_second + bad_ids + bad_roles + bad_chips:
         raises(ValueError, decode, data)
         assert not membership.is_configuration(data), data
     for after in (member(2), member(1)):  # duplicate id, descending ids
@@ -57,11 +59,12 @@ def test_malformed_configuration_is_rejected():
 
 
 def test_a_frame_with_a_malformed_configuration_is_dropped():
-    """It would take effect at once, on every node that appends it."""
+    """A configuration takes effect at once, on every node that appends it."""
     network = with_leader()
     good = Configuration([(1, 1, VOTER, 0)]).encode()
+
     for data, reason in ((good, None), (good[:-1], "body"), (good + good, "body")):
-        message = make_message(APPEND, 2, 1, entries=[(1, CONFIGURATION, data)])
+        message = make_message(APPEND, src=2, term=1, entries=[(1, CONFIGURATION, data)])
         buf = bytearray(250)
         length = network.members[2].codec.encode(message, buf)
         assert network.members[3].codec.decode(buf, length, Message()) == reason
@@ -71,9 +74,10 @@ def test_a_removed_id_keeps_its_incarnation():
     """Node identity rule: the highest incarnation of each id is kept, also for former members."""
     first = Configuration([(1, 1, VOTER, 11), (2, 4, VOTER, 22)])
     after = first.changed(2, 4, REMOVED, 22)
+
     assert after.find(2) == (4, REMOVED, 22)
     assert not after.contains(identity(2, 4))
-    assert after.find(9) == (0, REMOVED, 0), "never any"
+    assert after.find(9) == (0, REMOVED, 0), "node 9 has never been a member"
     assert first.find(2) == (4, VOTER, 22), "a configuration is immutable"
 
 
@@ -89,6 +93,7 @@ def with_others(others):
 def test_node_beyond_the_limit_is_rejected_until_another_is_removed():
     network, raft = with_others([(node_id, 1, LEARNER, 0) for node_id in range(4, NODES_MAX + 1)])
     assert "remove one first" in str(raises(ValueError, change, raft, 99, 1, LEARNER, 0))
+
     change(raft, NODES_MAX, 1, REMOVED, 0)
     network.run_heartbeats(1)
     change(raft, 99, 1, LEARNER, 0)
@@ -98,9 +103,11 @@ def test_new_id_takes_the_slot_of_a_removed_one_if_the_frame_is_full():
     members = [(node_id, 1, VOTER, 0) for node_id in range(1, MEMBERS_MAX + 1)]
     entry = (1, CONFIGURATION, Configuration(members).encode())
     assert entries.size_of(entry, 0) <= APPEND_DATA_MAX
+
     others = [(node_id, 1, REMOVED, 0) for node_id in range(5, MEMBERS_MAX + 1)]
     _, raft = with_others([(4, 7, REMOVED, 0)] + others)
     assert len(raft.configuration.members) == MEMBERS_MAX
+
     change(raft, 99, raft.configuration.next_incarnation(99), LEARNER, 0)
     new = raft.configuration
     assert len(new.members) == MEMBERS_MAX

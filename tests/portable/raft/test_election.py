@@ -33,18 +33,21 @@ def campaign(network, node_id):
     raft.become_candidate()
     raft.heartbeat_at_ms = network.now_ms
     raft.election_at_ms = network.now_ms + 200
-    network.tick(0, [node_id])
+    network.tick(0, only=[node_id])
 
 
 def test_a_follower_campaigns_when_its_timeout_has_passed():
     network = Network()
     assert network[1].role == FOLLOWER
+
     network.tick(149)
     assert [network[i].role for i in (1, 2, 3)] == [FOLLOWER] * 3
     assert not network.frames
-    network.tick(151, [1])
+
+    network.tick(151, only=[1])
     assert network[1].role == PRE_CANDIDATE
     assert network[1].term == 0
+
     network.settle()
     assert network[1].role == LEADER
     assert network[1].leader == 1
@@ -55,9 +58,11 @@ def test_a_follower_campaigns_when_its_timeout_has_passed():
 def test_one_vote_per_term_first_come_first_served():
     """§5.2. Two candidates in one term: the third votes once."""
     network = Network()
+
     campaign(network, 1)
     campaign(network, 2)
     network.settle()
+
     assert network[3].vote in (name(1), name(2))
     assert (network[1].role == LEADER) != (network[2].role == LEADER)
 
@@ -69,10 +74,12 @@ def test_a_vote_of_an_older_term_does_not_count():
     network.frames.clear()
     campaign(network, 1)
     network.frames.clear()
-    vote = make_message(VOTE, 2, 1, dst=1, flags=GRANTED)
+    vote = make_message(VOTE, src=2, term=1, dst=1, flags=GRANTED)
+
     network[1].step(vote, network.now_ms)
     assert network[1].role == CANDIDATE
     assert network[1].term == 2
+
     vote.term = 2
     network[1].step(vote, network.now_ms)
     assert network[1].role == LEADER
@@ -81,20 +88,24 @@ def test_a_vote_of_an_older_term_does_not_count():
 def test_timeout_now_is_valid_only_in_its_own_term():
     """Thesis 3.10. If the same node leads again, a replay of its old TimeoutNow would depose it."""
     network = with_leader()
+
     network[1].become_follower(1, NOBODY)
     network.elect(1)
-    network[3].step(make_message(TIMEOUT_NOW, 1, 1, dst=3), network.now_ms)
+    network[3].step(make_message(TIMEOUT_NOW, src=1, term=1, dst=3), network.now_ms)
     assert network[3].role == FOLLOWER
     assert network[3].term == 2
-    network[3].step(make_message(TIMEOUT_NOW, 1, 2, dst=3), network.now_ms)
+
+    network[3].step(make_message(TIMEOUT_NOW, src=1, term=2, dst=3), network.now_ms)
     assert network[3].role == CANDIDATE
     assert network[3].term == 3
 
 
 def test_votes_are_not_sent_before_they_are_durable():
     network = Network()
+
     network[1].become_candidate()
     request = network[1].outbox.add(VOTE_REQUEST, 2, 1)
+
     assert request is not None
     assert network[1].unsaved
     sent = []
@@ -105,14 +116,16 @@ def test_votes_are_not_sent_before_they_are_durable():
 def test_candidate_that_lacks_committed_entries_is_not_elected():
     """§5.4.1: the later last term wins, then the longer log. A high term does not help."""
     network = with_leader()
+
     network.cut = {(1, 3), (2, 3)}
     network.write(1, set_command(0, 7))
-    network.cut = set()
+    network.heal()
     network[3].term = 5
     campaign(network, 3)
     network.settle()
     assert network[3].role == CANDIDATE
     assert network[2].term == 6
+
     network.elect(2)
     assert network.entries(3) == network.entries(2)
 
@@ -120,8 +133,10 @@ def test_candidate_that_lacks_committed_entries_is_not_elected():
 def test_a_higher_term_makes_a_leader_step_down():
     """§5.1."""
     network = with_leader()
+
     network.cut = {(1, 2), (1, 3)}
     network.elect(2)
+
     assert network[1].role == FOLLOWER
     assert network[1].term == network[2].term == 2
 
@@ -129,33 +144,39 @@ def test_a_higher_term_makes_a_leader_step_down():
 def test_stale_leader_steps_down_on_higher_term_in_response():
     """§5.1: a stale AppendEntries is rejected with the newer term."""
     network = with_leader()
+
     network.cut = {(2, 1), (3, 1)}
     network.elect(2)
     assert network[1].role == LEADER
     assert network[1].term == 1
-    network.cut = set()
+
+    network.heal()
     for follower in network[1].followers.values():
         follower.last_contact_ms = network.now_ms
-    network.run(50, [1])
+    network.run(50, only=[1])
     assert network[1].role == FOLLOWER
     assert network[1].term == 2
 
 
 def test_isolated_candidate_does_not_flood_the_channel():
-    """It repeats its request for as long as it is isolated."""
+    """The candidate repeats its request for as long as it is isolated."""
     network = Network(2)
     count = 0
+
     for _ in range(2000):
-        network.tick(1, [1])
+        network.tick(1, only=[1])
         count += len(network.take())
+
     assert 30 < count < 50
 
 
 def test_one_of_two_simultaneous_pre_candidates_defers():
     """Otherwise the vote would be split."""
     network = Network(5)
+
     network.cut = {(1, 4), (1, 5), (2, 3)}
-    network.run(300, [1, 2])
+    network.run(300, only=[1, 2])
+
     assert network[1].role == LEADER
     assert network[1].term == network[2].term == 1
     assert network[2].role == FOLLOWER
@@ -166,16 +187,20 @@ def test_votes_are_staggered_and_cancelled_once_a_leader_emerges():
     network = Network(5)
     campaign(network, 1)
     waiting = {}
+
     for _, dst, frame in network.frames:
         network[dst].step(network.read(frame), network.now_ms)
         network.members[dst].save()
         network[dst].tick(network.now_ms)
         waiting[network[dst].deadline_ms() - network.now_ms] = network[dst]
+
     slot_ms = network.settings.slot_ms
     second = waiting[slot_ms]
     last = waiting[3 * slot_ms]
     assert sorted(waiting)[:3] == [slot_ms, 2 * slot_ms, 3 * slot_ms]
-    last.become_follower(1, 1)  # as on a heartbeat from the leader
+
+    # A heartbeat from the new leader would have this effect.
+    last.become_follower(1, 1)
     for raft, votes in ((second, 1), (last, 0)):
         raft.tick(network.now_ms + 3 * slot_ms)
         assert raft.outbox.waiting == votes
@@ -183,24 +208,30 @@ def test_votes_are_staggered_and_cancelled_once_a_leader_emerges():
 
 def test_candidate_waits_a_whole_election_timeout_for_its_votes():
     network = Network()
+
     network[1].become_candidate()
-    network.tick(network.settings.election_min_ms - 1, [1])
+    network.tick(network.settings.election_min_ms - 1, only=[1])
+
     assert network[1].role == CANDIDATE
 
 
 def test_reply_to_a_rival_does_not_displace_a_vote_that_awaits_its_slot():
     raft = Network(5)[5]
-    raft.step(make_message(VOTE_REQUEST, 1, 1), raft.now_ms + LONG_MS)
-    raft.step(make_message(VOTE_REQUEST, 2, 0), raft.now_ms)
+
+    raft.step(make_message(VOTE_REQUEST, src=1, term=1), raft.now_ms + LONG_MS)
+    raft.step(make_message(VOTE_REQUEST, src=2, term=0), raft.now_ms)
+
     assert raft.ack_state.vote == (1, 1, GRANTED)
 
 
 def test_rejection_does_not_count_as_vote():
     network = Network()
     campaign(network, 1)
-    rejection = make_message(VOTE, 2, 1, dst=1, flags=0)
+    rejection = make_message(VOTE, src=2, term=1, dst=1, flags=0)
+
     network[1].step(rejection, network.now_ms)
     assert network[1].role == CANDIDATE
+
     rejection.flags = GRANTED
     network[1].step(rejection, network.now_ms)
     assert network[1].role == LEADER
@@ -209,9 +240,11 @@ def test_rejection_does_not_count_as_vote():
 def test_minority_elects_no_leader_and_keeps_its_term():
     """Thesis 9.6: without a majority of pre-votes there is no new term."""
     network = Network(5)
+
     network.isolate(1, 2)
     for _ in range(10):
-        network.run(300, [1, 2])
+        network.run(300, only=[1, 2])
+
     assert network[1].role in (FOLLOWER, PRE_CANDIDATE)
     assert network[1].term == network[2].term == 0
 
@@ -219,27 +252,32 @@ def test_minority_elects_no_leader_and_keeps_its_term():
 def test_pre_vote_does_not_count_as_vote():
     """Pre-vote rule: a pre-vote changes no persistent state and cannot win an election."""
     network = Network()
-    network.tick(300, [1])
+
+    network.tick(300, only=[1])
     network.deliver_round()
     assert network[2].vote == network[3].vote == NOBODY
     assert not network[2].unsaved
+
     answers = network.take()
     campaign(network, 1)
     network.frames.clear()
-    network[1].term = 0  # the term that the pre-votes carry
+    # Go back to the term of the pre-votes, or the candidate would ignore them as outdated.
+    network[1].term = 0
     network.deliver_all(answers)
     assert network[1].role == CANDIDATE
     assert network[1].granted == [name(1)]
 
 
 def test_node_in_contact_with_leader_ignores_vote_requests():
-    """Thesis 4.2.3: it does not even adopt the candidate's term."""
+    """Thesis 4.2.3: the node does not even adopt the candidate's term."""
     network = with_leader()
-    request = make_message(VOTE_REQUEST, 3, 9, last_index=99, last_term=9, flags=0)
+    request = make_message(VOTE_REQUEST, src=3, term=9, last_index=99, last_term=9, flags=0)
+
     for node_id in (1, 2):
         network[node_id].step(request, network.now_ms + 149)
         assert network[node_id].term == 1, node_id
     assert network[1].role == LEADER
+
     network[2].step(request, network.now_ms + 150)
     assert network[2].term == 9
     assert network[2].vote == name(3)
@@ -248,11 +286,13 @@ def test_node_in_contact_with_leader_ignores_vote_requests():
 def test_leader_steps_down_without_acks_from_a_quorum():
     """Thesis 6.2: the leader can send but not receive; the others then elect a new one."""
     network = with_leader(5)
+
     network.cut = {(i, 1) for i in (2, 3, 4, 5)}
-    network.tick(network.settings.quorum_ms - 1, [1])
+    network.tick(network.settings.quorum_ms - 1, only=[1])
     assert network[1].role == LEADER
+
     network.frames.clear()
-    network.tick(50, [1])
+    network.tick(50, only=[1])
     assert network[1].role == FOLLOWER
     assert network[1].term == 1
     network.elect(2)
@@ -260,25 +300,29 @@ def test_leader_steps_down_without_acks_from_a_quorum():
 
 def test_duplicated_acks_do_not_keep_an_isolated_leader_in_office():
     network = with_leader()
-    network.tick(50, [1])
+
+    network.tick(50, only=[1])
     network.deliver_round()
-    acks = [f for f in network.frames if f[1] == 1]
+    acks = [delivery for delivery in network.frames if delivery.dst == 1]
     assert acks
+
     for _ in range(network.settings.quorum_ms // 50 + 2):
         network.deliver_all(acks)
-        network.tick(50, [1])
+        network.tick(50, only=[1])
     assert network[1].role != LEADER
 
 
 def test_lagging_transfer_target_is_caught_up_first():
     """hashicorp/raft #487: an entry that the target lacks would let the old leader win again."""
     network = with_leader()
+
     network.cut = {(1, 3)}
     for i in range(30):
         network.write(1, set_command(0, i))
-    network.cut = set()
+    network.heal()
     network[1].transfer(3)
-    network.run_heartbeats(1, 6, 20)
+    network.run_heartbeats(1, rounds=6, ms=20)
+
     assert network[3].role == LEADER
     assert network.entries(3)[:31] == network.entries(1)[:31]
 
@@ -297,15 +341,19 @@ def test_single_voter_leads_only_once_its_vote_is_durable():
     """
     network = Network(1)
     raft = network[1]
-    raft.election_at_ms = network.now_ms = LONG_MS
+
+    network.now_ms = LONG_MS
+    raft.election_at_ms = LONG_MS
     raft.tick(network.now_ms)
     assert raft.role == CANDIDATE
     assert raft.unsaved
     assert raft.deadline_ms() <= network.now_ms
+
     network.flush(1)
     network.tick(0)
     assert raft.role == LEADER
     assert network.members[1].durable["vote"] == name(1)
+
     network.tick(0)
     assert network[1].commit_index == 1
 
@@ -328,6 +376,7 @@ def waits_ms(gaps_ms):
 
 def test_election_timeout_grows_on_a_lossy_link():
     usual = waits_ms([50] * 5)
+
     assert waits_ms([50, 150, 50]) == usual, "two lost heartbeats are tolerated"
     assert usual + 250 < waits_ms([50, 250, 50]) <= usual + 3 * 300
     assert waits_ms([50, 250] + [50] * 200) == usual
@@ -338,8 +387,10 @@ def test_repeated_vote_does_not_reset_the_election_timer():
     network = Network()
     campaign(network, 1)
     request = [frame for _, dst, frame in network.frames if dst == 2][0]
+
     network.deliver(2, request)
     assert network[2].vote == name(1)
+
     at_ms = network[2].election_at_ms
     network.wait(50)
     network.deliver(2, request)
@@ -349,8 +400,10 @@ def test_repeated_vote_does_not_reset_the_election_timer():
 def test_election_timeouts_are_randomized():
     """§5.2, §9.3: otherwise split votes would repeat indefinitely."""
     waits = set()
+
     for drawn in (0, 50, 99):
         raft = new_core(1, voters_of((1, 2)), random_below=lambda n, at=drawn: at % n)
         raft.start(0)
         waits.add(raft.election_at_ms)
+
     assert len(waits) == 3

@@ -44,6 +44,7 @@ def rejects(raft, message, now_ms):
 def test_leader_rejects_another_leader_of_the_same_term():
     network = written()
     leader = network[1]
+
     assert rejects(leader, make_message(APPEND, 3, 1, prev_index=2, prev_term=1), network.now_ms)
     assert rejects(leader, make_message(SNAPSHOT, 3, 1, last_index=9, last_term=1), network.now_ms)
 
@@ -53,6 +54,7 @@ def test_leader_that_lacks_committed_entries_is_rejected():
     raft = network[2]
     now_ms = network.now_ms
     other = [(1, NOOP, b""), (1, COMMAND, set_command(0, 5))]
+
     for prev_index, prev_term, entries in (
         (1, 0, []),
         (2, 0, []),
@@ -61,11 +63,12 @@ def test_leader_that_lacks_committed_entries_is_rejected():
         (0, 0, [other[0], (0, COMMAND, b"")]),
     ):
         message = make_message(
-            APPEND, 3, 1, prev_index=prev_index, prev_term=prev_term, entries=entries
+            APPEND, src=3, term=1, prev_index=prev_index, prev_term=prev_term, entries=entries
         )
         assert rejects(raft, message, now_ms), (prev_index, prev_term, entries)
-    assert rejects(raft, make_message(SNAPSHOT, 3, 1, last_index=2, last_term=0), now_ms)
-    assert rejects(raft, make_message(SNAPSHOT, 3, 1, last_index=9, last_term=0), now_ms)
+
+    assert rejects(raft, make_message(SNAPSHOT, src=3, term=1, last_index=2, last_term=0), now_ms)
+    assert rejects(raft, make_message(SNAPSHOT, src=3, term=1, last_index=9, last_term=0), now_ms)
     assert raft.step(make_message(APPEND, 1, 1, prev_index=0, prev_term=0, entries=other), now_ms)
     assert network.entries(2) == network.entries(1)
 
@@ -75,18 +78,23 @@ def test_entries_with_decreasing_or_future_terms_are_rejected():
     raft = network[2]
     now_ms = network.now_ms
     falling = [(1, NOOP, b""), (3, NOOP, b""), (2, NOOP, b"")]
-    raft.step(make_message(APPEND, 3, 4, prev_index=2, prev_term=1), now_ms)
+
+    raft.step(make_message(APPEND, src=3, term=4, prev_index=2, prev_term=1), now_ms)
     for entries in (falling, falling[:1] + [(5, NOOP, b"")]):
-        message = make_message(APPEND, 3, 4, prev_index=2, prev_term=1, entries=entries)
+        message = make_message(APPEND, src=3, term=4, prev_index=2, prev_term=1, entries=entries)
         assert rejects(raft, message, now_ms)
-    assert rejects(raft, make_message(SNAPSHOT, 3, 4, last_index=9, last_term=5), now_ms)
+
+    assert rejects(raft, make_message(SNAPSHOT, src=3, term=4, last_index=9, last_term=5), now_ms)
 
 
 def test_implausibly_high_term_is_ignored():
     network = written()
-    raft, now_ms = network[2], network.now_ms + 10_000  # lease grant and leader contact expired
+    raft = network[2]
+    # By this time, the lease grant has expired, and the leader counts as lost.
+    now_ms = network.now_ms + 10_000
+
     for term, is_believed in ((COUNTER_LIMIT - 1, False), (2 + (1 << 24), False), (65536, True)):
-        message = make_message(VOTE_REQUEST, 3, term, last_index=9, last_term=1, flags=0)
+        message = make_message(VOTE_REQUEST, src=3, term=term, last_index=9, last_term=1, flags=0)
         assert rejects(raft, message, now_ms) != is_believed
         assert (raft.term == term) == is_believed
 
@@ -99,11 +107,12 @@ def full(**settings):
     while index < 5000:
         entry = (2, COMMAND, bytes(settings.get("log_bytes", 0) // 16))
         message = make_message(
-            APPEND, 3, 2, prev_index=index, prev_term=2 if index else 0, entries=[entry]
+            APPEND, src=3, term=2, prev_index=index, prev_term=2 if index else 0, entries=[entry]
         )
         message.commit_index = 0
         message.ack_mask = 0b010
         assert raft.step(message, network.now_ms)
+
         answers = drain(raft, "type", "flags", "index")
         if raft.log.last_index == index:
             [(kind, flags, acked)] = answers
@@ -114,9 +123,10 @@ def full(**settings):
 
 
 def test_follower_log_is_bounded_in_bytes_and_entries():
-    raft = full(log_bytes=1024)[1]
+    _, raft = full(log_bytes=1024)
     assert raft.log.size == 2048
-    raft = full(window=10)[1]
+
+    _, raft = full(window=10)
     assert raft.log.last_index - raft.log.base_index == raft.settings.uncommitted_max
 
 
@@ -126,8 +136,10 @@ def test_full_follower_accepts_entries_again_after_a_commit():
     entries = [(2, COMMAND, bytes(64))]
     message = make_message(APPEND, 3, 2, prev_index=last, prev_term=2, entries=list(entries))
     message.commit_index = last
+
     assert raft.step(message, network.now_ms)
     assert raft.commit_index == last
+
     network.flush(2)
     assert raft.step(message, network.now_ms)
     assert raft.log.last_index == last + 1
@@ -136,15 +148,18 @@ def test_full_follower_accepts_entries_again_after_a_commit():
 def test_log_of_a_correct_leader_always_fits_a_follower():
     """Worst case: the leader's log is full, and the follower knows of no commit."""
     network = with_leader(3, Settings(log_bytes=1024, window=1000))
+
     network.cut = {(2, 1), (3, 1), (1, 3)}
     while network[1].log.size <= 1024 - 16:
         network[1].propose(bytes(16))
     for _ in range(4):
-        network[1].earlier_sent_index = 0  # as after a change of leader
-        network.run_heartbeats(1, 1)
+        # Let the leader send more uncommitted entries, as a new leader would.
+        network[1].earlier_sent_index = 0
+        network.run_heartbeats(1, rounds=1)
     assert network[1].log.last_index - network[1].log.base_index > 60
     assert network[2].log.last_index == network[1].log.last_index
-    network.cut = set()
+
+    network.heal()
     network.elect(2)
     assert network[2].role == LEADER
     assert network[2].commit_index == network[2].log.last_index
@@ -153,9 +168,10 @@ def test_log_of_a_correct_leader_always_fits_a_follower():
 
 
 def test_snapshot_with_a_malformed_lease_is_not_installed():
-    """Once it is in the journal, the node would crash at every boot."""
+    """With such a snapshot in its journal, the node would crash at every boot."""
     lease = b"\xfd\x0c" + bytes(12)
     valid = b"\x02\xf8k" + lease
+
     for record in (valid, b"\x02\xf8k\xe6", b"\x02\xf8k\x81", b"\x02\xfak" + lease):
         testbed = bootstrapped()
         leader = testbed.leader()
@@ -164,21 +180,26 @@ def test_snapshot_with_a_malformed_lease_is_not_installed():
         for value in range(20):
             testbed.write(value)
         store = leader.driver.state_machine
+
         store.snapshot_view = lambda store=store, record=record: store.buffer + record
         follower.boot()
         testbed.run(1000)
-        assert (follower.values.get("0") == 19) == (record == valid), record
+        is_installed = follower.values.get("0") == 19
+
+        assert is_installed == (record == valid), record
 
 
 def test_no_snapshot_that_a_store_accepts_makes_its_commands_or_leases_raise():
     rng = Rng(1)
     lease = bytes(12)
     good = holding({"a": "on", "b": 1.5, "c": b"x", "d": 1000})
+
     good.apply(with_header(AS_EPHEMERAL, lease, set_command("e", "é")))
     good.apply(swap_command(LOCK + b"k", None, lease))
     for _ in range(500):
         data = bytearray(good.snapshot())
         store = KeyValueStore(200)
+
         for _ in range(2):
             data[rng.below(len(data))] = rng.pick((0, 1, 2, 0xC3, 0xE6, 0xF8, 0xFD, 0xFF))
         try:
@@ -186,8 +207,9 @@ def test_no_snapshot_that_a_store_accepts_makes_its_commands_or_leases_raise():
         except ValueError:
             continue
         store.on_reshape = lambda key: None
+
         for key, held in store.leases().items():
-            assert parse(swap_command(key, held, None)), "it could never expire"
+            assert parse(swap_command(key, held, None)), "the lease could never expire"
         for key in "abcde":
             store.apply(add_command(key, 1))
             store.apply(cas_command(key, 1, 2))

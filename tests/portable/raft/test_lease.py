@@ -23,6 +23,7 @@ from raftnow.raft.message import (
     VOTE_REQUEST,
 )
 from raftnow.raft.settings import Settings
+from raftnow.raft.wire import TYPE_AT
 from tests.portable.network import LONG_MS, Member, drain, make_message, name, with_leader
 
 LEASE_GRANT_MS = Settings().lease_grant_ms
@@ -38,7 +39,7 @@ def at(network, ms):
 def heartbeat(network):
     """Send a heartbeat now, and return its frames without delivering them."""
     network[1].heartbeat_at_ms = network.now_ms
-    network.tick(0, [1])
+    network.tick(0, only=[1])
     return network.take()
 
 
@@ -48,7 +49,7 @@ def answers(network, frames, *nodes):
         if dst in nodes:
             network[dst].now_ms = network.now_ms
             network.deliver(dst, frame)
-    return [ack for ack in network.take() if ack[2][1] == ACK]
+    return [delivery for delivery in network.take() if delivery.frame[TYPE_AT] == ACK]
 
 
 def deliver(network, frames):
@@ -61,7 +62,8 @@ def lease_expired(n=3):
     network = with_leader(n)
     network.wait(LONG_MS)
     for follower in network[1].followers.values():
-        follower.last_contact_ms = network.now_ms  # so that the leader does not step down
+        # Without recent contact, the leader would step down.
+        follower.last_contact_ms = network.now_ms
         follower.grants_lease = False
     assert not network[1].has_lease()
     return network
@@ -94,10 +96,12 @@ def test_lease_starts_when_heartbeat_is_sent_not_when_ack_arrives():
     network = lease_expired()
     sent_ms = network.now_ms
     frames = heartbeat(network)
+
     network.now_ms += 20
     acks = answers(network, frames, 2)
     network.now_ms += 80
     deliver(network, acks)
+
     assert at(network, sent_ms + 100)
     assert at(network, sent_ms + LEASE_MS - 1)
     assert not at(network, sent_ms + LEASE_MS)
@@ -105,15 +109,18 @@ def test_lease_starts_when_heartbeat_is_sent_not_when_ack_arrives():
 
 
 def test_lease_starts_at_the_oldest_heartbeat_acked_by_the_majority():
-    """A majority of 5 is the leader and two followers, which may have acked different ones."""
+    """A majority of 5 is the leader and two followers, which may ack different heartbeats."""
     network = lease_expired(5)
     first_ms = network.now_ms
+
     deliver(network, answers(network, heartbeat(network), 2))
     assert not network[1].has_lease(), "two of five are no majority"
+
     network.now_ms += 60
     deliver(network, answers(network, heartbeat(network), 3))
     assert at(network, first_ms + LEASE_MS - 1)
     assert not at(network, first_ms + LEASE_MS)
+
     network.now_ms = first_ms + 100
     deliver(network, answers(network, heartbeat(network), 4))
     assert at(network, first_ms + 60 + LEASE_MS - 1)
@@ -128,8 +135,10 @@ def test_only_acks_with_a_lease_grant_count():
     network = lease_expired()
     heartbeat(network)
     seq = network[1].append_seq
-    ack = make_message(ACK, 2, 1, dst_epoch=1, acked_seq=seq, flags=SUCCESS, index=1)
+    ack = make_message(ACK, src=2, term=1, dst_epoch=1, acked_seq=seq, flags=SUCCESS, index=1)
+
     network[1].step(ack, network.now_ms)
+
     assert network[1].followers[name(2)].acked_seq == ack.acked_seq
     assert not network[1].has_lease()
 
@@ -141,15 +150,18 @@ def test_follower_grants_no_lease_longer_than_its_restart_vote_delay():
     """
     network = lease_expired()
     short = Settings(election_min_ms=100, heartbeat_ms=50)
+
     network.members[2] = Member(2, network.voters, network.members[2].durable, short)
     network[2].start(network.now_ms - LONG_MS)
     network[2].now_ms = network.now_ms
     frames = heartbeat(network)
     acks = answers(network, frames, 2)
-    assert not network.read(acks[0][2]).flags & LEASE_GRANTED
+    assert not network.read(acks[0].frame).flags & LEASE_GRANTED
     assert network[2].lease_granted_until_ms <= network.now_ms
+
     deliver(network, acks)
     assert not network[1].has_lease()
+
     deliver(network, answers(network, frames, 3))
     assert network[1].has_lease()
 
@@ -157,9 +169,11 @@ def test_follower_grants_no_lease_longer_than_its_restart_vote_delay():
 def test_response_to_a_stale_term_grants_no_lease():
     network = lease_expired()
     frames = heartbeat(network)
+
     network[2].become_follower(network[1].term + 1, NOBODY)
     acks = answers(network, frames, 2)
-    message = network.read(acks[0][2])
+
+    message = network.read(acks[0].frame)
     assert message.flags == 0
     assert message.term == network[1].term + 1
     assert network[2].lease_granted_until_ms < network.now_ms
@@ -171,8 +185,10 @@ def test_response_to_a_stale_term_grants_no_lease():
 def test_lease_is_revoked_before_timeout_now_is_sent():
     """Leader lease rule; etcd-io/raft #99: the target campaigns regardless of lease grants."""
     network = lease_expired()
+
     deliver(network, answers(network, heartbeat(network), 2, 3))
     assert network[1].has_lease()
+
     network[1].transfer(3)
     assert not network[1].has_lease()
     assert not network.frames
@@ -181,45 +197,53 @@ def test_lease_is_revoked_before_timeout_now_is_sent():
 def test_lease_stays_revoked_for_the_term_after_an_aborted_transfer():
     """The TimeoutNow may still be in flight, and is valid for the whole term."""
     network = lease_expired()
+
     network.cut = {(1, 3), (3, 1)}
     network[1].transfer(3)
-    network.run_heartbeats(1, 8)
+    network.run_heartbeats(1, rounds=8)
     assert network[1].transfer_to == NOBODY
     assert network[1].role == LEADER
+
     for _ in range(5):
         network.now_ms += 50
         deliver(network, answers(network, heartbeat(network), 2))
         assert not network[1].has_lease()
-    network.cut = set()
+    network.heal()
     for follower in network[1].followers.values():
         follower.last_contact_ms = 0
-    network.tick(50, [1])
+    network.tick(50, only=[1])
     network.elect(1)
     deliver(network, answers(network, heartbeat(network), 2))
-    assert network[1].has_lease(), "a new term"
+    assert network[1].has_lease(), "a new term allows a lease again"
 
 
 def test_configuration_change_revokes_lease_until_later_heartbeats_are_acked():
     """Leader lease rule: earlier acks prove nothing about the new majority."""
     network = lease_expired(4)
     before = heartbeat(network)
+
     deliver(network, answers(network, before, 2, 3))
     assert network[1].has_lease()
+
     late = answers(network, before, 4)
     change_role(network[1], 4, REMOVED)
     assert not network[1].has_lease()
+
     deliver(network, late)
     assert not network[1].has_lease()
+
     after = heartbeat(network)
     deliver(network, answers(network, after, 2))
-    assert network[1].has_lease(), "two of three"
+    assert network[1].has_lease(), "two of three voters are a majority"
 
 
 def test_a_leader_that_is_being_removed_does_not_count_itself():
     """Thesis 4.2.2: of the three remaining voters, only node 2 has granted a lease."""
     network = lease_expired(4)
+
     change_role(network[1], 1, REMOVED)
     deliver(network, answers(network, heartbeat(network), 2))
+
     assert network[1].role == LEADER
     assert not network[1].has_lease()
 
@@ -236,7 +260,9 @@ def test_lease_grant_starts_when_heartbeat_is_received():
         network = lease_expired()
         answers(network, heartbeat(network), 2)
         came_ms = network.now_ms
+
         network[2].become_follower(1, follows)
+
         assert not grants(network, came_ms, flags)
         assert not grants(network, came_ms + LEASE_GRANT_MS - 1, flags)
         assert network[2].term == 1
@@ -250,8 +276,10 @@ def test_restarted_voter_withholds_votes_for_the_longest_lease_grant():
     """Restart vote delay rule: grants are not durable. Covers pre-votes and transfers too."""
     for flags in (0, PRE_VOTE, TRANSFER):
         network = lease_expired()
+
         answers(network, heartbeat(network), 2)
         network.crash(2)
+
         boot_ms = network.now_ms
         assert not grants(network, boot_ms + LEASE_GRANT_MS - 1, flags)
         assert network[2].term == 1
@@ -259,16 +287,19 @@ def test_restarted_voter_withholds_votes_for_the_longest_lease_grant():
 
 
 def test_restarted_voter_ignores_timeout_now_during_the_vote_delay():
-    """Restart vote delay rule: it does not vote for itself, even in a leadership transfer."""
+    """Restart vote delay rule: the node does not vote for itself, even in a transfer."""
     network = lease_expired()
     network.crash(2)
     boot_ms = network.now_ms
+
     deliver(network, answers(network, heartbeat(network), 2))
-    assert network[1].has_lease(), "but it may grant a lease immediately"
-    take_over = make_message(TIMEOUT_NOW, 1, 1, dst=2)
+    assert network[1].has_lease(), "a restarted node may grant a lease immediately"
+
+    take_over = make_message(TIMEOUT_NOW, src=1, term=1, dst=2)
     network[2].step(take_over, boot_ms + LEASE_GRANT_MS - 1)
     assert network[2].role == FOLLOWER
     assert network[2].term == 1
+
     network[2].step(take_over, boot_ms + LEASE_GRANT_MS)
     assert network[2].role != FOLLOWER
     assert network[2].term == 2
@@ -278,6 +309,7 @@ def test_restarted_voter_ignores_timeout_now_during_the_vote_delay():
 
 
 def written():
+    """Return a network in which leader 1 has set key 0 to 5."""
     network = lease_expired()
     network.write(1, set_command(0, 5))
     return network
@@ -286,10 +318,12 @@ def written():
 def test_lease_read_needs_no_round_trip():
     """Thesis 6.4.1."""
     network = written()
+
     deliver(network, answers(network, heartbeat(network), 2))
+
     assert network.start_read(1, LEASE) == [(COMMITTED, 5)]
     assert not network.frames
-    assert network.start_read(1, LINEARIZABLE) == [], "which does not trust clocks"
+    assert network.start_read(1, LINEARIZABLE) == [], "a linearizable read does not trust clocks"
 
 
 def test_follower_lease_read_needs_no_extra_heartbeat():
@@ -298,5 +332,8 @@ def test_follower_lease_read_needs_no_extra_heartbeat():
     network.wait(10)
     answered = network.start_read(3, LEASE)
     sent = network[1].append_seq
+
     network.settle()
-    assert answered == [(COMMITTED, 5)] and network[1].append_seq == sent, "no heartbeat for it"
+
+    assert answered == [(COMMITTED, 5)]
+    assert network[1].append_seq == sent, "the read causes no heartbeat"

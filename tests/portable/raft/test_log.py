@@ -18,6 +18,7 @@ def test_index_0_has_term_0():
 
 def test_up_to_date_compares_last_term_then_length():
     log = log_of(1, 1, 2)
+
     assert log.is_up_to_date(3, 2)
     assert log.is_up_to_date(4, 2)
     assert log.is_up_to_date(1, 3)
@@ -27,6 +28,7 @@ def test_up_to_date_compares_last_term_then_length():
 
 def test_find_conflict_by_term_returns_last_index_that_may_match():
     log = log_of(1, 1, 2, 2, 5, 5)
+
     assert log.find_conflict_by_term(6, 5) == 6
     assert log.find_conflict_by_term(6, 4) == 4
     assert log.find_conflict_by_term(9, 1) == 2
@@ -35,8 +37,10 @@ def test_find_conflict_by_term_returns_last_index_that_may_match():
 
 def test_truncation_lowers_the_durable_index():
     log = log_of(1, 1, 2, 2)
+
     log.saved()
     log.truncate(3)
     assert (log.last_index, log.durable_index) == (2, 2)
+
     log.truncate(3)
     assert (log.last_index, log.durable_index) == (2, 2)

@@ -27,16 +27,24 @@ from raftnow.raft.message import (
     identity,
 )
 from raftnow.raft.settings import Settings
+from raftnow.raft.wire import TYPE_AT
 from tests.portable.network import LONG_MS, Network, drain, make_message, name, raises, with_leader
 
 
 def roles(network, node_id):
-    return [(m[0], m[2]) for m in network[node_id].configuration.members]
+    """Return (id, role) for each member in the configuration of `node_id`."""
+    return [(member, role) for member, _, role, _ in network[node_id].configuration.members]
+
+
+def voter_history(network):
+    """Return the voters of each configuration in the log of node 1."""
+    return [decode(data).voters for _, kind, data in network.entries(1) if kind == CONFIGURATION]
 
 
 def test_first_log_entry_is_the_initial_configuration():
     """A node that joins later has only the log. The entry records the chip ids seen so far."""
     network = Network()
+
     for node_id in network.voters:
         network[node_id].configuration = Configuration([(m, 1, VOTER, 0) for m in network.voters])
     network[1].chips.update({1: 11, 3: 33})
@@ -44,43 +52,51 @@ def test_first_log_entry_is_the_initial_configuration():
     term, kind, data = network.entries(3)[0]
     assert (term, kind) == (1, CONFIGURATION)
     assert decode(data).members == network[1].configuration.members
-    assert [m[3] for m in decode(data).members] == [11, 0, 33]
+    assert [chip for _, _, _, chip in decode(data).members] == [11, 0, 33]
+
     network.elect(2)
-    assert network.entries(2)[1][:2] == (2, NOOP), "only the first one"
+    term, kind, _ = network.entries(2)[1]
+    assert (term, kind) == (2, NOOP), "only the first leader begins with a configuration"
 
 
 def test_configuration_takes_effect_when_appended():
     """Thesis 4.1: 'a server always uses the latest configuration in its log', committed or not."""
     network = with_leader()
-    network.join(1, 4)
+
+    network.join(leader=1, node_id=4)
     change_role(network[1], 4, VOTER)
     assert network[1].configuration.majority == 3
     assert network[1].configuration_index == network[1].log.last_index
     assert network[1].commit_index < network[1].log.last_index
+
     network.isolate(1, 2)
     network.flush(1)
     network.replicate(1)
-    assert network[2].configuration.majority == 3, "a follower too"
-    assert network[1].commit_index < network[1].log.last_index, (
-        "two of three would have been enough"
-    )
-    network.cut = set()
+    assert network[2].configuration.majority == 3, "a follower uses the new configuration too"
+    # In the old configuration, nodes 1 and 2 would have been a majority.
+    assert network[1].commit_index < network[1].log.last_index
+
+    network.heal()
     network.run_heartbeats(1)
     assert network[1].commit_index == network[1].log.last_index
 
 
 def test_new_leader_changes_no_member_before_it_has_committed_in_its_term():
-    """Ongaro 2015. A majority has answered it, but lacks its first entry."""
+    """Ongaro 2015. A majority has answered the new leader, but lacks its first entry."""
     network = with_leader()
+
     network.run_heartbeats(1)
     network.win_election(2)
-    network.tick(0, [2])
+    network.tick(0, only=[2])
     raft = network[2]
-    assert raft.configuration_index <= raft.commit_index == raft.log.last_index - 1
+    assert raft.configuration_index <= raft.commit_index
+    assert raft.commit_index == raft.log.last_index - 1
+
     ack = make_message(ACK, 1, raft.term, flags=SUCCESS, dst_epoch=1, acked_seq=raft.append_seq)
     ack.index = raft.commit_index
     raft.step(ack, network.now_ms)
     raises(ChangePending, change_role, raft, 3, REMOVED)
+
     ack.index = raft.log.last_index
     raft.step(ack, network.now_ms)
     change_role(raft, 3, REMOVED)
@@ -89,19 +105,20 @@ def test_new_leader_changes_no_member_before_it_has_committed_in_its_term():
 def test_configuration_is_reverted_when_its_entry_is_truncated():
     """Thesis 4.1: the server falls back to the previous configuration in its log."""
     network = with_leader(5)
+
     network.isolate(1, 2)
     change_role(network[1], 5, REMOVED)
     network.flush(1)
-    network.run(0, [1])
+    network.run(0, only=[1])
     assert roles(network, 2)[4] == (5, REMOVED)
     assert network[2].configuration.majority == 3
+
     network.elect(3)
-    network.cut = set()
+    network.heal()
     network.run_heartbeats(3)
     for node_id in network.voters:
-        assert (
-            roles(network, node_id)[4] == (5, VOTER) and network[node_id].configuration_index == 1
-        ), node_id
+        assert roles(network, node_id)[4] == (5, VOTER), node_id
+        assert network[node_id].configuration_index == 1, node_id
 
 
 # Single-server changes.
@@ -114,17 +131,21 @@ def test_two_leaders_cannot_change_from_the_same_configuration_to_disjoint_ones(
     removes 3. Nodes 1 and 3 must not be able to elect a leader.
     """
     network = with_leader(4)
+
     network.isolate(1)
     change_role(network[1], 4, REMOVED)
     network.flush(1)
     assert network[1].configuration.voters == (name(1), name(2), name(3))
+
     network.elect(2)
     network.change_role(2, 3, REMOVED)
     assert network[2].commit_index == network[2].configuration_index
-    network.isolate(1, 3)  # a majority of node 1's configuration
-    network.tick(LONG_MS, [1])
+
+    # Nodes 1 and 3 are a majority of the configuration that node 1 has.
+    network.isolate(1, 3)
+    network.tick(LONG_MS, only=[1])
     for _ in range(30):
-        network.run(50, [1, 3])
+        network.run(50, only=[1, 3])
     assert network[1].role != LEADER
     assert network[3].role != LEADER
     assert network[2].log.entry(network[2].configuration_index)[0] == 2
@@ -136,6 +157,7 @@ def test_one_change_at_a_time():
     index = change_role(network[1], 5, REMOVED)
     raises(ChangePending, change_role, network[1], 4, REMOVED)
     raises(ChangePending, change_role, network[1], 4, LEARNER)
+
     network.flush(1)
     network.replicate(1)
     assert network[1].commit_index == index
@@ -145,7 +167,9 @@ def test_one_change_at_a_time():
 def test_no_change_or_proposal_during_leadership_transfer():
     """The target could not catch up with a growing log (thesis 3.10)."""
     network = with_leader()
+
     network[1].transfer(3)
+
     raises(ChangePending, change_role, network[1], 2, LEARNER)
     raises(Busy, network[1].propose, b"")
 
@@ -155,21 +179,24 @@ def test_two_voters_at_once_are_rejected():
     network = with_leader()
     last = network[1].log.last_index
     error = raises(ValueError, change, network[1], 3, 2, VOTER, 33)
+
     assert "one voter at a time" in str(error)
     assert network[1].log.last_index == last
     change(network[1], 3, 2, LEARNER, 33)
 
 
 def test_change_that_leaves_no_reachable_majority_is_rejected():
-    """It would never be committed, and neither would later entries."""
+    """Such a change would never be committed, and neither would later entries."""
     network = with_leader()
+
     network.isolate(2)
-    network.run_heartbeats(1, 8)
+    network.run_heartbeats(1, rounds=8)
     assert network[1].role == LEADER
     assert network[1].is_recently_active(name(3))
     assert "reachable" in str(raises(ValueError, change_role, network[1], 3, REMOVED))
     assert network[1].role == LEADER
     assert network[1].configuration_index == 1
+
     network.change_role(1, 2, REMOVED)
     assert roles(network, 3)[1] == (2, REMOVED), "the unreachable voter may be removed"
 
@@ -177,8 +204,11 @@ def test_change_that_leaves_no_reachable_majority_is_rejected():
 def test_node_that_never_acked_this_leader_counts_as_unreachable():
     """The voters that elected a leader may have become unreachable since."""
     network = with_leader()
+
     network.win_election(2, 3)
-    network[2].commit_index = network[2].log.last_index  # as if it had received acks
+    # Pretend that the new leader has committed its first entry.
+    network[2].commit_index = network[2].log.last_index
+
     for who in network[2].followers:
         assert network[2].is_recently_active(who)
         assert network[2].followers[who].acked_seq == 0
@@ -192,12 +222,14 @@ def test_delayed_ack_does_not_count_as_recent_contact():
     it is read, the leader would demote another voter, leaving a quorum that needs node 3.
     """
     network = with_leader(3)
+
     network.run_heartbeats(1)
-    network.tick(50, [1])
+    network.tick(50, only=[1])
     network.deliver_round()
-    acks = [f for f in network.take() if f[:2] == (3, 1)]
+    acks = [delivery for delivery in network.take_for(1) if delivery.src == 3]
     network.now_ms += network[1].settings.election_max_ms + 1
     network.deliver_all(acks)
+
     assert acks
     assert not network[1].is_recently_active(name(3))
     raises(ValueError, change_role, network[1], 2, LEARNER)
@@ -207,6 +239,7 @@ def test_invalid_or_redundant_role_change_is_rejected():
     network = with_leader()
     for member, role in ((9, VOTER), (9, REMOVED), (2, VOTER)):
         assert "node %d" % member in str(raises(ValueError, change_role, network[1], member, role))
+
     network.change_role(1, 3, REMOVED)
     raises(ValueError, change_role, network[1], 3, VOTER)
     for role in (REMOVED, LEARNER):
@@ -219,14 +252,16 @@ def test_invalid_or_redundant_role_change_is_rejected():
 def test_learners_never_count_for_a_commit():
     """Thesis 4.2.1; quorum counting rule."""
     network = with_leader()
-    network.join(1, 4)
-    network.join(1, 5)
+
+    network.join(leader=1, node_id=4)
+    network.join(leader=1, node_id=5)
     network.isolate(1, 4, 5)
     index = network[1].propose(set_command(0, 1))
     network.replicate(1)
     assert network[4].log.last_index == network[5].log.last_index == index
     assert network[1].commit_index < index
-    network.cut = set()
+
+    network.heal()
     network.run_heartbeats(1)
     assert network[1].commit_index == index
 
@@ -238,11 +273,13 @@ def test_learner_votes_since_it_may_have_been_promoted_without_knowing():
     majority.
     """
     network = with_leader()
-    network.join(1, 4)
+
+    network.join(leader=1, node_id=4)
     network.isolate(4)
     network.change_role(1, 4, VOTER)
     assert network[4].configuration.learners == (name(4),)
     assert network[2].configuration.majority == 3
+
     network.isolate(1)
     network.elect(2)
     assert network[4].vote == name(2)
@@ -250,15 +287,17 @@ def test_learner_votes_since_it_may_have_been_promoted_without_knowing():
 
 
 def test_learner_that_the_candidate_does_not_count_does_not_vote():
-    """Even if it lags behind. The votes of many learners would keep every node too busy to win."""
+    """Not even a lagging learner votes: many such votes would keep all nodes too busy to win."""
     for is_behind in (False, True):
         network = with_leader()
-        network.join(1, 4)
+
+        network.join(leader=1, node_id=4)
         if is_behind:
             network.isolate(4)
             network.write(1, set_command(0, 1))
         network.isolate(1)
         network.elect(2)
+
         assert network[3].vote == name(2)
         assert network[4].vote == NOBODY
         assert network[4].term == network[2].term
@@ -270,14 +309,17 @@ def test_learner_that_the_candidate_does_not_count_does_not_vote():
 def test_removed_leader_transfers_leadership_once_removal_is_committed():
     """Thesis 4.2.2, and 3.10: the others need not wait for an election timeout."""
     network = with_leader(3)
+
     network.cut = {(1, 2)}
-    network.write(1, set_command(0, 1))  # node 3 now has the longer log
+    # Node 3 now has the longer log.
+    network.write(1, set_command(0, 1))
     network.cut = {(2, 1)}
     index = change_role(network[1], 1, REMOVED)
     network.flush(1)
-    network.cut = set()
-    network.tick(0, [1])
-    network.run_heartbeats(1, 4, 20)
+    network.heal()
+    network.tick(0, only=[1])
+    network.run_heartbeats(1, rounds=4, ms=20)
+
     assert network[1].role == FOLLOWER
     assert network[1].commit_index >= index
     leaders = [node_id for node_id in (2, 3) if network[node_id].role == LEADER]
@@ -290,52 +332,60 @@ def test_removed_leader_retries_timeout_now():
     """A TimeoutNow may be lost. If the transfer times out, the leader steps down anyway."""
     for lost, takes_over in ((2, True), (99, False)):
         network = with_leader(3)
+
         change_role(network[1], 1, REMOVED)
         for _ in range(20):
-            network.tick(20, [1])
+            network.tick(20, only=[1])
             for node_id in (2, 3):
                 network[node_id].now_ms = network.now_ms
             while network.frames:
                 _, dst, frame = network.frames.pop(0)
-                if frame[1] == TIMEOUT_NOW and lost > 0:
+                if frame[TYPE_AT] == TIMEOUT_NOW and lost > 0:
                     lost -= 1
                 else:
                     network.deliver(dst, frame)
+
         assert network[1].role == FOLLOWER
         assert (LEADER in (network[2].role, network[3].role)) == takes_over
 
 
 def test_non_voter_candidate_does_not_count_itself():
-    """Thesis 4.2.2: it may campaign until its removal is committed, as others may lack it."""
+    """Thesis 4.2.2: a node may campaign until its removal is committed."""
     network = with_leader(3)
+
     network.isolate(3)
     network.cut |= {(2, 1)}
     change_role(network[1], 1, REMOVED)
     network.flush(1)
-    network.run(0, [1])
+    network.run(0, only=[1])
     network[1].become_follower(1, NOBODY)
     assert membership.may_campaign(network[1])
     assert name(1) not in network[1].configuration.voters
+
     network.cut = {(1, 3), (3, 1), (2, 3), (3, 2)}
-    network[1].election_at_ms = network.now_ms = network.now_ms + LONG_MS
-    network.run(0, [1])
-    assert network[1].role != LEADER, "it has only one of two votes, that of node 2"
-    network.cut = set()
+    network.now_ms += LONG_MS
+    network[1].election_at_ms = network.now_ms
+    network.run(0, only=[1])
+    assert network[1].role != LEADER, "node 1 needs two votes, but has only that of node 2"
+
+    network.heal()
     network.elect(1)
     assert network[1].commit_index > network[1].configuration_index
     assert network[1].role == FOLLOWER
 
 
 def test_a_node_whose_removal_is_committed_does_not_campaign():
-    """Nor does a learner."""
+    """A node that was demoted to a learner does not campaign either."""
     for role in (REMOVED, LEARNER):
         network = with_leader(3)
+
         network.change_role(1, 3, role)
         network.run_heartbeats(1)
         assert network[3].commit_index >= network[3].configuration_index
+
         network.now_ms += LONG_MS
         for _ in range(10):
-            network.tick(100, [3])
+            network.tick(100, only=[3])
         assert network[3].role == FOLLOWER
         assert network[3].term == 1
         assert not network.frames
@@ -345,19 +395,23 @@ def test_a_node_whose_removal_is_committed_does_not_campaign():
 
 
 def test_responses_and_terms_of_non_members_are_ignored():
-    """Quorum counting rule: a removed node must not depose a leader. It is an unknown peer."""
+    """Quorum counting rule: a removed node is an unknown peer, and must not depose a leader."""
     network = with_leader()
+
     network.change_role(1, 3, REMOVED)
     for kind in (ACK, VOTE, SNAPSHOT_ACK):
         for src, incarnation in ((3, 1), (9, 1), (2, 2), (2, 0)):
             network[1].unknown_peer = NOBODY
             message = make_message(
-                kind, src, 99, incarnation=incarnation, flags=SUCCESS | LEASE_GRANTED
+                kind, src, term=99, incarnation=incarnation, flags=SUCCESS | LEASE_GRANTED
             )
             network[1].step(message, network.now_ms)
-            assert network[1].role == LEADER and network[1].term == 1, (kind, src)
+            assert network[1].role == LEADER, (kind, src)
+            assert network[1].term == 1, (kind, src)
             assert network[1].unknown_peer == src
-    network[1].step(make_message(ACK, 2, 99), network.now_ms)
+
+    network[1].step(make_message(ACK, src=2, term=99), network.now_ms)
+
     assert network[1].term == 99, "a member's term counts"
 
 
@@ -370,14 +424,16 @@ def _request(src, incarnation, term):
 def test_two_incarnations_of_one_id_do_not_share_a_vote():
     """Node identity rule; logcabin #195, cockroach #29524."""
     network = Network()
+
     network.now_ms += LONG_MS
-    network[3].step(_request(1, 1, 1), network.now_ms)
+    network[3].step(_request(src=1, incarnation=1, term=1), network.now_ms)
     assert network[3].vote == identity(1, 1)
+
     network.members[3].save()
     network.answer(3)
     answers = drain(network[3], "dst", "dst_incarnation", "flags")
     for incarnation in (2, 1):
-        network[3].step(_request(1, incarnation, 1), network.now_ms)
+        network[3].step(_request(src=1, incarnation=incarnation, term=1), network.now_ms)
         network.answer(3)
     answers += drain(network[3], "dst", "dst_incarnation", "flags")
     assert answers == [(1, 1, GRANTED)] * 2
@@ -390,21 +446,25 @@ QUICK = Settings(promote_ms=500, replace_ms=2000, planned_voters=5)
 
 def test_core_changes_no_member_unasked():
     network = with_leader(2, QUICK)
-    network.join(1, 3)
+
+    network.join(leader=1, node_id=3)
     for _ in range(30):
         network.run(50)
+
     assert name(3) in network[1].configuration.learners
 
 
 def test_learner_is_promoted_to_make_the_voter_count_odd():
-    """From 2 to 3 voters, once the learner has been caught up for `promote_ms`."""
+    """Two voters become three, once the learner has been caught up for `promote_ms`."""
     network = with_leader(2, QUICK)
-    network.join(1, 3)
+    network.join(leader=1, node_id=3)
     caught_up_ms = network[1].followers[name(3)].caught_up_ms
+
     while network.now_ms < caught_up_ms + 450:
-        network.run_heartbeats(1, 1)
+        network.run_heartbeats(1, rounds=1)
         assert name(3) in network[1].configuration.learners
-    network.run_heartbeats(1, 3)
+    network.run_heartbeats(1, rounds=3)
+
     assert len(network[1].configuration.voters) == 3
     assert network[1].configuration.learners == ()
     assert network[3].configuration.members == network[1].configuration.members
@@ -413,47 +473,55 @@ def test_learner_is_promoted_to_make_the_voter_count_odd():
 def test_odd_voter_count_grows_only_when_two_learners_are_ready():
     """Four voters tolerate no more failures than three, so 3 -> 5 is done in two changes."""
     network = with_leader(3, QUICK)
-    network.join(1, 4)
-    network.run_heartbeats(1, 12)
+
+    network.join(leader=1, node_id=4)
+    network.run_heartbeats(1, rounds=12)
     assert len(network[1].configuration.voters) == 3
-    network.join(1, 5)
-    network.run_heartbeats(1, 12)
+
+    network.join(leader=1, node_id=5)
+    network.run_heartbeats(1, rounds=12)
     assert len(network[1].configuration.voters) == 5
-    kinds = [e for e in network.entries(1) if e[1] == CONFIGURATION]
-    assert [len(decode(e[2]).voters) for e in kinds] == [3, 3, 3, 4, 5], "one at a time"
-    network.join(1, 6)
-    network.join(1, 7)
-    network.run_heartbeats(1, 12)
+    assert [len(voters) for voters in voter_history(network)] == [3, 3, 3, 4, 5], "one at a time"
+
+    network.join(leader=1, node_id=6)
+    network.join(leader=1, node_id=7)
+    network.run_heartbeats(1, rounds=12)
     assert len(network[1].configuration.voters) == 5, "not more than planned"
 
 
 def test_a_learner_that_lags_is_not_promoted():
-    """Each commit would have to wait for it (thesis 4.2.1)."""
+    """Each commit would have to wait for the lagging node (thesis 4.2.1)."""
     network = with_leader(2, QUICK)
-    network.join(1, 3)
+    network.join(leader=1, node_id=3)
     lag = network[1].settings.window // 4 + 1
     follower = network[1].followers[name(3)]
+
     for _ in range(30):
-        ack = make_message(ACK, 3, 1, flags=SUCCESS, index=follower.match_index)
+        ack = make_message(ACK, src=3, term=1, flags=SUCCESS, index=follower.match_index)
+
         ack.dst_epoch = 1
         ack.acked_seq = network[1].append_seq
         while network[1].log.last_index - follower.match_index < lag:
             network[1].append_as_leader(NOOP, b"")
         network.cut = {(3, 1), (1, 3)}
         network[1].step(ack, network.now_ms)
+
         assert follower.caught_up_ms is None
-        network.run_heartbeats(1, 1)
+        network.run_heartbeats(1, rounds=1)
+
     assert name(3) in network[1].configuration.learners
 
 
 def test_no_majority_is_made_to_rely_on_a_node_that_receives_no_entries():
-    """It lacks only one, and acks each heartbeat."""
+    """Node 3 lacks only one entry, and acks each heartbeat."""
     network = with_leader(2, QUICK)
-    network.join(1, 3)
+
+    network.join(leader=1, node_id=3)
     network.drop = lambda dst, frame: dst == 3 and len(frame) > 100
     network.write(1, set_command(0, 100 * "x"))
-    network.run_heartbeats(1, 30)
+    network.run_heartbeats(1, rounds=30)
     assert name(3) in network[1].configuration.learners
+
     network.change_role(1, 3, VOTER)
     raises(ChangePending, change_role, network[1], 2, REMOVED)
 
@@ -465,56 +533,64 @@ def test_learner_counts_as_caught_up_only_while_reachable():
     off would be promoted on its first ack after that time.
     """
     network = with_leader(2, Settings(promote_ms=2000))
-    network.join(1, 3)
+
+    network.join(leader=1, node_id=3)
     network.isolate(3)
-    network.run_heartbeats(1, 60)
-    network.cut = set()
-    network.run_heartbeats(1, 16)  # enough for an ack, and for the leader's next look at it
-    assert name(3) in network[1].configuration.learners, "it was promoted immediately"
+    network.run_heartbeats(1, rounds=60)
+    network.heal()
+    # In this time the learner acks, and the leader considers its promotion again.
+    network.run_heartbeats(1, rounds=16)
+
+    assert name(3) in network[1].configuration.learners, "node 3 was promoted immediately"
 
 
 def test_long_silent_voter_is_replaced_by_a_standby_learner():
     """The silent voter is demoted first, and then the learner is promoted."""
     network = with_leader(3, QUICK)
+
     network.isolate(3)
-    network.run_heartbeats(1, 50)
-    assert roles(network, 1)[2] == (3, VOTER), "it stays a voter while there is no standby"
-    network.cut = set()
-    network.join(1, 4)
+    network.run_heartbeats(1, rounds=50)
+    assert roles(network, 1)[2] == (3, VOTER), "node 3 stays a voter while there is no standby"
+
+    network.heal()
+    network.join(leader=1, node_id=4)
     network.isolate(3)
-    network.run_heartbeats(1, 36)
+    network.run_heartbeats(1, rounds=36)
     assert roles(network, 1)[2] == (3, VOTER), "not before replace_ms"
-    network.run_heartbeats(1, 12)
+
+    network.run_heartbeats(1, rounds=12)
     assert network[1].configuration.voters == (name(1), name(2), name(4))
     assert network[1].configuration.learners == (name(3),)
-    steps = [decode(e[2]).voters for e in network.entries(1) if e[1] == CONFIGURATION]
-    assert (name(1), name(2)) in steps, "one at a time"
+    assert (name(1), name(2)) in voter_history(network), "one at a time"
 
 
 def rotate_leadership(network, ids, duration_ms, restart=False):
     """Rotate leadership among `ids` every 2 s, and return the last leader."""
     leader = [node_id for node_id in ids if network[node_id].role == LEADER][0]
     for _ in range(duration_ms // 2000):
-        network.run_heartbeats(leader, 39)
+        network.run_heartbeats(leader, rounds=39)
         previous = leader
         leader = ids[(ids.index(leader) + 1) % len(ids)]
         network[previous].transfer(leader)
-        network.run_heartbeats(previous, 1)
+        network.run_heartbeats(previous, rounds=1)
         assert network[leader].role == LEADER
         if restart:
             network.crash(previous)
     return leader
 
 
-SLOW = Settings(promote_ms=5000, replace_ms=10_000)  # both longer than any one leadership
+# Both timers are longer than a node leads in `rotate_leadership`.
+SLOW = Settings(promote_ms=5000, replace_ms=10_000)
 
 
 def test_a_dead_voter_is_replaced_although_leaders_keep_changing_and_restarting():
     network = with_leader(3, SLOW)
-    network.join(1, 4)
+
+    network.join(leader=1, node_id=4)
     network.isolate(3)
     leader = rotate_leadership(network, (1, 2), SLOW.replace_ms - 2000, restart=True)
     assert name(3) in network[leader].configuration.voters, "not before replace_ms"
+
     leader = rotate_leadership(network, (1, 2), 8000, restart=True)
     assert network[leader].configuration.voters == (name(1), name(2), name(4))
 
@@ -528,67 +604,77 @@ def nearly_replaced():
     network = with_leader(3, SLOW)
     network.isolate(3)
     network.run_heartbeats(1, SLOW.replace_ms // 50)
-    network.join(1, 4)
+    network.join(leader=1, node_id=4)
     network.isolate(3)
     network.run_heartbeats(1, (SLOW.promote_ms - 700) // 50)
     return network
 
 
 def test_a_voter_that_answers_the_new_leader_is_not_replaced():
-    """Its silence timer restarts, so a short silence after that ack is harmless."""
+    """The voter's ack restarts its silence timer, so a short silence afterwards is harmless."""
     network = nearly_replaced()
+
     network.cut = {(1, 3), (3, 1)}
     network[1].transfer(2)
-    network.run_heartbeats(1, 1)
-    network.run_heartbeats(2, 4)
+    network.run_heartbeats(1, rounds=1)
+    network.run_heartbeats(2, rounds=4)
     network.isolate(3)
-    network.run_heartbeats(2, 80)
+    network.run_heartbeats(2, rounds=80)
+
     assert name(3) in network[2].configuration.voters
 
 
 def test_a_new_leader_waits_for_answers_before_it_acts_on_inherited_timers():
     network = nearly_replaced()
+
     network[1].transfer(2)
-    network.run_heartbeats(1, 1)
+    network.run_heartbeats(1, rounds=1)
     assert not member_timers.is_silent_for(network[2], name(3), SLOW.replace_ms)
-    network.run_heartbeats(2, 8)
+
+    network.run_heartbeats(2, rounds=8)
     assert member_timers.is_silent_for(network[2], name(3), SLOW.replace_ms)
 
 
 def test_a_learner_that_has_not_answered_the_new_leader_is_not_promoted():
     network = with_leader(3, SLOW)
-    network.join(1, 4)
+
+    network.join(leader=1, node_id=4)
     network.run_heartbeats(1, 2 * SLOW.promote_ms // 50)
     network.isolate(4)
     network[1].transfer(2)
-    network.run_heartbeats(1, 1)
-    network.run_heartbeats(2, 1)
+    network.run_heartbeats(1, rounds=1)
+    network.run_heartbeats(2, rounds=1)
     # With an even number of voters, a ready learner would be promoted.
     network.change_role(2, 3, LEARNER)
-    network.run_heartbeats(2, 4)
+    network.run_heartbeats(2, rounds=4)
+
     assert name(4) in network[2].configuration.learners
 
 
 def test_timers_that_the_leader_no_longer_reports_are_not_inherited():
     network = with_leader(3, SLOW)
+
     network.isolate(3)
     network.run_heartbeats(1, 2 * SLOW.replace_ms // 50)
-    network.cut = set()
-    network.run_heartbeats(1, 4)
-    network[1].timer_report.data = b""  # as if its one empty report were lost
-    network.run_heartbeats(1, 400)
+    network.heal()
+    network.run_heartbeats(1, rounds=4)
+    # The leader reports only once that no timer runs. Pretend that this report was lost.
+    network[1].timer_report.data = b""
+    network.run_heartbeats(1, rounds=400)
     network.isolate(3)
     network[1].transfer(2)
-    network.run_heartbeats(1, 1)
-    network.run_heartbeats(2, 20)
+    network.run_heartbeats(1, rounds=1)
+    network.run_heartbeats(2, rounds=20)
+
     assert not member_timers.is_silent_for(network[2], name(3), SLOW.replace_ms)
 
 
 def test_more_voters_than_planned_return_to_an_odd_number_after_a_death():
     network = with_leader(7, QUICK)
-    network.join(1, 8)
+
+    network.join(leader=1, node_id=8)
     network.isolate(7)
-    network.run_heartbeats(1, 50)
-    assert network[1].configuration.voters == tuple(
-        [name(node_id) for node_id in (1, 2, 3, 4, 5, 6, 8)]
-    )
+    network.run_heartbeats(1, rounds=50)
+
+    expected = [name(node_id) for node_id in (1, 2, 3, 4, 5, 6, 8)]
+    assert network[1].configuration.voters == tuple(expected)

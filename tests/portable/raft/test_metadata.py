@@ -25,22 +25,27 @@ def commit_metadata(network, leader, numbers):
 def test_metadata_of_a_minority_leader_never_takes_effect():
     """The old leader appends the entry, but the next leader overwrites it."""
     network = with_leader()
+
     commit_metadata(network, 1, FIRST)
     assert metadata_of(network) == [FIRST] * 3
+
     network.isolate(1)
     commit_metadata(network, 1, SECOND)
     assert network[1].log.last_index > network[1].commit_index
     assert metadata_of(network) == [FIRST] * 3
+
     network.elect(2)
-    network.cut = set()
+    network.heal()
     network.run_heartbeats(2)
     assert metadata_of(network) == [FIRST] * 3
 
 
 def test_metadata_proposal_is_rejected_while_another_is_pending():
     network = with_leader()
+
     network[1].propose_metadata(FIRST)
     raises(Busy, network[1].propose_metadata, SECOND)
+
     network.flush(1)
     network.replicate(1)
     commit_metadata(network, 1, SECOND)
@@ -49,15 +54,18 @@ def test_metadata_proposal_is_rejected_while_another_is_pending():
 
 def test_lagging_node_does_not_treat_old_metadata_as_current():
     network = with_leader()
+
     commit_metadata(network, 1, FIRST)
     network.isolate(3)
     commit_metadata(network, 1, SECOND)
     network.crash(1)
     network.elect(2)
-    assert network[3].is_current(), "as far as it knows"
+    assert network[3].is_current(), "node 3 does not know of the new term yet"
+
     network[3].become_follower(network[2].term, 2)
     assert not network[3].is_current()
-    network.cut = set()
+
+    network.heal()
     network.run_heartbeats(2)
     assert metadata_of(network) == [SECOND] * 3
     assert network[3].is_current()
@@ -66,6 +74,7 @@ def test_lagging_node_does_not_treat_old_metadata_as_current():
 def test_restarted_node_does_not_treat_snapshot_metadata_as_current():
     """The log after the snapshot has newer metadata that is not yet known to be committed."""
     network = with_leader(settings=Settings(snapshot_entries=4, keep_entries=0))
+
     commit_metadata(network, 1, FIRST)
     while not network[3].snapshot.index:
         network.write(1, set_command(0, 1))
@@ -73,16 +82,19 @@ def test_restarted_node_does_not_treat_snapshot_metadata_as_current():
     network.crash(3)
     assert network[3].sessions.metadata == FIRST
     assert not network[3].is_current()
+
     network.run_heartbeats(1)
     assert metadata_of(network) == [SECOND] * 3
     assert network[3].is_current()
 
 
 def test_metadata_that_does_not_fit_into_a_frame_is_ignored():
-    """A node would crash whenever it names that app in a frame, also after a restart."""
+    """Otherwise a node would crash whenever it sends that number, even after a restart."""
     network = with_leader()
     too_large = (6, 0, 0, 0, 0, 0, COUNTER_LIMIT)
+
     commit_metadata(network, 1, FIRST)
     commit_metadata(network, 1, too_large)
+
     assert metadata_of(network) == [FIRST] * 3
     raises(ValueError, network[2].sessions.restore, Snapshot(0, 0, [metadata_entry(too_large)]), ())

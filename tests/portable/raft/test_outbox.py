@@ -14,10 +14,12 @@ def sent(box):
 
 def test_overflow_replaces_the_last_message_and_is_counted():
     box = Outbox()
+
     for dst in range(CAPACITY + 3):
         box.add(ACK, dst, 1)
     assert (box.waiting, box.dropped) == (CAPACITY, 3)
     assert sent(box) == list(range(CAPACITY - 1)) + [CAPACITY + 2]
+
     box.add(ACK, EVERYONE, 1)
     assert sent(box) == [EVERYONE]
     assert box.dropped == 3
@@ -30,11 +32,14 @@ def test_memory_error_replaces_the_last_message():
     def none_left():
         raise MemoryError()
 
-    outbox.Message, usual = none_left, outbox.Message
+    usual = outbox.Message
+
+    outbox.Message = none_left
     try:
         box.add(VOTE, 2, 1).flags = 1
         assert (sent(box), box.dropped) == ([2], 1)
-        box.add(VOTE, 3, 1)  # reuses the drained message
+        # The outbox reuses the drained message, and so needs no memory.
+        box.add(VOTE, 3, 1)
         assert sent(box) == [3]
     finally:
         outbox.Message = usual

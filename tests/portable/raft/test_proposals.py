@@ -17,11 +17,16 @@ from raftnow.raft.message import (
 from raftnow.raft.proposals import CAPACITY
 from raftnow.raft.sessions import SESSIONS_MAX, client_name, commands_entry, metadata_fence
 from raftnow.raft.settings import Settings
-from raftnow.raft.wire import COMMAND_MAX
+from raftnow.raft.wire import COMMAND_MAX, TYPE_AT
 from tests.portable.network import LONG_MS, Network, make_message, with_leader
 
 CLIENT_ID = 0xE1
 CLIENT = client_name(CLIENT_ID, 7, 1)
+
+
+def codes_of(answers):
+    """Return the result codes in a list that `propose` has returned."""
+    return [code for code, _, _, _ in answers]
 
 
 def propose(network, node_id, command, fence=b""):
@@ -39,8 +44,8 @@ def with_sessions(n=3, settings=None):
     network = with_leader(n, settings)
     for node_id in network.voters:
         answers = propose(network, node_id, add_command(4, 1))
-        network.run_heartbeats(1, 6)
-        assert [a[0] for a in answers] == [COMMITTED], (node_id, answers)
+        network.run_heartbeats(1, rounds=6)
+        assert codes_of(answers) == [COMMITTED], (node_id, answers)
     return network
 
 
@@ -53,8 +58,10 @@ def test_any_node_accepts_proposals():
     network = with_sessions()
     for node_id in (1, 3):
         answers = propose(network, node_id, set_command(2, 30 + node_id))
+
         network.settle()
         network.replicate(1)
+
         assert answers == [(COMMITTED,) + last_of(network, 1) + (0,)]
         assert network[3].state_machine.get(2) == 30 + node_id
 
@@ -64,11 +71,12 @@ def test_fence_affects_only_its_own_command():
     holds = metadata_fence(0, 0)
     fails = metadata_fence(0, 1)
     fences = b"", fails, fails, holds, b"", fails
+
     for node_id in (1, 3):
         answers = [propose(network, node_id, add_command(node_id, 1), fence) for fence in fences]
-        network.run_heartbeats(1, 20)
+        network.run_heartbeats(1, rounds=20)
         expected = [FENCED if fence == fails else COMMITTED for fence in fences]
-        assert [one[0][0] for one in answers] == expected
+        assert [codes_of(each) for each in answers] == [[code] for code in expected]
         assert network[2].state_machine.get(node_id) == 3
 
 
@@ -80,10 +88,12 @@ def test_fence_counts_towards_the_size_of_a_command():
 def test_the_first_command_of_a_node_opens_its_session():
     network = with_leader()
     answers = propose(network, 3, set_command(2, 34))
-    network.run_heartbeats(1, 6)
+
+    network.run_heartbeats(1, rounds=6)
     assert answers == [(COMMITTED, 3, 1, 0)]
-    kinds = [entry[1] for entry in network.entries(1)]
+    kinds = [kind for _, kind, _ in network.entries(1)]
     assert kinds[1:] == [OPEN_SESSION, SESSION_COMMAND]
+
     answers = propose(network, 3, set_command(2, 35))
     network.run_heartbeats(1)
     assert answers == [(COMMITTED, 4, 1, 0)]
@@ -92,12 +102,14 @@ def test_the_first_command_of_a_node_opens_its_session():
 def test_command_is_numbered_only_once_its_session_is_applied():
     """Until then, another leader may open another node's session at the same index."""
     network = with_leader()
+
     network.frames.clear()
     answers = propose(network, 1, set_command(2, 34))
-    network.tick(network[1].settings.heartbeat_ms, [1])
-    kinds = [entry[1] for entry in network.entries(1)]
+    network.tick(network[1].settings.heartbeat_ms, only=[1])
+    kinds = [kind for _, kind, _ in network.entries(1)]
     assert kinds[1:] == [OPEN_SESSION]
     assert network[1].commit_index == 1
+
     network.replicate(1)
     network.replicate(1)
     assert answers == [(COMMITTED, 3, 1, 0)]
@@ -108,40 +120,44 @@ def test_a_first_command_whose_leader_is_replaced_is_applied_once():
     """The new leader's log ends before the session's index, or opens another session there."""
     for is_busy in (False, True):
         network = with_leader()
+
         network.isolate(1)
         network[1].propose(set_command(1, 7))
         answers = propose(network, 1, add_command(0, 1))
         assert network[1].log.entry(3)[1] == OPEN_SESSION
+
         network.elect(2)
         if is_busy:
             propose(network, 2, add_command(0, 1))
             network.settle()
             network.replicate(2)
             assert network[2].sessions.ids() == [3]
-        network.cut = set()
-        network.run_heartbeats(2, 12)
-        assert [a[0] for a in answers] == [COMMITTED]
-        assert [network[node_id].state_machine.get(0) for node_id in network.voters] == [
-            1 + is_busy
-        ] * 3
+        network.heal()
+        network.run_heartbeats(2, rounds=12)
+        assert codes_of(answers) == [COMMITTED]
+        adds = 2 if is_busy else 1
+        assert [network[node_id].state_machine.get(0) for node_id in network.voters] == [adds] * 3
 
 
 def test_command_never_uses_the_session_of_another_node():
     """The proposer is re-elected before it notices that its opening entry was replaced."""
     network = with_leader(5)
+
     network.isolate(1)
     network[1].propose(set_command(1, 7))
     answers = propose(network, 1, add_command(0, 1))
     network.win_election(2)
     network.isolate(1, 2)
     assert network[2].propose(client_name(2, 1, 1), OPEN_SESSION) == 3
+
     network.run_heartbeats(2)
     assert network[1].log.entry(3) == network[2].log.entry(3)
     assert network[1].applied_index == 1
+
     network.isolate(2)
     network.elect(1)
-    network.run_heartbeats(1, 6)
-    assert [a[0] for a in answers] == [COMMITTED]
+    network.run_heartbeats(1, rounds=6)
+    assert codes_of(answers) == [COMMITTED]
     assert network[3].state_machine.get(0) == 1
 
 
@@ -149,21 +165,22 @@ def test_proposal_without_a_leader_is_rejected():
     network = Network()
     answers = propose(network, 2, set_command(0, 1))
     assert answers == []
+
     network[2].election_at_ms = 1 << 29
-    network.tick(network[2].settings.proposal_ms, [2])
+    network.tick(network[2].settings.proposal_ms, only=[2])
     assert answers == [(NO_LEADER, 0, 0, 0)]
     assert network[2].log.last_index == 0
 
 
 def test_command_is_forwarded_again_only_while_it_is_not_in_the_log():
-    """Under load, such copies took a fifth of the leader's time."""
+    """Regression: under load, needless repeats took a fifth of the leader's time."""
     network = with_sessions(5)
 
     def count_forwards():
         count = 0
         for _ in range(10):
-            network.tick(10, [2])
-            count += len([frame for _, _, frame in network.take() if frame[1] == FORWARD])
+            network.tick(10, only=[2])
+            count += len([frame for _, _, frame in network.take() if frame[TYPE_AT] == FORWARD])
         return count
 
     network.cut = {(1, 3), (1, 4), (1, 5)}
@@ -171,7 +188,8 @@ def test_command_is_forwarded_again_only_while_it_is_not_in_the_log():
     network.replicate(1)
     assert network[2].log.last_index > network[2].commit_index
     assert count_forwards() == 0
-    network.cut = set()
+
+    network.heal()
     network.run_heartbeats(1)
     propose(network, 2, add_command(0, 1))
     network.frames.clear()
@@ -180,13 +198,15 @@ def test_command_is_forwarded_again_only_while_it_is_not_in_the_log():
 
 def test_command_is_forwarded_again_past_a_truncated_entry_of_a_faulty_leader():
     network = with_sessions(5)
+
     network.cut = {(1, 3), (1, 4), (1, 5)}
     network[1].propose(b"short", SESSION_COMMAND)
     network.replicate(1)
     propose(network, 2, add_command(0, 1))
     network.frames.clear()
-    network.tick(100, [2])
-    assert [frame[1] for _, dst, frame in network.frames if dst == 1] == [FORWARD]
+    network.tick(100, only=[2])
+
+    assert [frame[TYPE_AT] for _, dst, frame in network.frames if dst == 1] == [FORWARD]
 
 
 def test_proposal_is_retried_across_leaders_and_applied_once():
@@ -197,15 +217,18 @@ def test_proposal_is_retried_across_leaders_and_applied_once():
     """
     network = with_sessions()
     answers = propose(network, 2, add_command(0, 1))
-    network.deliver(1, network.frames.pop(0)[2])
-    network.tick(0, [1])
-    network.deliver_all([f for f in network.take() if f[1] == 3])  # the ack of node 3 is lost
+
+    network.deliver(1, network.frames.pop(0).frame)
+    network.tick(0, only=[1])
+    # Only node 3 receives the entry, and its ack is lost.
+    network.deliver_all(network.take_for(3))
     network.frames.clear()
     network.isolate(1)
     network.elect(3)
     network.run_heartbeats(3)
-    assert [a[0] for a in answers] == [COMMITTED]
-    added = [e for e in network.entries(3) if e[2].endswith(add_command(0, 1))]
+    assert codes_of(answers) == [COMMITTED]
+
+    added = [data for _, _, data in network.entries(3) if data.endswith(add_command(0, 1))]
     assert len(added) == 1
     assert network[2].state_machine.get(0) == network[3].state_machine.get(0) == 1
 
@@ -213,17 +236,19 @@ def test_proposal_is_retried_across_leaders_and_applied_once():
 def test_output_is_delivered_by_a_snapshot_in_which_the_key_has_moved_on():
     network = with_sessions(3, Settings(snapshot_entries=8, keep_entries=0))
     answers = propose(network, 3, add_command("ticket", -7))
-    network.deliver(1, network.frames.pop(0)[2])
+
+    network.deliver(1, network.frames.pop(0).frame)
     network.frames.clear()
     network.isolate(3)
     for _ in range(40):
         network.write(1, add_command("ticket", 1))
     assert answers == []
     assert network[1].log.base_index > network[3].log.last_index
-    network.cut = set()
-    network.run_heartbeats(1, 30)
+
+    network.heal()
+    network.run_heartbeats(1, rounds=30)
     assert network[3].snapshot.index > 20
-    assert [(a[0], a[3]) for a in answers] == [(COMMITTED, -7)]
+    assert [(code, output) for code, _, _, output in answers] == [(COMMITTED, -7)]
     assert network[3].state_machine.get("ticket") == 40 - 7
 
 
@@ -233,18 +258,22 @@ def test_cancelled_command_that_was_not_sent_is_never_applied():
     proposals = network.members[2].proposals
     pending = proposals.propose(set_command("cancelled", 1), lambda code, *_: answers.append(code))
     kept = propose(network, 2, set_command("kept", 1))
+
     pending.cancel()
     network.elect(1)
-    network.run_heartbeats(1, 8)
-    assert kept[0][0] == COMMITTED
+    network.run_heartbeats(1, rounds=8)
+
+    assert codes_of(kept) == [COMMITTED]
     assert answers == [NO_LEADER]
     assert network[1].state_machine.get("cancelled") is None
 
 
 def test_too_many_at_once_is_busy():
     network = with_sessions()
+
     network.cut = {(2, 1)}
     answers = [propose(network, 2, set_command(0, i)) for i in range(CAPACITY + 1)]
+
     assert answers[-1] == [(BUSY, 0, 0, 0)]
     assert answers[0] == []
 
@@ -270,7 +299,7 @@ def opened(network, node_id=1):
     """Open a client session through `node_id`, and return its id."""
     proposals = network.members[node_id].proposals
     proposals.on_forward(forward(1, CLIENT, OPEN_SESSION))
-    network.run_heartbeats(1, 6)
+    network.run_heartbeats(1, rounds=6)
     proposals.on_forward(forward(1, CLIENT, OPEN_SESSION))
     request, code, index = results(network, node_id)[-1]
     assert (request, code) == (1, COMMITTED)
@@ -284,11 +313,14 @@ def test_client_gets_accepted_then_committed_and_retries_change_nothing():
     proposals = network.members[1].proposals
     last = network[1].log.last_index
     command = commands_entry(session, 1, 0, add_command(0, 1))
+
     proposals.on_forward(forward(77, command))
     proposals.on_forward(forward(77, command))
     assert results(network, 1) == [(77, ACCEPTED, last + 1)] * 2
+
     network.replicate(1)
     assert network[1].commit_index == last + 1
+
     proposals.on_forward(forward(77, command))
     assert results(network, 1) == [(77, COMMITTED, last + 1)] * 2
     assert network[1].log.last_index == last + 1
@@ -297,12 +329,14 @@ def test_client_gets_accepted_then_committed_and_retries_change_nothing():
 def test_client_gets_the_same_output_from_any_node_however_late_it_retries():
     network = with_sessions()
     command = commands_entry(opened(network), 1, 0, add_command("ticket", 5))
+
     network.members[1].proposals.on_forward(forward(77, command))
     network.replicate(1)
     network.write(1, add_command("ticket", 1))
     for node_id in (1, 2):
         network.members[node_id].proposals.on_forward(forward(77, command))
         network.flush(node_id)
+
     assert network.sent_outputs[-3:] == [b"\x05\0\0\0"] * 3
 
 
@@ -311,12 +345,15 @@ def test_command_of_an_evicted_session_is_rejected_and_never_applied():
     session = opened(network)
     close(network, session)
     last = network[1].log.last_index
+
     for node_id in (1, 2):
         network.members[node_id].proposals.on_forward(
             forward(77, commands_entry(session, 1, 0, add_command(0, 1)))
         )
         assert results(network, node_id)[-1][:2] == (77, NO_SESSION)
+
     network.run_heartbeats(1)
+
     assert network[1].log.last_index == last
     assert network[1].state_machine.get(0) is None
 
@@ -324,9 +361,11 @@ def test_command_of_an_evicted_session_is_rejected_and_never_applied():
 def test_two_copies_in_the_log_are_applied_once():
     network = with_sessions()
     session = opened(network)
+
     for _ in range(2):
         network[1].propose(commands_entry(session, 1, 0, add_command(0, 1)), SESSION_COMMAND)
     network.run_heartbeats(1)
+
     assert network[1].state_machine.get(0) == network[2].state_machine.get(0) == 1
 
 
@@ -337,31 +376,35 @@ def test_commands_are_batched_while_a_forward_is_in_flight():
     network = with_sessions()
     first = propose(network, 2, set_command(0, 1))
     held = network.take()
-    assert [frame[1] for _, _, frame in held].count(FORWARD) == 1
+    assert [frame[TYPE_AT] for _, _, frame in held].count(FORWARD) == 1
+
     others = [propose(network, 2, set_command(1, value)) for value in range(5)]
-    assert network.frames == [], "the first one may arrive still"
+    assert network.frames == [], "the first Forward may still arrive"
+
     network.frames[:] = held
-    network.run_heartbeats(1, 6)
-    assert [a[0][0] for a in [first] + others] == [COMMITTED] * 6
+    network.run_heartbeats(1, rounds=6)
+    assert [codes_of(each) for each in [first] + others] == [[COMMITTED]] * 6
     assert (network[1].state_machine.get(0), network[1].state_machine.get(1)) == (1, 4)
 
 
 def test_batched_commands_get_individual_results():
     """A failing command does not affect the others, and duplicates of the entry are harmless."""
     network = with_sessions()
+
     propose(network, 2, set_command(0, 1))
-    network.frames[:] = []
+    network.frames.clear()
     answers = [
         propose(network, 2, command) for command in (set_command(1, 1), add_command(0, 0x7FFFFFFF))
     ]
     network.now_ms += LONG_MS // 5
     network.flush(2)
-    network.tick(0, [2])
-    copies = [frame for frame in network.frames if frame[2][1] == FORWARD]
+    network.tick(0, only=[2])
+    copies = network.in_flight(FORWARD)
     assert len(copies) == 1
+
     network.frames += copies
-    network.run_heartbeats(1, 8)
-    assert [a[0][0] for a in answers] == [COMMITTED, OVERFLOW]
+    network.run_heartbeats(1, rounds=8)
+    assert [codes_of(each) for each in answers] == [[COMMITTED], [OVERFLOW]]
     assert network[1].state_machine.get(0) == network[1].state_machine.get(1) == 1
 
 
@@ -373,6 +416,7 @@ def test_new_commands_are_applied_from_a_batch_that_repeats_old_ones():
     sequence = own._sequence + 1
     several = [add_command(0, 1), add_command(1, 1), add_command(1, 1)]
     ends = []
+
     for count in (1, 3, 3):
         asked = forward(
             0, commands_entry(session, sequence, 0, *several[:count]), src=2, incarnation=1
@@ -381,9 +425,11 @@ def test_new_commands_are_applied_from_a_batch_that_repeats_old_ones():
         network.members[1].proposals.on_forward(asked)
         network.run_heartbeats(1)
         ends.append(network[1].log.last_index)
+
     for node_id in (1, 2):
         assert [network[node_id].state_machine.get(key) for key in (0, 1)] == [1, 2]
-    assert ends[0] < ends[1] == ends[2], "a fully applied batch is not appended again"
+    assert ends[0] < ends[1], "a fully applied batch is not appended again"
+    assert ends[1] == ends[2], "a fully applied batch is not appended again"
 
 
 # Session eviction.
@@ -394,7 +440,7 @@ def close(network, session):
     for number in range(SESSIONS_MAX):
         network[1].propose(client_name(0xE9, number, 1), OPEN_SESSION)
         network[1].heartbeat_at_ms = network.now_ms
-        network.run(0, [1])
+        network.run(0, only=[1])
     network.replicate(1)
     assert session not in network[1].sessions.ids()
 
@@ -403,6 +449,7 @@ def test_own_command_is_not_applied_twice_after_session_eviction():
     """The node must not treat NO_SESSION as "never applied" and retry in a new session."""
     network = with_leader(3, Settings(snapshot_entries=8, keep_entries=0))
     answers = propose(network, 2, add_command(0, 1))
+    # Run until node 2 has a session, and has just forwarded its command.
     for _ in range(40):
         if network.members[2].proposals._sequence:
             break
@@ -411,37 +458,46 @@ def test_own_command_is_not_applied_twice_after_session_eviction():
         network.flush(1)
         while network.frames and not network.members[2].proposals._sequence:
             network.deliver_next()
-    network.deliver(1, [f for f in network.frames if f[2][1] == FORWARD][-1][2])
-    network.frames[:] = []
+
+    network.deliver(1, network.in_flight(FORWARD)[-1].frame)
+    network.frames.clear()
     network.isolate(2)
     session = network.members[2].proposals._session
+
     network.replicate(1)
     assert network[1].state_machine.get(0) == 1
     assert answers == []
+
     close(network, session)
     for value in range(10):
         network.write(1, set_command(1, value))
-    assert network[1].log.base_index > network[1].sessions.ids()[-1], "a snapshot without it"
-    network.cut = set()
-    network.drop = lambda dst, frame: frame[1] == FORWARD
-    network.run_heartbeats(1, 30, 20)
+    # Node 2 will catch up by a snapshot that lacks its session.
+    assert network[1].log.base_index > network[1].sessions.ids()[-1]
+
+    network.heal()
+    network.drop = lambda dst, frame: frame[TYPE_AT] == FORWARD
+    network.run_heartbeats(1, rounds=30, ms=20)
     assert network[2].applied_index == network[1].applied_index
+
     network.drop = None
-    network.run_heartbeats(1, 20)
+    network.run_heartbeats(1, rounds=20)
     assert network[1].state_machine.get(0) == 1, "applied twice, answered %s" % answers
 
 
 def test_own_command_is_sent_again_if_its_idle_session_was_evicted_before_it_arrived():
     network = with_sessions()
     first = propose(network, 2, add_command(0, 1))
-    network.run_heartbeats(1, 5)
+
+    network.run_heartbeats(1, rounds=5)
     for number in range(SESSIONS_MAX - 1):
         network[1].propose(client_name(0xE9, number, 1), OPEN_SESSION)
-    network.run_heartbeats(1, 5)
+    network.run_heartbeats(1, rounds=5)
     network[1].propose(client_name(0xE9, SESSIONS_MAX, 1), OPEN_SESSION)
     second = propose(network, 2, add_command(0, 1))
-    network.run_heartbeats(1, 10)
-    assert first[0][0] == second[0][0] == COMMITTED
+    network.run_heartbeats(1, rounds=10)
+
+    assert codes_of(first) == [COMMITTED]
+    assert codes_of(second) == [COMMITTED]
     assert network[1].state_machine.get(0) == 2
 
 
@@ -458,7 +514,9 @@ def test_forward_too_large_for_an_append_entries_is_rejected():
     before = network[1].log.last_index
     network.members[1].proposals.on_forward(forward(77, bytes(210), OPEN_SESSION))
     long = commands_entry(session, 1, 0, bytes(COMMAND_MAX + 1))
+
     network.members[1].proposals.on_forward(forward(78, long))
+
     assert network[1].log.last_index == before
     assert results(network, 1) == []
     assert propose(network, 1, bytes(COMMAND_MAX + 1)) == [(BAD_COMMAND, 0, 0, 0)]
@@ -470,8 +528,10 @@ def test_unanswered_forwards_back_off_exponentially():
     network.cut = {(1, 2)}
     propose(network, 2, add_command(0, 1))
     sent = []
+
     for passed in range(0, 2000, 50):
         network.flush(2)
-        sent += [passed for f in network.take() if f[2][1] == FORWARD]
+        sent += [passed for _, _, frame in network.take() if frame[TYPE_AT] == FORWARD]
         network.wait(50)
+
     assert sent == [0, 50] + list(range(150, 2000, 200))

@@ -30,10 +30,12 @@ def test_guarantees_hold_under_random_faults():
 
 def test_sole_voter_keeps_its_state_in_the_records_since_its_last_snapshot():
     cluster = Cluster(ids=[7], voters=[7])
+
     for number in range(100):
         cluster.nodes[7].propose(b"%d" % number)
         cluster.run(20)
     assert cluster.records[7][0].snapshot is not None
+
     cluster.start(7)
     cluster.run(500)
     assert cluster.histories[7].commands == [b"%d" % number for number in range(100)]
@@ -54,6 +56,7 @@ def test_restart_keeps_term_and_vote():
 
 def test_restarted_node_has_its_state_without_a_majority():
     cluster = Cluster()
+
     cluster.write(cluster.nodes[1], b"command")
     cluster.run(200)
 
@@ -72,6 +75,7 @@ def test_node_without_its_records_is_not_given_the_results_of_its_earlier_comman
     cluster.run(1000)
 
     results = []
+
     cluster.nodes[node_id].propose(b"today", lambda *result: results.append(result))
     cluster.run(100)
     cluster.write(cluster.leader(), b"later")
@@ -83,6 +87,7 @@ def test_node_without_its_records_is_not_given_the_results_of_its_earlier_comman
 
 def test_records_of_another_node_are_rejected():
     cluster = Cluster()
+
     cluster.run(500)
     cluster.records[2] = cluster.records[1]
 
@@ -97,8 +102,9 @@ def test_exported_classes_are_those_that_a_node_returns():
 
 
 def test_roles_and_results_print_as_their_names_and_all_differ():
-    constants = [FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER, VOTER, LEARNER, REMOVED]
-    constants += [COMMITTED, INDETERMINATE, NO_LEADER, BUSY]
+    roles = [FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER, VOTER, LEARNER, REMOVED]
+    results = [COMMITTED, INDETERMINATE, NO_LEADER, BUSY]
+    constants = roles + results
 
     assert len(set(constants)) == len(constants)
     for constant in constants:
@@ -110,6 +116,7 @@ def test_follower_catches_up_with_a_long_log_under_load():
     cluster = Cluster(settings=Settings(snapshot_entries=10_000, log_bytes=1 << 22))
     cluster.run(500)
     node_id = cluster.follower_id()
+
     del cluster.nodes[node_id]
 
     for number in range(100):
@@ -123,6 +130,7 @@ def test_follower_catches_up_with_a_long_log_under_load():
 
 def test_promotion_is_pending_until_the_new_node_has_answered():
     cluster = Cluster()
+
     cluster.run(500)
     cluster.leader().change_member(4, LEARNER)
     cluster.run(500)
@@ -134,6 +142,7 @@ def test_removed_node_can_neither_write_nor_return():
     cluster = Cluster(settings=Settings(proposal_ms=500))
     cluster.run(500)
     node_id = cluster.follower_id()
+
     cluster.write(cluster.nodes[node_id], b"before")
     cluster.leader().change_member(node_id, REMOVED)
     cluster.run(100)
@@ -146,10 +155,12 @@ def test_removed_node_can_neither_write_nor_return():
 def test_callback_that_raises_loses_no_other_callback():
     cluster = Cluster()
     results = []
+
     cluster.nodes[1].propose(b"first", lambda *_: 1 // 0)
     cluster.nodes[1].propose(b"second", lambda result, _: results.append(result))
 
     raises(ZeroDivisionError, cluster.run, 1000)
+
     cluster.run(5)
 
     assert results == [COMMITTED]
@@ -157,6 +168,7 @@ def test_callback_that_raises_loses_no_other_callback():
 
 def test_error_in_restore_is_raised_and_stops_the_node():
     cluster = Cluster(settings=Settings(snapshot_entries=4, keep_entries=0))
+
     del cluster.nodes[3]
     for _ in range(30):
         cluster.write(cluster.nodes[1], b"command")
@@ -195,23 +207,28 @@ def test_frame_with_any_damaged_byte_is_dropped():
     cluster.leader().tick(cluster.now_ms + 100)
     frame = cluster.leader().advance()[0]
     node = RawNode(4, cluster.voters, History())
+
     for at in range(len(frame)):
         node.step(frame[:at] + bytes([frame[at] ^ 1]) + frame[at + 1 :], 0)
         node.step(frame[:at], 0)
     assert node.status().term == 0
+
     node.step(frame, 0)
     assert node.status().term == 1
 
 
 def test_new_node_joins_as_a_learner_and_can_then_vote_and_lead():
     cluster = Cluster(ids=(1, 2, 3, 4))
+
     cluster.run(500)
     raises(NotLeader, cluster.nodes[4].change_member, 4, LEARNER)
     raises(ValueError, cluster.leader().change_member, 4, VOTER)
     raises(ValueError, cluster.leader().change_member, 4, "voter")
     raises(ValueError, cluster.leader().change_member, cluster.follower_id(), FOLLOWER)
+
     cluster.leader().change_member(4, LEARNER)
     raises(ChangePending, cluster.leader().change_member, 4, VOTER)
+
     cluster.run(500)
     cluster.leader().change_member(4, VOTER)
     cluster.run(500)
@@ -223,11 +240,13 @@ def test_new_node_joins_as_a_learner_and_can_then_vote_and_lead():
 
 def test_id_beyond_the_capacity_of_a_configuration_is_rejected():
     cluster = Cluster(ids=[1], voters=[1])
+
     cluster.run(500)
     for node_id in range(2, 23):
         for role in (LEARNER, REMOVED):
             cluster.leader().change_member(node_id, role)
             cluster.run(10)
+
     raises(ValueError, cluster.leader().change_member, 23, LEARNER)
 
 
@@ -238,15 +257,19 @@ def test_callbacks_run_only_in_advance_and_may_make_the_next_request():
 
     def done(code, output=0):
         codes.append(code)
-        if len(codes) < 6:
-            node.read(done) if len(codes) % 3 else node.propose(b"next", done)
+        if len(codes) == 3:
+            node.propose(b"next", done)
+        elif len(codes) < 6:
+            node.read(done)
 
     node.propose(b"first", done)
     cluster.run(1000)
     assert codes == [COMMITTED] * 6
+
     for _ in range(33):
         node.propose(b"many", done)
     assert codes[6:] == []
+
     cluster.run(1000)
     assert codes[6:] == [BUSY] + [COMMITTED] * 32
 
@@ -261,9 +284,11 @@ def test_calls_in_the_wrong_order_raise():
     raises(RuntimeError, node.read, print)
     raises(RuntimeError, node.change_member, 2, LEARNER)
     raises(RuntimeError, node.transfer, 2)
+
     node.advance()
     node.tick(0)
-    node.tick(1000)  # it votes for itself
+    # The node now votes for itself, and that vote must be stored before `advance`.
+    node.tick(1000)
     raises(RuntimeError, node.advance)
 
 
@@ -277,6 +302,7 @@ def test_invalid_arguments_raise():
     raises(ValueError, node.propose, bytes(COMMAND_MAX + 1))
     raises(TypeError, node.propose, "text")
     raises(TypeError, node.tick, 0.5)
+
     node.tick(10)
     raises(ValueError, node.tick, 9)
 
@@ -293,6 +319,8 @@ def test_demoted_node_stays_a_learner():
     cluster = Cluster(settings=Settings(promote_ms=100))
     cluster.run(1000)
     node_id = cluster.follower_id()
+
     cluster.leader().change_member(node_id, LEARNER)
     cluster.run(2000)
+
     assert node_id in cluster.leader().status().learners

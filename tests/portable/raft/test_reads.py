@@ -19,6 +19,7 @@ from raftnow.raft.message import (
     SESSION_COMMAND,
 )
 from raftnow.raft.reads import CAPACITY, RESEND_MS, ReadQueue
+from raftnow.raft.wire import TYPE_AT
 from tests.portable.network import LONG_MS, make_message, with_leader, written
 
 
@@ -26,8 +27,10 @@ def test_leader_read_completes_after_a_majority_acks():
     network = written()
     answers = network.start_read(1)
     assert answers == []
-    network.tick(network[1].settings.slot_ms, [1])
+
+    network.tick(network[1].settings.slot_ms, only=[1])
     assert answers == []
+
     network.settle()
     assert answers == [(COMMITTED, 5)]
 
@@ -36,50 +39,58 @@ def test_concurrent_reads_share_a_heartbeat():
     """Found by the fuzzer, seed 99: each replayed Read cost the leader a heartbeat."""
     network = written()
     slot_ms = network[1].settings.slot_ms
-    network.tick(slot_ms, [1])
+    network.tick(slot_ms, only=[1])
     sent = network[1].append_seq
     answers = []
+
     for _ in range(6):
         network.members[1].reads.begin(answers.append)
-        network.tick(0, [1])
-    network.tick(slot_ms, [1])
+        network.tick(0, only=[1])
+    network.tick(slot_ms, only=[1])
     assert network[1].append_seq == sent + 2
+
     network.settle()
     assert answers == [COMMITTED] * 6
 
 
 def test_throttled_leader_read_waits_for_the_next_heartbeat():
     network = written()
-    network.run(network[1].settings.heartbeat_ms, [1])
+    network.run(network[1].settings.heartbeat_ms, only=[1])
     network[1].throttle(network.now_ms + 1000)
     answers = network.start_read(1)
     sent = network[1].append_seq
-    network.tick(network[1].settings.heartbeat_ms - 1, [1])
+
+    network.tick(network[1].settings.heartbeat_ms - 1, only=[1])
     assert network[1].append_seq == sent
     assert answers == []
-    network.run(1, [1])
+
+    network.run(1, only=[1])
     assert answers == [(COMMITTED, 5)]
 
 
 def test_throttled_follower_delays_its_read_request():
     network = written()
+
     network[3].throttle(network.now_ms + 20)
     answers = network.start_read(3)
-    network.tick(19, [3])
+    network.tick(19, only=[3])
     assert network.frames == []
     assert answers == []
-    network.run(1, [3])
-    network.run(network[1].settings.heartbeat_ms, [1])
+
+    network.run(1, only=[3])
+    network.run(network[1].settings.heartbeat_ms, only=[1])
     assert answers == [(COMMITTED, 5)]
 
 
 def test_read_does_not_hide_that_a_heartbeat_is_overdue():
-    """A driver stops reading frames then, or a flood of reads would cause an election."""
+    """A driver stops reading frames for an overdue heartbeat, so that reads cause no election."""
     network = with_leader()
     leader = network[1]
     due_ms = leader.heartbeat_at_ms
+
     leader.set_time(due_ms + 30)
     ReadQueue(leader).begin(lambda code: None)
+
     assert leader.heartbeat_at_ms == due_ms
 
 
@@ -87,31 +98,36 @@ def test_overdue_reads_share_one_retry_rate():
     """At the lowest data rate, retries used to congest the channel and crowd out the answers."""
     network = written()
     received = []
+
     network.members[1].reads.on_read = received.append
     for _ in range(CAPACITY):
         network.start_read(3)
     for _ in range(0, 1000, 10):
         network.run(10)
+
     assert len(received) == 1 + 1000 // RESEND_MS
 
 
 def test_read_does_not_share_a_request_that_was_sent_before_it_began():
     network = written()
     first = network.start_read(3)
-    while not network.frames or network.frames[0][2][1] != READ_INDEX:
+
+    while not network.frames or network.frames[0].frame[TYPE_AT] != READ_INDEX:
         if network.frames:
             network.deliver_next()
         else:
-            network.tick(network[1].settings.slot_ms, [1])
+            network.tick(network[1].settings.slot_ms, only=[1])
+
     _, _, response = network.frames.pop(0)
     network.isolate(3)
     network.write(1, set_command(0, 6))
     later = [network.start_read(3) for _ in range(3)]
-    network.cut = set()
+    network.heal()
     network.deliver(3, response)
     assert first == [(COMMITTED, 5)]
     assert later == [[]] * 3
-    assert [frame[1] for _, _, frame in network.frames] == [READ]
+    assert [frame[TYPE_AT] for _, _, frame in network.frames] == [READ]
+
     network.run_heartbeats(1)
     assert later == [[(COMMITTED, 6)]] * 3
 
@@ -120,13 +136,16 @@ def test_renewal_needs_neither_a_place_nor_airtime():
     network = written()
     network.run_heartbeats(1)
     answers = []
+
     for node_id in (1, 3):
         network[node_id].throttle(network.now_ms + 1000)
         for _ in range(CAPACITY):
             network.start_read(node_id)
         network.members[node_id].reads.begin(answers.append, RENEWAL)
         network.flush(node_id)
+
     network.settle()
+
     assert answers == [COMMITTED] * 2
 
 
@@ -136,44 +155,53 @@ def test_renewal_waits_for_an_expiry_but_not_for_the_writes_of_clients():
         network.isolate(3)
         network[1].propose(b"an entry that node 3 lacks", kind)
         network.replicate(1)
-        network.cut = set()
+        network.heal()
         answers = []
+
         network.members[3].reads.begin(answers.append, RENEWAL)
         network.flush(3)
         network.settle()
+
         assert answers == expected
 
 
 def test_repeated_request_does_not_hold_up_the_next_one():
     network = written()
-    network.wait(LONG_MS)  # the leader lease has expired
+    # The leader lease has expired.
+    network.wait(LONG_MS)
     for request in (7, 7, 8):
-        network.members[1].reads.on_read(make_message(RENEW, 3, 1, dst=1, request=request))
+        network.members[1].reads.on_read(make_message(RENEW, src=3, term=1, dst=1, request=request))
     answered = []
     answer = network.members[3].reads
     answer.on_read_index = lambda message: answered.append(message.request)
-    network.run_heartbeats(1, 1)
+
+    network.run_heartbeats(1, rounds=1)
+
     assert answered == [8]
 
 
 def test_lease_read_is_repeated_sooner_than_a_linearizable_one():
-    """Locks are renewed with it. At 20 % loss, ten tries in a row failed about once an hour."""
+    """Lease reads renew locks. At 20 % loss, ten tries in a row failed about once an hour."""
     counts = []
+
     for level in (LINEARIZABLE, LEASE):
         network = with_leader()
         network.members[2].reads.begin(lambda code: None, level)
         for _ in range(14):
-            network.tick(10, [2])
-        counts.append(sum([dst == 1 and frame[1] == READ for _, dst, frame in network.frames]))
+            network.tick(10, only=[2])
+        counts.append([dst for _, dst, _ in network.in_flight(READ)].count(1))
+
     assert counts == [2, 3]
 
 
 def test_single_voter_reads_without_sending():
     network = with_leader(1)
+
     network.write(1, set_command(0, 5))
     said = network.members[1].codec.seq
     assert network.start_read(1) == [(COMMITTED, 5)]
-    network.tick(0, [1])
+
+    network.tick(0, only=[1])
     assert network.members[1].codec.seq == said
 
 
@@ -185,9 +213,11 @@ def test_read_waits_for_entries_that_a_single_voter_committed_but_has_not_sent()
     member.raft.propose(set_command(0, 6))
     member.save()
     answers = []
+
     member.reads.begin(lambda code: answers.append((code, network[1].state_machine.get(0))))
     assert network[1].commit_index > network[1].applied_index
     assert answers == []
+
     network.flush(1)
     network.settle()
     assert answers == [(COMMITTED, 6)]
@@ -196,14 +226,18 @@ def test_read_waits_for_entries_that_a_single_voter_committed_but_has_not_sent()
 def test_stale_acks_do_not_confirm_a_read():
     """etcd #20418: acks of heartbeats sent before the read came in, duplicated and delayed."""
     network = written()
-    network.tick(50, [1])
+
+    network.tick(50, only=[1])
     network.deliver_round()
-    old = [f for f in network.take() if f[1] == 1 and f[2][1] == ACK]
+    old = [delivery for delivery in network.take_for(1) if delivery.frame[TYPE_AT] == ACK]
     assert len(old) == 2
+
     answers = network.start_read(1)
     network.deliver_all(old + old)
     assert answers == []
-    network.tick(50, [1])  # this heartbeat is never delivered
+
+    # This heartbeat is never delivered.
+    network.tick(50, only=[1])
     network.deliver_all(old)
     assert answers == []
 
@@ -215,19 +249,22 @@ def test_read_waits_for_the_sent_index_not_the_commit_index():
     which lack it, confirm the leadership.
     """
     network = with_leader(5)
+
     network.write(1, set_command(0, 5))
     network.cut = {(1, 2), (1, 3), (4, 1), (5, 1)}
     network[1].propose(set_command(0, 7))
-    network.run(0, [1])
+    network.run(0, only=[1])
     assert network[1].commit_index == 2
     assert network[4].log.last_index == 3
+
     network.cut = {(1, 4), (1, 5), (4, 1), (5, 1)}
     answers = network.start_read(1)
-    network.tick(50, [1])
+    network.tick(50, only=[1])
     network.deliver_round()
     network.deliver_round()
     assert network[1].commit_index == 2
     assert answers == []
+
     network.settle()
     network.replicate(1)
     assert answers == [(COMMITTED, 7)]
@@ -239,10 +276,12 @@ def test_read_does_not_wait_for_an_overwritten_index_of_an_older_term():
     answers = network.start_read(3)
     network.frames.clear()
     index = network[1].log.last_index + 9
-    message = make_message(READ_INDEX, 1, 1, dst_epoch=1, dst=3, request=1, index=index)
+    message = make_message(READ_INDEX, src=1, term=1, dst_epoch=1, dst=3, request=1, index=index)
+
     network.members[3].reads.on_read_index(message)
     network.isolate(1)
     assert answers == []
+
     network.elect(2)
     network.run_heartbeats(2)
     assert answers == [(COMMITTED, 5)]
@@ -253,15 +292,14 @@ def test_learners_count_neither_for_reads_nor_for_check_quorum():
     """Thesis 4.2.1, 6.2 and 6.4: no number of learners can prevent another election."""
     network = written()
     for node_id in (4, 5):
-        network.join(1, node_id)
+        network.join(leader=1, node_id=node_id)
     network.isolate(1, 4, 5)
     answers = network.start_read(1)
-    received_ms = network.now_ms
-    while (
-        network[1].role == LEADER
-        and network.now_ms < received_ms + 2 * network[1].settings.quorum_ms
-    ):
-        network.run_heartbeats(1, 1)
+    end_ms = network.now_ms + 2 * network[1].settings.quorum_ms
+
+    while network[1].role == LEADER and network.now_ms < end_ms:
+        network.run_heartbeats(1, rounds=1)
+
     assert answers in ([], [(NO_LEADER, 5)])
     assert network[1].role == FOLLOWER
 
@@ -269,18 +307,22 @@ def test_learners_count_neither_for_reads_nor_for_check_quorum():
 def test_read_index_for_another_epoch_request_or_incarnation_is_ignored():
     network = written()
     answers = network.start_read(3)
+
     network.frames.clear()
     for incarnation, epoch, request in ((1, 0, 1), (1, 1, 2), (2, 1, 1)):
-        message = make_message(READ_INDEX, 1, dst_epoch=epoch, dst=3, request=request, index=1)
+        message = make_message(READ_INDEX, src=1, dst_epoch=epoch, dst=3, request=request, index=1)
         message.dst_incarnation = incarnation
         network.members[3].reads.on_read_index(message)
+
     assert answers == []
 
 
 def test_too_many_at_once_is_busy():
     network = written()
+
     network.cut = {(3, 1)}
     answers = [network.start_read(3) for _ in range(CAPACITY + 1)]
+
     assert answers[-1] == [(BUSY, 5)]
     assert answers[0] == []
 
@@ -289,7 +331,9 @@ def test_duplicate_read_request_takes_no_queue_slot():
     network = written()
     network.cut = {(3, 1)}
     asked = []
+
     for _ in range(CAPACITY + 3):
         network.members[3].reads.begin(asked.append, LINEARIZABLE, (0xE1, 7, 1, 99))
+
     assert asked == []
     assert network.start_read(3) == []

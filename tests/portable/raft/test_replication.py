@@ -26,8 +26,10 @@ def values(network, node_id):
 
 def test_write_is_applied_on_all_nodes():
     network = Network(5)
+
     network.elect(3)
     index = network.write(3, set_command(2, 34))
+
     assert index == 2
     for node_id in network.voters:
         assert values(network, node_id) == [None, None, 34, None, None]
@@ -42,12 +44,14 @@ def test_only_the_leader_appends():
 def test_leader_counts_itself_only_once_entry_is_durable():
     network = with_leader(5)
     raft = network[1]
+
     raft.propose(set_command(0, 1))
     raft.tick(network.now_ms)
     for peer in (2, 3):
         raft.followers[name(peer)].match_index = 2
     advance_commit(raft)
     assert raft.commit_index == 1, "two followers are no majority until the leader has persisted"
+
     raft.saved()
     assert raft.commit_index == 2
 
@@ -55,10 +59,12 @@ def test_leader_counts_itself_only_once_entry_is_durable():
 def test_an_entry_of_an_older_term_is_not_committed_by_counting():
     """§5.4.2, Figure 8; logcabin #44."""
     network = with_leader(5)
+
     network.cut = {(1, 3), (1, 4), (1, 5)}
     network.write(1, set_command(0, 1))
     assert network[1].commit_index == 1, "two of five are no majority"
-    network.cut = set()
+
+    network.heal()
     network.crash(1)
     # Node 1 is re-elected in term 2, and replicates only the old entry to a majority.
     raft = network[1]
@@ -71,6 +77,7 @@ def test_an_entry_of_an_older_term_is_not_committed_by_counting():
     advance_commit(raft)
     assert raft.log.term_at(2) == 1
     assert raft.commit_index == 1
+
     for peer in (2, 3):
         raft.followers[name(peer)].match_index = 3
     advance_commit(raft)
@@ -80,16 +87,18 @@ def test_an_entry_of_an_older_term_is_not_committed_by_counting():
 def test_conflicting_uncommitted_suffix_is_replaced_entirely():
     """§5.3, Figure 7; mofa #1150: a shorter batch over a longer old tail."""
     network = with_leader(5)
+
     network.isolate(1)
     for i in range(6):
         network[1].propose(set_command(0, 100 + i))
-    network.tick(0, [1])
+    network.tick(0, only=[1])
     network.frames.clear()
     network.elect(2)
     network.write(2, set_command(1, 5))
     assert network[1].log.last_index == 7
-    network.cut = set()
-    network.run_heartbeats(2, 5)
+
+    network.heal()
+    network.run_heartbeats(2, rounds=5)
     assert network.entries(1) == network.entries(2)
     assert network[1].role == FOLLOWER
     assert values(network, 1) == [None, 5, None, None, None]
@@ -101,16 +110,18 @@ def test_log_backtracking_skips_one_term_per_round_trip():
     network.cut = {(1, 2), (1, 3)}
     for i in range(60):
         network[1].propose(set_command(0, i))
-    network.tick(0, [1])
+    network.tick(0, only=[1])
     network.frames.clear()
     network.elect(2)
     network.write(2, set_command(1, 5))
     network.cut = {(1, 3), (3, 1)}
     frames = 0
+
     for _ in range(10):
-        network.tick(50, [2])
-        frames += len([f for f in network.frames if f[1] == 1])
+        network.tick(50, only=[2])
+        frames += [dst for _, dst, _ in network.frames].count(1)
         network.settle()
+
     assert network.entries(1) == network.entries(2)
     assert frames <= 14, "heartbeats and one retransmission, not one frame for each of 60 entries"
 
@@ -119,12 +130,14 @@ def test_delayed_append_entries_does_not_truncate_the_log():
     """§5.3: only a conflict deletes; akka-raft #66, hashicorp/raft #113."""
     network = with_leader()
     network[1].propose(set_command(0, 1))
-    network.tick(0, [1])
-    old = [f for f in network.frames if f[1] == 2][0][2]
+    network.tick(0, only=[1])
+    old = [frame for _, dst, frame in network.frames if dst == 2][0]
     network.settle()
     network.write(1, set_command(0, 2))
     before = network.entries(2)
+
     network.deliver(2, old)
+
     assert network.entries(2) == before
     assert len(before) == 3
 
@@ -133,12 +146,14 @@ def test_ack_reports_the_match_index_not_the_last_log_index():
     """CCF #6016: the rest of the follower's log may diverge from the leader's."""
     network = with_leader()
     follower = network[2]
+
     for value in (66, 67):
         follower.log.append((1, COMMAND, set_command(0, value)))
     network.members[2].save()
-    network.run(50, [1])
+    network.run(50, only=[1])
     assert follower.log.last_index == 3
     assert network[1].followers[name(2)].match_index == network[1].log.last_index == 1
+
     on_append(
         follower, make_message(APPEND, 1, 1, ack_mask=2, prev_index=1, prev_term=1, commit_index=1)
     )
@@ -149,31 +164,37 @@ def test_follower_commits_only_up_to_the_matched_index():
     """§5.3, Figure 2 rule 5; atomix #265: a high commit index over a divergent tail."""
     network = with_leader()
     follower = network[2]
+
     follower.log.append((1, COMMAND, set_command(0, 66)))
     follower.log.append((1, COMMAND, set_command(0, 67)))
     network.members[2].save()
     on_append(follower, make_message(APPEND, 1, 1, prev_index=1, prev_term=1, commit_index=3))
+
     assert follower.commit_index == 1
 
 
 def test_acks_of_another_term_do_not_count():
     network = with_leader()
+
     network[1].propose(set_command(0, 1))
-    network.tick(0, [1])
+    network.tick(0, only=[1])
     network.deliver_round()
-    acks = [f for f in network.take() if f[1] == 1]
+    acks = network.take_for(1)
     network.crash(1)
     network[1].become_candidate()
     network[1].become_leader()
     network.deliver_all(acks)
+
     assert all(f.match_index == 0 for f in network[1].followers.values())
 
 
 def test_leader_is_busy_when_the_window_of_uncommitted_entries_is_full():
     network = with_leader()
+
     network.cut = {(1, 2), (1, 3)}
     for i in range(network[1].settings.window):
         network[1].propose(set_command(0, i))
+
     raises(Busy, network[1].propose, set_command(0, 0))
     assert network[1].role == LEADER
 
@@ -181,26 +202,37 @@ def test_leader_is_busy_when_the_window_of_uncommitted_entries_is_full():
 def test_no_op_of_new_leader_commits_earlier_entries():
     """§5.4.2, §8."""
     network = with_leader()
+
     network.cut = {(2, 1), (3, 1)}
     network[1].propose(set_command(4, 44))
-    network.run(0, [1])
+    network.run(0, only=[1])
     assert network[1].commit_index == 1
+
     network.isolate(1)
     network.elect(2)
     assert network.entries(2)[-1] == (2, NOOP, b"")
     assert values(network, 2)[4] == values(network, 3)[4] == 44
 
 
+def skip_to(raft, index, term):
+    """Make `raft` look as if it had applied and compacted all entries up to `index`."""
+    raft.log.restart(index, term)
+    raft.saved()
+    raft.commit_index = index
+    raft.applied_index = index
+    raft.snapshot.index = index
+
+
 def test_node_with_exhausted_term_or_index_does_not_campaign():
     network = Network(1)
     raft = network[1]
+
     raft.term = COUNTER_LIMIT - 1
     network.tick(LONG_MS)
     assert (raft.role, raft.term) == (FOLLOWER, COUNTER_LIMIT - 1)
+
     raft.term = 5
-    raft.log.restart(COUNTER_LIMIT - 1, 5)
-    raft.saved()
-    raft.commit_index = raft.applied_index = raft.snapshot.index = COUNTER_LIMIT - 1
+    skip_to(raft, COUNTER_LIMIT - 1, term=5)
     network.tick(LONG_MS)
     assert (raft.role, raft.term) == (FOLLOWER, 5)
 
@@ -208,11 +240,11 @@ def test_node_with_exhausted_term_or_index_does_not_campaign():
 def test_leader_appends_nothing_beyond_the_index_limit():
     network = Network(1)
     raft = network[1]
-    raft.log.restart(COUNTER_LIMIT - 2, 0)
-    raft.saved()
-    raft.commit_index = raft.applied_index = raft.snapshot.index = COUNTER_LIMIT - 2
+
+    skip_to(raft, COUNTER_LIMIT - 2, term=0)
     raft.configuration_index = COUNTER_LIMIT - 2
     network.elect(1)
+
     assert raft.log.last_index == raft.commit_index == COUNTER_LIMIT - 1
     raises(Busy, raft.propose, set_command(0, 1))
     assert not may_change(raft)
@@ -228,27 +260,33 @@ def test_stale_rejection_does_not_lower_the_match_index():
     acked_seq = follower.acked_seq
     rejection = make_message(ACK, 2, 1, dst_epoch=1, acked_seq=acked_seq - 1, index=1, entry_term=1)
     rejection.dst = 1
+
     raft.step(rejection, network.now_ms)
+
     assert follower.match_index == match_index == 2
     assert not follower.is_behind()
 
 
 def test_at_most_two_bursts_of_entries_are_uncommitted():
     network = with_leader()
+
     network.isolate(1)
     for value in range(4):
         network[1].propose(set_command(0, value))
-        network.run_heartbeats(1, 1)
+        network.run_heartbeats(1, rounds=1)
     assert network[1].sent_index == network[1].commit_index + 2
-    network.cut = set()
+
+    network.heal()
     network.run_heartbeats(1)
     assert network[1].commit_index == network[1].log.last_index
 
 
 def test_new_configuration_is_sent_even_if_two_bursts_are_uncommitted():
-    """Ack masks already refer to its slots. Without it, a voter cannot tell that it is asked."""
+    """Ack masks already refer to the new slots, so a voter needs the entry to read them."""
     network = Network(0)
-    network.first = network.voters = [5, 6, 7]
+    network.first = [5, 6, 7]
+    network.voters = [5, 6, 7]
+
     for node_id in network.voters:
         network._start_member(node_id, None)
     network.elect(5)
@@ -258,14 +296,16 @@ def test_new_configuration_is_sent_even_if_two_bursts_are_uncommitted():
 
     def run(ms):
         for _ in range(ms // 5):
-            network.run(5, [5, 6])
+            network.run(5, only=[5, 6])
 
     for value in range(2):
         network[5].propose(set_command(0, value))
         run(100)
-    index = change(network[5], 1, 1, LEARNER, 1)  # moves all voters to the next slot
+    # The new member has the lowest id, so each voter moves to the next slot.
+    index = change(network[5], 1, 1, LEARNER, 1)
     network.isolate(7)
     run(200)
+
     assert network[5].commit_index == index
 
 
@@ -281,18 +321,22 @@ def far_behind():
 
 def test_retransmissions_have_no_limit_if_the_other_follower_is_silent():
     network = far_behind()
+
     network.isolate(1)
     network.run_heartbeats(1, network.settings.absent_ms // 50)
     network.isolate(2)
     index = network[1].propose(set_command(0, 0))
-    network.run_heartbeats(1, 16)
+    network.run_heartbeats(1, rounds=16)
+
     assert network[1].commit_index == index
 
 
 def test_retransmissions_for_a_minority_have_a_limit_and_end():
     network = far_behind()
-    network.cut = set()
-    network.run_heartbeats(1, 10)
+
+    network.heal()
+    network.run_heartbeats(1, rounds=10)
     assert 20 <= network[3].log.last_index <= 30
-    network.run_heartbeats(1, 16)
+
+    network.run_heartbeats(1, rounds=16)
     assert network[3].log.last_index == network[1].log.last_index

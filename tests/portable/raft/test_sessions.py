@@ -26,6 +26,11 @@ from raftnow.raft.sessions import (
 from raftnow.raft.snapshot import Snapshot
 from tests.portable.network import raises
 
+# The sizes (bytes) of the parts of a session table in a snapshot.
+METADATA_SIZE = 28
+SESSION_SIZE = 24
+RESULT_SIZE = 9
+
 ALICE = client_name(0xE1, 7, 1)
 BOB = client_name(0xE2, 7, 1)
 
@@ -88,6 +93,7 @@ def test_session_id_is_the_index_of_its_opening_entry():
     assert (sessions.session_of(ALICE), sessions.session_of(BOB)) == (17, 23)
     assert sessions.session_of(client(1)) == 0
     assert not sessions.state_machine.applied
+
     # Each boot is a separate client, since its sequence numbers restart at 1.
     names = [client_name(*given) for given in ((1, 2, 3), (2, 2, 3), (1, 3, 3), (1, 2, 4))]
     assert len(set(names)) == 4
@@ -100,36 +106,39 @@ def test_session_id_is_the_index_of_its_opening_entry():
 def test_duplicate_returns_the_first_result_and_is_not_applied():
     """Thesis 6.3; CockroachDB #10602."""
     sessions = opened(ALICE)
+
     sessions.state_machine.code = MISMATCH
-    assert apply_command(sessions, 2, 1, 1) == MISMATCH
+    assert apply_command(sessions, index=2, session=1, sequence=1) == MISMATCH
+
     sessions.state_machine.code = COMMITTED
     assert apply_command(sessions, 3, 1, 1) == apply_command(sessions, 9, 1, 1) == MISMATCH
     assert apply_command(sessions, 9, 1, 1, 0, b"other bytes") == MISMATCH
     assert sessions.state_machine.applied == [b"c"]
-    assert sessions.result(1, 1) == (MISMATCH, 2, 0), "with the index of the first copy"
-    assert apply_command(sessions, 10, 1, 2) == COMMITTED
-    assert sessions.state_machine.applied == [
-        b"c",
-        b"c",
-    ]
+    assert sessions.result(1, 1) == (MISMATCH, 2, 0), "the index is that of the first copy"
+    assert apply_command(sessions, index=10, session=1, sequence=2) == COMMITTED
+    assert sessions.state_machine.applied == [b"c", b"c"]
 
 
 def test_output_of_the_first_copy_is_kept_and_survives_a_snapshot():
     sessions = opened(ALICE)
     outputs = (-(1 << 31), 0, (1 << 31) - 1)
+
     for index in (2, 3):
         for sequence in (3, 1, 2):
             sessions.state_machine.output = outputs[sequence - 1] if index == 2 else 99
-            apply_command(sessions, index, 1, sequence, sequence - 1)
+            apply_command(sessions, index, session=1, sequence=sequence, waiting=sequence - 1)
     sessions.state_machine.code = MISMATCH
-    apply_command(sessions, 4, 1, 4, 3)
+    apply_command(sessions, index=4, session=1, sequence=4, waiting=3)
     for table in (sessions, restored(sessions)):
-        assert tuple([table.result(1, n)[2] for n in (1, 2, 3, 4)]) == outputs + (0,)
+        results = [table.result(1, sequence) for sequence in (1, 2, 3, 4)]
+        assert [output for _, _, output in results] == list(outputs) + [0]
 
 
 def test_batched_commands_are_applied_in_order_and_once_each():
     sessions = opened(ALICE)
-    apply_command(sessions, 2, 1, 2, 1, b"two")
+
+    apply_command(sessions, index=2, session=1, sequence=2, waiting=1, command=b"two")
+
     several = commands_entry(1, 1, 0, b"one", b"two", b"", b"four")
     assert sessions.apply(3, SESSION_COMMAND, several) == COMMITTED
     assert sessions.state_machine.applied == [b"two", b"one", b"", b"four"]
@@ -144,7 +153,9 @@ def test_batched_commands_are_applied_in_order_and_once_each():
 
 def test_batch_is_applied_only_up_to_the_session_window():
     sessions = opened(ALICE)
+
     sessions.apply(2, SESSION_COMMAND, commands_entry(1, 4, 3, *[b"c"] * WINDOW))
+
     assert len(sessions.state_machine.applied) == WINDOW - 3
     assert sessions.result(1, 4) == sessions.result(1, WINDOW) == (COMMITTED, 2, 0)
 
@@ -155,11 +166,13 @@ def test_batch_is_applied_only_up_to_the_session_window():
 def test_commands_below_the_window_are_never_applied():
     """A delayed copy of a command that the client has abandoned must not count as new."""
     sessions = opened(ALICE)
-    apply_command(sessions, 2, 1, 1)
-    apply_command(sessions, 3, 1, 3, 0)
+
+    apply_command(sessions, index=2, session=1, sequence=1)
+    apply_command(sessions, index=3, session=1, sequence=3, waiting=0)
+
     for sequence in (1, 2):
         assert sessions.result(1, sequence) == (INDETERMINATE, 0, 0)
-        assert apply_command(sessions, 4, 1, sequence) == INDETERMINATE
+        assert apply_command(sessions, index=4, session=1, sequence=sequence) == INDETERMINATE
     assert len(sessions.state_machine.applied) == 2
 
 
@@ -167,8 +180,10 @@ def test_sequence_jump_discards_all_earlier_results():
     """The slots of old results are cleared before they are reused."""
     for jump in (WINDOW - 1, WINDOW, WINDOW + 1, 2 * WINDOW, 10 * WINDOW + 3, COUNTER_LIMIT - 50):
         sessions = opened(ALICE)
+
         for sequence in range(1, WINDOW + 1):
-            apply_command(sessions, 1 + sequence, 1, sequence, 0)
+            apply_command(sessions, 1 + sequence, session=1, sequence=sequence, waiting=0)
+
         sequence = WINDOW + jump
         assert apply_command(sessions, 99, 1, sequence, 0) == COMMITTED
         assert len(sessions.state_machine.applied) == WINDOW + 1, jump
@@ -182,10 +197,11 @@ def test_sequence_jump_discards_all_earlier_results():
 
 
 def test_a_malformed_command_changes_nothing():
-    """It does not even count as a use of its session."""
+    """A malformed command does not even count as a use of its session."""
     sessions = opened(ALICE, BOB)
     before = snapshot_of(sessions)
     whole = commands_entry(1, 1, 0)
+
     assert len(whole) == HEAD_SIZE
     for size in range(HEAD_SIZE + 1):
         assert sessions.apply(3, SESSION_COMMAND, whole[:size]) == BAD_COMMAND
@@ -195,20 +211,23 @@ def test_a_malformed_command_changes_nothing():
         assert apply_command(sessions, 3, 1, sequence, waiting) == BAD_COMMAND, (sequence, waiting)
     assert snapshot_of(sessions) == before
     assert not sessions.state_machine.applied
-    assert apply_command(sessions, 4, 1, last, 0) == COMMITTED
+    assert apply_command(sessions, index=4, session=1, sequence=last, waiting=0) == COMMITTED
 
 
 # Eviction.
 
 
 def full():
+    """Return a session table that has no space for another session."""
     return opened(*[client(number) for number in range(SESSIONS_MAX)])
 
 
 def test_least_recently_used_session_is_evicted():
     """Thesis 6.3: all nodes must evict the same session, so the log alone determines it."""
     sessions = full()
-    apply_command(sessions, 100, 1, 1)
+
+    apply_command(sessions, index=100, session=1, sequence=1)
+
     assert sessions.apply(101, OPEN_SESSION, ALICE) == COMMITTED
     assert len(sessions.ids()) == SESSIONS_MAX
     assert sessions.session_of(ALICE) == 101
@@ -218,25 +237,29 @@ def test_least_recently_used_session_is_evicted():
 
 def test_duplicate_command_and_duplicate_opening_count_as_uses():
     sessions = full()
-    apply_command(sessions, 100, 2, 1)
-    apply_command(sessions, 101, 1, 1)
-    apply_command(sessions, 102, 2, 1)
+
+    apply_command(sessions, index=100, session=2, sequence=1)
+    apply_command(sessions, index=101, session=1, sequence=1)
+    apply_command(sessions, index=102, session=2, sequence=1)
     sessions.apply(103, OPEN_SESSION, client(2))
     for index in range(SESSIONS_MAX - 2):
         sessions.apply(200 + index, OPEN_SESSION, client(100 + index))
+
     assert sessions.ids()[:2] == [2, 3], "session 1 was used before the repeat of 2"
 
 
 def test_evicted_client_gets_a_new_session_id():
     """A command of the evicted session can thus never be mistaken for one of the new session."""
     sessions = full()
-    apply_command(sessions, 100, 2, 1)
+
+    apply_command(sessions, index=100, session=2, sequence=1)
     for number in range(SESSIONS_MAX):
         sessions.apply(200 + number, OPEN_SESSION, client(100 + number))
+
     assert sessions.apply(300, OPEN_SESSION, client(1)) == COMMITTED
     assert sessions.session_of(client(1)) == 300
-    assert apply_command(sessions, 301, 2, 2) == NO_SESSION
-    assert apply_command(sessions, 302, 300, 1) == COMMITTED
+    assert apply_command(sessions, index=301, session=2, sequence=2) == NO_SESSION
+    assert apply_command(sessions, index=302, session=300, sequence=1) == COMMITTED
 
 
 # Snapshots.
@@ -249,24 +272,23 @@ def drive(sessions, begin, steps):
         ids = sessions.ids()
         session = ids[index * 7 % len(ids)]
         if index % 5 == 0:
-            results.append(sessions.apply(index, OPEN_SESSION, client(index * 3 % 61)))
+            code = sessions.apply(index, OPEN_SESSION, client(index * 3 % 61))
         elif index % 11 == 0:
-            results.append(sessions.apply(index, SESSION_COMMAND, b"nonsense"))
+            code = sessions.apply(index, SESSION_COMMAND, b"nonsense")
         elif index % 13 == 0:
-            results.append(
-                sessions.apply(index, METADATA, metadata_entry((index, 2, 3, 4, 5, 6, 7)))
-            )
+            code = sessions.apply(index, METADATA, metadata_entry((index, 2, 3, 4, 5, 6, 7)))
         else:
             sequence = 1 + index // 4 + index % 3
-            results.append(
-                apply_command(sessions, index, session, sequence, index % 4, bytes([index & 255]))
-            )
+            command = bytes([index & 255])
+            code = apply_command(sessions, index, session, sequence, index % 4, command)
+        results.append(code)
     return results
 
 
 def test_restored_sessions_behave_like_the_originals():
     """redisraft #568: results and evictions must not depend on a restore from a snapshot."""
     sessions = full()
+
     drive(sessions, 100, 200)
     other = restored(sessions)
     for begin in range(300, 900, 50):
@@ -274,33 +296,40 @@ def test_restored_sessions_behave_like_the_originals():
         assert sessions.ids() == other.ids()
         assert snapshot_of(sessions) == snapshot_of(other)
         other = restored(other)
+
     assert min(sessions.ids()) > 1, "sessions were evicted in the meantime"
 
 
 def test_every_result_fits_into_a_snapshot():
     """The session table is part of every snapshot, where its length must fit into 16 bits."""
     sessions = full()
+
     for session in sessions.ids():
         for sequence in range(1, WINDOW + 1):
             sessions.state_machine.code = 255 - sequence
             apply_command(sessions, COUNTER_LIMIT - sequence, session, sequence, sequence - 1)
     other = restored(sessions)
+
     for sequence in range(1, WINDOW + 1):
         assert other.result(1, sequence) == (255 - sequence, COUNTER_LIMIT - sequence, 0)
-    assert len(snapshot_of(sessions)) == 28 + SESSIONS_MAX * (24 + 9 * WINDOW) < 1 << 16
+    size = len(snapshot_of(sessions))
+    assert size == METADATA_SIZE + SESSIONS_MAX * (SESSION_SIZE + RESULT_SIZE * WINDOW)
+    assert size < 1 << 16
 
 
 def test_a_damaged_snapshot_is_rejected_and_changes_nothing():
     sessions = opened(ALICE, BOB)
     for sequence in (1, 2):
-        apply_command(sessions, 2 + sequence, 1, sequence, sequence - 1)
+        apply_command(sessions, 2 + sequence, session=1, sequence=sequence, waiting=sequence - 1)
     snapshot_data = snapshot_of(sessions)
-    whole = (28, 28 + 24 + 2 * 9, len(snapshot_data))  # no session, one, both
+    # Data that ends just before a session is a valid, smaller table.
+    whole = (METADATA_SIZE, METADATA_SIZE + SESSION_SIZE + 2 * RESULT_SIZE)
+
     for size in range(len(snapshot_data)):
         if size not in whole:
-            assert "session" in str(
-                raises(ValueError, sessions.restore, Snapshot(0, 0, [snapshot_data[:size]]), b"")
-            ), size
+            truncated = Snapshot(0, 0, [snapshot_data[:size]])
+            assert "session" in str(raises(ValueError, sessions.restore, truncated, b"")), size
+
     raises(ValueError, sessions.restore, Snapshot(0, 0, [snapshot_data, b"\0"]), b"")
     assert snapshot_of(sessions) == snapshot_data
 
@@ -317,18 +346,20 @@ def test_fenced_command_is_applied_only_while_the_metadata_matches():
         return sessions.apply(index, SESSION_COMMAND, data)
 
     sessions.apply(2, METADATA, metadata_entry((0, 0, 7, 0, 0, 0, 0)))
-    assert apply(3, 1, 2, 7) == COMMITTED
-    assert apply(4, 2, 2, 8) == FENCED
+    assert apply(index=3, sequence=1, field=2, value=7) == COMMITTED
+    assert apply(index=4, sequence=2, field=2, value=8) == FENCED
+
     sessions.apply(5, METADATA, metadata_entry((0, 0, 8, 0, 0, 0, 0)))
-    assert apply(6, 3, 2, 7) == FENCED
-    assert apply(7, 4, 255, 0) == FENCED, "there is no such field"
+    assert apply(index=6, sequence=3, field=2, value=7) == FENCED
+    assert apply(index=7, sequence=4, field=255, value=0) == FENCED, "there is no such field"
     assert apply(8, 1, 2, 7) == COMMITTED, "a repeat has the result of the first copy"
-    assert apply(9, 2, 2, 8) == FENCED, "even if its fence would hold now"
+    assert apply(9, 2, 2, 8) == FENCED, "a repeat stays fenced even if its fence would hold now"
     assert sessions.state_machine.applied == [b"\x01"]
 
 
 def test_entry_that_ends_inside_its_fence_is_rejected():
     sessions = opened(ALICE)
     data = commands_entry(1, 1, 0, fence=metadata_fence(0, 0))
+
     for size in range(len(data) + 1):
         assert sessions.apply(2, SESSION_COMMAND, data[:size]) == BAD_COMMAND

@@ -17,7 +17,7 @@ from raftnow.raft.replication import on_append
 from raftnow.raft.sessions import SESSIONS_MAX, WINDOW, client_name, commands_entry
 from raftnow.raft.settings import Settings
 from raftnow.raft.snapshot import BURST, Snapshot, snapshot_digest, take
-from raftnow.raft.wire import DST_AT, HEADER_SIZE, SNAPSHOT_DATA_MAX, TAG_SIZE
+from raftnow.raft.wire import DST_AT, HEADER_SIZE, SNAPSHOT_DATA_MAX, TAG_SIZE, TYPE_AT
 from tests.portable.network import (
     Network,
     data_of,
@@ -29,7 +29,8 @@ from tests.portable.network import (
 )
 from tests.portable.testbed import Testbed
 
-EMPTY = b"\0\0\x1c\0" + bytes(28)  # no members, no sessions, no keys
+# The data of a snapshot without members, sessions or keys.
+EMPTY = b"\0\0\x1c\0" + bytes(28)
 
 
 def small():
@@ -46,11 +47,12 @@ def lagging(size=5, n=3, who=(3,), scheduled_acks=False):
     for i in range(40):
         network.write(1, set_command(i % size, i))
     assert network[1].log.base_index > 20
-    network.cut = set()
+    network.heal()
     return network
 
 
 def assert_equal(network):
+    """Assert that all nodes have applied the same entries and have the same store."""
     snapshots = {network[node_id].state_machine.snapshot() for node_id in network.voters}
     assert len(snapshots) == 1, snapshots
     assert len({network[node_id].applied_index for node_id in network.voters}) == 1
@@ -59,10 +61,12 @@ def assert_equal(network):
 def test_the_log_is_bounded_in_bytes_too():
     """If no majority acks its entries, the leader rejects proposals as busy."""
     network = with_leader(3, Settings(log_bytes=1024, snapshot_entries=10000, window=100000))
+
     for i in range(100):
         network.write(1, set_command(i % 5, i))
         assert network[1].log.size <= 1024
     assert_equal(network)
+
     network.cut = {(1, 2), (1, 3)}
 
     def flood():
@@ -75,7 +79,7 @@ def test_the_log_is_bounded_in_bytes_too():
 
 
 def test_sole_voter_accepts_proposals_again_once_its_full_log_has_been_sent():
-    """It applies entries before it has sent them, so no snapshot is due afterwards."""
+    """A sole voter applies entries before it has sent them, so no snapshot is due afterwards."""
     network = with_leader(1, Settings(log_bytes=1024))
     command = set_command(0, "x" * 120)
 
@@ -85,6 +89,7 @@ def test_sole_voter_accepts_proposals_again_once_its_full_log_has_been_sent():
             network.flush(1)
 
     raises(Busy, flood)
+
     network.run_heartbeats(1)
     assert network.write(1, command) == network[1].commit_index
 
@@ -98,12 +103,13 @@ def test_restarted_node_catches_up_under_sustained_large_writes():
     testbed = Testbed().start_all(1200)
     leader = testbed.leader()
     late = testbed[testbed.other_than()]
-    written = [0]
+    written = 0
 
     def write(node):
-        written[0] += 1
-        text = "%0123d" % written[0]
-        node.driver.replica.propose(set_command(written[0] % 20, text), lambda *_: write(node))
+        nonlocal written
+        written += 1
+        text = "%0123d" % written
+        node.driver.replica.propose(set_command(written % 20, text), lambda *_: write(node))
 
     for node in testbed.on():
         for _ in range(8):
@@ -113,17 +119,20 @@ def test_restarted_node_catches_up_under_sustained_large_writes():
     testbed.run(100)
     late.boot()
     testbed.run(2000)
+
     assert testbed.leader() is leader
     assert leader.raft.commit_index - late.raft.commit_index < 8
 
 
 def test_outgoing_snapshot_is_freed_once_the_log_no_longer_continues_it():
-    network = lagging(300)
+    network = lagging(size=300)
+
     begin_transfer(network)
     network.isolate(3)
     network.frames.clear()
     network.run_heartbeats(1, 2 * network.settings.quorum_ms // 50)
     assert network[1].spool.size
+
     for i in range(17):
         network.write(1, set_command(0, i))
     assert not network[1].spool.size
@@ -132,12 +141,15 @@ def test_outgoing_snapshot_is_freed_once_the_log_no_longer_continues_it():
 def test_cluster_recovers_with_a_long_log_since_the_last_snapshot():
     """After a power cut of all nodes, none of these entries is known to be committed."""
     network = with_leader(3, Settings(window=50, snapshot_entries=1000, log_bytes=20_000))
+
     for i in range(650):
         network[1].propose(set_command(0, i))
         if i % 50 == 49:
             network.flush(1)
             network.replicate(1)
+
     assert network[1].snapshot.index == 0
+
     for node_id in network.voters:
         network.crash(node_id)
     network.frames.clear()
@@ -150,45 +162,60 @@ def count_chunks(network, rounds):
     """Run heartbeats, and return how many chunks the leader has sent."""
     sent = []
     put = network._put
-    network._put = lambda src, message: (sent.append(message.type), put(src, message))
-    network.run_heartbeats(1, rounds, 30)
+
+    def note_and_put(src, message):
+        sent.append(message.type)
+        put(src, message)
+
+    network._put = note_and_put
+    network.run_heartbeats(1, rounds, ms=30)
     return sent.count(SNAPSHOT)
 
 
 def test_one_transfer_serves_all_followers_that_need_it():
-    network = lagging(300, 7, (5, 6, 7), scheduled_acks=True)
-    chunks = -(-network[1].pack_snapshot().size // SNAPSHOT_DATA_MAX)
+    network = lagging(size=300, n=7, who=(5, 6, 7), scheduled_acks=True)
+    size = network[1].pack_snapshot().size
+    chunks = (size + SNAPSHOT_DATA_MAX - 1) // SNAPSHOT_DATA_MAX
+
     assert chunks > BURST
-    assert count_chunks(network, 40) == chunks
+    assert count_chunks(network, rounds=40) == chunks
     assert_equal(network)
     assert all(network[node_id].snapshot.index > 20 for node_id in (5, 6, 7))
     assert not any(network[node_id].spool.size for node_id in range(2, 8))
 
 
 def test_next_follower_is_served_if_the_receiver_goes_silent():
-    network = lagging(300, 5, (4, 5))
+    network = lagging(size=300, n=5, who=(4, 5))
     begin_transfer(network)
     receiver = id_of(network[1].outgoing.receiver)
+
     network.isolate(receiver)
     network.frames.clear()
-    network.run_heartbeats(1, 10)
-    assert network[9 - receiver].applied_index == network[1].applied_index
+    network.run_heartbeats(1, rounds=10)
+
+    [other] = {4, 5} - {receiver}
+    assert network[other].applied_index == network[1].applied_index
 
 
 def test_next_follower_is_served_if_the_receiver_answers_but_makes_no_progress():
     """On a weak link, heartbeats and acks may arrive, but no frame as long as a chunk."""
-    network = lagging(300, 5, (4, 5))
+    network = lagging(size=300, n=5, who=(4, 5))
     begin_transfer(network)
     receiver = id_of(network[1].outgoing.receiver)
-    network.drop = lambda dst, frame: frame[1] == SNAPSHOT and dst == receiver
-    network.run_heartbeats(1, 10)
-    assert network[9 - receiver].applied_index == network[1].applied_index
+    network.drop = lambda dst, frame: frame[TYPE_AT] == SNAPSHOT and dst == receiver
+
+    network.run_heartbeats(1, rounds=10)
+
+    [other] = {4, 5} - {receiver}
+    assert network[other].applied_index == network[1].applied_index
 
 
 def test_transfer_ends_although_only_addressed_chunks_arrive():
-    network = lagging(300)
-    network.drop = lambda dst, frame: frame[1] == SNAPSHOT and frame[DST_AT] == EVERYONE
+    network = lagging(size=300)
+    network.drop = lambda dst, frame: frame[TYPE_AT] == SNAPSHOT and frame[DST_AT] == EVERYONE
+
     network.run_heartbeats(1)
+
     assert_equal(network)
 
 
@@ -208,22 +235,24 @@ def test_transfer_ends_whenever_either_end_restarts_or_its_spool_fails():
     for fault in (damage, evict, restart):
         for node_id in (1, 3):
             for frames in (0, 17):
-                network = lagging(300)
+                network = lagging(size=300)
                 begin_transfer(network)
                 for _ in range(frames):
                     network.deliver_next()
                 fault(network, node_id)
-                network.run_heartbeats(1, 10)
+                network.run_heartbeats(1, rounds=10)
                 assert_equal(network)
 
 
 def test_snapshot_of_one_chunk_is_packed_again_if_the_leaders_spool_has_damaged_it():
     network = lagging()
+
     begin_transfer(network)
     network.frames.clear()
     assert network[1].spool.size <= SNAPSHOT_DATA_MAX
+
     network[1].spool.write(0, bytes(20))
-    network.run_heartbeats(1, 10)
+    network.run_heartbeats(1, rounds=10)
     assert_equal(network)
 
 
@@ -232,26 +261,30 @@ def test_snapshot_that_always_fails_is_sent_with_a_backoff():
     spool = network[3].spool
     write = spool.write
     spool.write = lambda offset, data: write(offset, bytes(len(data)))
-    assert 3 < count_chunks(network, 300) < 10
+
+    assert 3 < count_chunks(network, rounds=300) < 10
+
     spool.write = write
-    network.run_heartbeats(1, 300)
+    network.run_heartbeats(1, rounds=300)
     assert_equal(network)
 
 
 def test_snapshot_transfer_survives_lost_and_duplicated_chunks():
     network = lagging(size=300)
     dropped = set()
+
     for _ in range(100):
-        network.tick(30, [1])
+        network.tick(30, only=[1])
         while network.frames:
             _, dst, frame = network.frames.pop(0)
             end = len(frame) - TAG_SIZE
             body = bytes(network.members[dst].codec.secrets.open(frame, end, 0)[HEADER_SIZE:end])
-            if frame[1] in (SNAPSHOT, SNAPSHOT_ACK) and body not in dropped:
+            if frame[TYPE_AT] in (SNAPSHOT, SNAPSHOT_ACK) and body not in dropped:
                 dropped.add(body)
                 continue
             network.deliver(dst, frame)
             network.deliver(dst, frame)
+
     assert len(dropped) > 8
     assert_equal(network)
 
@@ -265,11 +298,13 @@ def test_append_entries_that_overlaps_the_snapshot_truncates_nothing():
     base = follower.log.base_index
     last = follower.log.last_index
     message = make_message(
-        APPEND, 1, 1, prev_index=base - 3, prev_term=1, commit_index=last, ack_mask=0b010
+        APPEND, src=1, term=1, prev_index=base - 3, prev_term=1, commit_index=last, ack_mask=0b010
     )
     message.entries = [(1, COMMAND, set_command(0, 0))] * 2
+
     on_append(follower, message)
     assert (follower.log.base_index, follower.log.last_index) == (base, last)
+
     message.entries = [(1, COMMAND, set_command(0, 0))] * 3 + [follower.log.entry(base + 1)]
     on_append(follower, message)
     answers = drain(follower, "flags", "index")
@@ -282,11 +317,13 @@ def chunk(snapshot, offset, data, term=1, src=1, dst=2):
     message = make_message(SNAPSHOT, src, term, dst=dst, offset=offset, data=data)
     message.last_index = snapshot.index
     message.last_term = snapshot.term
-    message.total, message.digest = snapshot.size, snapshot_digest([data_of(snapshot)])
+    message.total = snapshot.size
+    message.digest = snapshot_digest([data_of(snapshot)])
     return message
 
 
 def wanted(raft):
+    """Return (type, snapshot index, requested offset) for each message that `raft` has queued."""
     return drain(raft, "type", "last_index", "offset")
 
 
@@ -294,13 +331,16 @@ def test_out_of_order_chunk_is_answered_with_the_expected_offset():
     network = with_leader()
     raft = network[2]
     size = SNAPSHOT_DATA_MAX
+
     holding([1000] * 60, network[1].state_machine)
     snapshot = Snapshot(50, 1, network[1].pack_snapshot().parts)
     assert 2 * size < snapshot.size < 3 * size
+
     for offset in (2 * size, 1, 0, 0, 2 * size, 3 * size):
         data = data_of(snapshot)[offset : offset + size]
         raft.step(chunk(snapshot, offset, data), network.now_ms)
     assert wanted(raft) == [(SNAPSHOT_ACK, 50, at * size) for at in (0, 0, 1, 1, 1, 1)]
+
     raft.step(chunk(snapshot, size, data_of(snapshot)[size : 2 * size]), network.now_ms)
     assert data_of(raft.ready().snapshot) == data_of(snapshot)
     assert raft.commit_index == raft.applied_index == 50
@@ -311,9 +351,11 @@ def test_data_of_a_snapshot_is_freed_once_it_is_saved():
     network = with_leader()
     network.write(1, set_command(1, 1))
     raft = network[1]
+
     raft.snapshot = take(raft)
     ready = raft.ready()
     assert ready.snapshot.size > 0
+
     raft.saved()
     assert ready.snapshot is None
     assert raft.snapshot.size == 0
@@ -325,11 +367,14 @@ def test_damaged_snapshot_is_requested_again():
     before = raft.state_machine.snapshot()
     network[1].state_machine.apply(set_command("lamp", "on"))
     snapshot = Snapshot(50, 1, network[1].pack_snapshot().parts)
-    damaged = bytes(data_of(snapshot)).replace(b"lamp", b"lump")  # only the checksum can tell
+
+    # The damaged data is well formed, so only its checksum gives it away.
+    damaged = bytes(data_of(snapshot)).replace(b"lamp", b"lump")
     raft.step(chunk(snapshot, 0, damaged), network.now_ms)
     assert wanted(raft) == [(SNAPSHOT_ACK, 50, 0)]
     assert raft.state_machine.snapshot() == before
     assert raft.commit_index == 1
+
     raft.step(chunk(snapshot, 0, data_of(snapshot)), network.now_ms)
     assert raft.commit_index == 50
 
@@ -338,6 +383,7 @@ def test_malformed_snapshot_with_a_good_digest_changes_nothing():
     network = lagging()
     raft = network[2]
     before = data_of(raft.pack_snapshot())
+
     for data in (EMPTY + b"\0", EMPTY[:-1], EMPTY[:3]):
         raft.step(chunk(Snapshot(500, 1, [data]), 0, data), network.now_ms)
         assert wanted(raft) == [(SNAPSHOT_ACK, 500, 0)]
@@ -346,33 +392,42 @@ def test_malformed_snapshot_with_a_good_digest_changes_nothing():
 
 def begin_transfer(network):
     """Run until the leader has begun to send a snapshot."""
-    network.tick(50, [1])
+    network.tick(50, only=[1])
     while not network[1].outgoing.receiver:
         network.deliver_next()
 
 
 def test_transfer_continues_unchanged_while_the_store_changes():
-    network = lagging(300)
+    network = lagging(size=300)
     begin_transfer(network)
     index = network[1].outgoing.index
     delayed = network.take()
+
     network.isolate(3)
     for i in range(9):
         network.write(1, set_command(0, 1000 + i))
     assert network[1].snapshot.index > index
-    network.cut = set()
+
+    network.heal()
     network.frames = delayed
     network.settle()
-    assert network[3].snapshot.index >= index == network[1].outgoing.index
+    assert network[3].snapshot.index >= index
+    assert index == network[1].outgoing.index
+
     network.run_heartbeats(1)
     assert_equal(network)
 
 
 def paused():
     """Return a network whose leader pauses, because node 3 answers it, but receives no chunks."""
-    network = lagging(300)
-    network.drop = lambda dst, frame: frame[1] == SNAPSHOT
-    raises(Busy, lambda: [network.write(1, set_command(0, i)) for i in range(30)])
+    network = lagging(size=300)
+    network.drop = lambda dst, frame: frame[TYPE_AT] == SNAPSHOT
+
+    def flood():
+        for value in range(30):
+            network.write(1, set_command(0, value))
+
+    raises(Busy, flood)
     return network
 
 
@@ -380,7 +435,9 @@ def test_leader_pauses_until_a_follower_has_caught_up():
     network = paused()
     network.drop = None
     index = network[1].outgoing.index
-    network.run_heartbeats(1, 3)
+
+    network.run_heartbeats(1, rounds=3)
+
     assert_equal(network)
     assert network[1].outgoing.index in (0, index)
     network.write(1, set_command(0, 0))
@@ -389,37 +446,42 @@ def test_leader_pauses_until_a_follower_has_caught_up():
 def test_follower_that_never_catches_up_pauses_the_leader_for_at_most_a_quarter_of_the_time():
     network = paused()
     is_busy = []
+
     for _ in range(240):
-        network.run_heartbeats(1, 1)
+        network.run_heartbeats(1, rounds=1)
         try:
             network.write(1, set_command(0, 0))
             is_busy.append(False)
         except Busy:
             is_busy.append(True)
         assert network[1].log.last_index - network[1].log.base_index < 30
+
     assert is_busy.index(False) == 29
-    assert sum(is_busy) <= 61
+    assert is_busy.count(True) <= 61
 
 
 def test_overloaded_leader_ends_its_pause_sooner_so_that_no_write_times_out():
     network = paused()
+
     network[1].expect_late_acks(300)
-    network.run_heartbeats(1, 19)
+    network.run_heartbeats(1, rounds=19)
     network.write(1, set_command(0, 0))
 
 
 def test_leader_does_not_pause_under_light_load():
-    network = lagging(300)
-    network.drop = lambda dst, frame: frame[1] == SNAPSHOT
+    network = lagging(size=300)
+    network.drop = lambda dst, frame: frame[TYPE_AT] == SNAPSHOT
+
     for i in range(30):
-        network.run_heartbeats(1, 1, 400)
+        network.run_heartbeats(1, rounds=1, ms=400)
         network.write(1, set_command(0, i))
 
 
 def test_snapshot_needs_no_large_block_and_is_not_kept():
-    """Even if every session caches as many results as it can."""
-    network = lagging(300)
+    """The test uses the worst case: every session caches as many results as it can."""
+    network = lagging(size=300)
     leader = network[1]
+
     for number in range(1, SESSIONS_MAX + 1):
         leader.sessions.apply(number, OPEN_SESSION, client_name(0xE0, number, 1))
         commands = commands_entry(number, 1, 0, *[set_command(0, number)] * WINDOW)
@@ -428,11 +490,12 @@ def test_snapshot_needs_no_large_block_and_is_not_kept():
     assert packed.parts[-1] is leader.state_machine.buffer
     assert max(map(len, packed.parts[:-1])) < 512
     assert packed.size > 4096
-    network.run_heartbeats(1, 10)
+
+    network.run_heartbeats(1, rounds=10)
     assert data_of(network[3].pack_snapshot()) == data_of(packed)
-    assert not (leader.snapshot.parts)
-    assert not (network[3].snapshot.parts)
-    assert not (network[3].spool.size)
+    assert not leader.snapshot.parts
+    assert not network[3].snapshot.parts
+    assert not network[3].spool.size
 
 
 def test_chunks_are_the_same_however_the_data_is_split():
@@ -452,28 +515,32 @@ def test_rejection_of_a_stale_frame_is_not_a_gap_report():
     The leader must not take that for an empty log, and send a snapshot to an up-to-date follower.
     """
     network = with_leader(3, Settings(snapshot_entries=4, keep_entries=0))
+
     for value in range(12):
         network.write(1, set_command(0, value))
     network.now_ms += 50
     for follower in network[1].followers.values():
         follower.last_contact_ms = network.now_ms
-    network.tick(0, [1])
-    late = [f for f in network.take() if f[1] == 2][0][2]
+    network.tick(0, only=[1])
+    late = network.take_for(2)[0].frame
     network[1].become_follower(1, 0)
     network.win_election(1)
     network.deliver(2, late)
-    answer = [f for f in network.take() if f[1] == 1][0][2]
+    answer = network.take_for(1)[0].frame
     network.deliver(1, answer)
-    assert not [f for f in network.frames if f[2][1] == SNAPSHOT]
+
+    assert not network.in_flight(SNAPSHOT)
 
 
 def test_entries_after_an_installed_snapshot_are_retained():
     """Figure 13, 6: if the log has the snapshot's last entry, later ones stay, uncommitted."""
     network = with_leader()
     raft = network[2]
+
     for i in range(4):
         raft.log.append((1, COMMAND, set_command(0, i)))
     raft.step(chunk(Snapshot(3, 1, [EMPTY]), 0, EMPTY), network.now_ms)
     assert (raft.log.base_index, raft.log.last_index, raft.commit_index) == (3, 5, 3)
+
     raft.step(chunk(Snapshot(4, 9, [EMPTY]), 0, EMPTY, term=9), network.now_ms)
     assert (raft.log.base_index, raft.log.base_term, raft.log.last_index) == (4, 9, 4)

@@ -34,8 +34,9 @@ def filled(kind):
     message.type = kind
     message.dst = 4
     message.term = 0x3FFFFFFF
+    large_values = {"B": 200, "b": -100, "H": 60000, "I": 0x3FFFFF00}
     for i, (name, code, _) in enumerate(wire.FIELDS[kind]):
-        setattr(message, name, {"B": 200, "b": -100, "H": 60000, "I": 0x3FFFFF00}[code] + i)
+        setattr(message, name, large_values[code] + i)
     message.data = b"some bytes"
     message.entries.append((5, COMMAND, b"one"))
     message.entries.append((5, COMMAND, b""))
@@ -44,13 +45,16 @@ def filled(kind):
 
 
 def encoded(message, peer_codec=None):
+    if peer_codec is None:
+        peer_codec = codec()
     buf = bytearray(wire.FRAME_MAX)
-    return bytes(buf[: (peer_codec or codec()).encode(message, buf)])
+    length = peer_codec.encode(message, buf)
+    return bytes(buf[:length])
 
 
 def decrypted_frame(frame):
-    size = len(frame)
-    return bytes(SecretRing(SECRET).open(frame, size - wire.TAG_SIZE, 0)) + frame[-wire.TAG_SIZE :]
+    tag_at = len(frame) - wire.TAG_SIZE
+    return bytes(SecretRing(SECRET).open(frame, tag_at, 0)) + frame[tag_at:]
 
 
 def drop_reason_with_byte(kind, at, value):
@@ -66,6 +70,7 @@ def test_every_message_type_round_trips():
         sent = filled(kind)
         frame = encoded(sent)
         decoded = Message()
+
         assert codec(2).decode(frame, len(frame), decoded) is None
         names = ["type", "src", "dst", "incarnation", "epoch", "seq", "term"]
         for name in names + [field[0] for field in wire.FIELDS[kind]]:
@@ -86,9 +91,12 @@ def test_every_field_is_where_the_field_table_says():
         message.version_secret = wire.VERSION << 4
         message.cluster = 7
         expected = b""
+
         for name, code, _ in wire.HEADER_FIELDS + wire.FIELDS[kind]:
             size = wire.FORMATS[code][1]
-            expected += (getattr(message, name) % (1 << 8 * size)).to_bytes(size, "little")
+            unsigned = getattr(message, name) % (1 << (8 * size))
+            expected += unsigned.to_bytes(size, "little")
+
         padding = 16 - len(expected) % 16
         assert frame[: -wire.TAG_SIZE] == expected + bytes([padding] * padding), kind
         assert len(frame) == wire.frame_size(wire.BODY_SIZES[kind])
@@ -100,6 +108,7 @@ def test_field_of_more_than_30_bits_is_dropped():
         for name, code, _ in wire.FIELDS[kind]:
             at += wire.FORMATS[code][1]
             if code == "I":
+                # Set bit 30, which is in the field's last byte.
                 assert drop_reason_with_byte(kind, at - 1, 0x40) == "field", (kind, name)
 
 
@@ -132,7 +141,9 @@ def test_every_truncation_and_every_flipped_bit_is_a_counted_drop():
             assert peer_codec.decode(frame[:length], length, Message()) is not None
         for i in range(len(frame)):
             bad = bytearray(frame)
+
             bad[i] ^= 1 << (i % 8)
+
             before = sum(peer_codec.drops.values())
             assert peer_codec.decode(bad, len(bad), Message()) is not None, (kind, i)
             assert sum(peer_codec.drops.values()) == before + 1
@@ -142,6 +153,7 @@ def test_authentic_but_malformed_frame_is_a_counted_drop():
     """The frames have a valid tag, but invalid lengths or field values."""
     peer_codec = codec(2)
     ring = SecretRing(SECRET)
+
     for kind in wire.FIELDS:
         frame = decrypted_frame(encoded(filled(kind)))
         end = len(frame) - wire.TAG_SIZE
@@ -154,6 +166,7 @@ def test_authentic_but_malformed_frame_is_a_counted_drop():
             buf[at] = 0xFF
             ring.seal(buf, end)
             peer_codec.decode(buf, len(buf), Message())
+
     assert peer_codec.drops["body"]
     assert peer_codec.drops["field"]
 
@@ -183,17 +196,21 @@ def test_a_frame_never_exceeds_250_bytes():
     free = wire.APPEND_DATA_MAX
     entry = (9, COMMAND, bytes(40))
     term = 0
+
     while free >= entries.size_of(entry, term):
         free -= entries.size_of(entry, term)
         message.entries.append(entry)
         term = entry[0]
     assert len(message.entries) > 3
     assert len(encoded(message)) <= wire.FRAME_MAX
+
     message.entries.append(entry)
     raises(wire.WireError, encoded, message)
+
     forward = filled(FORWARD)
     forward.data = bytes(wire.COMMAND_MAX)
     assert len(encoded(forward)) <= wire.FRAME_MAX
+
     forward.data = bytes(250)
     raises(wire.WireError, encoded, forward)
 
@@ -203,8 +220,10 @@ def test_both_secrets_are_valid_during_a_rotation():
     ring.add(0, SECRET)
     peer_codec = wire.Codec(7, ring, 2, 1, 1)
     decoded = Message()
+
     old = encoded(filled(VOTE))
     assert peer_codec.decode(old, len(old), decoded) is None
+
     new = encoded(filled(VOTE), codec(secret=b"the new secret, 1234", secret_number=1))
     assert peer_codec.decode(new, len(new), decoded) is None
     assert codec(3).decode(new, len(new), decoded) == "secret"
@@ -214,19 +233,21 @@ def test_digests_are_hmac_sha256():
     """RFC 4231, test cases 2 and 3."""
     digest = Authenticator(b"Jefe").digest(b"what do ya want for nothing?")
     assert hexlify(digest)[:32] == b"5bdcc146bf60754e6a042426089575c7"
+
     digest = Authenticator(b"\xaa" * 20).digest(b"\xdd" * 50)
     assert hexlify(digest)[:32] == b"773ea91e36800e46854db8ebd09181a7"
     raises(ValueError, SecretRing, b"Jefe")
 
 
 def test_tags_are_aes_cmac():
-    """RFC 4493, examples 2 and 4: those of whole blocks."""
+    """RFC 4493, examples 2 and 4, whose messages consist of whole blocks."""
     cmac = Cmac(unhexlify("2b7e151628aed2a6abf7158809cf4f3c"))
     text = unhexlify(
         "6bc1bee22e409f96e93d7e117393172aae2d8a571e03ac9c9eb76fac45af8e51"
         "30c81c46a35ce411e5fbc1191a0a52eff69f2445df4f9b17ad2b417be66c3710"
     )
     tags = {16: b"070a16b46b4d4144f79bdd9dd04a287c", 64: b"51f0bebf7e3b9d92fc49741779363cfe"}
+
     for size, tag in tags.items():
         blocks = bytearray(text[:size])
         cmac.digest_in_place(memoryview(blocks))
@@ -237,9 +258,11 @@ def test_ciphertext_is_the_same_on_all_interpreters():
     """Covers one encrypted block, a whole block of padding, and more."""
     for size in SEALED:
         message = Message()
+
         message.type = FORWARD
         message.dst = 4
         message.data = bytes(range(size))
+
         assert hexlify(encoded(message)[wire.HEADER_SIZE - 4 :]) == SEALED[size], size
 
 
@@ -249,8 +272,10 @@ def test_only_the_header_is_readable_without_the_secret():
     message.type = FORWARD
     message.data = b"the garage is open, the garage is open"
     peer_codec = codec()
+
     one = encoded(message, peer_codec)
     two = encoded(message, peer_codec)
+
     assert one[:11] == two[:11]
     assert b"garage" not in one
     for at in range(16, len(one), 4):
@@ -261,10 +286,12 @@ def test_frames_are_numbered():
     peer_codec = codec()
     message = filled(VOTE)
     message.dst = EVERYONE
+
     for n in range(1, 4):
         encoded(message, peer_codec)
         assert (message.src, message.incarnation, message.epoch, message.seq) == (1, 3, 9, n)
     peer_codec.seq = (1 << 30) - 1
+
     raises(wire.WireError, encoded, message, peer_codec)
 
 

@@ -51,7 +51,7 @@ class ChannelNode:
 
     def requested_channels(self):
         """Return the channels that the node asks the leader to switch to."""
-        return {member for kind, _, member in self.run(500) if kind == ADMIN_REQUEST}
+        return {channel for kind, _, channel in self.run(500) if kind == ADMIN_REQUEST}
 
     def announce(self, channel, data, index=0, src=2):
         self.seq += 1
@@ -63,6 +63,7 @@ def test_leaderless_node_scans_all_channels_and_returns_home_in_between():
     node = ChannelNode()
     assert node.run(1990) == []
     assert node.channel == 1
+
     seen = {}
     for _ in range(5000):
         node.run(1)
@@ -74,16 +75,20 @@ def test_leaderless_node_scans_all_channels_and_returns_home_in_between():
 def test_a_node_that_gets_answers_stays_on_its_channel():
     """A node without an identity has no leader, but others answer its Hello.
 
-    It would miss those answers on another channel (fuzz seed 740).
+    On another channel, the node would miss those answers (fuzz seed 740).
     """
     node = ChannelNode()
+
     for _ in range(6):
         sent = node.run(1500)
         assert sent == []
         assert node.channel == 1
         node.channels.postpone_scan(node.now)
+
     node.visit()
-    node.channels.postpone_scan(node.now)  # on another channel, an answer does not count
+    # On another channel, an answer does not count.
+    node.channels.postpone_scan(node.now)
+
     assert DISCOVER in [kind for kind, _, _ in node.run(100)]
 
 
@@ -92,32 +97,39 @@ def test_only_an_answer_to_the_latest_discover_switches_the_channel():
     old = node.visit()
     node.run(400)
     data = node.visit()
-    node.announce(6, b"", 9)
-    node.announce(6, old, 9)
-    node.announce(6, bytes(8), 9)
-    node.announce(77, data, 9)
+
+    node.announce(6, b"", index=9)
+    node.announce(6, old, index=9)
+    node.announce(6, bytes(8), index=9)
+    node.announce(77, data, index=9)
     assert node.channels.home == 1
     assert not node.kept
-    node.announce(6, data, 9)
+
+    node.announce(6, data, index=9)
     assert node.channels.home == node.channel == 6
     assert node.kept == [6]
 
 
 def test_announcement_with_higher_commit_index_wins():
     node = ChannelNode()
-    node.announce(6, node.visit(), 9)
-    node.announce(4, node.visit(), 8)
+
+    node.announce(6, node.visit(), index=9)
+    node.announce(4, node.visit(), index=8)
     assert node.channels.home == 6
-    node.announce(4, node.visit(), 10)
+
+    node.announce(4, node.visit(), index=10)
     assert node.channels.home == 4
 
 
 def test_node_reports_the_collector_channel_to_the_leader():
     node = ChannelNode()
+
     node.announce(6, node.visit(), src=NOBODY)
     assert node.channels.home == 1, "a collector alone cannot switch a node's channel"
+
     node.run(2)
     assert node.channel == 1
+
     node.raft.leader = 2
     assert node.requested_channels() == {6}
 
@@ -129,16 +141,19 @@ def test_a_node_that_has_begun_a_new_epoch_finds_a_collector():
         node.announce(channel, node.visit(), src=NOBODY)
         node.raft.leader = 2
         assert node.requested_channels() == {channel}
+
         node.raft.leader = NOBODY
         node.codec.begin_epoch(node.now)
 
 
 def test_node_with_a_pending_proposal_does_not_scan():
     node = ChannelNode()
+
     node.raft.leader = 2
     node.raft.election_at_ms = 1_000_000
     node.proposals.propose(set_command(1, 2), None)
     assert DISCOVER not in [kind for kind, _, _ in node.run(15_000)]
+
     node.replica.proposals = Proposals(node.raft)
     assert DISCOVER in [kind for kind, _, _ in node.run(15_000)]
 
@@ -149,6 +164,7 @@ def test_no_visit_begins_while_the_radio_is_lent_or_just_afterwards():
         node = ChannelNode()
         assert node.channels.lend_radio(lambda: None)
         assert node.run(lent_ms) == []
+
         node.channels.return_radio()
         assert node.run(140) == []
         assert node.run(20)
@@ -156,17 +172,21 @@ def test_no_visit_begins_while_the_radio_is_lent_or_just_afterwards():
 
 def test_node_connected_to_a_router_does_not_scan():
     node = ChannelNode()
+
     node.router = 1
     assert node.run(10_000) == []
+
     node.router = None
     node.visit()
 
 
 def test_a_node_returns_to_the_cluster_when_its_app_leaves_the_router():
     node = ChannelNode()
+
     node.router = 4
     assert node.run(5000) == []
     assert node.channel == 4
+
     node.router = None
     node.run(2000)
     assert node.channel == 1
@@ -184,24 +204,29 @@ def test_replayed_collector_frames_do_not_stop_the_scan():
         node.channels.on_frame(call)
 
     announce_here(b"")
-    announce_here(echo(make_message(DISCOVER, 1, seq=node.now)))
-    looks = 0
+    announce_here(echo(make_message(DISCOVER, src=1, seq=node.now)))
+    away_ms = 0
+
     for _ in range(12):
         for _ in range(2500):
             node.raft.election_at_ms = node.now + 500
             node.run(1)
-            looks += node.channel != 1
+            if node.channel != 1:
+                away_ms += 1
         node.channels.on_frame(calls[-1])
-    assert looks > 100
+
+    assert away_ms > 100
 
 
 def test_channel_in_the_metadata_is_ignored_if_it_does_not_exist():
-    """The node would save it, and then fail to start its radio at every boot."""
+    """The node would save that channel, and then fail to start its radio at every boot."""
     for channel, kept in ((200, []), (13, [13])):
         node = ChannelNode()
         raft = node.raft
+
         raft.leader = 2
         raft.is_current = lambda: True
         raft.sessions.metadata = (channel, 0, 0, 0, 0)
         node.run(1000)
+
         assert node.kept == kept

@@ -41,15 +41,18 @@ def is_gone(testbed, key="k"):
 
 def test_cluster_without_timers_or_leases_does_not_load_their_code():
     testbed = started()
+
     testbed.write(1)
+
     for service in (Expiry, Leases):
         assert [node.driver.replica.find(service) for node in testbed.on()] == [None] * 3
 
 
 def test_key_expires_after_its_ttl_and_the_drift_and_leaves_nothing_behind():
-    testbed = started(1, 50)
+    testbed = started(n=1, step_ms=50)
     for ttl in (1, 2.6, 100):
         write(testbed, set_command("k", 1), ttl)
+
         assert testbed.until(lambda: is_gone(testbed), 1010 * ttl + 1000) >= 1010 * ttl
         store = testbed[1].driver.state_machine
         assert not store.snapshot()
@@ -60,8 +63,10 @@ def test_expiry_is_void_after_any_later_write_even_if_the_key_was_deleted_in_bet
     again = with_ttl(set_command("k", 1), 5, b"87654321")
     for later in ([again], [set_command("k", 1)], [delete_command("k"), again]):
         store = KeyValueStore()
+
         store.apply(with_ttl(set_command("k", 1), 5, STAMP))
         key, timer = store.timer(0)
+
         for command in later:
             assert store.apply(command) == codes.COMMITTED
         assert store.apply(swap_command(key, timer, None)) == MISMATCH
@@ -70,28 +75,32 @@ def test_expiry_is_void_after_any_later_write_even_if_the_key_was_deleted_in_bet
 
 def test_deadlines_stay_with_their_timers_and_a_snapshot_restarts_them():
     store = KeyValueStore()
+
     for number in (5, 1, 9, 3, 7, 2, 8, 4, 6, 10, 11):
         store.apply(with_ttl(set_command(number, 0), number, STAMP))
         position = store.deadlines.index(0)
         assert store.timer(position)[0] == TTL_OF + b"%d" % number
         store.deadlines[position] = number
+
     store.apply(update_command({1: None, 5: 0, 12: 0}))
     assert store.deadlines == [10, 11, 2, 3, 4, 6, 7, 8, 9]
     assert [ttl_of(store.timer(n)[1]) // 4 for n in range(9)] == store.deadlines
     assert not store.has_leases()
     assert not store.leases()
     assert len(list(store.items())) == 11
+
     store.restore([store.snapshot()])
     assert store.deadlines == [0] * 9
 
 
 def test_unsorted_snapshot_does_not_stop_the_leader():
-    testbed = started(1)
+    testbed = started(n=1)
     other = KeyValueStore()
     other.apply(with_ttl(set_command("k", 1), 1, STAMP))
     record = other.snapshot()[:3]
     timer = other.snapshot()[3:]
-    write(testbed, set_command("k", 1), 1)
+
+    write(testbed, set_command("k", 1), ttl=1)
     testbed[1].driver.state_machine.restore([timer, record, timer, record])
     testbed.write(1)
     testbed.run(2000)
@@ -99,8 +108,10 @@ def test_unsorted_snapshot_does_not_stop_the_leader():
 
 def test_elections_do_not_delay_the_expiry():
     testbed = started()
-    testbed.run(10_000)  # a node that has just booted writes checkpoints
-    write(testbed, set_command("k", 1), 3)
+
+    # A node that has just booted writes checkpoints of its timers, so wait until that is over.
+    testbed.run(10_000)
+    write(testbed, set_command("k", 1), ttl=3)
     for _ in range(9):
         testbed.at_leader(Raft.transfer, testbed.other_than())
         assert not is_gone(testbed)
@@ -109,50 +120,60 @@ def test_elections_do_not_delay_the_expiry():
 
 def test_key_expires_although_each_node_restarts_more_often_than_its_ttl():
     testbed = started(step_ms=20)
-    write(testbed, set_command("k", 1), 8)
+    write(testbed, set_command("k", 1), ttl=8)
     began_ms = testbed.now_ms
+
     for turn in range(20):
         testbed.boot(1 + turn % 3)
         testbed.run(2000)
         if is_gone(testbed):
             break
+
     assert is_gone(testbed)
     assert testbed.now_ms - began_ms >= 8000
 
 
 def test_key_expires_although_each_leader_has_just_installed_a_snapshot():
     testbed = started(step_ms=20, snapshot_entries=2, keep_entries=0)
-    testbed.run(10_000)  # a node that has just booted writes checkpoints
-    write(testbed, set_command("k", 1), 12)
+    # A node that has just booted writes checkpoints of its timers, so wait until that is over.
+    testbed.run(10_000)
+    write(testbed, set_command("k", 1), ttl=12)
     began_ms = testbed.now_ms
+
     while not is_gone(testbed):
         assert testbed.now_ms - began_ms < 40_000, "the key stays"
+
         behind = testbed.other_than()
         testbed.cut = {(number, behind) for number in testbed.nodes}
         for value in range(4):
             testbed.write(value)
-        testbed.cut = set()
+        testbed.heal()
         testbed.run(600)
         testbed.at_leader(Raft.transfer, behind)
         testbed.run(3000)
+
     assert testbed.now_ms - began_ms >= 12_000
 
 
 def test_power_cut_of_all_nodes_delays_a_long_ttl_by_five_minutes_at_most():
-    testbed = started(1, 500)
-    write(testbed, set_command("k", 1), 700)
+    testbed = started(n=1, step_ms=500)
+
+    write(testbed, set_command("k", 1), ttl=700)
     testbed.run(650_000)
     testbed.boot(1)
+
     assert testbed.until(lambda: is_gone(testbed), 350_000) >= 50_000
 
 
 def test_store_full_of_expiring_keys_accepts_their_renewal_and_empties_itself():
-    testbed = started(1, bytes_max=700)
+    testbed = started(n=1, bytes_max=700)
     count = 0
-    while write(testbed, set_command(count, 1), 3) == codes.COMMITTED:
+
+    while write(testbed, set_command(count, 1), ttl=3) == codes.COMMITTED:
         count += 1
     assert count > 20
-    assert write(testbed, set_command(0, 1), 3, b"87654321") == codes.COMMITTED
+    assert write(testbed, set_command(0, 1), ttl=3, stamp=b"87654321") == codes.COMMITTED
+
     testbed.boot(1)
     testbed.until(lambda: not testbed[1].driver.state_machine.snapshot(), 6000)
 
@@ -170,17 +191,19 @@ def test_last_write_decides_whether_a_key_expires():
         await other.cas("cas", 1, 2)
         await other.update({"update": 2}, expect={"failed": 1})
         assert not await other.cas("failed", 0, 2, ttl=60)
+
         await other.set("ephemeral", 1, ephemeral=True)
         await other.set("renewed", 1, ttl=60)
         assert await one.add("a", ttl=1)
         assert await one.cas("b", None, 1, ttl=1)
+
         async with one.lock("c") as lock:
             assert await one.update({"c": 1, "d": 1}, ttl=1, lock=lock)
         await one.set("x" * 32, bytes(128), ttl=1)
         await nodes.sleep(1700)
         return [key for key, _ in await one.items()]
 
-    assert nodes.do(main(), 3000) == ["add", "cas", "ephemeral", "renewed", "set", "update"]
+    assert nodes.do(main(), ms=3000) == ["add", "cas", "ephemeral", "renewed", "set", "update"]
     for cluster in (one, other):
         raises(raftnow.Rejected, nodes.do, cluster.set("ephemeral", 2, ttl=5))
 
@@ -190,6 +213,7 @@ def test_app_that_has_filled_the_heap_loads_no_service_into_it():
         raise MemoryError
 
     nodes = Nodes()
+
     replica = nodes.testbed[1].driver.replica
     cluster = raftnow.Cluster(Backend(replica, check_memory))
     raises(MemoryError, nodes.do, cluster.set("k", 1, ttl=5))
@@ -199,7 +223,9 @@ def test_app_that_has_filled_the_heap_loads_no_service_into_it():
 
 def test_bad_ttl_raises_in_the_caller_even_without_a_quorum():
     nodes = Nodes()
+
     nodes.isolate(1)
+
     cluster = nodes[1]
     for kind, ttls in (
         (ValueError, (0, -1, 0.5, 30 * 86400 + 1, 1 << 70, float("nan"), float("inf"))),

@@ -43,38 +43,42 @@ def sent(testbed, node_id, ms):
 def test_a_mute_leader_is_replaced_and_later_sends_again():
     testbed = FaultyTestbed()
     old = testbed.leader().number
-    assert testbed.inject(old, MUTE, 100) == ACCEPTED
-    assert sent(testbed, old, 1700) == 0
+
+    assert testbed.inject(old, MUTE, amount=100) == ACCEPTED
+    assert sent(testbed, old, ms=1700) == 0
     raft = testbed[old].raft
     assert raft.role != LEADER
     assert testbed.leader().number != old
     assert raft.leader == testbed.leader().number
-    assert sent(testbed, old, 1500) > 0
+    assert sent(testbed, old, ms=1500) > 0
 
 
 def test_a_client_can_heal_a_mute_and_deaf_node():
     testbed = FaultyTestbed()
     node_id = testbed.leader().number
-    assert testbed.inject(node_id, MUTE, 100, 600) == ACCEPTED
-    assert testbed.inject(node_id, DEAFEN, 100, 600) == ACCEPTED
-    assert not testbed.poll(node_id, 5)
+    assert testbed.inject(node_id, MUTE, amount=100, lasts_s=600) == ACCEPTED
+    assert testbed.inject(node_id, DEAFEN, amount=100, lasts_s=600) == ACCEPTED
+    assert not testbed.poll(node_id, request=5)
     assert testbed.inject(node_id, HEAL) == ACCEPTED
-    assert testbed.poll(node_id, 5)
-    usual = sent(testbed, node_id, 1000)
-    assert testbed.inject(node_id, MUTE, 30, 600) == ACCEPTED
-    assert 0 < sent(testbed, node_id, 1000) < usual, "some of its frames are dropped"
+    assert testbed.poll(node_id, request=5)
+
+    usual = sent(testbed, node_id, ms=1000)
+    assert testbed.inject(node_id, MUTE, amount=30, lasts_s=600) == ACCEPTED
+    assert 0 < sent(testbed, node_id, ms=1000) < usual, "some of its frames are dropped"
 
 
 def test_a_node_can_be_deaf_to_some_nodes_only():
-    """One direction of one link."""
+    """The fault affects one direction of one link."""
     testbed = FaultyTestbed()
     leader = testbed.leader().number
     one, other = [node_id for node_id in testbed.nodes if node_id != leader]
-    assert testbed.inject(one, DEAFEN, 100, 600, (other,)) == ACCEPTED
+    assert testbed.inject(one, DEAFEN, amount=100, lasts_s=600, members=(other,)) == ACCEPTED
+
     testbed.run(1000)
     assert testbed.leader().number == leader
     before = testbed[one].raft.term
-    assert testbed.inject(one, DEAFEN, 100, 600, (leader,)) == ACCEPTED
+    assert testbed.inject(one, DEAFEN, amount=100, lasts_s=600, members=(leader,)) == ACCEPTED
+
     testbed.run(600)
     assert testbed[one].raft.leader != leader
     assert testbed[leader].raft.role == LEADER, "the others still follow it"
@@ -84,7 +88,8 @@ def test_a_node_can_be_deaf_to_some_nodes_only():
 def test_short_foreign_frames_do_not_harm_a_deaf_node():
     testbed = FaultyTestbed()
     node_id = testbed.leader().number
-    assert testbed.inject(node_id, DEAFEN, 100) == ACCEPTED
+    assert testbed.inject(node_id, DEAFEN, amount=100) == ACCEPTED
+
     before = testbed[node_id].driver.transport.codec.drops["short"]
     testbed.deliver_to(node_id, b"o", b"on", b"on and off")
     assert testbed[node_id].driver.transport.codec.drops["short"] == before + 3
@@ -96,23 +101,28 @@ def test_step_down_fault_causes_a_leader_change():
     follower = testbed.other_than()
     assert testbed.inject(follower, STEP_DOWN) == NO_LEADER
     assert testbed.inject(old, STEP_DOWN) == ACCEPTED
+
     testbed.run(800)
     assert testbed.leader().number != old
-    assert testbed.inject(old, TIME_OUT, 5) == ACCEPTED
-    assert testbed[old].raft.election_at_ms <= testbed.now_ms + 5, "it may campaign again"
+    assert testbed.inject(old, TIME_OUT, amount=5) == ACCEPTED
+    assert testbed[old].raft.election_at_ms <= testbed.now_ms + 5, "the node may campaign again"
 
 
 def test_a_node_answers_before_it_pauses_or_restarts():
     testbed = FaultyTestbed()
     node_id = testbed.leader().number
-    assert testbed.inject(node_id, PAUSE, 300) == ACCEPTED
+    assert testbed.inject(node_id, PAUSE, amount=300) == ACCEPTED
+
     testbed.run(2)
     assert testbed.done == [(node_id, 300)]
-    assert testbed.inject(node_id, PAUSE, 60000) == ACCEPTED
+    assert testbed.inject(node_id, PAUSE, amount=60000) == ACCEPTED
+
     testbed.run(2)
-    assert testbed.done[-1] == (node_id, 10000), "no longer than its watchdog allows"
+    assert testbed.done[-1] == (node_id, 10000), "the watchdog limits the pause"
+
     testbed.done.clear()
     assert testbed.inject(node_id, REBOOT) == ACCEPTED
+
     testbed.run(2)
     assert testbed.done[-1] == (node_id, "requested by a client")
 
@@ -121,9 +131,11 @@ def test_replayed_fault_is_ignored():
     testbed = FaultyTestbed()
     node_id = testbed.leader().number
     recorded = testbed.client_sends(FAULT, node_id, 1, body(100, 1), operation=MUTE)
+
     testbed.run(1500)
     testbed[node_id].radio.inbox.append(recorded)
-    assert sent(testbed, node_id, 200) > 0
+
+    assert sent(testbed, node_id, ms=200) > 0
     assert testbed[node_id].driver.transport.drops["replay"] == 1
 
 
@@ -131,14 +143,16 @@ def test_an_invalid_fault_is_rejected():
     testbed = FaultyTestbed()
     node_id = testbed.leader().number
     assert testbed.inject(node_id, 99) == BAD_ADMIN_REQUEST
+
     testbed.client_sends(FAULT, node_id, 1, b"\1", operation=MUTE)
     testbed.run(3)
     assert [m.code for m in testbed.client_receives(RESULT)] == [BAD_ADMIN_REQUEST]
     for wrong in ((-1, 5), (70000, 5), (1, 0), (1, 601)):
         raises(ValueError, body, *wrong)
+
     testbed[node_id].configure(faults=False)
     testbed.boot(node_id)
     testbed.run(1000)
     testbed.introduce(node_id)
-    assert testbed.inject(node_id, MUTE, 100) == NO_FAULTS
-    assert sent(testbed, node_id, 200) > 0
+    assert testbed.inject(node_id, MUTE, amount=100) == NO_FAULTS
+    assert sent(testbed, node_id, ms=200) > 0

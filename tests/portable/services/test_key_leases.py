@@ -27,7 +27,8 @@ class Held:
     """Three nodes, of which the follower `node` claims a lock. `other` is the second follower."""
 
     def __init__(self, ttl_ms=2000, drop=None):
-        self.testbed = testbed = running()
+        testbed = running()
+        self.testbed = testbed
         testbed.drop = drop
         self.leader = testbed.leader()
         self.node = testbed[testbed.other_than()]
@@ -54,17 +55,20 @@ def drop_reads(message, to):
 
 
 def test_holding_a_lock_writes_nothing():
-    held = Held(1000)
-    held.testbed.run(3100)  # until the applied index has been persisted
+    held = Held(ttl_ms=1000)
+    # Wait until the nodes have persisted their applied index.
+    held.testbed.run(3100)
     images = [bytes(node.storage.image) for node in held.testbed.on()]
+
     for _ in range(30):
         held.testbed.run(100)
         assert held.is_valid()
+
     assert [bytes(node.storage.image) for node in held.testbed.on()] == images
 
 
 def test_holder_gives_up_a_margin_and_the_drift_before_the_expiry_despite_a_late_response():
-    held = Held(4000)
+    held = Held(ttl_ms=4000)
     testbed = held.testbed
     driver = held.node.driver
     testbed.frames = []
@@ -73,28 +77,36 @@ def test_holder_gives_up_a_margin_and_the_drift_before_the_expiry_despite_a_late
     testbed.drop = drop_reads
     step = driver.step
     driver.step = lambda: 0
-    testbed.run(100)  # the response waits in the receive buffer
+
+    # The response waits in the receive buffer.
+    testbed.run(100)
     driver.step = step
     testbed.until(lambda: not held.is_valid())
     index = held.leader.raft.log.last_index
     assert held.claim.renewed_ms >= read_ms, "the late response counts"
+
     expiry_ms = testbed.until(lambda: held.leader.raft.log.last_index != index)
-    spare_ms = expiry_ms - (CHECK_MS + MARGIN_MS + 4000 * 2 // 100)
+    drift_ms = 4000 * 2 // 100
+    spare_ms = expiry_ms - (CHECK_MS + MARGIN_MS + drift_ms)
     assert 0 <= spare_ms <= 10, spare_ms
 
 
 def test_a_lock_is_not_entered_before_a_read_confirms_it():
     held = Held(drop=drop_reads)
+
     held.testbed.drop = None
     held.testbed.run(200)
+
     assert held.leases.enter(held.claim)
 
 
 def test_a_leader_that_is_elected_again_restarts_all_ttls():
     held = Held()
+
     held.transfer(held.other)
     held.testbed.run(2000)
     held.transfer(held.leader)
+
     assert held.is_stored()
     assert held.is_valid()
 
@@ -103,9 +115,11 @@ def test_no_read_is_granted_while_an_expiry_is_unsent():
     held = Held()
     leases = held.leader.leases
     raft = held.leader.raft
+
     leases.tick(held.testbed.now_ms + 2001)
     assert raft.log.last_index > raft.sent_index
     assert not leases.on_read(held.node.raft.identity)
+
     held.testbed.run(60)
     assert leases.on_read(held.node.raft.identity)
 
@@ -114,13 +128,16 @@ def test_a_renewal_counts_only_once_an_entry_of_the_current_term_is_applied():
     held = Held()
     held.testbed.drop = lambda message, to: to == held.node.number and bool(message.entries)
     held.transfer(held.other)
-    # As from a leader that has not sent its first entry yet: its read index is already applied.
+
+    # Imitate a new leader that has not sent its first entry yet. The holder has already applied
+    # the read index of such a leader.
     reads = held.node.driver.replica.reads
     for read in reads._reads:
         read.index = held.node.raft.applied_index
         read.term = held.other.raft.term
     reads.begin = lambda done, level: done(codes.COMMITTED)
     held.testbed.run(1400)
+
     assert held.node.raft.term == held.other.raft.term
     assert not held.is_valid()
 
@@ -130,23 +147,27 @@ def test_a_read_from_an_earlier_term_is_dropped():
     driver = testbed.leader().driver
     received = []
     driver.replica.reads.on_read = lambda message: received.append(message.term)
+
     for term in (driver.raft.term - 1, driver.raft.term):
         driver.replica.node_routes[codes.RENEW](
             make_message(codes.RENEW, testbed.other_than(), term=term)
         )
+
     assert received == [driver.raft.term]
 
 
 def test_a_deposed_leader_does_not_forward_its_expiry():
-    held = Held(1000)
+    held = Held(ttl_ms=1000)
     testbed = held.testbed
     old = held.leader
     index = old.raft.log.last_index
+
     testbed.isolate(old.number)
     testbed.run(1200)
     assert old.raft.log.last_index > index
     assert testbed.leader() is not old
-    testbed.cut = set()
+
+    testbed.heal()
     testbed.run(600)
     assert held.is_stored()
     assert held.is_valid()
@@ -155,18 +176,22 @@ def test_a_deposed_leader_does_not_forward_its_expiry():
 def test_a_late_release_does_not_end_the_next_lease_of_the_same_node():
     held = Held()
     late = swap_command(KEY, held.claim.lease, None)
+
     held.leases.release(held.claim)
     held.claim = held.leases.claim(KEY, 2000)
     held.testbed.run(300)
     assert held.leases.enter(held.claim)
+
     held.testbed.at_leader(Raft.propose, late)
     assert held.is_stored()
 
 
 def test_a_restarted_node_releases_its_lock_before_the_ttl():
-    held = Held(60_000)
+    held = Held(ttl_ms=60_000)
+
     held.node.boot()
     held.testbed.run(800)
+
     assert not held.leader.driver.state_machine.has_leases()
 
 
@@ -179,18 +204,21 @@ def test_wiped_node_takes_over_or_releases_its_ephemeral_keys_before_the_ttl():
 
     answers = [set_ephemeral("again"), set_ephemeral("once")]
     testbed.run(300)
-    testbed.lose_flash(node.number, 0)
+    testbed.lose_flash(node.number, ms=0)
     testbed.until(lambda: codes.incarnation_of(node.raft.identity))
     answers.append(set_ephemeral("again"))
     testbed.run(600)
+
     assert answers == [[codes.COMMITTED]] * 3
     assert testbed.leader().values == {"again": 1}
 
 
 def test_wiped_node_does_not_release_the_lock_of_its_earlier_identity():
-    """That may be another board, which is cut off and still inside."""
-    held = Held(5000)
+    """The earlier identity may be another board, which is cut off and still holds the lock."""
+    held = Held(ttl_ms=5000)
+
     held.testbed.lose_flash(held.node.number, 2500)
+
     assert held.node.state == frame_types.JOINED
     assert held.is_stored()
 
@@ -201,15 +229,18 @@ def test_a_removed_node_cannot_keep_its_lock():
     held.node.off()
     held.testbed.at_leader(membership.change_role, held.node.number, codes.REMOVED)
     leases = held.leader.leases
+
     for _ in range(21):
         leases.on_read(sender)
         held.testbed.run(100)
+
     assert not held.leader.driver.state_machine.has_leases()
 
 
 def test_tokens_of_a_recovered_cluster_exceed_every_log_index():
     held = Held()
     assert 0 < held.claim.token < codes.COUNTER_LIMIT
+
     testbed = running(n=3)
     survivor = testbed[1]
     for node in testbed.on():
@@ -225,34 +256,38 @@ def test_tokens_of_a_recovered_cluster_exceed_every_log_index():
 
 
 def lease_of(node_id, serial):
+    """Return the bytes of a lease of `node_id`. A higher `serial` makes a newer lease."""
     return bytes([0, 1, node_id, 0, 0, 1, 0, 0, 0, serial, 0, 50])
 
 
 def test_only_its_lease_or_a_newer_one_of_its_node_changes_an_ephemeral_key():
     store = KeyValueStore()
     key = "k" * 32
-    longest = with_header(AS_EPHEMERAL, lease_of(2, 5), set_command(key, bytes(128)))
+    longest = with_header(AS_EPHEMERAL, lease_of(node_id=2, serial=5), set_command(key, bytes(128)))
     assert store.apply(longest) == codes.COMMITTED
     before = store.snapshot()
     for command in (set_command(key, 1), delete_command(key), update_command({"a": 1, key: 1})):
         assert store.apply(command) == NOT_OWNER
-        for lease in (lease_of(1, 5), lease_of(3, 5), lease_of(2, 4)):
+        for lease in (lease_of(node_id=1, serial=5), lease_of(node_id=3, serial=5), lease_of(2, 4)):
             for op in (AS_OWNER, AS_EPHEMERAL):
                 assert store.apply(with_header(op, lease, command)) == NOT_OWNER
+
     assert store.snapshot() == before
+
     store = KeyValueStore()
     store.restore([before])
-    newer = with_header(AS_EPHEMERAL, lease_of(2, 6), set_command(key, 1))
+    newer = with_header(AS_EPHEMERAL, lease_of(node_id=2, serial=6), set_command(key, 1))
     assert store.apply(newer) == codes.COMMITTED
     assert list(store.items()) == [(key, 1)]
     lease_key = OWNER_OF + key.encode()
-    assert store.apply(swap_command(lease_key, lease_of(2, 5), None)) == MISMATCH
+    assert store.apply(swap_command(lease_key, lease_of(node_id=2, serial=5), None)) == MISMATCH
     assert store.apply(swap_command(lease_key, lease_of(2, 6), None)) == codes.COMMITTED
     assert store.snapshot() == b""
 
 
 def test_the_key_of_a_lease_takes_only_a_lease_and_only_from_a_command_of_its_own():
-    acquire = swap_command(KEY, None, lease_of(1, 1))
+    acquire = swap_command(KEY, None, lease_of(node_id=1, serial=1))
+
     for command in (swap_command(KEY, None, 1), set_command("a", 1) + acquire, b"\x01\x01\xf8\xff"):
         assert KeyValueStore().apply(command) == codes.BAD_COMMAND
     assert KeyValueStore().apply(acquire) == codes.COMMITTED
@@ -262,5 +297,7 @@ def test_waiter_is_woken_when_it_can_enter_and_not_for_later_renewals():
     held = Held()
     entered = []
     claim = held.leases.claim(KEY + b"2", 2000, lambda: entered.append(held.leases.enter(claim)))
+
     held.testbed.run(2000)
+
     assert entered == [True]

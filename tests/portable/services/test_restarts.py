@@ -10,11 +10,13 @@ from tests.portable.testbed import bootstrapped
 def test_repeated_request_restarts_a_node_once():
     testbed = bootstrapped()
     epoch = testbed[2].raft.epoch
+
     for _ in range(2):
         testbed.introduce(2)
         testbed.client_sends(ADMIN_REQUEST, 2, 9, operation=ADMIN_RESTART, argument=epoch)
         testbed.run(500)
         assert testbed.done == [(2, "requested by a client")]
+
         testbed.boot(2)
         testbed.run(1000)
 
@@ -22,6 +24,7 @@ def test_repeated_request_restarts_a_node_once():
 def test_unrequested_restarts_are_reported_until_the_node_has_been_up_for_long():
     testbed = bootstrapped()
     replica = testbed[2].driver.replica
+
     testbed[2].identity.numbers.set(nvs.RESTARTS, 300)
     testbed.introduce(2)
     for request, up_ms, count in (9, STABLE_MS - 1, 255), (10, STABLE_MS, 0):

@@ -38,7 +38,9 @@ def is_time(message):
 
 def test_time_is_unknown_and_costs_no_frame_until_it_is_set():
     nodes = Clocks()
+
     nodes.testbed.run(2500)
+
     assert nodes.times() == [None] * 3
     assert nodes[1].localtime() is None
     assert not any([is_time(nodes.testbed.read(frame)) for _, frame in nodes.testbed.frames])
@@ -47,8 +49,10 @@ def test_time_is_unknown_and_costs_no_frame_until_it_is_set():
 def test_time_that_a_follower_sets_reaches_all_nodes_and_their_rtc():
     nodes = Clocks()
     set_ms = nodes.testbed.now_ms
+
     nodes.set_time(nodes.follower(), NOON)
     nodes.run(1500)
+
     assert nodes.times() == [NOON + 1] * 3
     assert nodes[1].localtime() == (2026, 6, 1, 12, 0, 1, 0, 152)
     for node in nodes.testbed.on():
@@ -57,10 +61,12 @@ def test_time_that_a_follower_sets_reaches_all_nodes_and_their_rtc():
 
 def test_restarted_follower_has_the_time_before_the_next_periodic_broadcast():
     nodes = Clocks()
+
     nodes.set_time(nodes.leader(), NOON)
     nodes.run(200)
     nodes.restart(nodes.follower())
     assert None in nodes.times()
+
     nodes.run(500)
     assert nodes.times() == [NOON] * 3
 
@@ -68,6 +74,7 @@ def test_restarted_follower_has_the_time_before_the_next_periodic_broadcast():
 def test_time_survives_on_one_node_without_a_quorum_but_not_a_power_cut_of_all():
     nodes = Clocks()
     survivor = nodes.follower()
+
     nodes.set_time(nodes.leader(), NOON)
     nodes.run(500)
     for node_id in {1, 2, 3} - {survivor}:
@@ -77,6 +84,7 @@ def test_time_survives_on_one_node_without_a_quorum_but_not_a_power_cut_of_all()
         nodes.restart(node_id)
     nodes.run(7000)
     assert nodes.times() == [NOON + 10] * 3
+
     for node_id in 1, 2, 3:
         nodes.restart(node_id)
     nodes.run(6000)
@@ -86,39 +94,48 @@ def test_time_survives_on_one_node_without_a_quorum_but_not_a_power_cut_of_all()
 def test_most_recent_setting_wins_after_a_partition_even_if_it_is_earlier():
     nodes = Clocks()
     alone = nodes.follower()
-    nodes.set_time(alone, NOON)  # so that its next setting is no fallback
+
+    # The node now has a time, so its next setting does not count as a fallback.
+    nodes.set_time(alone, NOON)
     nodes.isolate(alone)
-    for _ in range(4):  # the serial number of this side is higher
+    # Several settings give the leader's side the higher serial number.
+    for _ in range(4):
         nodes.set_time(nodes.leader(), NOON)
     nodes.run(1500)
     nodes.set_time(alone, NOON - HOUR)
-    nodes.isolate()
+    nodes.testbed.heal()
     nodes.run(6500)
+
     assert nodes.times() == [NOON - HOUR + 6] * 3
 
 
 def test_setting_of_a_node_that_lacked_the_time_overrides_no_other():
     for set_first in (
-        lambda nodes: nodes.set_time(nodes.leader(), NOON),  # a fallback too, but the earlier one
+        # This setting is a fallback too, but the earlier fallback wins.
+        lambda nodes: nodes.set_time(nodes.leader(), NOON),
         lambda nodes: nodes[nodes.leader()]._time_of_day().set(SNTP, NOON - FIRST_S),
     ):
         nodes = Clocks()
         alone = nodes.follower()
+
         set_first(nodes)
         nodes.isolate(alone)
         nodes.restart(alone)
         nodes.run(1500)
         nodes.set_time(alone, NOON - HOUR)
-        nodes.isolate()
+        nodes.testbed.heal()
         nodes.testbed.drop = lambda message, to, alone=alone: to == alone and is_time(message)
-        nodes.run(6000)  # the others hear the fallback first
+        # The others hear the fallback first.
+        nodes.run(6000)
         nodes.testbed.drop = None
         nodes.run(2100)
+
         assert nodes.times() == [NOON + 9] * 3
 
 
 def test_follower_repeats_its_setting_when_the_leader_shows_that_it_has_missed_it():
     nodes = Clocks()
+
     nodes.set_time(nodes.leader(), NOON)
     nodes.run(1500)
     nodes.testbed.drop = lambda message, to: is_time(message)
@@ -126,36 +143,45 @@ def test_follower_repeats_its_setting_when_the_leader_shows_that_it_has_missed_i
     nodes.run(200)
     nodes.testbed.drop = None
     nodes.run(2300)
+
     assert nodes.times() == [NOON + HOUR + 2] * 3
 
 
 def test_app_that_sets_the_time_in_a_loop_does_not_flood_the_radio():
     nodes = Clocks()
     follower = nodes.follower()
+
     nodes.testbed.frames = []
     for _ in range(50):
         nodes[follower]._time_of_day().set(follower, NOON - FIRST_S)
         nodes.testbed.run(10)
-    assert 4 <= len(list(filter(is_time, nodes.testbed.of(STATUS, follower)))) <= 6
+    broadcasts = [message for message in nodes.testbed.of(STATUS, follower) if is_time(message)]
+
+    assert 4 <= len(broadcasts) <= 6
 
 
 def test_second_of_two_quick_settings_wins():
     nodes = Clocks()
     follower = nodes.follower()
+
     nodes.set_time(follower, NOON)
-    nodes.run(20)  # the leader's broadcast of the first is yet to come
+    # The leader has not yet broadcast the first setting after this time.
+    nodes.run(20)
     nodes.set_time(follower, NOON - HOUR)
     nodes.run(500)
+
     assert nodes.times() == [NOON - HOUR] * 3
 
 
 def test_follower_whose_clock_has_drifted_returns_to_the_time_of_the_leader():
     for drift_ms in 5000, -5000:
         nodes = Clocks()
+
         nodes.set_time(nodes.leader(), NOON)
         nodes.run(500)
         nodes.testbed[nodes.follower()].driver.replica.find(TimeOfDay)._set_at_ms += drift_ms
         nodes.run(2100)
+
         assert nodes.times() == [NOON + 2] * 3
 
 
@@ -163,6 +189,7 @@ def test_node_that_has_drifted_without_a_leader_does_not_move_the_time_of_a_foll
     nodes = Clocks()
     alone = nodes.follower()
     follower = nodes.testbed.other_than(alone)
+
     nodes.set_time(nodes.leader(), NOON)
     nodes.run(500)
     nodes.testbed.drop = lambda message, to: to == alone and message.type != HELLO
@@ -174,25 +201,31 @@ def test_node_that_has_drifted_without_a_leader_does_not_move_the_time_of_a_foll
 
 def test_time_goes_on_after_the_ticks_and_the_epoch_have_wrapped():
     nodes = Clocks()
+
     nodes.set_time(1, NOON)
     nodes.run(500)
-    nodes.testbed.now_ms += 1000 * 13 * 24 * HOUR  # over 2**30
+    # Thirteen days are more than 2**30 ms.
+    nodes.testbed.now_ms += 1000 * 13 * 24 * HOUR
     nodes.run(3000)
     nodes.restart(1)
     nodes.run(6000)
+
     assert nodes.times() == [NOON + 13 * 24 * HOUR + 9] * 3
 
 
 def test_time_is_unknown_once_it_has_left_the_range_of_the_zone_rules():
     nodes = Clocks()
+
     nodes.set_time(1, END_S - 1)
     assert nodes[1].localtime() == (2058, 12, 31, 23, 59, 59, 1, 365)
+
     nodes.run(3000)
     assert nodes.times() == [None] * 3
 
 
 def test_time_from_another_epoch_or_of_another_type_raises_in_the_caller():
     nodes = Clocks()
+
     for seconds in 0, -1, BOARD_EPOCH_S, NOON - BOARD_EPOCH_S, FIRST_S - 1, END_S, 1000 * NOON:
         assert "946684800" in str(raises(ValueError, nodes.set_time, 1, seconds))
         raises(ValueError, nodes[1].localtime, seconds)
@@ -209,8 +242,12 @@ SERVER = "10.1.2.3"
 
 
 def ntp_reply(request, unix_s, head=b"\x24\2"):
-    transmitted = pack(">II", (unix_s + 2_208_988_800) % (1 << 32), 1 << 31)
-    return head + bytes(22) + request[40:] + transmitted + transmitted
+    """Return a response to `request` whose time is half a second after `unix_s`."""
+    seconds_since_1900 = (unix_s + 2_208_988_800) % (1 << 32)
+    half_a_second = 1 << 31
+    transmitted = pack(">II", seconds_since_1900, half_a_second)
+    echo_of_request = request[40:]
+    return head + bytes(22) + echo_of_request + transmitted + transmitted
 
 
 def dns_reply(query):
@@ -252,8 +289,11 @@ class Internet(GatewayTestbed):
 def test_gateway_gets_the_time_by_sntp_and_allows_for_the_round_trip():
     for unix_s in NOON, 2_100_000_000:  # NTP's seconds wrap in 2036
         testbed = Internet(lambda request: [(400, ntp_reply(request, unix_s))])  # noqa: B023
+
         testbed.run(1000)
-        answered_ms = testbed.asked_ms[0] + 200 - 500  # the response says half a second more
+
+        # The server answers after half the round trip, when `unix_s` is already 500 ms past.
+        answered_ms = testbed.asked_ms[0] + 200 - 500
         assert abs(testbed.unix_ms() - 1000 * unix_s - (testbed.now_ms - answered_ms)) <= 10
         assert len(testbed.asked_ms) == 1
         assert testbed.broker.udp_sockets == 0
@@ -261,19 +301,23 @@ def test_gateway_gets_the_time_by_sntp_and_allows_for_the_round_trip():
 
 def test_forged_late_or_unsynchronised_sntp_response_leaves_the_time_unknown():
     for answer in (
-        lambda request: [(0, ntp_reply(bytes(48), NOON))],  # it has not seen the request
+        # A forger has not seen the request, and so cannot echo it.
+        lambda request: [(0, ntp_reply(bytes(48), NOON))],
         lambda request: [(1100, ntp_reply(request, NOON))],
         lambda request: [(0, ntp_reply(request, NOON, b"\xe4\2"))],  # leap indicator 3
         lambda request: [(0, ntp_reply(request, NOON, b"\x24\0"))],  # kiss of death
         lambda request: [(0, ntp_reply(request, NOON, b"\x24\x10"))],  # stratum 16
-        lambda request: [(0, ntp_reply(request, NOON, b"\x23\2"))],  # from a client
+        lambda request: [(0, ntp_reply(request, NOON, b"\x23\2"))],  # the mode of a client
         lambda request: [(0, ntp_reply(request, 0))],  # a router that has just started
         lambda request: [(0, ntp_reply(request, BOARD_EPOCH_S))],
-        lambda request: [(0, ntp_reply(request, -2_208_988_800))],  # 0, which is also in 2036
+        # This timestamp is 0, which could be mistaken for a time in 2036.
+        lambda request: [(0, ntp_reply(request, -2_208_988_800))],
         lambda request: [(0, ntp_reply(request, NOON)[:47])],
     ):
         testbed = Internet(answer)
+
         testbed.run(1500)
+
         assert testbed.asked_ms
         assert testbed.unix_ms() is None
         assert testbed.is_online()
@@ -284,14 +328,18 @@ def test_forged_sntp_response_does_not_hide_the_real_one():
     testbed = Internet(
         lambda request: [(0, ntp_reply(bytes(48), NOON + HOUR)), (50, ntp_reply(request, NOON))]
     )
+
     testbed.run(300)
+
     assert testbed.unix_ms() // 1000 == NOON
 
 
 def test_sntp_response_that_waits_while_the_node_stalls_is_rejected():
     testbed = Internet(lambda request: [(600, ntp_reply(request, NOON))])
+
     testbed.until(lambda: testbed.asked_ms)
     testbed.skip(1200)
+
     assert testbed.unix_ms() is None
 
 
@@ -309,12 +357,14 @@ def test_malformed_dns_response_does_not_disturb_the_gateway():
 
 def test_gateway_retries_sntp_with_backoff_and_closes_its_socket_when_it_resigns():
     testbed = Internet(lambda request: [])
+
     testbed.step_ms = 50
-    testbed.until(lambda: testbed.run(50) or len(testbed.asked_ms) == 3, 60_000)
+    testbed.until(lambda: len(testbed.asked_ms) == 3, 60_000)
     first, second, third = testbed.asked_ms
     assert (second - first) // 1000 == 17
     assert (third - second) // 1000 == 33
     assert testbed.broker.udp_sockets == 1
+
     testbed.routers[testbed.gateway_id()].wlan.disconnect()
     testbed.run(200)
     assert testbed.broker.udp_sockets == 0

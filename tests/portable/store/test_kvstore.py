@@ -41,9 +41,12 @@ NOT_UTF8 = (
 
 
 def test_every_type_of_value_is_read_back_unchanged():
-    values = [0, 100, 101, -1, LOWEST, HIGHEST, 1 << 30, True, False]
-    values += [0.0, -0.0, 1.0, 21.1, -1e-40, 3.4028235e38, 1e10]
-    values += ["", "on", "34", "für 10 €", "\U0001f4a1", b"", b"\xff\x00", bytes(VALUE_MAX_BYTES)]
+    integers = [0, 100, 101, -1, LOWEST, HIGHEST, 1 << 30]
+    floats = [0.0, -0.0, 1.0, 21.1, -1e-40, 3.4028235e38, 1e10]
+    strings = ["", "on", "34", "für 10 €", "\U0001f4a1"]
+    blobs = [b"", b"\xff\x00", bytes(VALUE_MAX_BYTES)]
+    values = integers + [True, False] + floats + strings + blobs
+
     for key in (0, -1, "007", "lamp", "a\0", "größe", "k" * KEY_MAX_BYTES):
         for value in values:
             store = holding({key: "before"})
@@ -56,6 +59,7 @@ def test_every_type_of_value_is_read_back_unchanged():
 
 def test_an_integer_key_is_its_decimal_string():
     store = holding({"b": 1, 10: 2, "a": 3, "9": 4, "ab": 5})
+
     assert [key for key, _ in store.items()] == ["10", "9", "a", "ab", "b"]
     assert store.get("10") == 2
     assert store.get(9) == 4
@@ -70,7 +74,8 @@ def test_numbers_are_compared_exactly_after_floats_are_rounded():
         (21.1, 21.1000001, COMMITTED),
         (1 << 30, 1073741800.0, COMMITTED),
         (LOWEST, -2147483648.0, COMMITTED),
-        (16777217, 16777216.0, MISMATCH),  # equal for `==` on a chip
+        # With the 32-bit floats of a chip, `==` would find these two equal.
+        (16777217, 16777216.0, MISMATCH),
         (HIGHEST, 2147483648.0, MISMATCH),
         (1, 1.5, MISMATCH),
         (0, -1e-30, MISMATCH),
@@ -83,16 +88,20 @@ def test_numbers_are_compared_exactly_after_floats_are_rounded():
 def test_items_are_those_at_the_time_of_the_call():
     store = holding({"t": 0, "t/1": 1, "t/\U0010ffff": 2, "t0": 3})
     items = store.items("t/")
+
     store.apply(update_command({"t/1": None, "t/2": 9}))
+
     assert list(items) == [("t/1", 1), ("t/\U0010ffff", 2)]
 
 
 def test_a_busy_key_does_not_displace_other_changes():
     store = holding({"gone": 1, "same": 1})
     revision = store.revision
+
     store.apply(update_command({"gone": None, "same": 1}))
     for _ in range(100):
         store.apply(add_command("busy", 1))
+
     assert store.changed_since(revision) == ["gone", "busy"]
     assert store.changed_since(store.revision) == []
     assert store.changed_since(0) is None
@@ -134,39 +143,64 @@ def random_write(rng, keys, model, bytes_max):
     return update_command(changes, expect), model_apply(model, bytes_max, changes, expect)
 
 
+class Reader:
+    """A copy of a store, which is updated from the store's change log after one write in `rate`."""
+
+    def __init__(self, store, rate):
+        self.store = store
+        self.rate = rate
+        self.revision = store.revision
+        self.copy = {}
+
+    def catch_up(self, all_keys):
+        """Update the copy, and return whether the change log reached back far enough."""
+        changed = self.store.changed_since(self.revision)
+        self.revision = self.store.revision
+        stale_keys = all_keys if changed is None else changed
+        for key in stale_keys:
+            self.copy[key] = self.store.get(key)
+        return changed is not None
+
+
+def check_listing(store, model, key, prefix):
+    """Assert that `store` lists the keys with `prefix` as the dict `model` does."""
+    wanted = [(name, model[name]) for name in sorted(model) if name.startswith(prefix)]
+    assert repr(list(store.items(prefix))) == repr(wanted)
+    later = [name for name, _ in wanted if name > key]
+    assert store.next_key(key, prefix) == (later[0] if later else None)
+
+
 def test_random_commands_agree_with_a_dict():
     codes = set()
     complete = set()
+
     for bytes_max, key_count in ((60, 12), (150, 20), (700, 90)):
         rng = Rng(bytes_max)
         store = KeyValueStore(bytes_max)
         model = {}
         keys = [rng.pick(("", "a", "a/", "é", "a/long/name")) + str(n) for n in range(key_count)]
-        readers = [[rate, store.revision, {}] for rate in (2, 10, 80)]
+        readers = [Reader(store, rate) for rate in (2, 10, 80)]
+
         for _ in range(500):
             command, code = random_write(rng, keys, model, bytes_max)
             assert store.apply(command) == code, command
+
             codes.add(code)
             if rng.below(150) == 0:
                 data = store.snapshot()
                 size = 1 + len(model) % 9
                 store.restore([data[at : at + size] for at in range(0, len(data), size)])
             key = rng.pick(keys)
-            prefix = key[: rng.below(3)]
-            wanted = [(one, model[one]) for one in sorted(model) if one.startswith(prefix)]
-            assert repr(list(store.items(prefix))) == repr(wanted)
-            later = [one for one, _ in wanted if one > key]
-            assert store.next_key(key, prefix) == (later[0] if later else None)
+            check_listing(store, model, key, prefix=key[: rng.below(3)])
+
             for reader in readers:
-                rate, revision, copy = reader
-                if rng.below(rate) == 0:
-                    changed = store.changed_since(revision)
-                    reader[1] = store.revision
-                    complete.add(changed is not None)
-                    for one in keys if changed is None else changed:
-                        copy[one] = store.get(one)
-                    assert all([repr(copy.get(one)) == repr(model.get(one)) for one in keys])
+                if rng.below(reader.rate) == 0:
+                    complete.add(reader.catch_up(keys))
+                    for key in keys:
+                        assert repr(reader.copy.get(key)) == repr(model.get(key))
+
         assert store.snapshot() == holding(model, KeyValueStore(bytes_max)).snapshot()
+
     assert codes == {COMMITTED, MISMATCH, NOT_AN_INTEGER, OVERFLOW, FULL}
     assert complete == {True, False}
 
@@ -181,6 +215,7 @@ def test_a_float_that_was_read_is_written_with_the_same_bits():
 
 def test_add_counts_from_0_and_never_leaves_32_bits():
     store = holding({"text": "7"})
+
     assert store.apply(add_command("n", 5)) == store.apply(add_command("n", -8)) == COMMITTED
     assert store.get("n") == -3
     assert store.apply(add_command("text", 1)) == NOT_AN_INTEGER
@@ -203,6 +238,7 @@ def test_invalid_key_or_value_raises_a_descriptive_error():
             assert "1 to 32 bytes" in str(raises(ValueError, build, key, 1)), key
         for value in (HIGHEST + 1, LOWEST - 1):
             assert "32 bits" in str(raises(ValueError, build, "k", value))
+
     for value in ("v" * (VALUE_MAX_BYTES + 1), "é" * 65, bytes(VALUE_MAX_BYTES + 1)):
         assert "128" in str(raises(ValueError, set_command, "k", value))
     for value in (float("nan"), float("inf"), -3.5e38):
@@ -217,6 +253,7 @@ def test_invalid_key_or_value_raises_a_descriptive_error():
     raises(TypeError, update_command, [("k", 1)])
     raises(ValueError, update_command, {}, {})
     assert "twice" in str(raises(ValueError, update_command, {1: 1, "1": 2}))
+
     half = chr(0xD800)
     assert "utf-8" in str(raises(ValueError, set_command, half, 1)).lower()
     assert "utf-8" in str(raises(ValueError, set_command, "k", half)).lower()
@@ -225,10 +262,11 @@ def test_invalid_key_or_value_raises_a_descriptive_error():
 def test_the_longest_command_fits_into_every_frame():
     name = "k" * KEY_MAX_BYTES
     text = "v" * VALUE_MAX_BYTES
+
     assert len(set_command(name, text)) <= len(cas_command(name, 1, text)) <= COMMAND_MAX
     assert "at most %d" % COMMAND_MAX in str(raises(ValueError, cas_command, name, text, text))
-    # The longest cas of two strings, minus two operations, the key "k", and four length bytes.
     assert cas_command(name, 1, text) == update_command({name: text}, {name: 1})
+    # Besides its two strings, a cas has two operations, the key "k", and four length bytes.
     space = COMMAND_MAX - 2 - 1 - 4
     assert len(cas_command("k", "e" * (space - 60), "v" * 60)) == COMMAND_MAX
     raises(ValueError, cas_command, "k", "e" * (space - 60), "v" * 61)
@@ -251,6 +289,7 @@ def test_a_bad_command_changes_nothing():
             assert store.apply(command[:size]) == BAD_COMMAND
         assert store.apply(command + b"\x00") == BAD_COMMAND
         assert store.apply(b"\x04" + command[1:]) == BAD_COMMAND
+
     bad = [
         b"\x01\xff\x011",  # no key
         b"\x01\x00\x011",  # an empty key
@@ -260,7 +299,8 @@ def test_a_bad_command_changes_nothing():
         b"\x01\x01k\xfd\x81" + bytes(129),
         set_command("k", 1) + set_command("k", 2),
         set_command("k", 1) + set_command("a", 2),
-        set_command("k", 1) + b"\x01\x00\x82",  # only an expectation lends its key
+        # An empty key stands for the previous one only directly after an expectation.
+        set_command("k", 1) + b"\x01\x00\x82",
         cas_command("k", 1, 2) + b"\x01\x00\x82",
         set_command("a", 1) + add_command("k", 2),
         add_command("a", 1) + set_command("k", 2),
@@ -279,6 +319,7 @@ def test_store_fits_500_integer_keys_or_281_keys_of_ten_letters():
     for keys in (range(500), ["name %05d" % n for n in range(281)]):
         store = holding({key: HIGHEST for key in keys})
         before = store.snapshot()
+
         assert len(list(store.items())) == len(keys)
         more = "another key"
         for command in (set_command(more, ""), add_command(more, 1), cas_command(more, None, 1)):
@@ -293,18 +334,22 @@ def test_snapshot_and_digest_are_independent_of_insertion_order():
     pairs = [("name%d" % (i * 7 % 50), i) for i in range(50)] + [(i, str(i)) for i in range(9)]
     one = KeyValueStore()
     two = holding({"gone": 1})
+
     for key, value in pairs:
         one.apply(set_command(key, value))
     for key, value in reversed(pairs):
         two.apply(set_command(key, value))
     assert one.digest() != two.digest()
+
     two.apply(delete_command("gone"))
     assert one.snapshot() == two.snapshot()
     assert one.digest() == two.digest()
     assert 0 <= one.digest() < 1 << 30
+
     new = KeyValueStore()
     assert (new.digest(), new.snapshot(), list(new.items()), new.next_key()) == (0, b"", [], None)
-    # Fixed values, so that both interpreters must agree.
+
+    # These values are fixed, so both interpreters must agree on them.
     store = holding({"é": "on", 258: -2})
     assert store.snapshot() == b"\x03258\xfe\xfe\xff\xff\xff\x02\xc3\xa9\x02on"
     assert store.digest() == 882036042
@@ -314,14 +359,18 @@ def test_a_bad_snapshot_changes_nothing():
     store = holding({"k": 1})
     good = holding({"a": 1, "b": "on", "c": ""}).snapshot()
     bad = [good[:size] for size in range(len(good)) if size not in (0, 3, 8)]
+
     bad += [b"\xff\x01a", b"\x01a\xfd", b"\x01a\xfd\x01", good + b"\x00"]
     for snapshot_data in bad:
         raises(ValueError, store.restore, [snapshot_data])
     assert list(store.items()) == [("k", 1)]
+
     long = holding({"a": "v" * 128, "b": "v" * 128}).snapshot()
     small = KeyValueStore(len(long) - LOCK_BYTES - 1)
-    for data in (holding({key: 0 for key in range(30)}).snapshot(), long):  # keys, bytes
+    # The first snapshot has too many keys, and the second too many bytes.
+    for data in (holding({key: 0 for key in range(30)}).snapshot(), long):
         assert "space" in str(raises(ValueError, small.restore, [data]))
+
     small = KeyValueStore(len(long))
     small.restore([long])
     assert small.apply(set_command("x", "")) == FULL, "the limit counts from what was restored"

@@ -15,18 +15,25 @@ def head(revision, flags):
 def test_reply_has_the_changes_before_the_cursor_and_then_the_rest_of_the_range():
     store = holding({"a": 0, "b": 0, "c": 0, "d": 0, "e": 0, "f": 0})
     query = pages.encode_query(store.revision, b"b", b"f", b"e")
+
     for command in (set_command("d", 1), delete_command("b"), set_command("a", 1)):
         store.apply(command)
-    records = b"\1d\x82" + b"\1b\xff" + b"\1e\x81"
+
+    d_is_1 = b"\1d\x82"
+    b_is_deleted = b"\1b\xff"
+    e_is_0 = b"\1e\x81"
+    records = d_is_1 + b_is_deleted + e_is_0
     assert pages.reply(store, query) == [head(store.revision, pages.COMPLETE) + records]
 
 
 def test_page_reports_only_the_revision_up_to_which_it_has_sent_the_changes():
     store = holding({})
     before = store.revision
+
     for key in range(pages.PAGES_MAX + 1):
         store.apply(set_command("%032d" % key, bytes(128)))
     reply = pages.reply(store, pages.encode_query(before, b"", b"\xff", b"\xff"))
+
     heads = [page[: pages.PAGE_HEAD_SIZE] for page in reply]
     assert heads == [head(before + 1 + at, 0) for at in range(pages.PAGES_MAX)]
     assert max(map(len, reply)) <= STATUS_DATA_MAX
@@ -35,6 +42,8 @@ def test_page_reports_only_the_revision_up_to_which_it_has_sent_the_changes():
 def test_client_that_is_behind_the_change_log_starts_again():
     store = holding({"a": 0})
     query = pages.encode_query(store.revision, b"", b"\xff", b"\xff")
+
     store.restore([store.snapshot()])
+
     flags = pages.RESTART | pages.COMPLETE
     assert pages.reply(store, query) == [head(store.revision, flags) + store.snapshot()]

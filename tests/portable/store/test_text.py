@@ -7,9 +7,11 @@ from tests.portable.network import raises
 
 
 def check(current, *cases):
+    """Assert that each (text, expected value) parses so for a key whose value is `current`."""
     for text, expected in cases:
         value = parse_text(text, current)
-        assert value == expected and type(value) is type(expected), (text, current, value)
+        assert value == expected, (text, current, value)
+        assert type(value) is type(expected), (text, current, value)
 
 
 def test_text_for_a_new_key_takes_the_type_that_it_looks_like():
@@ -47,6 +49,7 @@ def test_formatted_value_is_parsed_as_the_same_value():
 def test_random_text_gives_a_storable_value_or_a_value_error():
     rng = Rng(1)
     parts = ("1", "0", "9" * 40, ".", "-", "+", "e", "E", " ", "_", "hex:", "f", "on", "²")
+
     for _ in range(1000):
         text = "".join([rng.pick(parts) for _ in range(rng.below(5))])
         assert parse_text(text) is not None

@@ -25,7 +25,12 @@ from raftnow.firmware.wifi.wifi_reports import (
     WRONG_PASSWORD,
 )
 from raftnow.raft.message import BUSY, COMMITTED
-from tests.portable.gateway_testbed import GatewayTestbed
+from tests.portable.gateway_testbed import (
+    BAD_CREDENTIALS,
+    DISCONNECT,
+    SERVER_SHUTTING_DOWN,
+    GatewayTestbed,
+)
 from tests.portable.network import holding, raises
 
 
@@ -33,6 +38,7 @@ def test_entity_of_a_node_shows_whether_it_is_online():
     testbed = GatewayTestbed()
     number = testbed.other_than(testbed.gateway_id())
     config = "homeassistant/binary_sensor/raftnow_demo/node_%d/config" % number
+
     testbed.until(lambda: config in testbed.broker.kept)
     testbed.kill(number)
     testbed.until(lambda: not json.loads(testbed.retained("node/%d" % number))["reachable"], 5000)
@@ -45,18 +51,22 @@ def test_only_the_named_nodes_become_the_gateway():
     first = testbed.gateway_id()
     assert first in (3, 5)
     assert testbed[1].driver.replica.find(Gateway) is None
+
+    [second] = {3, 5} - {first}
     testbed.kill(first)
-    testbed.until(lambda: testbed.is_online() and testbed.gateway_id() == 8 - first)
-    testbed.kill(8 - first)
-    testbed.until(lambda: testbed.status()[2] == NO_NODE)
+    testbed.until(lambda: testbed.is_online() and testbed.gateway_id() == second)
+    testbed.kill(second)
+    testbed.until(lambda: testbed.status().state == NO_NODE)
     testbed.start(first)
     testbed.until(lambda: testbed.is_online() and testbed.gateway_id() == first)
 
 
 def test_leader_that_is_the_only_possible_gateway_transfers_its_leadership():
-    for number in (1, 2, 3):  # one of them is the first leader
+    # One of these nodes wins the first election.
+    for number in (1, 2, 3):
         testbed = GatewayTestbed(gateway_nodes=[number])
-        assert testbed.gateway_id() == number != testbed.leader().raft.id
+        assert testbed.gateway_id() == number
+        assert number != testbed.leader().raft.id
 
 
 TEMP_CONFIG = "homeassistant/number/raftnow_demo/store_temp/config"
@@ -73,17 +83,20 @@ def set_ephemeral(testbed, number, value):
 def test_entity_of_an_ephemeral_key_is_unavailable_while_the_key_is_gone():
     testbed = GatewayTestbed()
     owner = testbed.other_than(testbed.gateway_id())
+
     set_ephemeral(testbed, owner, 21)
     config = json.loads(testbed.broker.kept[TEMP_CONFIG])
     assert [one["t"] for one in config["avty"]] == ["~/online", "~/ephemeral/temp"]
     assert config["stat_t"] == "~/ephemeral/temp"
     assert config["avty_mode"] == "all"
+
     testbed.kill(owner)
     testbed.until(lambda: testbed.retained("ephemeral/temp") is None)
     testbed.start(owner)
     testbed.run(1000)
     set_ephemeral(testbed, owner, 22)
     assert (TEMP_CONFIG, "") not in testbed.broker.said
+
     set_ephemeral(testbed, owner, "warm")
     assert TEMP_CONFIG not in testbed.broker.kept, "another type has another entity"
 
@@ -91,10 +104,12 @@ def test_entity_of_an_ephemeral_key_is_unavailable_while_the_key_is_gone():
 def test_key_can_become_ephemeral_and_ordinary_again_without_losing_its_entity():
     testbed = GatewayTestbed()
     owner = testbed.other_than(testbed.gateway_id())
+
     testbed.write_by_mqtt("temp", "21")
     set_ephemeral(testbed, owner, 21)
     assert testbed.retained("store/temp") is None
     assert "ephemeral" in testbed.broker.kept[TEMP_CONFIG]
+
     testbed[owner].leases.release_all()
     testbed.until(lambda: testbed.retained("ephemeral/temp") is None)
     testbed.request_write("temp", "21")
@@ -106,11 +121,13 @@ def test_key_can_become_ephemeral_and_ordinary_again_without_losing_its_entity()
 def test_follower_becomes_the_active_gateway():
     testbed = GatewayTestbed()
     assert testbed.gateway_id() not in (0, testbed.leader().number)
+
     testbed.until(lambda: testbed.retained("store/lamp"))
     assert testbed.retained("online") == "online"
     assert testbed.retained("leader") == str(testbed.leader().number)
     assert testbed.retained("store/lamp") == "OFF", "a switch whose key was never set"
     assert "homeassistant/switch/raftnow_demo/store_lamp/config" in testbed.broker.kept
+
     testbed.request_write("lamp", "1")
     testbed.until(lambda: testbed.retained("store/lamp") == "ON")
     testbed.write(7)
@@ -119,8 +136,10 @@ def test_follower_becomes_the_active_gateway():
 
 def test_qos_0_write_is_applied():
     testbed = GatewayTestbed()
+
     testbed.broker.publish_to_client("raftnow/demo/store/1/set", "7")
     testbed.until(lambda: testbed.retained("store/1") == "7")
+
     assert testbed[testbed.gateway_id()].driver.state_machine.get(1) == 7
 
 
@@ -130,8 +149,10 @@ def test_gateway_failover_loses_no_write():
     for value in range(1, 9):
         testbed.request_write(1, str(value))
     first = testbed.gateway_id()
+
     testbed.kill(first)
     assert testbed.until(lambda: testbed.is_online() and testbed.gateway_id() != first) < 3500
+
     testbed.until(lambda: testbed.retained("store/1") == "8")
     written = [text.split(":")[0] for text in testbed.results()]
     assert written[-8:] == ["1 to %d" % n for n in range(1, 9)]
@@ -145,56 +166,68 @@ def test_election_does_not_disturb_the_active_gateway():
     testbed.leader().off()
     testbed.until(lambda: testbed.leader() is not None)
     testbed.run(1000)
-    testbed.run(6000)  # if the gateway has won that election, it pauses before it yields again
+    # If the gateway has won that election, it has yielded, and pauses before it yields again.
+    testbed.run(6000)
     term = testbed.leader().raft.term
+
     testbed.at_leader(lambda raft: raft.transfer(first))
     testbed.run(1000)
+
     assert testbed.leader().raft.term == term + 2, "the gateway wins, and transfers its leadership"
-    assert testbed.leader().number != first == testbed.gateway_id()
+    assert testbed.leader().number != first
+    assert first == testbed.gateway_id()
     assert testbed.broker.connection is connection
 
 
 def test_gateway_keeps_the_leadership_if_no_other_voter_can_win():
     testbed = GatewayTestbed(5)
     others = [number for number in testbed.nodes if number != testbed.gateway_id()]
+
     testbed.leader().off()
     testbed.cut = {(one, other) for one in others for other in others}
     testbed.run(10_000)
+
     assert max(node.raft.term for node in testbed.on()) < 8
 
 
 def test_gateway_uptime_may_exceed_the_range_of_its_status_field():
     testbed = GatewayTestbed()
+
     testbed[testbed.gateway_id()].driver.replica.find(Gateway)._since_ms -= 60 * 86_400_000
     testbed.run(2000)
-    assert testbed.status()[2] == ACTIVE
-    assert testbed.status()[3] > 48 * 86_400
+
+    assert testbed.status().state == ACTIVE
+    assert testbed.status().detail > 48 * 86_400
 
 
 def test_partitioned_gateway_disconnects_and_stays_inactive():
-    """It can still reach the broker, where two gateways would keep disconnecting each other."""
+    """The old gateway still reaches the broker, where two would keep disconnecting each other."""
     testbed = GatewayTestbed()
     first = testbed.gateway_id()
+
     testbed.isolate(first)
     testbed.until(lambda: testbed.gateway_id() != first and testbed.is_online())
     testbed.run(3000)
     assert not testbed.routers[first].has_address()
-    testbed.cut = set()
+
+    testbed.heal()
     connection = testbed.broker.connection
     testbed.run(5000)
     assert testbed.broker.connection is connection
 
 
 def test_gateway_that_hears_but_is_not_heard_resigns():
-    """It has missed an entry and cannot ask for it, so it never learns of its successor."""
+    """The gateway cannot ask for an entry that it missed, so it never learns of its successor."""
     testbed = GatewayTestbed()
     first = testbed.gateway_id()
+
     testbed.isolate(first)
     testbed.write(7)
     testbed.run(100)
     testbed.cut = {(first, other) for other in testbed.nodes}
     testbed.until(lambda: not testbed.routers[first].has_address(), 6000)
     assert testbed[first].driver.state_machine.get(0) is None
+
     testbed.until(lambda: testbed.retained("store/0") == "7")
     connection = testbed.broker.connection
     testbed.run(5000)
@@ -205,74 +238,92 @@ def test_stalled_gateway_is_replaced():
     testbed = GatewayTestbed()
     first = testbed.gateway_id()
     testbed[first].driver.replica.find(Gateway).tick = lambda now_ms: now_ms + 1000
+
     assert testbed.until(lambda: testbed.gateway_id() != first and testbed.is_online()) < 7000
 
 
 def test_node_in_range_of_the_router_is_appointed_even_if_it_leads():
     testbed = GatewayTestbed()
     leader = testbed.leader().number
+
     testbed.broker.out_of_range = set(testbed.nodes) - {leader}
     testbed.until(lambda: testbed.is_online() and testbed.gateway_id() == leader, 20_000)
     testbed.run(1000)
+
     assert testbed.leader().number != leader
 
 
 def test_no_other_access_point_pulls_the_cluster_away_from_the_gateway():
     testbed = GatewayTestbed()
     finder = testbed[testbed.other_than(testbed.gateway_id())].driver.replica
+
     finder.send_admin(finder.raft.leader, ADMIN_WIFI_REPORT, ELSEWHERE + STATES * 6)
     testbed.run(1000)
+
     assert testbed.leader().channels.home == 1
 
 
 def test_gateway_leaves_its_router_as_the_cluster_moves():
     testbed = GatewayTestbed()
     gateway = testbed[testbed.gateway_id()]
+
     testbed.leader().channels.propose_move(6)
     while gateway.channels.home != 6:
         testbed.run(testbed.step_ms)
+
     assert gateway.radio.channel == 6
 
 
 def test_nodes_that_are_not_appointed_leave_the_network():
     testbed = GatewayTestbed()
+
     testbed.run(500)
+
     joined = [number for number in testbed.nodes if testbed.routers[number].has_address()]
     assert joined == [testbed.gateway_id()]
 
 
 def test_status_tells_an_absent_router_from_a_wrong_password_and_a_missing_address():
     testbed = GatewayTestbed()
+
     testbed.broker.has_router = False
-    testbed.until(lambda: testbed.status()[2:] == (NO_ROUTER, NOT_FOUND), 30_000)
+    testbed.until(lambda: testbed.has_status(NO_ROUTER, NOT_FOUND), 30_000)
     testbed.broker.has_router = True
-    testbed.broker.out_of_range = {1, 3}  # these two keep reporting NOT_FOUND
+    # Nodes 1 and 3 keep reporting NOT_FOUND.
+    testbed.broker.out_of_range = {1, 3}
     testbed.broker.key = "another password"
-    testbed.until(lambda: testbed.status()[3] in WRONG_PASSWORD, 10_000)
+    testbed.until(lambda: testbed.status().detail in WRONG_PASSWORD, 10_000)
     testbed.broker.key = None
     testbed.broker.address_ms = 1_000_000
-    testbed.until(lambda: testbed.status()[2:] == (NO_ROUTER, NO_ADDRESS), 40_000)
+    testbed.until(lambda: testbed.has_status(NO_ROUTER, NO_ADDRESS), 40_000)
 
 
 def test_answer_of_an_mqtt_3_broker_is_recognised():
     testbed = GatewayTestbed()
-    testbed.broker.connection.send_packet(0x20, b"\0\1")  # its CONNACK has no properties
-    testbed.until(lambda: testbed.status()[2] == REJECTED and testbed.status()[3] in NO_MQTT_5)
+
+    # The CONNACK of an MQTT 3 broker has no properties.
+    testbed.broker.connection.send_packet(0x20, b"\0\1")
+    testbed.until(
+        lambda: testbed.status().state == REJECTED and testbed.status().detail in NO_MQTT_5
+    )
 
 
 def test_gateway_that_the_broker_rejects_is_replaced_only_after_a_minute():
     testbed = GatewayTestbed()
     first = testbed.gateway_id()
-    testbed.broker.reason = 0x86
-    testbed.broker.connection.send_packet(0xE0, b"\x8b")
-    testbed.until(lambda: testbed.status()[2:] == (REJECTED, 0x86))
+
+    testbed.broker.reason = BAD_CREDENTIALS
+    testbed.broker.connection.send_packet(DISCONNECT, bytes([SERVER_SHUTTING_DOWN]))
+    testbed.until(lambda: testbed.has_status(REJECTED, BAD_CREDENTIALS))
     testbed.run(20_000)
     testbed.broker.reason = 0
     assert testbed.until(testbed.is_online) < 3000
     assert testbed.gateway_id() == first, "others would be rejected, too"
-    testbed.broker.reason = 0x86
-    testbed.broker.connection.send_packet(0xE0, b"\x8b")
+
+    testbed.broker.reason = BAD_CREDENTIALS
+    testbed.broker.connection.send_packet(DISCONNECT, bytes([SERVER_SHUTTING_DOWN]))
     assert testbed.until(lambda: testbed.gateway_id() != first, 62_000) > 58_000
+
     testbed.until(testbed.gateway_id)
     assert testbed.gateway_id() != first
 
@@ -286,17 +337,21 @@ def test_gateway_retries_busy_reads_without_blocking():
         done(BUSY if len(asked) < 50 else COMMITTED)
 
     testbed[testbed.gateway_id()].driver.replica.read = read
-    testbed.broker.connection.send_packet(0xE0, b"\x8b")
+    testbed.broker.connection.send_packet(DISCONNECT, bytes([SERVER_SHUTTING_DOWN]))
     testbed.until(lambda: len(asked) >= 50)
-    assert len(set(asked)) == len(asked), "it yields to other work before each retry"
+
+    assert len(set(asked)) == len(asked), "the gateway yields to other work before each retry"
 
 
 def test_cluster_follows_the_router_to_another_channel():
     testbed = GatewayTestbed(5)
-    testbed.run(10_000)  # the cluster does not switch channels again immediately
+
+    # The cluster does not switch channels again immediately.
+    testbed.run(10_000)
     testbed.broker.channel = 6
     testbed.kill(testbed.gateway_id())
-    testbed.until(lambda: testbed.is_online() and testbed.status()[1] == 6)
+    testbed.until(lambda: testbed.is_online() and testbed.status().channel == 6)
+
     assert {node.channels.home for node in testbed.on()} == {6}
 
 
@@ -304,6 +359,7 @@ def test_gateway_recovers_from_router_restarts_channel_changes_and_rejections():
     """The cluster keeps its leader, loses no write, and soon has an active gateway again."""
     testbed = GatewayTestbed(5)
     term = testbed.leader().raft.term
+
     for wanted in range(1, 6):
         testbed.broker.has_router = False
         testbed.run(2000)
@@ -314,6 +370,7 @@ def test_gateway_recovers_from_router_restarts_channel_changes_and_rejections():
         testbed.broker.rejection = 0
         testbed.broker.has_router = True
         testbed.write_until_published(1, str(wanted), 30_000)
+
         assert testbed.leader().raft.term == term
         testbed.run(5000)
 
@@ -323,16 +380,23 @@ def test_gateway_looks_at_few_keys_per_poll_and_catches_up_after_a_burst():
     testbed.write_by_mqtt("gone", "1")
     store = testbed[testbed.gateway_id()].driver.state_machine
     values = {"key%d" % n: (n, n + 0.5, True, b"x")[n % 4] for n in range(60)}
-    for node in testbed.on():  # more changes than the change log holds
+    # These are more changes than the change log holds.
+    for node in testbed.on():
         holding(values, node.driver.state_machine)
     get = store.get
     looked_ms = []
-    store.get = lambda key: looked_ms.append(testbed.now_ms) or get(key)
+
+    def note_and_get(key):
+        looked_ms.append(testbed.now_ms)
+        return get(key)
+
+    store.get = note_and_get
     testbed.until(lambda: all([testbed.retained("store/" + key) for key in values]))
     testbed.until(lambda: testbed.retained("store/gone") is None)
     for key, value in values.items():
         assert parse_text(testbed.retained("store/" + key), value) == value
     assert max([looked_ms.count(ms) for ms in looked_ms]) <= 5
+
     testbed.run(2000)
     looked_ms.clear()
     testbed.write(7)
@@ -343,7 +407,9 @@ def test_gateway_looks_at_few_keys_per_poll_and_catches_up_after_a_burst():
 def test_gateway_publishes_new_keys_that_take_the_space_of_deleted_ones():
     testbed = GatewayTestbed()
     count = testbed[testbed.gateway_id()].driver.state_machine.bytes_max // 140
-    for prefix in ("old", "new"):  # the new keys come first in a pass
+
+    # The new keys come first in a pass.
+    for prefix in ("old", "new"):
         values = {"%s%d" % (prefix, n): "x" * 128 for n in range(count)}
         for node in testbed.on():
             holding(values, node.driver.state_machine)
@@ -356,6 +422,7 @@ def test_gateway_publishes_new_keys_that_take_the_space_of_deleted_ones():
 
 def test_stale_retained_topics_are_cleared():
     testbed = GatewayTestbed()
+
     testbed.write_by_mqtt(2, "0")
     testbed.broker.kept["raftnow/demo/store/old"] = "3"
     testbed.broker.kept["raftnow/demo/entity/number/old"] = "store"
@@ -368,19 +435,22 @@ def test_stale_retained_topics_are_cleared():
     )
     testbed.until(lambda: testbed.retained("store/2") == "0")
     testbed.until(lambda: testbed.retained("entity/number/old") is None)
+
     cleared = [topic for topic, text in testbed.broker.said if not text]
     assert "homeassistant/number/raftnow_demo/store_old/config" in cleared
-    assert "homeassistant/switch/raftnow_demo/store_2/config" in cleared, "it is a number now"
+    assert "homeassistant/switch/raftnow_demo/store_2/config" in cleared, "key 2 is a number now"
 
 
 def test_gateway_sends_in_small_bursts():
     """The Wi-Fi stack buffers sent data until it is acknowledged."""
     testbed = GatewayTestbed(7)
+
     for number in range(50):
         testbed.broker.kept["raftnow/demo/store/sensor %d" % number] = "told by another cluster"
         testbed.broker.kept["raftnow/demo/node/%d" % (number + 90)] = "{}"
     testbed.kill(testbed.gateway_id())
     testbed.run(60_000)
+
     gone = [topic for topic in testbed.broker.kept if "/sensor " in topic or "/node/9" in topic]
     assert not gone
     assert testbed.retained("node/7")
@@ -390,13 +460,15 @@ def test_gateway_sends_in_small_bursts():
 class BackloggedStream:
     """A stream with a backlog of a hundred messages."""
 
+    CONNACK = b"\x20\3\0\0\0"
     MESSAGE = b"\x30\x54\0\1a\0" + bytes(80)
 
     def __init__(self):
         self.taken = 0
 
     def read(self):
-        data = (b"\x20\3\0\0\0" + 100 * self.MESSAGE)[self.taken : self.taken + 512]
+        backlog = self.CONNACK + 100 * self.MESSAGE
+        data = backlog[self.taken : self.taken + 512]
         self.taken += len(data)
         return data
 
@@ -408,8 +480,10 @@ def test_incoming_backlog_stays_in_the_socket_instead_of_the_heap():
     stream = BackloggedStream()
     client = MqttClient(stream, "me", ("", ""), ("will", ""), 10, 0)
     received = 0
+
     while received < 90:
-        received += client.poll(0) is not None
+        if client.poll(0) is not None:
+            received += 1
         assert stream.taken < received * len(stream.MESSAGE) + 600
 
 
@@ -420,15 +494,18 @@ def test_queued_writes_are_received_gradually():
     for value in range(1, 201):
         testbed.request_write(1, str(value))
     most = 0
+
     while testbed.retained("store/1") != "200":
         testbed.run(20)
         if testbed.broker.connection is not None:
             most = max(most, testbed.broker.unacked_writes())
+
     assert 0 < most < 30
 
 
 def test_everything_is_republished_when_home_assistant_starts():
     testbed = GatewayTestbed()
+
     testbed.until(lambda: testbed.retained("store/lamp") == "OFF")
     testbed.broker.kept.clear()
     testbed.broker.publish_to_client("homeassistant/status", "online")
@@ -437,25 +514,27 @@ def test_everything_is_republished_when_home_assistant_starts():
 
 def test_invalid_writes_are_rejected_without_effect():
     testbed = GatewayTestbed()
+
     testbed.broker.said.clear()
     for key, text in (("1", "0"), ("1", "warm"), ("1", ""), ("%zz", "1"), ("x" * 40, "1")):
         testbed.request_write(key, text)
     testbed.until(lambda: len(testbed.results()) == 5)
+
     assert "1 to warm: must be a number" in testbed.results()[1]
     assert not testbed[testbed.gateway_id()].driver.state_machine.get(1)
 
 
 def discovered(testbed, component, key):
     """Return the discovery message of `key` as a `component`, or None."""
-    text = testbed.broker.kept.get(
-        "homeassistant/%s/raftnow_demo/store_%s/config" % (component, key)
-    )
-    return text and json.loads(text)
+    topic = "homeassistant/%s/raftnow_demo/store_%s/config" % (component, key)
+    text = testbed.broker.kept.get(topic)
+    return json.loads(text) if text else None
 
 
 def test_each_type_is_written_and_discovered_without_configuration():
     testbed = GatewayTestbed()
     longest = "hex:" + "ff" * 128
+
     for key, text, value, payload, component in (
         ("goal", "21.5", 21.5, "21.5", "number"),
         ("goal", "21", 21.0, "21.0", "number"),
@@ -466,6 +545,7 @@ def test_each_type_is_written_and_discovered_without_configuration():
         testbed.request_write(key, text)
         testbed.until(lambda: testbed.retained("store/" + key) == payload)  # noqa: B023
         stored = testbed[testbed.gateway_id()].driver.state_machine.get(key)
+
         assert stored == value
         assert type(stored) is type(value)
         assert discovered(testbed, component, key)["cmd_t"] == "~/store/%s/set" % key
@@ -482,6 +562,7 @@ def test_key_that_changes_its_type_changes_its_entity():
         testbed.at_leader(lambda raft, data: raft.propose(data), set_command(key, value))
         testbed.run(500)
         found = [one for one in ("number", "switch", "text") if discovered(testbed, one, key)]
+
         assert found == [component]
         assert parse_text(testbed.retained("store/k"), value) == value
         assert discovered(testbed, component, key).get(option) == expected
@@ -495,6 +576,7 @@ def test_keys_round_trip_through_topics():
 
 def test_invalid_gateway_settings_are_rejected():
     good = {"wifi": "Home", "broker": "10.0.0.5"}
+
     assert parse_gateway(good, "demo").port == 1883
     wrong = {
         "broker": "homeassistant.local",
@@ -509,9 +591,11 @@ def test_invalid_gateway_settings_are_rejected():
 def test_rarely_polled_gateway_stays_active():
     """Each poll takes time, during which the clock advances."""
     testbed = GatewayTestbed(turn_ms=100)
+
     testbed.run(3000)
-    assert testbed.status()[2] == ACTIVE
-    assert testbed.status()[3] > 0
+
+    assert testbed.status().state == ACTIVE
+    assert testbed.status().detail > 0
 
 
 def test_resync_gives_way_to_writes_but_ends():

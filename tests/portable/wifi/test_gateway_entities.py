@@ -17,15 +17,18 @@ SENSORS = ("sensor", "binary_sensor")
 
 
 def entry(component: str) -> dict:
-    """Return an entry of the settings. The host's code for that does not run on MicroPython."""
+    """Return an entry of the settings, as the host's code would if it ran on MicroPython."""
     if component in ("switch", "light"):
         return {"component": component, "like": False}
-    return {"component": component} | ({"sensor": True} if component in SENSORS else {})
+    if component in SENSORS:
+        return {"component": component, "sensor": True}
+    return {"component": component}
 
 
 def test_configured_sensor_stays_while_its_ephemeral_key_is_gone():
     entities = {"temp": entry("sensor")}
     home = Home(entities)
+
     home.set("temp", 21, AS_EPHEMERAL)
     home.run(500)
     home.set("temp", None)
@@ -34,6 +37,7 @@ def test_configured_sensor_stays_while_its_ephemeral_key_is_gone():
     home.run(500)
     home.connect(entities)
     home.run(500)
+
     assert ("homeassistant/sensor/raftnow_demo/store_temp/config", "") not in home.broker.said
     assert home.entities() == {"temp": [("sensor", "ephemeral/temp")]}
     assert BASE + "ephemeral/temp" not in home.broker.kept
@@ -41,11 +45,13 @@ def test_configured_sensor_stays_while_its_ephemeral_key_is_gone():
 
 def test_entities_of_earlier_settings_are_removed_even_without_a_value():
     home = Home({"lamp": entry("light"), "temp": entry("sensor")})
+
     home.set("lamp", True)
     home.set("note", "")
     home.run(500)
     home.connect({"lamp": entry("binary_sensor"), "note": EXCLUDED})
     home.run(500)
+
     assert home.entities() == {"lamp": [("binary_sensor", "store/lamp")]}
 
 
@@ -53,9 +59,11 @@ def test_most_specific_entry_applies_to_a_key():
     sensor = entry("sensor")
     light = entry("light")
     home = Home({"*": EXCLUDED, "temp/*": sensor, "temp/raw*": EXCLUDED, "temp/lamp": light})
+
     for key in ("job", "temp", "temp/attic", "temp/raw1", "temp/lamp", "temp/lamp2"):
         home.set(key, 1)
     home.run(500)
+
     components = {key: found[0][0] for key, found in home.entities().items()}
     assert components == {"temp/attic": "sensor", "temp/lamp": "light", "temp/lamp2": "sensor"}
     assert not [topic for topic, _ in home.broker.said if "job" in topic]
@@ -65,10 +73,12 @@ def test_most_specific_entry_applies_to_a_key():
 
 def test_string_can_be_emptied_but_not_by_invalid_text():
     home = Home({})
+
     home.set("note", "hello")
     home.run(500)
     home.broker.connection.send_packet(0x30, b"\0\x1b" + BASE.encode() + b"store/note/set\0\xff")
     home.run(200)
+
     assert home.store.get("note") == "hello"
     assert home.command("note", "").endswith("committed")
     assert home.store.get("note") == ""
@@ -84,15 +94,19 @@ def test_changes_are_published_during_a_resync_which_ends_although_keys_come_and
     home.broker.said.clear()
     home.restart_home_assistant()
     published = 0
+
     for number in range(200):
         home.set("job%d" % number, 1)
         home.set("job%d" % (number - 5), None)
         home.set("lamp", number)
         home.run(100)
         assert number - int(home.broker.kept.get(BASE + "store/lamp", 0)) <= 10, "a second late"
+
         published += home.broker.said.count((BASE + "store/sensor99", "1"))
         home.broker.said.clear()
+
     home.run(500)
+
     assert published == 1, "one resync"
     assert len(home.entities()) == 200 + 5 + 1
 
@@ -112,8 +126,12 @@ def random_entities(rng: Rng) -> dict:
 
 
 def options_of(key: str, entities: dict) -> dict:
-    names = [key] + [key[:size] + "*" for size in (3, 2, 1)]
-    return ([entities[name] for name in names if name in entities] + [{}])[0]
+    """Return the most specific entry of `entities` that matches `key`, or an empty one."""
+    patterns = [key[:size] + "*" for size in (3, 2, 1)]
+    for name in [key] + patterns:
+        if name in entities:
+            return entities[name]
+    return {}
 
 
 def meaning(home: Home, key: str, entities: dict) -> tuple | None:
@@ -121,17 +139,25 @@ def meaning(home: Home, key: str, entities: dict) -> tuple | None:
     value = home.store.get(key)
     options = options_of(key, entities)
     component = options.get("component", DEFAULTS.get(type(value)))
-    if options == EXCLUDED or (value is None and not (component and key in entities)):
+    if options == EXCLUDED:
         return None
+
     if value is None:
-        part = "ephemeral/" if component in SENSORS else "store/"
-        return component, part + key, "OFF" if component in ("switch", "light") else ""
-    part = "ephemeral/" if OWNER_OF + key.encode() in home.store.leases() else "store/"
-    return component, part + key, "ON" if value is True else str(value)
+        # A missing key has an entity only if the settings name that very key.
+        if not component or key not in entities:
+            return None
+        is_ephemeral = component in SENSORS
+        payload = "OFF" if component in ("switch", "light") else ""
+    else:
+        is_ephemeral = OWNER_OF + key.encode() in home.store.leases()
+        payload = "ON" if value is True else str(value)
+
+    part = "ephemeral/" if is_ephemeral else "store/"
+    return component, part + key, payload
 
 
 def check_broker(home: Home, entities: dict, must_stay: dict, may_stay: dict) -> None:
-    """Assert that the retained topics of all keys are what they mean, and nothing else.
+    """Assert that the broker retains exactly the topics that `meaning` gives for each key.
 
     Args:
         home: The store and the broker, after they have settled.
@@ -153,13 +179,16 @@ def check_broker(home: Home, entities: dict, must_stay: dict, may_stay: dict) ->
             if payload:
                 expected[topic] = payload
             continue
-        assert key not in must_stay or found == [must_stay[key]], (key, found)
+        # The key is gone or excluded, but the entity of an ephemeral key may be left.
+        if key in must_stay:
+            assert found == [must_stay[key]], (key, found)
         allowed = [options["component"]] if "component" in options else DEFAULTS.values()
         records = {one: "entity/%s/%s" % (one, key) for one in allowed}
         left = [one for one in records if BASE + records[one] in home.broker.kept]
         assert len(left) <= (0 if options == EXCLUDED else may_stay.get(key, 0)), (key, left)
         assert all([component in left for component, _ in found]), (key, found)
         expected.update({records[one]: "ephemeral" for one in left})
+
     retained = {
         topic[len(BASE) :]: text
         for topic, text in home.broker.kept.items()
@@ -175,9 +204,27 @@ def allow_for_new_gateway(before: dict, entities: dict, must_stay: dict, may_sta
         if key in entities or is_changed:
             must_stay.pop(key, None)
         if entities.get(key, {}).get("component") in SENSORS:
-            may_stay.setdefault(key, 1)  # it cannot be told from a dead sensor
+            # A configured sensor without a value looks like one whose ephemeral key is gone.
+            may_stay.setdefault(key, 1)
         if key in may_stay and is_changed:
-            may_stay[key] += 1  # if the settings change back before the resync ends
+            # One more entity may stay if the settings change back before the resync ends.
+            may_stay[key] += 1
+
+
+def note_ephemeral_keys(home: Home, entities: dict, must_stay: dict, may_stay: dict) -> None:
+    """Update the arguments of `check_broker` for the keys that are published now."""
+    for key in KEYS:
+        meant = meaning(home, key, entities)
+        if meant is None:
+            continue
+
+        component, topic, _ = meant
+        if topic.startswith("ephemeral"):
+            may_stay[key] = 1
+            if component and key not in entities:
+                must_stay[key] = (component, topic)
+        else:
+            may_stay.pop(key, None)
 
 
 def run_with_random_changes(seed: int) -> int:
@@ -212,23 +259,20 @@ def run_with_random_changes(seed: int) -> int:
             elif event < 10:
                 home.lose_connection_after(rng.below(10))
                 before = entities
-                entities = random_entities(rng) if event < 6 else entities
+                if event < 6:
+                    entities = random_entities(rng)
                 allow_for_new_gateway(before, entities, must_stay, may_stay)
                 home.connect(entities)
-            home.run(home.poll_ms * (rng.below(3) // 2))
+            if rng.below(3) == 2:
+                home.run(home.poll_ms)
+
         home.round_trip_ms = 0
         home.run(100_000)
         home.broker.said.clear()
         check_broker(home, entities, must_stay, may_stay)
+
         outlived += len([key for key in must_stay if home.store.get(key) is None])
-        for key in KEYS:
-            meant = meaning(home, key, entities)
-            if meant is not None and meant[1].startswith("ephemeral"):
-                may_stay[key] = 1
-                if key not in entities and meant[0]:
-                    must_stay[key] = meant[:2]
-            elif meant is not None:
-                may_stay.pop(key, None)
+        note_ephemeral_keys(home, entities, must_stay, may_stay)
     return outlived
 
 
@@ -239,11 +283,13 @@ def test_broker_ends_with_what_the_store_and_the_settings_mean():
 def test_expired_sensor_is_unavailable_and_keeps_its_entity():
     for entities in ({"temp": entry("sensor")}, {"t*": entry("sensor")}):
         home = Home(entities)
+
         home.set("temp", 21)
         home.run(500)
         home.write(with_ttl(set_command("temp", 21), 60, bytes(8)))
         home.run(500)
         assert home.broker.kept[BASE + "ephemeral/temp"] == "21"
+
         expire(home)
         assert home.entities() == {"temp": [("sensor", "ephemeral/temp")]}
         assert not [topic for topic in home.broker.kept if topic.endswith("l/temp")]
@@ -252,6 +298,7 @@ def test_expired_sensor_is_unavailable_and_keeps_its_entity():
 
 def test_switch_with_a_ttl_turns_off_and_can_be_switched_on_again():
     home = Home({"heat": entry("switch") | {"ttl": 600}})
+
     home.run(500)
     for _ in range(2):
         assert home.command("heat", "ON") == "heat to ON: committed"
@@ -259,6 +306,7 @@ def test_switch_with_a_ttl_turns_off_and_can_be_switched_on_again():
         assert home.broker.kept[BASE + "store/heat"] == "ON"
         expire(home)
         assert home.broker.kept[BASE + "store/heat"] == "OFF"
+
     configs = {text for topic, text in home.broker.said if "store_heat" in topic}
     assert len(configs) == 1
 
@@ -276,32 +324,40 @@ def test_counter_gives_one_event_per_increment_and_none_for_a_restart():
     home = Home(entities)
     assert events(home) == []
     assert home.entities()["bell"][0][0] == "event"
+
     for count in (1, 2, 3):
         home.set("bell", count)
     assert events(home) == [1, 2, 3]
+
     home.restart_home_assistant()
     home.run(500)
     home.connect(entities)
     assert events(home) == [1, 2, 3]
-    home.set("bell", 90)  # more than one batch
+
+    # The gateway needs more than one batch for this many events.
+    home.set("bell", 90)
     assert events(home) == list(range(1, 91))
 
 
 def test_counter_that_is_reset_or_set_far_ahead_gives_no_events():
     home = Home({"bell": entry("event")})
+
     for value in (1 << 30, 5, "text", 7, True, 2.5, None, 0):
         home.set("bell", value)
         assert events(home) == []
     home.set("bell", 1)
+
     assert events(home) == [1]
 
 
 def test_sensor_that_was_unavailable_does_not_depend_on_its_old_topic_once_it_is_permanent():
     """In the mode "latest", Home Assistant would keep the "offline" of the old topic."""
     home = Home({"temp": entry("sensor")})
+
     home.run(500)
     home.set("temp", 21)
     home.run(500)
+
     config = json.loads(home.broker.kept["homeassistant/sensor/raftnow_demo/store_temp/config"])
     assert config["avty"] == [{"t": "~/online"}]
     assert config["avty_mode"] == "all"

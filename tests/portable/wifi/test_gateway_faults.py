@@ -8,16 +8,24 @@ from raftnow.raft import membership
 from raftnow.raft.message import FORWARD, REMOVED, TIMEOUT_NOW, VOTE_REQUEST
 from rigs.memory_broker import is_legal_topic
 from rigs.rng import Rng
-from tests.portable.gateway_testbed import GatewayTestbed
+from tests.portable.gateway_testbed import (
+    DISCONNECT,
+    NOT_AUTHORIZED,
+    SERVER_SHUTTING_DOWN,
+    SERVER_UNAVAILABLE,
+    GatewayTestbed,
+)
 
 BASE = "raftnow/demo/"
 
 
 def record_changes(testbed: GatewayTestbed, key: int, number: int = 0) -> list:
     """Return a list that collects each new value of `key` on node `number`, or on the leader."""
-    testbed.run(50)  # the gateway may have applied and published a value before that node
+    # Let the node apply any value that the gateway has already published.
+    testbed.run(50)
     values = []
-    store = (testbed[number] if number else testbed.leader()).driver.state_machine
+    node = testbed[number] if number else testbed.leader()
+    store = node.driver.state_machine
     add = store.change_log.add
 
     def record(changed: bytes) -> None:
@@ -33,23 +41,27 @@ def record_changes(testbed: GatewayTestbed, key: int, number: int = 0) -> list:
 
 
 def test_write_of_a_replaced_gateway_does_not_overwrite_newer_ones():
-    testbed = GatewayTestbed(5, proposal_ms=10_000)  # the write must outlast the failover
+    # The write must outlast the failover.
+    testbed = GatewayTestbed(5, proposal_ms=10_000)
+
     testbed.write_by_mqtt(1, "9")
-    values = record_changes(testbed, 1)
+    values = record_changes(testbed, key=1)
     testbed.isolate(testbed.gateway_id())
     testbed.request_write(1, "1")
     testbed.write_by_mqtt(1, "2")
-    testbed.cut = set()
+    testbed.heal()
     testbed.run(5000)
+
     assert values == [1, 2]
 
 
 def test_write_from_an_earlier_appointment_of_the_same_node_is_fenced():
     testbed = GatewayTestbed(proposal_ms=60_000)
     testbed.write_by_mqtt(1, "9")
-    values = record_changes(testbed, 1)
+    values = record_changes(testbed, key=1)
     first = testbed.gateway_id()
     testbed.drop = lambda message, to: message.type == FORWARD and message.src == first
+
     testbed.isolate(first)
     testbed.request_write(1, "1")
     testbed.write_by_mqtt(1, "2")
@@ -57,13 +69,14 @@ def test_write_from_an_earlier_appointment_of_the_same_node_is_fenced():
     testbed.until(lambda: testbed.gateway_id() == first)
     testbed.drop = None
     testbed.run(5000)
+
     assert values == [1, 2]
 
 
 def test_write_from_a_lost_connection_does_not_overwrite_newer_ones():
     testbed = GatewayTestbed(proposal_ms=10_000)
     testbed.write_by_mqtt(1, "9")
-    values = record_changes(testbed, 1)
+    values = record_changes(testbed, key=1)
     command = set_command(1, 1)
     copies = []
 
@@ -75,17 +88,19 @@ def test_write_from_a_lost_connection_does_not_overwrite_newer_ones():
     testbed.drop = drop_first_write
     testbed.request_write(1, "1")
     testbed.until(lambda: copies)
-    testbed.broker.connection.send_packet(0xE0, b"\x8b")
+    testbed.broker.connection.send_packet(DISCONNECT, bytes([SERVER_SHUTTING_DOWN]))
     testbed.request_write(1, "2")
     testbed.run(4000)
     testbed.drop = None
     testbed.run(4000)
+
     assert values == [1, 2]
 
 
 def test_only_the_last_change_is_repeated_when_acknowledgements_are_lost():
     testbed = GatewayTestbed(5)
-    values = record_changes(testbed, 1)
+    values = record_changes(testbed, key=1)
+
     testbed.run(500)
     testbed.broker.connection.is_stalled = True
     for value in range(1, 4):
@@ -94,6 +109,7 @@ def test_only_the_last_change_is_repeated_when_acknowledgements_are_lost():
     testbed.kill(testbed.gateway_id())
     testbed.until(lambda: testbed.retained("store/1") == "3")
     testbed.run(1000)
+
     assert values == [1, 2, 3]
 
 
@@ -105,12 +121,12 @@ def run_with_random_faults(seed: int) -> int:
     rng = Rng(seed)
     testbed = GatewayTestbed(5, proposal_ms=(1000, 3000, 20_000)[seed % 3])
     broker = testbed.broker
-    applied = {number: record_changes(testbed, 1, number) for number in testbed.nodes}
+    applied = {number: record_changes(testbed, key=1, number=number) for number in testbed.nodes}
     sent = 0
     failovers = 0
     gateway = testbed.gateway_id()
     for _ in range(12):
-        testbed.cut = set()
+        testbed.heal()
         testbed.drop = None
         fault = rng.below(6)
         if fault < 2:
@@ -128,12 +144,13 @@ def run_with_random_faults(seed: int) -> int:
             if broker.connection is not None and not rng.below(20):
                 broker.connection.is_stalled = True
             if broker.connection is not None and not rng.below(20):
-                broker.disconnect(0x8B)
+                broker.disconnect(SERVER_SHUTTING_DOWN)
             testbed.run(250)
         if testbed.leader() is not None and testbed.gateway_id() not in (0, gateway):
             gateway = testbed.gateway_id()
             failovers += 1
-    testbed.cut = set()
+
+    testbed.heal()
     testbed.drop = None
     testbed.write_until_published(1, str(sent + 1), 90_000)
     testbed.run(3000)
@@ -157,23 +174,29 @@ def test_bare_majority_keeps_its_leader_while_there_is_no_router():
     testbed.kill(testbed.other_than(testbed.gateway_id()))
     testbed.broker.has_router = False
     term = testbed.leader().raft.term
+
     for value in range(60):
         testbed.run(1000)
-        assert testbed.leader() is not None and testbed.leader().raft.term == term, value
+        assert testbed.leader() is not None, value
+        assert testbed.leader().raft.term == term, value
     testbed.broker.has_router = True
     testbed.until(testbed.is_online, 10_000)
+
     assert testbed.leader().raft.term == term
 
 
 def test_three_nodes_fail_over_to_a_router_on_channel_11():
     testbed = GatewayTestbed()
-    testbed.run(10_000)  # the cluster stays on a channel for that long
+    # The cluster does not switch channels again within ten seconds.
+    testbed.run(10_000)
     testbed.broker.channel = 11
-    testbed.until(lambda: testbed.is_online() and testbed.status()[1] == 11, 60_000)
+    testbed.until(lambda: testbed.is_online() and testbed.status().channel == 11, 60_000)
     first = testbed.gateway_id()
     term = testbed.leader().raft.term
+
     testbed.kill(first)
     testbed.until(lambda: testbed.gateway_id() != first and testbed.is_online(), 6000)
+
     assert testbed.leader().raft.term == term
 
 
@@ -186,9 +209,12 @@ def test_gateway_that_is_elected_after_a_power_cut_stays_on_the_clusters_channel
         testbed.start(number)
     testbed.drop = lambda message, to: message.type == VOTE_REQUEST and message.src != gateway
     testbed.until(lambda: testbed.leader() is not None)
-    testbed.drop = lambda message, to: message.type == TIMEOUT_NOW  # so it remains the leader
+    # Without TimeoutNow, the gateway cannot transfer its leadership.
+    testbed.drop = lambda message, to: message.type == TIMEOUT_NOW
     term = testbed.leader().raft.term
+
     testbed.run(15_000)
+
     assert (testbed.leader().number, testbed.leader().raft.term) == (gateway, term)
 
 
@@ -233,6 +259,7 @@ def check_bounded(attack, ms: int, bytes_max: int = 10_000) -> GatewayTestbed:
                 assert weight(connections[0]) < bytes_max
     finally:
         BrokerConnection.poll = turn
+
     testbed.write_by_mqtt(2, "7", 60_000)
     assert (testbed.leader().raft.term, testbed.gateway_id()) == (term, gateway)
     return testbed
@@ -245,18 +272,24 @@ def test_flood_of_states_for_unknown_keys_or_nodes_is_bounded():
             for number in range(4 * n, 4 * n + 4):
                 connection.deliver(0, 0, BASE + topic % number, text)
 
-        check_bounded(attack, 3000)
+        check_bounded(attack, ms=3000)
 
 
 def test_backlog_of_long_writes_is_bounded():
+    def is_forward(message, to):
+        return message.type == FORWARD
+
     for key, text in (("k" * 900, "5"), ("1", "v" * 900)):
 
         def attack(testbed, connection, n, key=key, text=text):
-            testbed.drop = (lambda message, to: message.type == FORWARD) if n < 99 else None
-            topic = BASE + "store/%s/set" % (key if n else 1)
-            testbed.broker.publish_to_client(topic, text if n else "5")
+            # The first write is valid. Its Forward is dropped until the end, so the rest pile up.
+            testbed.drop = is_forward if n < 99 else None
+            if n == 0:
+                testbed.broker.publish_to_client(BASE + "store/1/set", "5")
+            else:
+                testbed.broker.publish_to_client(BASE + "store/%s/set" % key, text)
 
-        check_bounded(attack, 2000, 5000)
+        check_bounded(attack, ms=2000, bytes_max=5000)
 
 
 def test_results_for_a_broker_that_does_not_read_are_bounded():
@@ -264,13 +297,15 @@ def test_results_for_a_broker_that_does_not_read_are_bounded():
         connection.is_stalled = True
         connection.deliver(0, 0, BASE + "store/1/set", "not a number")
 
-    check_bounded(attack, 4000)
+    check_bounded(attack, ms=4000)
 
 
 def test_oversized_packet_is_not_buffered():
-    check_bounded(
-        lambda testbed, to, n: to.send_raw(bytes(2000) if n else b"\x30\xff\xff\x7f"), 600
-    )
+    def attack(testbed, connection, n):
+        header_of_2_mb = b"\x30\xff\xff\x7f"
+        connection.send_raw(header_of_2_mb if n == 0 else bytes(2000))
+
+    check_bounded(attack, ms=600)
 
 
 def test_random_bytes_from_the_broker_only_end_the_connection():
@@ -288,15 +323,18 @@ def test_random_bytes_from_the_broker_only_end_the_connection():
     def attack(testbed, connection, n):
         connection.send_raw(rng.pick(starts) + rng.bytes(rng.below(300)))
 
-    check_bounded(attack, 30_000)
+    check_bounded(attack, ms=30_000)
 
 
 def test_messages_on_unexpected_topics_are_ignored():
-    topics = "x", BASE + "x", BASE + "node/²", BASE + "node/0", BASE + "node/1/set"
-    topics += BASE + "store/1/get", BASE + "store/%", BASE + "store/%ff"
-    testbed = check_bounded(
-        lambda testbed, to, n: testbed.broker.want(topics[n], "5"), 20 * len(topics)
-    )
+    below_base = ("x", "node/²", "node/0", "node/1/set", "store/1/get", "store/%", "store/%ff")
+    topics = ["x"] + [BASE + topic for topic in below_base]
+
+    def attack(testbed, connection, n):
+        testbed.broker.want(topics[n], "5")
+
+    testbed = check_bounded(attack, 20 * len(topics))
+
     assert "1" not in testbed.leader().values
     assert testbed.broker.unacknowledged() == 0
     assert testbed.retained("leader") == str(testbed.leader().number)
@@ -305,16 +343,20 @@ def test_messages_on_unexpected_topics_are_ignored():
 def test_connection_is_closed_if_the_broker_sends_but_answers_no_ping():
     testbed = GatewayTestbed()
     connection = testbed.broker.connection
-    connection.write = len  # the packets get lost
+
+    # Each write of the gateway seems to succeed, but never reaches the broker.
+    connection.write = len
     testbed.broker.check_keep_alive = lambda stream: None
     for _ in range(65):
         connection.deliver(0, 0, "homeassistant/status", "offline")
         testbed.run(1000)
+
     assert testbed.broker.connection is not connection
 
 
 def test_repeated_birth_messages_do_not_starve_any_key():
     testbed = GatewayTestbed()
+
     for key in range(10, 40):
         testbed.at_leader(lambda raft: raft.propose(set_command(key, 1)))  # noqa: B023
     testbed.broker.kept.clear()
@@ -322,12 +364,14 @@ def test_repeated_birth_messages_do_not_starve_any_key():
     for _ in range(250):
         testbed.broker.publish_to_client("homeassistant/status", "online")
         testbed.run(20)
+
     topics = [topic for topic, _ in testbed.broker.said]
-    assert [topics.count(BASE + "store/%d" % key) for key in range(40)[10:]] == [1] * 30
+    assert [topics.count(BASE + "store/%d" % key) for key in range(10, 40)] == [1] * 30
 
 
 def test_key_that_changes_all_the_time_does_not_starve_the_others():
     testbed = GatewayTestbed(turn_ms=20)
+
     testbed.run(2000)
     testbed.leader().raft.propose(set_command(0, 1))
     testbed.leader().raft.propose(set_command(1, 5))
@@ -336,33 +380,38 @@ def test_key_that_changes_all_the_time_does_not_starve_the_others():
         for key in (0, 2, 3):
             testbed.leader().propose(set_command(key, value))
         testbed.run(20)
+
     assert (testbed.retained("store/1"), testbed.retained("store/4")) == ("5", "5")
 
 
 def test_3000_retained_values_are_cleared_in_batches():
     testbed = GatewayTestbed(5)
+
     for number in range(3000):
         testbed.broker.kept[BASE + "store/junk %d" % number] = "1"
     testbed.kill(testbed.gateway_id())
     testbed.write_by_mqtt(1, "7", 30_000)
     testbed.run(3000)
+
     left = len([topic for topic in testbed.broker.kept if "/junk" in topic])
     assert 2900 < left < 3000
     assert testbed.broker.disconnects == []
 
 
-# No command disappears without a word.
+# No command is lost without a report.
 
 
 def test_next_gateway_reports_that_the_broker_has_dropped_commands():
     testbed = GatewayTestbed()
+
     testbed.broker.said.clear()
-    testbed.broker.disconnect(0x8B)
+    testbed.broker.disconnect(SERVER_SHUTTING_DOWN)
     testbed.until(lambda: testbed.broker.connection)
     testbed.run(500)
     assert testbed.results() == [], "the session has survived"
-    testbed.broker.reason = 0x88  # server unavailable
-    testbed.broker.disconnect(0x8B)
+
+    testbed.broker.reason = SERVER_UNAVAILABLE
+    testbed.broker.disconnect(SERVER_SHUTTING_DOWN)
     testbed.request_write("lamp", "ON")
     testbed.run(11_000)
     testbed.broker.reason = 0
@@ -373,19 +422,23 @@ def test_next_gateway_reports_that_the_broker_has_dropped_commands():
 
 def test_gateway_that_may_not_subscribe_to_commands_is_not_active():
     testbed = GatewayTestbed()
-    testbed.broker.subscription_reason = 0x87  # not authorized
-    testbed.broker.disconnect(0x8B)
-    testbed.until(lambda: testbed.status()[2:] == (REJECTED, 0x87), 5000)
+
+    testbed.broker.subscription_reason = NOT_AUTHORIZED
+    testbed.broker.disconnect(SERVER_SHUTTING_DOWN)
+    testbed.until(lambda: testbed.has_status(REJECTED, NOT_AUTHORIZED), 5000)
     testbed.broker.said.clear()
     testbed.run(5000)
+
     assert (BASE + "online", "online") not in testbed.broker.said
 
 
 def test_result_fits_into_the_state_of_a_sensor():
     testbed = GatewayTestbed()
+
     testbed.request_write("raw", "hex:" + "ff" * 128)
     testbed.request_write("raw", "warm")
     testbed.until(lambda: "must be bytes" in "".join(testbed.results()))
+
     assert len(testbed.results()[-1]) <= 255
 
 
@@ -394,37 +447,46 @@ def test_result_fits_into_the_state_of_a_sensor():
 
 def test_every_key_has_a_legal_topic_of_its_own():
     codes = list(range(0x300)) + list(range(0xFDC0, 0xFE00)) + [0x663, 0x212A]
+
     codes += [plane << 16 | low for plane in range(17) for low in (0xFFFD, 0xFFFE, 0xFFFF)]
     for code in codes:
         for key in ("k%s41" % chr(code), chr(code)):
-            if not "0" <= key <= "9" or len(key) > 1:
-                assert is_legal_topic(level(key)) and key_of(level(key)) == key, hex(code)
+            is_digit = len(key) == 1 and "0" <= key <= "9"
+            if not is_digit:
+                assert is_legal_topic(level(key)), hex(code)
+                assert key_of(level(key)) == key, hex(code)
                 assert max(identifier(key)) <= "z", hex(code)
 
 
 def test_key_with_a_control_character_is_published_and_can_be_set():
     testbed = GatewayTestbed()
+
     testbed.at_leader(lambda raft: raft.propose(set_command("a\x7f", 1)))
     testbed.write_by_mqtt("a%7F", "2")
+
     assert testbed.broker.disconnects == []
 
 
 def test_client_pings_although_it_keeps_receiving():
     testbed = GatewayTestbed()
+
     for _ in range(75):
         testbed.broker.publish_to_client("homeassistant/status", "offline")
         testbed.run(200)
         assert testbed.broker.disconnects == []
-    assert testbed.status()[2] == ACTIVE
+
+    assert testbed.status().state == ACTIVE
 
 
 def test_removed_node_loses_its_entity():
     testbed = GatewayTestbed(5)
     number = testbed.other_than(testbed.gateway_id())
     config = "homeassistant/binary_sensor/raftnow_demo/node_%d/config" % number
+
     testbed.until(lambda: config in testbed.broker.kept)
     testbed.kill(number)
     testbed.at_leader(membership.change_role, number, REMOVED)
     testbed.run(3000)
+
     assert config not in testbed.broker.kept
     assert testbed.retained("node/%d" % number) is None
