@@ -10,8 +10,10 @@ from raftnow.firmware.frame_types import ANNOUNCE, DISCOVER, Codec
 from raftnow.firmware.node.neighbours import Neighbours
 from raftnow.host_ui.client.counters import decode_neighbours as decode
 from raftnow.raft.message import COMMITTED, Message
+from raftnow.raft.wire import SRC_AT
 from raftnow.tools.sim.environment import OUTSIDER
 from raftnow.tools.sim.world import CLUSTER, SECRET_HEX, World
+from tests.sim.listening import record_frames, record_times_us
 from tests.support.worlds import settled, write
 
 SECRET = bytes.fromhex(SECRET_HEX)
@@ -22,8 +24,8 @@ JOIN_US = 2_500_000  # The official image scans for up to 1.4 s, and then needs 
 class FakeCollector:
     """A collector with its ChannelFinder.
 
-    Its router fixes it to `channel`, unless it `is_free` to follow the nodes. `secret` is the
-    cluster secret that it uses.
+    A router holds the collector on `channel`. With `is_free`, there is no router, and the
+    collector follows the nodes.
     """
 
     def __init__(self, world, channel, secret=SECRET, is_free=False, secret_number=0):
@@ -59,7 +61,7 @@ class FakeCollector:
         self.world.after(JOIN_US, lambda: setattr(self, "is_connected", True))
 
     def on_frame(self, frame):
-        if self.on and self.world.nodes[frame[4]].radio.channel == self.channel:
+        if self.on and self.world.nodes[frame[SRC_AT]].radio.channel == self.channel:
             self.finder.on_frame(frame, len(frame), self.now_ms())
 
     def tick(self, _):
@@ -78,8 +80,11 @@ def channels(world):
 def all_on(world, channel, limit_ms):
     """Wait until all nodes are on `channel` and have a leader; return the elapsed ms."""
     begin_ms = world.now_ms
-    channels = lambda: {b.channels.home for b in world.alive()}  # noqa: E731
-    assert world.run_until_true(lambda: channels() == {channel}, limit_ms), channels()
+
+    def homes():
+        return {node.channels.home for node in world.alive()}
+
+    assert world.run_until_true(lambda: homes() == {channel}, limit_ms), homes()
     assert world.run_until_true(lambda: world.leader() is not None, 2000)
     return world.now_ms - begin_ms
 
@@ -93,8 +98,10 @@ def test_admin_request_moves_all_nodes_without_an_election():
     for seed in range(5):
         world = settled(seed)
         term = world.nodes[world.leader()].raft.term
+
         move(world, 6)
-        assert all_on(world, 6, 1000) < 700
+        assert all_on(world, channel=6, limit_ms=1000) < 700
+
         world.run(1000)
         assert world.nodes[world.leader()].raft.term == term, "no node may campaign"
         assert write(world, 1, 0, 1) == COMMITTED
@@ -102,14 +109,16 @@ def test_admin_request_moves_all_nodes_without_an_election():
 
 @pytest.mark.parametrize("is_free", [False, True])
 def test_collector_with_the_next_secret_makes_a_recovered_cluster_switch(is_free):
-    """It cannot read the nodes' frames yet, and they ignore those of an earlier generation."""
+    """The collector cannot read the nodes yet, and they ignore frames of earlier generations."""
     world = World(1, 1, is_checked=False)
     node = world.nodes[world.run_until_true(world.leader, 5000)]
+
     node.power_off()
     node.flash(node.first_settings | {"generation": 2, "next_secret": "11" * 32})
     node.power_on()
     world.message_of = lambda frame: None
     FakeCollector(world, 1, b"\x11" * 32, is_free, secret_number=1)
+
     assert world.run_until_true(lambda: node.running.transport.codec.secrets.secret_number, 5000)
 
 
@@ -117,23 +126,27 @@ def test_collector_with_the_next_secret_makes_a_recovered_cluster_switch(is_free
 def test_a_node_that_was_off_finds_the_others():
     for seed in range(5):
         world = settled(seed)
+
         world.crash(3)
         move(world, 11)
         world.run(3000)
         world.restart(3)
+
         assert world.nodes[3].radio.channel == 1
-        assert all_on(world, 11, 8000) < 8000
+        assert all_on(world, channel=11, limit_ms=8000) < 8000
         assert write(world, 1, 0, 1) == COMMITTED
 
 
 def test_after_a_power_cut_nodes_start_on_the_same_channel():
     world = settled(1)
+
     move(world, 6)
-    all_on(world, 6, 1000)
+    all_on(world, channel=6, limit_ms=1000)
     for node_id in world.nodes:
         world.crash(node_id)
     for node_id in world.nodes:
         world.restart(node_id)
+
     assert channels(world) == {6}
     assert world.run_until_true(lambda: world.leader() is not None, 2000)
 
@@ -143,9 +156,11 @@ def test_nodes_on_different_channels_find_each_other():
     world = settled(2)
     leader = world.leader()
     near, *far = [node_id for node_id in world.nodes if node_id != leader]
+
     # Three nodes receive the entry, but only two learn that it is committed.
     move(world, 6)
     assert world.run_until_true(lambda: world.nodes[leader].channels._next, 1000)
+
     world.links.partition([[leader, near], far])
     world.crash(far[0])
     world.run(6000)
@@ -159,15 +174,19 @@ def test_nodes_on_different_channels_find_each_other():
 @pytest.mark.slow
 def test_a_router_moves_the_collector_and_the_nodes_follow():
     times = []
+
     for seed in range(10):
         world = settled(seed)
         collector = FakeCollector(world, 1)
         world.run(5000)
         collector.move(2 + seed)
-        times.append(all_on(world, 2 + seed, 30000))
+        times.append(all_on(world, 2 + seed, limit_ms=30000))
         assert write(world, 1, 0, 1) == COMMITTED
+
     times.sort()
-    assert times[5] < 7000 and times[-1] < 12000, times
+
+    assert times[5] < 7000, times
+    assert times[-1] < 12000, times
 
 
 def test_frames_on_other_channels_do_not_count_as_lost():
@@ -179,29 +198,31 @@ def test_frames_on_other_channels_do_not_count_as_lost():
     world.run(4000)
     table = Neighbours()
     message = Message()
+
     codec = Codec(cluster_hash(CLUSTER), SecretRing(SECRET), 0xE0, 1)
 
     def overhear(frame):
-        if world.nodes[frame[4]].radio.channel == 1:
+        if world.nodes[frame[SRC_AT]].radio.channel == 1:
             assert codec.decode(frame, len(frame), message) is None
             table.note(message, -50)
 
     world.add_listener(overhear)
     world.run(10_000)
+
     overheard = decode(table.encode())
     # A last ack may be in flight when a node leaves the channel.
-    assert len(overheard) == 5 and max(missed for _, _, missed in overheard.values()) <= 1, (
-        overheard
-    )
+    assert len(overheard) == 5, overheard
+    assert max(missed for _, _, missed in overheard.values()) <= 1, overheard
 
 
 def test_a_collector_stays_on_the_channel_on_which_nodes_answer():
-    """It may also receive a neighbouring cluster with the same name, or an adjacent channel."""
+    """A collector may also hear an adjacent channel, or another cluster with the same name."""
     world = settled(4)
     beside = []
     world.add_listener(beside.append)
     world.run(200)
     collector = FakeCollector(world, 1, is_free=True)
+
     for channel in (1, 2, 9):
         if channel != 1:
             move(world, channel)
@@ -215,20 +236,21 @@ def test_a_collector_stays_on_the_channel_on_which_nodes_answer():
 def test_only_a_holder_of_the_secret_can_move_a_cluster():
     """An attacker replays all frames, and sends some with a different secret."""
     world = settled(3)
-    overheard = []
-    world.add_listener(lambda frame: frame[1] in (DISCOVER, ANNOUNCE) and overheard.append(frame))
+    overheard = record_frames(world, DISCOVER, ANNOUNCE)
     collector = FakeCollector(world, 9)
-    all_on(world, 9, 60000)
+    all_on(world, channel=9, limit_ms=60000)
     collector.on = False
     world.run(12000)
     move(world, 3)
-    all_on(world, 3, 1000)
+    all_on(world, channel=3, limit_ms=1000)
     attacker = FakeCollector(world, 9, secret=bytes(32))
+
     for channel in (9, 3, 4):
         attacker.move(channel)
         for _ in range(1000):
             attacker.send(overheard[world.events % len(overheard)])
             world.run(20)
+
     assert {node.channels.home for node in world.alive()} == {3}
     assert len(overheard) > 20
     assert world.leader()
@@ -237,29 +259,31 @@ def test_only_a_holder_of_the_secret_can_move_a_cluster():
 def test_discover_is_answered_immediately():
     """A node that scans for its cluster listens for only 40 ms on each channel."""
     world = settled(1)
-    discovers = []
-    answers = []
-    world.add_listener(lambda frame: frame[1] == DISCOVER and discovers.append(frame))
-    world.add_listener(lambda frame: frame[1] == ANNOUNCE and answers.append(world.now_ms))
+    discovers = record_frames(world, DISCOVER)
+    answers = record_times_us(world, ANNOUNCE)
     assert world.run_until_true(lambda: discovers, 20_000)
+
     took_ms = []
     for number in range(50):
-        world.run(100 + number)  # vary the phase relative to the heartbeats
-        asked_ms = world.now_ms
+        # Vary the phase relative to the heartbeats.
+        world.run(100 + number)
+        asked_us = world.now_us
         world.send_from_outside(discovers[0])
         answers.clear()
         assert world.run_until_true(lambda: answers, 100)
-        took_ms.append(answers[0] - asked_ms)
+        took_ms.append((answers[0] - asked_us) / 1000)
     assert max(took_ms) < 2, took_ms
 
 
 def test_channel_dwell_time_is_extended_only_once():
     world = settled(1)
+
     for node_id in (2, 3, 4, 5):
         world.crash(node_id)
     node = world.nodes[1]
     channels = node.channels
     assert world.run_until_true(lambda: node.radio.channel != channels.home, 10_000)
+
     visited = node.radio.channel
     since_ms = world.now_ms
     while node.radio.channel == visited:
@@ -271,9 +295,9 @@ def test_channel_dwell_time_is_extended_only_once():
 def test_collector_rate_limits_answers_to_a_replayed_discover():
     world = settled(1)
     sent = []
-    discovers = []
-    world.add_listener(lambda frame: discovers.append(frame) if frame[1] == DISCOVER else None)
+    discovers = record_frames(world, DISCOVER)
     assert world.run_until_true(lambda: discovers, 20_000)
+
     collector = FakeCollector(world, 1)
     collector.send = sent.append
     for _ in range(250):
@@ -285,11 +309,14 @@ def test_collector_rate_limits_answers_to_a_replayed_discover():
 def test_move_causes_no_election_if_a_busy_leader_learns_of_its_commit_late():
     world = settled(1, nodes=3)
     leader = world.leader()
+
     for follower in sorted(set(world.nodes) - {leader}):
-        world.links.cut(follower, leader)  # they commit by overhearing each other
+        # The followers still commit, because they overhear each other's acks.
+        world.links.cut(follower, leader)
     move(world, 6)
     world.run(350)
     world.links.heal()
     world.run(2000)
+
     assert channels(world) == {6}
     assert len(world.checks.leaders) == 1

@@ -23,10 +23,9 @@ def running_for_a_while(seed, nodes, **options):
     first_ms = time_at(world, 1)
 
     def has_kept_time(node_id):
-        return (
-            abs(difference(time_at(world, node_id), first_ms) - (world.now_ms - began_ms))
-            < _ERROR_MS
-        )
+        cluster_elapsed_ms = difference(time_at(world, node_id), first_ms)
+        true_elapsed_ms = world.now_ms - began_ms
+        return abs(cluster_elapsed_ms - true_elapsed_ms) < _ERROR_MS
 
     return world, has_kept_time
 
@@ -35,23 +34,27 @@ def running_for_a_while(seed, nodes, **options):
 @pytest.mark.parametrize("survivor", [3, 4], ids=["voter", "learner"])
 @pytest.mark.costly(fast_cases=2)
 def test_time_survives_the_restart_of_all_nodes_but_one(survivor, seed):
-    world, has_kept_time = running_for_a_while(seed, 4, voters=3)
+    world, has_kept_time = running_for_a_while(seed, nodes=4, voters=3)
+
     for node_id in set(world.nodes) - {survivor}:
         world.reset(node_id)
     for _ in range(100):
         world.run(20)
         assert has_kept_time(survivor)
+
     assert all(map(has_kept_time, world.nodes))
 
 
 def test_survivor_that_was_cut_off_brings_the_time_back():
-    world, has_kept_time = running_for_a_while(1, 4, voters=3)
+    world, has_kept_time = running_for_a_while(seed=1, nodes=4, voters=3)
+
     world.links.partition([[1, 2, 3], [4]])
     for node_id in 1, 2, 3:
         world.reset(node_id)
     world.run(2000)
     assert world.leader()
     assert not has_kept_time(1)
+
     world.links.heal()
     for _ in range(150):
         world.run(20)
@@ -61,12 +64,15 @@ def test_survivor_that_was_cut_off_brings_the_time_back():
 
 @pytest.mark.parametrize("is_leader", [False, True])
 def test_nodes_agree_on_the_time_of_the_leader_after_a_clock_has_gone_wrong(is_leader):
-    world, has_kept_time = running_for_a_while(1, 3)
+    world, has_kept_time = running_for_a_while(seed=1, nodes=3)
     leader = world.leader()
-    clock = world.nodes[leader if is_leader else leader % 3 + 1].running.replica.cluster_clock
+    follower = leader % 3 + 1
+    victim = leader if is_leader else follower
+    clock = world.nodes[victim].running.replica.cluster_clock
+
     clock._offset_ms += 5000
     world.run(1500)
+
     assert has_kept_time(leader) != is_leader
-    assert all(
-        abs(time_at(world, each) - time_at(world, leader)) < _ERROR_MS for each in world.nodes
-    )
+    for node_id in world.nodes:
+        assert abs(time_at(world, node_id) - time_at(world, leader)) < _ERROR_MS

@@ -1,6 +1,6 @@
 """A damaged store is found under any load, on any node, and only there.
 
-That no healthy node is ever stopped is also an invariant of every simulator run.
+Every other simulator run also checks that no healthy node is ever stopped.
 """
 
 from random import Random
@@ -20,7 +20,7 @@ PUMP_PIN = 4
 
 
 def unchecked_world(seed: int, nodes: int, voters: int) -> World[AppNode]:
-    """The checks would report the damage at once."""
+    """Return a world without the simulator's checks, which would report the damage at once."""
     return World(seed, nodes, voters=voters, kind=AppNode, is_checked=False)
 
 
@@ -36,9 +36,11 @@ def diverged(world: World[AppNode]) -> list[int]:
 def test_only_the_diverged_node_stops_until_it_is_repaired(seed):
     random = Random(seed)
     world = unchecked_world(seed, random.choice((3, 4, 6)), voters=5)
+
     world.own_app = {"pump": (ROOT / "examples" / "pump.py").read_bytes()}
     world.links.lose(random.choice((0, 0.1)))
-    pause_us = round(10 ** random.uniform(4.3, 6.5))  # from 50 writes per second to hardly any
+    # The load ranges from 50 writes per second to one write in three seconds.
+    pause_us = round(10 ** random.uniform(4.3, 6.5))
 
     def write(_=None):
         world.propose(random.choice(list(world.nodes)), add_command("count", 1))
@@ -49,8 +51,10 @@ def test_only_the_diverged_node_stops_until_it_is_repaired(seed):
     victim = random.choice((world.leader(), *pumping(world), random.choice(list(world.nodes))))
     world.nodes[victim].running.state_machine.apply(set_command("damage", True))
     assert world.run_until_true(lambda: diverged(world), FOUND_MS) == [victim]
+
     world.run(600)
     assert victim not in pumping(world)
+
     world.run(4000)
     assert diverged(world) == [victim]
     assert pumping(world) not in ([], [victim])
@@ -60,6 +64,7 @@ def test_only_the_diverged_node_stops_until_it_is_repaired(seed):
 
     world.nodes[victim].service(CorruptionCheck).repair()
     assert world.run_until_true(lambda: not world.nodes[victim].alive, FOUND_MS)
+
     world.run(6000)
     assert diverged(world) == []
     assert world.nodes[victim].running.replica.is_current()
@@ -72,7 +77,9 @@ def test_only_the_diverged_node_stops_until_it_is_repaired(seed):
 def test_with_few_voters_a_damaged_leader_never_stops_a_healthy_node(nodes, voters):
     world = unchecked_world(1, nodes, voters=voters)
     victim = world.run_until_true(world.leader, FOUND_MS)
+
     world.run(4000)
     world.nodes[victim].running.state_machine.apply(set_command("damage", True))
     world.run(3000)
+
     assert diverged(world) == ([victim] if nodes > 2 else [])

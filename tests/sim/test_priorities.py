@@ -1,4 +1,4 @@
-"""Under overload, lock renewals come before reads and writes, and those before bulk work."""
+"""Under overload, lock renewals come first, then reads and writes, and bulk work last."""
 
 import pytest
 
@@ -6,6 +6,7 @@ from raftnow.firmware.frame_types import ADMIN_REQUEST
 from raftnow.firmware.node.pacing import Pacing
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import COMMITTED
+from raftnow.raft.wire import TYPE_AT
 from raftnow.tools.sim.workloads.holders import Holder
 from rigs.bench import catching_up
 from rigs.bench.cluster import BenchCluster
@@ -44,12 +45,14 @@ def test_readers_cost_no_lock_and_no_write(nodes, on_leader, on_followers):
     holder = Holder(world, world.nodes[node_id], (2000,))
     holder.hold_mean_s = 1e6
     holder.write_share = 0
+
     cluster.wait(lambda: holder.token)
     results = [keep_reading(cluster, cluster.leader(), on_leader)]
     results += [keep_reading(cluster, other, on_followers) for other in cluster.followers()]
     for _ in range(4):
         world.run(600)
         assert cluster.try_write(cluster.followers()[1]).code == COMMITTED
+
     assert holder.token
     assert not world.checks.counts["locks lost"]
     assert set().union(*results) == {COMMITTED}
@@ -58,6 +61,7 @@ def test_readers_cost_no_lock_and_no_write(nodes, on_leader, on_followers):
 @pytest.mark.slow
 def test_ten_returning_nodes_cost_a_healthy_voter_no_write():
     (row,) = catching_up.mass_return(repeats=1)
+
     assert row["failed"] == 0
     assert row["write_p99"] < 600
     assert row["seconds"] < 4
@@ -81,20 +85,25 @@ def overloaded() -> tuple[BenchCluster, int]:
 @pytest.mark.slow
 def test_overloaded_leader_paces_its_followers_until_the_load_has_passed(monkeypatch):
     cluster, served = overloaded()
+
     cluster.world.run(7000)
-    assert not any(frame[1] == ADMIN_REQUEST for frame in list(cluster.world.sent)[-100:])
+    assert not any(frame[TYPE_AT] == ADMIN_REQUEST for frame in list(cluster.world.sent)[-100:])
+
     monkeypatch.setattr(Pacing, "note_late_request", lambda *_: None)
-    assert served > 1.3 * overloaded()[1]
+    _, served_without_pacing = overloaded()
+    assert served > 1.3 * served_without_pacing
 
 
 @pytest.mark.parametrize("sizes", [(100,), (100, 100, 1)])
 @pytest.mark.costly(fast_cases=1)
 def test_entries_that_reach_nobody_are_not_retransmitted_without_a_pause(sizes):
-    """The world checks the airtime. Each rejection caused a retransmission, and that the next."""
+    """Regression: rejections and retransmissions caused each other. The world checks airtime."""
     world = settled(1)
     leader = world.leader()
     world.air.reach = lambda frame, stations: stations if frame.length < 120 else []
+
     writes = [world.propose(leader, set_command(n, "x" * size)) for n, size in enumerate(sizes)]
     world.run(3000)
     world.air.reach = None
+
     assert world.run_until_true(lambda: len(world.stores()[leader]) == len(writes), 200)

@@ -16,7 +16,7 @@ def after_a_write(ms: int) -> World:
 
 
 def test_new_board_with_an_old_id_does_not_repeat_its_boot_numbers():
-    """Regression: to the checkers, its empty store looked like a stale read that went back."""
+    """Regression: the checkers took the new board's empty store for a read that went back."""
     assert led(nodes=3).add_node(3).boots == 1
 
 
@@ -24,12 +24,14 @@ def test_new_board_with_an_old_id_does_not_repeat_its_boot_numbers():
 def test_lone_node_restarts_only_if_its_radio_fails():
     world = after_a_write(50_000)
     node = world.nodes[world.leader() % 3 + 1]
+
     node.time_of_day.set(SNTP, 0)
     for node_id in world.nodes.keys() - {node.id}:
         world.crash(node_id)
     world.run(70_000)
     assert node.boots == 1
     assert node.time_of_day.unix_ms()
+
     node.radio.is_silent = True
     world.run(1000)
     assert node.boots == 2
@@ -37,13 +39,16 @@ def test_lone_node_restarts_only_if_its_radio_fails():
 
 def test_node_restarts_to_join_a_cluster_that_was_recovered_without_it():
     world = after_a_write(100)
-    world.observers.clear()  # the checks know only one generation
+    # The checks know only one generation.
+    world.observers.clear()
     for node_id in world.nodes:
         world.crash(node_id)
     config = world.config_of(1)
+
     world.nodes[1].flash(config | {"generation": 2, "voters": config["voters"][:1]})
     world.restart(1)
     world.restart(2)
+
     assert world.run_until_true(lambda: world.nodes[2].running.replica.generation == 2, 5000)
 
 
@@ -51,9 +56,11 @@ def test_steady_writes_cost_no_extra_journal_record():
     world = after_a_write(1000)
     storage = world.nodes[1].storage
     before = storage.writes
+
     for value in range(10):
         world.propose(1, set_command("lamp", 100 + value))
         world.run(1000)
     assert storage.writes - before == 10
+
     world.run(20_000)
     assert storage.writes - before == 11

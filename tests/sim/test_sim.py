@@ -13,6 +13,7 @@ from typer.testing import CliRunner
 from raftnow.firmware.frame_types import ANNOUNCE, DISCOVER
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import COMMITTED, FORWARD, INDETERMINATE, VOTE_REQUEST
+from raftnow.raft.wire import TYPE_AT
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.faults.random_faults import RandomFaults
 from raftnow.tools.sim.hardware.radio import RXBUF_BYTES
@@ -24,6 +25,7 @@ from rigs.fuzz.campaign import fuzz, run
 from rigs.fuzz.endurance import LONG_S
 from rigs.fuzz.profiles import PROFILES, plan_run, profile_of
 from rigs.fuzz.runs import FaultRun
+from tests.sim.listening import record_frames
 from tests.support.rig_commands import printed
 from tests.support.worlds import led
 
@@ -34,6 +36,7 @@ from tests.support.worlds import led
 def test_a_seed_gives_the_same_run_in_any_process():
     code = "import json; from rigs.fuzz.campaign import run; print(json.dumps(run(4, 5, 5)))"
     hashes = {run(4, 5, 5)["hash"]}
+
     for hash_seed in ("1", "2"):
         done = subprocess.run(
             [sys.executable, "-c", code],
@@ -44,6 +47,7 @@ def test_a_seed_gives_the_same_run_in_any_process():
             check=True,
         )
         hashes.add(json.loads(done.stdout)["hash"])
+
     assert len(hashes) == 1
 
 
@@ -54,16 +58,19 @@ def test_a_seed_gives_the_same_run_in_any_process():
 @pytest.mark.slow
 def test_no_violation(nodes, runs):
     result = fuzz(runs, nodes, 15, first_seed=100)
+
     assert result["ok"], result
     assert result["runs"] == runs
     assert result["committed"] > runs
-    assert nodes == 1 or result["elections"] > runs
+    if nodes > 1:
+        assert result["elections"] > runs
 
 
 @pytest.mark.real_time
 def test_an_event_that_is_too_rare_is_reported(monkeypatch):
     monkeypatch.setattr(campaign, "_COVERAGE_RUNS", 2)
     result = fuzz(2, 3, 0.5)
+
     assert not result["ok"]
     assert "installed" in result["rare"]
     assert "violation" not in result
@@ -73,10 +80,12 @@ def test_an_event_that_is_too_rare_is_reported(monkeypatch):
 def test_a_campaign_fails_if_a_timer_never_expires(monkeypatch):
     *reached, missed = [name for profile in PROFILES.values() for name in profile.timers]
     result = {"ok": True, "expired": reached, "profile": "protocol", "nodes": 3}
+
     result |= dict.fromkeys(["seconds", *campaign._SUMS], 1)
     monkeypatch.setattr(campaign, "run", lambda seed, **options: result)
     monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)
     report = fuzz(1000)
+
     assert not report["ok"]
     assert report["rare"] == [missed]
 
@@ -91,12 +100,14 @@ def test_seeds_combine_each_timing_with_each_last_phase():
     plans = [plan_run(seed, profile="protocol") for seed in range(500)]
     timings, _, last_phases = PROFILES["protocol"].choices
     combinations = {(plan.setup.mhz, plan.setup.last_phase) for plan in plans}
+
     assert len(combinations) == len(timings) * len(last_phases)
 
 
 @pytest.mark.real_time
 def test_profile_can_be_chosen():
     words = "--seed", "3", "--seconds", "1", "--profile"
+
     assert printed(0, "sim", *words, "protocol", "--only", "timed")["hash"] != run(3, 0, 1)["hash"]
     assert printed(0, "fuzz", "--runs", "1", *words, "api")["profiles"] == {"api": 1}
     assert "choose from: protocol," in CliRunner().invoke(rigs.group, ["fuzz", *words, "x"]).output
@@ -117,10 +128,12 @@ def test_leader_is_elected_within_two_timeouts_after_a_power_cycle(seed):
         world.crash(node_id)
     world.run(100)
     order = list(world.nodes)
+
     world.random.shuffle(order)
     for node_id in order[:3]:
         world.run(world.random.randrange(1000))
         world.restart(node_id)
+
     settings = world.nodes[1].config.settings
     assert world.run_until_true(world.leader, 2 * settings.election_max_ms)
 
@@ -130,7 +143,9 @@ def test_follower_that_cannot_reach_the_leader_keeps_following():
     world = led(nodes=3)
     leader = world.leader()
     follower = world.nodes[leader % 3 + 1]
+
     world.links.cut(follower.id, leader)
+
     assert not world.run_until_true(lambda: follower.raft.leader != leader, 1000 * LONG_S)
 
 
@@ -139,22 +154,24 @@ def test_faults_that_have_ended_leave_the_links_alone():
     """The last phase of a fuzz run relies on whole links, or cuts off a node itself."""
     for seed in range(1, 6):
         world = World(seed, 3)
+
         RandomFaults(world, 2, "partitions,cuts,successions")
         world.run(2000)
-        world.links.heal = world.links.partition = world.links.cut = world.links.mend = lambda *_: (
-            pytest.fail("changed")
-        )
+        for method in ("heal", "partition", "cut", "mend"):
+            setattr(world.links, method, lambda *_: pytest.fail("a fault has changed a link"))
         world.run(3000)
 
 
 def test_a_full_receive_buffer_drops_the_newest():
     world = led()
     node = world.nodes[1]
+
     for number in range(100):
         node.radio.enqueue_frame(bytes([number]) * 250, -50)
+
     assert node.radio.rxbuf_drops == 100 - RXBUF_BYTES // 263
     radio = (ROOT / "firmware" / "board" / "espnow.py").read_text()
-    assert "\nRXBUF_BYTES = const(%d)" % RXBUF_BYTES in radio
+    assert f"\nRXBUF_BYTES = const({RXBUF_BYTES})" in radio
     assert node.radio.receive() == 250
     assert node.radio.frame[0] == 0
 
@@ -165,13 +182,13 @@ def test_replay_attack_does_no_harm():
     replays = FaultRun(plan_run(1, 5, 20, only="replays"))
     world = replays.world
     faults = replays.faults
+
     world.run(20_000)
+
     assert faults.kinds == ["replays"]
     assert len(world.checks.leaders) == 1
-    assert all(
-        proposal.code is not None and proposal.code != INDETERMINATE
-        for proposal in world.history.proposals[:-5]
-    )
+    for proposal in world.history.proposals[:-5]:
+        assert proposal.code not in (None, INDETERMINATE)
     assert sum(node.driver.transport.drops["replay"] for node in world.nodes.values()) > 20
     with pytest.raises(ValueError, match="choose from: loss,"):
         run(1, only="rain")
@@ -187,64 +204,72 @@ def test_replayed_requests_do_not_starve_writes(kind, mhz, apart_ms):
     second, because just checking 250 takes all its time (docs/design/security.md).
     """
     cluster = BenchCluster(5, seed=3, mhz=mhz)
-    recorded = []
     world = cluster.world
-    world.add_listener(lambda frame: recorded.append(frame) if frame[1] == kind else None)
+    recorded = record_frames(world, kind)
     cluster.warm_up()
     successor = world.leader() % 5 + 1
     while not world.admin.transfer(successor):
-        world.run(1)  # its processor is busy
-    world.run(12_000)  # nodes scan every 10 s
-    proposal = []
+        # The leader's processor is busy, so try again a moment later.
+        world.run(1)
+    # Wait for a channel scan, which the nodes make every 10 s.
+    world.run(12_000)
+    proposals = []
+
     for number in range(500):
         world.send_from_outside(recorded[-1 - number % min(8, len(recorded))])
         if number % 5 == 0:
-            proposal.append(world.propose(1 + number % 5, set_command(0, number)))
+            proposals.append(world.propose(1, set_command(0, number)))
         world.run(apart_ms)
+
     world.run(300)
-    assert sum(one.code == COMMITTED for one in proposal) >= 95
+
+    assert [proposal.code for proposal in proposals].count(COMMITTED) >= 95
 
 
 def test_replayed_discover_gets_one_answer_from_the_entire_cluster():
     world = led(nodes=7)
-    world.run(12_000)  # nodes scan every 10 s
-    recorded = next(frame for frame in world.sent if frame[1] == DISCOVER)
+    # Wait for a channel scan, which the nodes make every 10 s.
+    world.run(12_000)
+    recorded = next(frame for frame in world.sent if frame[TYPE_AT] == DISCOVER)
+
     world.sent.clear()
     for _ in range(20):
         for node_id in world.nodes:
             world.links.deliver(node_id, recorded)
         world.run(100)
-    caused = [frame for frame in world.sent if frame[1] in (DISCOVER, ANNOUNCE)]
+
+    caused = [frame for frame in world.sent if frame[TYPE_AT] in (DISCOVER, ANNOUNCE)]
     assert 20 <= len(caused) <= 30
 
 
 def test_replayed_old_command_is_not_appended_to_the_log():
-    """Regression: once its result was evicted, 60 copies per second were written to flash."""
+    """Regression: once the command's result was evicted, each replay was written to flash."""
     cluster = BenchCluster(3)
-    recorded = []
     world = cluster.world
     cluster.warm_up()
     follower = world.leader() % 3 + 1
-    world.add_listener(lambda frame: recorded.append(frame) if frame[1] == FORWARD else None)
+    recorded = record_frames(world, FORWARD)
     for _ in range(3):
         cluster.write(follower)
     cluster.settled()
     last = world.nodes[world.leader()].raft.log.last_index
+
     for _ in range(50):
         world.send_from_outside(recorded[0])
         world.run(10)
+
     assert world.nodes[world.leader()].raft.log.last_index == last
 
 
 def test_wiped_node_rejoins_quickly():
-    """Even during a replay attack. Regression: with seed 700000179 it took 10 s."""
+    """Regression: during a replay attack, rejoining took 10 s (seed 700000179)."""
     world = FaultRun(plan_run(3, 5, 20, only="replays")).world
     assert world.run_until_true(world.leader, 5000)
+
     world.run(2000)
     node_id = world.leader() % 5 + 1
     world.crash(node_id)
     world.wipe(node_id)
     world.run(500)
     world.restart(node_id)
-    is_in = lambda: world.nodes[node_id].driver.joining.is_participating  # noqa: E731
-    assert world.run_until_true(is_in, 500)
+    assert world.run_until_true(lambda: world.nodes[node_id].driver.joining.is_participating, 500)

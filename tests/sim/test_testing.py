@@ -33,6 +33,7 @@ def test_exception_fails_with_the_traceback_of_the_app(app):
 def test_blocking_app_fails(app):
     advice = "blocked.*await asyncio.sleep"
     path = app("time.sleep_us(20_000_000)")
+
     with pytest.raises(SimulationFailure, match=advice), Simulation(path) as sim:
         sim.run(1)
 
@@ -41,8 +42,10 @@ def test_allowed_exception_restarts_the_app_and_pins_last_until_power_off(app):
     path = app("print('up')", "Pin(2, Pin.OUT).on()", "1 / 0")
     with Simulation(path, 1, allow=ZeroDivisionError) as sim:
         node = sim.nodes[0]
+
         sim.run(0.8)
         assert node.pin(2) == 1
+
         sim.run_until(lambda: node.output.count("up") == 2)
         sim.kill(node)
         assert node.pin(2) == 0
@@ -77,9 +80,11 @@ def test_partition_holds_back_writes_until_it_heals(app):
         sim.set("x", 1)
         with pytest.raises(SimulationFailure, match="still false after 1 s"):
             sim.run_until(lambda: sim.node("a").get("x"), timeout=1)
+
         sim.cut("b", "c")
         with pytest.raises(SimulationFailure, match="quorum"):
             sim.delete("y", timeout=1)
+
         sim.heal()
         sim.run_until(lambda: sim.node("a").get("x") == 1)
 
@@ -95,12 +100,15 @@ def test_ends_of_a_row_depend_on_the_node_between_them(app):
 
 def test_seed_determines_the_run_even_if_simulations_are_interleaved(app):
     path = app(*DICE)
+
     with Simulation(path) as one, Simulation(path) as same, Simulation(path, seed=2) as other:
         for _ in range(2):
             for sim in (one, same, other):
                 sim.chaos(1)
+
     outputs = [[node.output for node in sim.nodes] for sim in (one, same, other)]
-    assert outputs[0] == outputs[1] != outputs[2]
+    assert outputs[0] == outputs[1]
+    assert outputs[1] != outputs[2]
     assert outputs[0][0] != outputs[0][1]
 
 
@@ -175,14 +183,22 @@ async def main(cluster):
 def test_app_that_would_wear_out_the_flash_gets_a_warning(
     app_file, recwarn, pause_s, own_writes, is_worn
 ):
-    source = "import asyncio\nasync def main(cluster):\n    while cluster.node.id == 1:\n"
-    source += f"        await cluster.set('lamp', 1)\n        await asyncio.sleep({pause_s})\n"
+    source = (
+        "import asyncio\n"
+        "async def main(cluster):\n"
+        "    while cluster.node.id == 1:\n"
+        "        await cluster.set('lamp', 1)\n"
+        f"        await asyncio.sleep({pause_s})\n"
+    )
+
     with Simulation(app_file(source)) as sim:
         sim.run(5)
         for value in range(own_writes):
             sim.set("goal", value)
-    told = ["the flash of each board wears out" in str(each.message) for each in recwarn]
-    assert told == [True] * is_worn
+
+    assert len(recwarn) == (1 if is_worn else 0)
+    for warning in recwarn:
+        assert "the flash of each board wears out" in str(warning.message)
 
 
 def test_pytest_shows_the_failing_line_of_an_app_in_a_folder(tmp_path):
@@ -193,6 +209,7 @@ def test_pytest_shows_the_failing_line_of_an_app_in_a_folder(tmp_path):
         (tmp_path / "heater.py").write_text(f"def start():\n    {line}\n")
         with pytest.raises(SimulationFailure) as failure, Simulation(tmp_path) as sim:
             sim.run(2)
+
         report = str(failure.getrepr(style="short"))
         assert "???" not in report
         assert f"    {line}\n" in report

@@ -32,22 +32,25 @@ def is_true_within(cluster: BenchCluster, limit_ms: int, condition) -> bool:
 
 
 def all_see_online(cluster: BenchCluster, node_ids: set[int]) -> bool:
-    return all(
-        {node.id for node in api(cluster, node_id).nodes if node.online} == node_ids
-        for node_id in node_ids
-    )
+    """Return whether each of these nodes sees exactly these nodes as online."""
+
+    def online_at(node_id):
+        return {node.id for node in api(cluster, node_id).nodes if node.online}
+
+    return all(online_at(node_id) == node_ids for node_id in node_ids)
 
 
 def test_new_leader_within_one_second_and_online_within_four(cluster):
     world = cluster.world
     dead = cluster.leader()
+
     world.crash(dead)
     died_ms = world.now_ms
     assert is_true_within(cluster, 1000, world.leader)
     left_ms = died_ms + 4000 - world.now_ms
-    assert is_true_within(
-        cluster, left_ms, lambda: all_see_online(cluster, set(world.nodes) - {dead})
-    )
+    survivors = set(world.nodes) - {dead}
+    assert is_true_within(cluster, left_ms, lambda: all_see_online(cluster, survivors))
+
     world.restart(dead)
     assert is_true_within(cluster, 4000, lambda: all_see_online(cluster, set(world.nodes)))
 
@@ -56,9 +59,11 @@ def test_quorum_is_lost_within_two_seconds_or_four_if_the_node_is_only_not_heard
     world = cluster.world
     leader = cluster.leader()
     mute = NODES_MAX
+
     for other in range(1, mute):
         world.links.cut(mute, other)
     assert is_true_within(cluster, 4000, lambda: not api(cluster, mute).has_quorum)
+
     for other in cluster.followers():
         world.links.cut_link(leader, other)
     assert is_true_within(cluster, 2000, lambda: not api(cluster, leader).has_quorum)
@@ -67,11 +72,13 @@ def test_quorum_is_lost_within_two_seconds_or_four_if_the_node_is_only_not_heard
 def test_ephemeral_keys_of_a_dead_learner_last_five_seconds_and_then_go_quickly(cluster):
     world = cluster.world
     count = 60
+
     for key in range(count):
         cluster.write(NODES_MAX, world.nodes[NODES_MAX].leases.as_ephemeral(set_command(key, 1)))
     world.run(1000)
     world.crash(NODES_MAX)
     world.run(4000)
+
     assert len(world.checks.store.leases()) == count
     assert is_true_within(cluster, 1200, lambda: len(world.checks.store.leases()) < count)
     assert is_true_within(cluster, 1000 * count // 30, lambda: not world.checks.store.leases())
@@ -84,21 +91,28 @@ def test_lock_has_a_new_holder_soon_after_its_ttl():
 
 
 def test_ready_learner_replaces_a_silent_voter_on_time():
-    """The two timers are shortened from one minute and from ten."""
+    """By default, `promote_ms` is one minute and `replace_ms` ten. The test shortens both."""
     cluster = BenchCluster(NODES_MAX, promote_ms=3000, replace_ms=4000)
 
     def voters():
         return {node.id for node in api(cluster, cluster.leader()).nodes if node.voter}
 
     dead = min(voters() - {cluster.leader()})
+
     cluster.world.crash(dead)
+
     assert is_true_within(cluster, 5000, lambda: dead not in voters() and len(voters()) == 5)
 
 
 @pytest.mark.parametrize(("nodes", "relays"), [(12, 3), (NODES_MAX, 1)])
 def test_farthest_node_is_served_within_ten_seconds_of_a_power_cut(nodes, relays):
     world = BenchCluster(nodes).world
-    cells = [list(range(1, nodes - relays)), *([each] for each in range(nodes - relays, nodes + 1))]
+    # Most nodes are close together. The others form a chain that leads away from them.
+    first_in_chain = nodes - relays
+    crowd = list(range(1, first_in_chain))
+    chain = [[node_id] for node_id in range(first_in_chain, nodes + 1)]
+    cells = [crowd, *chain]
+
     world.links.partition([near + far for near, far in pairwise(cells)])
     for node_id in world.nodes:
         world.reset(node_id)
@@ -106,4 +120,5 @@ def test_farthest_node_is_served_within_ten_seconds_of_a_power_cut(nodes, relays
     for value in range(3):
         proposal = world.propose(nodes, set_command("far", value))
         assert world.run_until_true(lambda p=proposal: p.code, 1000) == COMMITTED
+
     assert len(set(world.relays().values())) == relays

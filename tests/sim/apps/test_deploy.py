@@ -3,32 +3,35 @@
 import pytest
 
 from raftnow.raft.core import Busy
-from raftnow.raft.message import VOTER
+from raftnow.raft.message import VOTER, identity
 from raftnow.tools.app import packing
 from raftnow.tools.sim.world import World
 from tests.support.worlds import settled
 
 MAIN = "import rooms\nasync def main(cluster):\n    print(rooms.NAMES)\n"
-ROOMS = "NAMES = %r\n" % [str(number) for number in range(2000)]
+ROOMS = f"NAMES = {[str(number) for number in range(2000)]!r}\n"
 
 
 def running(world):
+    """Return the numbers of the apps that the powered nodes run."""
     return {node.apps.running_app for node in world.alive()}
 
 
 def test_a_node_has_the_sources_of_its_app(tmp_path):
-    """This includes a node that was down during the deployment, and survives a power cut."""
+    """Even a node that was down during the deployment has them, also after a power cut."""
     (tmp_path / "house.py").write_text(MAIN)
     (tmp_path / "rooms.py").write_text(ROOMS)
     made = packing.load(tmp_path, is_source=True)
     world = settled(1)
     assert world.nodes[1].modules() == {}
+
     late = next(node_id for node_id in world.nodes if node_id != world.leader())
     world.crash(late)
     world.admin.push(made.bundle)
     world.run(1000)
     world.restart(late)
     assert world.run_until_true(lambda: running(world) == {made.number}, 20_000)
+
     for node_id in world.nodes:
         world.crash(node_id)
         world.restart(node_id)
@@ -41,6 +44,7 @@ def test_a_leader_does_not_activate_an_app_that_it_does_not_have():
     """Otherwise all nodes would wait for chunks that possibly no node has."""
     world = settled(2)
     apps = world.nodes[world.leader()].apps
+
     with pytest.raises(Busy):
         apps.activate(7)
 
@@ -66,6 +70,7 @@ def fail_everywhere(world):
 
 
 def go_back(world, number):
+    """Activate the earlier app `number`, and wait until all nodes run it."""
     apps = world.nodes[world.leader()].apps
     assert world.run_until_true(lambda: apps.deployment().holds(number), 1000)
     world.admin.touch(world.leader(), lambda _: apps.activate(number))
@@ -75,46 +80,55 @@ def go_back(world, number):
 @pytest.mark.parametrize(("nodes", "seconds"), [(1, 0), (3, 0), (1, 121), (1, 127)])
 @pytest.mark.costly(fast_cases=1)
 def test_app_that_fails_on_most_nodes_is_rolled_back_only_in_its_trial(nodes, seconds):
-    """One that always fails after 59 s does so for the second time after two minutes."""
+    """An app that always fails after 59 s has its second failure after two minutes."""
     world, old, new = with_two_apps(nodes)
     world.run(1000 * seconds)
     assert fail_everywhere(world) == {old if seconds < 125 else new}
 
 
 def test_app_is_proven_once_it_has_run_for_a_minute_on_the_leader():
-    world, _, new = with_two_apps(1)
+    world, _, new = with_two_apps(nodes=1)
     apps = world.nodes[1].apps
+
     world.run(60_000)
     apps.mark_stable()
     world.run(2000)
     world.admin.touch(1, lambda raft: apps.note_failure(raft.identity, new))
     world.run(1000)
+
     assert running(world) == {new}
 
 
 def test_trial_outlasts_a_power_cut_of_all_nodes():
     world, old, _ = with_two_apps()
+
     for node_id in world.nodes:
         world.crash(node_id)
     world.run(100_000)
     world.repair()
     world.run(2000)
+
     assert fail_everywhere(world) == {old}
 
 
 def test_learners_that_sleep_through_the_trial_do_not_prevent_a_rollback():
     world, old, _ = with_two_apps(voters=1, own_settings={2: {"vote": False}, 3: {"vote": False}})
+
     world.crash(2)
     world.crash(3)
+
     assert fail_everywhere(world) == {old}
 
 
 def test_rollback_skips_an_app_that_was_replaced_while_it_failed_in_its_trial():
-    world, old, _ = with_two_apps(1)
+    world, old, _ = with_two_apps(nodes=1)
+
     world.admin.touch(1, lambda _: world.nodes[1].apps.failed("app.py line 1: NameError: x"))
     world.admin.app(3)
     world.run(1000)
-    assert running(world) != {old} == fail_everywhere(world)
+
+    assert running(world) != {old}
+    assert fail_everywhere(world) == {old}
 
 
 def test_nodes_do_not_undo_going_back():
@@ -124,13 +138,15 @@ def test_nodes_do_not_undo_going_back():
 
 
 def test_board_that_joins_later_can_go_back_as_leader():
-    world, old, _ = with_two_apps(2)
+    world, old, _ = with_two_apps(nodes=2)
+
     world.join(3)
     world.run(3000)
     world.admin.change(VOTER, 3)
     world.run(6000)
     assert world.admin.transfer(3)
     assert world.run_until_true(lambda: world.leader() == 3, 1000)
+
     world.run(500)
     go_back(world, old)
 
@@ -141,9 +157,11 @@ def test_failure_reports_of_former_members_are_neither_kept_nor_counted():
     world.run(2000)
     apps = world.nodes[world.leader()].apps
     number = apps.running_app
+
     for incarnation in range(2, 100):
-        apps.note_failure(incarnation << 8 | 2, number)
+        apps.note_failure(identity(2, incarnation), number)
     world.run(1000)
+
     assert number
     assert apps.running_app == number
     assert apps._failed_nodes == []

@@ -28,11 +28,12 @@ from tests.support.worlds import led
 
 MUTE = {"txpower": 2}
 OFF_MS = 400
-PROVEN_MS = 7000  # after the last turn
+# Settings count as proven this long after the last node has had its turn.
+PROVEN_MS = 7000
 
 
 class Board(SimulatedNode):
-    """A node that nobody receives at the lowest power, and that can lose power in any write.
+    """A node that can lose power in any write, and that nobody hears if its settings are MUTE.
 
     Attributes:
         cut_in: The power is cut at this many file or NVS operations from now; 0 for never.
@@ -71,7 +72,8 @@ class Board(SimulatedNode):
             if not self.cut_in:
                 self._is_cut = True
                 self.site.on_cut(self)
-        if self._is_cut:  # also in a `finally` block
+        # After the cut, every operation fails, even one in a `finally` block.
+        if self._is_cut:
             raise PowerCut()
 
     def receive_app_chunk(self, message):
@@ -79,7 +81,8 @@ class Board(SimulatedNode):
             if not self._is_cut:
                 super().receive_app_chunk(message)
         except PowerCut:
-            pass  # the world switches it off next
+            # The world's next event switches this node off.
+            pass
 
     def boot(self):
         self._is_cut = False
@@ -88,7 +91,7 @@ class Board(SimulatedNode):
 
     def reset(self, why=""):
         others = [node for node in self.world.alive() if node.trial > 0 and node is not self]
-        assert not (others and self.site.checks_turns), "node %d restarts out of turn" % self.id
+        assert not (others and self.site.checks_turns), f"node {self.id} restarts out of turn"
         super().reset(why)
 
     @property
@@ -97,10 +100,16 @@ class Board(SimulatedNode):
 
 
 class Site(Observer):
-    """A cluster that has a leader. It checks that no trial begins during another."""
+    """A cluster of Boards that has a leader.
 
-    cuts_all = False  # a power cut of one node hits the others too
+    Attributes:
+        cuts_all: Whether a power cut of one node hits all the others too.
+        checks_turns: Whether it is an error if a node restarts during another node's trial.
+    """
+
+    cuts_all = False
     checks_turns = True
+    _seen_index = 0
 
     def __init__(self, seed=1, nodes=3):
         self.world = led(seed, nodes, kind=Board, observers=[self])
@@ -109,7 +118,8 @@ class Site(Observer):
         node.site = self
 
     def on_cut(self, node):
-        for node_id in self.world.nodes if self.cuts_all else [node.id]:
+        victims = self.world.nodes if self.cuts_all else [node.id]
+        for node_id in victims:
             self.world.at(self.world.now_us, self.world.crash, node_id)
             self.world.at(self.world.now_us + 1000 * OFF_MS, self.world.restart, node_id)
 
@@ -133,10 +143,18 @@ class Site(Observer):
         """Return the metadata of the settings, as of the latest entry that any node has applied."""
         if self.world.alive():
             newest = max(self.world.alive(), key=lambda node: node.raft.applied_index)
-            if newest.raft.applied_index >= getattr(self, "_seen_index", 0):
+            if newest.raft.applied_index >= self._seen_index:
                 self._seen_index = newest.raft.applied_index
                 self._wanted = newest.running.replica.metadata()[SETTINGS:TURN]
         return self._wanted
+
+    def await_first_restart(self):
+        """Run until a node has restarted, and return that node."""
+
+        def restarted():
+            return [node for node in self.world.alive() if node.boots > 1]
+
+        return self.world.run_until_true(restarted, 1000)[0]
 
     def followers(self):
         return [node for node in self.world.nodes.values() if node.id != self.world.leader()]
@@ -153,6 +171,7 @@ def site():
 def test_each_node_restarts_once_and_the_leadership_changes_once():
     site = Site(nodes=5)
     term = site.world.nodes[1].raft.term
+
     assert site.roll_out(1) == [1] * 5
     assert [node.revisions for node in site.world.nodes.values()] == [[0, 1]] * 5
     assert site.world.nodes[1].raft.term == term + 1
@@ -165,7 +184,9 @@ def test_cluster_that_can_spare_no_voter_changes_its_settings():
 def test_only_voter_keeps_new_settings_only_if_a_learner_answers():
     site = Site()
     learners = {2: {"vote": False}, 3: {"vote": False}}
+
     site.roll_out(1, learners)
+
     assert site.world.run_until_true(
         lambda: site.world.nodes[1].raft.configuration.majority == 1, 3000
     )
@@ -176,6 +197,7 @@ def test_only_voter_keeps_new_settings_only_if_a_learner_answers():
 @pytest.mark.costly
 def test_node_that_reaches_no_leader_rolls_all_back_to_the_previous_push(site):
     last = site.world.nodes[site.world.leader()]
+
     assert site.roll_out(2, {last.id: MUTE}) == [1, 1, 1]
     assert all(node.revisions == [0, 1, 2, 1] for node in site.world.nodes.values())
     assert last.trial < 0
@@ -192,9 +214,11 @@ def test_board_that_keeps_losing_power_with_the_new_settings_gives_them_up():
     site = Site()
     site.begin(1)
     weak = site.followers()[0]
+
     for boots in range(1, TRIAL_BOOTS_MAX + 1):
         site.world.run_until_true(lambda n=boots: weak.revisions.count(1) == n, 10_000)
         site.world.reset(weak.id)
+
     assert site.settled() == [0, 0, 0]
 
 
@@ -203,12 +227,14 @@ def test_board_that_keeps_losing_power_with_the_new_settings_gives_them_up():
 def test_crashes_with_settings_that_were_given_up_do_not_disable_the_app(resets):
     site = Site()
     weak = site.followers()[0]
+
     site.begin(1, {weak.id: MUTE})
     for boots in range(1, resets + 1):
         assert site.world.run_until_true(lambda n=boots: weak.revisions.count(1) == n, 10_000)
         if not weak.crashes.is_last_try():
             weak.crashes.crashed()
         site.world.reset(weak.id)
+
     assert site.world.run_until_true(lambda: weak.revisions.count(0) == 2, 2 * TRIAL_MS)
     assert not weak.crashes.is_last_try()
 
@@ -218,17 +244,21 @@ def test_crashes_with_settings_that_were_given_up_do_not_disable_the_app(resets)
 def test_node_that_was_off_during_two_pushes_and_an_app_tries_the_settings_alone(own, tries):
     site = Site()
     late = site.followers()[0]
+
     site.world.crash(late.id)
     for revision in 1, 2:
         site.begin(revision, {late.id: own} if revision == 2 else {})
         site.world.run(6000)
         site.world.admin.app(revision)
         site.world.run(1000)
+
     site.world.run(PROVEN_MS)
     site.world.restart(late.id)
-    assert site.settled() == [
-        0 if own and node is late else 2 for node in site.world.nodes.values()
-    ]
+    expected = dict.fromkeys(site.world.nodes, 2)
+    if own == INVALID:
+        expected[late.id] = 0
+
+    assert site.settled() == list(expected.values())
     assert late.boots == 2 + tries
     assert len({node.apps.running_app for node in site.world.alive()}) == 1
 
@@ -237,12 +267,12 @@ def test_node_that_was_off_during_two_pushes_and_an_app_tries_the_settings_alone
 def test_turn_of_a_node_that_dies_expires():
     site = Site(nodes=5)
     site.begin(1)
-    dead = site.world.run_until_true(
-        lambda: [node for node in site.world.alive() if node.boots > 1], 1000
-    )[0]
+    dead = site.await_first_restart()
+
     site.world.crash(dead.id)
     site.world.run(TURN_MS + 10_000)
     assert [node.revisions for node in site.world.alive()] == [[0, 1]] * 4
+
     site.world.restart(dead.id)
     assert site.settled() == [1] * 5
 
@@ -250,21 +280,23 @@ def test_turn_of_a_node_that_dies_expires():
 def test_delayed_request_does_not_take_the_turn_from_another_node():
     site = Site()
     site.begin(1)
-    first = site.world.run_until_true(
-        lambda: [node for node in site.world.alive() if node.boots > 1], 1000
-    )[0]
+    first = site.await_first_restart()
     site.world.crash(first.id)
     (second,) = [node for node in site.followers() if node is not first]
+
     second.running.replica.send_admin(site.world.leader(), ADMIN_TURN, 1 << 8 | second.id)
     site.world.run(2000)
+
     assert second.boots == 1
 
 
 def test_flash_overrules_earlier_pushes_but_not_later_ones(site):
     node = site.followers()[0]
+
     site.world.crash(node.id)
     node.flash(node.first_settings | marks_of(1) | {"txpower": 8})
     site.world.restart(node.id)
+
     assert site.roll_out(2, {site.world.leader(): INVALID}) == [1, 1, 1]
     assert node.config.txpower == 8
     assert site.roll_out(3) == [3, 3, 3]
@@ -274,8 +306,10 @@ def test_flash_overrules_earlier_pushes_but_not_later_ones(site):
 def test_node_that_a_push_leaves_out_keeps_its_pushed_settings(site):
     older_copy = {node.id: node.first_settings | marks_of(2) for node in site.followers()}
     left_out = site.world.nodes[site.world.leader()]
+
     site.world.admin.push(bundle_of(older_copy), ADMIN_CONFIGURE)
     site.world.run(1000)
+
     assert sorted(site.settled()) == [1, 2, 2]
     assert left_out.revisions == [0, 1, 1]
 
@@ -286,9 +320,11 @@ def test_node_that_keeps_crashing_with_proven_settings_alone_uses_its_flashed_on
     flashed, crashing = site.followers()
     flashed.flash(flashed.first_settings | marks_of(2))
     assert not give_up(flashed.files, flashed.identity.numbers)
+
     site.world.reset(flashed.id)
     site.world.crash(crashing.id)
     assert give_up(crashing.files, crashing.identity.numbers)
+
     site.world.restart(crashing.id)
     assert sorted(site.settled()) == [0, 2, 2]
     assert crashing.revisions == [0, 1, 2, 0]
@@ -301,14 +337,17 @@ def test_new_board_that_is_unplugged_after_its_restart_rolls_nothing_back(site):
     site.world.links.partition([[1, 2, 3], [4]])
     site.world.run(TRIAL_MS + 1000)
     site.world.links.heal()
+
     assert site.settled() == [1, 1, 1, 0]
 
 
 def test_node_whose_file_is_lost_fetches_its_settings_again(site):
     node = site.followers()[0]
+
     for name in node.files.names():
         node.files.remove(name)
     site.world.reset(node.id)
+
     assert site.settled() == [1, 1, 1]
     assert node.revisions == [0, 1, 0, 1]
 
@@ -317,6 +356,7 @@ def test_node_whose_nvs_is_full_rolls_all_back_without_a_restart():
     site = Site()
     full = site.world.nodes[site.world.leader()]
     full.identity.numbers.set = lambda name, value: False
+
     assert site.roll_out(1) == [0, 0, 0]
     assert full.boots == 1
 
@@ -333,11 +373,16 @@ def test_power_cut_in_any_write_leaves_old_or_new_settings(case, cuts_all):
         site.roll_out(1)
         leader = site.world.nodes[site.world.leader()]
         victim = leader if case in ("leader", "fails") else site.followers()[0]
+
         victim.cut_in = operation
         site.cuts_all = cuts_all
-        must_fail = case in ("goes back", "fails")
-        assert site.roll_out(2, {leader.id: INVALID} if must_fail else {}) == [2 - must_fail] * 3
+
+        if case in ("goes back", "fails"):
+            assert site.roll_out(2, {leader.id: INVALID}) == [1, 1, 1]
+        else:
+            assert site.roll_out(2, {}) == [2, 2, 2]
         assert all(0 not in node.revisions[1:] for node in site.world.nodes.values())
+        # A cut that is still pending lies beyond the last write, so all writes have been tried.
         if victim.cut_in:
             break
     assert operation > 12
@@ -346,9 +391,11 @@ def test_power_cut_in_any_write_leaves_old_or_new_settings(case, cuts_all):
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_cluster_ends_with_one_revision_and_one_app_despite_random_faults(seed):
-    site = Site(seed, nodes=3 + 2 * (seed % 2))
+    site = Site(seed, nodes=5 if seed % 2 else 3)
     draws = Random(seed)
-    site.checks_turns = False  # faults may outlast a turn
+
+    # Faults may outlast a turn.
+    site.checks_turns = False
     RandomFaults(site.world, 20)
     for revision in range(1, 5):
         node = draws.choice(list(site.world.nodes.values()))
@@ -357,11 +404,13 @@ def test_cluster_ends_with_one_revision_and_one_app_despite_random_faults(seed):
         site.world.run(draws.randrange(2500))
         site.world.admin.app(revision)
         site.world.run(draws.randrange(2500))
+
     site.world.run_until(25_000)
     for node in site.world.nodes.values():
         node.cut_in = 0
     site.world.repair()
     site.settled()
     assert set(site.roll_out(5)) == {5}
+
     demand_no_rollback(site.world, SETTINGS)
     settle(site.world)

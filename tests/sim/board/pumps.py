@@ -29,11 +29,14 @@ class Pumps(Observer):
             self.overlaps.append(self.on())
 
     def cut_off(self) -> None:
-        self.world.links.partition([[self.first], [n for n in self.world.nodes if n != self.first]])
+        """Partition the first holder from the other nodes."""
+        others = [node_id for node_id in self.world.nodes if node_id != self.first]
+        self.world.links.partition([[self.first], others])
 
     def await_next_holder(self) -> None:
         assert self.world.run_until_true(lambda: set(self.on()) - {self.first}, 8000), self.lines
-        assert not self.overlaps and LEFT_ON not in self.lines, self.lines
+        assert not self.overlaps, self.lines
+        assert LEFT_ON not in self.lines, self.lines
 
     def report(self) -> str:
         """Return what the first holder tells a client, once it has had time to restart."""

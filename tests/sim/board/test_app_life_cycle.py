@@ -34,8 +34,10 @@ LEARNER = 4
 @pytest.mark.parametrize("statement", ["pass", "while True: time.sleep(1)"])
 def test_every_finally_runs_before_the_next_app_starts(statement):
     world, output = runs(app_endings.SOURCE % statement, for_ms=500)
+
     push(world, "idle", IDLE)
     world.run(2000)
+
     assert app_endings.cleaned_up(texts(output)) == app_endings.TASKS
     assert texts(output)[-1] == "idle"
     assert boots(world) == [1]
@@ -44,20 +46,24 @@ def test_every_finally_runs_before_the_next_app_starts(statement):
 def test_app_reactivated_while_stopping_starts_again():
     source = app_endings.SOURCE % "print('started')"
     world, output = runs(IDLE)
+
     for name, text in (("slow", source), ("idle", IDLE), ("slow", source)):
         push(world, name, text)
         world.run(100)
     world.run(2000)
+
     assert texts(output).count("started") == 2
 
 
 @pytest.mark.parametrize("statement", ["pass", "time.sleep(100)"])
 def test_no_finally_runs_when_the_power_is_cut(statement):
     world, output = runs(app_endings.SOURCE % statement, for_ms=500)
+
     world.nodes[1].kill()
     world.nodes[1].start()
     world.run(500)
     gc.collect()
+
     assert output == []
 
 
@@ -70,31 +76,36 @@ async def main(cluster):
     finally:
         print(await cluster.add(cluster.node.id, 1))
 """
-    world, output = runs(source, 3, for_ms=500)
+    world, output = runs(source, nodes=3, for_ms=500)
+
     push(world, "idle", IDLE)
     world.run(5000)
+
     assert sorted(texts(output)) == 3 * ["1"] + 3 * ["idle"]
     assert boots(world) == [1, 1, 1]
 
 
 @pytest.mark.costly
 def test_app_that_lets_an_outage_escape_restarts_without_backoff_or_rollback():
-    world, output = runs(IDLE, 3)
+    world, output = runs(IDLE, nodes=3)
     source = "async def main(cluster):\n    while True:\n        await cluster.add('n')\n"
+
     push(world, "counts", source)
     assert world.run_until_true(lambda: all(report.running_app for report in reports(world)), 9000)
+
     pushed = reports(world)[0].running_app
     world.links.partition([[1], [2], [3]])
     world.run(13_000)
     assert {text for text in texts(output) if "restarts" in text} == {"counts.py restarts in 1 s"}
     assert any("line 3: Unavailable: no leader" in text for text in texts(output))
+
     world.links.heal()
     before = world.stores()[1]["n"]
     world.run(3000)
     assert world.stores()[1]["n"] > before + 3
-    assert [(report.running_app, report.app_error) for report in reports(world)] == 3 * [
-        (pushed, "")
-    ]
+
+    states = [(report.running_app, report.app_error) for report in reports(world)]
+    assert states == 3 * [(pushed, "")]
 
 
 def test_app_that_swallows_cancellation_is_still_replaced():
@@ -108,8 +119,10 @@ async def main(cluster):
             pass
 """
     world, output = runs(source, for_ms=500)
+
     push(world, "idle", IDLE)
     assert world.run_until_true(lambda: output, 2000) == [(1, "idle")]
+
     world.run(100)
     count = world.stores()[1]["count"]
     gc.collect()
@@ -142,7 +155,7 @@ async def main(cluster):
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 @pytest.mark.parametrize("seed", range(6))
 def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
-    """They are too many for an imaginary heap at once, or once they call."""
+    """The tasks overflow an imaginary heap: with even seeds at once, else by their calls."""
     random = Random(seed)
     room = random.randrange(8, 40)
     tasks = random.randrange(room * 3 // 4, room) if seed % 2 else random.randrange(2 * room, 200)
@@ -150,18 +163,22 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
 
     def free_memory(platform):
         run = platform._runner.run
-        started, calls = (len(run._tasks), run.backend.calls) if run else (0, 0)
+        started = len(run._tasks) if run else 0
+        calls = run.backend.calls if run else 0
         free_bytes = 500 * (room - calls) - 260 * started
-        lowest.append(free_bytes - 160 * max(0, started - 10))  # after cancelling them
+        bytes_to_cancel_tasks = 160 * max(0, started - 10)
+        lowest.append(free_bytes - bytes_to_cancel_tasks)
         return free_bytes
 
     monkeypatch.setattr(SimulatedPlatform, "free_memory", free_memory)
     world, output = runs(CROWD % tasks)
+
     assert world.run_until_true(lambda: "restarts in 2 s" in str(texts(output)), 5000), output
     assert re.search(r"line \d+ ran out of memory and was stopped", reports(world)[0].error)
     assert min(lowest) >= -500
     assert boots(world) == [1]
-    gc.collect()  # the task that was refused
+    # Collect the refused task's coroutine now, while its warning is still filtered.
+    gc.collect()
 
 
 @pytest.mark.parametrize(
@@ -176,6 +193,7 @@ def test_app_that_computes_and_catches_interrupts_is_stopped(handler, report, st
     world, output = runs(
         source + f"    try:\n      while True: pass\n    except:\n      {handler}\n"
     )
+
     assert world.run_until_true(lambda: "app.py restarts in 8 s" in texts(output), 12_000)
     assert report in reports(world)[0].error
     assert boots(world) == [starts]
@@ -194,6 +212,7 @@ def test_app_that_computes_and_catches_interrupts_is_stopped(handler, report, st
 def test_any_exception_is_reported_and_the_node_stays_up(statement):
     world, _ = runs("async def main(cluster):\n    " + statement, for_ms=500)
     (report,) = reports(world)
+
     assert report.error.startswith("app.py")
     assert not report.failed
     assert boots(world) == [1]
@@ -201,9 +220,10 @@ def test_any_exception_is_reported_and_the_node_stays_up(statement):
 
 @pytest.mark.parametrize("source", [CRASHES_THE_NODE, CRASHES_THE_RUNNER])
 def test_nodes_in_a_crash_loop_come_up_without_the_app_and_accept_the_next(source):
-    world, output = runs(source, 3, for_ms=5000)
+    world, output = runs(source, nodes=3, for_ms=5000)
     assert boots(world) == [3, 3, 3]
     assert ["app.py is disabled" in report.error for report in reports(world)] == 3 * [True]
+
     push(world, "idle", IDLE)
     world.run(5000)
     assert texts(output).count("idle") == 3
@@ -215,6 +235,7 @@ def test_disabled_app_is_tried_again_after_a_long_pause(monkeypatch):
     monkeypatch.setattr(runner, "_PAUSE_MS", 20_000)
     world, _ = runs(CRASHES_THE_NODE, for_ms=20_000)
     assert boots(world) == [3]
+
     world.run(5000)
     assert boots(world) == [5]
     assert "app.py is disabled" in reports(world)[0].error
@@ -223,28 +244,33 @@ def test_disabled_app_is_tried_again_after_a_long_pause(monkeypatch):
 def test_app_that_resets_its_board_restarts_with_backoff_and_is_never_disabled():
     world, output = runs(RESETS, for_ms=20_000)
     pauses = [text for text in texts(output) if "restarts in" in text]
-    assert pauses == ["app.py restarts in %d s" % seconds for seconds in (1, 2, 4, 8, 16)]
+    assert pauses == [f"app.py restarts in {seconds} s" for seconds in (1, 2, 4, 8, 16)]
     assert reports(world)[0].error == "app.py has called machine.reset"
+
     world.nodes[1].kill(0.1)
     assert world.run_until_true(lambda: boots(world) == [8], 1000), "a power cut ends the pause"
 
 
 @pytest.mark.parametrize("statement", ["machine.reset()", "time.sleep_us(20_000_000)"])
 def test_pushed_app_that_resets_or_blocks_its_nodes_is_rolled_back(statement):
-    world, output = runs(IDLE, 3)
+    world, output = runs(IDLE, nodes=3)
     source = "import machine, time\nasync def main(cluster):\n    " + statement
+
     world.admin.push(pack({"bad": source.encode()}).bundle)
     world.run(1000)
     output.clear()
+
     assert world.run_until_true(lambda: texts(output).count("idle") == 3, 12_000), output
 
 
 def test_crashes_far_apart_do_not_disable_the_app():
     world, output = runs(IDLE)
+
     for _ in range(2):
         world.run(HEALTHY_MS + 1000)
         world.nodes[1].driver.step = None
     world.run(1000)
+
     assert texts(output).count("idle") == 3
 
 
@@ -252,15 +278,18 @@ def test_a_node_that_restarts_is_not_shown_as_switched_off():
     world, _ = runs(RESETS)
     assert world.run_until_true(lambda: not world.alive(), 100)
     assert world.nodes[1].parts() == []
+
     world.nodes[1].kill()
     assert world.nodes[1].parts() is None
 
 
 def test_after_a_rollback_to_a_faulty_app_both_errors_are_reported():
-    world, _ = runs("async def main(cluster):\n    raise ValueError('old' * 99)\n", 3)
+    world, _ = runs("async def main(cluster):\n    raise ValueError('old' * 99)\n", nodes=3)
+
     push(world, "new", "async def main(cluster):\n    raise ValueError('new' * 99)\n")
     world.run(10_000)
     reported = [report for report in reports(world) if report.failed]
+
     assert len(reported) >= 2
     for report in reported:
         assert report.failed.startswith("new.py line 2: ValueError: newnew")
@@ -270,7 +299,7 @@ def test_after_a_rollback_to_a_faulty_app_both_errors_are_reported():
 
 
 def test_standard_streams_are_the_output_of_the_node(capsys):
-    """The library `logging` writes to them."""
+    """The library `logging` writes to these streams."""
     source = """
 import sys
 async def main(cluster):
@@ -278,15 +307,18 @@ async def main(cluster):
     sys.stderr.write("two\\nthree\\n")
 """
     world, output = runs(source, for_ms=500)
+
     assert texts(output) == ["one, two", "three"]
     assert capsys.readouterr() == ("", "")
 
 
 def test_a_learner_whose_app_sleeps_at_once_still_gets_the_next_app():
     source = "import machine\nasync def main(c):\n    if c.node.id == 4: machine.deepsleep(5000)\n"
-    world, output = runs(source, 3)
+    world, output = runs(source, nodes=3)
+
     world.join(LEARNER)
     assert world.run_until_true(lambda: not world.nodes[LEARNER].alive, 5000)
+
     push(world, "idle", IDLE + 100 * "# several chunks\n")
     assert world.run_until_true(lambda: (LEARNER, "idle") in output, 15_000)
 
@@ -304,36 +336,51 @@ async def main(cluster):
 
 
 def with_a_sleeper():
-    world, _ = runs(GIVES_UP, 3)
+    """Return a world, and its learner that has just begun a deep sleep."""
+    world, _ = runs(GIVES_UP, nodes=3)
     world.join(LEARNER)
     assert world.run_until_true(lambda: not world.nodes[LEARNER].alive, 5000)
     return world, world.nodes[LEARNER]
 
 
+def channels_visited(world, node, is_done, limit_ms):
+    """Run until `is_done()`, and return the channels that `node` was tuned to meanwhile."""
+    visited = set()
+
+    def note_channel():
+        visited.add(node.radio.channel)
+        return is_done()
+
+    world.run_until_true(note_channel, limit_ms)
+    return visited
+
+
 def test_each_wake_up_continues_the_search_for_the_channel():
     world, sleeper = with_a_sleeper()
     world.links.partition([[1, 2, 3], [LEARNER]])
-    visited = set()
-    boots = sleeper.boots
-    world.run_until_true(
-        lambda: visited.add(sleeper.radio.channel) or sleeper.boots > boots + 5, 40_000
-    )
+    boots_before = sleeper.boots
+
+    visited = channels_visited(world, sleeper, lambda: sleeper.boots > boots_before + 5, 40_000)
+
     assert len(visited) == 13
 
 
 def test_node_that_may_not_vote_finds_any_channel_in_one_wake_up():
     world, sleeper = with_a_sleeper()
+
     world.configure(LEARNER, ["vote=false"])
     world.links.partition([[1, 2, 3], [LEARNER]])
     world.restart(LEARNER)
-    visited = set()
-    world.run_until_true(lambda: visited.add(sleeper.radio.channel) or not sleeper.alive, 10_000)
+    visited = channels_visited(world, sleeper, lambda: not sleeper.alive, 10_000)
+
     assert len(visited) == 13
 
 
 def test_learner_that_is_out_of_range_waits_for_a_leader_only_once_before_it_sleeps():
     world, sleeper = with_a_sleeper()
+
     world.links.partition([[1, 2, 3], [LEARNER]])
+
     assert world.run_until_true(lambda: sleeper.alive, 5000)
     assert world.run_until_true(lambda: not sleeper.alive, 3100)
 
@@ -341,11 +388,13 @@ def test_learner_that_is_out_of_range_waits_for_a_leader_only_once_before_it_sle
 @pytest.mark.slow
 def test_power_cut_while_a_sleeper_tries_proven_settings_only_delays_them():
     world, sleeper = with_a_sleeper()
+
     world.nodes[LEARNER].kill()
     push_settings(world, 1)
     world.run(15_000)
     world.nodes[LEARNER].start()
     assert world.run_until_true(lambda: sleeper.config.pushed, 10_000)
+
     for node_id in 1, 2, 3:
         world.nodes[node_id].kill(40)
     world.run(60_000)
@@ -354,15 +403,18 @@ def test_power_cut_while_a_sleeper_tries_proven_settings_only_delays_them():
 
 def test_invalid_sleep_time_is_reported_as_an_app_error():
     source = "import machine\nasync def main(c):\n    if c.node.id == 4: machine.deepsleep('1 s')\n"
-    world, _ = runs(source, 3)
+    world, _ = runs(source, nodes=3)
+
     world.join(LEARNER)
     world.run(5000)
+
     assert reports(world)[-1].error.startswith("app.py line 3: TypeError")
     assert boots(world) == [1, 1, 1, 1]
 
 
 def is_on(part):
-    return bool(part.get("level")) or any(map(any, part.get("colours", ())))
+    has_lit_pixel = any(any(colour) for colour in part.get("colours", ()))
+    return bool(part.get("level")) or has_lit_pixel
 
 
 OUTPUT_EXAMPLES = [
@@ -375,15 +427,20 @@ OUTPUT_EXAMPLES = [
 @pytest.mark.parametrize("name", OUTPUT_EXAMPLES)
 def test_examples_switch_their_outputs_off_when_they_are_replaced(name):
     source = (EXAMPLES / (name + ".py")).read_text()
-    world, _ = runs(source.replace('"fan"', '"node1"'))  # the only node runs the greenhouse's fan
-    world.propose(1, set_command("temp/node1", 35.5))  # too warm for the greenhouse
+    # The only node runs the greenhouse's fan.
+    world, _ = runs(source.replace('"fan"', '"node1"'))
+
+    # Give every example a reason to switch on. The greenhouse needs heat, and the irrigation needs
+    # the right time of day.
+    world.propose(1, set_command("temp/node1", 35.5))
     world.run(1500)
-    world.admin.set_time(int(datetime(2026, 6, 1, 6).timestamp()))  # for the irrigation
+    world.admin.set_time(int(datetime(2026, 6, 1, 6).timestamp()))
     world.nodes[1].operate(34, 1)  # the knob of the thermostat
     world.nodes[1].operate(0, 1)  # the button of the lamp and of the quiz buzzer
     chip = world.nodes[1].platform.chip
     # The push only takes milliseconds, so a blinking output is still on when it completes.
     assert world.run_until_true(lambda: any(map(is_on, chip.parts.values())), 5000)
+
     push(world, "idle", IDLE)
     world.run(1000)
     assert shown(world) == {1: None}
@@ -392,9 +449,11 @@ def test_examples_switch_their_outputs_off_when_they_are_replaced(name):
 
 def test_node_stays_in_safe_mode_after_three_crashes_in_a_row():
     world, output = runs("async def main(cluster): pass")
+
     for _ in range(3):
         assert world.run_until_true(world.alive, 1000)
         world.nodes[1].reset("after an error", is_crash=True)
+
     assert not world.run_until_true(world.alive, 2000)
     assert "safe mode" in texts(output)[-1]
 
@@ -403,20 +462,29 @@ def test_starting_a_task_does_not_examine_all_others():
     testbed = Testbed()
     task = Mock(**{"done.return_value": False})
     testbed.boot(1)
-    platform = Mock(create_task=lambda coroutine: coroutine.close() or task)
+
+    def create_task(coroutine):
+        coroutine.close()
+        return task
+
+    platform = Mock(create_task=create_task)
     platform.free_memory.return_value = 1 << 20
     platform.is_heap_full.return_value = False
     run = Run(testbed[1].driver.replica, platform)
+
     for _ in range(200):
         run.create_task(Mock())
+
     assert task.done.call_count < 200 * 12
 
 
 def test_app_that_is_being_replaced_is_polled_although_it_has_not_failed():
     """Otherwise a board would wait a long pause before each of the cancellations that stop it."""
     testbed = Testbed()
+
     testbed.boot(1)
     run = Run(testbed[1].driver.replica, None)
     assert not run.needs_polling()
+
     run.wind_down(0)
     assert run.needs_polling()

@@ -32,8 +32,10 @@ def test_an_app_that_fails_is_reported_with_its_line_and_restarted(source, what)
     world, output = runs(source, for_ms=500)
     assert output[0][1].startswith("app.py " + what)
     assert output[1:] == [(1, "app.py restarts in 1 s")]
+
     world.run(1000)
     assert output[2:] == [output[0], (1, "app.py restarts in 2 s")]
+
     world.run(1000)
     assert len(output) == 4, "the restart delay grows"
 
@@ -43,6 +45,7 @@ def test_an_app_that_blocks_is_stopped_with_its_line_and_restarted(busy, slow_ch
     source = "import time\nasync def main(c):\n  while True: " + busy
     world, output = runs(source, for_ms=9000)
     stopped = "blocked this node for too long and was stopped: use await"
+
     assert output == [(1, "app.py line 3 " + stopped), (1, "app.py restarts in 8 s")]
     assert world.leader()
 
@@ -68,7 +71,9 @@ async def main(cluster):
     await asyncio.sleep(0.1)
     raise ValueError
 """)
+
     world.run(1500)
+
     assert output == [(1, "app.py line 12: ValueError: "), (1, "app.py restarts in 1 s")]
 
 
@@ -83,7 +88,9 @@ async def main(cluster):
     print(time.ticks_diff(time.ticks_ms(), began) // 10)
     Timer(0).deinit()
 """)
+
     world.run(5000)
+
     assert output == [(1, "rings"), (1, "rings"), (1, "60")]
 
 
@@ -105,14 +112,15 @@ async def main(cluster):
         air.measure()
         print(level.read_u16(), air.temperature(), water.read_temp(water.scan()[0]))
 """)
+
     world.run(100)
     for pin, value in ((34, 1), (4, 30.5), (15, -3), (0, 1), (0, 0)):
         world.nodes[1].operate(pin, value)
         world.run(20)
     world.run(1600)
+
     assert [text for _, text in output] == ["pressed", "65535 30.5 21.0", "65535 30.5 -3.0"]
-    assert [part["kind"] for part in world.nodes[1].parts()] == [
-        *("button", "lamp", "thermometer", "lights", "thermometer", "slider")
-    ]
+    kinds = [part["kind"] for part in world.nodes[1].parts()]
+    assert kinds == ["button", "lamp", "thermometer", "lights", "thermometer", "slider"]
     assert shown(world, "lights", "colours") == {1: [[0, 0, 0], [255, 0, 9]]}
     assert shown(world, "lamp", "hz") == {1: 440}

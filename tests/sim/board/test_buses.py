@@ -23,9 +23,13 @@ def machine(chip):
 
 
 def lit(chip):
+    """Return the (x, y) of each pixel that is lit on the chip's display."""
     [part] = chip.parts.values()
-    rows = [int(row, 16) for row in part["rows"]]
-    return {(x, y) for y, row in enumerate(rows) for x in range(128) if row >> 127 - x & 1}
+    pixels = set()
+    for y, row in enumerate(part["rows"]):
+        bits = format(int(row, 16), "0128b")
+        pixels.update((x, y) for x, bit in enumerate(bits) if bit == "1")
+    return pixels
 
 
 ALL = {(x, y) for x in range(128) for y in range(64)}
@@ -43,8 +47,10 @@ ALL = {(x, y) for x in range(128) for y in range(64)}
         (b"\xa8\x1f\xc0", {(0, 31), (1, 30)}),
         (b"\x41", {(0, 63), (1, 0)}),
         (b"\xd3\x01", {(0, 63), (1, 0)}),
-        (b"\x81\xae\x26\xae\xae\xae\xae\xae\xae", {(0, 0), (1, 1)}),  # arguments, not commands
-        (b"\xb2\x0f\x17", {(127, 16), (0, 17)}),  # page addressing stays in its page
+        # These bytes 0xAE are arguments, so they must not switch the display off.
+        (b"\x81\xae\x26\xae\xae\xae\xae\xae\xae", {(0, 0), (1, 1)}),
+        # Page addressing stays in its page.
+        (b"\xb2\x0f\x17", {(127, 16), (0, 17)}),
         (b"\x20\x00\x21\x05\x05\x22\x01\x02", {(5, 8), (5, 17)}),  # horizontal, one column
         (b"\x20\x01\x21\x05\x09\x22\x01\x02", {(5, 8), (5, 17)}),  # vertical
         (b"\x20\x01\x21\x05\x09\x22\x01\x01", {(5, 8), (6, 9)}),
@@ -53,17 +59,21 @@ ALL = {(x, y) for x in range(128) for y in range(64)}
 @pytest.mark.parametrize("is_one_transfer", [True, False])
 def test_display_follows_its_commands(chip, machine, commands, pixels, is_one_transfer):
     i2c = machine.SoftI2C(machine.Pin(22), machine.Pin(21))
+
     if is_one_transfer:
         i2c.writeto_mem(ADDRESS, 0, ON + commands)
-    else:  # as the driver of micropython-lib does
+    else:
+        # The driver of micropython-lib sends each byte in a transfer of its own.
         for byte in ON + commands:
             i2c.writeto(ADDRESS, bytes([0x80, byte]))
+
     assert i2c.writevto(ADDRESS, [CORNER[:1], bytearray(CORNER[1:])]) == 3
     assert lit(chip) == pixels
 
 
 def test_only_the_display_answers_on_i2c(chip, machine):
     i2c = machine.I2C(0)
+
     assert i2c.scan() == [ADDRESS]
     assert not chip.parts
     with pytest.raises(OSError, match="ENODEV") as caught:
@@ -73,6 +83,7 @@ def test_only_the_display_answers_on_i2c(chip, machine):
 
 def test_transfers_block_the_node_while_their_bits_are_on_the_wire(chip, machine):
     def blocked_ms(call, *arguments):
+        """Return the result of the call, and for how many ms it has blocked the node."""
         chip.held_us = 0
         return call(*arguments), round(chip.held_us / 1000)
 

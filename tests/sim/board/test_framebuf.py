@@ -58,13 +58,18 @@ def drawing(random, format):
         return [random.randint(low, high) for _ in range(count)]
 
     def bitmap(width, height, format):
-        layout = "%r), %d, %d, %d" % (random.randbytes(2 * width * height), width, height, format)
-        return random.choice(["(bytes(%s)", "framebuf.FrameBuffer(bytearray(%s)"]) % layout
+        data = random.randbytes(2 * width * height)
+        layout = f"{width}, {height}, {format}"
+        as_tuple = f"(bytes({data!r}), {layout})"
+        as_object = f"framebuf.FrameBuffer(bytearray({data!r}), {layout})"
+        return random.choice([as_tuple, as_object])
 
-    width, height = (random.choice([8, 16, random.randint(1, 20)]) for _ in "wh")
+    width = random.choice([8, 16, random.randint(1, 20)])
+    height = random.choice([8, 16, random.randint(1, 20)])
     stride = width + random.choice([0, 0, 1, 5])
-    yield "smallest(%d, %d, framebuf.%s, %d)" % (width, height, format, stride)
+    yield f"smallest({width}, {height}, framebuf.{format}, {stride})"
     for _ in range(3):
+        # As in MicroPython's documentation, `c` is the colour, and `f` says whether to fill.
         c = random.choice([0, 1, 2, -1, random.getrandbits(17)])
         f = random.random() < 0.5
         corners = f"array('h', {numbers(random.randrange(12), -8, 16)!r})"
@@ -86,7 +91,8 @@ def drawing(random, format):
             ("blit", source, *numbers(2), random.randint(-1, 1), palette),
         ]
         for name, *arguments in random.sample(calls, len(calls)):
-            yield "fb.{}({})".format(name, ", ".join(map(str, arguments)))
+            listed = ", ".join(map(str, arguments))
+            yield f"fb.{name}({listed})"
 
 
 @pytest.mark.needs("micropython")
@@ -98,6 +104,8 @@ def test_framebuf_draws_the_same_bytes_as_micropython(tmp_path, drawings=10):
     program += "for line in open('lines.txt'): print(run(line))"
     output = subprocess.check_output(micropython("-c", program), cwd=tmp_path, text=True)
     ours = {"framebuf": framebuf, "array": array}
+
     exec(PRELUDE, ours)
+
     for line, expected in zip(lines, output.splitlines(), strict=True):
         assert ours["run"](line) == expected, line

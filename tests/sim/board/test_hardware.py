@@ -59,6 +59,7 @@ def on_chip(name):
 
 
 def wire(board):
+    """Connect the output pin 5 to the input pin 4."""
     board.drive(4, lambda: board.output(5))
 
 
@@ -109,7 +110,8 @@ def test_time_pulse_us_measures_an_echo(output):
 
         def echo():
             nonlocal sent_us
-            sent_us = board.now_us if board.output(5) else sent_us
+            if board.output(5):
+                sent_us = board.now_us
             return 400 <= board.now_us - sent_us < 400 + 5800
 
         board.drive(4, echo)
@@ -123,6 +125,7 @@ def test_time_pulse_us_measures_an_echo(output):
     print(machine.time_pulse_us(Pin(2, Pin.IN), 1, 1000))
     """
     length, too_long, missing = map(int, output(app, attach))
+
     assert (length, too_long, missing) == (pytest.approx(5800, rel=0.01), -1, -2)
 
 
@@ -158,6 +161,7 @@ def test_missing_i2c_device_raises_enodev_with_advice(output):
         print(error.args[0] == errno.ENODEV, error)
     """
     [line] = output(app)
+
     assert line.startswith("True")
     assert "board.i2c[0x76] = device" in line
 
@@ -166,7 +170,8 @@ def test_fakes_differ_between_nodes_and_survive_a_restart(simulate):
     def attach(board):
         counts = iter(range(10 * board.id, 100))
         board.modules["requests"] = SimpleNamespace(get=lambda: next(counts))
-        board.modules["machine.TouchPad"] = board.modules["network.WLAN"] = lambda: board.name
+        board.modules["machine.TouchPad"] = lambda: board.name
+        board.modules["network.WLAN"] = lambda: board.name
 
     app = "import network, requests\nprint(requests.get(), machine.TouchPad(), network.WLAN())"
     with simulate(app, attach, nodes=2) as sim:
@@ -229,19 +234,22 @@ def test_chips_differ(output, call, has_it, lacks_it, error):
     ],
 )
 def test_pin_ends_a_deep_sleep(simulate, chip, pull, call, presses, reason):
-    with simulate(
-        _WOKEN % (pull, call + "; machine.deepsleep()"), on_chip(chip), learners=1
-    ) as sim:
+    app = _WOKEN % (pull, call + "; machine.deepsleep()")
+    with simulate(app, on_chip(chip), learners=1) as sim:
         node = sim.nodes[1]
+
         sim.run_until(lambda: node.asleep)
         for pin in presses:
             sim.run(0.1)
             assert node.asleep
             assert not node.pin(5)
             node.press(pin)
+
         sim.run(0.8)
-        assert node.output == ["1 0 b''", "4 %d b'kept'" % reason]
-        sim.run_until(lambda: len(node.output) == 3)  # it is the level that wakes, not the edge
+
+        assert node.output == ["1 0 b''", f"4 {reason} b'kept'"]
+        # The pin is still pressed, and its level wakes the chip again without a new edge.
+        sim.run_until(lambda: len(node.output) == 3)
 
 
 def test_timer_ends_a_deep_sleep_and_a_power_cut_erases_the_rtc(simulate):
@@ -250,15 +258,19 @@ def test_timer_ends_a_deep_sleep_and_a_power_cut_erases_the_rtc(simulate):
         node = sim.nodes[1]
         sim.run_until(lambda: node.asleep)
         awake_s = sim.now
+
         sim.run(2.9)
         assert node.awake_seconds == pytest.approx(awake_s)
+
         sim.run_until(lambda: node.alive)
         sim.run_until(lambda: node.asleep)
         assert node.awake_seconds == pytest.approx(sim.now - 3)
+
         sim.restart(node)
         sim.run(0.05)
-        second = ["4 4 b'kept'", "%d 7" % (awake_s + 3.7)]
-        assert node.output == ["1 0 b''", "0 0", *second, "1 0 b''", "0 0"]
+        after_power_on = ["1 0 b''", "0 0"]
+        after_sleep = ["4 4 b'kept'", f"{int(awake_s + 3.7)} 7"]
+        assert node.output == after_power_on + after_sleep + after_power_on
 
 
 def test_reset_keeps_the_rtc_memory(simulate):
@@ -274,12 +286,14 @@ def test_deep_sleep_rejects_a_pin_that_cannot_wake_the_chip(simulate):
 
 def test_chaos_never_wakes_a_sleeper_except_by_a_power_cut(simulate):
     boots = []
+
     for seed in range(4):
         with simulate(_WOKEN % ("PULL_UP", "machine.deepsleep()"), learners=2, seed=seed) as sim:
             sim.run_until(lambda: all(node.asleep for node in sim.nodes[1:]))
             sim.chaos(4)
             assert all(node.alive or node.asleep for node in sim.nodes)
             boots += [node.output for node in sim.nodes[1:]]
+
     assert {line for lines in boots for line in lines} == {"1 0 b''"}
     assert {len(lines) > 1 for lines in boots} == {True, False}
 
@@ -289,14 +303,17 @@ def test_demo_shows_a_sleeping_learner_and_its_controls():
     output = Output()
     cluster.boards.append(BoardEntry("02", "node", 2, vote=False))
     world = LiveCluster(cluster, 1, observers=[output]).world
+
     world.own_app = example_app("sleeper")
     door = Board(world.nodes[2]).button("door", latching=True)
     assert world.run_until_true(lambda: is_asleep(world.nodes[2].parts()), 5000)
+
     for is_open in 1, 0:
         for value in 1, 0:
             world.nodes[2].operate(world.nodes[2].parts()[0]["pin"], value)
         world.run(300)
         assert door() == world.nodes[2].parts()[0]["value"] == is_open
+
     assert world.run_until_true(lambda: output.lines[-1][1].startswith("was awake for"), 61_000)
     assert output.lines[-1][1].endswith("slept for 60 s")
 
@@ -308,6 +325,7 @@ def test_view_that_starts_during_a_sleep_shows_the_sleeper(tmp_path, simulated_t
         with Link.to(demo.cluster) as link:
             live = Live(demo.cluster.network_name, link.now_ms())
             assert link.run(lambda: link.client.subscription.state, 5)
+
             live.follow(link, link.now_ms())
             parts = link.client.subscription.state.nodes
             seen = SceneBuilder().show(live.model, link.now_ms(), parts).nodes[2]
@@ -320,6 +338,7 @@ def test_status_counts_a_sleeper_as_healthy_unless_it_is_switched_off(tmp_path, 
         wait_until(lambda: demo.world.nodes[3].is_asleep)
         found = status.collect(demo.cluster, 1)
         assert (found["state"], found["nodes"][2]["role"]) == (status.HEALTHY, "asleep")
+
         demo.world.nodes[3].kill()
         found = status.collect(demo.cluster, 1)
         assert (found["state"], found["nodes"][2]["role"]) == (status.DEGRADED, "silent")
@@ -335,12 +354,14 @@ def test_wake_up_that_ends_before_the_handshake_is_not_out_of_range(tmp_path, si
 
         def watch(seconds):
             for _ in range(2 * seconds):
-                time.sleep(0.5)  # the node sleeps again before this host can challenge it
+                # The node sleeps again before this host can challenge it.
+                time.sleep(0.5)
                 watching.poll()
 
         watch(5)
         demo.world.nodes[2].end_sleep(TIMER_WAKE)
         watch(5)
+
         assert model.nodes[2].silent
         assert [event.text for event in model.events if "range" in event.text] == []
 
@@ -353,6 +374,7 @@ def test_hardware_file_imports_the_files_beside_it(tmp_path, monkeypatch, output
     monkeypatch.setattr(sys, "path", list(sys.path))
     (tmp_path / "my_wiring.py").write_text("def attach(board):\n    board.drive(4, lambda: 1)\n")
     (tmp_path / "hardware.py").write_text("from my_wiring import attach\n")
+
     assert output("print(Pin(4, Pin.IN)())", tmp_path / "hardware.py") == ["1"]
 
 

@@ -55,10 +55,13 @@ def outputs(app, seed: int) -> list[list[str]]:
 @pytest.mark.costly(fast_cases=1)
 def test_app_sees_the_same_whether_or_not_idle_steps_are_skipped(app_file, monkeypatch, seed):
     app = app_file(APP)
-    # After any step, a node pauses for this long, which could delay a frame and so change its fate.
+    # A node pauses briefly after each step. An idle step could thus delay a frame and change the
+    # run, so make the pause negligible.
     monkeypatch.setattr("raftnow.tools.sim.node._AGAIN_US", 1)
+
     skipping = outputs(app, seed)
     monkeypatch.setattr(AppNode, "_is_idle", lambda node: False)
+
     assert skipping == outputs(app, seed)
     assert all(len(lines) > 5 for lines in skipping)
 
@@ -68,8 +71,10 @@ def test_app_that_wakes_once_a_second_is_stepped_only_a_few_times_a_second(app_f
     steps = []
     step = SimulatedPlatform.step
     monkeypatch.setattr(SimulatedPlatform, "step", lambda *both: steps.append(step(*both)))
+
     with Simulation(app, nodes=3) as sim:
         sim.run(seconds=2)
         steps.clear()
         sim.run(seconds=2)
+
     assert len(steps) <= 3 * 2 * 6

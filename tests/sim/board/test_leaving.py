@@ -28,7 +28,9 @@ WAITING = [name for name in ENTERING if "asyncio.sleep(2)" not in BODIES[name]]
 @pytest.mark.costly(fast_cases=8)
 def test_output_is_off_before_the_next_holder_enters(body, ending):
     pumps = Pumps(lock_apps.source(body, ttl=1))
-    pumps.cut_off()  # or it would be the next holder itself
+
+    # Without the partition, the first holder would also be the next one.
+    pumps.cut_off()
     ENDINGS[ending](pumps.world.nodes[pumps.first])
     pumps.await_next_holder()
 
@@ -44,7 +46,9 @@ def test_output_is_off_when_the_body_ends_its_app(body):
 @pytest.mark.costly(fast_cases=3)
 def test_output_is_off_when_the_app_is_replaced(body):
     pumps = Pumps(lock_apps.source(body))
+
     push(pumps.world, "idle", IDLE)
+
     assert pumps.world.run_until_true(lambda: pumps.lines.count("idle") == 3, 8000), pumps.lines
     assert not pumps.on()
     assert not pumps.overlaps
@@ -54,6 +58,7 @@ def test_output_is_off_when_the_app_is_replaced(body):
 def test_holder_that_is_removed_returns_as_a_learner_and_stays_the_only_one():
     pumps = Pumps(lock_apps.source("careful"))
     assert pumps.world.admin.change(REMOVED, pumps.first)
+
     pumps.world.run(4000)
     assert pumps.world.nodes[pumps.first].raft.configuration.find(pumps.first)[1] == LEARNER
     assert len(pumps.on()) == 1
@@ -66,8 +71,10 @@ def test_holder_that_is_removed_returns_as_a_learner_and_stays_the_only_one():
 @pytest.mark.costly(fast_cases=2)
 def test_body_that_leaves_in_time_causes_no_restart(body):
     pumps = Pumps(lock_apps.source(body))
+
     pumps.cut_off()
     pumps.await_next_holder()
+
     assert pumps.lines == ["lost"]
     assert boots(pumps.world) == [1, 1, 1]
 
@@ -86,10 +93,12 @@ def test_body_that_leaves_in_time_causes_no_restart(body):
 @pytest.mark.costly(fast_cases=2)
 def test_body_that_stays_is_reported_with_its_line(body, statement):
     pumps = Pumps(lock_apps.source(body))
+
     pumps.cut_off()
     pumps.await_next_holder()
+
     line = lock_apps.line_of(statement, body)
-    assert pumps.report().startswith("app.py line %d %s" % (line, _LATE))
+    assert pumps.report().startswith(f"app.py line {line} {_LATE}")
 
 
 @pytest.mark.parametrize("ending", ENDINGS)
@@ -108,11 +117,13 @@ def test_output_is_off_even_without_memory_for_the_report(monkeypatch, body, end
 
 def test_app_runs_again_however_often_an_outage_ends_it_by_force():
     pumps = Pumps(lock_apps.source("bare except", ttl=1))
+
     for _ in range(3):
         pumps.world.links.partition([[1], [2], [3]])
         assert pumps.world.run_until_true(lambda: not pumps.on(), 2000)
         pumps.world.links.heal()
         assert pumps.world.run_until_true(pumps.on, 8000)
+
     assert sum(boots(pumps.world)) == 6
     assert not any("disabled" in line for line in pumps.lines)
 
@@ -130,8 +141,10 @@ def test_handler_that_sleeps_is_ended_by_force_in_time():
 def test_app_that_is_being_stopped_cannot_enter_again():
     source = lock_apps.source("careful").replace("except raftnow.Error", "except")
     pumps = Pumps(source)
+
     push(pumps.world, "idle", IDLE)
     pumps.world.run(3000)
+
     assert not pumps.on()
     assert boots(pumps.world) == [1, 1, 1]
 
@@ -140,10 +153,12 @@ def test_body_is_not_cancelled_twice_if_it_loses_its_lock_while_its_app_is_stopp
     source = lock_apps.source("short finally", ttl=1)
     for delay_ms in range(200, 500, 50):
         pumps = Pumps(source)
+
         pumps.cut_off()
         pumps.world.run(delay_ms)
         pumps.world.own_app = {"app": IDLE.encode()}
         pumps.world.run(700)
+
         assert not pumps.on()
         assert boots(pumps.world) == [1, 1, 1]
 
@@ -164,6 +179,7 @@ async def main(cluster):
         pin.on()
 """
     pumps = Pumps(source % OUTPUT)
+
     for restart, on in (
         (lambda: pumps.world.reset(1), [1]),
         (lambda: pumps.world.nodes[1].sleep(0), []),

@@ -24,7 +24,8 @@ def run_until(request, slow_chip):
     def on_simulated_node(source: str, text: str) -> tuple[str, int]:
         world, output = runs(source)
         assert world.run_until_true(lambda: text in str(output), 1000 * _LIMIT_S), output
-        return "\n".join(line for _, line in output).partition(text)[0], world.nodes[1].boots
+        console = "\n".join(line for _, line in output)
+        return console.partition(text)[0], world.nodes[1].boots
 
     def on_board(source: str, text: str) -> tuple[str, int]:
         with VirtualCluster("like-a-board", nodes=1, app=source) as running:
@@ -84,7 +85,7 @@ CASES = {
     "entering a lock with wait_for is refused": Case(
         lock_apps.source("enters with wait_for"),
         "restarts in 1 s",
-        "line %d: RuntimeError: a lock must be entered" % _WAIT_FOR_LINE,
+        f"line {_WAIT_FOR_LINE}: RuntimeError: a lock must be entered",
     ),
     "a task that ends inside a lock restarts its node with backoff": Case(
         lock_apps.source("enters in a helper task"),
@@ -99,13 +100,17 @@ CASES = {
 @pytest.mark.parametrize("case", CASES.values(), ids=CASES)
 def test_output(run_until, case):
     output, boots = run_until(case.source, case.until)
-    assert case.prints in output and case.never not in output and boots == case.boots, output
+
+    assert case.prints in output, output
+    assert case.never not in output, output
+    assert boots == case.boots, output
 
 
 @pytest.mark.parametrize("ending", app_endings.ENDINGS)
 def test_every_finally_runs_when_an_app_ends(run_until, ending):
     statement, report = app_endings.ENDINGS[ending]
     output, boots = run_until(app_endings.SOURCE % statement, report)
+
     assert app_endings.cleaned_up(output.splitlines()) == app_endings.TASKS
     assert boots == 1
 
@@ -113,4 +118,6 @@ def test_every_finally_runs_when_an_app_ends(run_until, ending):
 def test_node_runs_during_every_spelling_of_sleep_but_not_in_a_handler(run_until):
     *expected, last = sleeping_apps.SPELLINGS_OUTPUT
     output, _ = run_until(sleeping_apps.SPELLINGS, last)
-    assert re.findall(r"(?m)^(?!raftnow:)\S.*\S", output)[-len(expected) :] == expected
+    app_lines = re.findall(r"(?m)^(?!raftnow:)\S.*\S", output)
+
+    assert app_lines[-len(expected) :] == expected

@@ -28,9 +28,11 @@ async def main(cluster):
 
 def test_rollback_deletes_the_file_that_the_push_has_added():
     world = World(1, 1, kind=AppNode)
+
     world.run(2000)
     world.admin.push(pack({"app": READS_CONFIG}).bundle)
     assert world.run_until_true(lambda: world.checks.store.get("starts") == 1, 5000)
+
     world.admin.push(pack({"app": READS_CONFIG, "/config.json": b"{"}).bundle)
     assert world.run_until_true(lambda: "config.json" in world.nodes[1].files.contents, 5000)
     assert world.run_until_true(lambda: world.checks.store.get("starts") == 2, 20_000)
@@ -40,6 +42,7 @@ def test_rollback_deletes_the_file_that_the_push_has_added():
 @pytest.mark.parametrize("has_space", [True, False])
 def test_far_battery_node_stays_awake_only_while_its_download_advances(has_space):
     world = World(1, 3, kind=AppNode, timing=Timing())
+
     world.own_app = {"app": SLEEPS}
     world.run(3000)
     if world.leader() != 1:
@@ -47,6 +50,7 @@ def test_far_battery_node_stays_awake_only_while_its_download_advances(has_space
     world.join(4)
     sleeper = world.nodes[4]
     assert world.run_until_true(lambda: sleeper.is_asleep, 20_000)
+
     sleeper.kill()
     if not has_space:
         sleeper.files.put("log", bytes(990 * 1024))

@@ -37,9 +37,11 @@ def test_sleeping_apps_cause_no_election_and_keep_their_locks(sleep_ms):
 @pytest.mark.parametrize("body", ["sleeps", "sleeps briefly", "another task sleeps"])
 def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(body):
     pumps = Pumps(lock_apps.source(body).replace("time.sleep(0.1)", "pass"))
+
     pumps.world.run(500)
     pumps.cut_off()
     assert pumps.world.run_until_true(lambda: not pumps.on(), 3000)
+
     left_ms = pumps.world.now_ms
     pumps.await_next_holder()
     assert pumps.world.now_ms - left_ms >= 300
@@ -57,8 +59,10 @@ def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(bo
 @pytest.mark.costly(fast_cases=2)
 def test_correct_holder_is_not_ended_by_force_because_another_task_sleeps(source):
     pumps = Pumps(source)
+
     pumps.cut_off()
     pumps.await_next_holder()
+
     assert "restarts by force" not in pumps.lines
 
 
@@ -70,23 +74,25 @@ def test_holder_in_a_long_sleep_is_cancelled_as_soon_as_one_that_awaits():
         assert pumps.world.run_until_true(lambda: not pumps.on(), 3000)
         return pumps.world.now_ms - began_ms
 
-    assert (
-        leaves_after_ms("time.sleep(100)")
-        <= leaves_after_ms("await forever()") + app_platform.STEP_MS
-    )
+    sleeping_ms = leaves_after_ms("time.sleep(100)")
+    awaiting_ms = leaves_after_ms("await forever()")
+
+    assert sleeping_ms <= awaiting_ms + app_platform.STEP_MS
 
 
 def test_app_that_never_yields_is_replaced(slow_chip):
-    world, output = runs("async def main(cluster):\n    while True: pass", 3)
+    world, output = runs("async def main(cluster):\n    while True: pass", nodes=3)
     assert world.run_until_true(lambda: len(output) == 6, 10_000)
+
     push(world, "idle", IDLE)
     assert world.run_until_true(lambda: texts(output).count("idle") == 3, 5000)
 
 
 @pytest.mark.parametrize("work", ["pass", "time.sleep(1)"])
 def test_holders_that_never_await_are_replaced(slow_chip, work):
-    world, output = runs(sleeping_apps.EACH_HOLDS_A_LOCK % work, 3)
+    world, output = runs(sleeping_apps.EACH_HOLDS_A_LOCK % work, nodes=3)
     assert world.run_until_true(lambda: texts(output).count("HOLDS") >= 3, 10_000)
+
     world.admin.push(pack({"idle": IDLE.encode()}).bundle)
     assert world.run_until_true(lambda: texts(output).count("idle") == 3, 20_000), output
     assert not any(node.output_level(lock_apps.OUTPUT) for node in world.alive())
@@ -125,24 +131,29 @@ def test_without_threads_a_sleep_blocks_the_node(monkeypatch):
     monkeypatch.setattr(app_platform, "HAS_THREADS", False)
     world, output = runs("import time\nasync def main(cluster):\n    time.sleep_ms(750)")
     world.run(100)
+
     assert texts(output) == ["app.py line 3 blocked this node for 750 ms: " + ADVICE]
 
 
 def test_app_may_block_for_seconds_while_the_cluster_goes_on():
-    world, output = runs(BLOCKS % (3, "cluster.node.id == 1", 5000), 3, for_ms=5000)
+    world, output = runs(BLOCKS % (3, "cluster.node.id == 1", 5000), nodes=3, for_ms=5000)
     assert world.leader() in (2, 3)
+
     world.run(12_000)
     assert "stopped" not in str(output)
     assert boots(world) == [1, 1, 1]
+
     errors = [report.error for report in reports(world)]
     assert errors == ["app.py line 7 blocked this node for 5000 ms: " + ADVICE, "", ""]
 
 
 @pytest.mark.parametrize("seconds", [1, 5])
 def test_holder_may_block_if_its_ttl_is_as_long_as_the_guide_says(seconds):
-    work = "while True: await asyncio.sleep(2); time.sleep_us(%d_000_000)" % seconds
+    work = f"while True: await asyncio.sleep(2); time.sleep_us({seconds}_000_000)"
     pumps = Pumps(lock_apps.source("careful", 2 * seconds + 1).replace("await forever()", work))
+
     pumps.world.run(2000 * (2 + seconds))
+
     assert pumps.on() == [pumps.first]
     assert all("blocked this node" in line for line in pumps.lines)
 
@@ -159,10 +170,13 @@ def test_app_that_leaves_its_node_no_time_between_long_calls_is_stopped():
 )
 @pytest.mark.costly(fast_cases=1)
 def test_leader_whose_app_keeps_blocking_hands_over_without_bouncing(condition, changes):
-    world, _ = runs(IDLE, 3)
+    world, _ = runs(IDLE, nodes=3)
     leader = world.leader()
     term = world.nodes[leader].raft.term
-    source = BLOCKS % (0.5, condition.format(leader=leader), 100)  # too short for an election
+    # Blocking for 100 ms is too short to cause an election.
+    source = BLOCKS % (0.5, condition.format(leader=leader), 100)
+
     world.own_app = {"app": source.encode()}
     world.run(8000)
+
     assert world.nodes[leader].raft.term - term == changes

@@ -32,6 +32,7 @@ def silence(sim):
 
 
 def output_of(folder, call, prepare=silence, calls=1):
+    """Return the output of an app that evaluates `call` at a depth of `calls` nested calls."""
     with Simulation(write(folder, {"a.py": CALLS.format(call=call, calls=calls)}), nodes=1) as sim:
         prepare(sim)
         sim.run_until(lambda: "after" in str(sim.nodes[0].output), timeout=20)
@@ -76,18 +77,23 @@ def test_node_runs_down_to_the_documented_depth_and_then_says_why_not(tmp_path, 
 
 
 def test_sleep_in_a_nested_import_is_too_deep(tmp_path):
-    files = {"a.py": "import b\nasync def main(cluster): pass"}
-    files["b.py"] = "import time\ntime.sleep(0.2)\nimport c"
-    files["c.py"] = "import time\ntime.sleep(0.2)"
+    files = {
+        "a.py": "import b\nasync def main(cluster): pass",
+        "b.py": "import time\ntime.sleep(0.2)\nimport c",
+        "c.py": "import time\ntime.sleep(0.2)",
+    }
+
     with Simulation(write(tmp_path, files), nodes=1) as sim:
         sim.run(1)
+
     assert sim.nodes[0].output == [f"c.py line 2 {TOO_DEEP}"]
 
 
 @pytest.mark.parametrize("body", lock_apps.CALLERS)
 @pytest.mark.costly(fast_cases=1)
 def test_output_of_a_waiting_holder_is_off_before_the_next_enters(tmp_path, body):
-    allow = BaseException if "too deep" in body else ()  # that one is ended by force
+    # A body that waits too deep in the call stack is ended by force.
+    allow = BaseException if "too deep" in body else ()
     with Simulation(write(tmp_path, {"a.py": lock_apps.source(body)}), allow=allow) as sim:
 
         def on():

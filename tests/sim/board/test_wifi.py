@@ -35,7 +35,7 @@ async def main(cluster):
         while wlan.isconnected():
             await asyncio.sleep(1)
 """
-# The ways in which programs retry.
+# The ways in which apps retry to connect.
 RETRIES = {
     "waits": """wlan.connect("home", "password")
         while not wlan.isconnected():
@@ -55,10 +55,11 @@ RETRIES = {
 
 
 def running(way: str, nodes: int, channel: int, seed=1, settings=None, **options):
-    """Return a world whose apps retry in that way, its Wi-Fi, and their output."""
+    """Return (world, its Wi-Fi, the output lines) for apps that retry as RETRIES[way] does."""
     output = Output()
     wifi = Wifi()
-    settings = settings or {"app_wifi": True}
+    if settings is None:
+        settings = {"app_wifi": True}
     world = World(seed, nodes, kind=AppNode, observers=[output, wifi], settings=settings, **options)
     world.own_app = {"app": (HOLDS % RETRIES[way]).encode()}
     wifi.set_router(channel)
@@ -71,12 +72,15 @@ def connected(world: World) -> set[int]:
 
 @pytest.mark.slow
 def test_five_apps_retry_for_two_minutes_without_an_election_or_a_lost_lock():
-    world, wifi, lines = running("resets", 5, 0, timing=Timing())
+    world, wifi, lines = running("resets", nodes=5, channel=0, timing=Timing())
+
     world.run(120_000)
     assert lines == []
     assert len(world.checks.leaders) == 1
+
     wifi.set_router(6)
     assert world.run_until_true(lambda: len(connected(world)) == 5, 30_000)
+
     world.run(5000)
     assert {text for _, text in lines} == {"joined"}
     assert len(world.checks.leaders) <= 2
@@ -87,9 +91,11 @@ def test_five_apps_retry_for_two_minutes_without_an_election_or_a_lost_lock():
 def test_all_nodes_join_and_the_cluster_follows_the_router(way):
     channel = random.choice((1, 6, 13))
     nodes = random.choice((1, 2, 3))
-    world, _, lines = running(way, nodes, 0, random.randrange(1000))
+    world, _, lines = running(way, nodes, channel=0, seed=random.randrange(1000))
+
     world.run(8000)
     assert len(world.checks.leaders) == 1
+
     world.set_router(channel)
     assert world.run_until_true(lambda: len({*lines}) == nodes, 60_000)
     assert {text for _, text in lines} == {"joined"}
@@ -98,8 +104,9 @@ def test_all_nodes_join_and_the_cluster_follows_the_router(way):
 
 
 def test_app_leaves_the_connection_of_the_active_gateway_alone():
-    world, wifi, _ = running("waits", 3, 1, settings=GATEWAY_SETTINGS)
+    world, wifi, _ = running("waits", nodes=3, channel=1, settings=GATEWAY_SETTINGS)
     assert world.run_until_true(lambda: wifi.has_gateway() and len(connected(world)) == 3, 20_000)
+
     connection = wifi.broker.connection
     probes = wifi.probes()
     way = "wlan.active(False); wlan.connect('home', b'at the door'); wlan.disconnect()"
@@ -121,7 +128,7 @@ async def main(cluster):
 
 
 def connect(world: World, node_ids: set[int]) -> None:
-    """Let the apps of these nodes call `connect`, each inside a lock. Return when one has."""
+    """Let the apps of these nodes call `connect` inside a lock, and wait for the first call."""
     world.own_app = {"app": (CONNECTS % node_ids).encode()}
     assert world.run_until_true(lambda: any(n.apps.station.wanted for n in world.alive()), 5000)
 
@@ -137,7 +144,9 @@ def idle_world(nodes: int) -> World:
 def test_all_apps_are_connected_within_3_s_on_the_clusters_channel(layout):
     world = Home(layout, seed=random.randrange(1000), kind=AppNode, app_wifi=True).world
     node_ids = {node.id for node in world.alive()}
+
     connect(world, node_ids)
+
     assert world.run_until_true(lambda: connected(world) == node_ids, 3000)
 
 
@@ -146,9 +155,11 @@ def test_all_apps_are_connected_within_3_s_on_the_clusters_channel(layout):
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_holder_of_a_lock_finds_the_router_on_channel_11(layout, leads):
     world = Home(layout, seed=random.randrange(1000), kind=AppNode, app_wifi=True).world
+
     world.set_router(11)
     holder = random.choice([n for n in world.alive() if (n.id == world.leader()) == leads])
     connect(world, {holder.id})
+
     (claim,) = holder.leases.claims
     assert world.run_until_true(lambda: connected(world), 30_000)
     assert holder.leases.is_valid(claim)
@@ -157,10 +168,12 @@ def test_holder_of_a_lock_finds_the_router_on_channel_11(layout, leads):
 @pytest.mark.costly
 def test_leader_that_searches_alone_transfers_its_leadership_once():
     world = idle_world(3)
+
     world.set_router(0)
     connect(world, {world.leader()})
     world.run(14_000)
     assert len(world.checks.leaders) == 1
+
     world.run(40_000)
     assert len(world.checks.leaders) == 2
 
@@ -169,10 +182,12 @@ def test_leader_that_searches_alone_transfers_its_leadership_once():
 def test_node_beyond_the_routers_range_delays_nobody_and_does_not_pull_the_cluster_away():
     world = idle_world(3)
     far = next(node for node in world.alive() if node.id != world.leader())
+
     world.network.out_of_range = {far.id}
     world.network.repeaters.append(AccessPoint(6))
     connect(world, set(world.nodes))
     assert world.run_until_true(lambda: len(connected(world)) == 2, 3000)
+
     world.run(20_000)
     probes = far.radio.router.wlan.scans
     world.run(10_000)
@@ -185,10 +200,12 @@ def test_node_beyond_the_routers_range_delays_nobody_and_does_not_pull_the_clust
 def test_leader_keeps_the_cluster_with_a_joined_node_even_if_its_answers_are_lost():
     world = idle_world(3)
     far = next(node for node in world.alive() if node.id != world.leader())
+
     world.network.out_of_range = {far.id}
     world.network.repeaters.append(AccessPoint(6))
     far.radio.misses = lambda frame: frame[TYPE_AT] == ADMIN_REQUEST
     connect(world, set(world.nodes))
+
     assert not world.run_until_true(lambda: far.channels.home != 1, 20_000)
 
 
@@ -196,6 +213,7 @@ def test_leader_keeps_the_cluster_with_a_joined_node_even_if_its_answers_are_los
 @pytest.mark.parametrize("channel", [1, 6, 13])
 def test_node_without_a_leader_joins_on_any_channel_and_finds_its_cluster_again(channel):
     world, wifi, _ = running("waits", 3, channel, random.randrange(1000), timing=Timing())
+
     wifi.broker.out_of_range = {2, 3}
     wifi.broker.repeaters.append(AccessPoint(3))
     wifi.broker.repeaters[0].out_of_range = {1}
@@ -203,6 +221,7 @@ def test_node_without_a_leader_joins_on_any_channel_and_finds_its_cluster_again(
     world.run(1000)
     assert world.run_until_true(lambda: len(connected(world)) == 3, 30_000)
     assert world.nodes[2].channels.home == 3
+
     world.links.heal()
     assert world.run_until_true(world.nodes[1].running.replica.is_current, 40_000)
 
@@ -273,6 +292,7 @@ def test_no_server_answers_and_what_cannot_work_says_why(tmp_path, status, refus
         if status.startswith("201"):
             sim.router_off()
         sim.run(14)
+
     first, accepted, *connections, ap, scan, last = sim.nodes[0].output
     assert (first, last) == (status + " home", "[] 0")
     assert accepted.endswith("EAGAIN")

@@ -30,11 +30,12 @@ def test_each_property_is_the_killer_of_a_mutant():
     tables = "".join(module.__doc__ for module in modules)
     documented = set(re.findall(r"^    (\S+(?: \S+)*)  ", tables, re.MULTILINE))
     killers = [Killer.parse(killer) for mutant in catalogue() for killer in mutant.killers]
+
     assert {killer.violates for killer in killers if killer.violates} == documented
 
 
 def test_age_of_a_frame_counts_only_until_it_is_read(monkeypatch):
-    """No node can know how long it will take to decode a frame, such as with a collection."""
+    """A node cannot foresee a garbage collection that delays the decoding of a frame."""
     world = led(nodes=3)
     follower = world.nodes[world.leader() % 3 + 1]
     codec = follower.running.transport.codec
@@ -46,6 +47,7 @@ def test_age_of_a_frame_counts_only_until_it_is_read(monkeypatch):
 
     monkeypatch.setattr(codec, "decode", decode_slowly)
     world.run(1000)
+
     assert codec.decode is not decode_slowly
 
 
@@ -54,7 +56,8 @@ def isolated_leader(seed, drift_ppm):
     world = led(seed, 3, drift_ppm=drift_ppm)
     leader = world.leader()
     others = [node_id for node_id in world.nodes if node_id != leader]
-    for value in range(4):  # their acks renew the lease
+    # The acks of these writes renew the leader's lease.
+    for value in range(4):
         write(world, leader, 1, value)
     world.links.partition([[leader], others])
     for _ in range(80):
@@ -68,7 +71,7 @@ def isolated_leader(seed, drift_ppm):
 @pytest.mark.slow
 def test_lease_expires_in_time_with_bounded_clock_drift(seed):
     """Two clocks differ in rate by at most 2 %, the `drift_percent` setting."""
-    assert isolated_leader(seed, 10_000).checks.counts["reads"] > 0
+    assert isolated_leader(seed, drift_ppm=10_000).checks.counts["reads"] > 0
 
 
 @pytest.mark.costly
@@ -76,7 +79,7 @@ def test_caught_clock_drift_beyond_the_bound():
     """A leader whose clock is far too slow uses its lease after the lease grants have expired."""
     with pytest.raises(Violation) as violation:
         for seed in range(1, 61):
-            isolated_leader(seed, 600_000)
+            isolated_leader(seed, drift_ppm=600_000)
     assert violation.value.property == "linearizable reads"
 
 
@@ -84,9 +87,10 @@ def test_caught_clock_drift_beyond_the_bound():
 def test_caught_by_the_linearizability_check_alone(monkeypatch):
     """The client history reveals the same bug, without inspecting the nodes."""
     monkeypatch.setattr(Checks, "read_confirmed", lambda *_: None)
+
     with pytest.raises(Violation) as violation:
         for seed in range(1, 61):
-            check_linearizability(isolated_leader(seed, 600_000))
+            check_linearizability(isolated_leader(seed, drift_ppm=600_000))
     assert violation.value.property == LINEARIZABILITY
     assert "lease read" in violation.value.facts
 
@@ -95,12 +99,14 @@ def test_caught_by_the_linearizability_check_alone(monkeypatch):
 @pytest.mark.costly
 def test_violation_includes_a_command_that_reproduces_it(monkeypatch, capsys):
     inject("no node campaigns", monkeypatch)
-    monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)  # threads see the injected bug
+    # Unlike worker processes, threads see the injected bug.
+    monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)
     fuzzed = fuzz(1, 0, 2, first_seed=7)
     assert not fuzzed["ok"]
     assert fuzzed["violation"]["seed"] == 7
     assert fuzzed["violation"]["property"] == "liveness"
     assert fuzzed["violation"]["replay"] in capsys.readouterr().err
+
     make, *arguments = fuzzed["violation"]["replay"].split()
     recipe = subprocess.check_output([make, "--dry-run", *arguments], cwd=ROOT, text=True)
     words = recipe.rpartition("-m rigs ")[2].partition("\n")[0].split()
@@ -110,20 +116,25 @@ def test_violation_includes_a_command_that_reproduces_it(monkeypatch, capsys):
 @pytest.mark.parametrize("seed", (1, 2, 3))
 @pytest.mark.slow
 def test_leader_stalled_for_500_ms_serves_no_stale_read(seed):
-    """As in a garbage collection or flash erase. The checker would catch any stale read."""
+    """A garbage collection or a flash erase can stall a node. The checker catches stale reads."""
     world = World(seed, 5)
     changes = 0
+
     for number in range(10):
         assert world.run_until_true(world.leader, 5000)
+
         world.run(300)
         stalled = world.leader() or 1
         world.hardware.stall(stalled, 500)
         readings = []
-        for step in range(12):  # during the stall, at its end, and after it
+        # These reads begin during the stall, at its end, and after it.
+        for step in range(12):
             world.propose(stalled % 5 + 1, set_command(0, 12 * number + step))
             readings.append(world.read(stalled, LEASE))
             world.run(60)
         world.run(500)
         assert any(reading.code == COMMITTED for reading in readings)
-        changes += world.leader() != stalled
+        if world.leader() != stalled:
+            changes += 1
+
     assert changes >= 5, "500 ms are longer than any election timeout"

@@ -20,17 +20,16 @@ from raftnow.tools.sim.checks.linearizability import (
 )
 from raftnow.tools.sim.workloads.writes import Workload
 
-A1, A2, B1, ADD = (
-    set_command("a", 1),
-    set_command("a", 2),
-    set_command("ab", 1),
-    add_command("a", 1),
-)
+A1 = set_command("a", 1)
+A2 = set_command("a", 2)
+B1 = set_command("ab", 1)
+ADD = add_command("a", 1)
 
 
 def write(command, called, applied, returned, code=COMMITTED, **more):
-    """Return a write, and its application at each of the times `applied` (also the log index)."""
-    code = INDETERMINATE if returned is None else code
+    """Return a Write, and an Applied for each time in `applied`. Times double as log indexes."""
+    if returned is None:
+        code = INDETERMINATE
     times = {"called_us": called, "returned_us": returned, "index": min(applied, default=0)}
     asked = Write(client="w", command=command, code=code, **times, **more)
     return [asked, *(Applied(at, at, command) for at in applied)]
@@ -46,12 +45,11 @@ def stale(called, returned, values, boot=(1, 1)):
 
 
 def history(events):
-    def those(kind):
+    def of_kind(kind):
         return [event for event in events if isinstance(event, kind)]
 
-    return OperationHistory(
-        sorted(those(Applied), key=lambda one: one.at_us), those(Write), those(Read)
-    )
+    applied = sorted(of_kind(Applied), key=lambda event: event.at_us)
+    return OperationHistory(applied, of_kind(Write), of_kind(Read))
 
 
 SET = write(A1, 10, [15], 20)
@@ -107,6 +105,7 @@ def test_equal_writes_with_other_results_may_return_in_any_order():
     claim = cas_command("a", None, 1)
     winner, first = write(claim, 10, [15], 30)
     loser, second = write(claim, 10, [16], 20, MISMATCH)
+
     check(history([replace(winner, index=None), replace(loser, index=None), first, second]))
 
 
@@ -123,9 +122,11 @@ def test_specification_agrees_with_the_store_on_random_commands(bytes_max):
     values = contents(store)
     workload = Workload(store)
     codes = set()
+
     for number in range(3000):
         command = workload.command(random, number)
         values, code, _ = execute(values, command, bytes_max)
         assert (code, values) == (store.apply(command), contents(store))
         codes.add(code)
+
     assert len(codes) == 6

@@ -15,7 +15,8 @@ from raftnow.tools.sim.world import World
 
 A, B, C, D, E = (b"\x02RAFT" + bytes([n]) for n in range(1, 6))
 DIFS_US = PROFILES["radio"].difs_us
-HIDDEN = {A: (0, 0), B: (300, 0), C: (150, 0)}  # hidden terminals: A and B reach C, not each other
+# A and B are hidden terminals: both reach C, but not each other.
+HIDDEN = {A: (0, 0), B: (300, 0), C: (150, 0)}
 
 
 def stations(profile="plain", seed=1, macs=(A, B, C), positions=None):
@@ -35,7 +36,9 @@ def air():
 def events_of(air, until_us=None):
     """Return all events until `until_us`, or until none is pending."""
     found = []
-    while (due_us := air.next_us()) is not None and (until_us is None or due_us <= until_us):
+    while (due_us := air.next_us()) is not None:
+        if until_us is not None and due_us > until_us:
+            break
         found += air.advance(due_us)
     return found
 
@@ -58,11 +61,13 @@ def receivers_of(air, src, now_us=0):
 @pytest.mark.parametrize(
     "length, rate, us",
     [
-        (0, 1, 192 + 8 * 43),  # 192 us and 8 bits for each of payload + 43 bytes
+        # A frame has a preamble of 192 us, and 43 bytes besides its payload.
+        (0, 1, 192 + 8 * 43),
         (250, 5.5, 192 + 427),  # 2344 bits / 5.5 = 426.2
-        # 20 us, symbols of 4 us with 4 bits per Mbit/s for 16 + 8 n + 6 bits, 6 us
-        (250, 6, 20 + 4 * 99 + 6),  # 2366 / 24 = 98.6
-        (250, 54, 20 + 4 * 11 + 6),  # 10.95
+        # With OFDM, a frame of n bytes has 16 + 8 n + 6 bits. They are sent in symbols of 4 us,
+        # each with 4 bits per Mbit/s. The preamble adds 20 us, and the signal extension 6 us.
+        (250, 6, 20 + 4 * 99 + 6),  # 2366 bits / 24 = 98.6 symbols
+        (250, 54, 20 + 4 * 11 + 6),  # 2366 bits / 216 = 10.95 symbols
         (250, 0.25, 4 * (192 + 8 * 293)),
         (1470, 1, 192 + 8 * (36 + 6 * 7 + 1470)),  # six vendor elements
     ],
@@ -86,11 +91,13 @@ def test_throughput_matches_published_measurements(rate, measured):
     air.station(A, rate=rate)
     deliveries = 0
     now_us = 0
+
     while now_us < 1_000_000:
         air.submit(now_us, A, 250)
         while (due_us := air.next_us()) is not None:
             now_us = due_us
-            deliveries += sum(len(mac) for _, _, mac, _ in air.advance(now_us))
+            deliveries += sum(len(received) for _, _, received, _ in air.advance(now_us))
+
     assert 0.9 * measured < deliveries < 1.1 * measured
 
 
@@ -99,8 +106,10 @@ def test_throughput_matches_published_measurements(rate, measured):
 
 def test_a_frame_is_delivered_when_it_ends(air):
     end_us = 1000 + airtime_us(50)
+
     air.submit(1000, A, 50, token="mine")
     assert air.advance(end_us - 1) == []
+
     ((at_us, frame, deliveries, done),) = air.advance(end_us + 500)
     assert (at_us, frame.token, deliveries, done) == (end_us, "mine", [(B, -40), (C, -40)], True)
     assert frame.begin_us == 1000
@@ -111,6 +120,7 @@ def test_channel_carries_one_frame_at_a_time_in_fifo_order(air):
     air.station(D, channel=6)
     for number, mac in enumerate((A, B, A, D, C, B)):
         air.submit(10, mac, 50, token=number)
+
     found = [frame for _, frame, _, _ in events_of(air) if frame.sender.mac != D]
     assert [frame.token for frame in found] == [0, 1, 2, 4, 5]
     assert [frame.begin_us for frame in found] == [10 + n * airtime_us(50) for n in range(5)]
@@ -120,6 +130,7 @@ def test_channel_carries_one_frame_at_a_time_in_fifo_order(air):
 def test_full_transmit_queue_drops_the_newest_frame(air):
     for number in range(QUEUE_MAX + 2):
         air.submit(0, A, 50, token=number)
+
     found = [(frame.token, deliveries != []) for _, frame, deliveries, _ in events_of(air)]
     dropped = [(QUEUE_MAX, False), (QUEUE_MAX + 1, False)]
     assert found == dropped + [(number, True) for number in range(QUEUE_MAX)]
@@ -131,9 +142,12 @@ def test_full_transmit_queue_drops_the_newest_frame(air):
 
 def test_an_interrupted_backoff_continues():
     air = stations("radio")
+
     air.rng.randrange = Mock(side_effect=[10, 2])  # the backoffs, in slots
-    air.submit(0, A, 50)  # would begin after DIFS and 10 slots
-    air.submit(2 * SLOT_US, B, 50)  # begins when four of A's slots are over
+    # A would begin after DIFS and 10 slots, but B begins when four of those slots are over.
+    air.submit(0, A, 50)
+    air.submit(2 * SLOT_US, B, 50)
+
     (b, a) = [frame for _, frame, _, _ in events_of(air)]
     assert b.begin_us == DIFS_US + 4 * SLOT_US
     assert a.begin_us == b.end_us + DIFS_US + (10 - 4) * SLOT_US
@@ -144,9 +158,11 @@ def test_an_interrupted_backoff_continues():
 )
 def test_frames_that_begin_within_one_slot_collide(apart_us, collide):
     air = stations("radio")
+
     air.rng.randrange = Mock(side_effect=[3, 3])
     air.submit(0, A, 50)
     air.submit(apart_us, B, 50)
+
     assert receivers(air) == ([[], []] if collide else [[B, C], [A, C]])
     assert air.lost["collision"] == air.lost["deaf"] == (2 if collide else 0)
 
@@ -157,14 +173,23 @@ def test_on_a_full_channel_frames_overlap_only_if_they_begin_in_the_same_slot():
     positions = {mac: (dice.uniform(0, 30), dice.uniform(0, 30)) for mac in (A, B, C, D, E)}
     air = stations("radio", 1, (A, B, C, D, E), positions)
     sent = []
+
     for now_us in range(0, 2_000_000, 20_000):
         sent += events_of(air, now_us)
         for mac in air.stations:
             for _ in range(2):
                 air.submit(now_us + dice.randrange(2), mac, dice.randrange(20, 200))
-    sent = sorted([frame for _, frame, _, _ in sent + events_of(air)], key=lambda f: f.begin_us)
-    assert len(sent) == 1000 == len({id(frame) for frame in sent})
-    apart = [b.begin_us - a.begin_us for a, b in itertools.pairwise(sent) if b.begin_us < a.end_us]
+
+    sent += events_of(air)
+    frames = sorted([frame for _, frame, _, _ in sent], key=lambda frame: frame.begin_us)
+    assert len(frames) == 1000
+    assert len({id(frame) for frame in frames}) == 1000
+
+    apart = [
+        later.begin_us - earlier.begin_us
+        for earlier, later in itertools.pairwise(frames)
+        if later.begin_us < earlier.end_us
+    ]
     assert apart
     assert max(apart) < SLOT_US
     stats = air.stats()
@@ -177,9 +202,12 @@ def test_on_a_full_channel_frames_overlap_only_if_they_begin_in_the_same_slot():
 
 def test_hidden_terminals_collide_at_a_third_station():
     air = stations("radio", positions=HIDDEN)
+
     air.submit(0, A, 250)
-    air.submit(900, B, 250)  # long after A has begun
+    # A has long begun by now, but B cannot sense that.
+    air.submit(900, B, 250)
     assert receivers(air) == [[], []]
+
     air.place(B, (100, 0))
     air.submit(1_000_000, A, 250)
     air.submit(1_000_900, B, 250)
@@ -192,17 +220,25 @@ def test_much_stronger_frame_survives_a_collision(metres, received):
     air = stations("radio", positions={**HIDDEN, C: (metres, 0)})
     air.submit(0, A, 250)
     air.submit(900, B, 250)
-    deliveries = {frame.sender.mac: [mac for mac, _ in h] for _, frame, h, _ in events_of(air)}
+    deliveries = {}
+
+    for _, frame, arrivals, _ in events_of(air):
+        deliveries[frame.sender.mac] = [mac for mac, _ in arrivals]
+
     assert deliveries == {A: [C] if received else [], B: []}
 
 
 def test_signals_get_weaker_with_distance_and_each_rate_has_its_range():
     air = stations("radio", positions={A: (0, 0), B: (0, 10), C: (60, 80)})
+
     air.submit(0, A, 9)
-    assert events_of(air)[0][2] == [(B, -50), (C, -80)]
+
+    _, _, deliveries, _ = events_of(air)[0]
+    assert deliveries == [(B, -50), (C, -80)]
     for number, (rate, row) in enumerate(RATES.items(), 1):
         for mac in (A, B):
             air.station(mac, rate=rate)
+        # The signal starts at 20 dBm. It loses 40 dB in the first metre, then 30 dB per decade.
         metres = 10 ** ((20 - 40 - row.dbm) / 30)
         for share, receives in ((0.9, True), (1.1, False)):
             air.place(B, (metres * share, 0))
@@ -217,8 +253,10 @@ def test_loss_can_be_set_for_all_links_or_for_one(air):
     air.set_loss(1.0)
     air.set_loss(0.0, A, B)
     assert receivers_of(air, A) == [B]
+
     air.set_loss(0.0)
-    assert receivers_of(air, A, 10_000) == [B, C]
+    assert receivers_of(air, A, now_us=10_000) == [B, C]
+
     air.set_loss(0.2)
     deliveries = sum(len(receivers_of(air, A, n * 10_000)) for n in range(2, 2002))
     assert 0.77 < deliveries / 4000 < 0.83
@@ -230,21 +268,24 @@ def test_a_cut_affects_one_direction_and_only_later_frames(air):
     air.submit(0, A, 50)
     air.cut(A, B)
     assert receivers(air) == [[B, C]]
-    assert receivers_of(air, A, 10_000) == [C]
-    assert receivers_of(air, B, 20_000) == [A, C]
+    assert receivers_of(air, A, now_us=10_000) == [C]
+    assert receivers_of(air, B, now_us=20_000) == [A, C]
+
     air.heal(A, B)
-    assert receivers_of(air, A, 30_000) == [B, C]
+    assert receivers_of(air, A, now_us=30_000) == [B, C]
 
 
 def test_a_node_can_be_in_two_groups_of_a_partition(air):
     air.partition([[A, B], [B, C]])
     assert receivers_of(air, A) == [B]
-    assert receivers_of(air, B, 10_000) == [A, C]
+    assert receivers_of(air, B, now_us=10_000) == [A, C]
+
     air.partition([[A]])
-    assert receivers_of(air, A, 20_000) == []
-    assert receivers_of(air, B, 30_000) == [C]
+    assert receivers_of(air, A, now_us=20_000) == []
+    assert receivers_of(air, B, now_us=30_000) == [C]
+
     air.heal()
-    assert receivers_of(air, A, 40_000) == [B, C]
+    assert receivers_of(air, A, now_us=40_000) == [B, C]
 
 
 # Faults of the entire medium.
@@ -260,6 +301,7 @@ def test_delayed_frames_may_be_reordered(air):
         if deliveries:
             assert 1000 <= at_us - frame.end_us <= 20_000
             arrivals += [frame.token for mac, _ in deliveries if mac == B]
+
     assert len(arrivals) == 100
     assert arrivals != sorted(arrivals)
 
@@ -272,17 +314,21 @@ def test_frames_may_arrive_twice(air):
 @pytest.mark.parametrize("profile", PROFILES)
 def test_jamming_destroys_frames_and_defers_senders(profile):
     air = stations(profile)
+
     air.submit(0, A, 250)
     events_of(air, 1000)
     air.jam(1000, 50_000)
     assert receivers(air, 5000) == [[]]
     assert air.lost["jammed"] == 2
+
     air.submit(10_000, A, 50)
-    assert events_of(air)[0][1].begin_us >= 50_000
+    _, frame, _, _ = events_of(air)[0]
+    assert frame.begin_us >= 50_000
 
 
 def test_calm_ends_all_faults_except_cuts():
     air = stations("radio", positions={A: (0, 0), B: (5000, 0), C: (9000, 0)})
+
     air.set_loss(0.5, A, B)
     air.set_delay(5, 9)
     air.set_duplicate(0.5)
@@ -290,10 +336,11 @@ def test_calm_ends_all_faults_except_cuts():
     air.cut(C, A)
     air.submit(0, A, 50)
     air.calm(5000)
+
     (held,) = (frame for _, frame, _, _ in events_of(air))
     assert 5000 <= held.begin_us < 6000
-    assert receivers_of(air, A, 20_000) == [B, C]
-    assert receivers_of(air, C, 30_000) == [B], "only heal() undoes cuts"
+    assert receivers_of(air, A, now_us=20_000) == [B, C]
+    assert receivers_of(air, C, now_us=30_000) == [B], "only heal() undoes cuts"
 
 
 # Stations that power off or change channel.
@@ -305,6 +352,7 @@ def test_a_station_receives_a_frame_only_if_it_listens_until_the_end(air):
     events_of(air, 500)
     air.station(B, on=False)
     assert not any(receivers(air, 5000))
+
     air.station(C, channel=6)
     assert events_of(air) == []
 
@@ -316,6 +364,7 @@ def test_waiting_frames_follow_their_station_to_another_channel(air):
     events_of(air, 100)
     air.submit(200, A, 50)
     air.station(A, channel=6, on=False)
+
     assert receivers(air) == [[B, C], [D]]
 
 
@@ -325,13 +374,15 @@ def test_waiting_frames_follow_their_station_to_another_channel(air):
 @pytest.mark.parametrize("rate", MBITS)
 def test_nodes_elect_a_leader_with_a_realistic_radio(rate):
     world = World(seed=3, nodes=5, settings={"rate": rate})
+
     world.air.use("radio")
     for node_id, node in world.nodes.items():
         world.air.place(node.mac, (20 * node_id, 0))
     assert world.run_until_true(world.leader, 5000)
-    asked = [world.propose(world.leader(), set_command(0, 1))]
+
+    proposal = world.propose(world.leader(), set_command(0, 1))
     world.run(2000)
-    assert asked[0].code == COMMITTED
+    assert proposal.code == COMMITTED
     assert world.checks.all_equal()
     rssi = [node.radio.rssi for node in world.nodes.values()]
     assert len(set(rssi)) > 1

@@ -12,6 +12,7 @@ from raftnow.tools.sim.workloads.holders import start_holder
 from rigs.bench import chip
 from rigs.bench.cluster import BenchCluster
 from rigs.costs.staleness import python_calls
+from tests.sim.listening import record_times_us
 from tests.support.worlds import led
 
 
@@ -24,9 +25,11 @@ def is_quiescent(world):
 
 
 def world(**hardware):
+    """Return an idle world of three nodes whose work takes time."""
     built = led(3, 3, boot_spread_ms=0, timing=Timing(**hardware))
     assert built.run_until_true(lambda: is_quiescent(built), 20_000)
-    write_ms(built)  # it opens a session first
+    # The first write is slower than later ones, because it opens a session.
+    write_ms(built)
     return built
 
 
@@ -41,6 +44,7 @@ def write_ms(built):
 def test_simulated_idle_load_is_that_of_the_emulated_chip():
     observed = costs().observed
     (row,) = chip.latency(16, (5,), observed["mhz"])
+
     for role in ("leader", "follower"):
         assert row[role + "_idle"] == pytest.approx(observed[role + "_idle_percent"], rel=0.25)
 
@@ -54,9 +58,15 @@ def test_every_kind_of_work_is_charged(monkeypatch):
     """A probe is silently bypassed if the firmware keeps a reference to the original method."""
     charged = set()
     charge = Processor.charge
-    monkeypatch.setattr(Processor, "charge", lambda *args: (charged.add(args[1]), charge(*args))[1])
+
+    def note_and_charge(processor, kind, *arguments):
+        charged.add(kind)
+        return charge(processor, kind, *arguments)
+
+    monkeypatch.setattr(Processor, "charge", note_and_charge)
     cluster = BenchCluster(3, snapshot_entries=4, keep_entries=0)
     behind = cluster.followers()[0]
+
     cluster.world.crash(behind)
     for _ in range(30):
         cluster.write(cluster.leader())
@@ -65,6 +75,7 @@ def test_every_kind_of_work_is_charged(monkeypatch):
     cluster.world.links.cut_link(cluster.leader(), behind)
     start_holder(cluster.world, behind)
     cluster.world.run(2000)
+
     assert charged == set(probes.KINDS)
 
 
@@ -72,12 +83,14 @@ def test_costs_are_interpolated_between_measured_sizes():
     points = [[100, 1000, 10, 0], [300, 3000, 50, 16]]
     table = Costs({"pack": points, "in AppendEntries leader": points}, {}, 0)
     sizes = 50, 100, 200, 600
+
     assert [table.counts("pack", 0, True, size)[1] for size in sizes] == [10, 10, 30, 100]
     assert table.counts("in", ACK, False, 600) == [3000, 50, 16], "unmeasured type, role and size"
 
 
 def test_slower_processor_is_busier():
-    slow, fast = (BenchCluster(3, mhz=mhz) for mhz in (160, 240))
+    slow = BenchCluster(3, mhz=160)
+    fast = BenchCluster(3, mhz=240)
     assert slow.load(slow.leader(), 3000) > fast.load(fast.leader(), 3000)
 
 
@@ -85,8 +98,10 @@ def test_only_a_sleeping_loop_waits_for_a_tick(monkeypatch):
     node = world().nodes[1]
     monkeypatch.setattr(node.driver, "idle_ms", lambda: 12)
     monkeypatch.setattr(node.driver, "sleep_ms", lambda: 10)
+
     waits_us = [node.processor.wait(at_us, False) - at_us for at_us in range(TICK_US)]
     assert (min(waits_us), max(waits_us)) == (10_000, 10_000 + TICK_US - 1)
+
     monkeypatch.setattr(node.driver, "sleep_ms", lambda: 0)
     assert node.processor.wait(5, False) == 12_005
     assert node.processor.notices_us(5) < 1005
@@ -97,10 +112,12 @@ def test_sectors_are_erased_in_the_background_when_idle():
     storage = built.nodes[built.leader()].driver.persistence.journal.storage
     assert storage.ready == SECTORS - 1
     assert not storage.dirty
+
     for _ in range(300):
         write_ms(built)
     assert storage.writes > 300
     assert storage.forced == 0
+
     built.run(2000)
     assert storage.forced == 0
     assert not storage.dirty
@@ -109,13 +126,11 @@ def test_sectors_are_erased_in_the_background_when_idle():
 def test_followers_stagger_their_acks():
     """Regression: all nodes finished writing the entry together, and acked simultaneously."""
     cluster = BenchCluster(5, mhz=None)
+
     cluster.warm_up()
     for node_id in cluster.world.nodes:
         cluster.world.hardware.slow(node_id, 3)
-    acks_us = []
-    cluster.world.add_listener(
-        lambda frame: frame[1] == ACK and acks_us.append(cluster.world.now_us)
-    )
+    acks_us = record_times_us(cluster.world, ACK)
     for _ in range(20):
         acks_us.clear()
         cluster.write(cluster.world.leader())

@@ -38,9 +38,11 @@ def test_router_on_the_last_channel_is_found_although_every_node_holds_a_short_l
     world.run(1000)
     tokens = [holder.token for holder in holders]
     leader = world.leader()
+
     wifi.set_router(0)
     world.run(15_000)
     wifi.set_router(13)
+
     assert world.run_until_true(wifi.has_gateway, 30_000)
     assert all(tokens)
     assert [holder.token for holder in holders] == tokens
@@ -56,6 +58,7 @@ def gateway_id(world: World) -> int:
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_outage_costs_nothing_and_a_gateway_is_soon_back_on_any_channel(layout):
     (row,) = router_outage(1.5, [layout], random.randrange(1000))
+
     assert row["locks_lost"] == 0
     assert row["no_quorum"] == 0
     assert row["elections"] == 0
@@ -75,7 +78,9 @@ def test_lock_fails_over_almost_as_fast_as_without_wifi(layout):
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_router_that_changes_its_channel_is_found_under_steady_writes(layout):
     home = Home(layout, seed=random.randrange(1000), **GATEWAY_SETTINGS)
+
     home.wifi.set_router(random.randint(2, 13))
+
     writers = [node.id for node in home.world.alive()]
     assert all(home.keep_writing(writers, 1, 30, until=home.wifi.has_gateway))
     assert home.wifi.has_gateway()
@@ -85,19 +90,23 @@ def test_router_that_changes_its_channel_is_found_under_steady_writes(layout):
 def test_slow_router_gets_a_gateway():
     wifi = Wifi()
     world = World(1, 3, observers=[wifi], settings=GATEWAY_SETTINGS)
+
     wifi.set_router(11)
     wifi.broker.address_ms = 25_000
+
     assert world.run_until_true(wifi.has_gateway, 40_000)
 
 
 @pytest.mark.costly
 @pytest.mark.parametrize("channel", [2, 6, 11])
 def test_no_node_probes_elsewhere_just_after_a_move(channel):
-    """Regression: the gaps of the move and of that probe together cost a short lock."""
+    """Regression: a move and a probe right after it kept a node away until its lock expired."""
     world, wifi = with_a_gateway()
+
     wifi.set_router(0)
     world.run(LOSS_MS + 7000)
     world.nodes[world.leader()].call(lambda d: d.replica.find(Channels).propose_move(channel))
+
     assert world.run_until_true(
         lambda: all(n.channels.home == channel for n in world.alive()), 1000
     )
@@ -118,29 +127,36 @@ def test_gateway_follows_its_cluster_to_another_channel_at_once():
     holder = keep_own_lock(world, gateway_id(world), 1000)
     world.run(1000)
     token = holder.token
+
     world.nodes[world.leader()].call(lambda driver: driver.replica.find(Channels).propose_move(6))
     world.run(5000)
+
     assert wifi.has_gateway()
     assert world.nodes[gateway_id(world)].radio.channel == 6
-    assert holder.token == token > 0
+    assert holder.token == token
+    assert token > 0
 
 
 def test_lock_fails_over_in_time_if_the_gateway_dies_with_it():
     world, _ = with_a_gateway()
     gateway = gateway_id(world)
+
     world.holders.append(Keeper(world, world.nodes[gateway], (2000,)))
     world.run(1000)
     world.holders.append(Keeper(world, world.nodes[world.leader()], (2000,)))
     world.crash(gateway)
+
     assert world.run_until_true(lambda: world.holders[1].token, 2200)
 
 
 def test_node_that_stalls_during_a_probe_returns_from_wherever_the_driver_has_gone():
     world, wifi = with_a_gateway()
+
     wifi.set_router(0)
     world.run(LOSS_MS + 3000)
     node = next(node for node in world.alive() if node.id != world.leader())
     assert world.run_until_true(lambda: not node.radio.router.wlan.is_idle(), 1000)
+
     world.hardware.stall(node.id, 500)
     world.run(490)
     node.radio.router.wlan.advance()
@@ -161,8 +177,10 @@ def test_node_that_stalls_during_a_probe_returns_from_wherever_the_driver_has_go
 def test_console_says_once_why_there_is_no_wifi(capsys, fault, value, text):
     wifi = Wifi()
     world = World(1, 1, observers=[wifi], settings=GATEWAY_SETTINGS)
+
     setattr(wifi.broker, fault, value)
     world.run(70_000)
+
     assert capsys.readouterr().out == f"raftnow: the Wi-Fi home {text}\n"
 
 
@@ -172,10 +190,15 @@ def test_renewal_that_is_lost_on_a_visit_to_another_channel_is_repeated_at_once(
     holder = keep_own_lock(world, node.id, 1000)
     world.run(1000)
     token = holder.token
-    node.running.replica.reads.renewing_nodes = 20  # so that a retry waits for 500 ms
-    node.running.replica.find(Channels).collector_ms = node.raft.now_ms  # visits are now frequent
+
+    # With this many renewing nodes, an ordinary retry waits for 500 ms.
+    node.running.replica.reads.renewing_nodes = 20
+    # A node that has lately heard a collector visits other channels often.
+    node.running.replica.find(Channels).collector_ms = node.raft.now_ms
     world.run(12_000)
-    assert holder.token == token > 0
+
+    assert holder.token == token
+    assert token > 0
 
 
 def test_apps_router_collector_recorder_and_faults_work_in_one_world():
@@ -184,9 +207,11 @@ def test_apps_router_collector_recorder_and_faults_work_in_one_world():
     world.own_app = {"app": b"async def main(cluster):\n    await cluster.set('up', 1)"}
     radio = CollectorRadio(world)
     recorder = Recorder(world)
+
     AssumedFaults(world, 2, 0)
     world.run(2000)
     settle(world)
+
     topic = f"raftnow/{CLUSTER}/store/up"
     assert world.run_until_true(lambda: topic in wifi.broker.kept, 100_000)
     assert radio.receive()

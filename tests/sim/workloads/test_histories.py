@@ -32,6 +32,7 @@ def done(world, request):
 
 def test_history_records_all_operations_and_results():
     world = led(nodes=3)
+
     for node_id, command in (
         (1, set_command(1, 34)),
         (2, add_command(0, -5)),
@@ -43,8 +44,10 @@ def test_history_records_all_operations_and_results():
         (3, b"\xff"),
     ):
         done(world, world.propose(node_id, command))
+
     world.run(200)
     assert done(world, world.read(2)).code == COMMITTED
+
     done(world, world.read(world.leader(), LEASE))
     world.read(3, STALE)
     leader = world.leader()
@@ -64,6 +67,7 @@ def test_history_records_all_operations_and_results():
 def test_runs_with_faults_have_reads_of_every_level():
     levels = set()
     count = 0
+
     for seed in (1, 2, 5, 7):
         world = FaultRun(plan_run(seed, 3, 5)).world
         world.run_until(8000)
@@ -71,6 +75,7 @@ def test_runs_with_faults_have_reads_of_every_level():
         history = history_of(world)
         count += len(history.writes) + len(history.reads)
         levels.update(read.level for read in history.reads)
+
     assert count > 100
     assert levels == {STALE, LINEARIZABLE, LEASE}
 
@@ -88,6 +93,7 @@ def test_every_forged_read_that_mixes_two_moments_is_detected():
     for applied in history.applied:
         states.append(execute(states[-1], applied.command, history.bytes_max)[0])
     forged = 0
+
     for old, new in zip(states, states[4:], strict=False):
         changed = [key for key in new if new[key] != old.get(key)]
         mixed = old | {key: new[key] for key in changed[-1:]}
@@ -96,6 +102,7 @@ def test_every_forged_read_that_mixes_two_moments_is_detected():
             read = Read(client="forger", called_us=0, returned_us=world.now_us, values=mixed)
             with pytest.raises(NotLinearizable, match="forger"):
                 check(replace(history, reads=[read]))
+
     assert forged > 10
 
 
@@ -109,5 +116,6 @@ def test_wrong_read_result_is_detected_at_the_end_of_a_run(monkeypatch):
 
     monkeypatch.setattr(runs, "settle", lie)
     result = campaign.run(3, 3, 3)
+
     assert not result["ok"]
     assert result["violation"]["property"] == LINEARIZABILITY
