@@ -17,12 +17,16 @@ VALUES = {"a b": 3, "lamp": True, "goal": 21.5, "raw": b"\1", "ü/+#": "hello"}
 
 def each_component(has_all: bool) -> dict:
     """Return entries with only what each component requires, or with all of its keys."""
-    return {
-        kind: {"component": kind}
-        | {name: f"{kind}/{name}~" for name in it.keys if has_all or name in it.required}
-        | ({"options": ["a", "b"]} if "options" in it.required else {})
-        for kind, it in entities.COMPONENTS.items()
-    }
+    entries = {}
+    for kind, component in entities.COMPONENTS.items():
+        entry = {"component": kind}
+        for name in component.keys:
+            if has_all or name in component.required:
+                entry[name] = f"{kind}/{name}~"
+        if "options" in component.required:
+            entry["options"] = ["a", "b"]
+        entries[kind] = entry
+    return entries
 
 
 def found(has_all):
@@ -58,8 +62,10 @@ async def main():
     from homeassistant.core import HomeAssistant
 
     check_tables()
+
     with tempfile.TemporaryDirectory() as folder:
-        home = HomeAssistant(folder)  # needed to validate templates
+        # Templates can be validated only while an instance exists.
+        home = HomeAssistant(folder)
         components = set()
         for topic, text in [*found(False).items(), *found(True).items()]:
             assert discovery.TOPIC_MATCHER.match(topic.removeprefix("homeassistant/")), topic
@@ -69,7 +75,8 @@ async def main():
             message = json.loads(text)
             discovery._replace_all_abbreviations(message)
             discovery._replace_topic_base(message)
-            module.DISCOVERY_SCHEMA(message)  # raises if invalid, but ignores unknown options
+            # The schema raises for an invalid value, but it ignores unknown options.
+            module.DISCOVERY_SCHEMA(message)
             offered = entities.COMMON_OPTIONS + " " + entities.COMPONENTS[component].options
             unknown = {*message, *offered.split()} - options_of(module)
             assert not unknown, (topic, unknown)

@@ -3,7 +3,7 @@
 from raftnow.tools.build import ROOT
 
 PORTABLE = ROOT / "tests" / "portable"
-# {"raft.test_wire": the number of its tests}
+# The number of tests in each module, by a name such as "raft.test_wire".
 MODULES = {
     f"{path.parent.name}.{path.stem}": path.read_text().count("\ndef test_")
     for path in sorted(PORTABLE.glob("*/test_*.py"))

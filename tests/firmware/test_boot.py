@@ -22,7 +22,7 @@ __import__("mine")
 async def main(cluster):
     __import__("sys").modules["raftnow.firmware.board.stopper"].send_ctrl_c()
 """
-BOARD = """\
+BOARD = f"""\
 import asyncio, micropython, os, sys, uctypes
 from memory_flash import MemoryFlash
 from stub_hardware import Fake, StubESPNow, nothing, put_files, put_modules
@@ -38,7 +38,7 @@ def stat(path):
     return files.stat(path)
 
 disk, journal = MemoryFlash(16), MemoryFlash(16)
-contents, is_held = eval(uctypes.bytes_at(%d, %d))
+contents, is_held = eval(uctypes.bytes_at({INPUT_AT}, {INPUT_BYTES}))
 put_files(disk, contents)
 put_modules(bytes(6), journal, Radio, nothing)
 sys.modules["machine"].Pin = Fake(IN=0, PULL_UP=0, value=lambda: not is_held)
@@ -50,7 +50,7 @@ sys.path.append("/lib")
 for name in "boot.py", "main.py":
     exec(open(name).read())
     print("after", name, sys.path)
-""" % (INPUT_AT, INPUT_BYTES)
+"""
 
 
 def test_boot_searches_no_files_for_modules_but_the_app_and_the_repl_do(tmp_path):

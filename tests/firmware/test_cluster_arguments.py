@@ -32,12 +32,18 @@ SCALARS = st.one_of(
     st.integers(),
     st.builds(lambda bits, offset: (1 << bits) + offset, st.integers(0, 64), st.integers(-1, 1)),
     st.floats(),
-    st.text(st.characters(exclude_categories=()), max_size=200),  # with lone surrogates
+    # These strings may contain lone surrogates.
+    st.text(st.characters(exclude_categories=()), max_size=200),
     st.binary(max_size=300),
     st.binary().map(bytearray),
 )
-ANYTHING = SCALARS | st.lists(SCALARS, max_size=3) | st.tuples(SCALARS)
-ANYTHING |= st.dictionaries(st.text(max_size=40) | st.integers() | st.floats(), SCALARS, max_size=4)
+KEYS = st.text(max_size=40) | st.integers() | st.floats()
+ANYTHING = st.one_of(
+    SCALARS,
+    st.lists(SCALARS, max_size=3),
+    st.tuples(SCALARS),
+    st.dictionaries(KEYS, SCALARS, max_size=4),
+)
 METHODS = [name for name in PUBLIC_NAMES if inspect.isfunction(getattr(Cluster, name))]
 
 
@@ -48,6 +54,7 @@ def test_no_argument_makes_the_loop_of_the_node_raise(name):
     parameters = inspect.signature(getattr(Cluster, name)).parameters.values()
     positional = [one for one in parameters if one.kind != one.KEYWORD_ONLY]
     assert len(valid) == len(positional) - 1, "add the method to VALID_ARGUMENTS"
+
     nodes = Nodes()
 
     # Mix valid and invalid values, or the check of the first argument would mask all the others.

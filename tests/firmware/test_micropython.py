@@ -11,7 +11,8 @@ from tests.harness.marks import slow_except
 
 pytestmark = pytest.mark.needs("micropython")
 
-# `make test` runs every module on CPython. It repeats the core's here, and a few of the others.
+# `make test` runs every module on CPython, but only these on MicroPython: most tests of the core,
+# and a few others.
 FAST = {name for name in MODULES if name.startswith(("raft.", "board.", "config."))}
 FAST -= {"raft.test_snapshot", "raft.test_membership"}
 FAST |= {"node.test_service", "services.test_restarts", "flash.test_journal", "store.test_text"}
@@ -30,7 +31,8 @@ def built(tmp_path_factory):
         path.write_bytes(source)
     for name in ("tests", "rigs"):
         (folder / name).symlink_to(ROOT / name)
-    for name in ("tools", "host_ui"):  # the second has the decoders of a node's counters
+    # The tests need host_ui to decode a node's counters.
+    for name in ("tools", "host_ui"):
         (folder / "raftnow" / name).symlink_to(ROOT / name)
     return folder
 
@@ -44,19 +46,23 @@ def run_portable(folder, *names):
 
 @pytest.mark.parametrize("module", slow_except(MODULES if chosen() else FAST, MODULES))
 def test_on_micropython(module, built):
-    done = run_portable(ROOT if module == "raft.test_raw_node" else built, module)  # not on boards
+    # The build leaves RawNode out, so its tests run on the source.
+    folder = ROOT if module == "raft.test_raw_node" else built
+    done = run_portable(folder, module)
+
     assert done.returncode == 0, done.stdout + done.stderr
     assert f"{MODULES[module]} passed, 0 failed" in done.stdout
 
 
 @pytest.mark.costly
 def test_source_also_runs_as_it_is_written():
-    """A custom firmware freezes it in that form (manifest.py)."""
+    """A custom firmware freezes the source without inlining its constants (manifest.py)."""
     done = run_portable(ROOT, "api.test_cluster")
     assert done.returncode == 0, done.stdout + done.stderr
 
 
 def test_a_failure_is_noticed():
+    """A module without any test counts as a failure."""
     done = run_portable(ROOT, "network")
     assert done.returncode == 1
     assert "0 passed, 0 failed" in done.stdout
@@ -81,4 +87,5 @@ def test_safety_checks_raise_in_the_bytecode_that_ships(tmp_path):
         path.write_bytes(bytecode)
     command = micropython("-c", REPLACE_A_COMMITTED_ENTRY)
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+
     assert "AssertionError: a committed entry would be replaced" in done.stdout + done.stderr

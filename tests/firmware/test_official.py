@@ -19,26 +19,46 @@ from tests.support.emulated_chip import STUB_MODULES
 pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
 
 WRAP_MS = 1 << 30
-LEAD_MS = 1000  # before the wrap
-HEAP_BYTES = 4 << 20  # enough for tests with whole flash chips in memory
+# The clock starts this long before the ticks wrap.
+LEAD_MS = 1000
+# Some tests keep whole flash chips in memory.
+HEAP_BYTES = 4 << 20
 ARGUMENTS_AT = 0x20000000
 # These tests take 6 seconds or more each in the emulated processor, so they are left out.
-SLOW = {"join", "cluster", "driver", "recovery", "journal", "fault_injection"}
-SLOW |= {"neighbours", "identity", "membership", "acks", "proposals", "ring_storage"}
-SLOW |= {"peers", "snapshot", "nodes", "restarts", "service", "settings", "corruption"}
-# These need files or sockets, which are missing there.
+SLOW = {
+    "acks",
+    "cluster",
+    "corruption",
+    "driver",
+    "fault_injection",
+    "identity",
+    "join",
+    "journal",
+    "membership",
+    "neighbours",
+    "nodes",
+    "peers",
+    "proposals",
+    "recovery",
+    "restarts",
+    "ring_storage",
+    "service",
+    "settings",
+    "snapshot",
+}
+# These tests need files or sockets, which the emulator lacks.
 FILES = {"gateway", "gateway_entities", "gateway_faults", "crashes"}
-# These need floats, for which the emulator lacks the chip's ROM functions.
+# These tests need floats, for which the emulator lacks the chip's ROM functions.
 FLOATS = {"cluster_arguments"}
 
 # The modules of the simulator and the rigs that these tests import.
-STAND_INS = ["raftnow/tools/__init__.py", "raftnow/tools/sim/__init__.py"]
-STAND_INS += ["raftnow/tools/sim/hardware/__init__.py", "raftnow/tools/sim/medium/__init__.py"]
-STAND_INS += [
+STAND_INS = [
+    "raftnow/tools/__init__.py",
+    "raftnow/tools/sim/__init__.py",
+    "raftnow/tools/sim/hardware/__init__.py",
     "raftnow/tools/sim/hardware/memory_flash.py",
     "raftnow/tools/sim/hardware/memory_storage.py",
-]
-STAND_INS += [
+    "raftnow/tools/sim/medium/__init__.py",
     "raftnow/tools/sim/medium/memory_router.py",
     "raftnow/tools/sim/medium/wifi_driver.py",
     "rigs/__init__.py",
@@ -58,8 +78,8 @@ __import__(sys.argv[0])
 def application(has_library):
     """Return the official application with the firmware and the portable tests frozen in.
 
-    It would be too big for a real chip. If it `has_library`, raft/ is as a user of the core copies
-    it to a board: the firmware's build leaves `RawNode` out.
+    The result would be too big for a real chip. With `has_library`, raft/ is included as a user of
+    the core copies it to a board, because the firmware's build leaves `RawNode` out.
     """
     paths = list(PORTABLE.rglob("*.py"))
     if has_library:
@@ -90,11 +110,14 @@ def test_portable(module):
 def test_a_leader_stays_leader_when_the_ticks_wrap():
     found = re.fullmatch(r"(\d+) ms, (\d+) writes, 1 leader\n", run("over_the_wrap"))
     assert found
-    assert int(found[1]) > LEAD_MS
-    assert int(found[2]) > 10
+
+    elapsed_ms, writes = map(int, found.groups())
+    assert elapsed_ms > LEAD_MS
+    assert writes > 10
 
 
 def test_a_failure_is_noticed():
+    """A module without any test passes nothing, and a missing module raises."""
     assert "0 passed, 0 failed" in run("run", "network")
     with pytest.raises(ProgramError, match="ImportError"):
         run("no_such_module")
@@ -126,6 +149,7 @@ bdev = Blank()
 def test_unconfigured_board_prints_setup_instructions():
     start = b"import _boot; exec(open('main.py').read())"
     modules = {"inisetup.py": BLANK.encode(), "flashbdev.py": FLASHBDEV, "start.py": start}
+
     with OfficialInterpreter(with_firmware(modules)) as python:
         assert "in no cluster yet" in python.run("start")
 
@@ -162,7 +186,7 @@ for module in ("machine", "umachine"):
 
 
 def test_an_app_cannot_reach_the_functions_that_power_down_the_chip():
-    """The runner replaces them, which only works while `machine` is a Python module."""
+    """The runner replaces those functions, which works only while `machine` is a Python module."""
     rejected = [name + " RuntimeError" for name in ("lightsleep", "sleep", "bootloader")]
     assert run_source(OPENS_A_RUN + POWERS_DOWN) == 2 * ["deepsleep SleepRequest", *rejected]
 
@@ -230,7 +254,7 @@ print(stopper.is_ctrl_c(KeyboardInterrupt()))
 
 
 def test_ctrl_c_differs_from_a_keyboard_interrupt_that_an_app_raises():
-    """Also if the app has disabled Ctrl-C, as one that reads binary data from USB does."""
+    """The two differ even if the app has disabled Ctrl-C in order to read binary data from USB."""
     assert run_source(INTERRUPTS) == ["True False", "False"]
 
 
@@ -288,8 +312,15 @@ check()
 
 
 def test_stopper_interrupts_an_app_that_prints_and_the_console_keeps_capturing():
-    assert run_source(CAPTURES % STOPS_A_PRINTING_APP)[-1] == "2 True True"
+    stops, is_attached, has_captured = run_source(CAPTURES % STOPS_A_PRINTING_APP)[-1].split()
+
+    assert stops == "2"
+    assert is_attached == "True"
+    assert has_captured == "True"
 
 
 def test_console_does_not_grow_and_survives_a_full_heap():
-    assert run_source(CAPTURES % NEEDS_NO_MORE_HEAP)[-1] == "False b'after'"
+    has_grown, first_line_kept = run_source(CAPTURES % NEEDS_NO_MORE_HEAP)[-1].split()
+
+    assert has_grown == "False"
+    assert first_line_kept == "b'after'"

@@ -61,6 +61,7 @@ def nearly(data):
 
 
 def number_of(code):
+    """Return a strategy for a field with the struct format `code`, which favours small values."""
     least, most = wire.FORMATS[code][2:]
     return st.one_of(st.integers(0, min(9, most)), st.integers(least, most))
 
@@ -86,14 +87,16 @@ def test_the_codec_survives_every_frame(frame):
     message = Message()
     again = Message()
     reason = reader.decode(frame, len(frame), message)
-    assert sum(reader.drops.values()) == (reason is not None)
+    assert sum(reader.drops.values()) == (0 if reason is None else 1)
+
     if reason is not None:
         assert reader.drops[reason] == 1
         return
     writer = wire.Codec(reader.cluster, reader.secrets, message.src, message.incarnation)
     writer.epoch = message.epoch
     writer.seq = message.seq - 1
-    writer.count = writer.apart_count = message.count - 1
+    writer.count = message.count - 1
+    writer.apart_count = message.count - 1
     buf = bytearray(wire.FRAME_MAX)
     length = writer.encode(message, buf)
     assert reader.decode(buf, length, again) is None
@@ -137,8 +140,10 @@ def headed(draw):
 @given(st.one_of(nearly(some_datagram), headed()))
 @SMALL
 def test_every_datagram_can_be_read(data):
-    protocol.kind_of(data), protocol.read_rejected(data)
-    assert protocol.read_welcome(AUTHENTICATOR, b"name", data) is None, "nobody can make one up"
+    protocol.kind_of(data)
+    protocol.read_rejected(data)
+    assert protocol.read_welcome(AUTHENTICATOR, b"name", data) is None, "a welcome was forged"
+
     read = protocol.read_frames(data)
     if read is not None:
         for record in read[1]:
@@ -185,16 +190,20 @@ def test_config_is_usable_or_rejected_with_a_one_line_message(changed, more):
 @SMALL
 def test_arbitrary_config_file_is_rejected(tmp_path_factory, data):
     path = tmp_path_factory.mktemp("config") / "config.json"
+
     path.write_bytes(data)
+
     with pytest.raises(ConfigError):
         config_file.load(str(path))
 
 
 def test_a_deeply_nested_file_is_rejected(tmp_path):
     path = tmp_path / "file"
+
     path.write_bytes(b"[" * 100_000)
     with pytest.raises(ConfigError, match="is not JSON"):
         config_file.load(str(path))
+
     path.write_bytes(b"name = " + b"[" * 5000)
     with pytest.raises(ClusterError):
         ClusterConfig.load(path)
@@ -204,7 +213,9 @@ def test_a_deeply_nested_file_is_rejected(tmp_path):
 @SMALL
 def test_arbitrary_cluster_file_is_rejected(tmp_path_factory, data):
     path = tmp_path_factory.mktemp("cluster") / "cluster.toml"
+
     path.write_bytes(data)
+
     with pytest.raises(ClusterError):
         ClusterConfig.load(path)
 
@@ -216,14 +227,18 @@ names = st.text(st.characters(exclude_categories=["Cc", "Cs"]), min_size=1, max_
 @SMALL
 def test_cluster_file_round_trips_every_encodable_name(tmp_path_factory, name, host):
     path = tmp_path_factory.mktemp("cluster") / "cluster.toml"
+
     ClusterConfig(name, bytes(32), [1], host=host).save(path)
     loaded = ClusterConfig.load(path)
+
     assert (loaded.name, loaded.host) == (name, host)
 
 
 def test_unencodable_name_leaves_the_cluster_file_unchanged(tmp_path):
     path = tmp_path / "cluster.toml"
+
     ClusterConfig("demo", bytes(32), [1]).save(path)
+
     with pytest.raises(ClusterError, match="cannot be written"):
         ClusterConfig("\ud800", bytes(32), [1]).save(path)
     assert ClusterConfig.load(path).name == "demo"
@@ -247,11 +262,12 @@ def journal(draw):
     ends = [0]
     term = 0
     index = 0
-    for kind in draw(st.lists(st.sampled_from("eite"), max_size=8)):
-        if kind == "t":
+    kinds = st.sampled_from(["entry", "identity", "term", "entry"])
+    for kind in draw(st.lists(kinds, max_size=8)):
+        if kind == "term":
             term += 1
             notes.hard_state(term, draw(st.integers(0, 9)))
-        elif kind == "i":
+        elif kind == "identity":
             notes.identity(1, draw(st.integers(1, 65535)), 7)
         else:
             index = draw(st.integers(1, index + 1))
@@ -266,28 +282,32 @@ def journal(draw):
 def test_corrupted_journal_is_reported_or_recovers_a_prefix(written, data):
     image, ends = written
     storage = MemoryStorage(data.draw(nearly(st.just(image))))
+
     try:
         found = found_in(storage.image)
     except JournalDamaged:
         return
     assert found in [found_in(image[:end]) for end in ends]
+
     notes = Journal(storage)
     notes.recover()
     notes.hard_state(99, 3)
     notes.sync()
-    assert found_in(storage.image) == (found[0], 99, 3, *found[3:])
+    identity, _, _, *rest = found
+    assert found_in(storage.image) == (identity, 99, 3, *rest)
 
 
 class AnyRecord(Journal):
     """A journal that writes well-framed records with any type and payload."""
 
     def record(self, kind, payload):
+        # Write a recognisable epoch to another journal, to learn where a payload begins.
         storage = MemoryStorage()
         probe = Journal(storage)
         probe.recover()
         probe.epoch(0x2A2B2C2D)
         probe.sync()
-        at = storage.image.find(b"\x2d\x2c\x2b\x2a")  # where a payload begins
+        at = storage.image.find(b"\x2d\x2c\x2b\x2a")
         self._buf[at : at + len(payload)] = payload
         self._append(kind, len(payload))
 
@@ -305,9 +325,11 @@ class AnyRecord(Journal):
 def test_well_framed_but_invalid_record_is_damage(kind, payload, why):
     storage = MemoryStorage()
     notes = AnyRecord(storage)
+
     notes.recover()
     notes.record(kind, payload)
     notes.sync()
+
     with pytest.raises(JournalDamaged, match=why):
         found_in(storage.image)
 
@@ -328,13 +350,17 @@ def test_the_store_survives_every_command_and_snapshot(data):
         code = one.apply(command)
         assert code in RESULT_TEXTS
         assert code == COMMITTED or one.snapshot() == before
-    KeyValueStore().restore([one.snapshot()])  # any reachable state must be restorable
+
+    # Any reachable state must be restorable.
+    KeyValueStore().restore([one.snapshot()])
     snapshot_data = data.draw(nearly(st.just(one.snapshot())))
     before = other.snapshot()
+
     try:
         other.restore([snapshot_data])
     except ValueError:
         snapshot_data = before
+
     assert other.snapshot() == snapshot_data
 
 
@@ -355,6 +381,7 @@ def test_a_configuration_is_decoded_or_rejected(data):
 @settings(max_examples=60, deadline=None)
 def test_a_node_survives_every_signed_frame(received):
     testbed = Testbed()
+
     testbed.boot(1)
     testbed.run(100)
     testbed.deliver_to(1, *received)
@@ -373,6 +400,7 @@ def growth(turn, times):
         _cryptolib._decrypted.cache_clear()
         gc.collect()
         held.append(tracemalloc.get_traced_memory()[0])
+
     tracemalloc.stop()
     return held[1] - held[0]
 
@@ -380,14 +408,15 @@ def growth(turn, times):
 @pytest.mark.slow
 def test_node_memory_does_not_grow_with_received_frames():
     testbed = Testbed(log_bytes=1024, snapshot_entries=16, keep_entries=0)
+
     testbed.boot(1)
     frames = RandomFrames(Rng(2), cluster_hash(CLUSTER), SECRET)
-    testbed[1].storage.append = lambda record, sequence: None  # real flash would use no heap
+    # Real flash would use no heap.
+    testbed[1].storage.append = lambda record, sequence: None
 
     def turn():
-        testbed.deliver_to(
-            1, *[frames.some(src=src, dst=1) for src in (2, 3, 4, FIRST_CLIENT_ID)], ms=5
-        )
+        received = [frames.some(src=src, dst=1) for src in (2, 3, 4, FIRST_CLIENT_ID)]
+        testbed.deliver_to(1, *received, ms=5)
         testbed.frames.clear()
 
     assert growth(turn, 150) < 150 * 20
@@ -406,7 +435,9 @@ def test_client_memory_does_not_grow_with_received_frames():
         client.datagram(datagram(*received), now_ms)
         client.set(1, 0, 1, now_ms)
         client.tick(now_ms)
-        client.outgoing(), client.received(), client.finished()
+        client.outgoing()
+        client.received()
+        client.finished()
 
     assert growth(turn, 150) < 150 * 20
 
@@ -415,9 +446,11 @@ def test_client_memory_does_not_grow_with_received_frames():
 @SMALL
 def test_a_client_survives_every_datagram(received):
     client = Client(CLUSTER, SECRET, Rng(1).bytes)
+
     for at, data in enumerate(received):
         client.datagram(data, 100 * at)
         client.tick(100 * at)
+
     assert len(client.received()) >= client.frames
 
 
@@ -428,9 +461,11 @@ def test_a_wrong_configuration_does_not_stop_a_client():
     reading = client.read(1, 0, part=MEMBERS)
     members = membership.Configuration([(1, 1, VOTER, 7)])
     asked = {"dst": client.id, "request": reading.request, "part": MEMBERS}
+
     for at_ms, data in enumerate((b"\xff" * 20, members.encode()), 1):
         assert not reading.finished
         fields = {"type": STATUS, "src": 1, "incarnation": 1, "seq": 1, "total": len(data)}
         frame = FRAMES.made(fields | asked, data)
         client.datagram(datagram((0, -40, bytes(6), frame)), at_ms)
+
     assert reading.values == members.members

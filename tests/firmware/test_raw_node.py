@@ -22,7 +22,7 @@ EXAMPLE = ROOT / "examples" / "host" / "five_integers.py"
 
 
 class CheckedRun(RandomRun, SafetyChecks):
-    """Also checks the invariants of Figure 3 inside the nodes, against their stored records."""
+    """A run that also checks the invariants of Figure 3, against the nodes' stored records."""
 
     def __init__(self, seed):
         SafetyChecks.__init__(self)
@@ -35,14 +35,16 @@ class CheckedRun(RandomRun, SafetyChecks):
         apply = core.apply
 
         def check_and_apply(applied):
-            self.check_core(core, seen)  # afterwards, a snapshot may have replaced the entries
+            # Check first, because applying may replace the entries with a snapshot.
+            self.check_core(core, seen)
             apply(applied)
 
         core.apply = check_and_apply
 
     def check_core(self, core, seen):
         base_index = core.log.base_index
-        if base_index > seen.commit_index:  # it has restored or received a snapshot
+        if base_index > seen.commit_index:
+            # The node has restored or received a snapshot.
             assert self.committed[base_index - 1][0] == core.log.base_term
             self.events.add("snapshot")
             seen.entries = self.committed[:base_index]
@@ -56,10 +58,13 @@ class CheckedRun(RandomRun, SafetyChecks):
         return [(node_id, node._raft) for node_id, node in self.nodes.items()]
 
     def holders(self, index, term):
-        cores = [raft.RawNode(n, [1], History(), restored=self.records[n])._raft for n in self.ids]
-        return [
-            c.identity for c in cores if index < c.log.base_index or c.log.term_at(index) == term
-        ]
+        """Return the identities of the nodes whose stored records contain this entry."""
+        found = []
+        for node_id in self.ids:
+            core = raft.RawNode(node_id, [1], History(), restored=self.records[node_id])._raft
+            if index < core.log.base_index or core.log.term_at(index) == term:
+                found.append(core.identity)
+        return found
 
 
 def test_invariants_hold_under_random_faults():
@@ -70,6 +75,7 @@ def test_invariants_hold_under_random_faults():
 def test_invariants_hold_in_runs_with_every_kind_of_event():
     runs = [CheckedRun(seed).play(seconds=10) for seed in range(10)]
     events = set().union(*(run.events for run in runs))
+
     assert events == {"crash", "snapshot", "read", "transfer", "learner", "voter", "removal"}
     assert any(run.counts["truncations"] for run in runs)
 
@@ -82,6 +88,7 @@ def test_example_in_the_docstring_of_the_package_runs():
 
 def test_portable_tests_use_every_exported_name():
     imported = set()
+
     for name in ("raw_cluster.py", "raft/test_raw_node.py"):
         for statement in ast.parse((PORTABLE / name).read_text()).body:
             if isinstance(statement, ast.ImportFrom) and statement.module == "raftnow.raft":

@@ -10,11 +10,12 @@ from rigs.ram.usb_link import WatchedLife
 pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
 
 KEYS = 200
-WRITE_MS = 65  # The peers take no time, so they are held to the pace of a cluster of chips.
+# The simulated peers work in no time, so the test limits writes to the pace of real chips.
+WRITE_MS = 65
 
 
 class Overloaded(WatchedLife):
-    """A client reads a large store as `raftnow backup` does, while the air outruns the line."""
+    """A client reads a large store, while more frames arrive by radio than USB can carry."""
 
     nodes = 7
 

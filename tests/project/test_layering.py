@@ -10,9 +10,28 @@ from raftnow.tools.build import FOLDERS, HOST_ONLY, ROOT, firmware_files
 # Modules of MicroPython that the core may use: none has a clock, a radio, files or random numbers.
 # CPython has them, too, except for `cryptolib`, for which raftnow has a replacement.
 BUILT_INS = {"micropython", "struct", "hashlib", "cryptolib", "binascii", "array", "errno"}
-CHIP = {"asyncio", "esp32", "espnow", "gc", "json", "machine", "network", "os", "random", "select"}
-CHIP |= {"socket", "struct", "sys", "time", "binascii", "io", "vfs", "tls", "uctypes"} | BUILT_INS
-CHIP |= {"collections", "typing"}  # only for type checkers; boards do not import them
+# Boards never import these modules, which only type checkers need.
+FOR_TYPE_CHECKERS = {"collections", "typing"}
+FIRMWARE_ONLY = {
+    "asyncio",
+    "esp32",
+    "espnow",
+    "gc",
+    "io",
+    "json",
+    "machine",
+    "network",
+    "os",
+    "random",
+    "select",
+    "socket",
+    "sys",
+    "time",
+    "tls",
+    "uctypes",
+    "vfs",
+}
+CHIP = BUILT_INS | FIRMWARE_ONLY | FOR_TYPE_CHECKERS
 BOARD_FILES = [ROOT / "boot.py"] + sorted(
     path
     for folder in FOLDERS
@@ -51,10 +70,12 @@ def test_board_code_imports_only_what_a_board_has(path):
 
 def test_board_modules_have_no_import_cycle():
     graph = {}
+
     for path in BOARD_FILES:
         module = ".".join(("raftnow", *path.relative_to(ROOT).with_suffix("").parts))
         graph[module] = runtime_imports(path.read_text())
-    graphlib.TopologicalSorter(graph).prepare()  # raises CycleError, with the cycle
+    # If there is a cycle, this call raises a CycleError that lists it.
+    graphlib.TopologicalSorter(graph).prepare()
 
 
 @pytest.mark.parametrize("module", ["interfaces", "raw_node"])
@@ -73,6 +94,7 @@ def test_no_test_file_is_imported():
         ".".join(path.relative_to(ROOT).with_suffix("").parts)
         for path in ROOT.glob("tests/**/test_*.py")
     }
+
     assert __name__ in test_modules
 
     for path in ROOT.glob("tests/**/*.py"):

@@ -51,6 +51,7 @@ def locked(name: str) -> set[str]:
 def test_core_imports_nothing_from_the_other_packages():
     modules = python("-c", "import sys; from raftnow.raft import *; print(*sys.modules)").split()
     ours = {name.split(".")[1] for name in modules if name.startswith("raftnow.")}
+
     assert ours == {"raft"}
     assert "cryptography" not in modules
 
@@ -62,6 +63,7 @@ def test_clone_without_symbolic_links_can_be_imported(tmp_path):
         link.unlink()
         link.write_text("../" + link.name)
     shutil.copytree(ROOT / "raft", tmp_path / "raft")
+
     code = "import raftnow.raft.core as core; print(core.__file__)"
     assert python("-c", code, cwd=tmp_path).strip() == str(tmp_path / "raft" / "core.py")
 
@@ -78,12 +80,16 @@ def test_lock_file_pins_every_declared_dependency(name):
 def test_make_target_installs_everything_that_its_command_imports(target):
     command = ["make", "--dry-run", "--always-make", target]
     recipe = subprocess.check_output(command, cwd=ROOT, text=True)
-    installed = {"raftnow"}.union(*map(locked, re.findall(r"requirements/(\w+)\.txt", recipe)))
+    installed = {"raftnow"}
+
+    for name in re.findall(r"requirements/(\w+)\.txt", recipe):
+        installed |= locked(name)
     missing = [
         module
         for module, packages in metadata.packages_distributions().items()
         if installed.isdisjoint(map(canonicalize_name, packages))
     ]
+
     assert "zensical" in missing
     python("-c", IMPORT_WITHOUT, IMPORTS[target], *missing)
 
@@ -101,6 +107,7 @@ def make(*arguments: str) -> str:
 def test_make_lists_the_targets_for_users_first():
     heading, *rows = make().split("\n\n")[0].splitlines()
     targets = {row.split()[0] for row in rows}
+
     assert heading == "Use raftnow"
     assert {"demo", "flash", "viewer"} <= targets
     assert "fuzz" not in targets
@@ -110,13 +117,16 @@ def test_make_lists_the_targets_for_users_first():
 def test_root_installs_only_the_debian_packages_that_are_missing(missing, tmp_path, monkeypatch):
     needed = (ROOT / "host_ui" / "viewer" / "debian-packages.txt").read_text().split()
     rows = {name: f"installed {name} " for name in needed}
-    rows["libglib2.0-0"] = "installed libglib2.0-0t64 libglib2.0-0 (= 2.84.4)"  # as in Debian 13
+
+    # In Debian 13, a package with another name provides this library.
+    rows["libglib2.0-0"] = "installed libglib2.0-0t64 libglib2.0-0 (= 2.84.4)"
     rows |= {name: f"config-files {name} " for name in missing}
     write_program(tmp_path / "dpkg-query", "\n".join(f"echo '{row}'" for row in rows.values()))
     write_program(tmp_path / "id", "echo 0")
     write_program(tmp_path / "apt-get", 'echo "$@"')
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
     words = make("--old-file=build/venv/viewer.installed", "qt").split()
+
     assert [word for word in words if word in needed] == missing
     assert ("install" in words) == bool(missing)
 
@@ -126,5 +136,6 @@ def test_another_micropython_can_be_chosen(tmp_path, monkeypatch):
     monkeypatch.setenv(interpreter.VARIABLE, "./mine")
     with pytest.raises(interpreter.InterpreterMissing, match="./mine is not a program"):
         interpreter.micropython()
+
     write_program(tmp_path / "mine", 'echo "$@"')
     assert subprocess.check_output(interpreter.micropython("-c", 1), cwd=ROOT) == b"-c 1\n"

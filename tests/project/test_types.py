@@ -41,6 +41,7 @@ def assert_marked_lines_are_found(clone, config, folders, source):
             (clone / link.name).mkdir(exist_ok=True)
             (clone / "raftnow").mkdir(exist_ok=True)
             (clone / "raftnow" / link.name).symlink_to(link.readlink())
+
     (clone / "build").mkdir()
     (clone / "build" / "stubs").symlink_to(ROOT / "build" / "stubs")
     (clone / "boot.py").touch()
@@ -52,8 +53,10 @@ def assert_marked_lines_are_found(clone, config, folders, source):
     command = [sys.executable, "-m", "basedpyright", "--project", clone / config, "--outputjson"]
     report = json.loads(subprocess.run(command, capture_output=True, text=True).stdout)
 
-    found = {(one["file"], one["range"]["start"]["line"]) for one in report["generalDiagnostics"]}
-    found = {place for place in found if place[0].endswith("wrong.py")}
+    found = set()
+    for diagnostic in report["generalDiagnostics"]:
+        if diagnostic["file"].endswith("wrong.py"):
+            found.add((diagnostic["file"], diagnostic["range"]["start"]["line"]))
     marked = [number for number, line in enumerate(source.split("\n")) if line.endswith("# error")]
     assert found == {(str(clone / one / "wrong.py"), line) for one in folders for line in marked}
 

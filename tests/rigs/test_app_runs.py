@@ -8,12 +8,21 @@ from rigs.fuzz import campaign, expiry_runs, output_runs
 pytestmark = pytest.mark.slow
 
 
+def violated_properties(results):
+    """Yield the property that each failed run has violated."""
+    for result in results:
+        if "violation" in result:
+            yield result["violation"]["property"]
+
+
 @pytest.mark.parametrize(
     "profile, only, seed", [("api", "expiry", 1), ("outputs", "", 1), ("load", "router", 2)]
 )
 def test_correct_firmware_passes_reproducibly(profile, only, seed):
     result = campaign.run(seed, 3, 10, only=only, profile=profile)
-    assert result["ok"] and result["locks"], result
+
+    assert result["ok"], result
+    assert result["locks"], result
     assert campaign.run(seed, 3, 10, only=only, profile=profile)["hash"] == result["hash"]
 
 
@@ -21,13 +30,13 @@ def test_events_that_are_counted_by_repeating_an_add_are_detected(monkeypatch):
     recipe = expiry_runs.recipe()
     naive = {"count_event": lambda cluster, key: recipe["retry"](cluster.add, key)}
     monkeypatch.setattr(expiry_runs, "recipe", lambda: recipe | naive)
+
     results = (campaign.run(seed, 3, 1, only="expiry,delay", profile="api") for seed in range(1, 9))
-    assert any(one.get("violation", {}).get("property") == "api events" for one in results)
+
+    assert "api events" in violated_properties(results)
 
 
 def test_firmware_that_ends_without_stopping_its_app_is_detected(monkeypatch):
     monkeypatch.setattr(SimulatedPlatform, "halt", lambda self, crash: None)
     results = (campaign.run(seed, 3, 5, profile="outputs") for seed in range(1, 20))
-    assert any(
-        one.get("violation", {}).get("property") == output_runs.ONE_OUTPUT for one in results
-    )
+    assert output_runs.ONE_OUTPUT in violated_properties(results)

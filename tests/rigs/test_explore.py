@@ -26,8 +26,10 @@ def states_of(budget, steps):
     for _ in range(steps):
         actions = explored.actions(state)
         deliveries = [action for action in actions if action[0] == "deliver"]
-        action = dice.choice(deliveries if deliveries and dice.random() < 0.9 else actions)
-        state = load(dump(explored.successors(state, action)[0][1]))
+        prefers_delivery = deliveries and dice.random() < 0.9
+        action = dice.choice(deliveries if prefers_delivery else actions)
+        successor = explored.successors(state, action)[0][1]
+        state = load(dump(successor))
         yield explored, state
 
 
@@ -36,6 +38,7 @@ def test_packed_state_captures_the_entire_core():
     """A step depends only on the packed state, not on the states that the core was in before."""
     budget = dict.fromkeys(model.KINDS, 200)
     roles = set()
+
     for explored, state in states_of(budget, 400):
         fresh = StateSpace(budget)
         explored.check_progress(state)
@@ -45,12 +48,14 @@ def test_packed_state_captures_the_entire_core():
             model.unpack(raft, packed, durable)
             assert model.pack(raft) == packed
             roles.add(raft.role)
+
     assert {LEADER, FOLLOWER} <= roles
 
 
 @pytest.mark.real_time
 def test_a_small_exploration_is_complete():
     result = run({"timeout": 1})
+
     assert result["ok"]
     assert result["complete"]
     assert result["states"] > 50
@@ -68,16 +73,20 @@ def test_a_forgotten_vote_is_found_with_its_path(monkeypatch):
 
     monkeypatch.setattr(model, "unpack", forget)
     result = run({"timeout": 2, "crash": 1}, states=1_000_000)
-    assert not result["ok"] and "lead term 1" in result["violation"], result
+
+    assert not result["ok"], result
+    assert "lead term 1" in result["violation"], result
     path = result["path"]
     assert any("power off" in step or "crash" in step for step in path)
-    assert sum(step.startswith("timeout") for step in path) == 2
+    assert len([step for step in path if step.startswith("timeout")]) == 2
     assert len(path) <= 12
 
 
 def caught(what, budget, **options):
+    """Assert that an exploration finds a violation whose text contains `what`."""
     result = run(budget, **options)
-    assert not result["ok"] and what in result["violation"], result
+    assert not result["ok"], result
+    assert what in result["violation"], result
 
 
 @pytest.mark.real_time
@@ -92,6 +101,7 @@ def test_caught_deleting_without_a_conflict(monkeypatch):
     inject("the log is truncated without a conflict", monkeypatch)
     budget = {"timeout": 1, "propose": 2, "duplicate": 1}
     result = run(budget, states=100_000)
+
     assert not result["ok"], result
 
 
@@ -112,6 +122,7 @@ def logs():
 def match(one, other):
     """Return True if two logs satisfy the log matching property (§5.3)."""
     equal = [a[0] == b[0] for a, b in zip(one, other, strict=False)]
+    # Once the terms have differed at one index, they must differ at all later ones.
     return equal == sorted(equal, reverse=True)
 
 

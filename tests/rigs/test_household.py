@@ -1,4 +1,4 @@
-"""The checks of a household's run. `make mutants` has those that need a bug in the firmware."""
+"""The checks of a household's run. `make mutants` covers checks that need a firmware bug."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -21,7 +21,9 @@ def played(only, seed=1, seconds=5):
 
 @pytest.mark.slow
 def test_run_is_reproducible():
-    first, again = (played("locks,add,rotate,push_app", seconds=15) for _ in range(2))
+    first = played("locks,add,rotate,push_app", seconds=15)
+    again = played("locks,add,rotate,push_app", seconds=15)
+
     assert first["ok"]
     assert (first["hash"], first["diary"]) == (again["hash"], again["diary"])
 
@@ -35,8 +37,12 @@ def test_rejected_command_with_an_effect_is_detected_and_shrunk(monkeypatch):
     monkeypatch.setattr(store, "backup", write_and_deny)
     monkeypatch.setattr(run, "FAULTS", ["router"])
     monkeypatch.setattr(run, "ACTIONS", ["back_up"])
-    seed, found = next((seed, one) for seed in range(20) if not (one := played("", seed, 15))["ok"])
+    for seed in range(20):
+        found = played("", seed, 15)
+        if not found["ok"]:
+            break
     assert found["violation"]["property"] == "rejected command"
+
     house, command, failure, _, replay = shrink(seed, 1, 15, profile="household").splitlines()
     assert house.endswith("features: none")
     assert "raftnow backup" in command
@@ -53,6 +59,7 @@ def test_command_that_deletes_files_unasked_is_detected(monkeypatch):
 def test_node_that_never_tries_other_channels_is_detected(monkeypatch):
     monkeypatch.setitem(run.SHORT_TIMERS, station, {"_HOME_PROBES": 1 << 29})
     results = (played("gateway,router", seed) for seed in range(1, 20))
+
     violation = next(result["violation"] for result in results if not result["ok"])
     assert "a change from the broker" in violation["facts"]
 
@@ -61,17 +68,19 @@ def test_node_that_never_tries_other_channels_is_detected(monkeypatch):
 def test_campaign_fails_if_an_action_never_succeeds(monkeypatch):
     actions = dict.fromkeys(run.ACTIONS, 1) | {"recover": 0}
     result = {"ok": True, "expired": [], "profile": "household", "nodes": 3, "actions": actions}
+
     result |= dict.fromkeys(["seconds", *campaign._SUMS], 1)
     monkeypatch.setattr(campaign, "run", lambda seed, **options: result)
     monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)
     report = campaign.fuzz(200, profile="household")
+
     assert not report["ok"]
     assert report["rare"] == ["recover"]
     assert report["actions"]["add"] == 200
 
 
 def test_final_write_is_repeated_if_its_node_restarts():
-    """An app may call machine.reset() after the faults are healed. That was a false alarm."""
+    """Regression: an app that called machine.reset() after the faults caused a false alarm."""
     world = World(1, nodes=3)
     propose = world.propose
 
@@ -83,4 +92,5 @@ def test_final_write_is_repeated_if_its_node_restarts():
 
     world.propose = propose_and_restart
     settle(world)
+
     assert world.propose == propose

@@ -54,8 +54,10 @@ def test_unknown_killer_is_an_error_and_no_kill(killer):
 @pytest.mark.costly
 def test_mutant_survives_unless_every_killer_detects_it(given):
     killers = "figure_8_not_committed, first_start"
+
     given(HEAD % ("counted", killers) + COUNTED + "\n" + HEAD % ("sorted", "first_start") + NEUTRAL)
     result, lines = run_mutants("counted")
+
     assert not result["ok"]
     assert result["survivors"] == ["counted"]
     assert "first_start: DID NOT NOTICE" in lines[0]
@@ -82,6 +84,7 @@ def test_mutant_that_hangs_is_killed(given, monkeypatch):
     monkeypatch.setattr(campaign, "LIMIT_S", 3)
     given(HEAD % ("endless", "stale_tail") + ENDLESS)
     result, lines = run_mutants()
+
     assert result["ok"]
     assert "hangs" in lines[0]
 
@@ -97,6 +100,7 @@ def test_killer_that_fails_on_the_unmodified_core_fails_the_campaign(given, monk
 
     monkeypatch.setattr(campaign, "_tried", tried)
     result, lines = run_mutants()
+
     assert not result["ok"]
     assert result["killed"] == 1
     assert lines[0] == "the real core: stale_tail: prints something else"
@@ -129,6 +133,7 @@ def mutated(given, monkeypatch):
 def test_mutant_does_not_depend_on_files_formatting_or_comments(mutated):
     expression = "in cut\n- min(self.size, index - 1)\n+ 1 or 2\n"
     statement = "in Log.cut\n- self.save(index)\n+ if index > 1:\n+     return\n"
+
     assert mutated(expression + statement).splitlines()[4:] == [
         '            self.size = "é" and (1 or 2)',
         "            if index > 1:",

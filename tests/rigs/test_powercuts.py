@@ -5,18 +5,23 @@ import pytest
 from raftnow.firmware.flash.ring_storage import RingStorage
 from rigs import powercuts
 
+# Offsets in a sector, as in firmware/flash/ring_storage.py.
+CLOSED_MARK_AT = 29
+RECORDS_AT = 32
+
 
 @pytest.mark.real_time
 def test_short_run_passes():
     result = powercuts.run(6)
-    assert result["ok"] and result["cuts"] > 2 * result["operations"] > 100, result
+    assert result["ok"], result
+    assert result["cuts"] > 2 * result["operations"] > 100, result
 
 
 class MarksFirst(RingStorage):
     """Writes the end mark of a record before the record."""
 
     def _program(self, sector, at, data):
-        if at < 32 or len(data) == 1:
+        if at < RECORDS_AT or len(data) == 1:
             super()._program(sector, at, data)
             return
         self._flash.writeblocks(sector, b"\0", at)
@@ -27,7 +32,7 @@ class LeavesNothing(RingStorage):
     """Does not mark a full sector, so that the next one is not found."""
 
     def _mark(self, sector, at):
-        if at != 29:
+        if at != CLOSED_MARK_AT:
             super()._mark(sector, at)
 
 

@@ -21,7 +21,8 @@ from tests.support.scenario_files import written
 
 NODES = 3
 SECONDS = 5
-LIMIT_S = 60  # counts attempts, because of the fixture below
+# The fixture below makes each attempt take one second, so this limits the attempts.
+LIMIT_S = 60
 
 
 @pytest.fixture(autouse=True)
@@ -53,10 +54,12 @@ def test_failing_seed_shrinks_to_a_scenario_with_the_same_violation(
     progress = []
     seed, broken = first_broken()
     text = shrink(seed, NODES, SECONDS, LIMIT_S, progress.append)
-    before, after = [int(line.split()[0]) for line in (progress[0], progress[-1])]
+    before = int(progress[0].split()[0])
+    after = int(progress[-1].split()[0])
     assert after < before / 2
     with pytest.raises(ScenarioError, match="broken: " + broken):
         written(tmp_path, text).played()
+
     monkeypatch.undo()
     assert written(tmp_path, text).played().splitlines()[-1].startswith("safe; ")
 
@@ -68,6 +71,7 @@ def test_the_command_line_shrinks_and_plays(votes_for_any_log, tmp_path):
     options = ("--nodes", NODES, "--seconds", SECONDS, "--limit", 1)
     done = CliRunner().invoke(rigs.group, [str(word) for word in ("shrink", seed, *options)])
     assert done.exit_code == 0, done.output
+
     path.write_text(done.stdout)
     broken = run_cli("play", path)
     assert broken.exit_code == 1
@@ -91,8 +95,10 @@ def test_a_transcript_can_be_played_as_a_scenario(seed):
     runner = ScenarioRunner()
     run_line(runner, nodes_line({"seed": seed, **plan.world_options()}))
     again = []
+
     Transcript(runner.world, again)
     for at_us, line in actions:
         runner.world.run_until(at_us / 1000)
         run_line(runner, line)
+
     assert [line for _, line in again] == [line for _, line in actions]

@@ -24,9 +24,11 @@ def test_published_results_are_for_the_current_bounds_and_controls():
         return {name: (row["bounds"], row.get("without")) for name, row in saved[part].items()}
 
     controls = {}
+
     for part, group in campaign.SEARCHES.items():
         assert published(part) == {name: (str(each.bounds), None) for name, each in group.items()}
         controls |= {name: (str(each.bounds), each.control) for name, each in group.items()}
+
     assert published("controls") == controls
     guards = searches.NECESSARY | searches.NOT_SHOWN
     assert published("guards") == {guard: (str(bounds), None) for guard, bounds in guards.items()}
@@ -44,12 +46,15 @@ def test_make_spec_proposes_a_client_write():
 def test_make_spec_changes_the_voters_beside_overheard_commit_and_catch_up():
     actions = ("ChangeVoters", "OverheardCommit", "AcceptCatchUp")
     quick = [each.bounds for each in searches.QUICK.values()]
-    assert any(all(_is_taken(a, bounds) for a in actions) and bounds.changes for bounds in quick)
+    changing = [bounds for bounds in quick if all(_is_taken(action, bounds) for action in actions)]
+
+    assert any(bounds.changes for bounds in changing)
 
 
 def test_search_that_leaves_states_unvisited_is_an_error(monkeypatch):
     output = "9 states generated, 5 distinct states found, 2 states left on queue.\nFinished in 1s"
     monkeypatch.setattr(tlc, "run", lambda *_: output)
+
     with pytest.raises(RuntimeError, match="2 states left"):
         searches.search(searches.RaftBounds(), set(), seed=1)
 
@@ -59,6 +64,7 @@ def test_table_of_rules_names_every_action_and_only_what_is_specified():
     named = set(re.findall(r"\| `test_\w+` \| `(\w+)` \|$", rules, re.M))
     modules = "".join(path.read_text() for path in tlc.FOLDER.glob("*.tla"))
     defined = set(re.findall(r"^(\w+)(?:\(.*\))? +==", modules, re.M))
+
     assert _actions("Bounded") <= named <= defined
 
 
