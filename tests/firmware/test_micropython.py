@@ -6,7 +6,7 @@ import pytest
 
 from raftnow.tools.build import ROOT, inlined_sources, modules
 from rigs.interpreter import chosen, micropython
-from tests.firmware.portable_modules import MODULES
+from tests.firmware.portable_modules import MODULES, PORTABLE
 from tests.harness.marks import slow_except
 
 pytestmark = pytest.mark.needs("micropython")
