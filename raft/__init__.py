@@ -50,10 +50,29 @@ if TYPE_CHECKING:
     from raftnow.raft.settings import Settings
     from raftnow.raft.wire import COMMAND_MAX
 
-__all__ = ["RawNode", "Ready", "Status", "Settings", "NotLeader", "ChangePending", "COMMAND_MAX"]
-__all__ += ["COMMITTED", "INDETERMINATE", "NO_LEADER", "BUSY"]  # results
-__all__ += ["FOLLOWER", "PRE_CANDIDATE", "CANDIDATE", "LEADER"]  # roles in Raft
-__all__ += ["VOTER", "LEARNER", "REMOVED"]  # roles in a configuration
+__all__ = [
+    "RawNode",
+    "Ready",
+    "Status",
+    "Settings",
+    "NotLeader",
+    "ChangePending",
+    "COMMAND_MAX",
+    # The results of proposals and reads.
+    "COMMITTED",
+    "INDETERMINATE",
+    "NO_LEADER",
+    "BUSY",
+    # The roles in Raft.
+    "FOLLOWER",
+    "PRE_CANDIDATE",
+    "CANDIDATE",
+    "LEADER",
+    # The roles in a configuration.
+    "VOTER",
+    "LEARNER",
+    "REMOVED",
+]
 
 
 def __getattr__(name: str) -> object:

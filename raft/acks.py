@@ -33,13 +33,15 @@ class AckState:
     def __init__(self) -> None:
         # Identity -> highest index up to which that node's log is durable and matches the leader's.
         self.acks: dict[int, int] = {}
-        self.leader = self.last_leader = NOBODY  # identities: in this term, in an earlier one
+        self.leader = NOBODY  # the identity of this term's leader
+        self.last_leader = NOBODY  # the identity of the latest leader of an earlier term
         self.reset()
 
     def reset(self) -> None:
         """Discard the state of the previous term."""
         self.acks.clear()
-        self.last_leader = self.leader or self.last_leader
+        if self.leader != NOBODY:
+            self.last_leader = self.leader
         self.leader = NOBODY
         self.matched_index = 0  # our log matches the leader's up to this index
         self.quiet_until_ms = 0  # until then, a gap is reported only on request
@@ -56,13 +58,13 @@ class AckState:
 
     def leader_knows(self, raft: "Raft", index: int) -> bool:
         """Return True if the leader knows that `index` is committed, or can infer it from acks."""
-        count = sum([self.acks.get(peer, 0) >= index for peer in raft.configuration.voters])
-        return self.leader_commit >= index or count >= raft.configuration.majority
+        acked = [peer for peer in raft.configuration.voters if self.acks.get(peer, 0) >= index]
+        return self.leader_commit >= index or len(acked) >= raft.configuration.majority
 
     def cancel_reply(self) -> None:
         """Cancel the pending ack or vote."""
         self.due_ms: int | None = None  # when the reply is sent; None if none is scheduled
-        # A delay that starts after our write; None once it has started.
+        # The reply's delay, which starts after our write to storage. None once it has started.
         self.wait_ms: int | None = None
         self.is_requested = False  # whether the reply is mandatory: requested, or a gap report
         # An unsolicited ack is sent only if the leader may not know that this index is committed.
@@ -102,13 +104,14 @@ def accept_append(raft: "Raft", message: "Message", index: int, is_new: bool) ->
     ack_state.leader_commit = max(ack_state.leader_commit, message.commit_index)
     ack_state.gap_index = None
     advance_commit(raft)
+
     if _is_requested(raft, message):
         _schedule_ack(raft, message, True)
     elif (
         is_new
         and message.ack_mask
         and ack_state.due_ms is None
-        and raft.identity in raft.configuration.voters  # only their acks commit entries
+        and raft.identity in raft.configuration.voters  # only voters' acks commit entries
     ):
         ack_state.pending_index = ack_state.matched_index
         _schedule_ack(raft, message, False)
@@ -153,8 +156,10 @@ def _schedule_ack(raft: "Raft", message: "Message", is_requested: bool) -> None:
     wait_ms = raft.settings.slot_ms * _slots_before(raft, message)
     if is_requested and not ack_state.is_requested:
         ack_state.due_ms = None  # discard the time of the unsolicited ack
-    ack_state.wait_ms = wait_ms if ack_state.wait_ms is None else min(wait_ms, ack_state.wait_ms)
-    ack_state.is_requested = ack_state.is_requested or is_requested
+    if ack_state.wait_ms is None or wait_ms < ack_state.wait_ms:
+        ack_state.wait_ms = wait_ms
+    if is_requested:
+        ack_state.is_requested = True
     if not ack_state.wait_ms:
         reply_if_due(raft)
 
@@ -171,23 +176,32 @@ def _slots_before(raft: "Raft", message: "Message") -> int:
     slot = configuration.slot(raft.identity)
     if slot is None:
         return bit_count(selected) + _GUARD_SLOTS
-    # The bits from the node that begins up to ours, in a ring.
+
+    # The frame's count selects the slot that replies first. `earlier` has the bits from that slot
+    # up to ours. The modulo wraps the range around if the first slot is above ours.
     earlier = ((1 << slot) - (1 << message.count % len(configuration.members))) % everyone
     if not selected >> slot & 1:
         return bit_count(selected | earlier) + _GUARD_SLOTS
     voters = configuration.voter_mask
-    return bit_count(selected & (voters & earlier if voters >> slot & 1 else voters | earlier))
+    if voters >> slot & 1:
+        # A voter waits only for the earlier voters.
+        return bit_count(selected & voters & earlier)
+    # A learner waits for all voters, and for the earlier learners.
+    return bit_count(selected & (voters | earlier))
 
 
 def reply_if_due(raft: "Raft") -> None:
     """Send the pending ack or vote if it is due. Suppress an unsolicited ack that is redundant."""
     ack_state = raft.ack_state
-    if ack_state.wait_ms is not None and not (ack_state.wait_ms and raft.unsaved):
+    # A delay starts only when our write has finished.
+    if ack_state.wait_ms is not None and (ack_state.wait_ms == 0 or not raft.unsaved):
         due_ms = raft.now_ms + ack_state.wait_ms
-        ack_state.due_ms = due_ms if ack_state.due_ms is None else min(due_ms, ack_state.due_ms)
+        if ack_state.due_ms is None or due_ms < ack_state.due_ms:
+            ack_state.due_ms = due_ms
         ack_state.wait_ms = None
     if ack_state.due_ms is None or raft.now_ms < ack_state.due_ms:
         return
+
     if ack_state.vote is not None:
         candidate, incarnation, flags = ack_state.vote
         answer = raft.outbox.add(VOTE, candidate, raft.term)
@@ -195,6 +209,7 @@ def reply_if_due(raft: "Raft") -> None:
         answer.flags = flags
         ack_state.cancel_reply()
         return
+
     if not ack_state.is_requested and ack_state.leader_knows(raft, ack_state.pending_index):
         if ack_state.pending_index < ack_state.matched_index:
             ack_state.pending_index = ack_state.matched_index
@@ -203,6 +218,7 @@ def reply_if_due(raft: "Raft") -> None:
         else:
             ack_state.cancel_reply()
         return
+
     answer = raft.outbox.add(ACK, raft.leader, raft.term)
     answer.dst_epoch = ack_state.epoch
     answer.acked_seq = ack_state.seq
@@ -232,12 +248,14 @@ def schedule_vote(raft: "Raft", request: "Message", flags: int) -> None:
     """
     ack_state = raft.ack_state
     voters = raft.configuration.voters
+    previous_leader = ack_state.last_leader if ack_state.leader == NOBODY else ack_state.leader
     position = 0
     for slot in range(request.count, request.count + len(voters)):
         peer = voters[slot % len(voters)]
         if peer == raft.identity:
             break
-        position += peer != request.sender and peer != (ack_state.leader or ack_state.last_leader)
+        if peer != request.sender and peer != previous_leader:
+            position += 1
     ack_state.cancel_reply()
     ack_state.vote = (request.src, request.incarnation, flags)
     ack_state.wait_ms = position * raft.settings.slot_ms
@@ -249,7 +267,8 @@ def on_ack(raft: "Raft", message: "Message") -> None:
         return
     ack_state = raft.ack_state
     if len(ack_state.acks) > MEMBERS_MAX:
-        ack_state.acks.clear()  # drop former members; the leader's commit index makes up for it
+        # Forget former members. The leader's commit index makes up for the discarded acks.
+        ack_state.acks.clear()
     ack_state.acks[message.sender] = max(ack_state.acks.get(message.sender, 0), message.index)
     advance_commit(raft)
 

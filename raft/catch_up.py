@@ -1,9 +1,9 @@
 """Log catch-up for a lagging candidate (docs/design/protocol.md, "Entries for a candidate").
 
 On a radio network, a node with an outdated log may be the only one that can reach a majority. Plain
-Raft then never elects a leader. So a node that denies it a pre-vote also sends it the missing
-entries. This commits nothing. It also loses nothing: every entry that may be committed is in the
-more up-to-date log too (§5.4.1).
+Raft then never elects a leader. So a node that denies such a candidate a pre-vote also sends it the
+missing entries. This commits nothing. It also loses nothing: every entry that may be committed is
+in the more up-to-date log too (§5.4.1).
 
 Only a follower or pre-candidate accepts these entries, never a candidate that is counting votes.
 """
@@ -51,16 +51,19 @@ def on_catch_up(raft: "Raft", message: "Message") -> None:
         # The entries may change the set of voters, but our votes were granted to the log without
         # them. Votes count only against the configuration that we campaigned with (thesis 4.1).
         return
+
     theirs = (message.last_term, message.last_index)
     if raft.role == LEADER or theirs <= (log.last_term, log.last_index):
         return
     if _contradicts(raft, message):
-        # A correct node can send this if it lacks entries that a leader has committed since. Every
-        # majority includes a node that has them (§5.4.2).
+        # The sender need not be faulty: it may lack entries that a leader has committed since.
+        # Every majority includes a node that has those entries (§5.4.2).
         return
+
     if log.term_at(message.prev_index) == message.prev_term:
         append_entries(raft, message.prev_index, message.entries)
         return
+
     agreed = log.find_conflict_by_term(message.prev_index, message.prev_term)
     agreed_term = log.term_at(agreed)
     if agreed_term is not None:  # None if the entry has been compacted
@@ -103,8 +106,7 @@ def _contradicts(raft: "Raft", message: "Message") -> bool:
 
 
 def _differs(raft: "Raft", index: int, term: int) -> bool:
-    """Return True if a log with an entry of `term` at `index` must lack one of our committed
-    entries.
+    """Return True if a log with an entry of `term` at `index` must lack a committed entry.
 
     This relies on terms never decreasing along a log.
     """

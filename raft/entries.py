@@ -16,14 +16,16 @@ if TYPE_CHECKING:
     from raftnow.raft.interfaces import Entry
 
 _OTHER_TERM = const(0x80)
-_HEAD = const(2)
+_KIND_BITS = const(0x7F)
+_HEAD = const(2)  # bytes of kind and length
+_TERM_SIZE = const(4)
 
 
 def size_of(entry: "Entry", term: int) -> int:
     """Return the encoded size of `entry` in bytes, given that the previous entry has `term`."""
     entry_term, _, data = entry
     size = _HEAD + len(data)
-    return size if entry_term == term else size + 4
+    return size if entry_term == term else size + _TERM_SIZE
 
 
 def write(entries: "list[Entry]", term: int, buf: bytearray | memoryview, at: int, end: int) -> int:
@@ -42,14 +44,15 @@ def write(entries: "list[Entry]", term: int, buf: bytearray | memoryview, at: in
     for entry_term, kind, data in entries:
         size = len(data)
         start = at + _HEAD
-        is_other = entry_term != term
-        if is_other:
-            start += 4
+        has_other_term = entry_term != term
+        if has_other_term:
+            start += _TERM_SIZE
         if start + size > end:
             return -1
+
         buf[at] = kind
         buf[at + 1] = size
-        if is_other:
+        if has_other_term:
             term = entry_term
             buf[at] |= _OTHER_TERM
             pack_into("<I", buf, at + _HEAD, term)
@@ -79,16 +82,18 @@ def read(payload: memoryview, term: int, entries: "list[Entry]") -> str | None:
         head = payload[at]
         size = payload[at + 1]
         at += _HEAD
+
         if head & _OTHER_TERM:
-            if at + 4 > end:
+            if at + _TERM_SIZE > end:
                 return "body"
             term = unpack_from("<I", payload, at)[0]
             if term >= COUNTER_LIMIT:
                 return "field"
-            at += 4
+            at += _TERM_SIZE
+
         if at + size > end:
             return "body"
-        kind = head & 0x7F
+        kind = head & _KIND_BITS
         data = bytes(payload[at : at + size])
         if kind > METADATA or (kind == CONFIGURATION and not is_configuration(data)):
             return "body"

@@ -116,7 +116,7 @@ class Spool(Readable, Protocol):
     """
 
     def reset(self, size: int, /) -> None:
-        """Discard the data, and reserve `size` bytes (up to 65,535), or none if it lacks them."""
+        """Discard the data, and reserve `size` bytes (up to 65,535), or none if they do not fit."""
         ...
 
     def write(self, offset: int, data: Buffer, /) -> None:

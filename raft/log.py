@@ -91,7 +91,9 @@ class Log:
     def restart(self, index: int, term: int) -> None:
         """Discard all entries, and continue after a snapshot at `index` and `term` (§7)."""
         self._keep(0, 0)
-        self.base_index = self.last_index = self.durable_index = index
+        self.base_index = index
+        self.last_index = index
+        self.durable_index = index
         self.base_term = term
 
     def _keep(self, start: int, end: int) -> None:

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 # The kinds of timers.
 SILENT = const(0)
 CAUGHT_UP = const(1)
-RELAYED = const(2)  # its acks arrive only through a relay node
+RELAYED = const(2)  # the member's acks arrive only through a relay node
 _RECORD_SIZE = const(9)
 _REPORTS_MISSED_MAX = const(8)
 
@@ -36,8 +36,8 @@ class Report:
 
     def __init__(self) -> None:
         self.data = b""  # the encoded timers
-        self.at_ms = 0  # when it was sent or received
-        self.due_ms = 0  # leader: when to send the next one
+        self.at_ms = 0  # when the report was sent or received
+        self.due_ms = 0  # leader: when to send the next report
 
 
 def silence_ms(raft: "Raft", peer: int) -> int:
@@ -62,15 +62,15 @@ def is_silent_for(raft: "Raft", peer: int, duration_ms: int) -> bool:
 def is_online(raft: "Raft", peer: int) -> bool:
     """Return True unless the member with identity `peer` has been silent for `quorum_ms`.
 
-    A follower goes by the leader's last report. Once it has had no leader for `quorum_ms`, only it
-    counts as online itself.
+    A follower goes by the leader's last report. Once it has had no leader for `quorum_ms`, it
+    counts only itself as online.
     """
     limit_ms = raft.settings.quorum_ms
     if peer == raft.identity:
         return True
     if raft.role == LEADER:
         return peer in raft.followers and silence_ms(raft, peer) <= limit_ms
-    had_leader = (raft.ack_state.leader or raft.ack_state.last_leader) != NOBODY
+    had_leader = raft.ack_state.leader != NOBODY or raft.ack_state.last_leader != NOBODY
     if not had_leader or raft.now_ms - raft.leader_contact_ms > limit_ms:
         return False
     if peer != raft.ack_state.leader and not _is_outdated(raft):
@@ -101,7 +101,8 @@ def send_report(raft: "Raft") -> None:
     report = raft.timer_report
     report.at_ms = raft.now_ms
     report.due_ms = raft.now_ms + raft.settings.quorum_ms
-    had_timers = report.data != b""  # then an empty report is news, too
+    # When the last timer has stopped, one empty report tells the followers so.
+    had_timers = report.data != b""
     report.data = b""
     for peer in raft.followers:
         silent_ms = silence_ms(raft, peer)
@@ -137,7 +138,8 @@ def on_report(raft: "Raft", message: "Message") -> None:
 def inherit(raft: "RaftState") -> None:
     """Resume the timers from the last report, on becoming leader."""
     report = raft.timer_report
-    report.due_ms = raft.now_ms + raft.settings.heartbeat_ms  # after our first entry has been sent
+    # The first report waits until our first entry has been sent.
+    report.due_ms = raft.now_ms + raft.settings.heartbeat_ms
     if _is_outdated(raft):
         return
     for peer, kind, elapsed_ms in records(report):

@@ -54,7 +54,7 @@ _INCARNATION_MAX = const(0xFFFF)
 NODES_MAX = const(20)  # voters and learners; the largest cluster that the benchmarks cover
 MEMBERS_MAX = const(22)  # ids, including removed ones; more do not fit into one entry
 VOTERS_MAX = const(7)  # seven tolerate three failures; each additional voter slows down writes
-_LEARNERS_AT_ONCE = const(3)  # at most about this many send an extra ack for one frame
+_LEARNERS_AT_ONCE = const(3)  # about how many learners may send an extra ack for one frame
 
 
 class ChangePending(Exception):
@@ -62,7 +62,7 @@ class ChangePending(Exception):
 
 
 class MayNotVote(ValueError):
-    """The node has the setting `vote = false`, or has not told this leader otherwise."""
+    """The node has the setting `vote = false`, or this leader does not know its setting yet."""
 
 
 class Configuration:
@@ -120,18 +120,21 @@ class Configuration:
 
     def may_have_dropped(self, member: int) -> bool:
         """Return True if the id `member` is not recorded, but may have been used."""
-        return len(self.members) >= MEMBERS_MAX and not self.find(member)[0]
+        incarnation, _, _ = self.find(member)
+        return len(self.members) >= MEMBERS_MAX and incarnation == 0
 
     def next_incarnation(self, member: int) -> int:
         """Return an incarnation that the id `member` has never had."""
         if self.may_have_dropped(member):
             return 1 + max([m[_INCARNATION] for m in self.members])
-        return 1 + self.find(member)[0]
+        incarnation, _, _ = self.find(member)
+        return incarnation + 1
 
     def changed(self, member: int, incarnation: int, role: int, chip: int) -> "Configuration":
         """Return a copy in which the member with id `member` is replaced or added."""
         others = [m for m in self.members if m[_ID] != member]
-        if len(others) >= MEMBERS_MAX:  # which exceeds NODES_MAX, so one of them is removed
+        if len(others) >= MEMBERS_MAX:
+            # Drop a REMOVED member. There always is one, because MEMBERS_MAX exceeds NODES_MAX.
             others.remove(min(others, key=lambda m: m[_ROLE]))
         return Configuration(others + [(member, incarnation, role, chip)])
 
@@ -139,7 +142,9 @@ class Configuration:
         """Return a copy in which unknown chip ids are filled in from `chips`, keyed by node id."""
         members = []
         for member, incarnation, role, chip in self.members:
-            members.append((member, incarnation, role, chip or chips.get(member, 0)))
+            if chip == 0:
+                chip = chips.get(member, 0)
+            members.append((member, incarnation, role, chip))
         return Configuration(members)
 
     def encode(self) -> bytes:
@@ -154,7 +159,7 @@ def bit_count(mask: int) -> int:
     """Return the number of slots that `mask` selects."""
     count = 0
     while mask:
-        mask &= mask - 1
+        mask &= mask - 1  # clear the lowest set bit
         count += 1
     return count
 
@@ -224,7 +229,7 @@ def may_campaign(raft: "Raft") -> bool:
 
 def count(raft: "Raft", identities: list[int]) -> int:
     """Return the number of distinct voters among `identities`."""
-    return sum([voter in identities for voter in raft.configuration.voters])
+    return len([voter for voter in raft.configuration.voters if voter in identities])
 
 
 def is_settled(raft: "Raft") -> bool:
@@ -272,9 +277,11 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
         raise ChangePending()
     if raft.configuration.may_have_dropped(member):
         assert incarnation >= raft.configuration.next_incarnation(member)
+
     new = raft.configuration.changed(member, incarnation, role, chip)
     if len(new.voters) + len(new.learners) > NODES_MAX:
         raise ValueError("a cluster has at most %d nodes: remove one first" % NODES_MAX)
+
     added = [v for v in new.voters if v not in raft.configuration.voters]
     removed = [v for v in raft.configuration.voters if v not in new.voters]
     if len(added) + len(removed) > 1:
@@ -283,9 +290,10 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
     if len(new.voters) > VOTERS_MAX:
         raise ValueError("at most %d nodes vote: remove a voter first" % VOTERS_MAX)
     if added and _may_vote(raft, added[0]) is None and raft.is_recently_active(added[0]):
-        raise ChangePending()  # its first ack is on the way
+        raise ChangePending()  # the new voter's first ack is on the way
     if added and not _may_vote(raft, added[0]):
         raise MayNotVote("node %d has vote = false, or has not answered this leader" % member)
+
     if len(reachable) < new.majority:
         raise ValueError(
             "the change would leave %d voters, of which only %d are reachable"
@@ -293,7 +301,8 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
         )
     behind = [v for v in reachable if v != raft.identity and raft.followers[v].is_behind()]
     if len(reachable) - len(behind) < new.majority:
-        raise ChangePending()  # one of them may never catch up
+        raise ChangePending()  # the majority would need a voter that may never catch up
+
     raft.send_within(0)
     return raft.append_as_leader(CONFIGURATION, new.encode())
 
@@ -310,7 +319,8 @@ def _has_acked_recently(raft: "Raft", peer: int) -> bool:
     follower = raft.followers.get(peer)
     if follower is None or not follower.acked_seq:
         return False
-    if peer in raft.configuration.learners:  # it is asked for an ack half as often as a voter
+    # A learner is asked for an ack half as often as a voter.
+    if peer in raft.configuration.learners:
         return raft.now_ms - follower.last_contact_ms < 2 * raft.settings.election_max_ms
     return raft.is_recently_active(peer)
 
@@ -345,8 +355,8 @@ def adjust_voters(raft: "Raft") -> None:
       member, so that it is reported as missing until a person removes it.
     - If the number of voters is even, or the others cannot spare a voter that may no longer vote,
       promote a ready learner, even beyond `planned_voters`.
-    - If it is odd and below `planned_voters`, promote one only if two are ready: an even number
-      tolerates no more failures than the odd number below it.
+    - If the number is odd and below `planned_voters`, promote a learner only if two are ready: an
+      even number tolerates no more failures than the odd number below it.
 
     Voters behind relay nodes may need seconds for an election. So a learner in the leader's direct
     range is preferred, and the last rule needs one.
@@ -357,18 +367,22 @@ def adjust_voters(raft: "Raft") -> None:
     needs_successor = False
     for peer in configuration.voters:
         if _may_vote(raft, peer) is False and may_change(raft):
-            needs_successor = True  # matters only if the demotion is rejected
+            # If the demotion is rejected, a learner must be promoted first.
+            needs_successor = True
             _try_change_role(raft, peer, LEARNER)
+
     if not configuration.learners or not may_change(raft):
         return
     ready = _ready_learners(raft)
     if not ready:
         return
+
     replace_ms = raft.settings.replace_ms
     for peer in configuration.voters:
         if peer != raft.identity and member_timers.is_silent_for(raft, peer, replace_ms):
             _try_change_role(raft, peer, LEARNER)
             return
+
     voters = len(configuration.voters)
     may_grow = voters < raft.settings.planned_voters and len(ready) > 1 and _is_near(raft, ready[0])
     if voters % 2 == 0 or needs_successor or may_grow:

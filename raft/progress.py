@@ -37,27 +37,29 @@ class Progress:
       `last_contact_ms` is the creation time, which is no evidence of contact.
     """
 
-    # No new snapshot is packed for it before that time. Class-level defaults use no memory.
+    # No new snapshot is packed for this follower before `_snapshot_at_ms`. These defaults are on
+    # the class, where they use no memory per instance.
     _snapshot_at_ms = 0
     _snapshot_pause_ms = 0
 
     def __init__(self, now_ms: int) -> None:
-        self.match_index = 0  # its log is durable and matches ours up to this index
-        self.matched_seq = 0  # the newest AppendEntries that it has accepted
-        self.acked_seq = 0  # the newest AppendEntries of this term that it has accepted or rejected
+        self.match_index = 0  # the follower's log is durable and matches ours up to this index
+        self.matched_seq = 0  # the newest AppendEntries that the follower has accepted
+        self.acked_seq = 0  # the newest AppendEntries of this term that the follower answered
         self.last_contact_ms = now_ms  # when that AppendEntries was sent
-        # When an ack last arrived, and one that was not relayed; at first, `now_ms`.
-        self.last_ack_ms = self.last_direct_ms = now_ms
-        self.is_electable = True  # False if it reports too few voters within its radio range
-        self.may_vote: bool | None = None  # its own `may_vote`; None until it has acked
-        self.inherited_silence_ms = 0  # its silence under earlier leaders (raft.member_timers)
-        self.grants_lease = False  # whether its newest ack granted the lease
+        self.last_ack_ms = now_ms  # when an ack last arrived
+        self.last_direct_ms = now_ms  # when an ack last arrived without a relay node
+        self.is_electable = True  # False if the follower reports too few voters in its range
+        self.may_vote: bool | None = None  # the follower's `may_vote`; None until its first ack
+        self.inherited_silence_ms = 0  # silence under earlier leaders (raft.member_timers)
+        self.grants_lease = False  # whether the follower's newest ack granted the lease
         self.is_ack_pending = True  # an ack was requested, and has not arrived yet
         self.ack_requested_ms = 0  # when that ack was first requested
-        # Since when it has lagged by at most a quarter of `settings.window`; None if it lags more.
+        # Since when the follower has lagged by at most a quarter of `settings.window`. None while
+        # it lags more.
         self.caught_up_ms: int | None = None
         self.retransmit_seq = 0  # a retransmission needs an ack of a frame newer than this one
-        self.catch_up_index = 0  # once it matches up to here, the regular broadcast suffices
+        self.catch_up_index = 0  # the follower needs retransmissions until it matches up to here
 
     def is_behind(self) -> bool:
         """Return True if the follower is known to lack entries that were already broadcast."""
@@ -72,7 +74,7 @@ class Progress:
         self.caught_up_ms = since_ms
 
     def try_snapshot(self, raft: "Raft") -> bool:
-        """Count an attempt to send it a new snapshot, or return False during the backoff.
+        """Count an attempt to send a new snapshot, or return False during the backoff.
 
         Each attempt writes to the flash of both nodes, and may fail for the same reason again.
         """
@@ -122,7 +124,7 @@ class AckSchedule:
         self.beat = 0  # number of heartbeat periods so far
         self.beat_at_ms = 0  # when the next period starts
         self.next_slot = 0  # where the round-robin choice of voters continues
-        self.members: list[tuple[int, Progress]] = []  # (its bit in a mask, progress)
+        self.members: list[tuple[int, Progress]] = []  # each follower's (mask bit, progress)
         self.voter_mask = 0  # the ack mask that selects the voters among `members`
         self.confirm_seq = 0  # a majority must ack an AppendEntries newer than this one
         # How long acks may wait in the receive buffer of an overloaded leader. To request them
@@ -140,7 +142,7 @@ class AckSchedule:
         self.members = []
         for slot, peer in enumerate(raft.configuration.identities):
             if peer in raft.followers:
-                self.voter_mask |= 1 << slot & raft.configuration.voter_mask
+                self.voter_mask |= (1 << slot) & raft.configuration.voter_mask
                 self.members.append((1 << slot, raft.followers[peer]))
 
     def choose_ack_mask(self, raft: "Raft", is_new: bool) -> int:
@@ -159,7 +161,9 @@ class AckSchedule:
         overdue = self._pending_before(now_ms - raft.settings.response_ms - self.lag_ms)
         mask = 0
         if not is_new and raft.commit_index < raft.sent_index and not self.lag_ms:
-            mask = self._voters_lacking(raft.sent_index)  # those asked first did not suffice
+            # The voters that were asked first did not commit the entries, so ask the others too.
+            mask = self._voters_lacking(raft.sent_index)
+
         if now_ms >= self.beat_at_ms:
             recent = self._asked_since(self.beat_at_ms - heartbeat_ms)
             self.beat += 1
@@ -167,10 +171,12 @@ class AckSchedule:
             mask |= self._in_turn(raft, overdue)
             # The leader lease continues if a majority acks in any two consecutive periods.
             mask |= self._complete_majority(raft, mask | recent, overdue) & ~recent
+
         if is_new or not is_confirmed(raft, self.confirm_seq):
             mask = self._complete_majority(raft, mask, overdue)
         if raft.transfer_to != NOBODY:
             mask |= 1 << raft.configuration.identities.index(raft.transfer_to)
+
         for bit, follower in self.members:
             if mask & bit:
                 follower.request_ack(now_ms)
@@ -201,7 +207,7 @@ class AckSchedule:
         return mask
 
     def _in_turn(self, raft: "Raft", overdue: int) -> int:
-        """Return the followers that ack this heartbeat. The `overdue` get extra turns."""
+        """Return the followers that ack this heartbeat. Those in `overdue` get extra turns."""
         mask = overdue & self.voter_mask
         turn = self.beat
         for bit, _ in self.members:
@@ -214,16 +220,18 @@ class AckSchedule:
     def _complete_majority(self, raft: "Raft", mask: int, overdue: int) -> int:
         """Add voters to `mask`, round-robin, until they form a majority with the leader.
 
-        Those in `overdue` do not count. If the others are too few, all voters are added.
+        Voters in `overdue` do not count. If the others are too few, all voters are added.
         """
         configuration = raft.configuration
         available = self.voter_mask & ~overdue
-        needed = configuration.majority - (raft.identity in configuration.voters)
+        needed = configuration.majority
+        if raft.identity in configuration.voters:
+            needed -= 1
         if bit_count(available) < needed:
             return mask | self.voter_mask
         while bit_count(mask & available) < needed:
             slot = self.next_slot % len(configuration.members)
-            mask |= 1 << slot & available
+            mask |= (1 << slot) & available
             self.next_slot = slot + 1
         return mask
 
@@ -249,7 +257,8 @@ def majority_is_in_sync(raft: "Raft") -> bool:
     """Return True if a majority of the voters is not known to lack any broadcast entry."""
     behind = 0
     for peer in raft.configuration.voters:
-        behind += peer != raft.identity and raft.followers[peer].is_behind()
+        if peer != raft.identity and raft.followers[peer].is_behind():
+            behind += 1
     return len(raft.configuration.voters) - behind >= raft.configuration.majority
 
 

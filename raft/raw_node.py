@@ -28,10 +28,12 @@ if TYPE_CHECKING:
 
     from raftnow.raft.interfaces import Buffer, Entry, SimpleStateMachine
 
-_INCARNATION = 1  # of every member, so a node that has lost its storage needs a new id
+# Every member has this incarnation, so a node that has lost its storage needs a new id.
+_INCARNATION = 1
 _RETRY_MS = 10  # pending proposals and reads are ticked at least this often
 _STATE_MAX = 60_000  # with the members and the sessions, a snapshot stays below 2**16 bytes
-_NONCE_BYTES = 7  # three for the epoch, and four for the name of the session
+_NONCE_BYTES = 7  # the random bytes of a start: the epoch, then the name of the session
+_EPOCH_BYTES = 3
 _STATE_TOO_LARGE = (
     "snapshot() has returned %d bytes, but the limit is %d. To recover, start the nodes with"
     " Settings(snapshot_entries=10**6, log_bytes=10**9), which postpones snapshots. Then propose"
@@ -167,9 +169,10 @@ class RawNode:
         # A response or a cached result for an earlier start must not be taken for a new one. A
         # stored counter would repeat on a node that returns with old records.
         nonce = random_bytes(_NONCE_BYTES)
-        epoch = int.from_bytes(nonce[:3], "little")
+        epoch = int.from_bytes(nonce[:_EPOCH_BYTES], "little")
+
         self._state_machine = _StateMachineAdapter(state_machine)
-        self._raft = raft = Raft(
+        raft = Raft(
             node_id,
             _INCARNATION,
             initial,
@@ -179,7 +182,8 @@ class RawNode:
             random_below or _Pseudorandom(node_id, term).below,
             epoch,
         )
-        self._proposals = Proposals(raft, int.from_bytes(nonce[3:], "little"))
+        self._raft = raft
+        self._proposals = Proposals(raft, int.from_bytes(nonce[_EPOCH_BYTES:], "little"))
         self._reads = ReadQueue(raft)
         self._codec = wire.Codec(0, _Checksum(), node_id, _INCARNATION, epoch)
         self._origin_ms: int | None = None  # the caller's time at which the core's clock is 0
@@ -198,7 +202,7 @@ class RawNode:
     # Input.
 
     def step(self, frame: bytes, now_ms: int) -> None:
-        """Handle a frame from another node's `advance`. One that is damaged is dropped.
+        """Handle a frame from another node's `advance`. A damaged frame is dropped.
 
         Args:
             frame: The frame. Frames may be lost, duplicated, delayed and reordered.
@@ -209,10 +213,12 @@ class RawNode:
         message = Message()
         if self._codec.decode(frame, len(frame), message) is not None or message.src == raft.id:
             return
+
         raft.step(message, raft.now_ms)
         if self._state_machine.error is not None:
-            # The core takes a ValueError in `restore` for a damaged snapshot, and would retry.
+            # The core treats a ValueError in `restore` as a damaged snapshot, and would retry.
             raise self._state_machine.error
+
         if message.dst != raft.id:
             return
         if message.type == codes.FORWARD:
@@ -241,8 +247,9 @@ class RawNode:
     ) -> None:
         """Replicate a command (§5.3). Any member may do so: a follower forwards it to the leader.
 
-        It is retried for `settings.proposal_ms`, also across elections, and is applied at most once
-        (thesis 6.3). Commands that are pending at the same time may be applied in any order.
+        The command is retried for `settings.proposal_ms`, also across elections, and is applied at
+        most once (thesis 6.3). Commands that are pending at the same time may be applied in any
+        order.
 
         Args:
             command: The argument for every node's `state_machine.apply`, at most COMMAND_MAX bytes.
@@ -252,7 +259,7 @@ class RawNode:
 
         Raises:
             TypeError: `command` is not bytes.
-            ValueError: It is too long.
+            ValueError: `command` is too long.
         """
         if not isinstance(command, bytes):
             raise TypeError("a command must be bytes: encode it first")
@@ -341,8 +348,8 @@ class RawNode:
     def advance(self) -> list[bytes]:
         """Confirm that the last `Ready` is durable, apply committed commands, and call each `done`.
 
-        If a `done` raises, so does this method. The next call then makes up for the other callbacks
-        and the frames.
+        If a `done` raises, so does this method. The next call then runs the other callbacks,
+        and returns the frames.
 
         Returns:
             Frames of at most 250 bytes. Send each of them to all other nodes.
@@ -358,6 +365,7 @@ class RawNode:
             raft.saved()
         elif raft.ready() is not None or self._saved_hard_state is None:
             raise RuntimeError("persist what ready() returns before you call advance()")
+
         if raft.applied_index < raft.commit_index:
             self._needs_tick = True  # a session may open, or a snapshot be taken
         raft.apply(self._proposals.on_applied)
@@ -365,7 +373,8 @@ class RawNode:
         self._reads.tick()
         raft.send(self._queue_frame)
         raft.send_chunks(self._queue_frame)
-        # A callback may add further ones, which wait for the next call.
+
+        # A callback may add further callbacks, which wait for the next call.
         for _ in range(len(self._callbacks)):
             callback = self._callbacks.pop(0)
             callback()
@@ -409,7 +418,7 @@ class RawNode:
     def _begin_input(self) -> None:
         self._check_running()
         if self._is_persisting:
-            # `advance` would take the changes of this input for durable, too.
+            # `advance` would wrongly treat the changes of this input as durable.
             raise RuntimeError("call advance() after ready(), before the next input")
         self._needs_tick = True
 

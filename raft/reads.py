@@ -32,9 +32,10 @@ if TYPE_CHECKING:
 
 CAPACITY = const(8)
 RESEND_MS = const(100)
-# Between the retries of all nodes together. If they came faster than a leader can read them, it
-# would never answer one in time again.
+# The average gap between renewal retries, counted over all nodes. If retries came faster than the
+# leader can read them, the leader would never answer one in time again.
 _RENEWAL_GAP_MS = const(25)
+_REQUESTER_ID = const(0)  # the position of the id in a Requester
 _BY_LEASE = (codes.LEASE, codes.RENEWAL)
 
 
@@ -73,7 +74,7 @@ class ReadQueue:
     It holds at most CAPACITY local reads and one renewal, and one request per follower and level.
 
     Attributes:
-        renewing_nodes: How many nodes of the cluster renew leases. Its user keeps this up to date.
+        renewing_nodes: How many nodes of the cluster renew leases. The lease service sets this.
     """
 
     renewing_nodes = 0
@@ -112,7 +113,8 @@ class ReadQueue:
     def _count_local(self) -> int:
         count = 0
         for read in self._reads:
-            count += read.requester is None and read.level != codes.RENEWAL
+            if read.requester is None and read.level != codes.RENEWAL:
+                count += 1
         return count
 
     def on_read(self, message: "Message") -> None:
@@ -123,9 +125,12 @@ class ReadQueue:
         level = codes.LEASE if message.level == codes.LEASE else codes.LINEARIZABLE
         if message.type == codes.RENEW:
             level = codes.RENEWAL
+
         requester = (message.src, message.incarnation, message.epoch, message.request)
         for read in self._reads:
-            if read.level == level and read.requester and read.requester[0] == message.src:
+            if read.level != level or read.requester is None:
+                continue
+            if read.requester[_REQUESTER_ID] == message.src:
                 if read.requester == requester:
                     return
                 self._reads.remove(read)
@@ -159,8 +164,8 @@ class ReadQueue:
             self._advance_all()
 
     def _advance_all(self) -> None:
-        # Separate from `tick`, because a function that contains a comprehension allocates on every
-        # call.
+        # This is separate from `tick`, because a function that contains a comprehension allocates
+        # on every call.
         self._reads = [read for read in self._reads if not self._advance(read)]
 
     def _advance(self, read: _Read) -> bool:
@@ -175,6 +180,7 @@ class ReadQueue:
                 return True  # we are no longer the leader; the follower will ask the next one
             elif raft.leader != codes.NOBODY:
                 self._ask_leader(read)
+
         if read.index is not None:
             if read.requester is not None:
                 self._answer(read.requester, read.index)
@@ -183,6 +189,7 @@ class ReadQueue:
                 assert read.done is not None  # None only for a follower's request
                 read.done(codes.COMMITTED)
                 return True
+
         if raft.now_ms < read.deadline_ms:
             return False
         if read.done is not None:
@@ -220,12 +227,14 @@ class ReadQueue:
             wait_ms = 2 * RESEND_MS
         if read.level == codes.RENEWAL:
             wait_ms = max(wait_ms, _RENEWAL_GAP_MS * self.renewing_nodes)
+
         if read.leader == raft.leader:
             # A retry keeps its request number, because the response may be in flight.
             if raft.now_ms < read.resend_at_ms:
                 return
         elif not self._begin_request(read.level):
             return
+
         for other in self._reads:
             if other.request == read.request:
                 other.resend_at_ms = raft.now_ms + wait_ms

@@ -62,7 +62,7 @@ _METADATA_SIZE = const(28)
 # Offsets in a session.
 _ID_AT = const(11)
 _OLDEST_AT = const(15)  # results of lower sequence numbers have been discarded
-_USED_AT = const(19)  # the log index of its latest entry, for LRU eviction
+_USED_AT = const(19)  # the log index of the session's latest entry, for LRU eviction
 _RESULTS_AT = const(23)
 _PART_BYTES = const(256)
 
@@ -117,7 +117,9 @@ def commands_entry(
         *commands: The encoded state machine commands.
         fence: A result of `metadata_fence`, or empty.
     """
-    data = pack("<IIB", session, sequence, waiting | _HAS_FENCE if fence else waiting) + fence
+    if fence:
+        waiting |= _HAS_FENCE
+    data = pack("<IIB", session, sequence, waiting) + fence
     for command in commands:
         data += pack("B", len(command)) + command
     return data
@@ -133,7 +135,7 @@ def _used(session: bytearray) -> int:
 
 
 def _result_at(session: bytearray, sequence: int) -> int:
-    """Return the offset of a command's result. It is below _RESULTS_AT if that was discarded."""
+    """Return the offset of a command's result. A discarded result is below _RESULTS_AT."""
     return _RESULTS_AT + (sequence - unpack_from("<I", session, _OLDEST_AT)[0]) * _RESULT
 
 
@@ -186,6 +188,7 @@ class Sessions:
             self.metadata = unpack("<7I", data)
         if kind != SESSION_COMMAND:
             return None
+
         size = len(data)
         at = commands_offset(data)
         if size <= at:
@@ -196,11 +199,13 @@ class Sessions:
             waiting ^= _HAS_FENCE
             field, value = unpack_from("<BI", data, HEAD_SIZE)
             is_fenced = field >= len(self.metadata) or self.metadata[field] != value
+
         session = self._open.get(number)
         if session is None:
             return NO_SESSION
         if waiting >= WINDOW or not waiting < sequence < COUNTER_LIMIT - WINDOW:
             return BAD_COMMAND
+
         pack_into("<I", session, _USED_AT, index)
         _forget_below(session, sequence - waiting)
         last = sequence - waiting + WINDOW
@@ -208,7 +213,7 @@ class Sessions:
             begin = at + 1
             at = begin + data[at]
             result_at = _result_at(session, sequence)
-            code = _result(session, result_at)[0]
+            code, _, _ = _result(session, result_at)
             if code == 0:
                 code = FENCED if is_fenced else self.state_machine.apply(data[begin:at])
                 output = self.state_machine.output if code == COMMITTED else 0
@@ -251,9 +256,10 @@ class Sessions:
             return BAD_COMMAND
         number = self.session_of(client)
         if number:
-            pack_into("<I", self._open[number], _USED_AT, index)  # already open
+            pack_into("<I", self._open[number], _USED_AT, index)  # the session is already open
             return COMMITTED
         if len(self._open) == SESSIONS_MAX:
+            # Evict the least recently used session.
             del self._open[min(self.ids(), key=lambda number: _used(self._open[number]))]
         self._open[index] = bytearray(client + pack("<III", index, 1, index))
         return COMMITTED
@@ -286,6 +292,7 @@ class Sessions:
         if not _is_metadata(metadata):
             raise ValueError("invalid session table: too short, or invalid cluster metadata")
         places = _find_sessions(table)
+
         self.state_machine.restore(state)
         self.metadata = unpack("<7I", metadata)
         for number in self.ids():
@@ -302,9 +309,11 @@ def _find_sessions(table: "Readable") -> dict[int, tuple[int, int]]:
     at = _METADATA_SIZE
     while at < table.size:
         head = table.read(at, 1 + _RESULTS_AT)
-        size = _RESULTS_AT + head[0] * _RESULT
-        if at + size >= table.size or head[0] > WINDOW or len(places) == SESSIONS_MAX:
+        result_count = head[0]
+        size = _RESULTS_AT + result_count * _RESULT
+        if at + size >= table.size or result_count > WINDOW or len(places) == SESSIONS_MAX:
             raise ValueError("invalid session table at byte %d" % at)
-        places[unpack_from("<I", head, 1 + _ID_AT)[0]] = at + 1, size
+        number = unpack_from("<I", head, 1 + _ID_AT)[0]
+        places[number] = at + 1, size
         at += 1 + size
     return places
