@@ -22,7 +22,7 @@ import sys
 def unload(module: str) -> None:
     """Forget a module of this package, whose heap is then freed with the last object that uses it.
 
-    Not on CPython, where all simulated nodes share their modules.
+    This does nothing on CPython, where all simulated nodes share their modules.
     """
     if sys.implementation.name == "micropython":
         module = "raftnow.firmware." + module

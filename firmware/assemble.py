@@ -82,11 +82,12 @@ def assemble(
     if config.faults:
         from raftnow.firmware.services.fault_injection import FaultyRadio
 
-        radio = FaultyRadio(replica, hardware, pause_max_ms=config.watchdog_s * 500)
+        # An injected pause lasts at most half of the watchdog's timeout.
+        radio = FaultyRadio(replica, hardware, pause_max_ms=config.watchdog_s * 1000 // 2)
         inject = radio.inject
     channels = Channels(replica, codec, hardware.radio, identity.keep_channel)
 
-    # What a node needs to elect and commit. Each part depends only on those above it.
+    # A node needs these parts to elect and commit. Each part depends only on those above it.
     status = Status(replica, raft, hardware.free_heap)
     persistence = Persistence(replica, raft, journal, identity, lost)
     peers = Peers(codec, settings.election_max_ms, raft.random_below)
@@ -117,7 +118,7 @@ def assemble(
     for service in (transport, transport.pacing, persistence, joining, corruption):
         replica.add(service)
 
-    # The services. Those that are imported late use no memory in a cluster without them.
+    # Add the services. A service that is imported on demand uses no memory until then.
     station, appointer = _new_wifi(config, hardware, replica, channels)
     apps = AppManager(replica, status, hardware.files, identity.numbers, station)
     replica.add(channels)

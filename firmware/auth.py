@@ -32,6 +32,9 @@ _HASH_BLOCK = const(64)
 _BLOCK = const(16)
 _ECB = const(1)
 _CBC = const(2)
+_INNER_PAD = const(0x36)  # "ipad" in RFC 2104
+_OUTER_PAD = const(0x5C)  # "opad" in RFC 2104
+_CMAC_POLYNOMIAL = const(0x87)  # "const_Rb" in RFC 4493
 _ZEROS = bytes(_BLOCK)
 _DISCOVERY = const(16)  # added to a secret number to index its seal for Discover and Announce
 
@@ -62,8 +65,8 @@ class Authenticator:
         self._outer = bytearray(_HASH_BLOCK)
         for i in range(_HASH_BLOCK):
             byte = mac_key[i] if i < len(mac_key) else 0
-            self._inner[i] = byte ^ 0x36
-            self._outer[i] = byte ^ 0x5C
+            self._inner[i] = byte ^ _INNER_PAD
+            self._outer[i] = byte ^ _OUTER_PAD
 
     def digest(self, data: "Buffer") -> bytes:
         """Return the 32-byte HMAC of `data`."""
@@ -99,11 +102,11 @@ class Cmac:
         aes(mac_key, _ECB).encrypt(block, block)
         doubled = int.from_bytes(block, "big") << 1  # RFC 4493, section 2.3
         if doubled >> 128:
-            doubled ^= 1 << 128 | 0x87
+            doubled ^= (1 << 128) | _CMAC_POLYNOMIAL
         self._k1 = doubled.to_bytes(_BLOCK, "big")
 
     def digest_in_place(self, blocks: memoryview) -> None:
-        """Overwrite `blocks`, one or more of 16 bytes, so that the last is their CMAC."""
+        """Overwrite one or more 16-byte `blocks`, so that the last block is their CMAC."""
         k1 = self._k1
         last = len(blocks) - _BLOCK
         for i in range(_BLOCK):
@@ -135,10 +138,11 @@ class _Seal:
         self._cipher(frame[:_BLOCK]).encrypt(body, body)
 
     def open(self, sealed: memoryview, tag: memoryview, plain: memoryview) -> memoryview | None:
-        """If `tag` is right, decrypt `sealed` into `plain`, of the same size, and return that."""
+        """Decrypt `sealed` into the equally long `plain` and return it; None if `tag` is wrong."""
         if not _is_same_tag(tag, self.tag(sealed, plain)):
             return None
-        plain[:_BLOCK] = header = sealed[:_BLOCK]
+        header = sealed[:_BLOCK]
+        plain[:_BLOCK] = header
         self._cipher(header).decrypt(sealed[_BLOCK:], plain[_BLOCK:])
         return plain
 

@@ -155,7 +155,7 @@ class Service(Protocol):
     wakes_on: int
     """The events after which `tick` is called at once: bits from firmware.node.replica.
 
-    Only `tick` may change it.
+    Only `tick` may change this attribute.
     """
 
     def tick(self, now_ms: int, /) -> int:
@@ -262,7 +262,7 @@ class JournalStorage(Protocol):
         ...
 
     def needs_erase(self) -> bool:
-        """Return True if that cannot wait until the node is idle."""
+        """Return True if `background_erase` cannot wait until the node is idle."""
         ...
 
     # The counters, which firmware.flash.records.WearCounters implements and describes.
@@ -312,7 +312,7 @@ class Identity(Protocol):
         ...
 
     def mark_joined(self) -> None:
-        """Record that durably. Raises OSError if it cannot."""
+        """Durably record that this chip has a journal. Raises OSError on failure."""
         ...
 
     def keep_channel(self, channel: int, /) -> None:
@@ -384,7 +384,7 @@ class Router(Protocol):
         ...
 
     def answering_channel(self) -> int:
-        """Return the router's channel from its answer until the connection ends, otherwise 0.
+        """Return the router's channel, or 0 before it has answered or after a disconnection.
 
         The first answer of a network blocks this call for about 235 ms.
         """

@@ -69,7 +69,7 @@ class Config:
         gateway_nodes: The ids of the nodes that may be the gateway. Empty means any node.
         settings: The core's raft.settings.Settings.
         stamp: (revision, digest, usb_digest), by which a host tells which settings these are.
-        pushed: The number of the pushed settings in it (firmware.apps.settings_files), or 0.
+        pushed: The number of the pushed settings in use (firmware.apps.settings_files), or 0.
 
     Raises:
         ConfigError: A setting is missing, invalid or unknown.
@@ -80,6 +80,7 @@ class Config:
         if not isinstance(values, dict):
             raise ConfigError("the config is not a JSON object")
         values = dict(values)  # settings are popped as they are read, so any left are unknown
+
         self.role = pop_choice(values, "role", ROLES)
         self.channel = pop_int(values, "channel", 1, CHANNELS, 1)
         pop_int(values, "button", -1, _PIN_MAX, -1)
@@ -89,6 +90,7 @@ class Config:
         self.cpu_mhz = pop_choice(values, "cpu_mhz", (240, 160, 80))
         self.txpower = pop_int(values, "txpower", 2, 20, 20)
         self.rate = pop_choice(values, "rate", RATES)
+
         if self.role == "collector":
             from raftnow.firmware.config import collector as collector_config
 
@@ -96,6 +98,7 @@ class Config:
             for name in values:
                 raise ConfigError("unknown setting %r" % name)
             return
+
         self.faults = pop_choice(values, "faults", (False, True))
         self.relay = pop_choice(values, "relay", (True, False))
         self.app_wifi = pop_choice(values, "app_wifi", (False, True))
@@ -104,18 +107,21 @@ class Config:
         self.cluster = values.pop("cluster", None)
         if not isinstance(self.cluster, str) or not 1 <= len(self.cluster) <= 32:
             raise ConfigError("cluster must be a name of 1 to 32 characters")
+
         self.secret = parse_secret("secret", values.pop("secret", None))
         self.secret_number = pop_int(values, "secret_number", 0, 15, 0)
         self.next_secret = None
         if "next_secret" in values:
             self.next_secret = parse_secret("next_secret", values.pop("next_secret"))
+
         self.generation = pop_int(values, "generation", 1, 65535, 1)
         self.initial_configuration = _initial_configuration(values.pop("voters", []), self.id)
         self.bytes_max = pop_int(values, "bytes_max", 100, 16384, BYTES_MAX)
         self.ephemeral_s = pop_int(values, "ephemeral_s", 1, 3600, 5)
         self.zone_rules = _zone_rules(values.pop("zone_rules", ""))
-        values.pop("timezone", None)  # its name is only for hosts
+        values.pop("timezone", None)  # only hosts use the time zone's name
         self.stamp = tuple([pop_int(values, name, 0, COUNTER_LIMIT - 1, 0) for name in _STAMP])
+
         self.gateway = None
         gateway_values = values.pop("gateway", None)
         if gateway_values:
@@ -123,6 +129,7 @@ class Config:
 
             self.gateway = parse_gateway(gateway_values, self.cluster)
         self.gateway_nodes = _gateway_nodes(values.pop("gateway_nodes", []))
+
         settings: dict = {}
         if self.rate == FARTHEST:  # a frame takes 4 ms of airtime
             settings = {"election_min_ms": 600, "election_max_ms": 1200, "heartbeat_ms": 200}
@@ -131,11 +138,13 @@ class Config:
             settings["slot_ms"] = 3
         if self.gateway or self.app_wifi:
             # Such a node has less heap. Half the log frees up to 3 KB, for twice the snapshots.
-            settings["log_bytes"], settings["snapshot_entries"] = 4096, 24
+            settings["log_bytes"] = 4096
+            settings["snapshot_entries"] = 24
         # On a shared channel, more retransmissions would make further followers miss frames.
         settings["retransmit_frames"] = 3
         settings["vote"] = pop_choice(values, "vote", (True, False))
-        defaults = Settings()  # documents and validates the remaining settings
+
+        defaults = Settings()  # the remaining settings must be attributes of Settings
         for name in list(values):
             if not hasattr(defaults, name):
                 raise ConfigError("unknown setting %r" % name)
@@ -182,12 +191,13 @@ def _initial_configuration(voters: list, node_id: int) -> Configuration:
     members = []
     for voter in voters:
         names = "id in voters", "incarnation in voters", "chip in voters"
-        given = voter if isinstance(voter, list) else [voter]
-        given = dict(zip(names, given))  # noqa: B905  MicroPython's zip has no `strict`
-        member = pop_int(given, names[0], 1, FIRST_CLIENT_ID - 1)
-        incarnation = pop_int(given, names[1], 1, 65535, 1)
-        chip = pop_int(given, names[2], 0, COUNTER_LIMIT - 1, 0)
+        fields = voter if isinstance(voter, list) else [voter]
+        given = dict(zip(names, fields))  # noqa: B905  MicroPython's zip has no `strict`
+        member = pop_int(given, "id in voters", 1, FIRST_CLIENT_ID - 1)
+        incarnation = pop_int(given, "incarnation in voters", 1, 65535, 1)
+        chip = pop_int(given, "chip in voters", 0, COUNTER_LIMIT - 1, 0)
         members.append((member, incarnation, VOTER, chip))
+
     ids = [member for member, _, _, _ in members]
     if len(set(ids)) != len(ids):
         raise ConfigError("voters contains an id twice: %r" % voters)
@@ -201,11 +211,10 @@ def _initial_configuration(voters: list, node_id: int) -> Configuration:
 
 def _gateway_nodes(nodes: object) -> list[int]:
     """Validate the setting `gateway_nodes`."""
-    if not isinstance(nodes, list) or not all(
-        [type(node) is int and 1 <= node < FIRST_CLIENT_ID for node in nodes]
-    ):
-        raise ConfigError("gateway_nodes must be a list of node ids, like [2, 3]")
-    return nodes
+    if isinstance(nodes, list):
+        if all([type(node) is int and 1 <= node < FIRST_CLIENT_ID for node in nodes]):
+            return nodes
+    raise ConfigError("gateway_nodes must be a list of node ids, like [2, 3]")
 
 
 def _zone_rules(text: str) -> bytes:

@@ -26,7 +26,8 @@ class GatewaySettings:
             options    the end of the discovery message, as JSON text: a dict takes far more heap
     """
 
-    # It has no method, which would keep this module and the validators loaded: 700 bytes of heap.
+    # This class has no methods. A method would keep this module and the validators loaded, which
+    # costs 700 bytes of heap.
     cluster_name: str
     wifi: str
     wifi_password: str
@@ -52,6 +53,7 @@ def parse_gateway(values: dict, cluster_name: str) -> GatewaySettings:
     values = dict(values)
     settings.wifi = pop_string(values, "wifi", 1, 32)
     settings.wifi_password = pop_string(values, "wifi_password", 8, 63, "")
+
     settings.broker = pop_string(values, "broker", 1, 63)
     parts = settings.broker.split(".")
     if len(parts) != 4 or not all([is_decimal(part) and int(part) < 256 for part in parts]):
@@ -62,6 +64,7 @@ def parse_gateway(values: dict, cluster_name: str) -> GatewaySettings:
         raise ConfigError("port 8883 needs TLS, for which boards lack the memory: use 1883")
     settings.user = pop_string(values, "user", 1, 64, "")
     settings.password = pop_string(values, "password", 1, 64, "")
+
     settings.ntp_server = pop_string(values, "ntp_server", 0, 63, "pool.ntp.org")
     settings.names = values.pop("names", {})
     settings.entities = values.pop("entities", {})

@@ -91,9 +91,8 @@ class Journal:
         Raises:
             JournalDamaged: The journal is corrupt in a way that no power cut explains.
         """
-        from raftnow.firmware.flash.journal_reader import (
-            Recovery,  # firmware.board.start unloads it again
-        )
+        # The reader is needed only at boot, after which firmware.board.start unloads it.
+        from raftnow.firmware.flash.journal_reader import Recovery
 
         recovery = Recovery(self.storage)
         try:
@@ -154,6 +153,7 @@ class Journal:
             self._end = HEAD + ENTRIES_HEAD
             self._term = term
             self._kind = kind
+
         end = self._end
         self._buf[end] = len(data)
         self._buf[end + 1 : end + size] = data
@@ -180,7 +180,7 @@ class Journal:
 
         Later entries are retained only if the log has a matching entry at that index (§7).
         """
-        for offset in range(0, snapshot.size or 1, CHUNK):
+        for offset in range(0, max(1, snapshot.size), CHUNK):
             self._chunk(snapshot, offset)
 
     def needs_compaction(self) -> bool:
@@ -228,7 +228,9 @@ class Journal:
             snapshot.size,
             offset,
         )
-        self._append(SNAPSHOT, 12 + snapshot.read_into(offset, self._view[HEAD + 12 : -FOOT]))
+        head_size = 12  # the four fields above
+        chunk_size = snapshot.read_into(offset, self._view[HEAD + head_size : -FOOT])
+        self._append(SNAPSHOT, head_size + chunk_size)
 
     def _append(self, kind: int, length: int) -> None:
         if self.keep_alive is not None:

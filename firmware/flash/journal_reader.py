@@ -81,7 +81,7 @@ class Recovery:
         # Data of a snapshot that is still incomplete.
         self._partial_snapshot: bytearray | None = None
         self._partial_index = 0
-        self._partial_size = 0  # how much of it was read
+        self._partial_size = 0  # how many bytes of that snapshot were read
 
     def run(self) -> Recovered:
         """Replay all records and return a Recovered. Raises JournalDamaged."""
@@ -121,12 +121,15 @@ class Recovery:
             if check == head_check(length, kind) and length <= PAYLOAD_MAX:
                 rest = storage.read(length + FOOT)
                 is_short = len(rest) < length + FOOT
-        if not rest or is_short or _crc(head, rest, length) != unpack_from("<I", rest, length)[0]:
+
+        is_complete = len(rest) > 0 and not is_short
+        if not is_complete or _crc(head, rest, length) != unpack_from("<I", rest, length)[0]:
             if storage.is_torn(at, is_short):
                 return 0
             raise JournalDamaged("the record at %s is damaged" % storage.location(at))
         if sequence != self.sequence + 1:
             raise JournalDamaged("records are missing before %s" % storage.location(at))
+
         self.sequence = sequence
         self._restore(kind, rest[:length], recovered, at)
         if mark != MARK:
@@ -134,6 +137,7 @@ class Recovery:
         return HEAD + length + FOOT
 
     def _restore(self, kind: int, payload: "Buffer", recovered: "Recovered", at: int) -> None:  # noqa: C901
+        """Check the record of type `kind` at offset `at`, and apply it to `recovered`."""
         if kind not in SIZES:
             raise JournalDamaged("unknown record type %d at %s" % (kind, self.storage.location(at)))
         least, most = SIZES[kind]
@@ -142,6 +146,7 @@ class Recovery:
                 "the record at %s has %d bytes, type %d has %d to %d"
                 % (self.storage.location(at), len(payload), kind, least, most)
             )
+
         if kind == HARD_STATE:
             recovered.term, recovered.vote = self._numbers("<II", payload, at)
         elif kind == EPOCH:
@@ -155,7 +160,8 @@ class Recovery:
             self._note_applied(self._numbers("<I", payload, at)[0], recovered, at)
         elif kind == ENTRIES:
             index, term, entry_kind, applied_index = self._numbers("<IIBI", payload, at)
-            position = index - (0 if recovered.snapshot is None else recovered.snapshot.index)
+            base_index = 0 if recovered.snapshot is None else recovered.snapshot.index
+            position = index - base_index
             if not 1 <= position <= len(recovered.entries) + 1:
                 raise JournalDamaged(
                     "entry %d at %s leaves a gap in the log" % (index, self.storage.location(at))
@@ -165,6 +171,7 @@ class Recovery:
                     "the entry at %s is of unknown kind %d"
                     % (self.storage.location(at), entry_kind)
                 )
+
             while len(recovered.entries) >= position:
                 recovered.entries.pop()
             start = ENTRIES_HEAD
@@ -177,7 +184,8 @@ class Recovery:
             self._note_applied(applied_index, recovered, at)
         elif kind == SNAPSHOT:
             index, term, total, offset = self._numbers("<IIHH", payload, at)
-            if index < (1 if recovered.snapshot is None else recovered.snapshot.index):
+            least_index = 1 if recovered.snapshot is None else recovered.snapshot.index
+            if index < least_index:
                 raise JournalDamaged(
                     "the snapshot at %s replaces no entries" % self.storage.location(at)
                 )
@@ -188,8 +196,10 @@ class Recovery:
             partial = self._partial_snapshot
             if partial is None or self._partial_index != index or offset != self._partial_size:
                 raise JournalDamaged("the snapshot at %s has a gap" % self.storage.location(at))
-            self._partial_size += len(payload) - 12
-            partial[offset : self._partial_size] = payload[12:]
+
+            chunk = payload[least:]  # the smallest payload has only the four fields
+            self._partial_size += len(chunk)
+            partial[offset : self._partial_size] = chunk
             if self._partial_size >= total:
                 self._partial_snapshot = None
                 _install_snapshot(recovered, Snapshot(index, term, [partial]))
@@ -212,11 +222,14 @@ class Recovery:
 
 def _install_snapshot(recovered: "Recovered", snapshot: "Snapshot") -> None:
     """Keep later entries only if the log has the snapshot's last entry (Figure 13, steps 6, 7)."""
-    position = snapshot.index - (0 if recovered.snapshot is None else recovered.snapshot.index)
+    base_index = 0 if recovered.snapshot is None else recovered.snapshot.index
+    position = snapshot.index - base_index
     entries = recovered.entries
     # `position` is 0 if the same snapshot is written again: then all entries stay.
-    if position and (position > len(entries) or entries[position - 1][0] != snapshot.term):
-        position = len(entries)
+    if 0 < position <= len(entries):
+        term, _, _ = entries[position - 1]
+        if term != snapshot.term:
+            position = len(entries)
     recovered.entries = entries[position:]
     recovered.snapshot = snapshot
 

@@ -12,15 +12,18 @@ if TYPE_CHECKING:
 FULL = const(28)  # the errno of a full flash: ENOSPC, for which MicroPython has no name
 APP_FOLDER = "raftnow-pushed"  # the folder of the apps that were deployed by radio
 UNPACKED_FILES = "raftnow-pushed/files"  # the list of the files that came with those apps
-# In bytes, with header and checksum. Time goes by the record, and eight of these fill a sector.
+
+# The largest record in bytes, with header and checksum. Each record costs time, so records are
+# large: eight of this size fill a sector.
 RECORD_MAX = const(508)
 HEAD = const(9)
 FOOT = const(4)
 MARK = const(0)
 PAYLOAD_MAX = RECORD_MAX - HEAD - FOOT
 
+# The record types, and their payloads.
 HARD_STATE = const(1)  # term u32, vote u32: one record, so that they change atomically
-EPOCH = const(3)  # epoch u32, and the settings that outlast it: bytes_max u16, lease_grant_ms u16
+EPOCH = const(3)  # epoch u32, then two lasting settings: bytes_max u16, lease_grant_ms u16
 SNAPSHOT = const(4)  # index u32, term u32, total u16, offset u16, chunk; valid once complete
 IDENTITY = const(5)  # id u8, incarnation u16, chip u32 of the journal's owner
 # The cluster's generation u16 (firmware.node.recovery). It is 1 if there is no such record.
@@ -53,7 +56,7 @@ def is_marked(byte: int) -> bool:
     """
     ones = 0
     while byte:
-        byte &= byte - 1
+        byte &= byte - 1  # clear the lowest set bit
         ones += 1
     return ones < 4
 

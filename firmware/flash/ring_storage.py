@@ -36,6 +36,8 @@ if TYPE_CHECKING:
 SECTOR = const(4096)
 _SECTORS_MIN = const(8)
 _MAGIC = const(0x316E7272)  # "rrn1"
+
+# Offsets in a sector.
 _OPENED = const(12)
 _COMPLETE = const(28)
 _CLOSED = const(29)
@@ -48,12 +50,21 @@ _TAKEN = const(2)  # part of the current chain, or of the new one that is being 
 _BAD = const(3)  # cannot be erased or read
 _SPOOLED = const(4)  # lent to the spool
 
-_AHEAD_AT_BOOT = const(2)
-_RESERVE = const(3)  # sectors: enough for one compaction
+# The fields of an opened sector, as `_scan` returns them.
+_POSITION = const(0)  # the sector's position in the partition
+_PREVIOUS = const(1)
+
+# The operations of a partition's `ioctl`.
+_BLOCK_COUNT = const(4)
+_BLOCK_SIZE = const(5)
+_ERASE = const(6)
+
+_AHEAD_AT_BOOT = const(2)  # sectors that are erased in advance at boot
+_RESERVE = const(3)  # erased sectors to keep ready: enough for one compaction
 _GROWS_MAX = const(6)  # sectors that a chain may grow before compaction; boot reads them all
 _RUN_MAX = const(512)  # bytes of records that are programmed together
-_ERASE = const(6)  # ioctl
-_NUMBERS_APART = const(1000)  # more than consecutive incomplete chains can skip
+# A jump in sector numbers that is larger than consecutive incomplete chains can cause.
+_NUMBERS_APART = const(1000)
 _ENOSPC = const(28)
 _EIO = const(5)
 _INVALID_HEADER = bytes(_COMPLETE)  # invalidates a header without changing the marks
@@ -71,8 +82,8 @@ class RingStorage(WearCounters):
 
     def __init__(self, partition: "Any") -> None:
         super().__init__()
-        count = partition.ioctl(4, 0)
-        if count < _SECTORS_MIN or partition.ioctl(5, 0) != SECTOR:
+        count = partition.ioctl(_BLOCK_COUNT, 0)
+        if count < _SECTORS_MIN or partition.ioctl(_BLOCK_SIZE, 0) != SECTOR:
             raise ValueError(
                 "the partition has %d sectors, but the journal needs %d of %d bytes"
                 % (count, _SECTORS_MIN, SECTOR)
@@ -83,7 +94,7 @@ class RingStorage(WearCounters):
         self._uses = bytearray(count)  # each sector's state
         self._erases = array("I", [0] * count)  # each sector's lifetime erase count
         self._chain = []  # sectors of the current chain, oldest first
-        self._previous_sequences = []  # during recovery: `before` of each sector in the chain
+        self._previous_sequences = []  # during recovery: each chain sector's header field `before`
         self._rewriting = False
         self._replaced = -1  # the newest sector of the chain that is being replaced
         self._length_at_rewrite = 1  # length of the chain after the last compaction
@@ -124,13 +135,14 @@ class RingStorage(WearCounters):
         while opened:
             number = max(opened)
             chain, lost = _chain_to(number, opened)
-            if lost or self._has_mark(opened[chain[0]][0], _COMPLETE):
+            if lost or self._has_mark(opened[chain[0]][_POSITION], _COMPLETE):
                 break
             # Power failed before this chain was complete, so it was never valid. Invalidate its
             # newest sector first: after another power cut, the rest is still an incomplete chain.
             while chain:
                 number = chain.pop()
-                self.invalidate_sector(opened.pop(number)[0])
+                self.invalidate_sector(opened.pop(number)[_POSITION])
+
         if lost:
             raise JournalDamaged("sector number %d of the journal is missing" % lost)
         if not chain:
@@ -140,23 +152,27 @@ class RingStorage(WearCounters):
             self._newest = -1
             self._erase_ahead()
             return
-        self._newest = opened[number][0]
+
+        self._newest, previous, before = opened[number]
         self._number = number
         if self._has_mark(self._newest, _CLOSED):
             raise JournalDamaged("the sector after number %d of the journal is missing" % number)
+
         # A power cut may have skipped or torn the following writes, so repeat them.
         self._settle(torn)
-        self._head(self._newest, number, *opened[number][1:])
-        self._mark(opened[chain[0]][0], _COMPLETE)
+        self._head(self._newest, number, previous, before)
+        self._mark(opened[chain[0]][_POSITION], _COMPLETE)
         older = [n for n in opened if n < chain[0]]
         if older:
-            self._mark(opened[max(older)][0], _CLOSED)
+            self._mark(opened[max(older)][_POSITION], _CLOSED)
         for number in chain[:-1]:
-            self._mark(opened[number][0], _CLOSED)
+            self._mark(opened[number][_POSITION], _CLOSED)
+
         for number in chain:
-            self._chain.append(opened[number][0])
-            self._previous_sequences.append(opened[number][2])
-            self._use(opened[number][0], _TAKEN)
+            sector, _, before = opened[number]
+            self._chain.append(sector)
+            self._previous_sequences.append(before)
+            self._use(sector, _TAKEN)
         self._erase_ahead()
         self._buffer = bytearray(SECTOR)
         self._load(0)
@@ -195,16 +211,19 @@ class RingStorage(WearCounters):
                     torn.append(sector)
                 if erased and is_marked(head[_COMPLETE]) and not self._is_blank(sector, _RECORDS):
                     orphan = sector
+
         if opened:
             self._highest = max(opened)
-            self._newest = opened[self._highest][0]
+            self._newest = opened[self._highest][_POSITION]
         if self.bad:
             # A bad sector may become readable again. Its number must not be the highest then.
             self._highest += _NUMBERS_APART
+
         most = max(self._erases)
         for sector in range(self.sectors):
             # A power cut right after an erase loses the count. Wear is even, so use the maximum.
-            self._erases[sector] = self._erases[sector] or most
+            if self._erases[sector] == 0:
+                self._erases[sector] = most
         return opened, orphan, torn
 
     def _settle(self, torn: list) -> None:
@@ -222,6 +241,8 @@ class RingStorage(WearCounters):
             self._flash.readblocks(self._chain[part], self._buffer, 0)
         except OSError:
             raise JournalDamaged("sector %d of the journal cannot be read" % self._chain[part])
+
+        # Find the end of the records: skip blank blocks from the back, and then blank bytes.
         end = SECTOR
         while end and self._buffer[end - len(_BLANK) : end] == _BLANK:
             end -= len(_BLANK)
@@ -298,7 +319,7 @@ class RingStorage(WearCounters):
             self._open(sequence - 1)
         begin = self._length
         self._run[begin : begin + size] = record
-        self._run[begin] = 0xFF
+        self._run[begin] = 0xFF  # the mark stays blank until `sync` has programmed the record
         self._starts.append(begin)
         self._length += size
         self._at += size
@@ -313,6 +334,8 @@ class RingStorage(WearCounters):
             return
         at = self._at - self._length
         self._program(self._newest, at, self._run_view[: self._length])
+
+        # Program all marks with one write, from a buffer that is blank except for the marks.
         end = self._starts[-1] + 1
         for begin in range(0, end, len(_BLANK)):
             size = min(len(_BLANK), end - begin)
@@ -320,6 +343,7 @@ class RingStorage(WearCounters):
         for start in self._starts:
             self._run[start] = 0
         self._flash.writeblocks(self._newest, self._run_view[:end], at)
+
         for start in self._starts:
             if not self._has_mark(self._newest, at + start):
                 raise OSError(_EIO)
@@ -372,6 +396,7 @@ class RingStorage(WearCounters):
             except OSError:
                 self.invalidate_sector(sector)
                 self._use(sector, _BAD)
+
         if self._chain:
             self._mark(self._newest, _CLOSED)
         elif not self._rewriting:
@@ -394,7 +419,7 @@ class RingStorage(WearCounters):
         """Return an erased sector. If none is ready, erase one now, which delays the write."""
         while not self.ready:
             if not self.dirty:
-                self.spool.reset(0)  # the journal comes first
+                self.spool.reset(0)  # the journal takes back the spool's sectors
             if not self.dirty:
                 raise OSError(_ENOSPC)
             self.forced += 1
@@ -408,8 +433,9 @@ class RingStorage(WearCounters):
                 self.forced += 1
                 self.background_erase()
                 continue
-            # Move on even if the journal does not: a stuck bit may have spoiled the last transfer.
-            sector = self._lent = self._next(_READY, self._lent)
+            # Lend a different sector each time: a stuck bit may have spoiled the last transfer.
+            sector = self._next(_READY, self._lent)
+            self._lent = sector
             try:
                 self._program(sector, 0, _INVALID_HEADER[:_OPENED])
             except OSError:
@@ -564,7 +590,7 @@ class Spool:
             size = min(len(rest), SECTOR - _RECORDS - at)
             operation(self._sectors[number], rest[:size], _RECORDS + at)
             rest = rest[size:]
-            offset = offset + size
+            offset += size
 
 
 def _is_good(head: "Buffer", begin: int, end: int) -> bool:
@@ -575,14 +601,15 @@ def _is_good(head: "Buffer", begin: int, end: int) -> bool:
 def _chain_to(number: int, opened: dict) -> tuple[list[int], int]:
     """Follow the chain back from the sector with `number`.
 
-    Return (its sector numbers, oldest first; the number of a missing sector, or 0 if none is).
+    Returns:
+        The chain's sector numbers, oldest first, and the number of a missing sector or else 0.
     """
     chain = []
     while number:
         if number not in opened:
             return chain, number
         chain.insert(0, number)
-        previous = opened[number][1]
+        previous = opened[number][_PREVIOUS]
         if previous >= number:
             return chain, previous
         number = previous

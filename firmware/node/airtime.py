@@ -8,7 +8,8 @@ from raftnow.raft.message import const
 
 _TIMES = {FAST: (30, 6000), FAR: (192, 1000), FARTHEST: (768, 250)}  # (preamble in us, kbit/s)
 _FRAMING_BYTES = const(43)  # overhead per frame
-_DEPTH_MS = const(1000)  # bucket depth: a burst may use this period's share at once
+# The depth of the bucket: one burst may use the airtime that is earned in this period.
+_DEPTH_MS = const(1000)
 
 
 def airtime_us(length: int, rate: str) -> int:
@@ -31,7 +32,8 @@ class Airtime:
     def __init__(self, percent: int, rate: str) -> None:
         self._rate = rate
         self._us_per_ms = 10 * percent
-        self._credit_us = self._most_us = self._us_per_ms * _DEPTH_MS
+        self._most_us = self._us_per_ms * _DEPTH_MS  # the bucket's capacity
+        self._credit_us = self._most_us  # the airtime that is left; negative while in debt
         self._at_ms = 0
         self.copies = 0
 
@@ -50,4 +52,6 @@ class Airtime:
         credit_us = self._credit_us + passed_ms * self._us_per_ms
         # Cap the debt too, so that the node may send again within a second.
         self._credit_us = max(-self._most_us, min(self._most_us, credit_us))
-        return 0 if self._credit_us >= 0 else -self._credit_us // self._us_per_ms + 1
+        if self._credit_us >= 0:
+            return 0
+        return -self._credit_us // self._us_per_ms + 1

@@ -10,7 +10,7 @@ has restarted exchanges HELLOs before it can be elected, so the time lasts as lo
 
 from raftnow.raft.message import const
 
-_MASK = const(0x3FFFFFFF)  # wraps at 2**30 ms (12.4 days), like time.ticks_ms()
+_MASK = const(0x3FFFFFFF)  # cluster time wraps at 2**30 ms (12.4 days), like time.ticks_ms()
 _HALF = const(0x20000000)
 _JUMP_MS = const(1000)  # a larger difference means another time base, or a faulty clock
 _BEATS = const(4)  # number of heartbeats from which the least delayed one is chosen
@@ -41,7 +41,8 @@ class ClusterClock:
 
     def on_elected(self, term: int) -> None:
         """Begin a time base, unless there is one."""
-        self.base_term = self.base_term or term
+        if not self.base_term:
+            self.base_term = term
 
     def on_heartbeat(self, leader_ms: int, term: int, now_ms: int) -> bool:
         """Synchronise to a heartbeat that the leader of `term` sent at cluster time `leader_ms`.
@@ -51,7 +52,8 @@ class ClusterClock:
         """
         late_ms = difference(self.at(now_ms), leader_ms)
         if not self.base_term:
-            self.base_term = term  # the leader had none either when we got its HELLO
+            # The leader's HELLO carried no time base, so the leader began one in this term.
+            self.base_term = term
             self._set_back(late_ms)
         elif -_JUMP_MS < late_ms < _JUMP_MS:
             self._least_late_ms = min(self._least_late_ms, late_ms) if self._beats else late_ms
@@ -65,10 +67,17 @@ class ClusterClock:
     def on_hello(self, time_ms: int, base_term: int, is_from_leader: bool, now_ms: int) -> None:
         """Adopt the time in a HELLO if its base is older, or is ours and the leader sent it."""
         is_first = not self.base_term
-        if base_term and (is_first or base_term < self.base_term + is_from_leader):
+        if not base_term:
+            return  # the sender knows no cluster time
+        if (
+            is_first
+            or base_term < self.base_term
+            or (base_term == self.base_term and is_from_leader)
+        ):
             self.base_term = base_term
             late_ms = difference(self.at(now_ms), time_ms)
-            if is_first or not -_JUMP_MS < late_ms < _JUMP_MS:  # heartbeats are more exact
+            # A small difference is left to the heartbeats, which are more exact.
+            if is_first or not -_JUMP_MS < late_ms < _JUMP_MS:
                 self._set_back(late_ms)
 
     def _set_back(self, time_ms: int) -> None:

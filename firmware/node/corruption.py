@@ -48,7 +48,7 @@ class CorruptionCheck:
     wakes_on = 0
     index = 0
     digest = 0
-    _applied_index = 0  # at the last tick
+    _applied_index = 0  # the applied index at the last tick
     _repair_ms = 0  # when a requested repair may begin; 0 if none is requested
 
     def __init__(
@@ -63,17 +63,19 @@ class CorruptionCheck:
         self._numbers = numbers
         self._restart = restart
         self._digests: dict[int, int] = {}  # leader: identity -> its digest at `index`
-        self._notified: list[int] = []  # leader: those of them that were told to have diverged
-        replica.on_poll(admin.CORRUPTION, lambda: bytes([replica.is_diverged]))
+        self._notified: list[int] = []  # leader: the identities told that they have diverged
+        replica.on_poll(admin.CORRUPTION, lambda: b"\1" if replica.is_diverged else b"\0")
         replica.on_admin(admin.ADMIN_DIVERGED, lambda sender, index: self.mark_diverged())
         replica.on_admin(admin.ADMIN_REPAIR, lambda sender, argument: self.repair())
-        if 0 < numbers.get(nvs.DIVERGED) == codes.incarnation_of(self._raft.identity):
+        diverged_incarnation = numbers.get(nvs.DIVERGED)
+        if diverged_incarnation > 0 and diverged_incarnation == codes.incarnation_of(raft.identity):
             self.mark_diverged()
 
     def checkpoint(self) -> None:
         """Take a checkpoint at the applied index."""
         raft = self._raft
-        self.index, self.digest = raft.applied_index, self._replica.state_machine.digest()
+        self.index = raft.applied_index
+        self.digest = self._replica.state_machine.digest()
         self._digests.clear()
         self._notified.clear()
         self._digests[raft.identity] = self.digest
@@ -101,13 +103,16 @@ class CorruptionCheck:
         raft = self._raft
         digests = self._digests
         witnesses = list(raft.configuration.voters)
-        if len(witnesses) < 3:  # too few to tell which of them is wrong
+        # Fewer than three voters cannot tell which of them is wrong, so learners help.
+        if len(witnesses) < 3:
             for peer in raft.configuration.learners:
-                if peer in digests or raft.is_recently_active(peer):  # not one that sleeps
+                # A sleeping learner sends no digest, so it is no witness.
+                if peer in digests or raft.is_recently_active(peer):
                     witnesses.append(peer)
+
         for peer, digest in digests.items():
-            differing = [digests.get(witness, digest) != digest for witness in witnesses]
-            if sum(differing) <= len(witnesses) // 2 or peer in self._notified:
+            differing = [witness for witness in witnesses if digests.get(witness, digest) != digest]
+            if len(differing) <= len(witnesses) // 2 or peer in self._notified:
                 continue
             self._notified.append(peer)  # if the frame is lost, the next checkpoint repeats it
             self._replica.send_admin(codes.id_of(peer), admin.ADMIN_DIVERGED, self.index)
@@ -125,19 +130,20 @@ class CorruptionCheck:
         """Restart as a new member, which gets its data from the leader, as soon as that is safe."""
         raft = self._raft
         if not codes.incarnation_of(raft.identity):
-            return  # it is joining already, and the mark on its old data must stay
+            return  # this node is joining already, and the mark on its old data must stay
         self.mark_diverged()
-        # By then, a leader that was about to promote this node has either done so, or will not.
+        # Wait until a leader that was about to promote this node has done so, or has given up.
         self._repair_ms = raft.now_ms + raft.settings.quorum_ms
         self._replica.schedule(self, self._repair_ms)
 
     def _repair_if_safe(self) -> None:
-        """A voter must wait until it is demoted: the others might have no majority without it."""
+        """Restart for the repair, unless other voters might need this node for their majority."""
         raft = self._raft
         if raft.identity not in raft.configuration.voters:
             self._numbers.set(nvs.DIVERGED, -codes.incarnation_of(raft.identity))
         elif raft.configuration.majority == 1:
-            self._numbers.set(nvs.DIVERGED, 0)  # the data of the only voter are the cluster's
+            # The store of a sole voter is the cluster's store, so it counts as correct.
+            self._numbers.set(nvs.DIVERGED, 0)
         else:
             return
         self._repair_ms = 0

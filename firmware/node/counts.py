@@ -24,7 +24,7 @@ WEAR = (
     "dirty",  # sectors awaiting a background erase
     "bad",  # sectors that cannot be erased or read
     "erases",
-    "lifetime erases",  # since the flash was new, as far as the node knows
+    "lifetime erases",  # erases since the flash was new, as far as the node knows
     "forced",  # erases that a write had to wait for
     "records",
     "bytes",

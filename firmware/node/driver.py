@@ -25,10 +25,11 @@ if TYPE_CHECKING:
     from raftnow.raft.interfaces import Entry
 
 _ROUNDS_PER_STEP = const(8)
-_ADJUST_BEATS = const(4)  # heartbeats between two checks of all members, which takes milliseconds
+# `adjust_voters` takes milliseconds, so it runs only once in this many heartbeats.
+_ADJUST_BEATS = const(4)
 _AWAKE_MS = const(3)  # a sleep would miss a deadline this close
-_SLEEP_MAX_MS = const(5)  # within a step
-_FRESH_MS = const(5)  # before a job, a leader repeats a heartbeat that is older
+_SLEEP_MAX_MS = const(5)  # the longest sleep within a step
+_FRESH_MS = const(5)  # before a job, a leader sends a heartbeat if its last is older than this
 _RETRY_MS = const(25)  # pending proposals and reads are ticked at least this often
 
 
@@ -53,7 +54,7 @@ class Driver:
         self._corruption = corruption
         self._storage = persistence.journal.storage
         self._clock_ms = replica.now_ms
-        self._due_ms = 0  # the deadline of the core's timers; that of the services is the replica's
+        self._due_ms = 0  # the deadline of the core's timers; the services use `replica.due_ms`
         self._retry_ms = 0  # when to tick the pending proposals and reads; 0 if there are none
         self._job_ms = 0  # when the next step of a deferred job may run
 
@@ -63,11 +64,13 @@ class Driver:
         lease_grant_ms = self.persistence.journal.lease_grant_ms
         # Apps must not see values that this node had already replaced before it restarted.
         raft.apply(self._after_entry)
-        now_ms = self.replica.started_ms = self._clock_ms()
+        now_ms = self._clock_ms()
+        self.replica.started_ms = now_ms
         if self.joining.is_participating:
             raft.start(now_ms)
             if lease_grant_ms > raft.settings.lease_grant_ms:
-                raft.withhold_votes(now_ms + lease_grant_ms)  # restart vote delay
+                # An earlier config allowed longer lease grants (restart vote delay).
+                raft.withhold_votes(now_ms + lease_grant_ms)
         self.joining.start(now_ms)
 
     def step(self) -> int:
@@ -91,6 +94,7 @@ class Driver:
                 self.persistence.erase_now()
         elif frames == NO_FRAME and self._storage.dirty and self.is_quiet():
             self._storage.background_erase()
+
         if replica.jobs and now_ms >= self._job_ms:
             self._run_job()
         return self._due_ms if self._due_ms < replica.due_ms else replica.due_ms
@@ -125,6 +129,7 @@ class Driver:
             replica.tick_services(now_ms)
             if self._has_stalled(now_ms):
                 return
+
         if replica.is_dirty or now_ms >= self._due_ms:
             replica.is_dirty = False
             if replica.has_pending():
@@ -154,6 +159,7 @@ class Driver:
             persistence.save()
         if raft.outbox.waiting:
             raft.send(self.transport.send)
+
         if raft.commit_index > raft.applied_index:
             self._apply()
         self.replica.reads.tick()
@@ -161,6 +167,7 @@ class Driver:
             raft.send(self.transport.send)
         if raft.outgoing.waiting:
             raft.send_chunks(self.transport.send)
+
         if raft.snapshot is not snapshot or (has_saved and persistence.journal.needs_compaction()):
             persistence.compact(self._keep_alive)
 
@@ -171,7 +178,7 @@ class Driver:
         proposals.collect_results()
         self.persistence.note_applied()
         if proposals.has_pending():
-            self.replica.wake()  # their session may have opened
+            self.replica.wake()  # the pending commands' session may have opened
 
     def _after_entry(self, index: int, entry: "Entry", code: int | None) -> None:
         if index % CHECK_ENTRIES == 0:
@@ -203,7 +210,7 @@ class Driver:
             self._keep_alive()
 
     def _await_ack_slot(self) -> bool:
-        """Sleep until our ack is due and return True, if another step would miss its slot."""
+        """If another step would miss our ack's slot, sleep until that slot and return True."""
         ack_state = self.raft.ack_state
         if not ack_state.is_requested or ack_state.due_ms is None:
             return False
@@ -217,9 +224,10 @@ class Driver:
         """Find out when the timers are next due, after the core may have changed."""
         raft = self.raft
         self.replica.notice_events()
-        self._due_ms = (
-            raft.deadline_ms() if self.joining.is_participating else raft.now_ms + IDLE_MS
-        )
+        if self.joining.is_participating:
+            self._due_ms = raft.deadline_ms()
+        else:
+            self._due_ms = raft.now_ms + IDLE_MS
         if self._retry_ms and self.replica.has_pending():
             self._due_ms = min(self._due_ms, self._retry_ms)
         else:
@@ -228,7 +236,7 @@ class Driver:
     # Between two steps.
 
     def idle_ms(self) -> int:
-        """Return how long `step` has nothing to do unless a frame arrives; 0 or less if it has."""
+        """Return the ms until `step` has work, unless a frame arrives. 0 or less means now."""
         if self.replica.is_dirty or (self._storage.dirty and self.is_quiet()):
             return 0
         return min(self._due_ms, self.replica.due_ms) - self._clock_ms()
@@ -265,6 +273,7 @@ class Driver:
         settings = raft.settings
         now_ms = self._clock_ms()
         silence_ms = now_ms - raft.leader_contact_ms
+        # The leader has fallen silent, so an election may begin.
         if 2 * settings.heartbeat_ms < silence_ms < 2 * settings.election_max_ms:
             return True
         if raft.role != codes.FOLLOWER and raft.role != codes.LEADER:

@@ -37,8 +37,9 @@ if TYPE_CHECKING:
     from raftnow.raft.core import Raft
     from raftnow.raft.message import Message
 
-_FIRST_MS = const(100)
-_LAST_MS = const(1600)
+_FIRST_MS = const(100)  # the first interval between the HELLOs of a node that has not joined
+_LAST_MS = const(1600)  # the longest such interval
+_TRIES_PER_DOUBLING = const(8)
 _TRIES_MAX = const(64)
 _RIVALS_MAX = const(12)
 _JITTER_MS = const(30)  # so that nodes that are powered on together do not send at the same time
@@ -59,7 +60,7 @@ class Joining:
 
     Attributes:
         is_participating: True if the core may vote, ack and follow a leader: in READY and JOINED.
-        waiting_ids: Of this node, and of those that it has overheard waiting to be admitted.
+        waiting_ids: The ids of this node and of the nodes overheard waiting to be admitted.
     """
 
     due_ms = 0
@@ -92,7 +93,7 @@ class Joining:
         self._tries = 0
         self._rivals = 0  # recent HELLOs of other nodes that wait to be admitted
         self._hello_at_ms = 0
-        self._retry_ms = 0  # replaces `_hello_at_ms` if a leader is in range
+        self._retry_ms = 0  # when to send the next HELLO if a leader is in range
         self._ask_at_ms = 0
         self._admitted = {}  # leader only: {id: (assigned incarnation, node's epoch, our term)}
         replica.route(frame_types.HELLO, FROM_NODES | FROM_CLIENTS, self.on_hello)
@@ -102,7 +103,7 @@ class Joining:
         """Schedule the first HELLO, and bootstrap at once if this node is the only voter."""
         self._hello_at_ms = now_ms
         if self.state == frame_types.LOST:
-            self._hello_at_ms += _LAST_MS  # only a leader can admit it
+            self._hello_at_ms += _LAST_MS  # only a leader can admit a lost node
         elif self.state == frame_types.JOINED:
             self._peers.schedule_hello(now_ms)
             # Ask all voters, so that they are verified before an election.
@@ -130,9 +131,9 @@ class Joining:
         voters = raft.configuration.voters
         name = name_in(message)
         return (
-            0 < len(raft.configuration.members) <= VOTERS_MAX
+            0 < len(raft.configuration.members) <= VOTERS_MAX  # the cluster is small
             or (message.sender in voters and raft.identity in voters)
-            or self._names.get(message.src, name) != name  # it has been renamed
+            or self._names.get(message.src, name) != name  # the sender has been renamed
         )
 
     def has_other_settings(self, hello: "Message") -> bool:
@@ -154,14 +155,14 @@ class Joining:
     def on_hello(self, message: "Message") -> None:
         """Handle a HELLO, in which another node announces its state."""
         if message.src >= codes.FIRST_CLIENT_ID:
-            return  # it has only completed a client's handshake
+            return  # a client's HELLO only completes its handshake
         now_ms = self.raft.now_ms
         for handler in self._replica.hello_handlers:
             handler(now_ms)
         self._replica.schedule(self)
         is_from_leader = message.src == self.raft.leader
         self._clock.on_hello(message.time_ms, message.base_term, is_from_leader, now_ms)
-        if message.state != frame_types.LOST:  # otherwise the id may belong to another node
+        if message.state != frame_types.LOST:  # a lost node's id may belong to another node
             self._names[message.src] = name_in(message)
         if self.state == frame_types.JOINED:
             if message.state == frame_types.NEW or message.state == frame_types.READY:
@@ -175,9 +176,8 @@ class Joining:
         """Handle a WELCOME, in which the leader assigns this node a new identity."""
         if message.chip != self.chip:
             return
-        if self.state == frame_types.LOST or message.dst_incarnation > codes.incarnation_of(
-            self.raft.identity
-        ):
+        is_newer = message.dst_incarnation > codes.incarnation_of(self.raft.identity)
+        if self.state == frame_types.LOST or is_newer:
             self.state = frame_types.JOINED
             self._adopt(message.dst_incarnation)
 
@@ -227,7 +227,7 @@ class Joining:
             self._rivals //= 2
             wait_ms = _LAST_MS
         else:
-            wait_ms = min(_FIRST_MS << self._tries // 8, _LAST_MS)
+            wait_ms = min(_FIRST_MS << (self._tries // _TRIES_PER_DOUBLING), _LAST_MS)
         self._tries = min(self._tries + 1, _TRIES_MAX)
         self._hello_at_ms = now_ms + wait_ms + random_below(_JITTER_MS)
 
@@ -237,7 +237,9 @@ class Joining:
             due_ms = min(due_ms, self._ask_at_ms)
         if self.state == frame_types.READY:
             due_ms = min(due_ms, self._bootstrap_until_ms)
-        return due_ms if self.state == frame_types.JOINED else min(due_ms, self._hello_at_ms)
+        if self.state != frame_types.JOINED:
+            due_ms = min(due_ms, self._hello_at_ms)
+        return due_ms
 
     # Bootstrapping.
 
@@ -268,11 +270,11 @@ class Joining:
             raft.postpone_election(self._bootstrap_until_ms)
         if self.state != frame_types.READY:
             return
+
+        others_ready = list(self._initial_states.values()).count(frame_types.READY)
         if raft.term or raft.log.last_index or now_ms >= self._bootstrap_until_ms:
             self.state = frame_types.JOINED
-        elif list(self._initial_states.values()).count(frame_types.READY) + 1 == len(
-            initial.voters
-        ):
+        elif others_ready + 1 == len(initial.voters):
             self.state = frame_types.JOINED
             raft.postpone_election(now_ms)
             self._peers.schedule_hello(now_ms)
@@ -284,23 +286,17 @@ class Joining:
         raft = self.raft
         member = message.src
         incarnation, role, chip = raft.configuration.find(member)
+        has_joined = message.state == frame_types.JOINED
+        may_be_dropped = raft.configuration.may_have_dropped(member)
+        is_outdated = message.incarnation < incarnation or may_be_dropped
         try:
-            if message.state == frame_types.LOST or (
-                message.state == frame_types.JOINED
-                and (
-                    message.incarnation < incarnation or raft.configuration.may_have_dropped(member)
-                )
-            ):
+            if message.state == frame_types.LOST or (has_joined and is_outdated):
                 if member != raft.id:
                     self._give_identity(message, incarnation, chip)
-            elif (
-                message.state == frame_types.JOINED
-                and message.incarnation == incarnation
-                and role == codes.REMOVED
-            ):
+            elif has_joined and message.incarnation == incarnation and role == codes.REMOVED:
                 change(raft, member, incarnation, codes.LEARNER, chip)
         except (ChangePending, ValueError):
-            pass  # it will repeat its HELLO, from which `raftnow status` finds the reason
+            pass  # the node will repeat its HELLO, from which `raftnow status` finds the reason
 
     def _give_identity(self, message: "Message", incarnation: int, chip: int) -> None:
         """Admit a node under the next incarnation, valid only for that node's current boot."""
@@ -336,6 +332,7 @@ class Joining:
         message = raft.outbox.add(frame_types.HELLO, codes.EVERYONE, raft.term)
         message.state = self.state
         if self.state == frame_types.JOINED and raft.term == 0 and raft.log.last_index == 0:
+            # No election has begun yet, so a NEW node must not conclude that it is too late.
             message.state = frame_types.READY
         message.chip = self.chip
         message.bytes_max, message.election_min_ms, message.drift_percent = self._settings

@@ -15,16 +15,23 @@ if TYPE_CHECKING:
 
 LINK = "<BbHH"
 _SIZE = const(6)
-_MAX = const(24)  # as many as fit in one Status frame
+_MAX = const(24)  # as many senders as fit in one Status frame
 _FULL = const(0xFFFF)
 _SMOOTH = const(8)  # the RSSI is averaged over about this many frames
+
+# The fields of a sender's statistics, which are a list because that is smaller than an object.
+_EPOCH = const(0)
+_COUNT = const(1)  # the `count` of the sender's last frame
+_RSSI_SUM = const(2)  # the average RSSI, times _SMOOTH
+_RECEIVED = const(3)
+_MISSED = const(4)
 
 
 class Neighbours:
     """Per-sender link statistics. Missed frames are detected as gaps in a sender's `count`."""
 
     def __init__(self) -> None:
-        self._senders = {}  # id: [epoch, count, RSSI * _SMOOTH, received, missed]
+        self._senders = {}  # {id: statistics}
         self.is_listening = False  # while False, the transport skips frames addressed to others
 
     def note(self, message: "Message", rssi: int, is_copy: bool = False) -> None:
@@ -37,19 +44,29 @@ class Neighbours:
         if stats is None:
             if len(self._senders) == _MAX:
                 self._senders.clear()  # A cluster has fewer nodes, so some of these are gone.
-            stats = self._senders[message.src] = [-1, 0, 0, 0, 0]
-        gap = message.count - stats[1] - 1 & 0xFF
-        if message.epoch != stats[0]:
-            stats[0] = message.epoch
+            stats = [-1, 0, 0, 0, 0]  # no frame has the epoch -1
+            self._senders[message.src] = stats
+
+        gap = (message.count - stats[_COUNT] - 1) & 0xFF
+        if message.epoch != stats[_EPOCH]:
+            stats[_EPOCH] = message.epoch
             gap = 0
-        stats[1] = message.count
-        if not is_copy:
-            stats[2] += rssi - stats[2] // _SMOOTH if stats[3] else rssi * _SMOOTH - stats[2]
-            stats[3] += 1
-        stats[4] += gap + is_copy
-        if stats[3] + stats[4] > _FULL:
-            stats[3] >>= 1
-            stats[4] >>= 1
+        stats[_COUNT] = message.count
+        stats[_MISSED] += gap
+
+        if is_copy:
+            stats[_MISSED] += 1
+        elif stats[_RECEIVED] == 0:
+            stats[_RSSI_SUM] = rssi * _SMOOTH
+            stats[_RECEIVED] = 1
+        else:
+            stats[_RSSI_SUM] += rssi - stats[_RSSI_SUM] // _SMOOTH
+            stats[_RECEIVED] += 1
+
+        # Halving both counters keeps their ratio, and makes them fit into 16 bits.
+        if stats[_RECEIVED] + stats[_MISSED] > _FULL:
+            stats[_RECEIVED] >>= 1
+            stats[_MISSED] >>= 1
 
     def encode(self) -> bytes:
         """Return the answer to a POLL for NEIGHBOURS, and count from now on."""
@@ -57,7 +74,7 @@ class Neighbours:
         data = bytearray(_SIZE * len(self._senders))
         for at, src in enumerate(sorted(self._senders)):
             stats = self._senders[src]
-            pack_into(
-                LINK, data, _SIZE * at, src, stats[2] // _SMOOTH, stats[3], min(stats[4], _FULL)
-            )
+            rssi = stats[_RSSI_SUM] // _SMOOTH
+            missed = min(stats[_MISSED], _FULL)
+            pack_into(LINK, data, _SIZE * at, src, rssi, stats[_RECEIVED], missed)
         return bytes(data)

@@ -1,9 +1,9 @@
 """Flow control: an overloaded leader tells its followers how far apart their requests must be.
 
 A leader can serve about 50 Forwards and Reads per second, but 19 followers can send hundreds.
-Those would fill its receive buffer, and crowd out acks and renewals. So while it lags, it lengthens
-the gap by half four times a second, and otherwise shortens it by an eighth. A follower batches the
-commands and reads that wait meanwhile (docs/design/protocol.md, "Priorities").
+Those would fill its receive buffer, and crowd out acks and renewals. So the leader adjusts the gap
+four times a second: up by half while it lags, and otherwise down by an eighth. A follower batches
+the commands and reads that wait meanwhile (docs/design/protocol.md, "Priorities").
 """
 
 from raftnow.firmware.node.admin import ADMIN_PACE
@@ -17,9 +17,11 @@ if TYPE_CHECKING:
 
 _PERIOD_MS = const(250)
 _VALID_MS = const(750)  # a follower applies a gap for this long
-_LATE_MAX = const(3)  # in one period; if there are fewer, requests are not what keeps it busy
+# This many late requests in one period mean overload. With fewer, the leader has other work.
+_LATE_MAX = const(3)
 _GAP_MIN_MS = const(50)
-_GAP_MAX_MS = const(300)  # leaves time for a write and a read to be retried before they time out
+# The longest gap leaves time for a write and a read to be retried before they time out.
+_GAP_MAX_MS = const(300)
 
 
 class Pacing:
@@ -36,12 +38,12 @@ class Pacing:
         self.next_ms = 0
         self._replica = replica
         self._raft = raft
-        # As the leader.
-        self._demanded_ms = 0
+        # The leader's state.
+        self._demanded_ms = 0  # the gap that the leader demands; 0 without overload
         self._late = 0  # requests that have waited too long in this period
-        # As a follower.
-        self._gap_ms = 0
-        self._until_ms = 0
+        # A follower's state.
+        self._gap_ms = 0  # the gap that the leader has last demanded
+        self._until_ms = 0  # when that demand expires
         replica.on_admin(ADMIN_PACE, self._on_pace)
 
     def note_late_request(self, now_ms: int, is_dropped: bool) -> None:
@@ -79,6 +81,6 @@ class Pacing:
             self.next_ms = min(max(self.next_ms, now_ms), now_ms + _GAP_MAX_MS) + gap_ms
 
     def note_gap_report(self, now_ms: int) -> None:
-        """Record that this follower has rejected an AppendEntries, which asks for bulk work."""
+        """Record that this follower has reported a gap, which costs the leader a retransmission."""
         if now_ms < self._until_ms:
             self._raft.postpone_gap_reports(2 * self._gap_ms)

@@ -47,7 +47,7 @@ if TYPE_CHECKING:
 _ECHO = "<BHBBI"
 _ECHO_SIZE = const(9)
 _ECHOES_MAX = const(20)  # as many as fit in a HELLO, beside the longest name
-_CAPACITY = NODES_MAX + 8  # with some clients
+_CAPACITY = NODES_MAX + 8  # all nodes, and some clients
 _CLIENT_LATE_MS = const(2000)  # the network between a client and a node may be slow
 VERIFIED_MS = const(600_000)  # in this time, clocks that differ by 100 ppm drift 60 ms apart
 _JITTER_MS = const(30)
@@ -60,7 +60,7 @@ _TRIES = const(3)  # how much of a burst may be used to repeat unanswered challe
 # Fields of a verified peer, which is a list because that uses less memory than an object.
 _EPOCH = const(0)
 _NEWEST_SEQ = const(1)  # highest seq accepted so far
-_AHEAD_MS = const(2)  # upper bound on how far its clock is ahead of ours
+_AHEAD_MS = const(2)  # upper bound on how far the peer's clock is ahead of ours
 _VERIFIED_AT_MS = const(3)  # our clock when that bound was proven
 
 # Fields of an echo that is queued for our next HELLO.
@@ -107,9 +107,10 @@ def find_echo(hello: "Message", codec: "Codec") -> tuple[int, int] | None:
     own_echo = None
     for src, epoch, asks, seq in _unpack(hello.data):
         if src == codec.src and (epoch == codec.epoch or epoch == seq == 0):
-            own_echo = (
-                (seq, asks) if own_echo is None else (max(seq, own_echo[0]), asks or own_echo[1])
-            )
+            if own_echo is not None:  # merge this echo with the earlier one
+                seq = max(seq, own_echo[_SEQ])
+                asks = asks or own_echo[_ASKS]
+            own_echo = (seq, asks)
     return own_echo
 
 
@@ -141,15 +142,17 @@ class Peers:
         self._random_below = random_below
         self._epoch = codec.epoch
         self._verified = {}  # sender -> peer, at most _CAPACITY; only `_verify` adds
-        self._forgotten_seq = -1  # a HELLO that echoes no later frame may be a replay
+        # A HELLO that echoes this `seq` or an earlier one may be a replay from a forgotten peer.
+        self._forgotten_seq = -1
         self._echoes = {}  # (id, epoch) -> echo, at most _ECHOES_MAX; only `_add_echo` adds
         self._offered = 0  # echoes offered for our next HELLO, for reservoir sampling
         self.due_ms = None
         self._is_hello_forced = False  # send the next HELLO even if it has no echo
-        self._is_exempt = False  # no replay can have triggered it, so it is not rate-limited
-        self._sent_seq = 0  # of our last HELLO
+        # The next HELLO is exempt from the rate limit if no replay can have triggered it.
+        self._is_exempt = False
+        self._sent_seq = 0  # the `seq` of our last HELLO
         self._next_ms = 0  # earliest time of our next HELLO
-        self._ask_ms = 0  # the same for a HELLO that only challenges
+        self._ask_ms = 0  # earliest time of a HELLO that only challenges
         self._refilled_ms = 0  # when the rate limit allows a full burst again
 
     def drop_reason(self, message: "Message", now_ms: int, asks: bool = True) -> str | None:
@@ -168,6 +171,7 @@ class Peers:
             self._verified.clear()
             self._forgotten_seq = -1
             self._sent_seq = 0
+
         peer = self._peer_of(message)
         if peer is not None and message.seq <= peer[_NEWEST_SEQ]:
             return "replay"
@@ -176,7 +180,7 @@ class Peers:
         elif not self._accept(message, peer, now_ms):
             peer = None
         if asks and not _is_recent(peer, self.codec.clock(now_ms)):
-            self._echo(message, now_ms, True, False)
+            self._echo(message, now_ms, True, False)  # challenge the sender, within the rate limit
         return "unverified" if peer is None else None
 
     def proof_ages_ms(self, now_ms: int) -> list[int]:
@@ -197,6 +201,7 @@ class Peers:
         return peer if peer is not None and peer[_EPOCH] == message.epoch else None
 
     def _late(self, message: "Message") -> int:
+        """Return the maximum age of `message`, in ms."""
         is_far = message.src >= codes.FIRST_CLIENT_ID or self.codec.src >= codes.FIRST_CLIENT_ID
         return _CLIENT_LATE_MS if is_far else self._late_ms
 
@@ -209,7 +214,7 @@ class Peers:
         is_fresh = self._accept(message, peer, now_ms)
         is_answer_in_flight = 0 < seq < self._sent_seq
         if is_asked and not is_answer_in_flight:
-            self._echo(message, now_ms, False, is_fresh)
+            self._echo(message, now_ms, asks=False, is_exempt=is_fresh)
         return peer if is_fresh else None
 
     def _accept(self, message: "Message", peer: "list | None", now_ms: int) -> bool:
@@ -242,13 +247,14 @@ class Peers:
         """Verify the sender of `message`, which echoes our frame of `after_ms` on our clock."""
         late_ms = self._late(message)
         if clock_ms - after_ms > late_ms:
-            return  # it may be a replay
+            return  # the frame may be a replay
+
         verified = self._verified
         peer = verified.get(message.sender)
         ahead_ms = message.seq - after_ms
         if peer is None:
             if after_ms <= self._forgotten_seq:
-                return
+                return  # the frame may be a replay from a peer that we have forgotten
             if len(verified) == _CAPACITY:
                 least_recent = min(verified, key=lambda sender: _newest_sent_ms(verified[sender]))
                 self._forget(least_recent, clock_ms)
@@ -256,13 +262,16 @@ class Peers:
             # Epochs only increase, except on a node that has no journal or whose flash was erased.
             is_next = message.epoch > peer[_EPOCH] and message.incarnation > 0
             if not is_next and after_ms <= _newest_sent_ms(peer) + late_ms:
-                return  # it may be from an earlier boot
+                return  # the frame may be from an earlier boot
+
         peer = self._peer_of(message)
         # Keep the known offset if it is recent and tighter, and this frame does not refute it.
         is_tighter = peer is not None and message.seq - clock_ms <= peer[_AHEAD_MS] <= ahead_ms
         if not (is_tighter and _is_recent(peer, clock_ms)):
             verified[message.sender] = [message.epoch, message.seq - 1, ahead_ms, after_ms]
-            self._refilled_ms -= _INTERVAL_MS  # refund a handshake that was needed
+            # This handshake was needed, so it does not count against the rate limit.
+            self._refilled_ms -= _INTERVAL_MS
+
         self._echoes.pop((message.src, message.epoch), None)
         self._echoes.pop((message.src, 0), None)
         if not self._echoes and not self._is_hello_forced:
@@ -273,17 +282,17 @@ class Peers:
 
     def answer(self, message: "Message", now_ms: int) -> None:
         """Echo the fresh frame `message` in our next HELLO, so that its sender can verify us."""
-        self._echo(message, now_ms, False, True)
+        self._echo(message, now_ms, asks=False, is_exempt=True)
 
     def ask(self, member: int, now_ms: int) -> None:
         """Ask the node with id `member` for a HELLO."""
-        self._add_echo(member, 0, 0, True, False)
-        self._schedule(max(now_ms, self._ask_ms), False)
+        self._add_echo(member, 0, 0, True, False)  # a challenge that echoes no frame
+        self._schedule(max(now_ms, self._ask_ms), is_exempt=False)
 
     def schedule_hello(self, now_ms: int) -> None:
         """Send a HELLO soon, even if there is nothing to echo."""
         self._is_hello_forced = True
-        self._schedule(now_ms, True)
+        self._schedule(now_ms, is_exempt=True)
 
     def _echo(self, message: "Message", now_ms: int, asks: bool, is_exempt: bool) -> None:
         self._add_echo(message.src, message.epoch, message.seq, asks, is_exempt)
@@ -303,7 +312,8 @@ class Peers:
         if echoed is not None:
             # A replayed old frame must not hide a newer one.
             echoed[_SEQ] = max(echoed[_SEQ], seq)
-            echoed[_ASKS] = echoed[_ASKS] or asks
+            if asks:
+                echoed[_ASKS] = True
             return
         self._offered += 1
         if len(echoes) == _ECHOES_MAX:
@@ -320,7 +330,9 @@ class Peers:
         else:
             at_ms = max(at_ms, self._refilled_ms - (_BURST - 1) * _INTERVAL_MS)
         if self.due_ms is None or at_ms + spread_ms < self.due_ms:
-            self.due_ms = at_ms + (self._random_below(spread_ms) if spread_ms else 0)
+            if spread_ms:
+                at_ms += self._random_below(spread_ms)
+            self.due_ms = at_ms
 
     def fill(self, hello: "Message", now_ms: int) -> list[tuple[int, int]]:
         """Move the queued echoes into `hello`, which is about to be sent.
@@ -335,13 +347,15 @@ class Peers:
             spent_ms = max(0, self._refilled_ms - now_ms) + _INTERVAL_MS
             self._refilled_ms = now_ms + min(spent_ms, _BURST * _INTERVAL_MS)
         is_unanswered = self._refilled_ms - now_ms > (_TRIES - 1) * _INTERVAL_MS
+
         hello.data = b"".join(
             [_pack(src, epoch, asks, seq) for (src, epoch), (seq, asks) in echoes.items()]
         )
         if len(echoes) == 1 and not self._is_hello_forced:  # a forced HELLO is for all nodes
             only_src = hello.data[0]
             if only_src >= codes.FIRST_CLIENT_ID or self.codec.src >= codes.FIRST_CLIENT_ID:
-                hello.dst = only_src  # other nodes can skip it
+                hello.dst = only_src  # other nodes can skip the frame
+
         self._sent_seq = self.codec.clock(now_ms)
         self._is_hello_forced = False
         self._is_exempt = False
@@ -349,8 +363,9 @@ class Peers:
         self.due_ms = None
         self._next_ms = now_ms + _PAUSE_MS
         self._ask_ms = now_ms + _ANSWER_MS
+
         for (src, epoch), (_, asks) in echoes.items():
             if asks and not is_unanswered:  # repeat the challenge, unless the peer responds first
-                self._add_echo(src, epoch, 0, True, False)
-                self._schedule(self._ask_ms, False)
+                self._add_echo(src, epoch, seq=0, asks=True, is_exempt=False)
+                self._schedule(self._ask_ms, is_exempt=False)
         return [who for who in echoes if echoes[who][_SEQ]]

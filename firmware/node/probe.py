@@ -16,7 +16,7 @@ _HOLD_MS = const(1000)  # time for ten challenges and responses
 
 # What a frame reveals about a later generation.
 NOTHING = const(0)
-ASKED = const(1)  # it may be a replay, so we have sent a challenge
+ASKED = const(1)  # the frame may be a replay, so we have sent a challenge
 HAS_LEADER = const(2)
 
 
@@ -48,12 +48,14 @@ class Probe:
         if reason is not None or message.src >= codes.FIRST_CLIENT_ID:
             return NOTHING
         if message.type == frame_types.HELLO and message.state != frame_types.JOINED:
-            return NOTHING  # it may be probing, just as we are
+            return NOTHING  # the sender may be probing, just as we are
+
         is_led = message.type in (codes.APPEND, codes.ACK)  # a far node hears only the acks
         if self._peers.drop_reason(message, now_ms) is None and is_led:
             return HAS_LEADER
         if self._peers.due_ms is not None and now_ms >= self._peers.due_ms:
             self._ask(now_ms)
+
         if not self._has_held_back:
             # Neither vote nor campaign until the response is due, or the old generation could elect
             # a leader. Do this only once, because the frame may be a replay.
@@ -64,11 +66,12 @@ class Probe:
         return ASKED
 
     def _ask(self, now_ms: int) -> None:
-        """Send a HELLO to that generation, as a node without an identity."""
+        """Send a HELLO to the later generation, as a node without an identity."""
         codec = self._codec
         hello = self._message
         if codec.clock(now_ms) >= EPOCH_MS:
             codec.begin_epoch(now_ms)
+
         hello.type = frame_types.HELLO
         hello.dst = codes.EVERYONE
         hello.term = 0

@@ -48,7 +48,7 @@ class Relay:
     """One node's part in relaying: it passes frames and time to the roles.
 
     While the leader is in range and nobody relays, it is called only every other heartbeat. It is
-    no Service: all that it does is a reaction to a frame, so frames run its timers.
+    not a Service: it only reacts to frames, so frames also run its timers.
 
     Args:
         replica: The node's replica.
@@ -61,11 +61,11 @@ class Relay:
 
     Attributes:
         alert_ms: From this time on, the transport must call `inspect` and `on_frame` for every
-            frame. Before, it must call them only for a copy, and for a RELAY_REQUEST or
-            a HELLO, respectively.
+            frame. Before that, it must call `inspect` only for a copy, and `on_frame` only for a
+            RELAY_REQUEST or a HELLO.
         is_copy: Whether the frame in the radio's buffer is a copy.
         is_needed: Whether that frame must be verified, even if it is addressed to another node.
-        uplink, repeater, census: The roles that have something to tell.
+        uplink, repeater, census: The roles whose state other parts of the node read.
     """
 
     def __init__(
@@ -109,14 +109,16 @@ class Relay:
         if frame[TYPE_AT] >= COPY:
             frame[TYPE_AT] -= COPY
             self.is_copy = True
-            self.alert_ms = 0  # so that the next frame resets `is_copy`
+            self.alert_ms = 0  # the next frame must be inspected too, to reset `is_copy`
             if self._peers.is_duplicate(frame):
                 return False
         elif self.alert_ms > now_ms:
             return True
         elif now_ms < self.census.until_ms:
             self.is_needed = self.census.uncounted_bit(sender_of(frame)) > 0
-        self.is_needed |= self._raft.id in self.repeater.relays
+
+        if self._raft.id in self.repeater.relays:
+            self.is_needed = True
         if self.uplink.wants(frame, self.is_copy, now_ms):
             self.is_needed = True
         if frame[TYPE_AT] == codes.VOTE_REQUEST and self._election.wants_request(now_ms):
@@ -192,7 +194,7 @@ class Repeater:
 
     def review(self, now_ms: int) -> None:
         """Forget the requests that have expired. A leader relays nothing."""
-        if self.relays:  # the list would allocate
+        if self.relays:  # `list` below would allocate even without relay nodes
             if self._raft.role == codes.LEADER:
                 self.relays.pop(self._raft.id, None)
             for node_id in list(self.relays):
@@ -251,15 +253,16 @@ class StuckElection:
     def _draws_turn(self, request: "Message") -> bool:
         """Decide whether to relay unasked, for as long as a request would hold.
 
-        No node can tell whether it is the missing link. So all of a small cluster relay, but in a
-        larger one, chance chooses one or two: more would overload the channel.
+        No node can tell whether it is the missing link. So in a small cluster, all nodes relay. In
+        a larger cluster, one or two are chosen at random: more would overload the channel.
         """
         configuration = self._raft.configuration
         nodes = len(configuration.voters + configuration.learners)
         if nodes:
             # New nodes are not in the configuration, but load the channel too.
             for node_id in self._joining.waiting_ids:
-                if not configuration.find(node_id)[0]:
+                incarnation, _, _ = configuration.find(node_id)
+                if incarnation == 0:
                     nodes += 1
         else:
             # Before a node has joined, it can only guess. The request lists the voters.
@@ -269,9 +272,11 @@ class StuckElection:
     def on_leaders_frame(self, now_ms: int) -> None:
         """Stop relaying unasked, because a leader has been elected."""
         raft = self._raft
-        # Far nodes choose well only if just the nodes nearer to the leader ack. But nobody asks a
-        # node that has yet to join, and the leader needs the far voters to admit that node.
-        if self.is_stuck(now_ms) and raft.identity != raft.id:
+        # A far node picks its relay node from the acks that it overhears, so unasked relaying would
+        # mislead it. But a node that has not joined goes on relaying: nobody can ask it to, and the
+        # leader needs the far voters to admit it.
+        has_identity = raft.identity != raft.id
+        if self.is_stuck(now_ms) and has_identity:
             self._repeater.relays.pop(raft.id, None)
         self._stuck_ms = 0
 

@@ -1,4 +1,4 @@
-"""The one door to the core, for services and for the API.
+"""The only access to the core for services and for the API.
 
 They read the core as `Replica.raft`, whose type hides all that would change it. For a change, they
 call a method of `Replica`. It wakes the driver, whose next step persists and sends the change. So
@@ -40,8 +40,9 @@ LEADER_CHANGE = const(4)  # the term or the known leader has changed
 UNKNOWN_PEER = const(8)  # `raft.unknown_peer` has been set
 
 IDLE_MS = const(60_000)  # a service without work returns `now_ms + IDLE_MS`
-_YIELD_PAUSE_MS = const(6000)  # after the first attempt; one that fails can cost an election
-_YIELD_DOUBLINGS_MAX = const(9)  # up to 51 minutes
+# The pause after the first attempt to yield the leadership. A failed attempt can cost an election.
+_YIELD_PAUSE_MS = const(6000)
+_YIELD_DOUBLINGS_MAX = const(9)  # the pause grows to 51 minutes
 _YIELD_FORGOTTEN_MS = const(60_000)  # after a pause, this long without an attempt ends the back-off
 _NEVER_MS = const(-1_000_000)  # the clock starts at 0, so 0 would count as recent after a boot
 
@@ -63,8 +64,8 @@ class Replica:
         generation: The cluster's generation (firmware.node.recovery).
         ephemeral_s: The TTL of this node's ephemeral keys.
         is_diverged: True if the store is known to be wrong (firmware.node.corruption).
-        in_sync_until_ms: A follower has fallen behind after this time, unless it has had all
-            entries again that its leader reports as committed.
+        in_sync_until_ms: Until when a follower counts as in sync. The time is extended whenever the
+            follower has all entries that its leader reports as committed.
         logs_polled_ms: When a client last asked for this node's logs; 0: never.
         admits_read: None, or a function that is called with the identity of each follower that asks
             for a read index. If it returns False, the request is dropped.
@@ -78,7 +79,8 @@ class Replica:
     logs_polled_ms = 0
     # This node has committed all that its leader had appended by `_committed_ms`, and waits for the
     # commit of `_awaited_index`, which was the leader's last index at `_awaited_ms`.
-    _committed_ms = _awaited_ms = _NEVER_MS
+    _committed_ms = _NEVER_MS
+    _awaited_ms = _NEVER_MS
     _awaited_index = 0
     admits_read: "Callable[[int], bool] | None" = None
 
@@ -104,6 +106,7 @@ class Replica:
         self.ephemeral_s = ephemeral_s
         self.hello_handlers: list[Callable[[int], object]] = []
         self.on_demand = list(on_demand)
+
         # The rest is for firmware.node.
         self.proposals = Proposals(raft, nonce)
         self.reads = ReadQueue(raft)
@@ -116,14 +119,16 @@ class Replica:
         self.due_ms = 0  # when the first service is due
         self._core = raft
         self._services: list[Service] = []
-        self._awaited = 0  # the events that any of them wakes on
+        self._awaited = 0  # the events that any service wakes on
         self._yields: dict[str, tuple[int, int]] = {}  # reason -> (end of the pause, attempts)
+
         # What `notice_events` has last seen.
         self._metadata = raft.sessions.metadata
         self._applied_index = 0
         self._applied_term = 0
         self._term = 0
-        self._leader = self._unknown_peer = NOBODY
+        self._leader = NOBODY
+        self._unknown_peer = NOBODY
 
     # Timers.
 
@@ -153,7 +158,8 @@ class Replica:
     def schedule(self, service: "Service", at_ms: int | None = None) -> None:
         """Tick `service` no later than `at_ms`; by default, as soon as possible."""
         if at_ms is None:
-            at_ms = self._core.now_ms  # not 0: to the watchdog, a constant deadline means a hang
+            # The deadline must not be 0, because the watchdog takes a constant deadline for a hang.
+            at_ms = self._core.now_ms
         service.due_ms = min(service.due_ms, at_ms)
         self.due_ms = min(self.due_ms, at_ms)
 
@@ -171,7 +177,8 @@ class Replica:
         self._awaited = 0
         for service in self._services:
             if now_ms >= service.due_ms:
-                service.due_ms = now_ms + IDLE_MS  # its `tick` may call `schedule`
+                # Reset the deadline first, because the service's `tick` may call `schedule`.
+                service.due_ms = now_ms + IDLE_MS
                 self.schedule(service, service.tick(now_ms))
             elif service.due_ms < self.due_ms:
                 self.due_ms = service.due_ms
@@ -200,7 +207,8 @@ class Replica:
         self._applied_index = raft.applied_index
         for add in self.on_demand:
             if add(self):
-                self.on_demand = self.on_demand[:]  # not the list that the loop is reading
+                # Change a copy, because the loop is reading the list.
+                self.on_demand = self.on_demand[:]
                 self.on_demand.remove(add)
         if raft.sessions.metadata is self._metadata and self._applied_term == raft.term:
             return APPLIED
@@ -227,8 +235,8 @@ class Replica:
     def on_admin(self, operation: int, handler: "Callable[[int, int], object]") -> None:
         """Call `handler(sender's identity, argument)` for each ADMIN_REQUEST of `operation`.
 
-        Only a leader calls it for the operations below admin.FIRST_FOR_ANY_NODE. It rejects the
-        request by raising raft.core.Busy (try again) or ValueError.
+        For the operations below admin.FIRST_FOR_ANY_NODE, only a leader calls the handler. The
+        handler rejects a request by raising raft.core.Busy (try again) or ValueError.
         """
         self.operations[operation] = handler
 
@@ -319,8 +327,9 @@ class Replica:
     def name_of(self, node_id: int) -> str:
         """Return a node's name, or "" if it has none. If it is still unknown, ask the node."""
         if node_id not in self.names and self.is_online(node_id):
-            self._for_update().note_unknown_peer(node_id)  # then `Joining` asks
-            self._unknown_peer = NOBODY  # even if it has only just asked for the same node
+            self._for_update().note_unknown_peer(node_id)  # `Joining` will ask for a HELLO
+            # Raise the event UNKNOWN_PEER even if the last one was for the same node.
+            self._unknown_peer = NOBODY
         return self.names.get(node_id, "")
 
     # Changing the replicated state, and reading it consistently.
@@ -339,7 +348,7 @@ class Replica:
         return self.proposals.propose(command, answer, fence)
 
     def drop_cancelled(self) -> None:
-        """Forget the proposals that were cancelled now, instead of in the next step."""
+        """Forget the cancelled proposals at once, instead of in the next step."""
         self._for_update()
         self.proposals.tick()
 
@@ -362,7 +371,7 @@ class Replica:
         Unlike `propose`, this does not retry, and so never passes the command to the next leader.
 
         Raises:
-            raft.core.Busy: It cannot be appended now.
+            raft.core.Busy: The command cannot be appended now.
         """
         return self._for_update().propose(command)
 
@@ -391,6 +400,7 @@ class Replica:
         if raft.transfer_to == NOBODY:
             return
         self.wake()
+
         if now_ms - next_ms > _YIELD_FORGOTTEN_MS:
             attempts = 0
         pause_ms = _YIELD_PAUSE_MS << min(attempts, _YIELD_DOUBLINGS_MAX)

@@ -49,8 +49,9 @@ class Requests:
         self._storage = storage
         self._read_log = read_log
         self._inject = inject
-        # Identifies the last accepted admin request and its client, to detect retransmissions.
+        # The Requester of the last accepted admin request, by which a retransmission is detected.
         self._accepted = None
+
         replica.route(codes.FORWARD, FROM_NODES | FROM_CLIENTS, self._on_forward)
         on_read = self._on_read  # each lookup would allocate 16 bytes
         replica.route(codes.READ, FROM_NODES, on_read)
@@ -100,6 +101,7 @@ class Requests:
             return admin.BAD_ADMIN_REQUEST
         if operation < admin.FIRST_FOR_ANY_NODE and raft.role != codes.LEADER:
             return codes.NO_LEADER
+
         try:
             if handler is not None:
                 handler(sender, argument)

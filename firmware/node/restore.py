@@ -39,8 +39,10 @@ def restore(
         lost = _why_lost(config, identity, stored, journal.generation, is_left_behind)
     except JournalDamaged as error:
         lost = str(error)
+
     journal.generation = max(journal.generation, config.generation)
-    _keep_settings(config, journal, store, lost is None and stored.identity is not None)
+    is_member = lost is None and stored.identity is not None
+    _keep_settings(config, journal, store, is_member)
     if lost is not None:
         # A node without an identity takes no part in Raft, so its epoch need not be durable.
         epoch = _draw_epoch(hardware)
@@ -53,10 +55,13 @@ def restore(
     if stored.identity is not None:
         _, incarnation, _ = stored.identity
         identity.mark_joined()
+
     # Use an epoch that no peer has seen before, even if the entire flash was erased.
-    epoch = (stored.epoch or _draw_epoch(hardware)) + 1
+    last_epoch = stored.epoch if stored.epoch else _draw_epoch(hardware)
+    epoch = last_epoch + 1
     journal.epoch(epoch)
     journal.sync()
+
     raft = Raft(
         config.id, incarnation, initial, store, spool, settings, hardware.random_below, epoch
     )
@@ -65,9 +70,11 @@ def restore(
     except ValueError as error:
         raise JournalDamaged("the snapshot belongs to another state machine: %s" % error)
     raft.commit(stored.applied_index)
-    if is_left_behind:  # and not lost, so the recovery has chosen this node
+    if is_left_behind:
+        # A node that is left behind but not lost is the one that the recovery has chosen.
         become_only_member(raft, journal, identity.chip)
-    return raft, frame_types.NEW if stored.identity is None else frame_types.JOINED, None
+    join_state = frame_types.NEW if stored.identity is None else frame_types.JOINED
+    return raft, join_state, None
 
 
 def _why_lost(
@@ -79,8 +86,8 @@ def _why_lost(
 ) -> str | None:
     """Return why this node must not vote, or None (node identity rule).
 
-    It must not if it may have forgotten something that it acknowledged. `generation` is the
-    journal's.
+    A node must not vote if it may have forgotten something that it acknowledged. `generation` is
+    the journal's generation.
     """
     initial = config.initial_configuration
     if stored.identity is None:
@@ -92,10 +99,11 @@ def _why_lost(
         if chip not in (0, identity.chip):
             return "another chip has this id in the initial configuration"
         return None
+
     node_id, incarnation, chip = stored.identity
     if node_id != config.id or chip != identity.chip:
         return "the journal belongs to another node"
-    if 0 < incarnation == -identity.numbers.get(nvs.DIVERGED):
+    if incarnation > 0 and incarnation == -identity.numbers.get(nvs.DIVERGED):
         return "its store is being repaired"
     if is_left_behind:
         is_chosen = initial.members == ((node_id, incarnation, codes.VOTER, chip),)
@@ -121,7 +129,7 @@ def _keep_settings(
     if not is_member or not journal.bytes_max:
         journal.bytes_max = config.bytes_max
     elif journal.bytes_max != config.bytes_max:
-        # The same entries would give another store (settings rule).
+        # With another capacity, the same entries would give another store (settings rule).
         store.reserve(journal.bytes_max)
 
 

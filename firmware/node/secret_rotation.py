@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from raftnow.raft.interfaces import Buffer
 
 _SECRET_NUMBERS = 16
-_MARK = "key"
+_MARK = "key"  # after the switch, this persistent integer has a 30-bit checksum of the next secret
 
 
 class RotatingSecretRing(SecretRing):

@@ -26,7 +26,10 @@ class Status:
     def heap_field(self) -> int:
         """Return the field `heap` of a frame (raft.message)."""
         free = self._free_heap()
-        return 0 if free is None else _heap_byte(free[0]) | _heap_byte(free[1]) << 8
+        if free is None:
+            return 0
+        free_bytes, lowest_bytes = free
+        return _heap_byte(free_bytes) | _heap_byte(lowest_bytes) << 8
 
     def digest(self) -> int:
         """Return the digest of the state machine at the applied index."""
@@ -83,4 +86,5 @@ class Status:
 
 
 def _heap_byte(free_bytes: int) -> int:
+    """Encode a size as 1 + its KB, up to 255. The byte 0 is reserved for an unknown size."""
     return 1 + min(max(0, free_bytes >> 10), 254)

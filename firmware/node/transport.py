@@ -46,13 +46,13 @@ NO_FRAME = const(0)
 IGNORED = const(1)
 HANDLED = const(2)
 
-_FRAMES_PER_STEP = const(32)  # bounds how long incoming frames can delay a journal write
+_FRAMES_PER_STEP = const(32)  # this bounds how long incoming frames can delay a journal write
 _TRANSFER_MS = const(60_000)  # at the end of an epoch, a leader waits this long for a successor
-# An overloaded node drops these frames unread, because their senders repeat them: the less urgent,
-# the sooner (docs/design/protocol.md, "Priorities"). The lags are in half heartbeat periods.
+# An overloaded node drops these frames unread, because their senders repeat them. Each type is
+# dropped from this lag on, in half heartbeat periods (docs/design/protocol.md, "Priorities").
 _LAG_MAX = {codes.VOTE_REQUEST: 1, frame_types.HELLO: 3, codes.FORWARD: 4, codes.READ: 4}
 _PACED = (codes.FORWARD, codes.READ)
-_LAG_PACED = const(2)
+_LAG_PACED = const(2)  # from this lag on, a leader counts a paced request as late
 _DISCOVERY = (frame_types.DISCOVER, frame_types.ANNOUNCE)
 _FOR_THE_CORE = (
     codes.APPEND,
@@ -127,6 +127,7 @@ class Transport:
         self._is_behind = False  # whether the last AppendEntries has committed entries that we lack
         self._caught_up_ms = 0  # when the receive queue was last empty
         self._stall_ms = raft.settings.heartbeat_ms // 2  # a longer gap between polls is a stall
+
         to_core = self._to_core  # each lookup would allocate 16 bytes
         for kind in _FOR_THE_CORE:
             replica.route(kind, FROM_NODES, to_core)
@@ -134,7 +135,7 @@ class Transport:
             replica.route(kind, FROM_NODES, _ignore)
 
     # Receiving. These methods have few variables, because MicroPython puts a call on the heap if it
-    # needs over 11 words. For each frame, that doubled an idle leader's garbage collections.
+    # needs over 11 words. One such call per frame doubled an idle leader's garbage collections.
 
     def read_frames(self) -> int:
         """Handle the frames that have arrived.
@@ -153,7 +154,8 @@ class Transport:
             # expire (leader lease rule).
             now_ms = self._replica.now_ms()
             if not length:
-                self._caught_up_ms = self.polled_ms = now_ms
+                self._caught_up_ms = now_ms
+                self.polled_ms = now_ms
                 break
             if now_ms - self.polled_ms >= self._stall_ms:
                 # A flash operation or the app stalled this node: do not count that as overload.
@@ -178,11 +180,12 @@ class Transport:
             self.drops["late"] += 1
             return True
         if self._neighbours.is_listening or self.relay.is_needed or not self.airtime.has_headroom():
-            return False  # these need every authentic frame
+            return False  # link statistics, relaying and a tight airtime budget need every frame
+
         if kind == codes.SNAPSHOT and frame[DST_AT] != raft.id:
             return not self._is_behind and cluster_of(frame) == self.codec.cluster
         if self.codec.is_relevant(frame):
-            return kind == codes.VOTE and raft.role == codes.LEADER  # already elected
+            return kind == codes.VOTE and raft.role == codes.LEADER  # a leader needs no more votes
         if kind != codes.ACK or frame[DST_AT] != raft.leader:
             return True
         # A voter's ack shows what is committed, and whether our own ack is still needed.
@@ -216,26 +219,30 @@ class Transport:
     def _receive(self, length: int, now_ms: int) -> bool:
         """Decode, check and dispatch the radio's frame. Return True if a handler was called."""
         message = self._message
+        # The relay inspects every frame while it is alert, and otherwise only copies.
         if now_ms >= self.relay.alert_ms or (
             length > TYPE_AT and self.radio.frame[TYPE_AT] >= COPY
         ):
             if not self.relay.inspect(length, now_ms):
                 return False
         if length > TYPE_AT and self.radio.frame[TYPE_AT] == codes.FORWARD:
-            self.awake_until_ms = now_ms + self._stall_ms  # a forged header costs only power
+            # An entry will follow, so stay awake. If the header is forged, that costs only power.
+            self.awake_until_ms = now_ms + self._stall_ms
         if self.can_skip(length, now_ms):
             return False
+
         reason = self.codec.decode(self.radio.frame, length, message)
         if reason is not None:
             if reason == "cluster":
                 self._later_generations.on_frame(length, now_ms)
             return False
         if message.src == self.codec.src:
-            # A replay of our own frame, or a duplicate id.
+            # The frame is a replay of our own, or another node has our id.
             if message.type == frame_types.HELLO:
                 self._joining.on_duplicate_id(message)
             self.drops["own"] += 1
             return False
+
         handler = self._handler(message)
         if handler is None:
             reason = "no node"
@@ -263,7 +270,7 @@ class Transport:
     def _drop_reason(self, message: "Message", now_ms: int) -> str | None:
         """Return why an authentic frame is dropped (counts.TRANSPORT_DROP_REASONS), or None."""
         if message.type == frame_types.HELLO and self._joining.has_other_settings(message):
-            return "settings"  # so its sender is never verified, and all its frames are dropped
+            return "settings"  # the sender is never verified, so all its frames are dropped
         due_ms = self.peers.due_ms
         must_verify = self.relay.is_needed or self._joining.must_verify(message)
         reason = self.peers.drop_reason(message, now_ms, must_verify)
@@ -286,6 +293,7 @@ class Transport:
         self.airtime.used(length)
         if self._neighbours.is_listening:
             self._neighbours.note(message, self.radio.rssi, self.relay.is_copy)
+
         if message.dst != self.codec.src and message.dst != codes.EVERYONE:
             if kind != codes.ACK and kind != codes.SNAPSHOT:
                 return False
@@ -306,9 +314,10 @@ class Transport:
     def _needs_tick(self, kind: int) -> bool:
         """Return False if a frame of one of the frequent types has given the timers no work."""
         if kind == codes.ACK:
-            return self._replica.reads.has_pending()  # it may confirm them
+            return self._replica.reads.has_pending()  # the ack may confirm a read
         if kind == codes.APPEND:
-            return self._replica.has_pending()  # the next batch may go, or the leader be new
+            # The frame may release the next batch of commands, or come from a new leader.
+            return self._replica.has_pending()
         return kind != codes.VOTE or self._raft.role == codes.LEADER
 
     def _to_core(self, message: "Message") -> None:
@@ -327,7 +336,7 @@ class Transport:
             raft = self._raft
             clock = self._replica.cluster_clock
             if not clock.on_heartbeat(message.time_ms, message.term, raft.now_ms):
-                raft.note_unknown_peer(raft.leader)  # then `Joining` asks for its HELLO
+                raft.note_unknown_peer(raft.leader)  # `Joining` will ask for the leader's HELLO
             self._replica.note_leaders_index(message.durable_index, raft.now_ms)
             self._is_behind = raft.commit_index < message.commit_index
             if not self._is_behind:
@@ -342,7 +351,8 @@ class Transport:
     def send(self, message: "Message") -> None:
         """Add the fields that the core does not know to `message`, encode it and send it."""
         kind = message.type
-        self.codec.now_ms = now_ms = self._replica.now_ms()
+        now_ms = self._replica.now_ms()
+        self.codec.now_ms = now_ms
         if kind == codes.ACK:
             message.applied_index = self._raft.applied_index
             message.digest = self._status.digest()
@@ -359,7 +369,8 @@ class Transport:
         elif kind in _PACED:
             self.pacing.note_request(now_ms)
         elif kind == codes.SNAPSHOT and self._replica.is_diverged:
-            return  # it would spread the damage
+            return  # our snapshot would spread the damage
+
         length = self.codec.encode(message, self._out)
         if kind == codes.APPEND:
             self._raft.note_append_sent(message.seq)
@@ -383,6 +394,7 @@ class Transport:
                 self._replica.yield_leadership("epoch")
                 return now_ms + raft.settings.heartbeat_ms
             raft.withhold_votes(now_ms)
+
         self._persistence.save_epoch(codec.epoch + 1)
         codec.begin_epoch(now_ms)
         raft.begin_epoch(codec.epoch)

@@ -36,19 +36,24 @@ _RELAYED = const(2)
 
 # Durations, in heartbeat periods.
 HOLD_BEATS = const(60)  # a request holds this long, so five in a row may be lost
-NEED_BEATS = const(100)  # a far node asks this long after a relay last helped: three reports
-_ASK_BEATS = const(10)  # between two requests
-_RANK_BEATS = const(5)  # head start of a better candidate: an idle voter acks every fourth beat
-_PATIENCE_BEATS = const(200)  # a node that hears the leader waits this long for a crowd to pass
+# A far node keeps asking for this long after a relay node last helped. That spans three reports.
+NEED_BEATS = const(100)
+_ASK_BEATS = const(10)  # the interval between two requests
+# A better candidate gets this head start per rank, because an idle voter acks every fourth beat.
+_RANK_BEATS = const(5)
+# A node that hears the leader waits this long for a crowd of handshakes to end.
+_PATIENCE_BEATS = const(200)
 
-_REPORTS = const(2)  # that must miss our acks before we ask: one may predate our restart
+# This many reports must miss our acks before we ask for a relay: the first may predate our restart.
+_REPORTS = const(2)
 _BACKOFF_MAX = const(6)  # doublings of the wait before another relay node is tried
 _WORST_RANK = const(3)
 # `_score` rises by _COPY_SCORE for each AppendEntries that arrives only as a copy, and falls by 1
 # for each original. So it stays high while over a quarter of the originals are lost.
 _COPY_SCORE = const(3)
 _SCORE_MAX = const(15)
-_HELLOS_MAX = const(28)  # in `_hellos`: about 40 per second, more than a few far nodes cause
+# From this value on, `_hellos` means a crowd: about 40 per second, more than a few far nodes cause.
+_HELLOS_MAX = const(28)
 
 
 class Uplink:
@@ -73,23 +78,27 @@ class Uplink:
         self._raft = raft
         self._repeater = repeater
         self._census = census
+
         # Choosing a relay node.
         self._choose_ms = 0  # when the search has lasted long enough
-        self._is_leader_near = False  # whether `_choose_ms` has been postponed for that reason
+        self._is_leader_near = False  # whether `_choose_ms` was postponed as the leader is in range
         self._tries = 0  # relay nodes chosen in a row that did not help
-        self._tried: tuple[int, ...] = ()  # their ids, since no other node was last left to try
+        self._tried: tuple[int, ...] = ()  # the ids tried in this pass over the candidates
         self._retry_ms = 0  # earliest time of the next choice
-        # Keeping it.
+
+        # Keeping the relay node.
         self._ask_ms = 0  # when to repeat the request
         self._need_until_ms = 0
         self._score = 0
+
         # Whether the leader hears us.
         self._report_ms = 0  # when the last report that we have examined arrived
         self._unheard = 0  # consecutive reports in which the leader misses our acks
-        self._term = 0  # of the leader from which we expect an identity
-        self._ignored_ms = 0  # when that leader should have assigned it
+        self._term = 0  # the term of the leader from which we expect an identity
+        self._ignored_ms = 0  # when that leader should have assigned the identity
+
         # Whether the leader is only busy.
-        self._hellos = 0  # originals in about the last eight reviews
+        self._hellos = 0  # HELLOs received directly, in about the last eight reviews
         self._near_ms = 0  # when the last original of an AppendEntries arrived
         self._calm_ms = 0  # when there was last no crowd
 
@@ -115,9 +124,10 @@ class Uplink:
 
     def on_append(self, append: "Message", is_copy: bool, now_ms: int) -> None:
         """Handle an AppendEntries: end the search, and note whether a relay node was needed."""
-        has_identity = self._raft.identity != self._raft.id
+        has_identity = self._raft.identity != self._raft.id  # both are equal with incarnation 0
         if self._unheard < _REPORTS and (has_identity or not self._is_ignored(append, now_ms)):
             self._end_search()
+
         if is_copy:
             self._score += _COPY_SCORE
         elif self._score > 0:
@@ -137,6 +147,7 @@ class Uplink:
         delay_ms = self._rank(ack) * _RANK_BEATS * settings.heartbeat_ms
         if now_ms < max(self._choose_ms, self._retry_ms) + delay_ms:
             return
+
         self.via = ack.src
         if self.via in self._tried:
             self._tried = ()
@@ -149,13 +160,16 @@ class Uplink:
         self._ask(now_ms)
 
     def on_hello(self, hello: "Message", codec: "Codec") -> None:
-        """Ask for no relay if the leader echoes a frame of our `codec`: it is only busy.
+        """Ask for no relay if the leader echoes one of our frames, which shows that it hears us.
 
         A leader that reads our acks too late reports us as silent, but also challenges us.
         """
         if hello.src == self._raft.leader:
             own_echo = find_echo(hello, codec)
-            if own_echo is not None and own_echo[0]:
+            if own_echo is None:
+                return
+            echoed_seq, _ = own_echo
+            if echoed_seq:
                 self._unheard = 0
 
     def review(self, has_leader: bool, now_ms: int) -> bool:
@@ -188,7 +202,7 @@ class Uplink:
     def _rank(self, ack: "Message") -> int:
         """Return how suitable the sender of `ack` is as a relay node: 0 is best."""
         if ack.src == self.via or ack.src in self._tried:
-            return _WORST_RANK  # it has not helped
+            return _WORST_RANK  # the sender was tried, and has not helped
         rank = 0
         other_relays = set(self._repeater.relays) - {self.via}
         if other_relays and ack.src not in other_relays:

@@ -6,7 +6,7 @@ from raftnow.raft.message import const
 
 _KEYS_MAX = const(40)
 _BYTES_MAX = const(480)
-_SEPARATOR = b"\xff"  # occurs in no key
+_SEPARATOR = b"\xff"  # this byte occurs in no key
 
 
 class ChangeLog:
@@ -67,7 +67,7 @@ class ChangeLog:
             at = keys.rfind(_SEPARATOR, 0, end)
             found.append((revisions[position], bytes(keys[at + 1 : end])))
             end = at
-            position = position - 1
+            position -= 1
         found.reverse()
         return found
 

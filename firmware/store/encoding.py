@@ -43,6 +43,10 @@ ABSENT = b"\xff"
 
 _RECORD_MAX = const(4 + KEY_MAX_BYTES + VALUE_MAX_BYTES)
 _RESERVED_BYTE = const(0xF7)
+_SURROGATE_FIRST = const(0xD800)
+_SURROGATE_LAST = const(0xDFFF)
+
+# The tags of values.
 _ZERO = const(129)
 _SMALL_MAX = const(100)
 _FALSE = const(250)
@@ -86,6 +90,7 @@ def encode_value(value: "Value | None") -> bytes:
     if type(value) is int:
         if 0 <= value <= _SMALL_MAX:
             return pack("B", _ZERO + value)
+        # A signed 32-bit integer has only copies of its sign from bit 31 on.
         if not -1 <= value >> 31 <= 0:
             text = "%d does not fit into 32 bits (-2147483648..2147483647): store it as a string"
             raise ValueError(text % value)
@@ -93,12 +98,13 @@ def encode_value(value: "Value | None") -> bytes:
     if value is None:
         return ABSENT
     if type(value) is bool:
-        return pack("B", _FALSE + value)
+        return pack("B", _TRUE if value else _FALSE)
     if type(value) is float:
         data = _encode_float(value)
         if data is None:
             raise ValueError("a float must be finite and within +-3.4e38, not %r" % value)
         return data
+
     if type(value) is str:
         tag = b""
         data = _encode_text(value)
@@ -133,10 +139,11 @@ def decode_value(data: "Bytes", at: int = 0) -> "Value | None":
         return bytes(data[at + 2 : at + 2 + data[at + 1]])
     if tag == _ABSENT:
         return None
+
     value = unpack_from("<f", data, at + 1)[0]
     if _HAS_DOUBLES:
         for digits in range(1, 10):
-            short = float("%%.%dg" % digits % value)
+            short = float("%.*g" % (digits, value))
             if _encode_float(short) == data[at : at + 5]:
                 return short
     return value
@@ -177,6 +184,7 @@ def key_end(data: "Bytes", at: int) -> int:
     """Return the offset after the key of the record at `at`. Raise ValueError if malformed."""
     if at + 1 < len(data):
         end = at + 1 + data[at]
+        # The first byte of a reserved key is not part of its UTF-8 name.
         begin = at + 2 if _RESERVED_BYTE <= data[at + 1] <= OWNER_OF[0] else at + 1
         if 1 <= end - begin <= KEY_MAX_BYTES and end <= len(data) and _is_utf8(data[begin:end]):
             return end
@@ -184,7 +192,7 @@ def key_end(data: "Bytes", at: int) -> int:
 
 
 def is_string(value: "Bytes") -> bool:
-    """Return True for an encoded string. One from a faulty snapshot may not be UTF-8."""
+    """Return True for an encoded string. A string from a faulty snapshot may not be UTF-8."""
     return value[0] < _ZERO
 
 
@@ -201,7 +209,7 @@ def key_at(data: "Bytes", at: int) -> bytes:
 def record_sizes(parts: "Iterable[Bytes]", size_max: int) -> bytearray | None:
     """Return the size of each record in the concatenated `parts`; None if they exceed `size_max`.
 
-    Except in leases, it reads only the lengths: `key_end` and `value_end` are slow on a chip.
+    Except in leases, only the lengths are read: `key_end` and `value_end` are slow on a chip.
 
     Raises:
         ValueError: A record is too long, the last one is incomplete, or a lease is malformed.
@@ -220,15 +228,19 @@ def record_sizes(parts: "Iterable[Bytes]", size_max: int) -> bytearray | None:
             end = at + 2 + data[at]
             if end > size:
                 break
+
             tag = data[end - 1]
             if tag < _ZERO:
                 end += tag
             elif tag == _INTEGER or tag == _FLOAT:
                 end += 4
             elif tag == _BYTES:
-                end += 1 + data[end] if end < size else 1
+                if end == size:
+                    break  # the length is in the next part
+                end += 1 + data[end]
             if end > size or end - at > _RECORD_MAX:
                 break
+
             if data[at + 1] >= _RESERVED_BYTE and not is_lease(data[key_end(data, at) : end]):
                 raise ValueError("record %d is not a lease" % len(sizes))
             append(end - at)
@@ -271,6 +283,7 @@ def _encode_float(value: float) -> bytes | None:
 
 
 def _is_finite(data: "Bytes", at: int) -> bool:
+    """Return True unless all eight exponent bits of the f32 at offset `at` are set."""
     return data[at + 3] & 0x7F != 0x7F or data[at + 2] < 0x80
 
 
@@ -287,11 +300,19 @@ def _encode_text(text: str) -> bytes:
 def _is_utf8(data: "Bytes") -> bool:
     """Return True for strict UTF-8. MicroPython's decoder accepts overlong forms and surrogates."""
     if not data or max(data) < 0x80:
-        # To create a string, MicroPython searches all interned ones: a tenth of the throughput.
+        # ASCII is not decoded. To create a string, MicroPython searches all interned strings, which
+        # would cost a tenth of the throughput.
         return True
     try:
         text = str(data, "utf-8")
-        return all([chr(ord(letter)) == letter and ord(letter) >> 11 != 0x1B for letter in text])
+        # A letter in an overlong form differs from the letter that `chr` builds.
+        return all(
+            [
+                chr(ord(letter)) == letter
+                and not _SURROGATE_FIRST <= ord(letter) <= _SURROGATE_LAST
+                for letter in text
+            ]
+        )
     except ValueError:
         return False
 

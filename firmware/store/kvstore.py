@@ -78,12 +78,15 @@ WITH_TTL = const(6)
 
 OWNER_ID_AT = const(2)  # a lease begins with the incarnation (u16) and the id of its node
 
-BYTES_MAX = const(4500)  # 281 keys of ten letters, each with any integer
-BYTES_PER_KEY = const(9)  # limits the number of keys, and so the size of the index
-# Beyond the capacity, and only for locks: a write could otherwise take the space that a dead
-# holder's lock has freed. It holds five locks with the longest names.
+BYTES_MAX = const(4500)  # enough for 281 keys of ten letters, each with any integer
+BYTES_PER_KEY = const(9)  # this limits the number of keys, and so the size of the index
+# Locks may exceed the capacity by this much. Otherwise a write could take the space that a dead
+# holder's lock has freed. The reserve holds five locks with the longest names.
 LOCK_BYTES = const(240)
 _GROUP = const(8)  # records per offset in the index
+_KEY = 1  # the position of the key in a parsed clause
+_POSITION = const(0)  # the first field in a result of `_find`
+_VALUE_HEAD = const(2)  # the tag and the length before an encoded bytes value
 _DIGEST_MAX = const(0x3FFFFFFF)
 
 
@@ -199,27 +202,30 @@ def parse(command: bytes) -> "list[tuple[int, bytes, bytes]] | None":
             previous_op = op
             op = command[at]
             if previous_op == EXPECT and op == SET and command[at + 1] == 0:
-                middle = at + 2
+                middle = at + 2  # the SET of a compare-and-set omits its key
             else:
                 middle = key_end(command, at + 1)
-                previous_key, key = key, bytes(command[at + 2 : middle])
+                previous_key = key
+                key = bytes(command[at + 2 : middle])
                 if key <= previous_key:
                     return None
             at = value_end(command, middle)
             value = bytes(command[middle:at])
+
             if op == ADD:
                 if clauses or at < size or type(decode_value(value)) is not int:
                     return None
             elif op != SET and op != EXPECT:
                 return None
             if key >= RESERVED and op != EXPECT:
-                is_swap = len(clauses) == 1 and clauses[0][1] == key and at == size
+                # A reserved key changes only by a compare-and-set that is the whole command.
+                is_swap = len(clauses) == 1 and clauses[0][_KEY] == key and at == size
                 if not is_swap or (value != ABSENT and not is_lease(value)):
                     return None
             clauses.append((op, key, value))
     except (IndexError, ValueError):
         return None
-    return clauses or None
+    return clauses if clauses else None
 
 
 class KeyValueStore:
@@ -310,11 +316,16 @@ class KeyValueStore:
         while at < stop and at + sizes[position] - begin <= size:
             at += sizes[position]
             position += 1
-        return bytes(buffer[begin:at]), key_at(buffer, at) if at < stop else end
+        next_key = key_at(buffer, at) if at < stop else end
+        return bytes(buffer[begin:at]), next_key
 
     def has_leases(self, kind: bytes = LOCK) -> bool:
         """Return True if there is any lease, or with `OWNER_OF`, any ephemeral key."""
-        return len(self.buffer) > 0 and self.buffer[1 - self._sizes[-1]] >= kind[0]
+        if not self.buffer:
+            return False
+        # Leases sort last, so the first byte of the last key decides.
+        last_record_at = -self._sizes[-1]
+        return self.buffer[last_record_at + 1] >= kind[0]
 
     def lease_records(self) -> bytearray:
         """Return the records of all leases: a cheap way to tell whether `leases` has changed."""
@@ -325,7 +336,8 @@ class KeyValueStore:
 
     def leases(self) -> dict[bytes, bytes]:
         """Return {encoded key: lease} of all locks and ephemeral keys."""
-        (position, at), found = self._find(LOCK), {}
+        position, at = self._find(LOCK)
+        found = {}
         for size in self._sizes[position:]:
             key = key_at(self.buffer, at)
             at += size
@@ -335,11 +347,12 @@ class KeyValueStore:
 
     def lease(self, key: bytes) -> bytes:
         """Return the lease or the timer under the reserved, encoded `key`; b"" if there is none."""
-        return bytes(self._look_up(key)[2][2:])
+        _, _, value = self._look_up(key)
+        return bytes(value[_VALUE_HEAD:])
 
     def timer(self, number: int) -> tuple[bytes, bytes]:
         """Return the encoded key and the value of the timer that `deadlines[number]` belongs to."""
-        position = self._find(TTL_OF)[0] + number
+        position = self._find(TTL_OF)[_POSITION] + number
         if position < len(self._sizes):
             group = position // _GROUP
             at = self._starts[group] + sum(self._sizes[group * _GROUP : position])
@@ -375,10 +388,13 @@ class KeyValueStore:
         if clauses is None:
             return BAD_COMMAND
         self.output = 0
-        size_max = self.bytes_max + (LOCK_BYTES if clauses[0][1][0] == LOCK[0] else 0)
+        is_for_lock = clauses[0][_KEY][0] == LOCK[0]
+        size_max = self.bytes_max + (LOCK_BYTES if is_for_lock else 0)
         if command[0] >= AS_EPHEMERAL or self.deadlines or self.has_leases(OWNER_OF):
             if not self._add_lease_clauses(command, clauses):
                 return NOT_OWNER
+
+        # Check all clauses and plan the writes, without changing the store.
         clauses.reverse()  # a lock's clause is the last, and NOT_HELD has priority over MISMATCH
         writes = []
         size = len(self.buffer)
@@ -406,20 +422,28 @@ class KeyValueStore:
                 replaced = 0 if present == ABSENT else 1 + len(key) + len(present)
                 writes.append((len(record) - replaced, key, position, at, replaced, record))
                 size += len(record) - replaced
-                count += (not replaced) - (not record)
+                if not replaced:
+                    count += 1
+                if not record:
+                    count -= 1
+
         # While locks exceed the capacity, a write that needs no more space must still succeed.
         count_max = max(size_max // BYTES_PER_KEY, len(self._sizes))
         if size > max(size_max, len(self.buffer)) or count > count_max:
             return FULL
-        writes.sort()  # those that shrink first, so that the store never outgrows its memory
+
+        # Do the writes that shrink the store first, so that it never outgrows its memory.
+        writes.sort()
         for _, key, position, at, replaced, record in writes:
             if len(writes) > 1:  # an earlier write may have moved the record
                 position, at = self._find(key)
             if self.on_reshape is not None and self._reshapes(at, replaced, record):
                 self.on_reshape(key)
             if key[0] == TTL_OF[0]:
-                number = position - self._find(TTL_OF)[0]
-                self.deadlines[number : number + (replaced > 0)] = [0] if record else []
+                first_timer, _ = self._find(TTL_OF)
+                number = position - first_timer
+                end = number + 1 if replaced else number
+                self.deadlines[number:end] = [0] if record else []
             self._replace(position, at, replaced, record)
             self.change_log.add(key)
         return COMMITTED
@@ -447,6 +471,7 @@ class KeyValueStore:
         for op, key, value in clauses[:]:
             if op != EXPECT and key < RESERVED:
                 held = self.lease(OWNER_OF + key) if has_owners else b""
+                # Only the key's lease, or a newer lease of the same node, may change the key.
                 if held and (lease < held or lease[OWNER_ID_AT] != held[OWNER_ID_AT]):
                     return False
                 if value == ABSENT and held:
@@ -458,6 +483,7 @@ class KeyValueStore:
                 elif self.deadlines:
                     clauses.append((SET, TTL_OF + key, ABSENT))
             elif op == SET and key[0] != LOCK[0] and value == ABSENT and self.lease(key):
+                # Deleting a timer or an owner's lease also deletes the key that it belongs to.
                 clauses.append((SET, key[1:], ABSENT))
         return True
 
@@ -474,6 +500,7 @@ class KeyValueStore:
                 low = middle
             else:
                 high = middle - 1
+
         position = low * _GROUP
         at = self._starts[low]
         while at < len(buffer) and buffer[at + 1 : at + 1 + buffer[at]] < key:
@@ -498,7 +525,10 @@ class KeyValueStore:
             return
         sizes = self._sizes
         starts = self._starts
-        sizes[position : position + (size > 0)] = pack("B", len(record)) if record else b""
+        end = position + 1 if size else position
+        sizes[position:end] = pack("B", len(record)) if record else b""
+
+        # Correct the offsets of all later groups.
         for group in range(position // _GROUP + 1, len(sizes) // _GROUP + 1):
             if not record:  # a record has moved into the previous group
                 starts[group] += growth + sizes[group * _GROUP - 1]
@@ -522,7 +552,7 @@ class KeyValueStore:
 
         Only the framing and the leases are checked. A store accepts nothing but valid keys and
         values, and its snapshot arrives with a checksum. To check them again would take a chip
-        100 ms. So `apply` and `leases`, which run at every boot, must not rely on that.
+        100 ms. So `apply` and `leases`, which run at every boot, must tolerate invalid records.
 
         Raises:
             ValueError: The data is malformed or exceeds the capacity. The store is unchanged.
@@ -532,6 +562,7 @@ class KeyValueStore:
         if sizes is None or len(sizes) > size_max // BYTES_PER_KEY:
             text = "the snapshot is too large: the store has space for %d bytes and %d keys"
             raise ValueError(text % (self.bytes_max, self.keys_max))
+
         self.buffer[:] = b""
         for part in parts:
             self.buffer.extend(part)
@@ -539,7 +570,10 @@ class KeyValueStore:
         for group in range(len(sizes) // _GROUP):
             size = sum(sizes[group * _GROUP : (group + 1) * _GROUP])
             self._starts[group + 1] = self._starts[group] + size
-        self.deadlines = [0] * (self._find(LOCK)[0] - self._find(TTL_OF)[0])
+
+        first_timer, _ = self._find(TTL_OF)
+        first_lock, _ = self._find(LOCK)
+        self.deadlines = [0] * (first_lock - first_timer)
         self.change_log.reset()
         if self.on_reshape is not None:
             self.on_reshape(None)

@@ -18,7 +18,8 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from raftnow.firmware.store.kvstore import KeyValueStore
 
-PAGES_MAX = const(4)  # per reply; with fewer, three busy keys with long values would fill each one
+# The most pages in one reply. With fewer, three busy keys with long values would fill every reply.
+PAGES_MAX = const(4)
 PAGE_HEAD = "<IB"  # revision, flags
 PAGE_HEAD_SIZE = const(5)
 RESTART = const(1)  # flag: discard the copy before applying this page
@@ -27,6 +28,7 @@ ALL_KEYS = (b"", b"\xff")  # (first, end), including the reserved keys
 
 _QUERY_HEAD = "<IBB"  # revision, length of `first`, length of `end`
 _QUERY_HEAD_SIZE = const(6)
+_KEY = 1  # the position of the key in a change from `ChangeLog.since`
 
 
 def encode_query(revision: int, first: bytes, end: bytes, cursor: bytes) -> bytes:
@@ -35,37 +37,42 @@ def encode_query(revision: int, first: bytes, end: bytes, cursor: bytes) -> byte
 
 
 def reply(store: "KeyValueStore", query: bytes) -> list[bytes]:
-    """Return the pages that answer `query`. One that is too short asks for all keys."""
+    """Return the pages that answer `query`. A query that is too short asks for all keys."""
     if len(query) < _QUERY_HEAD_SIZE:
-        query = encode_query(0, ALL_KEYS[0], ALL_KEYS[1], b"")
+        first, end = ALL_KEYS
+        query = encode_query(0, first, end, b"")
     revision, first_size, end_size = unpack_from(_QUERY_HEAD, query)
     at = _QUERY_HEAD_SIZE + first_size
-    first, end, cursor = (
-        query[_QUERY_HEAD_SIZE:at],
-        query[at : at + end_size],
-        query[at + end_size :],
-    )
+    first = query[_QUERY_HEAD_SIZE:at]
+    end = query[at : at + end_size]
+    cursor = query[at + end_size :]
+
     changes = store.change_log.since(revision)
     flags = 0
     if changes is None:
         changes = []
         flags = RESTART
         cursor = first
-    changes = [change for change in changes if first <= change[1] < cursor]
+    changes = [change for change in changes if first <= change[_KEY] < cursor]
+
     pages: list[bytes] = []
     while len(pages) < PAGES_MAX and not flags & COMPLETE:
         records = b""
         free = STATUS_DATA_MAX - PAGE_HEAD_SIZE
+        # First update the keys that the client has already copied.
         while changes:
             changed_at, key = changes[0]
-            record = store.records(key, key + b"\0", STATUS_DATA_MAX)[0]
-            record = record or pack("B", len(key)) + key + ABSENT
+            record, _ = store.records(key, key + b"\0", STATUS_DATA_MAX)
+            if not record:  # the key was deleted
+                record = pack("B", len(key)) + key + ABSENT
             if len(record) > free:
                 break
-            records = records + record
-            free = free - len(record)
+            records += record
+            free -= len(record)
             revision = changed_at
             changes.pop(0)
+
+        # Then fill the page with the keys from the cursor on.
         if not changes:
             revision = store.revision
             more, cursor = store.records(cursor, end, free)

@@ -38,6 +38,7 @@ def parse_text(text: str, current: "Value | None" = None) -> "Value":
     value = _literal(word)
     if current is None:
         return text if value is None else value
+
     if isinstance(current, bytes):
         if isinstance(value, bytes):
             return value
@@ -49,12 +50,14 @@ def parse_text(text: str, current: "Value | None" = None) -> "Value":
     elif value is None or isinstance(value, bytes):
         wanted = "a number"
     elif isinstance(current, float):
-        return float(word if type(value) is int else value)  # a huge int would raise OverflowError
+        # An integer is converted from its text, because float(huge int) raises OverflowError.
+        return float(word if type(value) is int else value)
     elif isinstance(value, float):
         digits, _, fraction = word.partition(".")
         if not fraction.strip("0") and _is_integer(digits):
-            return int(digits)  # exact, although a chip's float has only 24 bits
-        return int(value) if abs(value) < 1 << 24 and not value % 1 else value
+            return int(digits)  # this is exact, whereas a chip's float has only 24 bits
+        is_exact_integer = abs(value) < 1 << 24 and value % 1 == 0
+        return int(value) if is_exact_integer else value
     else:
         return int(value)
     template = "must be %s, like the current value (%s): for another type, delete the key first"
@@ -76,8 +79,11 @@ def _literal(word: str) -> "int | float | bytes | None":
         return int(word)
     if word.startswith(HEX):
         digits = word[len(HEX) :]
-        return None if len(digits) % 2 or digits.strip("0123456789abcdef") else unhexlify(digits)
-    # float() accepts more, such as "nan" and "1_0", and not the same on both interpreters.
+        if len(digits) % 2 or digits.strip("0123456789abcdef"):
+            return None
+        return unhexlify(digits)
+
+    # Check the syntax here: float() also accepts "nan" and "1_0", and differs between interpreters.
     mantissa, has_exponent, exponent = word.partition("e")
     if _is_integer(mantissa.replace(".", "", 1)) and (not has_exponent or _is_integer(exponent)):
         return None if mantissa[:2] in (".-", ".+") else float(word)
