@@ -37,10 +37,11 @@ if sys.implementation.name == "micropython":
 
 
 def awaits(task: "Any", other: "asyncio.Task | None") -> bool:
-    """Return True if `task` is `other` or waits for it, so that cancelling it cancels `other`."""
+    """Return True if `task` is `other` or awaits it. Cancelling `task` then cancels `other`."""
     while isinstance(task, asyncio.Task):
         if task is other:
             return True
+        # CPython's tasks, which have `uncancel`, keep what they await under another name.
         task = getattr(task, "_fut_waiter" if hasattr(task, "uncancel") else "data")
     return False
 
@@ -48,8 +49,8 @@ def awaits(task: "Any", other: "asyncio.Task | None") -> bool:
 def cancel(task: "Any", kind: type[asyncio.CancelledError]) -> None:
     """Cancel `task`, so that a cancellation from outside at the same time is not hidden.
 
-    CPython counts cancellations. MicroPython keeps only the last, so there the task gets a `kind`,
-    and only if it has not been cancelled already.
+    CPython counts cancellations, but MicroPython keeps only the last one. So on MicroPython, the
+    task gets an exception of class `kind`, and only if it has not been cancelled already.
     """
     if hasattr(task, "uncancel"):
         task.cancel()
@@ -84,7 +85,8 @@ def next_due_ticks() -> int | None:
 
 def replace_functions(create: "Callable | None" = None, run: "Callable | None" = None) -> None:
     """Replace `create_task` and `run_until_complete`, also within asyncio. None: restore them."""
-    asyncio.create_task = _core.create_task = create or create_task
+    _core.create_task = create or create_task
+    asyncio.create_task = _core.create_task
     _core.run_until_complete = run or run_until_complete
 
 
@@ -94,7 +96,8 @@ def requeue_current_task() -> None:
     if task is None or task.done():
         return
     data = task.data
-    if not (hasattr(data, "remove") or isinstance(data, asyncio.Task)):  # it is in no other queue
+    is_in_other_queue = hasattr(data, "remove") or isinstance(data, asyncio.Task)
+    if not is_in_other_queue:
         _core._task_queue.remove(task)
         _core._task_queue.push(task, task.ph_key)
         task.data = data

@@ -27,7 +27,7 @@ class _Call(asyncio.Event):
     pending = None  # the raft.proposals.PendingCommand of a write
 
     def begin(self, replica: "Replica", command: bytes | None, deadline_ms: int) -> bool:
-        """Pass `command`, or None for a read, to the replica. Return False to be called again."""
+        """Pass `command`, or None for a read, to the replica. Return False if a retry is needed."""
         if command is None:
             replica.read(self)
         else:
@@ -88,7 +88,8 @@ class Backend:
             if call.result:
                 await asyncio.sleep(0)
             while not call.result:
-                call.clear()  # an attempt that was answered with BUSY has set it
+                # An attempt that was answered with BUSY has set the event.
+                call.clear()
                 await call.wait()
         except asyncio.CancelledError:
             self._cancel(call)
@@ -106,7 +107,8 @@ class Backend:
 
     def _cancel(self, call: _Call) -> None:
         self.calls -= 1
-        for position, waiting in enumerate(self._backlog):  # no copy: the heap may be full
+        # The list is changed in place, because the heap may have no space for a copy.
+        for position, waiting in enumerate(self._backlog):
             if waiting[0] is call:
                 del self._backlog[position]
                 break
@@ -119,7 +121,8 @@ class Backend:
         if store.revision != revision:
             await asyncio.sleep(0)
         else:
-            self._watched_revision = self._watched_revision or revision
+            if not self._watched_revision:
+                self._watched_revision = revision
             await self._changed.wait()
         return store
 
@@ -159,7 +162,7 @@ class Backend:
         return [lock for lock in self.locks if lock.is_lost(now_ms)]
 
     def begin_stopping(self) -> bool:
-        """Let no task enter a lock any more. If this returns True, the caller must cancel them all.
+        """Let no task enter a lock any more. Return True if the caller must now cancel all tasks.
 
         It returns False, and does nothing, while the cancelled body of a lost lock is leaving.
         """

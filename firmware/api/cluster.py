@@ -123,11 +123,11 @@ class Cluster(StoreApi):
         Nodes that are in contact with the leader share its time, give or take the delay of a frame.
         It is not the time of day, and like `time.ticks_ms()` it wraps after 2**30 ms (12.4 days).
 
-        It goes on for as long as one node does. It can jump, forwards or backwards: when this node
-        first hears another, when the only nodes that have kept it were cut off and come back, and
-        when a node's own clock has gone wrong by a second, as after hours without contact. So
-        measure durations with `time.ticks_ms()`. It never steps back by less than a second; it
-        pauses instead.
+        The cluster time keeps running for as long as one node does. It never steps back by less
+        than a second; it pauses instead. But it can jump, forwards or backwards: when this node
+        first hears another, when the only nodes that have kept the time were cut off and come back,
+        and when a node's own clock has gone wrong by a second, as after hours without contact. So
+        measure durations with `time.ticks_ms()`.
         """
         now_ms = self._replica.cluster_clock.at(self._replica.now_ms())
         if not -_JUMP_MS < difference(now_ms, self._clock_ms) <= 0:
@@ -168,16 +168,16 @@ class Cluster(StoreApi):
     async def set_time(self, seconds: int) -> None:
         """Set the time of day, for example from a clock chip or a GPS receiver.
 
-        This node has it at once, and passes it on. The most recent setting wins, whatever its
-        source. But while `time` is None, this only sets a fallback, which yields to any time that
-        another node already has. It needs no quorum.
+        This node has the new time at once, and passes it on. The most recent setting wins, whatever
+        its source. But while `time` is None, this call only sets a fallback, which yields to any
+        time that another node already has. The call needs no quorum.
 
         Args:
             seconds: The Unix time. On a board, that is `time.mktime(utc) + 946_684_800`.
 
         Raises:
             TypeError: `seconds` is not an int.
-            ValueError: It is not in the years 2025 to 2058, as when it is counted from 2000.
+            ValueError: `seconds` is not in the years 2025 to 2058, as when it is counted from 2000.
         """
         time_of_day.check_unix_time(seconds)
         self._time_of_day().set(self._raft.id, seconds - time_of_day.FIRST_S)
@@ -210,7 +210,7 @@ class Cluster(StoreApi):
         Raises:
             asyncio.TimeoutError: From `async with`: the lock was not acquired within `timeout`.
             StoreFull: From `async with`: the store is full, and so are its 240 bytes for locks.
-            RuntimeError: Another task was to enter it, as in `wait_for(lock.__aenter__(), 5)`.
+            RuntimeError: A helper task enters the lock, as in `wait_for(lock.__aenter__(), 5)`.
         """
         self._backend.before_call()
         from raftnow.firmware.api.lock import Lock, LockState
@@ -220,9 +220,9 @@ class Cluster(StoreApi):
     async def holder(self, name: str, *, stale: bool = False) -> Node | None:
         """Return the node that holds the lock `name`, or None. See `get` for `stale`.
 
-        It is for display: the answer may have changed by the time it arrives. To the other nodes,
-        a holder that has left still holds the lock until its release is committed, and one that has
-        died until its `ttl` has passed.
+        Use the answer only for display: it may have changed by the time it arrives. To the other
+        nodes, a holder that has left still holds the lock until its release is committed. A holder
+        that has died holds the lock until its `ttl` has passed.
 
         Raises:
             Unavailable: There is no quorum.
@@ -262,7 +262,8 @@ class Cluster(StoreApi):
             return
         if ttl is not None:
             raise ValueError("a key cannot be ephemeral and have a ttl: leave out one of them")
-        if not codes.incarnation_of(self._raft.identity):  # a lease names a node that has joined
+        # A lease names the node's identity, which exists only once the node has joined.
+        if not codes.incarnation_of(self._raft.identity):
             await self._read(None, "", False)
         command = self._backend.load_leases().as_ephemeral(command)
         raise_unless_committed((await self._backend.call(command))[0])
@@ -312,7 +313,7 @@ class Cluster(StoreApi):
     def _write(
         self, command: bytes, ttl: float | None = None
     ) -> "Coroutine[Any, Any, tuple[int, int]]":
-        # Not a coroutine itself, which saves 64 bytes for each task that waits.
+        # This method is not a coroutine itself, which saves 64 bytes for each task that waits.
         self._backend.before_call()
         if ttl is not None:
             from raftnow.firmware.services.expiry import Expiry

@@ -39,7 +39,7 @@ def raise_unless_committed(code: int) -> None:
     """Raise the exception for the result `code` of a read or a write, unless it is COMMITTED."""
     if code == codes.COMMITTED:
         return
-    # An earlier copy may have been applied before the session expired.
+    # NO_SESSION is indeterminate too: a copy may have been applied before the session expired.
     if code < codes.REJECTED or code == codes.NO_SESSION:
         kind = Indeterminate
         code = codes.INDETERMINATE
@@ -47,6 +47,9 @@ def raise_unless_committed(code: int) -> None:
         kind = Unavailable
     elif code == NOT_HELD:
         kind = LockLost
+    elif code == FULL:
+        kind = StoreFull
     else:
-        kind = StoreFull if code == FULL else Rejected
-    raise kind(RESULT_TEXTS[code].split(": ", 1)[1])  # the class says what the prefix does
+        kind = Rejected
+    # The text's prefix, such as "rejected: ", would only repeat the name of the class.
+    raise kind(RESULT_TEXTS[code].split(": ", 1)[1])

@@ -55,11 +55,13 @@ def holder_of(leases: "Leases", key: bytes, ignored: "LockClaim | None" = None) 
         return 0
     is_claimed = any([claim.lease == lease and claim is not ignored for claim in leases.claims])
     owner = owner_of(lease)
-    return id_of(owner) if is_claimed or owner != leases.replica.raft.identity else 0
+    if owner == leases.replica.raft.identity and not is_claimed:
+        return 0
+    return id_of(owner)
 
 
 class _Lost(asyncio.CancelledError):
-    """What cancels the body of a lost lock on MicroPython, and in time.sleep."""
+    """The cancellation of a lost lock's body. CPython uses this class only in time.sleep."""
 
 
 class LockState:
@@ -102,14 +104,16 @@ class LockState:
 
     async def enter(self, task: "Any", lock: "Lock") -> "Lock":
         """Wait until `task` holds the lock, and return `lock` for its `async with`."""
-        if task is not asyncio.current_task():  # as with wait_for: that task ends at once
+        # wait_for would enter the lock in a helper task, which then ends at once.
+        if task is not asyncio.current_task():
             raise RuntimeError("a lock must be entered by the task that uses it: use `async with`")
         if self._claim is not None:
             raise RuntimeError("this Lock is in use: call cluster.lock() once per `async with`")
         if self._backend.is_stopping:
             await asyncio.sleep(0)  # the caller may retry in a loop
             raise RuntimeError("this app has been stopped, so it cannot enter a lock")
-        claim = self._claim = self._leases.claim(self._key, self._ttl_ms, self._acquired.set)
+        claim = self._leases.claim(self._key, self._ttl_ms, self._acquired.set)
+        self._claim = claim
         self._backend.locks.append(self)
         self._began_ms = self._leases.replica.now_ms()
         try:
@@ -124,6 +128,7 @@ class LockState:
         except BaseException:
             self._release()
             raise
+
         self.token = claim.token
         self._leave_ms = None
         self.is_cancelled = False
@@ -135,9 +140,11 @@ class LockState:
     def leave(self, kind: type | None) -> None:
         """Release the lock, whose body has ended with an exception of `kind`, or with None."""
         task = self.task
+        # Only the lock's own cancellation becomes LockLost. One from outside must propagate.
         is_ours = kind is _Lost
         self._release()
-        if self.is_cancelled and hasattr(task, "uncancel"):  # as in asyncio.timeout
+        # CPython tells the two apart by counting cancellations, as asyncio.timeout does.
+        if self.is_cancelled and hasattr(task, "uncancel"):
             task.uncancel()
             is_ours = is_ours or kind is asyncio.CancelledError
             is_ours = is_ours and task.cancelling() <= self._cancelling

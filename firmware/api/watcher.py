@@ -19,8 +19,8 @@ _VALUE = b"\xfe"
 class Watcher:
     """Yields (key, value) for each watched key that differs from what it has yielded last.
 
-    Nothing is queued for it or refers to it, so a slow reader costs no memory, and `break` needs no
-    clean-up. Waiting for the next pair may be cancelled without losing it.
+    Nothing is queued for a watcher, and the node keeps no reference to it. So a slow reader costs
+    no memory, and `break` needs no clean-up. Cancelling the wait for a pair does not lose the pair.
 
     Args:
         follow: See `StoreApi._follow`.
@@ -36,9 +36,10 @@ class Watcher:
         self._prefix = prefix
         self._revision = 0  # keys that changed up to this revision are examined, or in `_keys`
         self._keys: Iterator[str] | None = None  # still to be examined
-        # What was yielded: per key, _KEY, the key, _VALUE, and the value as a line of Base64. This
-        # can be searched like a dict, but needs no object per key. An empty line equals no value,
-        # so the one key is yielded at first even if it is absent.
+        # This buffer records what was yielded. Each entry is _KEY, the key, _VALUE, and the value
+        # as a line of Base64. The buffer can be searched like a dict, but needs no object per key.
+        # A single watched key starts with an empty line, which matches no value, so that key is
+        # yielded at first even if it is absent.
         self._yielded = bytearray(b"" if key is None else _KEY + key.encode() + _VALUE + b"\n")
 
     def __aiter__(self) -> "Watcher":
@@ -46,7 +47,8 @@ class Watcher:
 
     async def __anext__(self) -> "tuple[str, Any]":
         while True:
-            # One key per turn of the event loop. No store has the revision 0.
+            # Each turn of the event loop examines one key. While keys are left, `_follow` must not
+            # wait, so it gets 0, which is the revision of no store.
             store = await self._follow(self._revision if self._keys is None else 0)
             if self._keys is None:
                 self._keys = self._candidates(store, self._revision)
@@ -89,7 +91,8 @@ class Watcher:
         entry = b"" if value is None else head + b2a_base64(encode_value(value))
         at = yielded.find(head)
         if at < 0:
-            at = end = len(yielded)
+            at = len(yielded)
+            end = at
         else:
             end = yielded.find(b"\n", at + len(head)) + 1
         if yielded[at:end] == entry:
