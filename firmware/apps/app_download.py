@@ -20,6 +20,8 @@ _MISSING = const(0xFF)
 class Download:
     """A download in progress of app `number`, which has `total` bytes.
 
+    `_slots` has a byte for each chunk: the chunk's position in the file, or _MISSING.
+
     Raises:
         OSError: The flash is full, or the app is too large.
     """
@@ -37,14 +39,15 @@ class Download:
 
     def wanted(self, start: int = 0) -> int:
         """Return the offset of the first missing chunk from `start` on; it is negative if none."""
-        return bytes(self._slots).find(bytes([_MISSING]), start // APP_CHUNK_MAX) * APP_CHUNK_MAX
+        number = bytes(self._slots).find(bytes([_MISSING]), start // APP_CHUNK_MAX)
+        return number * APP_CHUNK_MAX
 
     def missing(self) -> bytes:
         """Return a bitmap in which the bits of missing chunks are set."""
         bits = bytearray((len(self._slots) + 7) // 8)
         for number, slot in enumerate(self._slots):
             if slot == _MISSING:
-                bits[number // 8] |= 1 << number % 8
+                bits[number // 8] |= 1 << (number % 8)
         return bytes(bits)
 
     def needs_chunk(self, offset: int) -> bool:
@@ -62,7 +65,8 @@ class Download:
             OSError: The flash is full.
         """
         size = min(APP_CHUNK_MAX, self._total - offset)
-        if size <= 0 or len(data) != size or offset % APP_CHUNK_MAX or not self.needs_chunk(offset):
+        is_malformed = size <= 0 or len(data) != size or offset % APP_CHUNK_MAX != 0
+        if is_malformed or not self.needs_chunk(offset):
             return False
         self._write(data)
         self._slots[offset // APP_CHUNK_MAX] = self.saved_chunks
@@ -84,7 +88,8 @@ class Download:
         Raises:
             OSError: The flash is full.
         """
-        self._file.close()  # not with the last write: each of the two may erase a sector
+        # The file is closed in a later step than its last write, as each may erase a sector.
+        self._file.close()
         for is_valid in verify(self._files, _NEW, self._number):
             if is_valid:
                 self._files.rename(_NEW, PREFIX + str(self._number))
@@ -97,7 +102,8 @@ class Download:
         end = self._file.tell() + len(data)
         while self._file.tell() < end:
             try:
-                self._file.write(data[self._file.tell() - end :])
+                unwritten = end - self._file.tell()
+                self._file.write(data[-unwritten:])
             except OSError as error:
                 if error.errno != FULL:
                     raise

@@ -39,11 +39,14 @@ APP_CHUNKS_MAX = const(254)
 READ_ERRORS = OSError, ValueError, IndexError  # raised when reading a damaged file
 FLASHED = "raftnow-app.bundle"  # the file of app 0
 FROZEN = "raftnow_app"  # the frozen package that has a folder for each digest in its DIGESTS
-PREFIX = APP_FOLDER + "/"  # of an app's path, which ends with its number
+# The path of an app is this prefix, followed by the app's number.
+PREFIX = APP_FOLDER + "/"
 STAMP_DIGITS = const(16)
 _GET_BUFFER_SIZE = const(11)  # MP_STREAM_GET_BUFFER_SIZE (py/stream.h)
 _IS_FILE = const(0x8000)
 _IS_FOLDER = const(0x4000)
+_SEEK_END = const(2)
+_TOTAL_SIZE = const(2)  # bytes of the app's size, with which its file ends
 
 
 def number_of(digest: bytes) -> int:
@@ -65,7 +68,7 @@ def file_data(bundle: bytes) -> bytes:
     """Return the contents of the file that holds `bundle`, with its chunks in order."""
     count = count_chunks(len(bundle))
     padding = bytes(count * APP_CHUNK_MAX - len(bundle))
-    return bundle + padding + bytes(range(count)) + len(bundle).to_bytes(2, "little")
+    return bundle + padding + bytes(range(count)) + len(bundle).to_bytes(_TOTAL_SIZE, "little")
 
 
 def numbers(files: "Files") -> list[int]:
@@ -111,9 +114,9 @@ class AppFile:
 
     def __init__(self, files: "Files", name: str) -> None:
         self._file = files.open(name, "rb")
-        end = self._file.seek(0, 2) - 2
+        end = self._file.seek(0, _SEEK_END) - _TOTAL_SIZE
         self._file.seek(max(0, end))
-        self.total = int.from_bytes(self._file.read(2), "little")
+        self.total = int.from_bytes(self._file.read(_TOTAL_SIZE), "little")
         if end < count_chunks(self.total):
             self.close()
             raise ValueError("the app is not complete")
@@ -130,7 +133,10 @@ class AppFile:
         """Return the bytes from offset `at` to the next newline, or to the end."""
         line = b""
         while b"\n" not in line and at + len(line) < self.total:
-            line += self.read(at + len(line)) or b"\n"  # a damaged file may be too short
+            data = self.read(at + len(line))
+            if not data:
+                break  # A damaged file may be too short.
+            line += data
         return line.split(b"\n")[0]
 
     def close(self) -> None:
@@ -151,7 +157,7 @@ class AppFileSystem:
 
     Attributes:
         names: The names of all modules.
-        frozen: Those of the digests that the app uses.
+        frozen: The digests of the frozen code that the app uses.
         heap_bytes: About how much heap the other modules take once they are imported.
         files_at: The offset at which the modules end, and the other files begin.
 

@@ -21,7 +21,8 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.interfaces import Files
 
-_CHANGED = "+"  # This follows the stamp of a file that is known to be changed, and so is kept.
+# In the record, this mark follows the stamp of a file that is kept because an app has changed it.
+_CHANGED = "+"
 # A file is written under this name in its own folder. If littlefs loses power while it moves a file
 # to another folder, it cannot find other files until its next write.
 _NEW = "raftnow-new"
@@ -131,8 +132,8 @@ def _chunks(app: "app_files.AppFile", at: int, size: int) -> "Iterator[bytes]":
     while size:
         data = app.read(at)[:size]
         yield data
-        at = at + len(data)
-        size = size - len(data)
+        at += len(data)
+        size -= len(data)
 
 
 def _replace(
@@ -164,7 +165,8 @@ def _write(files: "Files", path: str, chunks: "Iterable[bytes]") -> "Iterator[No
                 yield
         file.close()
     except OSError:
-        files.remove(path)  # first, so that closing needs no space
+        # The file is removed first, so that closing it needs no space.
+        files.remove(path)
         file.close()
         raise
     yield

@@ -32,12 +32,15 @@ class DeepSleep:
         self._replica = replica
         self._apps = apps
         self._read_ms: int | None = None  # when the read ended
-        self._most_chunks = 0  # A download that keeps starting over must not drain the battery.
+        # Only progress beyond this many chunks keeps the node awake. A download that keeps starting
+        # over would otherwise drain the battery.
+        self._most_chunks = 0
         self._advanced_ms = 0  # when `_most_chunks` last grew
         replica.read(self._on_read)
 
     def _on_read(self, code: int) -> None:
-        self._read_ms = self._replica.now_ms()  # even without a leader, to save the battery
+        # A failed read counts too, because waiting for a leader would drain the battery.
+        self._read_ms = self._replica.now_ms()
 
     def is_due(self, now_ms: int) -> bool:
         """Return True once the node has nothing left to do before it sleeps."""
@@ -61,7 +64,7 @@ class DeepSleep:
         return has_waited and raft.leader == NOBODY
 
     def begin(self, platform: "Platform", crashes: "CrashCounter") -> str | None:
-        """Put the node to sleep, or return why that is impossible. Only a simulation gets None."""
+        """Put the node to sleep, or return why it cannot. A simulated sleep returns None."""
         raft = self._replica.raft
         if raft.identity in raft.configuration.voters:
             return "a voter must not deep-sleep, as the quorum needs it: use asyncio.sleep"

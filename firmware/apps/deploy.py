@@ -11,8 +11,8 @@ its peers:
      | ---- ADMIN_RUN -----> |  leader
 
 A node accepts chunks of only one app at a time, the wanted app. Only a client's chunk can change
-which app that is. This module is loaded only while in use. To it, a bundle of settings
-(firmware.apps.settings_rollout) is an app like any other.
+which app that is. This module is loaded only while in use. It treats a bundle of settings
+(firmware.apps.settings_rollout) like any app.
 
 Changing a file can block a node for a heartbeat period or two. So a few chunks wait in memory, and
 deferred jobs (firmware.node.replica) write them. Further chunks are dropped, and sent again.
@@ -49,7 +49,8 @@ _TRIES_MAX = const(60)  # unanswered requests before slowing down to _RARELY_MS
 _BACKOFF_MIN_MS = const(1000)
 _BACKOFF_MAX_MS = const(60_000)
 _PUSH_MS = const(3000)  # a client that is silent for this long has abandoned its push
-_PREFETCH_MS = const(120_000)  # then a prefetch is abandoned: maybe no node has that app any more
+# A prefetch is abandoned after this long, because it may be that no node has the app any more.
+_PREFETCH_MS = const(120_000)
 
 
 class Deployment:
@@ -82,11 +83,12 @@ class Deployment:
         self._wanted = 0  # number of the app whose chunks we accept
         self._download = None  # the Download of that app
         self._waiting: dict[int, bytes] = {}  # {offset: chunk} that the job `_save` will write
-        self._is_saving = False  # that job is pending; meanwhile, only it may change `_wanted`
+        # This is True while `_save` is pending. Meanwhile, only that job may change `_wanted`.
+        self._is_saving = False
         self._served_ms = -_PAUSE_MS  # when a request was last answered
         self._free_kb = 0  # free KB if that was not enough for an app, else 0
-        # When a client last sent a chunk, and when a peer last asked for one.
-        self._pushed_ms = self._asked_ms = -2 * _RARELY_MS
+        self._pushed_ms = -2 * _RARELY_MS  # when a client last sent a chunk
+        self._asked_ms = -2 * _RARELY_MS  # when a peer last asked for a chunk
         self._due_ms = 0  # when to request the next chunk
         self._backoff_ms = 0  # the pause after a damaged download, which has worn the flash
         self._tries = 0  # requests since the last answer
@@ -117,11 +119,14 @@ class Deployment:
             return now_ms + _RARELY_MS
         if now_ms >= self._due_ms and now_ms - self._pushed_ms >= _PUSH_MS:
             self._ask(missing, now_ms)
-        return now_ms + _PAUSE_MS if self._is_saving else max(now_ms + _PAUSE_MS, self._due_ms)
+        if self._is_saving:
+            return now_ms + _PAUSE_MS
+        return max(now_ms + _PAUSE_MS, self._due_ms)
 
     def prefetch(self, number: int, now_ms: int) -> bool:
-        """Continue to download app `number`, after any other. Return False once that has ended."""
-        self._prefetch_end_ms = self._prefetch_end_ms or now_ms + _PREFETCH_MS
+        """Download app `number` once no other download runs. Return False when done or given up."""
+        if not self._prefetch_end_ms:
+            self._prefetch_end_ms = now_ms + _PREFETCH_MS
         if self._is_saving or (not self.holds(number) and now_ms < self._prefetch_end_ms):
             if self._wanted == number or self.holds(self._wanted):
                 self.tick(0 if self.holds(number) else number, now_ms)
@@ -161,11 +166,19 @@ class Deployment:
     def _save(self, total: int) -> "Iterator[None]":
         """Write the waiting chunks of the wanted app, which has `total` bytes. This is a job."""
         try:
-            if self.holds(self._wanted):  # which was not known yet when its chunk arrived
+            # `_find_apps` may have found the app in flash only after its chunk arrived.
+            if self.holds(self._wanted):
                 self._want(self._wanted)
                 return
-            download = self._download or (yield from self._begin(total))
-            if any([download.take(*self._waiting.popitem()) for _ in range(len(self._waiting))]):
+            download = self._download
+            if download is None:
+                download = yield from self._begin(total)
+
+            is_complete = False
+            while self._waiting:
+                if download.take(*self._waiting.popitem()):
+                    is_complete = True
+            if is_complete:
                 yield
                 yield from self._verify(download)
         except OSError as error:
@@ -297,7 +310,8 @@ class Deployment:
         if self._download is not None:
             missing = self._download.missing()
         if self._is_saving and (self._download is None or not any(missing)):
-            missing = _FIRST_MISSING  # makes the client poll again
+            # A chunk is reported as missing, so that the client polls again after the job.
+            missing = _FIRST_MISSING
         return self._wanted, missing, self._free_kb
 
 

@@ -54,12 +54,13 @@ class Platform(Protocol):
     def begin_import(self) -> Callable[[str], Any]:
         """Return the function that imports a module of the app.
 
-        The caller calls it, which leaves the module's code 400 more bytes of an ESP32's stack.
+        Returning the function saves a nested call, which leaves the module's code 400 more bytes of
+        an ESP32's stack.
         """
         ...
 
     def end_import(self) -> None:
-        """Called when that import has succeeded."""
+        """Note that the import after `begin_import` has succeeded."""
         ...
 
     def classify(self, error: BaseException) -> str | None:
@@ -74,7 +75,7 @@ class Platform(Protocol):
         ...
 
     def suspended_at(self, task: Any) -> list[tuple[str, int]]:
-        """Return the frames in which `task` waits, like `traceback`. It need not survive that."""
+        """Return the frames in which `task` waits, like `traceback`. This may end the task."""
         ...
 
     def print_line(self, text: str) -> None:

@@ -23,10 +23,15 @@ LOCK_OVERDUE = (
     "did not leave the lock %r in time:"
     " look for a blocking call, a bare `except:` or a slow `finally`"
 )
-WATCH_MS = const(100)  # between two calls of `watch`; two fit into half of a lock's margin
+# `watch` is called at this interval. Two intervals fit into half of a lock's margin.
+WATCH_MS = const(100)
 # While one task waits on a socket, no other can switch an output off. So a holder's wait must end.
 SOCKET_WAIT_MS = const(10_000)
 NEEDS_TIMEOUT = const("ETIMEDOUT: inside a lock, a socket waits 10 s unless you call settimeout")
+
+# These are positions in the tuple `Run.interrupted`.
+_LOCK = const(0)
+_AT_MS = const(2)
 
 
 def check(run: "Run", policy: "RestartPolicy", now_ms: int) -> None:
@@ -39,7 +44,8 @@ def check(run: "Run", policy: "RestartPolicy", now_ms: int) -> None:
     if lock.task.done():
         text = "%s has a task that ended inside the lock %r: use `async with`"
         policy.force_restart(text, policy.file, lock.name)
-    run.on_interrupt(LOCK_OVERDUE, now_ms)  # the task may block now
+    # `suspended_at` may resume the task, which could then block.
+    run.on_interrupt(LOCK_OVERDUE, now_ms)
     _end_by_force(run, policy, lock, run.platform.suspended_at(lock.task))
 
 
@@ -64,7 +70,7 @@ def watch(run: "Run", policy: "RestartPolicy", now_ms: int) -> bool:
     The interrupt runs the app's `finally` blocks, and shows its line. The next call no longer waits
     for `check`, and ends the app by force.
     """
-    if run.interrupted is not None and now_ms - run.interrupted[2] >= WATCH_MS // 2:
+    if run.interrupted is not None and now_ms - run.interrupted[_AT_MS] >= WATCH_MS // 2:
         _end_interrupted(run, policy)
     if _overdue_lock(run, now_ms) is None:
         return False
@@ -76,7 +82,7 @@ def watch(run: "Run", policy: "RestartPolicy", now_ms: int) -> bool:
 
 def confirm_left(run: "Run", policy: "RestartPolicy") -> None:
     """End the app by force unless it has left all its locks by itself."""
-    lock = run.backend.held_lock() if run.interrupted is None else run.interrupted[0]
+    lock = run.backend.held_lock() if run.interrupted is None else run.interrupted[_LOCK]
     if lock is not None:
         _end_by_force(run, policy, lock, ())
 
@@ -86,7 +92,9 @@ def _stuck_lock(run: "Run", now_ms: int) -> "LockState | None":
     for lock in run.backend.locks:
         if lock.task is not None and lock.task.done():
             return lock
-    return run.backend.held_lock() if run.is_late(now_ms) else _overdue_lock(run, now_ms)
+    if run.is_late(now_ms):
+        return run.backend.held_lock()
+    return _overdue_lock(run, now_ms)
 
 
 def _overdue_lock(run: "Run", now_ms: int) -> "LockState | None":
@@ -103,7 +111,8 @@ def _end_interrupted(run: "Run", policy: "RestartPolicy") -> None:
     lock, violation, _ = run.interrupted
     try:
         frames = [] if run.interrupt is None else run.platform.traceback(run.interrupt)
-        if isinstance(run.interrupt, asyncio.CancelledError):  # it has slept, not blocked
+        # A CancelledError comes from `check_in_sleep`, so the app has slept and not blocked.
+        if isinstance(run.interrupt, asyncio.CancelledError):
             _end_by_force(run, policy, lock, frames)
         if violation == LOCK_OVERDUE:
             policy.force_restart("%s " + violation, policy.line_of(frames), lock.name)
@@ -118,7 +127,7 @@ def _end_by_force(
     run: "Run", policy: "RestartPolicy", lock: "LockState", frames: "Sequence[tuple[str, int]]"
 ) -> None:
     """Restart the node, whose app is still inside `lock` at `frames`."""
-    # What would happen again after each boot needs a backoff.
+    # An error of the app's own could recur after each boot, so it needs a backoff.
     backoff = run.error is not None and not isinstance(run.error, OUTAGES)
     try:
         where = policy.line_of(frames)

@@ -36,7 +36,7 @@ class RestartPolicy:
         platform: The board or simulated node.
         crashes: The node's crash counter.
         is_replaced: Returns True once the node must switch to another app. Clients would blame
-            that one for an error, so errors are then only logged.
+            the new app for an error, so errors are then only logged.
 
     Attributes:
         modules: The names of the app's modules, starting with the one that has `main`.
@@ -100,7 +100,7 @@ class RestartPolicy:
     def _log(self, error: BaseException) -> None:
         try:
             self._apps.write_files(self._platform.log(error, self.file + ": "))
-        except Exception as reason:  # it needs memory, and calls the app's __repr__
+        except Exception as reason:  # Logging needs memory, and calls the app's __repr__.
             self._platform.print_line(
                 "%s: the error cannot be logged: %s" % (self.file, type(reason))
             )
@@ -120,7 +120,7 @@ class RestartPolicy:
         return delay_ms
 
     def raise_backoff(self, violation: str) -> None:
-        """Leave the node as much time as the app may block it, or it could not get a new app."""
+        """After BLOCKED, pause the app for as long as it may block, so a new app can arrive."""
         if violation == BLOCKED:
             self._backoff_ms = max(self._backoff_ms, BLOCKED_MS)
 

@@ -43,9 +43,11 @@ _COVERED_TASKS = const(10)
 _STOPPING_MS = const(800)  # the longest time slice of an app that is being stopped
 _BLOCKED_RATIO = const(3)  # in the long run, an app may block this much longer than its node runs
 _OVERDUE_MS = const(30)  # once the node has waited this long, every sleep steps it
-_PATIENCE_MS = const(50)  # a task may finish sleeps this short before it is cancelled: it may await
+# A task may sleep for this long before it is cancelled in its sleep, as it may soon reach an await.
+_PATIENCE_MS = const(50)
 _GRACE_MS = const(500)  # how long the `finally` blocks of a cancelled app may wait
-_FORCED_TURNS = const(8)  # time slices after that; each cancels one more nested `await`
+# After the grace period, an app gets this many time slices. Each cancels one more nested `await`.
+_FORCED_TURNS = const(8)
 
 
 class SleepRequest(BaseException):
@@ -92,7 +94,8 @@ class Run:
         self.is_out_of_memory = False
         self._tasks = []
         self._prune_at = 0  # with this many tasks, the finished ones are dropped
-        self._no_memory = _OutOfMemory()  # made while there is memory for it
+        # The exception is created now, while there is memory for it.
+        self._no_memory = _OutOfMemory()
         self._load_max = 1  # with more tasks and calls than this, the free memory is measured
         self._deadline_ms: int | None = None  # end of the grace period; None: not cancelled yet
         self._forced_turns = 0
@@ -129,12 +132,14 @@ class Run:
 
     def _prune(self) -> None:
         self._tasks = [task for task in self._tasks if not task.done()]
-        self._prune_at = len(self._tasks) * 9 // 8  # so that starting n tasks takes linear time
+        # The threshold grows with the list, so that starting n tasks takes linear time.
+        self._prune_at = len(self._tasks) * 9 // 8
 
     def _before_growing(self) -> None:
         """Terminate the app unless there is memory for one more task or call.
 
-        In one time slice, they could otherwise take more than the platform can ever reclaim.
+        Without this check, the tasks and calls of one time slice could take more memory than the
+        platform can ever reclaim.
         """
         if self.is_out_of_memory:
             raise asyncio.CancelledError
@@ -142,7 +147,7 @@ class Run:
         if load >= self._load_max or self.platform.is_heap_full():
             self.check_memory()
             if self.is_out_of_memory:
-                raise self._no_memory  # its traceback shows where
+                raise self._no_memory  # The traceback shows the app's line.
 
     def check_memory(self) -> None:
         """Fail the app if it has left the node too little memory. This collects the garbage."""
@@ -159,8 +164,8 @@ class Run:
     async def _guard(self, coroutine: "Any") -> object:
         """Convert an interrupt or sys.exit() into a cancellation.
 
-        It would otherwise break out of MicroPython's event loop, and tasks that await this one
-        would never resume.
+        The exception would otherwise break out of MicroPython's event loop, and tasks that await
+        this one would never resume.
         """
         try:
             return await coroutine
@@ -180,7 +185,7 @@ class Run:
 
     def _terminate(self, request: BaseException) -> None:
         """Terminate the app, so that its `finally` blocks run before the Runner takes `request`."""
-        self.fail(request)  # even if the app catches it
+        self.fail(request)  # The run ends even if the app catches the exception.
         raise request
 
     def fail(self, error: BaseException, violation: str | None = None) -> None:
@@ -209,7 +214,8 @@ class Run:
         """
         if self._was_interrupted or self._deadline_ms is not None:
             return _STOPPING_MS
-        return max(SLOW_MS, BLOCKED_MS - _BLOCKED_RATIO * max(0, self._repaid_ms - began_ms))
+        owed_ms = max(0, self._repaid_ms - began_ms)
+        return max(SLOW_MS, BLOCKED_MS - _BLOCKED_RATIO * owed_ms)
 
     def charge(self, began_ms: int, took_ms: int) -> None:
         """Count a time slice that has blocked the node against the later ones."""
@@ -228,9 +234,9 @@ class Run:
             raise asyncio.CancelledError
 
     def cancel_sleep_if_due(self, must_stop: bool, now_ms: int, end_ms: int) -> None:
-        """Raise in the current task, which sleeps until `end_ms`, what it would get at an `await`.
+        """Cancel the current task, which sleeps until `end_ms`, if an `await` would be cancelled.
 
-        As there, a task is cancelled only once, so that its `finally` blocks can sleep too.
+        As at an `await`, a task is cancelled only once, so that its `finally` blocks can sleep too.
         """
         self.cancel_if_late(now_ms)
         sleeper = asyncio.current_task()
@@ -240,9 +246,12 @@ class Run:
         if is_leaving or not (must_stop or lost):
             self.cancel_ms = None
             return
-        self.cancel_ms = self.cancel_ms or now_ms + _PATIENCE_MS
+
+        if not self.cancel_ms:
+            self.cancel_ms = now_ms + _PATIENCE_MS
         if end_ms < self.cancel_ms:
             return
+
         self.cancel_ms = None
         if own:
             cancellations = [lock.cancel_in_sleep() for lock in own]
@@ -258,7 +267,7 @@ class Run:
         if isinstance(self.error, (SleepRequest, ResetRequest)):
             return  # this may be the sleep of a `finally` block that is already running
         if self.interrupt is not None and self.violation == OUT_OF_MEMORY:
-            raise self.interrupt  # its traceback shows where
+            raise self.interrupt  # The traceback shows the app's line.
         raise asyncio.CancelledError
 
     def needs_polling(self) -> bool:
@@ -285,7 +294,9 @@ class Run:
         elif now_ms >= self._deadline_ms:
             self._forced_turns += 1
             self._cancel()
-        return self._forced_turns <= _FORCED_TURNS and not all([t.done() for t in self._tasks])
+        if self._forced_turns > _FORCED_TURNS:
+            return False
+        return not all([task.done() for task in self._tasks])
 
     def _cancel(self, sleeper: "asyncio.Task | None" = None) -> None:
         for task in self._tasks:

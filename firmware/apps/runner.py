@@ -61,11 +61,12 @@ if TYPE_CHECKING:
     from raftnow.firmware.apps.trial_and_rollback import AppManager
     from raftnow.firmware.node.replica import Replica
 
-INTERRUPTS_MAX = const(2)  # an app that catches more in one time slice forces a node restart
+# An app that catches more interrupts than this in one time slice forces a restart of the node.
+INTERRUPTS_MAX = const(2)
 IDLE_APP_MS = const(250)  # an app none of whose tasks is due is supervised this often
 
 _STABLE_MS = const(60_000)  # an app that has run for this long without a failure is stable
-_PAUSE_MS = const(600_000)  # before another try of an app that has been disabled
+_PAUSE_MS = const(600_000)  # A disabled app is tried again after this long.
 _WARN_MS = const(10_000)  # minimum interval between warnings about blocking
 
 _WAITING = const(0)
@@ -110,13 +111,15 @@ class Runner:
         self._crashes = crashes
         self._number = self._apps.running_app
         apps.must_restart = False
-        self._policy = policy = RestartPolicy(apps, platform, crashes, self.is_replaced)
+        policy = RestartPolicy(apps, platform, crashes, self.is_replaced)
+        self._policy = policy
         self._state = _WAITING
         self._until_ms = replica.now_ms()  # when WAITING, RUNNING or DISABLED ends by itself
-        self._sleep: DeepSleep | None = None  # in BEFORE_SLEEP
-        self._free_bytes = 0  # for the app, when its current run began
-        self._warned_ms: int | None = None  # of blocking; None if that was long ago
+        self._sleep: DeepSleep | None = None  # the pending sleep, in the state BEFORE_SLEEP
+        self._free_bytes = 0  # the heap that was free for the app when its current run began
+        self._warned_ms: int | None = None  # time of the last warning about blocking, if recent
         self._has_files = False
+
         problem = None
         try:
             policy.modules, self._has_files = platform.load(self._number)
@@ -125,6 +128,7 @@ class Runner:
         except Exception as error:  # whatever is in the file, the node keeps running
             problem = "the new app cannot be read: %r" % error
         apps.started(policy.modules[0])
+
         if is_boot:
             self._enter(_WAITING, policy.on_boot())
             if crashes.is_last_try():
@@ -137,7 +141,8 @@ class Runner:
 
     def _enter(self, state: int, duration_ms: int = 0) -> None:
         if self._state != _RETIRED:
-            self._state, self._until_ms = state, self._replica.now_ms() + duration_ms
+            self._until_ms = self._replica.now_ms() + duration_ms
+            self._state = state
 
     def _disable(self, reason: str) -> None:
         """Vote for a rollback, and load the app again only after a long pause."""
@@ -231,7 +236,7 @@ class Runner:
             self.run.strays.check(now_ms)
         if self._warned_ms is not None and now_ms - self._warned_ms >= _STABLE_MS:
             self._warned_ms = None
-            self._apps.started(self._policy.modules[0])  # clears the warning
+            self._apps.started(self._policy.modules[0])  # This clears the warning for clients.
         if self._state == _RUNNING and now_ms >= self._until_ms:
             self._enter(_STABLE)
             self._policy.reset_backoff()

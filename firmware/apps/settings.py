@@ -29,6 +29,11 @@ if TYPE_CHECKING:
 STATUS = "<IIiBIII"
 _UNSETTLED = const(-1)
 
+# The metadata's TURN has a node id in its low byte, and a serial number above it.
+_ID_MASK = const(0xFF)
+_SERIAL_SHIFT = const(8)
+_SERIAL_MASK = const(0xFFFF)
+
 
 class SettingsManager:
     """The manager of one node's settings.
@@ -69,7 +74,7 @@ class SettingsManager:
         """Begin or continue a change, and return the next deadline (ms)."""
         replica = self._replica
         if self._rollout is None:
-            must_watch = replica.metadata()[TURN] & 0xFF and replica.raft.role == LEADER
+            must_watch = replica.metadata()[TURN] & _ID_MASK and replica.raft.role == LEADER
             if not (must_watch or self.is_outdated()):
                 return now_ms + IDLE_MS
             from raftnow.firmware.apps.settings_rollout import Rollout
@@ -88,17 +93,19 @@ class SettingsManager:
     def is_outdated(self) -> bool:
         """Return True while this node has work left in a change of the settings."""
         metadata = self._replica.metadata()
-        return metadata[SETTINGS] != self._settled or metadata[TURN] & 0xFF == self._replica.raft.id
+        has_turn = metadata[TURN] & _ID_MASK == self._replica.raft.id
+        return metadata[SETTINGS] != self._settled or has_turn
 
     def is_trying(self) -> bool:
         """Return True while this node has yet to confirm the settings with which it has booted."""
-        return 0 < self._numbers.get(nvs.TRIAL) == self._number
+        trial = self._numbers.get(nvs.TRIAL)
+        return trial > 0 and trial == self._number
 
     def status(self) -> bytes:
         """Return the answer to a POLL for SETTINGS_STATUS."""
         metadata = self._replica.metadata()
         trial = self._numbers.get(nvs.TRIAL)
-        turn = metadata[TURN] & 0xFF
+        turn = metadata[TURN] & _ID_MASK
         return pack(STATUS, self._number, metadata[SETTINGS], trial, turn, *self._stamp)
 
     def _report(self) -> bytes:
@@ -112,6 +119,7 @@ class SettingsManager:
             return b""
 
     def _pass_turn(self, sender: int, turn: int) -> None:
-        """As leader, compare and set: of all requests derived from one value, only one succeeds."""
-        if turn >> 8 == ((self._replica.metadata()[TURN] >> 8) + 1) & 0xFFFF:
+        """As leader, accept `turn` if it has the next serial number. So only one rival succeeds."""
+        serial = self._replica.metadata()[TURN] >> _SERIAL_SHIFT
+        if turn >> _SERIAL_SHIFT == (serial + 1) & _SERIAL_MASK:
             self._replica.set_metadata({TURN: turn})

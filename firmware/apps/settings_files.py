@@ -4,9 +4,9 @@ They arrive as a bundle, which is stored and identified like that of an app (app
 
     "settings 7" newline | sealed JSON: [[node ids, {setting: value}], ...]
 
-7 is its revision. When a node first boots with a bundle, it saves its own part as a SETTINGS_FILE.
-That replaces the PUSHED settings of the flashed config, unless this has at least the same revision.
-The flashed config is never changed.
+7 is the bundle's revision. When a node first boots with a bundle, it saves its own part as a
+SETTINGS_FILE. That file overrides the PUSHED settings of the flashed config, if its revision is
+higher. The flashed config is never changed.
 
 Sealed JSON has an IV of 16 bytes, and whole blocks of AES-128-CBC. The IV is the truncated
 HMAC-SHA256 of the plaintext, so it is also the tag. Frames are encrypted anyway, but hosts show and
@@ -52,7 +52,8 @@ PUSHED = (
     "digest",
     "revision",
 )
-# Nodes must agree on the first two. A wrong button would stop a board before its trial begins.
+# Only USB can change these settings. All nodes must agree on `rate` and `bytes_max`, and a wrong
+# `button` would stop a board before its trial begins.
 USB_ONLY = ("rate", "bytes_max", "button", "faults")
 _BLOCK = const(16)
 _CBC = const(2)
@@ -83,6 +84,7 @@ def load_pushed(
         number = 0
         values = flashed
         config = new_config(flashed, 0)
+
     trial = numbers.get(nvs.TRIAL)
     if trial > 0 and trial != number:
         try:
@@ -90,12 +92,13 @@ def load_pushed(
             _extract(flashed, files, trial, number)
             new_values = _merged(flashed, files, trial)
             config = new_config(new_values, trial)
-            # What changes nothing cannot fail, as on a new board.
+            # Settings that change nothing for this node, as on a new board, need no trial.
             if new_values | {"revision": 0} == values | {"revision": 0}:
                 numbers.set(nvs.SETTINGS, trial)
         except (OSError, ValueError, IndexError, MemoryError) as error:
             log("the new settings cannot be used: %s" % error)
-            numbers.set(nvs.CRASHES, 0)  # those of the trial do not count against the app
+            # Crashes during the trial do not count against the app.
+            numbers.set(nvs.CRASHES, 0)
             numbers.set(nvs.TRIAL, -trial)
     if trial == numbers.get(nvs.SETTINGS):
         numbers.set(nvs.TRIAL, 0)
@@ -143,6 +146,7 @@ def _extract(flashed: dict, files: "Files", number: int, confirmed: int) -> None
     chunks = [bundle.read(at) for at in range(0, bundle.total, app_files.APP_CHUNK_MAX)]
     bundle.close()
     head, sealed = b"".join(chunks).split(b"\n", 1)
+
     own = {}
     # A board that was flashed later needs nothing from the bundle, and may have a newer secret.
     if int(head.split()[1]) > flashed.get("revision", 0):
@@ -151,6 +155,7 @@ def _extract(flashed: dict, files: "Files", number: int, confirmed: int) -> None
                 own.update(values)
         if confirmed and not own:  # the host's cluster file lacks this node
             own = _read(files, SETTINGS_FILE % confirmed)
+
     file = files.open(SETTINGS_FILE % number, "wb")
     try:
         file.write(json.dumps(own).encode())
@@ -202,7 +207,7 @@ def seal(secret: bytes, text: bytes) -> bytes:
 
 
 def unseal(secret: bytes, sealed: bytes) -> "Any":
-    """Decode the JSON that `seal` was given. Raises ValueError if it was not sealed so."""
+    """Decode the result of `seal`. Raises ValueError if it is damaged or has another secret."""
     iv = sealed[:_BLOCK]
     data = bytearray(sealed[_BLOCK:])
     if data:

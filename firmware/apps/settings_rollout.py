@@ -5,14 +5,14 @@ Settings take effect at a restart, and could cut a node off. So each node gives 
     1. It fetches their bundle like an app (firmware.apps.deploy), if it has missed the push.
     2. It takes the turn, a field of the cluster metadata. So one node restarts at a time.
     3. It sets nvs.TRIAL to their number, and restarts with them (firmware.apps.settings_files).
-    4. If it completes a linearizable read, it confirms them by setting nvs.SETTINGS. Otherwise it
-       negates nvs.TRIAL, and restarts with its old settings. The only voter must also be received
-       by a learner or a client.
+    4. If it completes a linearizable read, it confirms the settings by setting nvs.SETTINGS.
+       Otherwise it negates nvs.TRIAL, and restarts with its old settings. A node that is the only
+       voter must also be heard by a learner or a client.
     5. It releases the turn.
 
-After a failure, it makes the leader roll back if the push is ON_TRIAL
-(firmware.apps.trial_and_rollback). Otherwise it tries again while it has boots left, because the
-cause may have been an outage.
+After a failure, the node makes the leader roll back if the push is ON_TRIAL
+(firmware.apps.trial_and_rollback). Otherwise the node tries again while it has boots left, because
+the cause may have been an outage.
 
 Each durable step changes one persistent integer, so a power cut leaves the old settings or the new
 ones. This module is loaded only during a change.
@@ -33,11 +33,17 @@ if TYPE_CHECKING:
 
 TRIAL_MS = const(30_000)
 TRIAL_BOOTS_MAX = const(3)
-TURN_MS = const(60_000)  # then the leader takes the turn from a node, which may be off
+# After this long, the leader takes the turn away from a node, which may be off.
+TURN_MS = const(60_000)
 _STEP_MS = const(100)
-_REPEAT_MS = const(300)  # between two requests to the leader
+_REPEAT_MS = const(300)  # interval between requests to the leader
 _LAST_MS = const(1500)  # the leader lets the others go first, so that leadership changes once
 _TRANSFER_MS = const(1000)
+
+# The metadata's TURN has a node id in its low byte, and a serial number above it.
+_ID_MASK = const(0xFF)
+_SERIAL_SHIFT = const(8)
+_SERIAL_MASK = const(0xFFFF)
 
 
 class Rollout:
@@ -63,10 +69,12 @@ class Rollout:
         self._restart = restart
         self._number = number
         trial = numbers.get(nvs.TRIAL)
-        self._is_on_trial = 0 < trial == number
-        self._failed = 0 if self._is_on_trial else abs(trial)  # a full NVS may not be negated
-        self._may_retry = trial < 0 < numbers.get(nvs.TRIAL_BOOTS)
-        self._turn = None  # the value of that field
+        self._is_on_trial = trial > 0 and trial == number
+        # This is the number of the settings that have failed here, or 0. A failure negates
+        # nvs.TRIAL, unless NVS was full.
+        self._failed = 0 if self._is_on_trial else abs(trial)
+        self._may_retry = trial < 0 and numbers.get(nvs.TRIAL_BOOTS) > 0
+        self._turn = None  # the last value of the metadata's TURN
         self._turn_ms = 0  # when this node first saw that value
         self._request_ms = 0  # when the next request may be sent
 
@@ -78,7 +86,8 @@ class Rollout:
             if self._raft.is_current():
                 metadata = self._replica.metadata()
                 if metadata[TURN] != self._turn:
-                    self._turn, self._turn_ms = metadata[TURN], self._replica.now_ms()
+                    self._turn = metadata[TURN]
+                    self._turn_ms = self._replica.now_ms()
                 if (yield from self._advance(metadata)):
                     return metadata[SETTINGS]
             yield _STEP_MS
@@ -93,15 +102,16 @@ class Rollout:
             numbers.set(nvs.TRIAL, 0)
             print("raftnow: the new settings work")
         else:
-            numbers.set(nvs.CRASHES, 0)  # those of the trial do not count against the app
+            # Crashes during the trial do not count against the app.
+            numbers.set(nvs.CRASHES, 0)
             numbers.set(nvs.TRIAL, -self._number)
-            yield from self._reboot("the new settings have left it without radio contact")
+            yield from self._reboot("the new settings have left this node without radio contact")
 
     def _await_witness(self, end_ms: int) -> "Generator[int, None, bool]":
         """Return True once a learner acks or a client polls, or False at `end_ms`.
 
-        The only voter reads without its radio, so that proves nothing. A client's frames are
-        accepted only after it has answered a challenge, so it has received this node.
+        The only voter reads without its radio, so a read proves nothing. A poll does: a client's
+        frames are accepted only after the client has answered this node's challenge.
         """
         replica = self._replica
         raft = self._raft
@@ -128,15 +138,17 @@ class Rollout:
         raft = self._raft
         now_ms = self._replica.now_ms()
         wanted = metadata[SETTINGS]
-        holder = metadata[TURN] & 0xFF
+        holder = metadata[TURN] & _ID_MASK
         waited_ms = now_ms - self._turn_ms
-        has_failed = 0 < wanted == self._failed != self._number
+        has_failed = wanted > 0 and wanted == self._failed and wanted != self._number
         is_settled = (has_failed and not self._may_retry) or wanted == self._number
         is_leader = raft.role == LEADER
+
         if is_leader and holder and waited_ms >= TURN_MS:
             self._pass_turn(metadata, NOBODY)
         elif has_failed and metadata[PREVIOUS_SETTINGS] & ON_TRIAL:
-            self._request(admin.ADMIN_FAILS, wanted)  # before the next node can try them
+            # The failure is reported before the turn is released, to spare the next node.
+            self._request(admin.ADMIN_FAILS, wanted)
         elif is_settled and holder == raft.id:
             self._pass_turn(metadata, NOBODY)
         elif is_settled:
@@ -169,6 +181,7 @@ class Rollout:
         latest = replica.metadata()
         if not is_current or (latest[SETTINGS], latest[TURN]) != (wanted, metadata[TURN]):
             return
+
         if self._is_known(wanted):
             is_saved = numbers.set(nvs.SETTINGS, wanted)
         else:
@@ -185,6 +198,7 @@ class Rollout:
 
     def _catch_up(self, end_ms: int) -> "Generator[int, None, bool]":
         """Return True once a linearizable read succeeds, or False at `end_ms`."""
+        # The list is empty while a read is pending. It starts as if a read had failed.
         answers = [NO_LEADER]
         while answers != [COMMITTED]:
             if self._replica.now_ms() >= end_ms:
@@ -201,8 +215,8 @@ class Rollout:
             yield _STEP_MS
 
     def _pass_turn(self, metadata: tuple, node_id: int) -> None:
-        serial = ((metadata[TURN] >> 8) + 1) & 0xFFFF
-        self._request(admin.ADMIN_TURN, serial << 8 | node_id)
+        serial = ((metadata[TURN] >> _SERIAL_SHIFT) + 1) & _SERIAL_MASK
+        self._request(admin.ADMIN_TURN, serial << _SERIAL_SHIFT | node_id)
 
     def _request(self, operation: int, argument: int) -> None:
         if self._replica.now_ms() >= self._request_ms:

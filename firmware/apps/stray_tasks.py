@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from raftnow.firmware.apps.interfaces import Platform
 
 _GRACE_MS = const(1000)  # a task that the body has cancelled may still have to clean up
+_WARN_MS_AT = const(4)  # the position of `warn_ms` in an item of `_watched`
 
 
 class StrayTasks:
@@ -25,7 +26,8 @@ class StrayTasks:
     def __init__(self, backend: "Backend", platform: "Platform") -> None:
         self._backend = backend
         self._platform = platform
-        # Each is [task, its origin, lock, the lock's token, when to warn or None while it is held].
+        # Each item is [task, origin, lock, token, warn_ms]. While the lock is held, `warn_ms` is
+        # None.
         self._watched: list[list[Any]] = []
         self._has_warned = False
 
@@ -44,7 +46,7 @@ class StrayTasks:
                 del self._watched[position]
             elif warn_ms is None:
                 if lock.task is None or lock.token != token:
-                    self._watched[position][-1] = now_ms + _GRACE_MS
+                    self._watched[position][_WARN_MS_AT] = now_ms + _GRACE_MS
             elif now_ms >= warn_ms:
                 self._has_warned = True
                 text = "the task of %s has outlived the lock %r: cancel it in a `finally` block"

@@ -1,8 +1,8 @@
 """Selection of the app that this node runs, and the trial rule for apps and settings.
 
-Its number is in the cluster metadata (raft.sessions). The leader proposes a new number, and all
-nodes switch apps once it is committed. A node that was offline switches when it has caught up and
-has all chunks (firmware.apps.deploy). The app runner reads `running_app`, and reports back:
+The app's number is in the cluster metadata (raft.sessions). The leader proposes a new number, and
+all nodes switch apps once it is committed. A node that was offline switches when it has caught up
+and has all chunks (firmware.apps.deploy). The app runner reads `running_app`, and reports back:
 
     started -> (failed -> started)... -> mark_stable: no failure for a minute
                                       -> give_up: a vote for a rollback
@@ -38,13 +38,19 @@ if TYPE_CHECKING:
 # one being downloaded. Then: seconds since the last switch; free flash in KB if that is not enough,
 # else 0; length in bytes of the bitmap of missing chunks that follows.
 HEAD = "<IIIIIHB"
+_ID_MASK = const(0xFF)  # The metadata's GATEWAY and TURN have a node id in their low byte.
 _JOBS_MS = const(100)
 _RARELY_MS = const(5000)
 _REPORT_EVERY_MS = const(1000)
-_APP_TRIAL_MS = const(60_000)  # if the leader's app is stable by then
-_APP_TRIAL_MAX_MS = const(125_000)  # an app that never gets stable has failed twice by then
-_SETTINGS_TRIAL_MS = const(5000)  # without a turn: by then, each node that is awake has had one
-# How long a node does not offer to lead after its app has blocked it: once, and again in that time.
+# An app's trial ends after this long if the app is stable on the leader.
+_APP_TRIAL_MS = const(60_000)
+# Otherwise the trial ends after this long. An app that never gets stable has failed twice by then.
+_APP_TRIAL_MAX_MS = const(125_000)
+# A trial of settings ends once no node has taken the turn for this long. By then, each node that is
+# awake has had its turn.
+_SETTINGS_TRIAL_MS = const(5000)
+# A node does not offer to lead for a minute after its app has blocked it. If the app blocks again
+# within that time, the node does not offer to lead for a day.
 _BLOCKED_ONCE_MS = const(60_000)
 _BLOCKED_AGAIN_MS = const(86_400_000)
 
@@ -80,7 +86,8 @@ class AppManager:
         self._status = status
         self.files = files
         self._numbers = numbers
-        self._deployment = None  # only while it is in use: with its module, it takes 1 KB
+        # The deployment exists only while it is in use, because with its module it takes 1 KB.
+        self._deployment = None
         self._file_error = b""  # the last error of the file system
         self.running_app = numbers.get(nvs.APP)
         if self.running_app and not self._is_intact(self.running_app):
@@ -91,16 +98,16 @@ class AppManager:
         self._error = b""  # its last error
         self.rollback_error = b""  # the error of the newer app that was rolled back
         self._report_ms: int | None = None  # when to report next that the app fails; None: never
-        # An app that this node need not fetch if it is the cluster's previous one.
+        # A voter prefetches the cluster's previous app, unless that app has this number.
         self._previous_app = replica.metadata()[PREVIOUS_APP] % ON_TRIAL
         if not (self._previous_app and self._is_voter() and self._is_intact(self._previous_app)):
             self._previous_app = 0
-        # Leader only: what must not change until a trial ends, and since when it has not.
+        # The leader times a trial from `_trial_ms`, when the values in `_trial` last changed.
         self._trial: tuple | None = None
         self._trial_ms = 0
         self._failed_nodes = []  # the nodes that have reported the app's failure in that time
         self._suited_ms = 0  # from when this node offers to relieve a leader
-        self._asked = 0  # how often it has asked to be relieved itself
+        self._asked = 0  # selects the voter that this node last asked to relieve it
         replica.route(frame_types.APP_CHUNK, FROM_NODES | FROM_CLIENTS, self.on_app_chunk)
         replica.route(frame_types.CHUNK_REQUEST, FROM_NODES, self._on_chunk_request)
         replica.on_poll(admin.APP_STATUS, self.status)
@@ -148,6 +155,7 @@ class AppManager:
         app = metadata[APP]
         previous = metadata[PREVIOUS_APP] % ON_TRIAL
         due_ms = min(self._watch_trials(now_ms), self._report_failure(now_ms))
+
         missing = 0
         if app != self.running_app and raft.is_current():
             missing = app
@@ -158,11 +166,13 @@ class AppManager:
             if self.deployment().prefetch(previous, now_ms):
                 return min(due_ms, now_ms + _JOBS_MS)
             self._previous_app = previous
+
         if self._deployment is None:
             return due_ms
         if missing or not self._deployment.is_idle(now_ms):
             return min(due_ms, self._deployment.tick(missing, now_ms))
-        if self._replica.jobs:  # which may be its own
+        # A pending job may be one of the deployment's file writes, so keep the deployment.
+        if self._replica.jobs:
             return min(due_ms, now_ms + _JOBS_MS)
         self._deployment = None
         return due_ms
@@ -234,10 +244,12 @@ class AppManager:
         newline, and its error. After a rollback, another newline and the error of the rolled-back
         app follow. Both errors are truncated to fit in one frame.
         """
-        deployment = self._deployment
-        incoming_app, missing, free_kb = (
-            (0, b"", 0) if deployment is None else deployment.progress()
-        )
+        if self._deployment is None:
+            incoming_app = 0
+            missing = b""
+            free_kb = 0
+        else:
+            incoming_app, missing, free_kb = self._deployment.progress()
         metadata = self._replica.metadata()
         app = metadata[APP]
         before = metadata[PREVIOUS_APP] % ON_TRIAL
@@ -246,9 +258,11 @@ class AppManager:
             HEAD, self.running_app, app, before, incoming_app, since_s, free_kb, len(missing)
         )
         head += missing + self._module.encode() + b"\n"
+
         text = self._error or self._file_error
         if self.rollback_error:
-            # The newer app's error has priority. The other keeps enough for its file and line.
+            # The rolled-back app's error has priority. The running app's error keeps a quarter of
+            # the space, for its file and line.
             free = max(0, STATUS_DATA_MAX - len(head) - 1)
             text = text[: max(free // 4, free - len(self.rollback_error))]
             text += b"\n" + self.rollback_error
@@ -285,7 +299,8 @@ class AppManager:
     def _on_relieve(self, sender: int, argument: int) -> None:
         replica = self._replica
         raft = self._replica.raft
-        is_gateway = replica.metadata()[GATEWAY] & 0xFF == raft.id  # it lacks the heap to lead
+        # The gateway lacks the heap to lead.
+        is_gateway = replica.metadata()[GATEWAY] & _ID_MASK == raft.id
         if replica.now_ms() >= self._suited_ms and not is_gateway and raft.role != codes.LEADER:
             replica.send_admin(raft.leader, admin.ADMIN_TRANSFER, raft.id)
 
@@ -298,7 +313,8 @@ class AppManager:
             replica.send_admin(replica.raft.leader, admin.ADMIN_FAILS, self.running_app)
         return self._report_ms
 
-    # The trial rule, on the leader. `field` is APP or SETTINGS; `field + 1` has the previous one.
+    # The leader applies the trial rule. `field` is APP or SETTINGS, and the metadata has the number
+    # of the previous app or settings at `field + 1`.
 
     def activate(self, number: int, field: int = APP) -> None:
         """As leader, propose that all nodes switch to the app or the settings `number`.
@@ -340,11 +356,13 @@ class AppManager:
         if field == APP:
             voters = configuration.voters
             learners = configuration.learners
-            failed = [one for one in voters + learners if one == peer or one in self._failed_nodes]
+            failed = [
+                node for node in voters + learners if node == peer or node in self._failed_nodes
+            ]
             self._failed_nodes = failed
             # A silent learner does not count: it may sleep through the whole trial.
             awake = [
-                one for one in learners if one in failed or replica.is_online(codes.id_of(one))
+                node for node in learners if node in failed or replica.is_online(codes.id_of(node))
             ]
             if 2 * len(failed) <= len(voters) + len(awake):
                 return
@@ -359,17 +377,20 @@ class AppManager:
         raft = self._replica.raft
         metadata = self._replica.metadata()
         if raft.role != codes.LEADER or max(metadata[APP + 1], metadata[SETTINGS + 1]) < ON_TRIAL:
+            # Either this node does not lead, or nothing is on trial.
             self._trial = None
             return now_ms + _RARELY_MS
+
         trial = raft.term, metadata[APP], metadata[SETTINGS], metadata[TURN]
         if trial != self._trial:
             self._trial = trial
             self._trial_ms = now_ms
             self._failed_nodes = []
+
         is_stable = self._numbers.get(nvs.GOOD_APP) == metadata[APP]
         app_ms = _APP_TRIAL_MS if is_stable else _APP_TRIAL_MAX_MS
         for field, trial_ms in (APP, app_ms), (SETTINGS, _SETTINGS_TRIAL_MS):
-            is_due = now_ms - self._trial_ms >= trial_ms and not metadata[TURN] & 0xFF
+            is_due = now_ms - self._trial_ms >= trial_ms and not metadata[TURN] & _ID_MASK
             if is_due and metadata[field + 1] & ON_TRIAL:
                 try:
                     self._replica.set_metadata({field + 1: metadata[field + 1] % ON_TRIAL})

@@ -76,9 +76,10 @@ class GuardedWlan:
         self._sleep_ms = sleep_ms
         # Beside a running station, the driver refuses the settings of an access point that is off.
         self._deferred: dict[str, Any] = {}
-        self._is_active = False  # as on a board that has just started: some apps connect only then
+        # The interface starts inactive, as after a boot, because some apps connect only then.
+        self._is_active = False
         self._network: Network | None = None  # the arguments of the last `connect`
-        self._attempt_ms = 0  # when that was called
+        self._attempt_ms = 0  # when `connect` was last called
         self._polled_ms = -SERVING_MS
 
     def __getattr__(self, name: str) -> "Any":
@@ -102,7 +103,8 @@ class GuardedWlan:
                 try:
                     self._wlan.config(channel=channel, **self._deferred)
                 except Exception:
-                    self._wlan.active(False)  # it must not stay on without its password
+                    # The access point must not stay on without its password.
+                    self._wlan.active(False)
                     raise
                 finally:
                     self._deferred = {}
@@ -113,7 +115,12 @@ class GuardedWlan:
         """Return at once. The node tries to be in that network until `disconnect`."""
         station = self._needed_station()
         if ssid is not None:
-            ssid, key = [t if isinstance(t, str) else str(t, "utf8") for t in (ssid, key or "")]
+            if not isinstance(ssid, str):
+                ssid = str(ssid, "utf8")
+            if not key:
+                key = ""
+            elif not isinstance(key, str):
+                key = str(key, "utf8")
             self._network = ssid, key
         if self._network is None:
             raise OSError("an ESP32 remembers no network: pass its name and password")
@@ -139,8 +146,11 @@ class GuardedWlan:
             now_ms = station.replica.now_ms()
             polled_ms = self._polled_ms
             self._polled_ms = now_ms
-            ms = SERVING_MS if now_ms - polled_ms <= 1 else 0
+            # Two calls within a millisecond indicate a busy loop.
+            if now_ms - polled_ms <= 1:
+                ms = SERVING_MS
         self._sleep_ms(ms)
+
         if station is None or not station.wanted:
             return _STAT_IDLE
         if station.is_connected():
@@ -155,6 +165,7 @@ class GuardedWlan:
             return self._deferred[names[0]]
         if names:
             return self._wlan.config(*names, **values)
+
         station = self._station
         channel = station.channels.home if station else self._wlan.config("channel")
         if values.pop("channel", channel) != channel:
@@ -163,10 +174,13 @@ class GuardedWlan:
             raise OSError("the cluster needs this node's `mac` and `protocol` as they are")
         for name in _SET_BY_THE_NODE:
             values.pop(name, None)
+
         if self is self._ap and not self._is_active:
-            return self._deferred.update(values)
+            self._deferred.update(values)
+            return None
         if values and self is self._ap:
-            values["channel"] = channel  # the driver would return to the one that it has saved
+            # Without a channel, the driver would return to the channel that it has saved.
+            values["channel"] = channel
         if values and station and station.state != JOINED:
             station.leave()  # the driver refuses any setting while it connects
         return self._wlan.config(**values) if values else None
