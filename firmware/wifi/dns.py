@@ -14,13 +14,23 @@ if TYPE_CHECKING:
     from raftnow.firmware.interfaces import Router, Stream
     from raftnow.firmware.node.replica import Replica
 
-TRY_MS = const(1000)  # until a request is sent again, or given up
+TRY_MS = const(1000)  # After this long, a request is sent again or given up.
 DNS_TRIES = const(7)  # an ESP32's own resolver waits as long
 _MDNS_TRIES = const(5)
 _DNS_PORT = const(53)
 _MDNS_PORT = const(5353)
 _HEADER_BYTES = const(12)
 _LABEL_MAX = const(63)
+_POINTER = const(0xC0)  # A length byte from this value on begins a pointer to another name.
+
+# These are the offsets of the low bytes of two counts in the header.
+_QUESTIONS_AT = const(5)
+_ANSWERS_AT = const(7)
+
+# These sizes and offsets count from the end of a record's name.
+_QUESTION_BYTES = const(4)
+_LENGTH_AT = const(9)  # the low byte of the length of an answer's data
+_DATA_AT = const(10)
 
 
 def resolve(
@@ -37,11 +47,12 @@ def resolve(
             raise OSError("that is not the name of a host")
         query += bytes((len(label),)) + label
     query += b"\0\0\1\0\1"  # type A, class IN
+
     if name.endswith(".local"):
         try:
             # A one-shot query gets an ordinary DNS response (RFC 6762 §5.1 and §6.7).
             stream = router.connect("224.0.0.251", _MDNS_PORT, is_udp=True)
-            one_shot = nonce + b"\0" + query[3:]  # without recursion
+            one_shot = nonce + b"\0" + query[3:]  # the same query without recursion
             reply = yield from exchange(replica, stream, one_shot, nonce, 0, _MDNS_TRIES)
             return _address_in(reply)
         except OSError:
@@ -54,18 +65,20 @@ def resolve(
 def _address_in(reply: bytes) -> str:
     """Return the first IPv4 address among the answers of a response. Raises OSError."""
     try:
-        questions = reply[5]
+        questions = reply[_QUESTIONS_AT]
         at = _HEADER_BYTES
-        for record in range(questions + reply[7]):
-            while 0 < reply[at] < 0xC0:  # the labels of its name end with a pointer, or with 0
+        for record in range(questions + reply[_ANSWERS_AT]):
+            # Skip the record's name. Its labels end with a pointer of two bytes, or with a zero.
+            while 0 < reply[at] < _POINTER:
                 at += 1 + reply[at]
             at += 2 if reply[at] else 1
+
             if record < questions:
-                at += 4
-            elif reply[at : at + 2] == b"\0\1":
-                return ".".join([str(reply[at + 10 + byte]) for byte in range(4)])
-            else:  # an alias
-                at += 10 + reply[at + 9]
+                at += _QUESTION_BYTES
+            elif reply[at : at + 2] == b"\0\1":  # Type A is an IPv4 address.
+                return ".".join([str(reply[at + _DATA_AT + byte]) for byte in range(4)])
+            else:  # Any other answer, such as an alias, is skipped.
+                at += _DATA_AT + reply[at + _LENGTH_AT]
     except IndexError:
         pass  # the response is truncated
     raise OSError("DNS does not know that name")

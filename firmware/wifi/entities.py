@@ -10,10 +10,12 @@ The entity of a counter with the component "event" gets one event per increment,
 retained. Increments that were committed before this connection began get none.
 
 A board has no memory for a copy of what it has published. It notes only the keys whose entity must
-change. When it connects, or loses track of those, it resyncs: it publishes everything again, and
-corrects the retained values and markers that the broker resends. Each discovery message is
-published after its marker and cleared before it, so any gateway finds all entities of its
-predecessors, whatever their settings were. The discovery messages are too long to read back.
+change. When it connects, or loses track of those keys, it *resyncs*: it publishes everything again,
+and corrects the retained values and markers that the broker resends.
+
+A *marker* is a short retained message that stands for an entity, because discovery messages are too
+long to read back. Each discovery message is published after its marker and cleared before it. So
+any gateway finds all entities of its predecessors, whatever their settings were.
 
 A command is acknowledged to the broker only after it is committed, so if this node fails first, the
 broker redelivers it to the next gateway. Commands are executed one at a time, in order of arrival.
@@ -68,7 +70,8 @@ _RETRY_MS = const(100)
 _POLL_MS = const(1000)
 _ECHOED_MAX = const(40)  # characters of the requested value that are echoed in "result"
 _STATE_MAX = const(255)  # Home Assistant's limit for the characters of a state
-# One more than a broker may leave unacknowledged, so that a ping response can still be read.
+# The command queue holds one message more than a broker may leave unacknowledged, so that a ping
+# response can still be read.
 _QUEUE_MAX = RECEIVE_MAXIMUM + 1
 _MESSAGES_PER_POLL = const(4)  # bounds how long MQTT messages can delay the cluster's frames
 _LEVEL_MAX = 3 * KEY_MAX_BYTES  # characters of a key in a topic, if each byte is escaped
@@ -78,6 +81,7 @@ _TURNS = const(16)  # changed values leave at least two of this many turns to ot
 _BUSY_TURNS = const(4)  # while a write is in progress, a resync gets one of this many turns
 _EVENTS_MAX = const(100)  # a counter that is further ahead of its events was set, not incremented
 _RESYNC_MS = const(30_000)  # minimum interval between resyncs that the broker causes
+_ARRIVAL_MS = const(3)  # the position of the arrival time in an item of `_commands`
 RETRYABLE = (codes.NO_LEADER, codes.BUSY, codes.INDETERMINATE)
 _BIRTH = "homeassistant/status"
 _STORE = "store"  # the topic level of ordinary keys
@@ -111,7 +115,8 @@ class BrokerConnection:
         self._base = "raftnow/%s/" % level(settings.cluster_name)
         self._id = "raftnow_" + identifier(settings.cluster_name)
         self.is_online = False  # the broker has accepted the connection
-        # The store's changes up to this one are published, or covered below. 0 until a resync.
+        # The store's changes up to this revision are published, or noted in the attributes below.
+        # The revision is 0 until the first resync.
         self._revision = 0
         self._dirty = []  # keys whose value may differ from what is published
         self._reshaped = {}  # {key whose entity must change: its old topic level, None if new}
@@ -130,7 +135,7 @@ class BrokerConnection:
         self._poll_ms = 0
         self._commands = []  # queue of (key, text or None if invalid, packet id, arrival time)
         self._is_proposed = False  # the first command in the queue has been proposed
-        self._ask_ms = 0  # when to retry it
+        self._ask_ms = 0  # when to retry that command
         will = self._base + "online", "offline"
         user = settings.user, settings.password
         self._client = MqttClient(stream, self._id, user, will, _GONE_S, replica.now_ms())
@@ -158,6 +163,7 @@ class BrokerConnection:
             self._change(now_ms)
         if not client.has_space():
             return
+
         if not self.is_online:
             self.is_online = True
             client.subscribe({self._base + "store/+/set": COMMAND_OPTIONS, _BIRTH: STATE_OPTIONS})
@@ -182,7 +188,7 @@ class BrokerConnection:
         return {entry["component"]} if "component" in entry else set(_DEFAULTS.values())
 
     def _entity(self, key: str) -> tuple:
-        """Return the topic level, the component or "", and the value of `key`, or three times None.
+        """Return (topic level, component or "", value) of `key`. All are None if it is not shown.
 
         A key that the settings name has an entity before it exists. If that entity is a sensor, it
         is unavailable, like that of an ephemeral key that is gone.
@@ -194,31 +200,32 @@ class BrokerConnection:
         is_named = component and key in self._entities and key[-1] != "*"
         if "exclude" in entry or (value is None and not is_named):
             return None, None, None
-        if component == "event":  # it must be available before its first event
+        # An event entity must be available before its first event.
+        if component == "event":
             return _STORE, component, value
         if value is None:
             part = _EPHEMERAL if "sensor" in entry else _STORE
-            return part, component, False if entry.get("like") is False else None
+            if entry.get("like") is False:
+                value = False  # A missing boolean key is shown as off.
+            return part, component, value
+
         lease = store.lease(OWNER_OF + key.encode())
         if not lease and store.deadlines and ("sensor" in entry or not is_named):
             lease = store.lease(TTL_OF + key.encode())
-        return (
-            _EPHEMERAL if lease else _STORE,
-            entry.get("component", _DEFAULTS[type(value)]),
-            value,
-        )
+        part = _EPHEMERAL if lease else _STORE
+        return part, entry.get("component", _DEFAULTS[type(value)]), value
 
     def _is_meant(self, part: str, key: str, component: str) -> bool:
         """Return True if `key` has this entity, or has left it behind as an ephemeral key."""
-        entity = self._entity(key)
-        if entity[0] is None:
+        current_part, current_component, _ = self._entity(key)
+        if current_part is None:
             return part == _EPHEMERAL and component in self._components(key)
-        return entity[:2] == (part, component)
+        return current_part == part and current_component == component
 
     # Publishing to the broker.
 
     def _on_reshape(self, encoded_key: bytes | None) -> None:
-        """Note that the entity of a key must change. The store calls this before the key does."""
+        """Note that a key's entity must change. The store calls this before it changes the key."""
         if encoded_key is not None:
             key = self._key_behind(encoded_key)
             if key is None or key in self._reshaped:
@@ -236,8 +243,12 @@ class BrokerConnection:
         """
         if encoded_key >= RESERVED and encoded_key[0] != LOCK[0]:
             encoded_key = encoded_key[1:]
-        key = str(encoded_key, "utf-8") if encoded_key < RESERVED else None
-        return key if key and "exclude" not in entry_of(key, self._entities) else None
+        if encoded_key >= RESERVED:
+            return None
+        key = str(encoded_key, "utf-8")
+        if not key or "exclude" in entry_of(key, self._entities):
+            return None
+        return key
 
     def _publish_everything(self) -> None:
         """Resync: ask for the retained values, and begin a pass that also creates the entities."""
@@ -247,11 +258,14 @@ class BrokerConnection:
         client.publish(base + "online", "online")
         self._describe("sensor", "leader", "leader", {"name": "leader", "ic": "mdi:crown"}, 0, {})
         config: dict = {"name": "last change", "ic": "mdi:message-reply-text"}
-        config["ent_cat"], config["frc_upd"] = "diagnostic", True  # a repeated result is an event
+        config["ent_cat"] = "diagnostic"
+        config["frc_upd"] = True  # Home Assistant must also report a result that repeats.
         self._describe("sensor", "result", "result", config, 0, {})
         if not self._revision and not client.has_session:
             client.publish(base + "result", "no gateway was connected: commands may be lost", False)
-        self._revision = self._revision or self._replica.state_machine.revision
+
+        if not self._revision:
+            self._revision = self._replica.state_machine.revision
         self._cursor = ""
         self._is_resync = True
         self._needs_pass = False
@@ -268,7 +282,10 @@ class BrokerConnection:
             self._cursor = ""
             self._is_resync = False
             self._needs_pass = False
-        turn = self._turn = (self._turn + 1) % _TURNS
+
+        # Turn 0 is reserved for background work, and turn 1 for entities.
+        turn = (self._turn + 1) % _TURNS
+        self._turn = turn
         is_idle = self._is_background_idle()
         if self._dirty and (turn > 1 or (is_idle and not self._reshaped)):
             self._publish_key(self._dirty.pop(0), False)
@@ -286,7 +303,8 @@ class BrokerConnection:
             if self._cursor is not None:
                 self._publish_key(self._cursor, self._is_resync)
             elif self._is_resync:
-                # Not together with the values: nothing is published while the broker resends.
+                # The markers are requested later than the values, because nothing is published
+                # while the broker resends.
                 self._client.subscribe({self._base + "entity/+/+": STATE_OPTIONS})
 
     def _collect_changes(self) -> None:
@@ -362,11 +380,17 @@ class BrokerConnection:
             config["val_tpl"] = "{{value or None}}"  # a deleted key is unknown
         elif component == "text":
             config["max"] = _STATE_MAX if isinstance(value, bytes) else VALUE_MAX_BYTES
+
         words = key.split("/")
         node = min([node for node in self._members() if self._name(node) in words], default=0)
         if node:  # Home Assistant puts the device's name before that of the entity
             words.remove(self._name(node))
-        config["name"] = "key " + key if is_decimal(key) else "/".join(words) or None
+        if is_decimal(key):
+            config["name"] = "key " + key
+        else:
+            # An entity whose name is None is named after its device.
+            config["name"] = "/".join(words) or None
+
         self._mark(key, component, part)
         name = "store_" + identifier(key)
         state = part + "/" + level(key)
@@ -412,10 +436,11 @@ class BrokerConnection:
 
     def _forget_node(self, node: int) -> None:
         self._forget("binary_sensor", "node_%d" % node)
-        self._client.publish("%snode/%d" % (self._base, node), "")  # it is also the marker
+        # The node's state topic also serves as its marker.
+        self._client.publish("%snode/%d" % (self._base, node), "")
 
     def _name(self, node: int) -> str:
-        """Return the name in the settings: unlike the radio, they also name a node that is off."""
+        """Return the node's name from the settings, which also know a node that is off."""
         return self._settings.names.get(str(node)) or "node%d" % node
 
     def _publish_state(self, key: int, topic: str, text: str) -> None:
@@ -429,21 +454,30 @@ class BrokerConnection:
         """Complete and publish a discovery message. `node` is its device, or 0 for the cluster."""
         device = {"ids": self._id, "name": self._settings.cluster_name, "mf": "raftnow"}
         if node:
-            device["ids"], device["name"] = "%s_node_%d" % (self._id, node), self._name(node)
+            device["ids"] = "%s_node_%d" % (self._id, node)
+            device["name"] = self._name(node)
             device["via_device"] = self._id
-        config["~"], config["stat_t"], config["dev"] = self._base[:-1], "~/" + state, device
+        config["~"] = self._base[:-1]
+        config["stat_t"] = "~/" + state
+        config["dev"] = device
         config["uniq_id"] = "%s_%s" % (self._id, name)
-        # Also for one topic: by default, an entity keeps the "offline" of a topic that it has left.
-        config["avty"], config["avty_mode"] = [{"t": "~/online"}], "all"
+
+        config["avty"] = [{"t": "~/online"}]
+        # Even a single topic needs this mode. By default, an entity keeps the "offline" of a topic
+        # that it no longer uses.
+        config["avty_mode"] = "all"
         if state.startswith(_EPHEMERAL):
             has_value = "{{'online' if value else 'offline'}}"
             config["avty"].append({"t": "~/" + state, "val_tpl": has_value})
+
         for option in entry.get("omit", "").split():
             config.pop(option, None)
+        # The options that the host has prepared replace the closing brace.
         text = json.dumps(config, separators=(",", ":"))[:-1]
         self._forget(component, name, text, entry.get("options", "}"))
 
     def _forget(self, component: str, name: str, config: str = "", rest: str = "") -> None:
+        """Publish `config + rest` as a discovery message. An empty message removes the entity."""
         topic = "homeassistant/%s/%s/%s/config" % (component, self._id, name)
         self._client.publish(topic, config, rest=rest)
 
@@ -467,6 +501,7 @@ class BrokerConnection:
                 text = None
             self._commands.append((name, text, number, now_ms))
             return
+
         if number:
             self._client.acknowledge(number)
         if topic == _BIRTH and text == "online":  # Home Assistant has started
@@ -493,6 +528,7 @@ class BrokerConnection:
             return None
         if level(key) != levels[-1]:
             return None
+
         if len(levels) == 3 and levels[0] == "entity":
             part = text
             component = levels[1]
@@ -508,10 +544,12 @@ class BrokerConnection:
         else:
             part = levels[0]
             component = None
-            entity = self._entity(key)
-            is_ahead = self._cursor is not None and key > self._cursor  # the pass will publish it
-            is_current = part == entity[0] and (is_ahead or text == _payload(entity[2]))
-        # A reshaped key may change back before it is published, and would then leave this behind.
+            current_part, _, value = self._entity(key)
+            # A key beyond the cursor will be published by the pass anyway.
+            is_ahead = self._cursor is not None and key > self._cursor
+            is_current = part == current_part and (is_ahead or text == _payload(value))
+        # The topic of a reshaped key counts as stale even if it is current. The key may change back
+        # before it is published, and would then leave the topic behind.
         if part not in (_STORE, _EPHEMERAL) or (is_current and key not in self._reshaped):
             return None
         return part, key, component
@@ -528,7 +566,7 @@ class BrokerConnection:
             is_acknowledged = self._client.is_flushed() or len(self._commands) == _QUEUE_MAX
             if is_acknowledged and now_ms >= self._ask_ms:
                 self._propose(*self._commands[0][:2])
-        elif result in RETRYABLE and now_ms - self._commands[0][3] < _LATE_MS:
+        elif result in RETRYABLE and now_ms - self._commands[0][_ARRIVAL_MS] < _LATE_MS:
             self._is_proposed = False
             self._ask_ms = now_ms + _RETRY_MS
         else:
@@ -540,7 +578,8 @@ class BrokerConnection:
                 template = "a key has at most %d bytes, and a value %d, in UTF-8"
                 raise ValueError(template % (KEY_MAX_BYTES, VALUE_MAX_BYTES))
             key = key_of(name)
-            entry, current = entry_of(key, self._entities), self._replica.state_machine.get(key)
+            entry = entry_of(key, self._entities)
+            current = self._replica.state_machine.get(key)
             if current is None:
                 current = entry.get("like")
             if "exclude" in entry:
@@ -561,7 +600,8 @@ class BrokerConnection:
     def _finish(self, result: object) -> None:
         name, text, number, _ = self._commands.pop(0)
         self._is_proposed = False
-        result = "%s to %s: %s" % (name, "..." if text is None else text[:_ECHOED_MAX], result)
+        echoed = "..." if text is None else text[:_ECHOED_MAX]
+        result = "%s to %s: %s" % (name, echoed, result)
         self._client.publish(self._base + "result", result[:_STATE_MAX], False)
         if number:  # the broker waits for an acknowledgement
             self._client.acknowledge(number)

@@ -28,13 +28,15 @@ if TYPE_CHECKING:
     from raftnow.firmware.wifi.station import Station
     from raftnow.firmware.wifi.wifi_reports import WifiReports
 
-_SOCKET_MS = const(10)  # nothing wakes the node when the broker has sent data
+# The socket is polled at this interval, because data from the broker does not wake the node.
+_SOCKET_MS = const(10)
 _REPORT_MS = const(1000)
 _ACTIVE_MAX_S = const((1 << 22) - 1)  # a report has 30 bits, 8 of them for its kind
 _CUT_OFF_MS = const(1500)  # resign after this long behind the cluster; an election is shorter
 _CONNECT_MS = const(3000)
-_RETRY_MS = const(60_000)  # after an unexpected error, unless another node is appointed
-# For the console, by the kind of report. A user without a collector sees nothing else.
+# After an unexpected error, the gateway tries again this much later, if it is still appointed.
+_RETRY_MS = const(60_000)
+# The console shows these texts, by kind of report. A user without a collector sees nothing else.
 _STATES = (
     "is active",
     "waits for the Wi-Fi",
@@ -98,12 +100,12 @@ class Gateway(Appointer):
         self._review_ms = 0
         # State while this node is appointed.
         self._task = None  # the generator `run`
-        self._sntp = None  # the generator that sets the time, while it is in the router's network
+        self._sntp = None  # the generator that sets the time of day
         self.retry_at_ms = 0  # when to retry after a failure
-        self._since_ms = 0  # when it became active
-        self.own_report = None  # its report to the leader
+        self._since_ms = 0  # when the gateway became active
+        self.own_report = None  # the gateway's report to the leader
         self._report_due_ms = 0  # when to resend that report
-        self._current_ms = -_CUT_OFF_MS  # when its store was last known to be current
+        self._current_ms = -_CUT_OFF_MS  # when the store was last known to be current
 
     def tick(self, now_ms: int) -> int:
         """Advance the gateway without blocking, and return when to do that again (ms)."""
@@ -117,7 +119,8 @@ class Gateway(Appointer):
             self.wakes_on = 0
             return self._review_ms
         self.wakes_on = APPLIED
-        return self.replica.now_ms() + _SOCKET_MS  # a resync must not take all the time
+        # The pause counts from the end of this tick, so that a resync cannot take all the time.
+        return self.replica.now_ms() + _SOCKET_MS
 
     def _review(self, now_ms: int) -> None:
         """Appoint a gateway as leader, ask for the router, act as the appointee, and report."""
@@ -125,12 +128,14 @@ class Gateway(Appointer):
         if self.replica.is_current():
             self._current_ms = now_ms
         self._review_ms = super().tick(now_ms)
+
         station = self._station
         is_recent = now_ms - self._current_ms < _CUT_OFF_MS
         wants_router = is_recent and self.appointed_id() in (codes.NOBODY, raft.id)
         if wants_router != station.serves_gateway:
             station.serves_gateway = wants_router
             self.replica.schedule(station)
+
         if self._task is None:
             if not self.is_appointed():
                 self.own_report = None
@@ -155,6 +160,7 @@ class Gateway(Appointer):
         self.replica.send_admin(self.replica.raft.leader, admin.ADMIN_GATEWAY_REPORT, report)
 
     def set_report(self, kind: int, number: int = 0) -> None:
+        """Set the report for the leader. If it has changed, print it and send it soon."""
         report = kind + number * NUMBER
         if report != self.own_report:
             self.own_report = report
@@ -220,21 +226,24 @@ class Gateway(Appointer):
     def _start_sntp(self) -> None:
         server = self._settings.ntp_server
         if server:
-            self._station.router.make_room()  # for this module, which stays loaded
+            # The imported module stays loaded, so it must not split the free heap.
+            self._station.router.make_room()
             from raftnow.firmware.wifi.sntp import synchronise
 
             self._sntp = synchronise(self.replica, self._station.router, server, self._random_bytes)
 
     def run_connection(self) -> "Iterator[None]":
         """Connect to the broker, and serve the connection until it ends."""
-        self._station.router.make_room()  # for these modules, which stay loaded
+        # The imported modules stay loaded, so they must not split the free heap.
+        self._station.router.make_room()
         from raftnow.firmware.wifi.entities import BrokerConnection
         from raftnow.firmware.wifi.mqtt import BrokerRejected
 
         replica = self.replica
         stream = None
         connection = None
-        appointment = self.writer.appointment = self.appointment()
+        appointment = self.appointment()
+        self.writer.appointment = appointment
         try:
             stream = self._station.router.connect(self._settings.broker, self._settings.port)
             if not (yield from self._wait(stream.is_open, _CONNECT_MS)):

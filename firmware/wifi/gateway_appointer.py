@@ -54,9 +54,11 @@ _APPOINTMENTS = const(1 << 22)
 _REVIEW_MS = const(100)
 SILENT_MS = const(1000)  # replace a gateway that is unreachable for this long
 _MUTE_MS = const(4000)  # replace a gateway that is reachable, but has not reported for this long
-_FAILED_MS = const(10_000)  # an unexpected error ends no appointment that is younger
+# An unexpected error ends an appointment only once the appointment is this old.
+_FAILED_MS = const(10_000)
 _OTHERS_FIRST_MS = const(15_000)  # a gateway that has failed waits this long for others to join
-_FOLLOWERS_FIRST_MS = const(2500)  # a leader that has joined does so for this long
+# A leader that has joined the Wi-Fi waits this long for a follower to join.
+_FOLLOWERS_FIRST_MS = const(2500)
 _BROKER_MS = const(60_000)  # replace a gateway that cannot connect to the broker for this long
 
 
@@ -87,10 +89,10 @@ class Appointer:
         self.appointee = None  # id of the appointed node, or NOBODY; None if we are not the leader
         self._appointed_ms = 0
         self._contact_ms = 0  # when that node was last reachable
-        self._reported_ms = 0  # when it last reported
-        self._active_ms = 0  # when it was last active, or was appointed
-        self._report = CONNECTING  # its last report, or why there is no appointee
-        self._failed = codes.NOBODY  # the last appointee, if it has failed in spite of its Wi-Fi
+        self._reported_ms = 0  # when the appointee last reported
+        self._active_ms = 0  # when the appointee was last active, or was appointed
+        self._report = CONNECTING  # the appointee's last report, or why there is no appointee
+        self._failed = codes.NOBODY  # the last appointee, if it has failed although it had Wi-Fi
         self._unjoined_ms = 0  # when this node was last seen outside the Wi-Fi
         replica.on_poll(admin.GATEWAY_STATUS, self.status)
         replica.on_admin(admin.ADMIN_GATEWAY_REPORT, self._on_report)
@@ -109,7 +111,7 @@ class Appointer:
         return self.replica.metadata()[GATEWAY]
 
     def appointed_id(self) -> int:
-        """Return the id of the node that it names."""
+        """Return the id of the node that the latest appointment names, or NOBODY."""
         return self.appointment() % NUMBER
 
     def _appoint(self, raft: "RaftView", now_ms: int) -> None:
@@ -118,10 +120,14 @@ class Appointer:
         if appointee != self.appointee:  # the appointment or the leader is new
             self.appointee = appointee
             self._report = CONNECTING
-            self._appointed_ms = self._unjoined_ms = now_ms
-            self._contact_ms = self._reported_ms = self._active_ms = now_ms
+            self._appointed_ms = now_ms
+            self._unjoined_ms = now_ms
+            self._contact_ms = now_ms
+            self._reported_ms = now_ms
+            self._active_ms = now_ms
         if appointee == raft.id:
             self.replica.yield_leadership("gateway")
+
         candidates = []
         for peer in raft.configuration.identities:
             is_reachable = peer == raft.identity or raft.is_recently_active(peer)
@@ -129,6 +135,7 @@ class Appointer:
                 candidates.append(codes.id_of(peer))
         if appointee in candidates:
             self._contact_ms = now_ms
+
         if appointee:
             if candidates == [appointee] or self.is_appointee_healthy(now_ms):
                 return
@@ -137,6 +144,7 @@ class Appointer:
             chosen = codes.NOBODY
         else:
             chosen = self._choose(candidates, now_ms)
+
         if chosen != appointee:
             number = (self.appointment() // NUMBER + 1) % _APPOINTMENTS
             try:
@@ -154,14 +162,17 @@ class Appointer:
                 continue
             if report % STATES == JOINED:
                 joined.append(node_id)
-            elif failure in (0, LOST, NOT_FOUND):  # a node that has had an answer knows more
-                failure = report // STATES or failure
+            elif report // STATES and failure in (0, LOST, NOT_FOUND):
+                # Any other failure is kept: a node that the router has answered knows more.
+                failure = report // STATES
+
         if not candidates:
             self._report = NO_NODE
         elif failure and not joined:
             self._report = NO_ROUTER + failure * NUMBER
         else:
             self._report = CONNECTING
+
         if self._failed in joined and now_ms - self._appointed_ms < _OTHERS_FIRST_MS:
             joined.remove(self._failed)
         if raft.id not in joined:
@@ -169,7 +180,9 @@ class Appointer:
         elif len(candidates) > 1:
             if len(joined) > 1 or now_ms - self._unjoined_ms < _FOLLOWERS_FIRST_MS:
                 joined.remove(raft.id)
-        return joined[raft.random_below(len(joined))] if joined else codes.NOBODY
+        if not joined:
+            return codes.NOBODY
+        return joined[raft.random_below(len(joined))]
 
     def is_appointee_healthy(self, now_ms: int) -> bool:
         """Return True if the appointee is active, or if another node would do no better."""

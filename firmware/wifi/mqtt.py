@@ -35,6 +35,26 @@ _PINGRESP = const(0xD0)
 _DISCONNECT = const(0xE0)
 _FAILURE = const(0x80)  # the lowest reason code that is an error
 
+# The first byte of a packet has its type, and for a PUBLISH these flags (MQTT 5, 3.3.1).
+_TYPE_MASK = const(0xF0)
+_QOS_MASK = const(0x06)
+_RETAIN = const(0x01)
+
+# A CONNECT has this version, these flags and these properties (MQTT 5, 3.1.2 and 3.1.3).
+_VERSION = const(5)
+_RETAINED_WILL = const(0x24)
+_USER_AND_PASSWORD = const(0xC0)
+_SESSION_EXPIRY_ID = const(0x11)
+_WILL_DELAY_ID = const(0x18)
+_RECEIVE_MAXIMUM_ID = const(0x21)
+_PACKET_MAX_ID = const(0x27)
+_PROPERTIES_SIZE = const(13)
+_WILL_PROPERTIES_SIZE = const(5)
+
+# Each byte of a variable-length integer has seven bits of the value, and says if more follow.
+_DIGIT_MASK = const(0x7F)
+_MORE_FOLLOWS = const(0x80)
+
 # Subscription options. Both set No Local, which excludes our own messages.
 STATE_OPTIONS = const(0x04)  # QoS 0, with retained messages
 COMMAND_OPTIONS = const(0x25)  # QoS 1, without retained messages
@@ -76,41 +96,61 @@ class MqttClient:
         self._batch_size = 0  # bytes queued after the last ping
         self._is_growing = False  # something was published since the last poll
         self.has_session = False
-        # The will is retained, and delayed so that another node can connect first.
-        flags = 0x24 | (0xC0 if user[0] else 0)
-        body = _text("MQTT") + pack(">BBH", 5, flags, _KEEP_ALIVE_S)
-        body += pack(">BBIBIBH", 13, 0x11, gone_s, 0x27, _PACKET_MAX, 0x21, RECEIVE_MAXIMUM)
-        body += _text(name) + pack(">BBI", 5, 0x18, gone_s) + _text(will[0]) + _text(will[1])
-        if user[0]:
-            body += _text(user[0]) + _text(user[1])
+
+        user_name, password = user
+        will_topic, will_text = will
+        flags = _RETAINED_WILL
+        if user_name:
+            flags |= _USER_AND_PASSWORD
+        body = _text("MQTT") + pack(">BBHB", _VERSION, flags, _KEEP_ALIVE_S, _PROPERTIES_SIZE)
+        body += pack(">BI", _SESSION_EXPIRY_ID, gone_s)
+        body += pack(">BI", _PACKET_MAX_ID, _PACKET_MAX)
+        body += pack(">BH", _RECEIVE_MAXIMUM_ID, RECEIVE_MAXIMUM)
+        body += _text(name)
+        # The will is delayed, so that another node can connect first.
+        body += pack(">BBI", _WILL_PROPERTIES_SIZE, _WILL_DELAY_ID, gone_s)
+        body += _text(will_topic) + _text(will_text)
+        if user_name:
+            body += _text(user_name) + _text(password)
         self._enqueue(_CONNECT, body)
 
     def _enqueue(self, kind: int, body: bytes, rest: bytes = b"") -> None:
-        size = total = len(body) + len(rest)
+        total = len(body) + len(rest)
         head = bytearray([kind])
-        while size > 127:
-            head.append(size & 127 | 128)
+        size = total
+        while size > _DIGIT_MASK:
+            head.append((size & _DIGIT_MASK) | _MORE_FOLLOWS)
             size >>= 7
         head.append(size)
+
         self._out.append(bytes(head) + body)
         if rest:
             self._out.append(rest)
         self._out_size += len(head) + total
-        self._batch_size = 0 if kind in (_PINGREQ, _CONNECT) else self._batch_size + total
+        if kind in (_PINGREQ, _CONNECT):
+            self._batch_size = 0
+        else:
+            self._batch_size += total
 
     def publish(self, topic: str, text: str, retain: bool = True, rest: str = "") -> None:
         """Send `text + rest` to `topic`, without joining them. Raises OSError, like `poll`."""
-        self._enqueue(_PUBLISH | retain, _text(topic) + b"\0" + text.encode(), rest.encode())
+        self._enqueue(
+            (_PUBLISH | _RETAIN) if retain else _PUBLISH,
+            _text(topic) + b"\0" + text.encode(),  # The zero means that there are no properties.
+            rest.encode(),
+        )
         self._is_growing = True
-        self._write()  # at once: a whole batch would take 2 KB of a crowded heap
+        # The packet is written at once, because queueing a whole batch would take 2 KB of heap.
+        self._write()
 
     def subscribe(self, options: dict[str, int]) -> None:
         """Subscribe to `options`, which is {topic filter: STATE_OPTIONS or COMMAND_OPTIONS}."""
-        body = b"\0\1\0"
+        body = b"\0\1\0"  # the packet id 1, and no properties
         for topic in options:
             body += _text(topic) + bytes([options[topic]])
         self._enqueue(_SUBSCRIBE, body)
-        self._batch_size += _BATCH_BYTES  # nothing follows until the broker has accepted it
+        # The batch counts as full, so nothing follows until the broker has the subscription.
+        self._batch_size += _BATCH_BYTES
 
     def acknowledge(self, number: int) -> None:
         """Acknowledge the message with packet id `number`, so that it is not redelivered."""
@@ -168,12 +208,12 @@ class MqttClient:
     def _ping_if_due(self, now_ms: int) -> None:
         """Ping even while receiving: keep-alive counts only our packets (MQTT 5, 3.1.2.10)."""
         idle_ms = now_ms - self._pinged_ms
-        is_open = self._is_growing or self._out
+        # A batch that is still growing stays open, or each message would take a round trip.
+        closing_size = _BATCH_BYTES if self._is_growing or self._out else 1
         if self._unanswered:
             if idle_ms < _KEEP_ALIVE_MS:
                 return
-        # A batch that is still growing stays open, or each message would take a round trip.
-        elif self._batch_size >= (_BATCH_BYTES if is_open else 1) or idle_ms >= _IDLE_MS:
+        elif self._batch_size >= closing_size or idle_ms >= _IDLE_MS:
             self._waits_since_ms = now_ms
         else:
             return
@@ -184,36 +224,44 @@ class MqttClient:
     def _receive(self, now_ms: int) -> tuple | None:
         """Handle at most one packet; return it if it is a message."""
         packet = self._next()
-        if packet is None:  # read only now: data left in the socket uses none of our heap
+        # The socket is read only when needed, because data that waits there takes no heap.
+        if packet is None:
             self._in += self._stream.read()
             packet = self._next()
         if packet is None:
             return None
+
         self._received_ms = now_ms
         kind, body = packet
         if kind == _CONNACK or kind == _DISCONNECT:
-            reason = body[kind == _CONNACK] if body else 0
+            if not body:
+                reason = 0
+            elif kind == _CONNACK:
+                reason = body[1]  # A byte of flags comes first.
+            else:
+                reason = body[0]
             if reason or kind == _DISCONNECT:
                 raise BrokerRejected(reason)
             self._is_connected = True
             self.has_session = body[0] == 1
             self._unanswered = 0
         elif kind == _SUBACK:
-            reason = max(
-                body[sum(read_length(body, 2)) :]
-            )  # each filter has one, after the properties
+            # After the packet id and the properties, each topic filter has one reason code.
+            properties_size, at = read_length(body, 2)
+            reason = max(body[at + properties_size :])
             if reason >= _FAILURE:
                 raise BrokerRejected(reason)
         elif kind == _PINGRESP and self._unanswered:
             self._unanswered -= 1
-        elif kind & 0xF0 == _PUBLISH:
+        elif kind & _TYPE_MASK == _PUBLISH:
             return _message(kind, body)
         return None
 
     def _next(self) -> tuple[int, bytes] | None:
         """Return (kind, body) of the next packet, or None if it is incomplete.
 
-        Raises ValueError if it is too long, so that `_in` never exceeds _PACKET_MAX + _READ bytes.
+        Raises ValueError if the packet is too long. So `_in` never exceeds _PACKET_MAX by more than
+        one read from the stream.
         """
         size, begin = read_length(self._in, 1)
         if size > _PACKET_MAX - begin:
@@ -246,10 +294,10 @@ def read_length(data: bytes, at: int) -> tuple[int, int]:
     while at < len(data):
         if shift == 7 * _LENGTH_SIZE_MAX:
             raise ValueError("length too long")
-        length |= (data[at] & 127) << shift
+        length |= (data[at] & _DIGIT_MASK) << shift
         shift += 7
         at += 1
-        if data[at - 1] < 128:
+        if not data[at - 1] & _MORE_FOLLOWS:
             return length, at
     return 0, 0
 
@@ -259,7 +307,7 @@ def _message(kind: int, body: bytes) -> tuple[str, bytes, int]:
     at = 2 + (body[0] << 8 | body[1])
     topic = str(body[2:at], "utf-8")
     number = 0
-    if kind & 6:
+    if kind & _QOS_MASK:
         number = body[at] << 8 | body[at + 1]
         at += 2
     properties, at = read_length(body, at)

@@ -22,6 +22,16 @@ _RETRY_MS = const(16_000)  # doubled after each failure. RFC 4330 §10 forbids l
 _EVERY_MS = const(3_600_000)
 _NTP_FIRST_S = const(3_944_678_400)  # FIRST_S, counted from 1900
 
+# These constants describe a response (RFC 4330 §4). Its first byte has the leap indicator and the
+# mode, and its second byte is the stratum.
+_LEAP_SHIFT = const(6)
+_LEAP_ALARM = const(3)
+_MODE_MASK = const(7)
+_MODE_SERVER = const(4)
+_STRATUM_MAX = const(15)
+_ORIGINATE_AT = const(24)  # the offset of the timestamp that repeats the request's nonce
+_TRANSMIT_AT = const(40)  # the offset of the server's time
+
 
 def synchronise(
     replica: "Replica", router: "Router", server: str, random_bytes: "Callable[[int], bytes]"
@@ -54,13 +64,17 @@ def _ask_time(
     sent_ms = replica.now_ms()
     request = b"\x23" + bytes(39) + nonce  # version 4, client; `nonce` is the transmit timestamp
     stream = router.connect(address, _NTP_PORT, is_udp=True)
-    reply = yield from exchange(replica, stream, request, nonce, 24, tries=1)
+    reply = yield from exchange(replica, stream, request, nonce, _ORIGINATE_AT, tries=1)
     took_ms = replica.now_ms() - sent_ms
-    if took_ms > TRY_MS:  # the node has stalled, and the time may be wrong by half of that
+    # If the node has stalled, the time may be wrong by half of the stall.
+    if took_ms > TRY_MS:
         raise OSError("no answer in time")
-    ntp_s, fraction, _ = unpack_from(">IHH", reply, 40)
+
+    ntp_s, fraction, _ = unpack_from(">IHH", reply, _TRANSMIT_AT)
     seconds = (ntp_s - _NTP_FIRST_S) % (1 << 32)  # NTP's seconds wrap in 2036
-    is_synchronised = reply[0] >> 6 != 3 and 1 <= reply[1] <= 15  # leap indicator, stratum
-    if not (reply[0] & 7 == 4 and is_synchronised and ntp_s and seconds < END_S - FIRST_S):
-        raise OSError("the server does not know it")
+    is_synchronised = reply[0] >> _LEAP_SHIFT != _LEAP_ALARM and 1 <= reply[1] <= _STRATUM_MAX
+    is_from_server = reply[0] & _MODE_MASK == _MODE_SERVER
+    if not (is_from_server and is_synchronised and ntp_s and seconds < END_S - FIRST_S):
+        raise OSError("the server does not know the time")
+    # `fraction` is in units of 2**-16 s. The response has taken about half of the round trip.
     time_of_day.set(SNTP, seconds, (1000 * fraction >> 16) + took_ms // 2)

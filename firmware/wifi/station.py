@@ -46,16 +46,18 @@ if TYPE_CHECKING:
 _SLOT_MS = const(400)
 _PROBE_MS = const(80)  # after 120 ms, the Wi-Fi driver would move on to the next channel
 _FIRST_PASSIVE = const(12)  # from this channel on, the driver sends nothing, and awaits a beacon
-_BEACON_MS = const(105)  # a router sends one every 102.4 ms
+_BEACON_MS = const(105)  # A router sends a beacon every 102.4 ms.
 _PROBE_POLL_MS = const(20)
 _POLL_MS = const(100)
 _REPORT_MS = const(1000)  # a report is repeated after one to two times this long
-_HOME_PROBES = const(4)  # a search begins with these, because a router may miss a probe
-_SEARCH_PROBES = const(28)  # after these, a follower has tried every channel
-_PAUSE_MAX_MS = const(5000)  # between two probes
+# A search begins with this many probes on the cluster's channel, as a router may miss a probe.
+_HOME_PROBES = const(4)
+_SEARCH_PROBES = const(28)  # After this many probes, a follower has tried every channel.
+_PAUSE_MAX_MS = const(5000)  # the longest pause between two probes
 _ADDRESS_MS = const(30_000)
 _TRANSFER_MS = const(15_000)
-_STAY_MS = const(60_000)  # an app's wish outlasts `disconnect`, which many apps call to retry
+# The node stays in the network for this long after `disconnect`, which many apps call to retry.
+_STAY_MS = const(60_000)
 # A node without a leader alternates between looking for its cluster and using the router.
 _ALONE_MS = const(10_000)
 _ALONE_JOINED_MS = const(30_000)
@@ -98,24 +100,26 @@ class Station:
         self.state = IDLE
         self.wanted: Network | None = None
         self.failure = 0
-        self._network: Network = ("", "")  # the last one that the app has wanted
+        self._network: Network = ("", "")  # the last network that the app has wanted
         self._wanted_ms = -_STAY_MS  # when the app last wanted it
         self._until_ms = 0  # when the present state ends
-        self._channel = 0  # of the last probe
+        self._channel = 0  # the channel of the last probe
         self._home = 0  # the cluster's channel at that time
-        self._other_channel = 5 * replica.raft.id % CHANNELS + 1  # each node begins elsewhere
+        # The next probe away from the cluster uses this channel. Each node begins at another one.
+        self._other_channel = 5 * replica.raft.id % CHANNELS + 1
         self._misses = 0  # probes in a row without an answer
         self._found_ms = -FRESH_MS  # when the leader last said that another node has the router
-        self._pause_ms = 0  # between two probes: it grows while the leader says so
-        self._alone_ms = replica.now_ms()  # since when it has looked for its cluster
+        # The pause between two probes grows while another node has the router.
+        self._pause_ms = 0
+        self._alone_ms = replica.now_ms()  # since when this node has looked for its cluster
         self._transfer_ms = 0  # when a leader that searches alone transfers its leadership
-        self._reported = IDLE  # its last report
-        self._leader = codes.NOBODY  # as of the last tick outside a probe
+        self._reported = IDLE  # this node's last report
+        self._leader = codes.NOBODY  # the leader at the last tick outside a probe
         self._report_ms = 0
         replica.on_admin(admin.ADMIN_WIFI_FOUND, self._on_found)
 
     def want(self, network: "Network | None") -> None:
-        """Keep trying to be in `network` for the app from now on, or stop that."""
+        """Keep trying to be in `network` for the app from now on. None withdraws the wish."""
         self.wanted = network
         if network and network != self._network and not self.gateway_network:
             self._network = network
@@ -138,7 +142,8 @@ class Station:
         self.state = SEARCHING
         if self.router.leave(self.channels.home):
             replica.postpone_election(replica.now_ms())
-            replica.reads.resend()  # a lock's renewal cannot wait for its timeout
+            # A lock's renewal may have been lost meanwhile, and cannot wait for a timeout.
+            replica.reads.resend()
         self.channels.return_radio()
         self._await_slot(0)
 
@@ -189,6 +194,7 @@ class Station:
             return
         if not self.channels.lend_radio(self.leave):
             return
+
         channel = self.channels.home
         if channel != self._home:  # the cluster has probably moved to the router
             self._home = channel
@@ -200,6 +206,7 @@ class Station:
             channel = self._other_channel
             self._other_channel = channel % CHANNELS + 1
             replica.postpone_election(now_ms + _BEACON_MS)
+
         self.state = PROBING
         self._channel = channel
         self.router.probe(self.gateway_network or self._network, channel)
@@ -232,6 +239,7 @@ class Station:
             replica.postpone_election(replica.now_ms())
         if channel and self.failure in (LOST, NOT_FOUND):
             self.failure = 0
+
         if channel == home or (channel and now_ms - self._alone_ms >= _ALONE_MS):
             self.state = JOINING
             self._channel = channel
@@ -240,7 +248,8 @@ class Station:
             self._until_ms = now_ms + _ADDRESS_MS
         elif channel:
             self.leave()
-            self._other_channel = channel  # so the report is repeated until the cluster moves
+            # Probing this channel again repeats the report until the cluster moves.
+            self._other_channel = channel
             self._misses = _HOME_PROBES
             report = ELSEWHERE + STATES * channel
             replica.send_admin(replica.raft.leader, admin.ADMIN_WIFI_REPORT, report)
@@ -268,7 +277,7 @@ class Station:
                 router.stay_awake()
                 self.state = JOINED
                 self.failure = 0
-                # Without chance, two lone nodes might never look for each other at the same time.
+                # The time is random, or two lone nodes might never look for each other at once.
                 self._until_ms = now_ms + _ALONE_JOINED_MS - raft.random_below(_ALONE_MS)
             elif now_ms >= self._until_ms:
                 self._fail(NO_ADDRESS)
@@ -278,7 +287,7 @@ class Station:
             self.leave()
 
     def _fail(self, failure: int) -> None:
-        """Search again, and say why on the console unless that is known."""
+        """Search again, and print the `failure` unless it is the same as the last one."""
         self.leave()
         if failure == self.failure:
             return

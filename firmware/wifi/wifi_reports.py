@@ -22,7 +22,8 @@ SEARCHING = const(1)
 PROBING = const(2)
 JOINING = const(3)
 JOINED = const(4)
-ELSEWHERE = const(5)  # only in a report, which then has the router's channel instead of a failure
+# This state occurs only in a report, which then has the router's channel instead of a failure.
+ELSEWHERE = const(5)
 STATES = const(8)
 
 # A failure is one of MicroPython's WLAN statuses. Any but these is a rejection by the router.
