@@ -1,4 +1,4 @@
-"""What a cluster can elect and commit without. Each is a firmware.interfaces.Service.
+"""The features that elections and commits do not need. Each is a firmware.interfaces.Service.
 
 A service is given a firmware.node.replica.Replica, through which it reads the core and asks for
 changes. firmware.assemble adds it to a node.
@@ -12,7 +12,10 @@ if TYPE_CHECKING:
 
 
 def add_leases(replica: "Replica") -> "Leases | None":
-    """Every node follows the leases, because it must expire them if it becomes the leader."""
+    """Return the lease service, loaded on demand, or None if the store has no lease.
+
+    Every node follows the leases, because it must expire them if it becomes the leader.
+    """
     if not replica.state_machine.has_leases():
         return None
     from raftnow.firmware.services.leases import Leases
@@ -21,7 +24,10 @@ def add_leases(replica: "Replica") -> "Leases | None":
 
 
 def add_expiry(replica: "Replica") -> "Expiry | None":
-    """Every node runs the timers of the keys that expire, so that an election restarts none."""
+    """Return the expiry service, loaded on demand, or None if no key expires.
+
+    Every node runs the keys' timers, so that an election restarts none of them.
+    """
     if not replica.state_machine.deadlines:
         return None
     from raftnow.firmware.services.expiry import Expiry

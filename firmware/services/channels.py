@@ -38,21 +38,23 @@ if TYPE_CHECKING:
     from raftnow.raft.message import Message
 
 _MOVE_MS = const(500)  # delay before switching, so that all nodes learn the new channel first
-_SKEW_MS = const(400)  # under load, nodes may learn it, and so switch, this far apart
+# Under load, nodes may learn the new channel, and switch to it, this far apart.
+_SKEW_MS = const(400)
 _LOST_MS = const(2000)  # start scanning after this long without a leader
 _VISIT_MS = const(40)  # long enough for a busy node to reply
 _VISIT_LONG_MS = const(100)  # long enough for a node that lets others reply first
 _VISITS = const(3)  # consecutive visits in one scan
 _SCAN_MS = const(10_000)  # interval between a follower's visits
-_SCAN_OFTEN_MS = const(500)  # the same while a collector is missing
+_SCAN_OFTEN_MS = const(500)  # interval between visits while a collector is missing
 _MISSED_MS = const(3000)  # a collector announces itself every second
 FORGOTTEN_MS = const(600_000)  # stop looking for a missing collector after this long
 _REPORT_EVERY_MS = const(200)
 _REPORT_MS = const(5000)  # stop repeating a move request: the leader may have changed by then
-# Between two moves, as two collectors could pull the cluster back and forth.
+# Moves are at least this far apart, because two collectors could pull the cluster back and forth.
 _PAUSE_MS = const(10_000)
 _ANSWER_MS = const(20)  # followers reply within this time, unless another node has replied
-_ANSWER_GAP_MS = const(40)  # between two replies, to limit the airtime cost of a replayed DISCOVER
+# Replies are at least this far apart, which limits the airtime that a replayed DISCOVER can cost.
+_ANSWER_GAP_MS = const(40)
 _LATE_MS = const(300)
 _LENT_MS = const(150)  # a visit is put off by this long while the radio is lent, and afterwards
 
@@ -90,16 +92,19 @@ class Channels:
         self._next = 0  # the channel to switch to at `_move_ms`, or 0
         self._move_ms = 0
         self._moved_ms = now_ms - _PAUSE_MS
-        # A node that may not vote is often on a battery, and no election needs it. So after its
-        # boot it scans sooner, and it visits all channels at once.
-        self._scan_visits = _VISITS if raft.settings.vote else CHANNELS - 1
-        first_ms = (
-            _LOST_MS if raft.settings.vote else min(_LOST_MS, 2 * raft.settings.election_max_ms)
-        )
+        # A node that may not vote is often on a battery, and no election needs it. So such a node
+        # scans sooner after its boot, and visits all channels in one scan.
+        if raft.settings.vote:
+            self._scan_visits = _VISITS
+            first_ms = _LOST_MS
+        else:
+            self._scan_visits = CHANNELS - 1
+            first_ms = min(_LOST_MS, 2 * raft.settings.election_max_ms)
         self._leader_seen_ms = now_ms + first_ms - _LOST_MS  # when a leader was last known
-        self._has_leader = False  # at the last tick
+        self._has_leader = False  # whether a leader was known at the last tick
         self._visits = 0  # remaining visits, including this one; 0 on the home channel
-        # Each node starts at a different channel. Each boot has the next epoch, and so continues.
+        # Each node starts at a different channel. The epoch grows with each boot, so a node that
+        # keeps restarting still visits all channels.
         self._scan_position = _VISITS * (raft.id + raft.epoch % CHANNELS)
         self._extended = 0  # `_scan_position` of the last visit that was extended
         self._visit_ms = now_ms + first_ms  # when the next visit begins, or this one ends
@@ -124,8 +129,10 @@ class Channels:
             self._learn(raft, now_ms)
         elif now_ms < self._leader_seen_ms + _LOST_MS < self._visit_ms:
             self._visit_ms = self._leader_seen_ms + _LOST_MS
+
         if self._next and now_ms >= self._move_ms - _SKEW_MS:
-            self._replica.postpone_election(self._move_ms + _SKEW_MS)  # a heartbeat undoes this
+            # Each heartbeat resets the election timer, so the postponement is repeated.
+            self._replica.postpone_election(self._move_ms + _SKEW_MS)
         if self._next and now_ms >= self._move_ms:
             self._change_home(self._next, now_ms)
         if self._asked is not None and now_ms >= self._answer_ms:
@@ -135,12 +142,15 @@ class Channels:
             self._report(raft, now_ms)
         if now_ms >= self._visit_ms:
             self._next_visit(raft, now_ms)
+
         due_ms = self._visit_ms
         if self._next:
             due_ms = min(due_ms, self._move_ms, now_ms + raft.settings.heartbeat_ms)
         if self._asked is not None:
             due_ms = min(due_ms, self._answer_ms)
-        return min(due_ms, self._report_ms) if self._requested_channel else due_ms
+        if self._requested_channel:
+            due_ms = min(due_ms, self._report_ms)
+        return due_ms
 
     def _learn(self, raft: "RaftView", now_ms: int) -> None:
         """Read the channel from the metadata, unless this node's copy may still be outdated."""
@@ -159,7 +169,8 @@ class Channels:
         self._next = 0
         self._requested_channel = 0
         self._visits = 0
-        self._moved_ms = self._leader_seen_ms = now_ms
+        self._moved_ms = now_ms
+        self._leader_seen_ms = now_ms
         self._visit_ms = now_ms + _LOST_MS
         if self._recall is not None:
             self._recall()
@@ -167,7 +178,7 @@ class Channels:
         self._keep(channel)
 
     def lend_radio(self, recall: "Callable[[], object]") -> bool:
-        """Leave the radio to the caller, until that calls `return_radio`.
+        """Leave the radio to the caller, who must call `return_radio` afterwards.
 
         If the cluster moves meanwhile, `recall()` must give the radio back at once.
 
@@ -180,7 +191,7 @@ class Channels:
         return True
 
     def return_radio(self) -> None:
-        """Take the radio back. The next visit waits, or its gap would add to that of a probe."""
+        """Take the radio back, and delay the next visit so that two absences do not add up."""
         self._recall = None
         self._visit_ms = max(self._visit_ms, self._replica.now_ms() + _LENT_MS)
 
@@ -196,7 +207,8 @@ class Channels:
             self._visits -= 1
             if not self._visits:
                 self._radio.tune(self.home)
-                self._replica.reads.resend()  # a lock's renewal cannot wait for its timeout
+                # A lock's renewal may have been lost meanwhile, and cannot wait for a timeout.
+                self._replica.reads.resend()
                 wait_ms = 2 * settings.election_max_ms + raft.random_below(settings.election_max_ms)
                 if raft.leader != codes.NOBODY:
                     wait_ms = self._pause(now_ms)
@@ -215,6 +227,7 @@ class Channels:
             return
         else:
             self._visits = 1
+
         self._scan_position += 1
         if self._scan_position % CHANNELS + 1 == self.home:
             self._scan_position += 1
@@ -222,6 +235,7 @@ class Channels:
             self._visit_ms = now_ms + _VISIT_MS
             self._discover(now_ms)
         else:
+            # The radio cannot leave its channel, so the scan ends at the next tick.
             self._visits = 1
             self._visit_ms = now_ms
 
@@ -258,13 +272,15 @@ class Channels:
         now_ms = self._replica.now_ms()
         self._replica.schedule(self)
         if self._has_leader:
-            self._learn(self._raft, now_ms)  # so that `_index` is up to date
+            # The frame is compared with `_index`, which must be up to date.
+            self._learn(self._raft, now_ms)
         if message.type == frame_types.DISCOVER:
             self._on_discover(message, now_ms)
         elif 1 <= message.channel <= CHANNELS:
             is_of_node = message.src != codes.NOBODY
             if is_of_node and message.data == self._asked and message.index >= self._index:
-                # This reply makes ours redundant. It can be a replay only if the DISCOVER is one.
+                # This reply makes ours redundant. The reply echoes the DISCOVER, so it can be a
+                # replay only if the DISCOVER was replayed too.
                 self._asked = None
             # A challenge makes other nodes respond, so send one only if the result matters.
             matters = not is_of_node or message.channel != self.home
@@ -272,7 +288,8 @@ class Channels:
             if peers.drop_reason(message, now_ms, matters) is None:
                 self._on_announce(message, message.channel, now_ms)
             if peers.due_ms is not None and now_ms >= peers.due_ms and not self._visits:
-                self._discover(now_ms)  # verifies the sender
+                # The DISCOVER carries the challenge that verifies the sender.
+                self._discover(now_ms)
 
     def postpone_scan(self, now_ms: int) -> None:
         """Postpone scanning, because other nodes of the cluster respond on this channel.
@@ -300,7 +317,8 @@ class Channels:
             self._answer_ms += _ANSWER_MS // 4 + raft.random_below(_ANSWER_MS)
 
     def _on_announce(self, message: "Message", channel: int, now_ms: int) -> None:
-        if message.src == codes.NOBODY:  # a collector
+        # Only a collector sends frames without a node id.
+        if message.src == codes.NOBODY:
             if channel == self.home:
                 self.collector_ms = now_ms
                 if not self._visits:

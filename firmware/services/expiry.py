@@ -7,8 +7,8 @@
 A node that boots or installs a snapshot must restart its timers. To limit the delay, the leader
 writes a *checkpoint* now and then: a compare-and-set that subtracts the elapsed time from the TTL.
 
-Invariant: one TTL of a timer, counted from when any node applies it, ends no sooner than the key
-may expire (docs/design/protocol.md, "Keys that expire").
+Invariant: no timer ends early. If any node waits for a timer's TTL from the moment that it applies
+the timer, the key may expire by then (docs/design/protocol.md, "Keys that expire").
 
 A timer is a stamp of 8 bytes that no other write has, and the TTL in quarters of a second as u32.
 """
@@ -31,8 +31,10 @@ UNITS_PER_S = const(4)
 _UNIT_MS = const(1000 // UNITS_PER_S)
 _CHECKPOINT = const(300 * UNITS_PER_S)  # the longest time between two checkpoints of a timer
 _RESTART_MS = const(10_000)  # a timer that starts this soon after a restart has probably run before
-_FIRST_VISIT_MS = const(3000)  # after a restart, so that there is some time to subtract
-_STARTS_MAX = const(8)  # per tick, because a snapshot restarts all timers at once
+# After a restart, the first checkpoint waits this long, so that there is some time to subtract.
+_FIRST_VISIT_MS = const(3000)
+# A tick starts at most this many timers, because a snapshot restarts all of them at once.
+_STARTS_MAX = const(8)
 _RETRY_MS = const(20)
 
 
@@ -57,6 +59,7 @@ def ttl_of(timer: bytes) -> int:
 class Expiry:
     """One node's part in the expiry of keys. It needs one integer per key: the store's `deadlines`.
 
+    A deadline of 0 marks a timer that this node has yet to start.
     A deadline is when the timer ends, or when its next checkpoint is due if that is earlier.
     """
 
@@ -68,10 +71,10 @@ class Expiry:
         self._serial = 0
         self._deadlines = replica.state_machine.deadlines  # a snapshot replaces this list
         self._restarted_ms = replica.started_ms  # when all timers were last restarted
-        # As the leader.
+        # Only the leader uses the following state.
         self._term = 0
         self._is_proposing = False
-        self._unvisited = 0  # the number of timers that it has yet to examine since its election
+        self._unvisited = 0  # the number of timers that are yet to be examined in this term
 
     def expiring(self, command: bytes, ttl: float) -> bytes:
         """Return `with_ttl` of `command`, with a new stamp of this node."""
@@ -92,33 +95,38 @@ class Expiry:
                 break
             position = store.deadlines.index(0)
             _, timer = store.timer(position)
-            # Not `now_ms`: the write may have been committed later in this step.
+            # `now_ms` could be too early: the write may have been committed later in this step.
             store.deadlines[position] = self._replica.now_ms() // _UNIT_MS + 1 + self._wait(timer)
         else:
             due_ms = now_ms + _RETRY_MS
-        return min(due_ms, self._lead(now_ms)) if raft.role == LEADER else due_ms
+        if raft.role == LEADER:
+            due_ms = min(due_ms, self._lead(now_ms))
+        return due_ms
 
     def _wait(self, timer: bytes) -> int:
         """Return the time from the start of `timer` to its deadline, on a clock that is fast."""
         wait = min(ttl_of(timer), _CHECKPOINT)
-        # `drift_percent` is the difference between a fast clock and a slow one.
+        # `drift_percent` is the difference between a fast clock and a slow one, so a fast clock
+        # gains half of it. The division rounds up.
         return wait + (wait * self._replica.raft.settings.drift_percent + 199) // 200
 
     def _lead(self, now_ms: int) -> int:
-        """Propose the next expiry or checkpoint if one is due, and return when it is."""
+        """Propose the next expiry or checkpoint if one is due. Return the next deadline (ms)."""
         deadlines = self._deadlines
         term = self._replica.raft.term
         if term != self._term:
-            self._term, self._unvisited = term, len(deadlines)
+            self._term = term
+            self._unvisited = len(deadlines)
         first = min(filter(None, deadlines), default=0)
         if not first:
             return now_ms + IDLE_MS
         if self._is_proposing:
-            pass
-        elif now_ms >= first * _UNIT_MS:
+            return now_ms + _RETRY_MS
+
+        if now_ms >= first * _UNIT_MS:
             self._count_down(deadlines.index(first), now_ms)
         elif self._unvisited and now_ms >= self._restarted_ms + _FIRST_VISIT_MS:
-            # Each term begins elsewhere, in case that none lasts long enough to visit all timers.
+            # Each term begins at another timer, in case no term lasts long enough to visit all.
             self._unvisited -= 1
             self._count_down((self._unvisited + term * term) % len(deadlines), now_ms)
         elif not self._unvisited:
@@ -140,7 +148,8 @@ class Expiry:
         if 0 < deadline <= now_ms // _UNIT_MS or (was_restarted and elapsed >= UNITS_PER_S):
             left = ttl_of(timer) - elapsed
             shorter = timer[:_STAMP_SIZE] + pack(">I", left) if left > 0 else None
-            # Not `append`: lock renewals wait for such entries. The stamp makes any delay harmless.
+            # The command is proposed, because lock renewals wait for entries from `append`. The
+            # timer's stamp makes a delayed proposal harmless.
             self._is_proposing = True
             replica.propose(kvstore.swap_command(key, timer, shorter), self._on_result)
 

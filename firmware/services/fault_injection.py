@@ -55,7 +55,8 @@ class FaultyRadio:
 
     def __init__(self, replica: "Replica", hardware: "Hardware", pause_max_ms: int) -> None:
         self._replica = replica
-        self._radio = radio = hardware.radio
+        radio = hardware.radio
+        self._radio = radio
         self._clock_ms = replica.now_ms
         self._random_below = hardware.random_below
         self._sleep_ms = hardware.sleep_ms
@@ -139,10 +140,8 @@ class FaultyRadio:
         """Send like `Radio.send`. A dropped frame is reported as sent."""
         kind = frame[TYPE_AT]
         dst = frame[DST_AT]
-        if codes.FIRST_CLIENT_ID <= dst < codes.EVERYONE and kind in (
-            frame_types.HELLO,
-            codes.RESULT,
-        ):
+        is_for_client = codes.FIRST_CLIENT_ID <= dst < codes.EVERYONE
+        if is_for_client and kind in (frame_types.HELLO, codes.RESULT):
             self._answered = self._next is not None and kind == codes.RESULT
         elif self._is_lost(self._mute):
             return True
@@ -153,6 +152,9 @@ class FaultyRadio:
 
     def _is_lost(self, fault: tuple[int, int] | None) -> bool:
         """Decide whether `fault`, which is (percent, until ms) or None, drops this frame."""
-        if fault is None or not fault[0] or self._clock_ms() >= fault[1]:
+        if fault is None:
             return False
-        return self._random_below(100) < fault[0]
+        percent, until_ms = fault
+        if not percent or self._clock_ms() >= until_ms:
+            return False
+        return self._random_below(100) < percent

@@ -29,11 +29,12 @@ if TYPE_CHECKING:
 
 MARGIN_MS = const(500)  # the longest pause of a holder that cannot cause an overlap
 CHECK_MS = const(60)  # a holder that is not paused calls `is_valid` at least this often
-_RENEWALS = const(8)  # per TTL
+_RENEWALS = const(8)  # renewals per TTL
 _TTL_UNIT_MS = const(100)
 _SPREAD_MS = const(50)  # waiters try at random times, so that the fastest does not always win
-_EXPIRIES_MAX = const(4)  # in flight at once: all renewals wait until they are applied
-_RETRY_MS = const(20)  # while something is overdue
+# At most this many expiries are in flight, because all renewals wait until they are applied.
+_EXPIRIES_MAX = const(4)
+_RETRY_MS = const(20)  # interval between ticks while something is overdue
 
 
 def owner_of(lease: bytes) -> int:
@@ -90,21 +91,23 @@ class Leases:
         self._revision = 0
         self._records = b""  # the store's encoding of `held`
         self._next_ms = 0  # the deadline of the leases and claims, unless the store changes
-        # As an owner.
+
+        # The node's state as an owner of leases.
         self.claims: list[LockClaim] = []
         self._app_lease = b""  # the one lease of all the app's ephemeral keys
         self._serial = 0
         self._acquiring: LockClaim | None = None  # the claim that the pending proposal is for
         self._is_proposing = False
         self._is_reading = False  # a renewal has begun, and has neither failed nor been counted
-        self._read_code = 0  # its result, or that of the last one if it has failed
+        self._read_code = 0  # the last renewal's result; 0 while pending, and once counted
         self._read_ms = 0  # when the last renewal began
-        self._renewed_ms = 0  # when the last successful one began
-        # As the leader.
-        self._term = 0  # the term that these two belong to; 0 on a follower
+        self._renewed_ms = 0  # when the last successful renewal began
+
+        # The node's state as the leader.
+        self._term = 0  # the term of `_contact_ms` and `_expiry_index`; 0 on a follower
         self._contact_ms: dict[bytes, int] = {}  # lease -> when its TTL last began
-        self._expiry_index = 0  # of the last entry that expires a lease
-        self._expiries_left = 0  # in this tick
+        self._expiry_index = 0  # index of the last entry that expires a lease
+        self._expiries_left = 0  # how many more leases this tick may expire
         replica.admits_read = self.on_read
 
     def tick(self, now_ms: int) -> int:
@@ -125,7 +128,7 @@ class Leases:
             due_ms = now_ms + IDLE_MS
             # Until an expiry is applied, its lease is still in `held`.
             self._expiries_left = _EXPIRIES_MAX if raft.applied_index >= self._expiry_index else 0
-            for key in sorted(self.held):  # locks first
+            for key in sorted(self.held):  # The keys of locks sort first.
                 due_ms = min(due_ms, self._maintain(key, self.held[key], now_ms))
             for claim in self.claims:
                 due_ms = min(due_ms, self._acquire(claim, now_ms))
@@ -136,14 +139,15 @@ class Leases:
         self._revision = self._store.revision
         records = self._store.lease_records()
         if records != self._records:
-            self._records, self.held = records, self._store.leases()
+            self.held = self._store.leases()
+            self._records = records
             self.replica.reads.renewing_nodes = len(set(map(owner_of, self.held.values())))
             self._wake()
             for lease in set(self._contact_ms) - set(self.held.values()):
                 del self._contact_ms[lease]
 
     def _maintain(self, key: bytes, lease: bytes, now_ms: int) -> int:
-        """Expire, release or renew `lease` if that is due, and return when it is."""
+        """Expire, release or renew `lease` if that is due. Return its next deadline (ms)."""
         if not self._is_ours(key, lease):
             return self._expire(key, lease, now_ms) if self._term else now_ms + IDLE_MS
         due_ms = self._renewed_ms + ttl_ms_of(lease) // _RENEWALS
@@ -154,6 +158,7 @@ class Leases:
                         due_ms = now_ms
                     break
             else:
+                # The app no longer claims this lease, so the node releases it.
                 self._propose(kvstore.swap_command(key, lease, None))
                 return now_ms
         if now_ms >= due_ms:
@@ -251,7 +256,7 @@ class Leases:
         return head + pack(">IH", self._serial, ttl_ms // _TTL_UNIT_MS)
 
     def _acquire(self, claim: LockClaim, now_ms: int) -> int:
-        """Try to acquire the lock if it is free and that is due, and return when it is."""
+        """Try to acquire the lock if it is free and a try is due. Return the next deadline (ms)."""
         # A node that has applied nothing may not yet have the identity that its lease must name.
         if not self._raft.applied_index:
             return now_ms + MARGIN_MS
@@ -295,7 +300,8 @@ class Leases:
 
     def _count_renewal(self) -> None:
         raft = self._raft
-        # Until an entry of this term is committed, a deposed leader's expiry can be (Figure 8).
+        # An expiry from a deposed leader can still be committed, until an entry of the current term
+        # is committed (Raft paper, Figure 8).
         is_current = raft.log.term_at(raft.applied_index) == raft.term
         if self._read_code == codes.COMMITTED and is_current:
             self._is_reading = False
@@ -316,7 +322,7 @@ class Leases:
 
         Returns:
             False if the request must be dropped. A read waits only for entries that were sent (read
-            index rule), so it would miss an expiry that was not.
+            index rule), so it would miss an expiry that is still unsent.
         """
         if self._raft.sent_index < self._expiry_index:
             return False
@@ -328,7 +334,7 @@ class Leases:
         return True
 
     def _expire(self, key: bytes, lease: bytes, now_ms: int) -> int:
-        """Append the expiry of another node's `lease` if that is due, and return when it is."""
+        """Append the expiry of another node's `lease` if it is due. Return its due time (ms)."""
         due_ms = self._contact_ms.setdefault(lease, now_ms) + ttl_ms_of(lease) + 1
         if now_ms >= due_ms and self._expiries_left:
             self._expiries_left -= 1

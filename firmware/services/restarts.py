@@ -1,4 +1,4 @@
-"""A restart at a client's request, and the report of those that nobody has requested."""
+"""Restarting at a client's request, and reporting the restarts that nobody has requested."""
 
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.node import admin
@@ -42,7 +42,7 @@ class Restarts:
         return bytes([min(self._numbers.get(nvs.RESTARTS), 255)])
 
     def _on_request(self, sender: int, epoch: int) -> None:
-        """Restart soon if `epoch` is ours. So a request that is repeated restarts a node once."""
+        """Restart soon if `epoch` is the current one, so that a repeated request has no effect."""
         if epoch == self._replica.raft.epoch:
             self._restart_ms = self._replica.now_ms() + _ANSWER_MS
             self._replica.schedule(self, self._restart_ms)
@@ -54,4 +54,6 @@ class Restarts:
         if 0 < self._restart_ms <= now_ms:
             self._restart_ms = 0
             self._restart("requested by a client")
-        return self._restart_ms or now_ms + IDLE_MS
+        if self._restart_ms:
+            return self._restart_ms
+        return now_ms + IDLE_MS

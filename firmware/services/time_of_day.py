@@ -41,7 +41,8 @@ FIRST_S = const(1_735_689_600)  # 2025-01-01
 END_S = const(2_808_604_800)  # 2059-01-01; an admin request has 30 bits for seconds since FIRST_S
 BOARD_EPOCH_S = const(946_684_800)  # 2000-01-01, from which MicroPython counts on an ESP32
 
-SNTP = const(0)  # a source. The others are the id of a client, or that of an app's node
+# A setting's source is SNTP, the id of a client, or the id of the node whose app has set the time.
+SNTP = const(0)
 SETTING = ">IBI"
 AGE = ">qI"
 AGE_AT = const(9)
@@ -51,12 +52,15 @@ QUARTER_S = const(900)
 _PERIOD_SIZE = const(3)
 _SIZE = const(21)
 _SERIAL_MAX = const(0x3FFFFFFF)
-_FALLBACK = b"\0\0\0\0"  # how such a setting begins
-_SOON_MS = const(100)  # this also limits the rate of a node's frames
-_LEADER_MS = const(2000)  # between two broadcasts of the leader
+_FALLBACK = b"\0\0\0\0"  # the serial number 0, with which a fallback begins
+# A node passes news on within this time, which also limits the rate of its frames.
+_SOON_MS = const(100)
+_LEADER_MS = const(2000)  # interval between the leader's broadcasts
 _SILENCE_MS = const(5000)
-_STAGGER_MS = const(500)  # so that the first follower to speak can suppress the others
+# Followers add a random delay of up to this long, so that the first to send suppresses the others.
+_STAGGER_MS = const(500)
 _DAY_S = const(86_400)
+_FOUR_YEARS_DAYS = const(1461)  # This holds until 2100, which is not a leap year.
 
 
 class TimeOfDay:
@@ -112,16 +116,21 @@ class TimeOfDay:
             quarters -= length
             if quarters < 0:
                 break
+
         days, seconds = divmod(seconds + QUARTER_S * offset, _DAY_S)
-        days += 366  # since 2024-01-01, a Monday in a leap year
-        year = 2024 + 4 * days // 1461  # until 2100, four years have 1461 days
-        yearday = day = 4 * days % 1461 // 4 + 1
+        # Count the days from 2024-01-01, which is a Monday and begins a leap year.
+        days += 366
+        year = 2024 + 4 * days // _FOUR_YEARS_DAYS
+        yearday = (4 * days % _FOUR_YEARS_DAYS) // 4 + 1
+
+        february_days = 29 if year % 4 == 0 else 28
         month = 1
-        for length in 31, 28 if year % 4 else 29, 31, 30, 31, 30, 31, 31, 30, 31, 30:
+        day = yearday
+        for length in 31, february_days, 31, 30, 31, 30, 31, 31, 30, 31, 30:
             if day <= length:
                 break
-            month = month + 1
-            day = day - length
+            month += 1
+            day -= length
         return (
             year,
             month,
@@ -134,14 +143,14 @@ class TimeOfDay:
         )
 
     def set(self, source: int, seconds: int, ago_ms: int = 0) -> None:
-        """Make a new setting: by `source`, it was `seconds` after FIRST_S, `ago_ms` ago."""
+        """Make a new setting: `source` says that `ago_ms` ago, the time was FIRST_S + `seconds`."""
         now_ms = self._replica.now_ms()
         source = codes.id_of(source)
         if self._setting:
             serial = unpack_from(SETTING, self._setting)[0] % _SERIAL_MAX + 1
         else:
             serial = 0 if source == self._replica.raft.id else 1
-        # Send it at once if the rate allows, because the app may put the node to sleep next.
+        # Send the setting at once if the rate allows: the app may put the node to sleep next.
         self._send_ms = min(self._send_ms, max(now_ms, self._set_at_ms + _SOON_MS))
         self._adopt(pack(SETTING, serial, source, seconds), now_ms - ago_ms)
         self._replica.schedule(self, self._send_ms)
@@ -178,6 +187,7 @@ class TimeOfDay:
         age_ms, encoded_ms = unpack_from(AGE, message.data, AGE_AT)
         if message.seq < encoded_ms or not 0 <= age_ms < 1000 * END_S:
             return  # the sender has begun a new epoch meanwhile, or is faulty
+
         # A fresh frame has left at most `late_ms` ago, but may have been queued for longer.
         latest_ms = raft.now_ms - age_ms - (message.seq - encoded_ms)
         late_ms = raft.settings.election_max_ms
@@ -196,6 +206,7 @@ class TimeOfDay:
                 wins = self._setting.startswith(_FALLBACK) or latest_ms > self._set_at_ms
             if wins:
                 self._adopt(setting, latest_ms)
+
         if raft.role == codes.LEADER or (setting != self._setting and message.src == raft.leader):
             self._send_ms = min(self._send_ms, raft.now_ms + _SOON_MS)
         elif setting == self._setting:
