@@ -11,7 +11,8 @@ import sys
 safe_mode = True
 path = sys.path[:]
 try:
-    sys.path[:] = [folder for folder in path if folder not in ("", "/lib")]  # see supervisor.run
+    # Searching these two folders would slow down each import (see supervisor.run).
+    sys.path[:] = [folder for folder in path if folder not in ("", "/lib")]
     from raftnow.firmware.board import supervisor
 
     safe_mode = supervisor.needs_safe_mode()
@@ -24,4 +25,5 @@ except BaseException as error:
     except BaseException:
         pass
 finally:
-    sys.path[:] = path  # after a soft reset by mpremote, the REPL follows instead of main.py
+    # The REPL needs the full path, and after a soft reset by mpremote it follows directly.
+    sys.path[:] = path

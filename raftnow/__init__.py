@@ -33,7 +33,9 @@ if TYPE_CHECKING:
         Unavailable,
     )
     from raftnow.firmware.api.lock import Lock
-    from raftnow.tools.connect import connect as connect  # not in __all__: boards lack it
+
+    # `connect` is not in __all__, because boards lack it.
+    from raftnow.tools.connect import connect as connect
 
 try:
     from raftnow import raft  # noqa: F401

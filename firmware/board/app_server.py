@@ -23,7 +23,7 @@ def start_server(cb: "Callable", host: str, *arguments: "Any", **options: "Any")
         except MemoryError:
             raise  # the node needs that memory back
         except Exception as error:
-            # This goes to the console, because clients could wear out the crash log's flash.
+            # The error is only printed. If it were logged, clients could wear out the flash.
             print("raftnow: a connection is closed, because its handler has failed")
             sys.print_exception(error)
             await writer.wait_closed()
@@ -32,13 +32,16 @@ def start_server(cb: "Callable", host: str, *arguments: "Any", **options: "Any")
     if host and not is_ip_address(host):
         host = app_socket.getaddrinfo(host, 0)[0][-1][0]
     starting = _start_server(handle, host, *arguments, **options)
-    # A server's sockets never wait, so it gets the chip's own, which saves the app 1 KB of heap.
-    # It imports `socket` before its first `await`, so no other task sees that module.
+    # A server's sockets never wait, so the server gets the chip's own module `socket`, which saves
+    # the app 1 KB of heap. The server imports that module before its first `await`, so no other
+    # task sees the swap.
     sys.modules["socket"] = app_socket.original
     try:
         starting.send(None)
     finally:
         sys.modules["socket"] = app_socket
+
+    # `send` has consumed the server's first `await`, so this generator yields in its place.
     try:
         yield
     except BaseException as error:

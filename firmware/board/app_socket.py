@@ -1,6 +1,7 @@
 """The module `socket` as an app and its libraries see it.
 
-What waits comes from firmware.board.waiting_socket, which takes heap only once an app uses it.
+The calls that wait come from firmware.board.waiting_socket, which takes heap only once an app uses
+them.
 """
 
 # ruff: noqa: F822
@@ -13,7 +14,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-# MicroPython 1.27 does not ask `__getattr__` for this. A constant tuple stays in flash.
+# MicroPython 1.27 does not ask `__getattr__` for `__all__`. A constant tuple stays in flash.
 __all__ = (
     "AF_INET",
     "AF_INET6",

@@ -42,14 +42,15 @@ if TYPE_CHECKING:
     from raftnow.firmware.board.loop import MainLoop
     from raftnow.firmware.node.replica import Replica
 
-_MEASURE_MS = const(1000)  # between two measurements of the heap
-_MEASURE_LOW_MS = const(250)  # the same while little of it is free
+_MEASURE_MS = const(1000)  # interval between measurements of the heap
+_MEASURE_LOW_MS = const(250)  # the interval while little heap is free
+_CTRL_C = const(3)
 _FIRMWARE_MODULES = ("asyncio", "raftnow")  # modules that stay loaded
 
 # The originals of the functions that are replaced while an app runs.
 _power_functions: dict = {name: getattr(machine, name, None) for name in POWER_FUNCTIONS}
 
-# These get other names in `sys.modules`. Their old slots spare that table from growing.
+# These modules get other names in `sys.modules`. Freeing their slots keeps that table from growing.
 unload("board.app_espnow")
 unload("board.app_socket")
 unload("board.app_tls")
@@ -61,8 +62,8 @@ unload("apps.runner")
 class BoardPlatform:
     """The platform that runs the current app alongside the node on a board.
 
-    Call `run_tasks` and then `finish_run`, for as long as `start_run` returns True. That loop is
-    the caller's, because each call above the app takes 400 bytes of the stack for its sleeps.
+    Call `run_tasks` and then `finish_run`, for as long as `start_run` returns True. The caller runs
+    that loop itself, because each nested call takes 400 bytes of stack that the app's sleeps need.
 
     Args:
         node: The firmware.board.loop.MainLoop.
@@ -93,7 +94,8 @@ class BoardPlatform:
         while not self._runner.is_replaced():
             if self._runner.start_if_due() is not None:
                 self._node.has_run_app = True
-                self._node.driver.send_heartbeat()  # importing the app blocks
+                # Importing the app will block the node, so the heartbeat goes out first.
+                self._node.driver.send_heartbeat()
                 return True
             self._node.step()
         from raftnow.firmware.board.app_mount import unmount
@@ -105,15 +107,18 @@ class BoardPlatform:
     def finish_run(self) -> None:
         """Unload the app, which has terminated."""
         if not stopper.has_heap_grown():
-            self._node.driver.send_heartbeat()  # unloading it and logging its error block
+            # Unloading the app and logging its error will block the node.
+            self._node.driver.send_heartbeat()
         self._runner.finish()
         self._return_memory_to_wifi()
 
     def run_tasks(self) -> None:
         """Run the app until it terminates. If the firmware ends first, stop the app."""
-        run = self._runner.run  # no caller may hold it: see `_return_memory_to_wifi`
+        # No caller may keep a reference to the run, or `_return_memory_to_wifi` would fail.
+        run = self._runner.run
         assert run is not None
-        watch = self._stopper = stopper.Stopper(self._runner, self._node.watchdog.feed)
+        watch = stopper.Stopper(self._runner, self._node.watchdog.feed)
+        self._stopper = watch
         try:
             # This is the first round of `_run_loop`, without the 400 bytes of stack for its call.
             main_task = self._alternate(run, watch)
@@ -136,7 +141,7 @@ class BoardPlatform:
             _replace(_power_functions, time, app_network.original)
             _restore_networking()
             if self._is_halting:
-                micropython.kbd_intr(3)
+                micropython.kbd_intr(_CTRL_C)
 
     def _run_loop(self, run: "Run", watch: stopper.Stopper) -> None:
         """Run the event loop until the app terminates."""
@@ -149,12 +154,13 @@ class BoardPlatform:
                 self._recover(main_task, error)
 
     def _recover(self, main_task: "Any", error: BaseException) -> None:
-        """Repair the event loop, which `error` has ended. Raise that unless it is for the app."""
+        """Repair the event loop, which `error` has ended. Raise an error that is not the app's."""
         main_task.close()
         asyncio_internals.requeue_current_task()
         if not (self._stopper.is_running or self._stopper.is_interrupting):
             raise error  # an error in the node, a restart, or the user's Ctrl-C
-        self._runner.run.fail(error, self.classify(error))  # an interrupt between tasks
+        # The interrupt was meant for the app, but has arrived between two tasks.
+        self._runner.run.fail(error, self.classify(error))
         self._stopper.end_slice()
 
     async def _alternate(self, run: "Run", watch: stopper.Stopper) -> None:
@@ -180,7 +186,8 @@ class BoardPlatform:
     def _end_slice(self, run: "Run") -> None:
         """Make way for the node, and fail the app if the stopper has found a violation."""
         violation = self._stopper.end_slice()
-        os.chdir("/")  # the app may have left it, and the firmware uses relative paths
+        # The app may have changed the directory, and the firmware uses relative paths.
+        os.chdir("/")
         if violation is not None:
             run.fail(KeyboardInterrupt(), violation)
 
@@ -203,8 +210,10 @@ class BoardPlatform:
         # The TypeError for a float must reach the app, not the node.
         if isinstance(ms, int) and must_serve(ms, watch.slice_ms()):
             now_ms = supervisor.clock.now_ms()
-            end_ms = now_ms + ms + 1  # the clock's resolution must not shorten it
-            if stopper.is_in_handler():  # it may have interrupted the node, or a call of `cluster`
+            # The extra millisecond keeps the clock's resolution from shortening the sleep.
+            end_ms = now_ms + ms + 1
+            # A handler must not step the node: it may have interrupted a step or an API call.
+            if stopper.is_in_handler():
                 ms = min(ms, self._watch_until(end_ms))
             elif (
                 watch.is_running
@@ -216,7 +225,7 @@ class BoardPlatform:
         time.sleep_ms(ms)
 
     def _watch_until(self, end_ms: int) -> int:
-        """Watch the locks, as the timer cannot in a handler. Return the ms left until `end_ms`."""
+        """Watch the locks while a handler blocks the timer. Return the ms left until `end_ms`."""
         while True:
             now_ms = supervisor.clock.now_ms()
             self._runner.watch_locks(now_ms)
@@ -235,7 +244,8 @@ class BoardPlatform:
         assert run is not None
         try:
             while True:
-                self._end_slice(run)  # each time: a handler may use up the memory meanwhile
+                # The check is repeated, because a handler may use up the memory during the sleep.
+                self._end_slice(run)
                 self._runner.check_sleep(end_ms)
                 self._step_in_sleep(run, left_ms - TICK_MS)
                 left_ms = end_ms - supervisor.clock.now_ms()
@@ -269,12 +279,14 @@ class BoardPlatform:
         """
         if not stopper.has_heap_grown():
             return
-        asyncio.new_event_loop()  # the last one was made while the heap was full
-        self._node.garbage.forget_lowest()  # so was this record
+        # The event loop and the record of the free heap were made while the heap was full, so they
+        # may be in the new area.
+        asyncio.new_event_loop()
+        self._node.garbage.forget_lowest()
         self._node.driver.replica.drop_cancelled()
         # Without memory, MicroPython reuses one static exception, which keeps its last traceback.
         micropython.heap_lock()
-        MemoryError()  # this resets it
+        MemoryError()  # With the heap locked, this call resets the static exception.
         micropython.heap_unlock()
         gc.collect()
         if stopper.has_heap_grown():
@@ -312,14 +324,17 @@ class BoardPlatform:
         asyncio_internals.forget_last_error()
         for name in _app_modules() - self._modules:
             del sys.modules[name]
-        os.dupterm(supervisor.console)  # the app may have replaced it, or printed on a full stack
+        # The app may have replaced the console, or detached it by printing on a full stack.
+        os.dupterm(supervisor.console)
         gc.collect()
 
     def free_memory(self) -> int:
         free_bytes = self._node.measure_heap()
         pause_ms = _MEASURE_MS if free_bytes > RESERVE_BYTES else _MEASURE_LOW_MS
         self._measure_ms = time.ticks_add(time.ticks_ms(), pause_ms)
-        return -1 if stopper.has_heap_grown() else free_bytes  # a new area does not count
+        if stopper.has_heap_grown():
+            return -1  # The space in a new area belongs to Wi-Fi.
+        return free_bytes
 
     def is_heap_full(self) -> bool:
         return self._stopper is not None and self._stopper.is_heap_full()
@@ -339,7 +354,8 @@ class BoardPlatform:
     def end_import(self) -> None:
         if self._stopper.is_heap_full():
             self._runner.run.check_memory()
-        self._stopper.begin_slice()  # compiling takes long, but deserves no warning
+        # Compiling takes long but deserves no warning, so a new time slice begins.
+        self._stopper.begin_slice()
 
     def classify(self, error: BaseException) -> str | None:
         if not isinstance(error, KeyboardInterrupt):
@@ -360,6 +376,7 @@ class BoardPlatform:
         for line in text.getvalue().split("\n")[1:]:  # type: ignore[unknown to the stubs]
             if not line.startswith('  File "'):
                 break  # the exception message follows, and may contain anything
+            # The line looks like this: File "app.py", line 6, in main
             _, file, rest = line.split('"')
             frames.append((file, int(rest.split(",")[1].split()[1])))
         return frames
@@ -383,7 +400,7 @@ class BoardPlatform:
         # A reset leaves an ESP32's pins as they are. Deep sleep switches their drivers off.
         try:
             _power_functions["deepsleep"](1)
-        finally:  # the app has configured an invalid wake-up source
+        finally:  # Deep sleep fails if the app has configured an invalid wake-up source.
             _power_functions["reset"]()
 
     def reset(self) -> None:
@@ -430,7 +447,8 @@ def _replace(power_functions: "dict[str, Callable]", clock: "Any", network: "Any
     for name, function in power_functions.items():
         setattr(machine, name, function)
     sys.modules["umachine"] = machine  # this legacy name would bypass the wrapper
-    sys.modules["time"] = sys.modules["utime"] = clock
+    sys.modules["time"] = clock
+    sys.modules["utime"] = clock
     sys.modules["network"] = network
 
 
@@ -438,10 +456,12 @@ def _replace_networking(run: "Run") -> None:
     """Give the app of `run` sockets during whose waits the node runs, and no ESP-NOW."""
     del sys.modules["espnow"]
     sys.modules["_espnow"] = app_espnow
-    sys.modules["socket"] = sys.modules["usocket"] = app_socket
+    sys.modules["socket"] = app_socket
+    sys.modules["usocket"] = app_socket
     sys.modules["tls"] = app_tls
     app_socket.backend = run.backend
-    app_socket.loaded = None  # a timer of the previous app may have loaded it again
+    # A timer of the previous app may have loaded the sockets' module again.
+    app_socket.loaded = None
     asyncio.start_server = _start_server
 
 
@@ -460,7 +480,7 @@ def _restore_networking() -> None:
     sys.modules["socket"] = app_socket.original
     app_socket.backend = None
     app_socket.loaded = None
-    del asyncio.start_server  # asyncio loads its own on first use
+    del asyncio.start_server  # asyncio loads its own function again on first use.
 
 
 def _app_modules() -> set[str]:

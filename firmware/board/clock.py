@@ -19,7 +19,8 @@ class MonotonicClock:
         self._total_ms = 0
 
     def now_ms(self) -> int:
-        # A timer callback may call this too. MicroPython runs those only at a jump, so add none.
+        # A timer callback may call this method too. MicroPython runs callbacks only at a jump, so
+        # the method must have no branch or loop.
         ticks = time.ticks_ms()
         self._total_ms += time.ticks_diff(ticks, self._last)
         self._last = ticks
@@ -28,7 +29,6 @@ class MonotonicClock:
 
 def set_rtc(ms: int) -> None:
     """Set the real-time clock to `ms` after 2000-01-01 00:00 UTC. The ticks are not affected."""
-    now = time.gmtime(ms // 1000)
-    machine.RTC().datetime(
-        (now[0], now[1], now[2], now[6], now[3], now[4], now[5], ms % 1000 * 1000)
-    )
+    year, month, day, hour, minute, second, weekday = time.gmtime(ms // 1000)[:7]
+    microsecond = ms % 1000 * 1000
+    machine.RTC().datetime((year, month, day, weekday, hour, minute, second, microsecond))

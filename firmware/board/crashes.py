@@ -13,7 +13,8 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.interfaces import Files, Integers
 
-FOLDER = "raftnow-logs"  # of their own, for the reason in firmware.board.files
+# The logs have a folder of their own. firmware.board.files says why.
+FOLDER = "raftnow-logs"
 LOG = FOLDER + "/crash.log"
 OLD_LOG = FOLDER + "/crash.old"
 LOG_MAX = 4096  # bytes in each file
@@ -22,7 +23,7 @@ ENTRY_MAX = 1500  # bytes; truncates the repetitive traceback of a deep recursio
 CRASHES_MAX = 3  # after this many consecutive crashes, the board enters safe mode
 
 CAUSES = ("unknown", "power on", "reset", "watchdog", "deep sleep", "soft reset")
-_POWER_ON = 1  # also after a brownout
+_POWER_ON = 1  # A brownout has this cause too.
 _RESET = 2
 _WATCHDOG = 3
 
@@ -54,16 +55,17 @@ class Crashes:
     def crashed(self) -> bool:
         """Record a crash. Return False if the count could not be saved."""
         self.set("running", 0)
-        self.set("restarts", self.get("restarts") + 1)  # for firmware.services.restarts
+        # firmware.services.restarts reports this count to clients.
+        self.set("restarts", self.get("restarts") + 1)
         return self.set("crashes", self.get("crashes") + 1)
 
     def record_app_reset(self, backoff_s: int) -> None:
-        """Record that the app resets the chip. That is no crash, unless it cannot be saved."""
+        """Record that the app resets the chip. If saving fails, the reset counts as a crash."""
         if self.set("backoff", backoff_s):
             self.record_clean_stop()
 
     def take_app_reset(self) -> int:
-        """Return the `backoff_s` of the app's reset that has caused this boot, once; or 0."""
+        """Return and clear the `backoff_s` of the app's reset that caused this boot, or 0."""
         backoff_s = self.get("backoff")
         if backoff_s:
             self.set("backoff", 0)
@@ -91,8 +93,11 @@ class Crashes:
         if cause == _RESET:
             self.crashed()
             return "the chip was reset, or has panicked"
-        # A node that sleeps is never up for long enough to clear this count otherwise.
-        self.set("restarts", self.get("restarts") + 1 if cause == _POWER_ON else 0)
+        if cause == _POWER_ON:
+            self.set("restarts", self.get("restarts") + 1)
+        else:
+            # A node that sleeps is never up for long enough to clear this count otherwise.
+            self.set("restarts", 0)
         self.record_clean_stop()
         return None
 

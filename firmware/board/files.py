@@ -25,7 +25,8 @@ _APPS = ("app.py", "raftnow-app.bundle")  # app_files.FLASHED would cost heap to
 _COUNT = const(16)  # blocks: the largest app, plus what firmware.apps.deploy keeps free
 _RESERVE = "raftnow-reserve"
 _BLOCK_KB = const(4)
-_SIZES = const(4)  # sizes of blocks that are looked up in one step
+_SIZES = const(4)  # One step looks up the sizes of this many placeholder files.
+_ST_SIZE = const(6)  # the position of the size in the result of os.stat
 _CHUNKS = const(16)  # a block is written in this many chunks, to save memory
 
 
@@ -58,7 +59,7 @@ class Files:
     def size(self, name: str) -> int:
         """Return the size of a file in bytes, or 0 if there is none."""
         try:
-            return os.stat(name)[6]
+            return os.stat(name)[_ST_SIZE]
         except OSError:
             return 0
 

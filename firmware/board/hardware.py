@@ -26,11 +26,16 @@ if TYPE_CHECKING:
     from raftnow.firmware.config import Config
     from raftnow.firmware.interfaces import Router
 
-# Of ESP-IDF's memory, Wi-Fi keeps a third. On an ESP32 that is 32 KB, of which a full send queue
-# needs 10. With a router it keeps this much, of which an active gateway has used 19 KB.
+# Wi-Fi keeps a third of ESP-IDF's memory. On an ESP32 that is 32 KB, of which a full send queue
+# needs 10 KB. With a router, Wi-Fi keeps this many bytes; an active gateway has used 19 KB of them.
 _ROUTER_BYTES = const(40_500)
-_AREA_MAX = const(256_000)  # with PSRAM: the collection of megabytes would disturb elections
+# This limit matters with PSRAM, where collecting megabytes of garbage would disturb elections.
+_AREA_MAX = const(256_000)
 _ANCHOR_BYTES = const(32)  # MicroPython 1.27 frees an area in which only the first block is in use
+
+# These are positions in a region of esp32.idf_heap_info.
+_FREE_BYTES = const(1)
+_LARGEST_FREE = const(2)
 
 
 class Board:
@@ -77,9 +82,10 @@ def grow_heap(uses_router: bool) -> bytes:
         An object in that area. It must be kept, or the area is freed whenever it is empty.
     """
     regions = esp32.idf_heap_info(esp32.HEAP_DATA)
-    free_bytes = sum([region[1] for region in regions])
+    free_bytes = sum([region[_FREE_BYTES] for region in regions])
+    largest_bytes = max([region[_LARGEST_FREE] for region in regions])
     kept_bytes = max(free_bytes // 3, _ROUTER_BYTES if uses_router else 0)
-    size = min(free_bytes - kept_bytes, max([region[2] for region in regions]), _AREA_MAX)
+    size = min(free_bytes - kept_bytes, largest_bytes, _AREA_MAX)
     # `read` allocates what is asked for, and keeps only what it gets. The area needs 4 % more.
     source = io.BytesIO(bytes(_ANCHOR_BYTES))
     return source.read(max(0, size - size // 25))  # type: ignore[unknown to the stubs]

@@ -19,14 +19,16 @@ _DEAF_MS = 60_000
 # The threshold for automatic collection, in bytes. MicroPython allocates at the lowest free
 # address, so the free heap beyond this much stays in one block, which `make ram` measures.
 GARBAGE_MAX = 18_000
-# With little free heap the threshold is lower: it spares this much, or at least half. That costs
-# time, but objects that live long would otherwise be scattered until no gap holds 500 bytes.
+# With little free heap, the threshold is lowered so that this many bytes stay free of garbage, or
+# half of the free heap if that is less. The extra collections cost time, but long-lived objects
+# would otherwise be scattered until no gap holds 500 bytes.
 _BLOCK_BYTES = 10_000
 # An app must leave this much heap free: for gaps that are too small to use, and for what the node
 # allocates until the next measurement. With 4 KB, the heap of a busy gateway overflowed.
 RESERVE_BYTES = 6144
-_GARBAGE_FRAMES = 16  # their garbage and that of one write stay below GARBAGE_MAX
-_MEASURE_FRAMES = 512  # between two measurements of the heap
+# A collection is due after this many frames. Their garbage plus one write's is below GARBAGE_MAX.
+_GARBAGE_FRAMES = 16
+_MEASURE_FRAMES = 512  # frames between two measurements of the heap
 _OVERDUE_FRAMES = 64  # a measurement waits this long for a quiet moment
 
 
@@ -133,8 +135,13 @@ class IdleGc:
         self._free = None
 
     def collect_if_quiet(self, frames: int, is_quiet: "Callable[[], bool]") -> bool:
-        """Collect if that is due after `frames` since boot and `is_quiet()`; return True if so."""
-        if frames < self._due or (frames < self._measure_at + _OVERDUE_FRAMES and not is_quiet()):
+        """Collect if that is due and `is_quiet()`, and return True if so.
+
+        `frames` counts the frames since boot. An overdue measurement no longer waits for quiet.
+        """
+        if frames < self._due:
+            return False
+        if frames < self._measure_at + _OVERDUE_FRAMES and not is_quiet():
             return False
         if frames >= self._measure_at:
             self.measure(frames)
@@ -149,5 +156,6 @@ class IdleGc:
         self._due = frames + _GARBAGE_FRAMES
         self._measure_at = frames + _MEASURE_FRAMES
         free_bytes = self._measure() + self.lent_bytes
-        self._free = free_bytes, min(free_bytes, self._free[1]) if self._free else free_bytes
+        lowest_bytes = min(free_bytes, self._free[1]) if self._free else free_bytes
+        self._free = free_bytes, lowest_bytes
         return free_bytes

@@ -27,10 +27,9 @@ PATTERNS = (
 
 def pattern_of(raft: "RaftView", is_participating: bool) -> int:
     """Return the pattern for `raft`. `is_participating` is False until the node has joined."""
-    if not is_participating or raft.configuration.role_of(raft.id) not in (
-        codes.VOTER,
-        codes.LEARNER,
-    ):
+    if not is_participating:
+        return _ALONE
+    if raft.configuration.role_of(raft.id) not in (codes.VOTER, codes.LEARNER):
         return _ALONE
     if raft.role == codes.LEADER:
         return _LEADS
@@ -41,7 +40,8 @@ def pattern_of(raft: "RaftView", is_participating: bool) -> int:
 
 def is_on(pattern: int, now_ms: int) -> bool:
     """Return True if `pattern` lights the LED at `now_ms`."""
-    return pattern >> now_ms // STEP_MS % STEPS & 1 == 1
+    step = now_ms // STEP_MS % STEPS
+    return (pattern >> step) & 1 == 1
 
 
 class Led:

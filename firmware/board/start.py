@@ -25,8 +25,9 @@ _BOOT_MODULES = (
     "node.restore",
     "flash.journal_reader",
 )
-# The code of these stays in use, but nothing imports them again. Unloading them frees their module
-# objects, and leaves slots in `sys.modules` for the app runner, so that this table need not grow.
+# The code of these modules stays in use, but nothing imports them again. Unloading them frees their
+# module objects, and leaves slots in `sys.modules` for the app runner, so that this table need not
+# grow.
 _ASSEMBLED_MODULES = (
     "board.identity",
     "node.airtime",
@@ -81,11 +82,13 @@ def start(collect: "Callable[[Config], object]") -> "Started":
         node = start_node(config)
     except ConfigError as error:
         trial = numbers.get(nvs.TRIAL)
-        if trial > 0 and numbers.set(nvs.TRIAL, -trial):  # such as an LED at no GPIO of this chip
+        # Settings on trial may be the cause, for example with an LED at a GPIO that the chip lacks.
+        if trial > 0 and numbers.set(nvs.TRIAL, -trial):
             supervisor.restart("the new settings cannot be used: %s" % error)
         return None, "config: %s" % error
     except JournalDamaged as error:
         return None, "the journal cannot be used, so this node does not take part: %s" % error
+
     if config.gateway is not None:
         unload("config.gateway")
     if node.apps.station is not None:
@@ -106,7 +109,9 @@ def _shrink_packages() -> None:
         if package_name.startswith("raftnow.") and hasattr(package, "__path__"):
             names = package.__dict__
             kept = [
-                item for item in names.items() if package_name + "." + item[0] not in sys.modules
+                (name, value)
+                for name, value in names.items()
+                if package_name + "." + name not in sys.modules
             ]
             names.clear()
             names.update(kept)
@@ -121,7 +126,7 @@ def _main_loop(node: "MainLoop") -> "Callable[[], None]":
         try:
             while True:
                 if apps.running_app or _has_local_app(node):
-                    # Imported late, because it loads asyncio, which only apps need.
+                    # The runner is imported late, because it loads asyncio, which only apps need.
                     from raftnow.firmware.board.board_runner import BoardPlatform
 
                     platform = BoardPlatform(node, node.driver.replica, apps, is_start)
@@ -163,7 +168,7 @@ def start_node(config: "Config") -> "MainLoop":
     led = new_led(config.led, config.led_low)
     watchdog = supervisor.start_watchdog(config.watchdog_s)
     board = Board(config)
-    # Only now: its modules would make the heap grow before `Board` has chosen the size.
+    # An earlier import would make the heap grow before `Board` has chosen its size.
     from raftnow.firmware.assemble import assemble
 
     watchdog.feed()
@@ -171,6 +176,7 @@ def start_node(config: "Config") -> "MainLoop":
     watchdog.feed()
     node = MainLoop(driver, board.radio, watchdog, board.garbage, led)
     driver.start()
+
     print("raftnow: node %d, up" % config.id)
     bytes_max = driver.persistence.journal.bytes_max
     lost = driver.persistence.lost

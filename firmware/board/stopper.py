@@ -29,24 +29,33 @@ if TYPE_CHECKING:
 
 _ARRIVES_MS = const(400)  # longest delay until a Ctrl-C is delivered
 _WAITS_MAX = const(7)  # consecutive checks during which the node does not let the app run
-# In bytes. An allocation that does not fit into the heap makes MicroPython add an area, which takes
-# almost all that `hardware.grow_heap` has left. Queued frames need 10 KB, an active gateway 13.
+# An allocation that does not fit into the heap makes MicroPython add an area, which takes almost
+# all that `hardware.grow_heap` has left. So the heap may have grown if ESP-IDF has fewer free bytes
+# than this. Queued frames need 10 KB, and an active gateway needs 13 KB.
 _WIFI_NEEDS = const(12_000)
-_AREA_MIN = const(50_000)  # where ESP-IDF has plenty, as with PSRAM, a new area is larger
-_SIZE_ERROR = const(2048)  # of `_heap_size`, whose measurements allocate
+# Where ESP-IDF has plenty of memory, as with PSRAM, a new area has at least this many bytes.
+_AREA_MIN = const(50_000)
+# `_heap_size` may be off by this many bytes, because measuring allocates.
+_SIZE_ERROR = const(2048)
 _SCHEDULER_DEPTH = const(8)
-_COLLECTS_MS = const(2)  # the heap only grows after a garbage collection, which takes longer
-_FILLS_MS = const(5)  # filling the heap at once takes longer, as it causes a collection
-_GROWTH_PER_MS = const(300)  # in bytes; an app that grows more slowly is stopped in time
+# The heap cannot grow in a shorter time slice than this, because a collection comes first.
+_COLLECTS_MS = const(2)
+# An app cannot fill the heap in less time than this, because doing so causes a collection.
+_FILLS_MS = const(5)
+# An app that allocates fewer bytes per millisecond than this is stopped in time.
+_GROWTH_PER_MS = const(300)
 _RESCUE_BYTES = const(512)  # enough to stop an app that has left no byte free
+_FREE_BYTES = const(1)  # the position of the free bytes in a region of idf_heap_info
 
-_probes = []  # has an element while the probe of `is_in_handler` waits in the scheduler's queue
+# This list has an element while the probe of `is_in_handler` waits in the scheduler's queue.
+_probes = []
 
 
 def send_ctrl_c() -> None:
     """Interrupt the code that is running. The KeyboardInterrupt may arrive a moment later."""
     supervisor.console.typed = 1
-    previous = os.dupterm(supervisor.console)  # the app may have attached its own, such as WebREPL
+    # The app may have attached a console of its own, such as WebREPL.
+    previous = os.dupterm(supervisor.console)
     os.dupterm_notify(supervisor.console)
     os.dupterm(previous)
 
@@ -58,7 +67,7 @@ def is_ctrl_c(error: BaseException) -> bool:
     """
     try:
         send_ctrl_c()
-        # The interpreter raises it at the next jump at the latest.
+        # The interpreter raises the KeyboardInterrupt at the next jump at the latest.
         for _ in range(_ARRIVES_MS // 10):
             time.sleep_ms(10)
     except KeyboardInterrupt as ctrl_c:
@@ -76,13 +85,13 @@ class Stopper:
     def __init__(self, runner: "Runner", feed: "Callable[[], object]") -> None:
         self._why = None  # a violation, until the end of that time slice
         self._earlier_why = None  # the violation in an earlier slice: the app is being stopped
-        self._interrupts = 0  # in this time slice
+        self._interrupts = 0  # interrupts sent in this time slice
         self.is_interrupting = False  # an interrupt was sent, and may not have arrived yet
-        self._waits = 0
+        self._waits = 0  # checks since a violation at which the app was not running
         self._runner = runner
         self._began_ms = 0
-        # In ticks: the last call of `is_heap_full` in this time slice, and when it must look next.
-        self._asked = self._look = time.ticks_ms()
+        self._asked = time.ticks_ms()  # when `is_heap_full` was last called in this time slice
+        self._look = self._asked  # when `is_heap_full` must measure the heap again
         self._rescue: bytearray | None = bytearray(_RESCUE_BYTES)  # freed when the app must stop
         self._feed = feed
         self.is_running = False
@@ -95,7 +104,8 @@ class Stopper:
 
     def begin_slice(self) -> None:
         """Begin a time slice of the app."""
-        self._began_ms = self._asked = time.ticks_ms()
+        self._began_ms = time.ticks_ms()
+        self._asked = self._began_ms
         self.is_running = True
 
     def slice_ms(self) -> int:
@@ -116,21 +126,26 @@ class Stopper:
 
         The stopper keeps watching, because the app's `finally` blocks may block too.
         """
-        if not self.is_running:  # as in each step of a sleep: the app has taken no time
-            self._began_ms = self._asked = time.ticks_ms()
+        # Between the steps of a sleep, no slice has begun, so the app has taken no time.
+        if not self.is_running:
+            self._began_ms = time.ticks_ms()
+            self._asked = self._began_ms
         took_ms = self.slice_ms()
         self.is_running = False
         if self._why is None and took_ms >= _COLLECTS_MS:
-            self._check_memory()  # before the node sends, which needs memory
+            # The node is about to send, which needs memory.
+            self._check_memory()
             if self._why is None and took_ms >= SLOW_MS:
                 # Only an exception could tell the line, and that would end the call.
                 self._runner.note_blocking(supervisor.clock.now_ms() - took_ms, took_ms, [])
+
         if self.is_interrupting:
             try:
                 time.sleep_ms(_ARRIVES_MS)  # a pending Ctrl-C must not interrupt the node
             except KeyboardInterrupt:
                 pass
             self.is_interrupting = False
+
         why = self._why
         if why is not None:
             self._earlier_why = why
@@ -143,11 +158,11 @@ class Stopper:
         return why
 
     def is_heap_full(self) -> bool:
-        """Look at the heap if the app may have filled it since the last call, and tell if it has.
+        """Return True if the app has filled the heap. Measure only if it has had time to do so.
 
         Call this before the node allocates: its objects would spill into a new area, which could
-        then never be returned to Wi-Fi. Garbage alone leaves the reserve, or else as much as the
-        collector's threshold (`garbage_max`).
+        then never be returned to Wi-Fi. Garbage alone never counts as full: it leaves free the
+        reserve or the collection threshold (`garbage_max`), whichever is less.
         """
         now = time.ticks_ms()
         asked = self._asked
@@ -165,20 +180,26 @@ class Stopper:
         if self._why is None:
             self._check_memory()
         if not self.is_running:
-            if self._why is not None:  # `end_slice` will stop it, once the node lets it run again
+            # `end_slice` will stop the app, unless the node stays stuck for too long.
+            if self._why is not None:
                 self._waits += 1
                 if self._waits > _WAITS_MAX:
                     self._runner.stop_by_force(self._why)
             return
+
         took_ms = self.slice_ms()
         if took_ms >= SLOW_MS:
-            self._feed()  # however short its timeout is: the limit below applies instead
+            # The watchdog's timeout may be short, so the limit below applies instead.
+            self._feed()
         if took_ms >= self._runner.run.allowed_ms(now_ms - took_ms):
-            self._why = self._why or BLOCKED
+            if self._why is None:
+                self._why = BLOCKED
         elif is_overdue and took_ms >= WATCH_MS // 2:
-            self._why = self._why or LOCK_OVERDUE
+            if self._why is None:
+                self._why = LOCK_OVERDUE
         else:
             return  # lack of memory can wait for `end_slice`: an interrupt could hit a lock
+
         self._interrupts += 1
         if self._interrupts > INTERRUPTS_MAX:
             self._rescue = None
@@ -199,7 +220,8 @@ class Stopper:
 def is_in_handler() -> bool:
     """Return True inside a pin or timer handler, where no other scheduled function can run."""
     if not _probes:  # a handler that sleeps often must not fill the scheduler's queue
-        remove = _probes.remove  # this allocates: a MemoryError must not leave the element behind
+        # Binding the method allocates. It comes first, so that a MemoryError leaves no element.
+        remove = _probes.remove
         _probes.append(None)
         try:
             micropython.schedule(remove, None)
@@ -219,9 +241,11 @@ def has_heap_grown() -> bool:
     the larger heap would cause elections instead.
     """
     try:
-        if _idf_free() >= _IDF_LOW:  # this spares the 4 ms of `_heap_size`
+        # This cheap check usually spares the 4 ms of `_heap_size`.
+        if _idf_free() >= _IDF_LOW:
             return False
-        return _heap_size() > _HEAP_MAX  # or else packets hold the memory, for a moment
+        # If the heap has not grown, packets hold ESP-IDF's memory for a moment.
+        return _heap_size() > _HEAP_MAX
     except MemoryError:
         return True
 
@@ -229,7 +253,7 @@ def has_heap_grown() -> bool:
 def _idf_free() -> int:
     free_bytes = 0
     for region in esp32.idf_heap_info(esp32.HEAP_DATA):
-        free_bytes += region[1]
+        free_bytes += region[_FREE_BYTES]
     return free_bytes
 
 

@@ -29,7 +29,8 @@ class Stream:
         self._socket.setblocking(False)
         try:
             address = socket.getaddrinfo(host, port)[0][-1]
-            if host.startswith("224."):  # a connected socket would drop the members' responses
+            # In a multicast group, a connected socket would drop the members' responses.
+            if host.startswith("224."):
                 self._group = address
             else:
                 self._socket.connect(address)

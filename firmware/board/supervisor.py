@@ -26,15 +26,18 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from typing import Any, NoReturn
 
-_RESTART_AFTER_MS = 1000  # slows down a crash loop, whose log entries would wear out the flash
-_UNCOUNTED_AFTER_MS = 60000  # longer if crashes cannot be counted, as the loop then never ends
+# This pause slows down a crash loop, whose log entries would wear out the flash.
+_RESTART_AFTER_MS = 1000
+# The pause is longer if crashes cannot be counted, because the loop then never ends.
+_UNCOUNTED_AFTER_MS = 60000
 _DAY_MS = 86_400_000
 _REPR_MAX = 200
 
 _crashes = None
 _is_armed = False
 clock = MonotonicClock()
-console = Console(Files(), clock.now_ms)  # only a node attaches it
+# Only a node attaches this console. A collector does not.
+console = Console(Files(), clock.now_ms)
 
 
 class Restart(BaseException):
@@ -194,7 +197,9 @@ def log(text: str, write_details: "Callable[[Any], object] | None" = None) -> No
 
 def _log_in_steps(text: str, write_details: "Callable[[Any], object] | None") -> "Iterator[None]":
     cause = machine.reset_cause()
-    cause = crashes.CAUSES[cause if 0 <= cause < len(crashes.CAUSES) else 0]
+    if not 0 <= cause < len(crashes.CAUSES):
+        cause = 0
+    cause = crashes.CAUSES[cause]
     facts = (get_crashes().starts(), clock.now_ms(), cause, text)
     try:
         yield from crashes.write(Files(), "start %d, %d ms, after %s: %s" % facts, write_details)

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
 
 
 class SSLContext:
-    """A proxy, because a subclass would keep `verify_mode` to itself, without any effect."""
+    """A proxy for the chip's class. Setting `verify_mode` on a subclass would have no effect."""
 
     original: "Any" = None  # the chip's class, which firmware.board.app_tls sets
 

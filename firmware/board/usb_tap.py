@@ -44,7 +44,8 @@ NO_MEMORY = const(b"no memory")
 # A record for the host begins with a signed byte: a frame's RSSI in dBm, or one of these.
 OWN_FRAME = const(0)
 STATE = const(127)
-# STATE, the cluster's hash, the node's id, its leader, its home channel, the dropped frames
+# A STATE record continues with the cluster's hash, the node's id, its leader, its home channel and
+# the count of dropped frames.
 STATE_FORMAT = const("<bHBBBH")
 
 TAP_BYTES = const(2560)  # the most heap that an open tap takes; `make ram` checks it
@@ -68,13 +69,15 @@ _ESCAPES = const(
 _CRC_BYTES = const(4)
 
 _WRITE_MAX = const(120)  # The FIFO holds 128 bytes, but the clock tells its level only roughly.
-_BYTES_PER_MS = const(11)  # at 115200 baud
+_BYTES_PER_MS = const(11)  # the line's speed at 115200 baud
 _FRAMING_BYTES = const(3)  # CHUNK, the digit and the newline
 _CHUNK_MIN = const(64)  # Each write has a fixed cost, so the tap waits for this much room.
-_CREDIT_BYTES = const(2048)  # less than a host's driver buffers
-_BACKLOG_MAX = const(1500)  # holds the four pages of a reply behind the overheard frames
+_CREDIT_BYTES = const(2048)  # A host's driver buffers more than this.
+# The backlog has space for the four pages of a reply behind the overheard frames.
+_BACKLOG_MAX = const(1500)
 _OVERHEARD_MAX = const(320)  # Behind a longer backlog, only urgent frames are copied.
-_SENDER_BITS = const(30)  # of a small integer
+_SENDER_BITS = const(30)  # the bits of a small integer
+_KNOCKS_MAX = const(9)  # A line acknowledges KNOCKs with a single digit.
 
 _STATE_MS = const(250)
 _SILENT_MS = const(2000)  # After this long without a KNOCK, the host has gone.
@@ -132,10 +135,11 @@ class Tap:
         self._partial = b""  # the beginning of the host's next record
         self._backlog = bytearray(_BACKLOG_MAX)  # the encoded records that are not written yet
         self._backlog[:] = END  # A bytearray keeps its memory when it shrinks.
-        self._knocks = 0  # not acknowledged yet
+        self._knocks = 0  # KNOCKs that are not acknowledged yet
         self._credit = _CREDIT_BYTES
         self._dropped = 0
-        self._senders = 0  # has a bit for each node whose frame was urgent since the last STATE
+        # This mask has a bit for each node from which a frame was urgent since the last STATE.
+        self._senders = 0
         now_ms = driver.replica.now_ms()
         self._knocked_ms = now_ms
         self._state_ms = now_ms  # when the next STATE is due
@@ -216,7 +220,7 @@ class Tap:
         # A response to a handshake, and the report of a failed app, are addressed to everyone.
         if frame[TYPE_AT] & ~COPY in (HELLO, STATUS):
             return True
-        bit = 1 << frame[SRC_AT] % _SENDER_BITS
+        bit = 1 << (frame[SRC_AT] % _SENDER_BITS)
         is_first = not self._senders & bit
         self._senders |= bit
         return is_first
@@ -235,7 +239,7 @@ class Tap:
         room = _WRITE_MAX - _FRAMING_BYTES - busy_ms * _BYTES_PER_MS
         if room < min(len(self._backlog), _CHUNK_MIN) or self._credit <= 0:
             return
-        size = _write(b"%d" % min(self._knocks, 9) + self._backlog[:room])
+        size = _write(b"%d" % min(self._knocks, _KNOCKS_MAX) + self._backlog[:room])
         self._backlog[:room] = b""
         self._knocks = 0
         self._credit -= size

@@ -1,8 +1,9 @@
 """Sockets as an app and its libraries see them. The node runs while they wait.
 
 The chip's socket never blocks here. A wait is a series of the app's sleeps, and so follows their
-rules: it is cancelled with a lost lock, and where the node cannot run, the locks are still watched.
-Each call between a library and the sleep takes 400 bytes of an ESP32's stack, so they are few.
+rules: the wait is cancelled if a lock is lost, and where the node cannot run, the locks are still
+watched. This module nests few calls, because each call between a library and the sleep takes 400
+bytes of an ESP32's stack.
 """
 
 import io

@@ -23,17 +23,18 @@ class Router:
 
     def __init__(self, wlan: "Any") -> None:
         self.wlan = wlan
-        self._network: Network | None = None  # the one that the driver knows
+        self._network: Network | None = None  # the network that the driver knows
 
     def probe(self, network: "Network", channel: int) -> None:
         wlan = self.wlan
         if network != self._network:
-            wlan.config(reconnects=0)  # or the driver would scan for a lost router for ever
+            # By default, the driver would scan for a lost router for ever.
+            wlan.config(reconnects=0)
             wlan.connect(*network)  # this is the only way to set the name and the password
             wlan.disconnect()
             self._network = network
         wlan.config(channel=channel)
-        wlan.connect()  # with arguments, it would forget the channel
+        wlan.connect()  # With arguments, this call would forget the channel.
 
     def answering_channel(self) -> int:
         try:
