@@ -33,10 +33,10 @@ class CollectorRadio(Protocol):
 
     @property
     def rssi(self) -> int:
-        """Its signal strength, in dBm."""
+        """The signal strength of `frame`, in dBm."""
         ...
 
     @property
     def ticks_ms(self) -> int:
-        """When it arrived."""
+        """The arrival time of `frame`."""
         ...

@@ -55,13 +55,17 @@ PROVE = const(7)
 HEAD_SIZE = const(4)
 FRAMES_HEAD_SIZE = const(8)
 RECORD_HEAD_SIZE = const(12)
+_MAC_AT = const(5)  # offset of the MAC address in a record
+_LENGTH_AT = const(11)  # offset of the frame's length in a record
 NAME_SIZE = const(4)
 NONCE_SIZE = const(8)
-FIND_SIZE = const(16)  # padded to the size of its response
+FIND_SIZE = const(16)  # A FIND is padded to the size of its response.
 NUMBER_AT = HEAD_SIZE + NAME_SIZE + NONCE_SIZE  # offset of the number in a signed datagram
 CONTENT_AT = NUMBER_AT + 4  # offset of the content
 _WELCOME = "<IIBI"
-_WELCOME_SIZE = HEAD_SIZE + NAME_SIZE + 13 + NONCE_SIZE + TAG_SIZE
+_WELCOME_FIELDS_SIZE = const(13)
+_WELCOME_SIZE = HEAD_SIZE + NAME_SIZE + _WELCOME_FIELDS_SIZE + NONCE_SIZE + TAG_SIZE
+_SEQUENCE_MASK = const(0x3FFFFFFF)  # The sequence number wraps, to stay a small integer.
 
 NOT_SUBSCRIBED = const(1)
 TOO_FAST = const(2)
@@ -193,12 +197,13 @@ class Batch:
         return self._end - FRAMES_HEAD_SIZE
 
     def add(self, ticks_ms: int, rssi: int, mac: bytes, frame: "Buffer", length: int) -> bool:
+        """Append a record with `length` bytes of `frame`. Return False if it does not fit."""
         at = self._end
         if at + RECORD_HEAD_SIZE + length > DATAGRAM_MAX:
             return False
         pack_into("<Ib", self._buf, at, ticks_ms, rssi)
-        self._buf[at + 5 : at + 11] = mac
-        self._buf[at + 11] = length
+        self._buf[at + _MAC_AT : at + _LENGTH_AT] = mac
+        self._buf[at + _LENGTH_AT] = length
         at += RECORD_HEAD_SIZE
         self._view[at : at + length] = frame[:length]
         self._end = at + length
@@ -206,7 +211,7 @@ class Batch:
 
     def take(self) -> memoryview:
         """Finish the datagram, and return it as a memoryview that is valid until the next `add`."""
-        self._sequence = self._sequence + 1 & 0x3FFFFFFF
+        self._sequence = (self._sequence + 1) & _SEQUENCE_MASK
         pack_into("<I", self._buf, HEAD_SIZE, self._sequence)
         end = self._end
         self._end = FRAMES_HEAD_SIZE
@@ -229,11 +234,11 @@ def read_frames(datagram: bytes) -> tuple[int, list[tuple[int, int, bytes, bytes
         if at + RECORD_HEAD_SIZE > size:
             return None
         ticks_ms, rssi = unpack_from("<Ib", datagram, at)
-        length = datagram[at + 11]
+        length = datagram[at + _LENGTH_AT]
         end = at + RECORD_HEAD_SIZE + length
         if end > size:
             return None
-        mac = bytes(datagram[at + 5 : at + 11])
+        mac = bytes(datagram[at + _MAC_AT : at + _LENGTH_AT])
         records.append((ticks_ms, rssi, mac, bytes(datagram[at + RECORD_HEAD_SIZE : end])))
         at = end
     return sequence, records

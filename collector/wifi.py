@@ -29,7 +29,7 @@ class AccessPoint:
         self.settle(radio.channel)
 
     def visit(self, channel: int) -> None:
-        """Tune to `channel` briefly, with the access point off: a connected host would pin it."""
+        """Tune to `channel` briefly. The access point is off, or a host would pin the channel."""
         if self._wlan.active():
             self._wlan.active(False)
         self._radio.tune(channel)
@@ -62,13 +62,13 @@ class WifiStation:
         self._settings = settings
         self._wlan = network.WLAN(network.STA_IF)
         self.is_connected = False
-        self._is_away = False  # between `visit` and `settle`
+        self._is_away = False  # True between `visit` and `settle`
         self._due_ms = 0
         self._log_ms = 0
         self.settle(radio.channel)
 
     def visit(self, channel: int) -> None:
-        """Tune to `channel` briefly, outside the router's network: that would pin the channel."""
+        """Tune to `channel` briefly. Leave the router's network, which would pin the channel."""
         if not self._is_away:
             self._is_away = True
             self.is_connected = False
