@@ -1,8 +1,8 @@
 """The app for a first test of real boards: see docs/how-to/hardware-checklist.md.
 
-The holder of a lock lights its LED, and counts. Its BOOT button makes it hang, so that the firmware
-has to switch the LED off before another board may light its own. It writes often enough to wear out
-the flash within two years, so replace it after the test.
+The holder of a lock lights its LED, and counts. The holder's BOOT button makes the app hang, so the
+firmware has to switch the LED off before another board may light its own. This app writes often
+enough to wear out the flash within two years, so replace it after the test.
 """
 
 import asyncio
@@ -31,4 +31,4 @@ async def main(cluster):
             while hangs:
                 pass
         finally:
-            led.value(hangs)  # after a hang, only the firmware can switch it off
+            led.value(hangs)  # After a hang, only the firmware can switch the LED off.

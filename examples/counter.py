@@ -1,7 +1,7 @@
 """A shared counter on an SSD1306 display. The button of any board counts up on all of them.
 
-To be one file, this talks to the display directly. For more than text, use MicroPython's `ssd1306`
-driver in the app's `lib` folder.
+This app talks to the display directly, so that it needs no second file. For more than text, use
+MicroPython's `ssd1306` driver in the app's `lib` folder.
 """
 
 import asyncio
@@ -35,4 +35,4 @@ async def main(cluster):
         screen.fill(0)
         screen.text(cluster.node.name, 8, 16)
         screen.text("count %d" % (count or 0), 8, 40)
-        i2c.writeto_mem(ADDRESS, DATA, pixels)  # blocks the node for 23 ms
+        i2c.writeto_mem(ADDRESS, DATA, pixels)  # This call blocks the node for 23 ms.

@@ -42,4 +42,5 @@ async def report(cluster):
 
 async def main(cluster):
     jobs = {"fan": ventilate, "display": report}
-    await jobs.get(cluster.node.name, measure)(cluster)
+    job = jobs.get(cluster.node.name, measure)
+    await job(cluster)

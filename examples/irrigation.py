@@ -11,36 +11,43 @@ from machine import Pin
 import raftnow
 
 VALVE = 4
-HOUR = 6  # without a quorum or the time at its start, the boards keep trying until its end
+# If the boards lack a quorum or the time of day, they keep trying until the end of this hour.
+HOUR = 6
 WATER_S = 60
 
 
 async def main(cluster):
     valve = Pin(VALVE, Pin.OUT, value=0)
     has_warned = False
-    tried = None
+    tried = None  # the claim that this run of the app has sent, and not yet watered for
     while True:
         await asyncio.sleep(5)
         now = cluster.localtime()
         if now is None and not has_warned:
             print("the time is unknown, so there is no watering: 'raftnow time set' sets it")
         has_warned = now is None
-        if now is None or now[3] != HOUR:
+        if now is None:
             continue
-        today = "%d-%02d-%02d" % now[:3]
+        year, month, day, hour = now[:4]
+        if hour != HOUR:
+            continue
+
+        today = "%d-%02d-%02d" % (year, month, day)
         claim = today + " " + cluster.node.name
         try:
             last = await cluster.get("watered")
-            if last is None or last < today:  # not !=, because the time can be set back
+            # Only a later date counts as a new day, because the time can be set back.
+            if last is None or last < today:
                 tried = claim
                 last = claim if await cluster.cas("watered", last, claim) else None
         except (raftnow.Unavailable, raftnow.Indeterminate):
             last = None  # the next `get` shows whether the claim was committed
+
         if tried == last == claim:
             tried = None
             print("watering on", today)
             try:
                 valve.on()
                 await asyncio.sleep(WATER_S)
-            finally:  # also if the app was replaced or has failed
+            finally:  # The valve also closes if the app was replaced or has failed.
                 valve.off()

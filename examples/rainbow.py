@@ -22,7 +22,8 @@ async def main(cluster):
             now_ms = cluster.clock_ms()
             nodes = cluster.nodes or [cluster.node]  # a new node knows no members yet
             step = now_ms // STEP_MS
-            first = LIGHTS * sum(node.id < cluster.node.id for node in nodes)
+            earlier_nodes = [node for node in nodes if node.id < cluster.node.id]
+            first = LIGHTS * len(earlier_nodes)
             position = step % (LIGHTS * len(nodes)) - first
             colour = COLOURS[step // (LIGHTS * len(nodes)) % len(COLOURS)]
             lights.fill((0, 0, 0))

@@ -13,8 +13,11 @@ from onewire import OneWire
 
 import raftnow
 
-HEATER, SENSOR, KNOB = 2, 4, 34  # GPIOs; only some ADC pins work while Wi-Fi is on
-COLDEST, WARMEST = 10, 30  # degrees at the two ends of the knob
+HEATER = 2
+SENSOR = 4
+KNOB = 34  # Only some ADC pins work while Wi-Fi is on.
+COLDEST = 10  # degrees at one end of the knob
+WARMEST = 30  # degrees at the other end
 MEASURES_S = 1
 REPORTS_S = 5
 

@@ -26,16 +26,23 @@ SDA = 21
 REED = 33
 RETRY_MS = 5_000
 REPORT_MS = 3_600_000
-DISARMED, ARMED, INTRUDER = "disarmed", "armed", "intruder"  # the values of the key "state"
+
+# These are the values of the key "state".
+DISARMED = "disarmed"
+ARMED = "armed"
+INTRUDER = "intruder"
 
 
 async def run_door(cluster):
     """Report the door, and sleep until it moves. A power cut loses an unreported opening."""
-    reed, rtc = Pin(REED, Pin.IN, Pin.PULL_UP), machine.RTC()  # 1 while the door is open
+    reed = Pin(REED, Pin.IN, Pin.PULL_UP)  # The pin reads 1 while the door is open.
+    rtc = machine.RTC()
     is_open = reed.value()
+    # RTC memory survives deep sleep, and is empty after a power cut.
     was_open, has_opened = rtc.memory() or (False, False)
     if not was_open and (is_open or machine.wake_reason() == machine.EXT0_WAKE):
-        has_opened = True  # even if it has closed again during the boot
+        has_opened = True  # This counts even if the door has closed again during the boot.
+
     sleep_ms = REPORT_MS
     try:
         if has_opened:
@@ -45,6 +52,7 @@ async def run_door(cluster):
         await cluster.set("door", "open" if is_open else "shut", ttl=2 * REPORT_MS // 1000)
     except (raftnow.Unavailable, raftnow.Indeterminate):
         sleep_ms = RETRY_MS
+
     rtc.memory(bytes([is_open, has_opened]))
     esp32.wake_on_ext0(reed, not is_open)
     machine.deepsleep(sleep_ms)
@@ -62,7 +70,8 @@ async def run_panel(cluster):
     while True:
         typed = ""
         while (key := await keypad.key()) not in "*#":
-            typed = (typed + key)[-len(CODE) - 1 :]  # enough to tell that it is too long
+            # Keep one key more than the code has, so that a longer input does not match.
+            typed = (typed + key)[-len(CODE) - 1 :]
         try:
             if typed != CODE:
                 print("wrong code")
@@ -87,7 +96,8 @@ async def run_siren(cluster):
 async def run_kitchen(cluster):
     sensor = BME280(i2c=I2C(0, scl=Pin(SCL), sda=Pin(SDA)))
     while True:
-        is_fire = sensor.read_compensated_data()[0] / 100 > FIRE_CELSIUS
+        centidegrees, _, _ = sensor.read_compensated_data()
+        is_fire = centidegrees / 100 > FIRE_CELSIUS
         try:
             if is_fire != await cluster.get("fire"):
                 await cluster.set("fire", is_fire)

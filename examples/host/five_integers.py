@@ -34,7 +34,7 @@ class FiveIntegers:
 def on_line(line):
     if re.fullmatch(r"[0-4] -?\d{1,9}", line.strip()):
         command = struct.pack("<Bi", *map(int, line.split()))
-        node.propose(command, lambda code, previous: report(code, "was %d" % previous))
+        node.propose(command, lambda code, previous: report(code, f"was {previous}"))
     else:
         node.read(lambda code: report(code, integers.values))
 
@@ -49,8 +49,11 @@ def listen(source, inbox):
 
 
 node_id, *ports = map(int, sys.argv[1:])
-addresses = {n: ("127.0.0.1", port) for n, port in enumerate(ports or [7001, 7002, 7003], 1)}
-file = sqlite3.connect("node%d.db" % node_id)
+if not ports:
+    ports = [7001, 7002, 7003]
+addresses = {number: ("127.0.0.1", port) for number, port in enumerate(ports, 1)}
+
+file = sqlite3.connect(f"node{node_id}.db")
 file.execute("CREATE TABLE IF NOT EXISTS log (record BLOB)")
 stored = [pickle.loads(row[0]) for row in file.execute("SELECT record FROM log ORDER BY rowid")]
 integers = FiveIntegers()
@@ -59,8 +62,11 @@ node = RawNode(node_id, list(addresses), integers, restored=stored)
 receiver = socket.socket(type=socket.SOCK_DGRAM)
 sender = socket.socket(type=socket.SOCK_DGRAM)
 receiver.bind(addresses.pop(node_id))
-inbox = queue.Queue()  # of lines and frames, because only one thread may call the node
-for source in (sys.stdin, iter(lambda: receiver.recv(250), None)):
+
+# Only one thread may call the node, so typed lines and received frames share a queue.
+inbox = queue.Queue()
+frames = iter(lambda: receiver.recv(250), None)
+for source in (sys.stdin, frames):
     threading.Thread(target=listen, args=(source, inbox), daemon=True).start()
 
 while True:

@@ -3,7 +3,12 @@
 import struct
 
 ADDRESS = 0x76
-CALIBRATION, CHIP_ID, HUMIDITY_CALIBRATION, READINGS = 0x88, 0xD0, 0xE1, 0xF7  # registers
+
+# These are the addresses of the sensor's registers.
+CALIBRATION = 0x88
+CHIP_ID = 0xD0
+HUMIDITY_CALIBRATION = 0xE1
+READINGS = 0xF7
 
 
 class BME280:
@@ -20,7 +25,8 @@ class BME280:
 
     def write(self, data: bytes) -> None:
         """Select the register for the next read. Settings have no effect."""
-        self._register = data[0] if data else self._register
+        if data:
+            self._register = data[0]
 
     def read(self, count: int) -> bytes:
         registers = bytearray(256)
@@ -29,7 +35,9 @@ class BME280:
         struct.pack_into("<h", registers, HUMIDITY_CALIBRATION, 256)  # H2
         pressure = 2**20 - round(500 * self.hpa())
         temperature = 2**18 + round(5120 * self.celsius())
-        readings = pressure << 44 | temperature << 20 | round(256 * self.percent())
+        humidity = round(256 * self.percent())
+        # Pressure and temperature each take the top 20 bits of three bytes. Humidity takes two.
+        readings = pressure << 44 | temperature << 20 | humidity
         struct.pack_into(">Q", registers, READINGS, readings)
         return bytes(registers[self._register :][:count])
 

@@ -13,7 +13,8 @@ from ssd1306 import SSD1306_I2C  # type: ignore[the user installs it]
 
 SCL = 22
 SDA = 21
-SENSOR, DISPLAY = 0x76, 0x3C  # I2C addresses
+SENSOR = 0x76  # I2C address
+DISPLAY = 0x3C  # I2C address
 PERIOD_S = 10
 
 
@@ -39,7 +40,7 @@ async def show(cluster, display):
             pressure = await cluster.get("pressure/" + name, 0, stale=True)
             display.text(name, 0, 22 * row)
             display.text("%.1fC %d%% %d" % (degrees, humidity, pressure), 0, 22 * row + 10)
-        display.show()  # blocks the node for 23 ms
+        display.show()  # This call blocks the node for 23 ms.
         await asyncio.sleep(1)
 
 
