@@ -29,10 +29,6 @@ WATCH_MS = const(100)
 SOCKET_WAIT_MS = const(10_000)
 NEEDS_TIMEOUT = const("ETIMEDOUT: inside a lock, a socket waits 10 s unless you call settimeout")
 
-# These are positions in the tuple `Run.interrupted`.
-_LOCK = const(0)
-_AT_MS = const(2)
-
 
 def check(run: "Run", policy: "RestartPolicy", now_ms: int) -> None:
     """End the app by force if it was interrupted inside a lock, or is stuck in one."""
@@ -70,8 +66,10 @@ def watch(run: "Run", policy: "RestartPolicy", now_ms: int) -> bool:
     The interrupt runs the app's `finally` blocks, and shows its line. The next call no longer waits
     for `check`, and ends the app by force.
     """
-    if run.interrupted is not None and now_ms - run.interrupted[_AT_MS] >= WATCH_MS // 2:
-        _end_interrupted(run, policy)
+    if run.interrupted is not None:
+        _, _, interrupted_ms = run.interrupted
+        if now_ms - interrupted_ms >= WATCH_MS // 2:
+            _end_interrupted(run, policy)
     if _overdue_lock(run, now_ms) is None:
         return False
     lock = _overdue_lock(run, now_ms - WATCH_MS)
@@ -82,7 +80,10 @@ def watch(run: "Run", policy: "RestartPolicy", now_ms: int) -> bool:
 
 def confirm_left(run: "Run", policy: "RestartPolicy") -> None:
     """End the app by force unless it has left all its locks by itself."""
-    lock = run.backend.held_lock() if run.interrupted is None else run.interrupted[_LOCK]
+    if run.interrupted is None:
+        lock = run.backend.held_lock()
+    else:
+        lock, _, _ = run.interrupted
     if lock is not None:
         _end_by_force(run, policy, lock, ())
 

@@ -26,7 +26,6 @@ _COUNT = const(16)  # blocks: the largest app, plus what firmware.apps.deploy ke
 _RESERVE = "raftnow-reserve"
 _BLOCK_KB = const(4)
 _SIZES = const(4)  # One step looks up the sizes of this many placeholder files.
-_ST_SIZE = const(6)  # the position of the size in the result of os.stat
 _CHUNKS = const(16)  # a block is written in this many chunks, to save memory
 
 
@@ -59,7 +58,7 @@ class Files:
     def size(self, name: str) -> int:
         """Return the size of a file in bytes, or 0 if there is none."""
         try:
-            return os.stat(name)[_ST_SIZE]
+            return os.stat(name)[6]  # MicroPython has no name for st_size.
         except OSError:
             return 0
 

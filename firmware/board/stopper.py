@@ -136,7 +136,7 @@ class Stopper:
             # The node is about to send, which needs memory.
             self._check_memory()
             if self._why is None and took_ms >= SLOW_MS:
-                # Only an exception could tell the line, and that would end the call.
+                # The warning names no line: finding it takes an exception, which would end the app.
                 self._runner.note_blocking(supervisor.clock.now_ms() - took_ms, took_ms, [])
 
         if self.is_interrupting:

@@ -104,7 +104,7 @@ def run(start: "Callable") -> None:
     get_crashes().record_clean_stop()
     _leave_watchdog(_DAY_MS)
     _say(why)
-    micropython.kbd_intr(3)
+    micropython.kbd_intr(3)  # Ctrl-C works again.
 
 
 def log_error(error: BaseException) -> None:

@@ -77,8 +77,10 @@ _MESSAGES_PER_POLL = const(4)  # bounds how long MQTT messages can delay the clu
 _LEVEL_MAX = 3 * KEY_MAX_BYTES  # characters of a key in a topic, if each byte is escaped
 _STALE_MAX = const(64)  # retained topics queued for correction; a resync finds any others
 _RESHAPED_MAX = const(32)  # keys whose entity is yet to be changed; more cause a resync
-_TURNS = const(16)  # changed values leave at least two of this many turns to other work
-_BUSY_TURNS = const(4)  # while a write is in progress, a resync gets one of this many turns
+# Each call of `_publish_next` is a turn. In each round of this many turns, two are reserved for
+# other work than changed values.
+_TURNS = const(16)
+_BUSY_TURNS = const(4)  # While a write is in progress, a resync gets only every fourth turn.
 _EVENTS_MAX = const(100)  # a counter that is further ahead of its events was set, not incremented
 _RESYNC_MS = const(30_000)  # minimum interval between resyncs that the broker causes
 _ARRIVAL_MS = const(3)  # the position of the arrival time in an item of `_commands`
@@ -487,7 +489,7 @@ class BrokerConnection:
         """Handle an untrusted message.
 
         Any client of the broker can publish anything here, and can add subscriptions to our
-        session.
+        session. `number` is the packet id to acknowledge, or 0.
         """
         try:
             text = str(data, "utf-8") if len(data) <= _TEXT_MAX else None

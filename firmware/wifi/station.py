@@ -223,10 +223,14 @@ class Station:
             self._transfer_ms = now_ms + _TRANSFER_MS
         elif now_ms >= self._transfer_ms:
             self.replica.yield_leadership("search")
+
+        # The cluster's channel comes first, and is the right one if another node has the router.
         if self._misses < _HOME_PROBES or now_ms - self._found_ms < FRESH_MS:
             return False
         if raft.role == codes.LEADER:
             return leads_alone and raft.configuration.majority == 1
+
+        # A follower leaves only if it has just heard its leader, or has none.
         silence_ms = now_ms - raft.leader_contact_ms
         return raft.leader == codes.NOBODY or silence_ms < raft.settings.response_ms
 
