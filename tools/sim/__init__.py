@@ -10,9 +10,9 @@ A World is composed of a kind of node, and of observers. From the bottom up:
     hardware/         the clock, radio and flash of a node
     timing/           the execution times of an ESP32
     node              the basic kind of node, with its power and its steps
-    checks/           the observers that check the invariants
+    checks/           the observers that check the invariants, and the history of requests
     actions/          what can be done to a cluster, and how a line of text spells it
-    world             the cluster
+    world             the cluster, with its `links`, `hardware`, `admin` and `history`
 
 These can be combined in any World:
 

@@ -18,7 +18,7 @@ class CollectorRadio(Observer[SimulatedNode]):
     """A radio in `world` with the interface of EspNowRadio. It follows the cluster's channel.
 
     Attributes:
-        unheard: The ids of the nodes that it does not receive. No fault of the links affects that.
+        unheard: The ids of the nodes that it does not receive. It ignores faults of the links.
     """
 
     def __init__(self, world: World) -> None:

@@ -13,7 +13,7 @@ from hashlib import blake2b
 from heapq import heappop, heappush
 from random import Random
 from struct import pack
-from typing import TypeVar, TypeVarTuple
+from typing import NamedTuple, TypeVar, TypeVarTuple
 
 from raftnow.firmware.auth import SecretRing, cluster_hash
 from raftnow.firmware.config import Config
@@ -44,13 +44,20 @@ class Violation(Exception):
 
     def __init__(self, name: str, facts: str, seed: int, at_ms: float, replay: str) -> None:
         super().__init__(
-            "%s: %s (seed %d, at %.3f ms; to run it again: %s)" % (name, facts, seed, at_ms, replay)
+            f"{name}: {facts} (seed {seed}, at {at_ms:.3f} ms; to run it again: {replay})"
         )
         self.property = name
         self.facts = facts
         self.seed = seed
         self.at_ms = round(at_ms, 3)
         self.replay = replay
+
+
+class Interception(NamedTuple):
+    """The `frames` that an attacker has kept from a node. The attack ends at `until_us`."""
+
+    until_us: int
+    frames: list[bytes]
 
 
 def codec_of(config: Config, *station: int) -> Codec:
@@ -66,7 +73,7 @@ def reader_of(codec: Codec) -> Callable[[bytes], Message | None]:
     is therefore shared and must not be modified.
     """
 
-    @lru_cache(64)  # more frames than are ever in flight at once
+    @lru_cache(64)  # Fewer frames than this are in flight at any time.
     def read(frame: bytes) -> Message | None:
         message = Message()
         is_good = codec.decode(bytearray(original_of(frame)), len(frame), message) is None
@@ -76,10 +83,10 @@ def reader_of(codec: Codec) -> Callable[[bytes], Message | None]:
 
 
 class Environment:
-    """The part of a World that its nodes and checkers use. It knows nothing of either.
+    """The part of a World that its nodes and checkers use. It depends on neither of them.
 
     Attributes:
-        observers: All who are told of its events, in this order.
+        observers: The observers, in the order in which they are told of each event.
         skipped_us: The total time by which all clocks were advanced without any events.
         unix_offset_us: The time of an NTP server, minus `now_us`.
         events: The number of events so far.
@@ -87,7 +94,7 @@ class Environment:
         message_of: Decodes a frame of this cluster.
         sent: The frames of all stations, the newest last.
         receivers: {MAC of a running node: its function `hear(frame, rssi)`}.
-        held: {MAC: (the end of an attacker's interception, the intercepted frames)}.
+        held: {MAC: the frames that an attacker intercepts for that node}.
     """
 
     def __init__(self, seed: int, config: Config, replay: str) -> None:
@@ -97,16 +104,17 @@ class Environment:
         self.skipped_us = 0
         self.unix_offset_us = 1_000_000 * _NEW_YEAR_S
         self.events = 0
-        self.air = Air(Random("%d/air" % seed))
+        self.air = Air(Random(f"{seed}/air"))
         self.network = MemoryNetwork(lambda: self.now_ms, config.channel)
         self.message_of = reader_of(codec_of(config, 0, 0))
         self.sent: deque[bytes] = deque(maxlen=_REMEMBERED)
         self.receivers: dict[bytes, Callable[[bytes, int], None]] = {}
-        self.held: dict[bytes, tuple[int, list[bytes]]] = {}
+        self.held: dict[bytes, Interception] = {}
         self._replay = replay
         self._listeners: list[Callable[[bytes], object]] = []
         self._air_us: int | None = None  # when to call air.advance() next
         self._sequence = 0
+        # The queue is a heap of (time in us, sequence number, function, arguments).
         self._queue: list[tuple[int, int, Callable[..., object], tuple]] = []
         self._hash = blake2b(digest_size=16)
 
@@ -167,7 +175,7 @@ class Environment:
 
     def set_router(self, channel: int) -> None:
         """Switch the router on, on `channel`, or off if that is 0."""
-        self.note_links("the router is on channel %d" % channel if channel else "the router is off")
+        self.note_links(f"the router is on channel {channel}" if channel else "the router is off")
         self.network.set_router(channel)
 
     def violation(self, name: str, facts: str) -> Violation:
@@ -208,7 +216,7 @@ class Environment:
 
     def _on_air_due(self, due_us: int) -> None:
         if due_us != self._air_us:
-            return  # superseded by an earlier event
+            return  # An earlier event has superseded this one.
         self._air_us = None
         for _, sent, deliveries, _ in self.air.advance(due_us):
             if deliveries:
@@ -221,8 +229,8 @@ class Environment:
         for mac, rssi in deliveries:
             if hear := self.receivers.get(mac):
                 held = self.held.get(mac)
-                if held is not None and self.now_us < held[0]:
-                    held[1].append(frame)
+                if held is not None and self.now_us < held.until_us:
+                    held.frames.append(frame)
                 else:
                     ids.append(mac[-1])
                     hear(frame, rssi)

@@ -5,7 +5,6 @@ Only the flash survives a power cut: the driver, the receive buffer and the core
 
 import json
 from binascii import crc32
-from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from random import Random
@@ -53,7 +52,8 @@ from raftnow.tools.sim.timing.model import FlashTime, Processor, Timing, erased_
 from raftnow.tools.sim.timing.timed_files import TimedFiles
 
 _AGAIN_US = 100  # the shortest time between two steps of a node
-_UNFED_STEPS_MAX = 100  # not a time, because an injected stall must not count
+# The watchdog's limit is in steps instead of time, because an injected stall must not count.
+_UNFED_STEPS_MAX = 100
 S = TypeVar("S")
 
 
@@ -78,7 +78,7 @@ class SimulatedNode:
     Args:
         world: The world that it runs in.
         settings: The contents of its config file.
-        timing: The timing model, or None. If that has a partition, the journal uses the real
+        timing: The timing model, or None. If it has a partition, the journal uses the real
             RingStorage on it, and `storage` stays empty.
         drift_ppm: How much faster its clock runs.
 
@@ -97,6 +97,7 @@ class SimulatedNode:
         self.clock = NodeClock(world, drift_ppm)
         self.clock_ms = self.clock.now_ms
         self.files = MemoryFiles() if timing is None else TimedFiles(self.clock)
+
         self.first_settings = settings
         self.is_reconfigured = False
         self.flash(settings)
@@ -107,26 +108,31 @@ class SimulatedNode:
         )
         self.identity = MemoryIdentity(chip_of(self.mac))
         self.crashes = crashes.Crashes(self.identity.numbers)
-        self.random = Random("%d/board %d" % (world.seed, self.id))  # renaming changes all runs
+        # The string seeds the random stream, so rewording it changes all runs.
+        self.random = Random(f"{world.seed}/board {self.id}")
         self.storage = MemoryStorage()
         self.flash_faults = FlashFaults()
         self.durable = DurableView()
         self.console = Console(self.files, self.clock_ms)
+
         self.driver: Driver | None = None
         self.processor: Processor | None = None
-        self.apps: AppManager  # of the last boot; not a property, because every check reads it
+        # Each boot sets `apps`. A property would be too slow, because every check reads it.
+        self.apps: AppManager
         self.boots = 0
         self.busy_until_us = 0
         self.calls: list[Callable[[Driver], object]] = []
         self.call_began_us = 0
         self.epoch_left_ms: int | None = None
         self.boot_epoch = 0
+
         self._timing = timing
         self._partition: MemoryFlash | None = None
         self._printed_s = 0
         self._wake_us = 0  # when the next step is due
-        self._timer_us: int | None = None  # the earliest of its timers in the world's queue
-        self._paused_us: int | None = None  # when the processor stalled, if since the last step
+        self._timer_us: int | None = None  # the node's earliest timer in the world's queue
+        # This is when a stall began, or None if there was no stall since the last step.
+        self._paused_us: int | None = None
 
     @classmethod
     def begin(cls, world: Environment, nodes: Mapping[int, Self]) -> None:
@@ -144,7 +150,7 @@ class SimulatedNode:
     @property
     def running(self) -> Driver:
         """The driver. The node must be powered on."""
-        assert self.driver is not None, "node %d has no power" % self.id
+        assert self.driver is not None, f"node {self.id} has no power"
         return self.driver
 
     @property
@@ -190,7 +196,7 @@ class SimulatedNode:
         """Write the node's identity and an empty log to the journal on `storage`."""
         journal = Journal(storage)
         journal.recover()
-        incarnation = self.config.initial_configuration.find(self.id)[0]
+        incarnation, _, _ = self.config.initial_configuration.find(self.id)
         journal.identity(self.id, incarnation, self.identity.chip)
         journal.sync()
 
@@ -208,7 +214,8 @@ class SimulatedNode:
         self.apps.on_app_chunk(message)
         jobs = self.running.replica.jobs
         while jobs:
-            deque(jobs.pop(0), maxlen=0)
+            for _ in jobs.pop(0):
+                pass  # Each iteration performs one step of the job.
 
     # Power
 
@@ -224,7 +231,8 @@ class SimulatedNode:
             self._die("power off while it starts")
             return
         except JournalDamaged as error:
-            raise world.violation("durability", "node %d cannot start: %s" % (self.id, error))
+            raise world.violation("durability", f"node {self.id} cannot start: {error}")
+
         self.radio.switch_on()
         world.receivers[self.mac] = self._hear
         for observer in world.observers:
@@ -242,8 +250,8 @@ class SimulatedNode:
         self.power_on()
 
     def fail(self, error: BaseException) -> None:
-        """Handle an exception from the firmware. It is a Violation."""
-        facts = "node %d: %s" % (self.id, describe_error(error))
+        """Raise a Violation for an exception that has escaped from the firmware."""
+        facts = f"node {self.id}: {describe_error(error)}"
         raise self.world.violation("no node fails", facts) from error
 
     def boot(self) -> None:
@@ -258,17 +266,21 @@ class SimulatedNode:
         numbers = self.identity.numbers
         self.boots += 1
         self.console = Console(self.files, self.clock_ms)
-        clock.restart(self.world.now_us - self.random.randrange(1_000_000))  # a random origin
+        # The clock starts at a random time within its first second.
+        clock.restart(self.world.now_us - self.random.randrange(1_000_000))
         clock.begin_work(self.world.now_us)
         if self.epoch_left_ms is not None:
-            clock.shift(COUNTER_LIMIT - EPOCH_MS)  # so that it passes 2**30 as the epoch ends
+            # Make the clock pass 2**30 just as the epoch ends.
+            clock.shift(COUNTER_LIMIT - EPOCH_MS)
         if self.config.pushed or has_pushed_settings(numbers):
             self.config = settings_files.load_pushed(self.files, numbers, Config, lambda why: None)
+
         radio.restart_espnow()
         radio.is_silent = False
         radio.router = None
         radio.channel = self.identity.channel() or self.config.channel
         radio.rate = self.config.rate
+
         epoch_age_ms = 0 if self.epoch_left_ms is None else EPOCH_MS - self.epoch_left_ms
         clock.shift(epoch_age_ms)
         journal = partial(WatchedJournal, durable=self.durable, on_write=self._on_write)
@@ -279,6 +291,7 @@ class SimulatedNode:
         driver.transport.on_accepted = self._on_accepted
         if self._timing is not None:
             self.processor = Processor(clock, driver, self._timing)
+
         self._unfed_steps = 0
         self._watchdog = Watchdog(self._feed_watchdog, self.crashes.forget, self.clock_ms())
         self._radio_check = RadioCheck(radio)
@@ -328,7 +341,8 @@ class SimulatedNode:
         if self.alive:
             self._paused_us = self.world.now_us
             end_us = self.world.now_us + round(ms * 1000)
-            self.busy_until_us = max(end_us, self.busy_until_us)  # it may still be writing to flash
+            # A flash write that is in progress may outlast the stall.
+            self.busy_until_us = max(end_us, self.busy_until_us)
             self._arm(self.busy_until_us)
 
     def has_input(self) -> bool:
@@ -343,6 +357,7 @@ class SimulatedNode:
         clock.begin_work(self.world.now_us)
         if processor:
             processor.before_step()
+
         calls = self.calls
         self.calls = []
         for call in calls:
@@ -350,6 +365,7 @@ class SimulatedNode:
             if processor:
                 processor.charge("call", len(calls))
             call(driver)
+
         clock.stale_us = self._paused_us
         self._paused_us = None
         deadline_ms = driver.step()
@@ -486,7 +502,7 @@ class SimulatedNode:
     def _decode(self, frame: Buffer, length: int, message: Message) -> str | None:
         known = self.world.message_of(self.radio.original)
         if known is None:
-            # To get the drop reason.
+            # The frame is invalid. The node's own codec returns the reason for dropping it.
             return Codec.decode(self.running.transport.codec, frame, length, message)
         vars(message).update(vars(known), entries=list(known.entries))
         return None

@@ -20,8 +20,8 @@ class Proposal:
     code: int | None = None
     index: int = 0
     term: int = 0
-    output: int | None = None  # the state machine's, if the command was committed
-    took_ms: float | None = None  # from the app's call until its return
+    output: int | None = None  # the state machine's output, if the command was committed
+    took_ms: float | None = None  # the time from the app's call until its return
 
 
 @dataclass(eq=False)

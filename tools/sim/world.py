@@ -10,6 +10,7 @@ Nothing inherits from World. Choose a `kind` of node, and add `observers` for ev
     World(seed=7, kind=AppNode, observers=[Wifi()], settings=GATEWAY_SETTINGS)
 
 Each method marked with `action` is also a scenario command, and its docstring is the help text.
+The other actions are in actions/, and are reached as `links`, `hardware` and `admin`.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -36,9 +37,11 @@ from raftnow.tools.sim.timing.model import Timing
 
 CLUSTER = "simulated"
 SECRET_HEX = "5a" * 32
-BOOT_SPREAD_MS = 200  # the initial nodes boot within this time
+BOOT_SPREAD_MS = 200  # The initial nodes boot within this time.
 
-if TYPE_CHECKING:  # a plain `World` has SimulatedNodes; `typing` has no defaults before Python 3.13
+# The default gives a plain `World` SimulatedNodes. Before Python 3.13, only typing_extensions
+# supports such a default.
+if TYPE_CHECKING:
     from typing_extensions import TypeVar
 
     Node = TypeVar("Node", bound=SimulatedNode, default=SimulatedNode, covariant=True)
@@ -78,7 +81,7 @@ class World(Environment, Generic[Node]):
         own_kinds: {node id: another class for that node}.
         own_settings: {node id: additional config values for that node}.
         observers: They see all events from the start. More can be appended later.
-        is_checked: False for a world without `checks`, whose memory use grows without bound.
+        is_checked: False leaves out `checks`, which use ever more memory as the world runs.
         joined: True: the initial voters are members with empty logs. False: they are new nodes.
         boot_spread_ms: The initial voters boot at random times within this interval.
         drift_ppm: The maximum clock drift of a node, in parts per million.
@@ -124,11 +127,12 @@ class World(Environment, Generic[Node]):
         self._kind = kind
         self._own_kinds = own_kinds or {}
         config = Config(self.config_of(1))
-        replay = replay or "World(seed=%d, nodes=%d), driven as in the test" % (seed, nodes)
+        replay = replay or f"World(seed={seed}, nodes={nodes}), driven as in the test"
         super().__init__(seed, config, replay)
+
         self.timing = timing
         self.drift_ppm = drift_ppm
-        self.random = Random("%d/world" % seed)
+        self.random = Random(f"{seed}/world")
         self.nodes: dict[int, Node] = {}
         self.own_app: dict[str, bytes] = {}
         self.clients: list[Client] = []
@@ -142,6 +146,7 @@ class World(Environment, Generic[Node]):
             self.checks = Checks(self, config)
             self.observers += [FrameChecks(self, self.checks, drift_ppm), self.checks]
         self.observers += observers
+
         for node_id in voter_ids:
             node = self.add_node(node_id)
             if joined:
@@ -158,7 +163,7 @@ class World(Environment, Generic[Node]):
         kind = self._own_kinds.get(node_id, self._kind)
         drift_ppm = self.random.randint(-self.drift_ppm, self.drift_ppm)
         node = kind(self, self.config_of(node_id) | settings, self.timing, drift_ppm)
-        node.boots = self.nodes.get(node_id, node).boots  # checkers identify a boot by (id, boots)
+        node.boots = self.nodes.get(node_id, node).boots  # Checkers identify a boot by (id, boots).
         self.nodes[node_id] = node
         for observer in self.observers:
             observer.added(node)
@@ -234,7 +239,7 @@ class World(Environment, Generic[Node]):
     def join(self, number: int) -> None:
         """Power on a new node with id N, which asks to join the cluster."""
         if number in self.nodes or not 1 <= number < FIRST_CLIENT_ID:
-            raise ValueError("a new node needs an unused id from 1 to %d" % (FIRST_CLIENT_ID - 1))
+            raise ValueError(f"a new node needs an unused id from 1 to {FIRST_CLIENT_ID - 1}")
         self.add_node(number, voters=[]).power_on()
 
     # Clients

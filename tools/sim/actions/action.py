@@ -13,7 +13,7 @@ class Actions:
     """A group of actions, which is a part of a World.
 
     Args:
-        environment: That world.
+        environment: The world on which the actions act.
         nodes: The world's own table of nodes by id, which changes when a node is added.
     """
 

@@ -1,4 +1,4 @@
-"""What the owner of a cluster does from a host. Here it reaches the nodes without the radio."""
+"""What a cluster's owner does from a host. These actions reach the nodes without the radio."""
 
 from collections.abc import Callable
 from hashlib import sha256
@@ -16,7 +16,8 @@ from raftnow.tools.sim.node import leader_of, running
 # The retry interval of the admin request that activates a push. With a multiple of the heartbeat
 # period, each retry could find the leader busy.
 _AGAIN_US = 97_000
-_REQUEST_TIMEOUT_US = 5_000_000  # timeout of that request
+# The activation request is retried for this long.
+_REQUEST_TIMEOUT_US = 5_000_000
 
 
 class AdminActions(Actions):
@@ -60,10 +61,12 @@ class AdminActions(Actions):
         message = Message()
         message.type = APP_CHUNK
         message.src = FIRST_CLIENT_ID
-        message.digest, message.total = number_of(sha256(bundle).digest()), len(bundle)
+        message.digest = number_of(sha256(bundle).digest())
+        message.total = len(bundle)
         for node in running(self.nodes):
-            for message.offset in range(0, len(bundle), APP_CHUNK_MAX):
-                message.data = bundle[message.offset : message.offset + APP_CHUNK_MAX]
+            for offset in range(0, len(bundle), APP_CHUNK_MAX):
+                message.offset = offset
+                message.data = bundle[offset : offset + APP_CHUNK_MAX]
                 node.receive_app_chunk(message)
             node.wake()
         until_us = self.environment.now_us + _REQUEST_TIMEOUT_US
@@ -78,13 +81,17 @@ class AdminActions(Actions):
 
         request()
 
-    def _on_leader(self, give: Callable[[Raft], object]) -> bool:
+    def _on_leader(self, request: Callable[[Raft], object]) -> bool:
+        """Call `request(core)` on the leader. Return False if no leader accepts the request."""
         leader = leader_of(self.nodes)
-        if leader is not None and self.nodes[leader].busy_until_us > self.environment.now_us:
-            return False  # the leader is stalled
+        if leader is None:
+            return False
+        is_stalled = self.nodes[leader].busy_until_us > self.environment.now_us
+        if is_stalled:
+            return False
+
         try:
-            if leader is not None:
-                self.touch(leader, give)
+            self.touch(leader, request)
         except (ValueError, membership.ChangePending, Busy):
             return False
-        return leader is not None
+        return True

@@ -14,7 +14,10 @@ from typing import Any, NamedTuple, TypeVar
 from raftnow.raft.message import LEARNER, LEASE, LINEARIZABLE, REMOVED, STALE, VOTER
 
 _CAPITALS = re.compile(r"[A-Z]+(?:\.\.)?")
-ALL, FIRST, LAST = slice(None), slice(1), slice(-1, None)  # which of several frames
+# These slices select among several matching frames.
+ALL = slice(None)
+FIRST = slice(1)
+LAST = slice(-1, None)
 Command = TypeVar("Command", bound=Callable)
 
 
@@ -38,12 +41,20 @@ def _one_of(meanings: dict[str, int]) -> _Kind:
 
 
 def _read_ms(word: str) -> float:
-    return float(word.rstrip("ms")) * (1 if word.endswith("ms") else 1000)
+    if word.endswith("ms"):
+        return float(word.removesuffix("ms"))
+    return 1000 * float(word.removesuffix("s"))
+
+
+def _read_count(text: str) -> int:
+    """Parse `next 2`, or `next`, which means 1."""
+    number = text.removeprefix("next")
+    return int(number) if number else 1
 
 
 def milliseconds(ms: float) -> str:
     """Format `ms` as a scenario time, exact to the microsecond: 12.5ms."""
-    return (f"{ms:.3f}").rstrip("0").rstrip(".") + "ms"
+    return f"{ms:.3f}".rstrip("0").rstrip(".") + "ms"
 
 
 def read_settings(words: Iterable[str]) -> dict[str, Any]:
@@ -66,11 +77,12 @@ def _write_groups(groups: list[list[int]]) -> str:
     return " | ".join(" ".join(map(str, group)) for group in groups)
 
 
-_NODE = _Kind(r"\d+", "1", None, str)  # parsed by _parse_argument(), which knows the existing nodes
+# A node id has no parser here, because only _parse_argument() knows which nodes exist.
+_NODE = _Kind(r"\d+", "1", None, str)
 _OTHER = _NODE._replace(example="3")
 _ANY = _OTHER._replace(pattern=r"\*|\d+")
 _NUMBER = _Kind(r"-?\d+", "2", int, str)
-_METRES = _Kind(r"-?\d+(?:\.\d+)?", "2.5", float, "%.1f".__mod__)
+_METRES = _Kind(r"-?\d+(?:\.\d+)?", "2.5", float, lambda metres: f"{metres:.1f}")
 _KINDS = {
     "A": _NODE,
     "B": _OTHER,
@@ -86,12 +98,12 @@ _KINDS = {
         r"(?:\d{1,2}(?:\.\d)?|100)%",
         "30%",
         lambda word: round(float(word[:-1]) / 100, 3),
-        lambda share: ("%.1f" % (100 * share)).removesuffix(".0") + "%",
+        lambda share: f"{100 * share:.1f}".removesuffix(".0") + "%",
     ),
     "HEX": _Kind(r"(?:[0-9a-f]{2})+", "00ff", bytes.fromhex, bytes.hex),
     "GROUPS": _Kind(r"[\d |]+", "1 2 | 3", _read_groups, _write_groups),
     "KIND": _Kind(r"\*|[A-Z]\w+", "Ack", str, str),
-    "COUNT": _Kind(r"next(?: \d+)?", "next 2", lambda text: int(text[5:] or 1), str),
+    "COUNT": _Kind(r"next(?: \d+)?", "next 2", _read_count, str),
     "WHICH": _Kind("all|first|last", "all", {"all": ALL, "first": FIRST, "last": LAST}.get, str),
     "ROLE": _one_of({"remove": REMOVED, "promote": VOTER, "demote": LEARNER}),
     "LEVEL": _one_of({"by lease": LEASE, "as it is": STALE, "up to date": LINEARIZABLE}),
@@ -134,11 +146,11 @@ def find(table: dict[str, Any], line: str, nodes: list[int] | None) -> tuple[Any
         if found is not None:
             names = _CAPITALS.findall(form)
             arguments = zip(names, found.groups(), strict=True)
-            return value, list(
-                product(*[_parse_argument(name, text, nodes) for name, text in arguments])
-            )
+            choices = [_parse_argument(name, text, nodes) for name, text in arguments]
+            return value, list(product(*choices))
     examples = [_CAPITALS.sub(lambda name: _KINDS[name[0]].example, form) for form in table]
-    raise CommandError("cannot parse '{}': write '{}'".format(line, "' or '".join(examples)))
+    advice = "' or '".join(examples)
+    raise CommandError(f"cannot parse '{line}': write '{advice}'")
 
 
 def spelled(forms: tuple[str, ...], arguments: tuple) -> str:
@@ -159,5 +171,5 @@ def _parse_argument(name: str, text: str, nodes: list[int] | None) -> list:
     named = nodes if text == "all" else [int(word) for word in text.split()]
     for node_id in named:
         if node_id not in nodes:
-            raise CommandError("there is no node '%d', there are 1..%d" % (node_id, len(nodes)))
+            raise CommandError(f"there is no node '{node_id}', there are 1..{len(nodes)}")
     return named

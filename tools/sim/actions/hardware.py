@@ -4,7 +4,7 @@ from raftnow.tools.sim.actions.action import Actions, action
 from raftnow.tools.sim.hardware.radio import RXBUF_BYTES
 from raftnow.tools.sim.node import SimulatedNode
 
-_HEALED_WRITE_US = 2000  # after repair(), a flash write takes at most this long
+_HEALED_WRITE_US = 2000  # After repair(), a flash write takes at most this long.
 
 
 class HardwareActions(Actions):
@@ -31,7 +31,8 @@ class HardwareActions(Actions):
         delayed further by the second TIME.
         """
         faults = self.nodes[node_id].flash_faults
-        faults.write_us, faults.stall_us = round(ms * 1000), round(stall_ms * 1000)
+        faults.write_us = round(ms * 1000)
+        faults.stall_us = round(stall_ms * 1000)
         faults.stall = stall
 
     @action("rxbuf A N")

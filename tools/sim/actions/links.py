@@ -3,7 +3,10 @@
 from itertools import permutations
 
 from raftnow.tools.sim.actions.action import Actions, action
+from raftnow.tools.sim.environment import Interception
 from raftnow.tools.sim.node import mac_of
+
+_DELIVERED_DBM = -70  # the signal strength of a frame that bypasses the air
 
 
 class LinkActions(Actions):
@@ -13,19 +16,19 @@ class LinkActions(Actions):
         """Deliver `frame` to node `node_id` now, if it is running."""
         node = self.nodes[node_id]
         if node.alive:
-            self.environment.receive(frame, [(node.mac, -70)])
+            self.environment.receive(frame, [(node.mac, _DELIVERED_DBM)])
 
     @action("cut A -> B")
     def cut(self, a: int, b: int) -> None:
         """Cut the link in one direction: no frame from A reaches B."""
         self.environment.air.cut(self.nodes[a].mac, self.nodes[b].mac)
-        self.environment.note_links("%d is not heard by %d" % (a, b))
+        self.environment.note_links(f"{a} is not heard by {b}")
 
     @action("mend A -> B")
     def mend(self, a: int, b: int) -> None:
         """Restore the link from A to B."""
         self.environment.air.heal(self.nodes[a].mac, self.nodes[b].mac)
-        self.environment.note_links("%d is heard by %d again" % (a, b))
+        self.environment.note_links(f"{a} is heard by {b} again")
 
     @action("heal")
     def heal(self) -> None:
@@ -36,12 +39,10 @@ class LinkActions(Actions):
     @action("partition GROUPS")
     def partition(self, groups: list[list[int]]) -> None:
         """Partition the network, as in `1 2 | 3 4 5`. A node may be in several groups."""
-        self.environment.air.partition(
-            [[self.nodes[node_id].mac for node_id in group] for group in groups]
-        )
-        self.environment.note_links(
-            "the radio is split: " + " | ".join(str(list(g))[1:-1] for g in groups)
-        )
+        macs = [[self.nodes[node_id].mac for node_id in group] for group in groups]
+        self.environment.air.partition(macs)
+        texts = [", ".join(map(str, group)) for group in groups]
+        self.environment.note_links("the radio is split: " + " | ".join(texts))
 
     @action("row", "row N")
     def row(self, reach: int = 1) -> None:
@@ -51,12 +52,13 @@ class LinkActions(Actions):
         if reach < 1:
             raise ValueError("a node in a row reaches at least 1 node on either side")
         macs = [self.nodes[node_id].mac for node_id in sorted(self.nodes)]
-        for (at, src), (to, dst) in permutations(enumerate(macs), 2):
-            (self.environment.air.cut if abs(at - to) > reach else self.environment.air.heal)(
-                src, dst
-            )
+        for (src_position, src), (dst_position, dst) in permutations(enumerate(macs), 2):
+            if abs(src_position - dst_position) > reach:
+                self.environment.air.cut(src, dst)
+            else:
+                self.environment.air.heal(src, dst)
         self.environment.note_links(
-            "the nodes are in a row, and each reaches %d on either side" % reach
+            f"the nodes are in a row, and each reaches {reach} on either side"
         )
 
     @action("cut A - B")
@@ -64,7 +66,7 @@ class LinkActions(Actions):
         """Cut the link in both directions: A and B are out of each other's range."""
         self.environment.air.cut(self.nodes[a].mac, self.nodes[b].mac)
         self.environment.air.cut(self.nodes[b].mac, self.nodes[a].mac)
-        self.environment.note_links("%d and %d are out of each other's range" % (a, b))
+        self.environment.note_links(f"{a} and {b} are out of each other's range")
 
     @action("lose SHARE")
     def lose(self, share: float) -> None:
@@ -94,10 +96,9 @@ class LinkActions(Actions):
     @action("jam TIME")
     def jam(self, ms: float) -> None:
         """Jam the channel for this time: nodes must wait before they send."""
-        self.environment.air.jam(
-            self.environment.now_us, self.environment.now_us + round(ms * 1000)
-        )
-        self.environment.note_links("the radio is jammed for %d ms" % ms)
+        now_us = self.environment.now_us
+        self.environment.air.jam(now_us, now_us + round(ms * 1000))
+        self.environment.note_links(f"the radio is jammed for {int(ms)} ms")
 
     @action("hear A HEX")
     def disturb(self, node_id: int, frame: bytes) -> None:
@@ -113,13 +114,16 @@ class LinkActions(Actions):
     @action("hold back A TIME")
     def hold_back(self, node_id: int, ms: float) -> None:
         """Let an attacker intercept all frames for the node during this time."""
-        self.environment.held[mac_of(node_id)] = self.environment.now_us + round(ms * 1000), []
+        until_us = self.environment.now_us + round(ms * 1000)
+        self.environment.held[mac_of(node_id)] = Interception(until_us, frames=[])
 
     @action("give back A")
     def give_back(self, node_id: int) -> None:
         """Deliver the frames that `hold back` intercepted."""
-        for frame in self.environment.held.pop(mac_of(node_id), (0, ()))[1]:
-            self.deliver(node_id, frame)
+        interception = self.environment.held.pop(mac_of(node_id), None)
+        if interception is not None:
+            for frame in interception.frames:
+                self.deliver(node_id, frame)
 
     def repair(self) -> None:
         """Undo all faults of the radio. Intercepted frames are lost."""

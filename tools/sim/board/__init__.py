@@ -2,15 +2,16 @@
 
 An app sees only what MicroPython has, and no clock but the simulated one.
 
-    app_node.py    the kind of node that has such a board
-    apps.py        runs the app of a node; app_thread.py lets it pause in time.sleep
-    stack.py       whether a board would have the stack to run its node meanwhile
-    fake_chip.py   the modules and pins available to an app; fakes/ has `machine` and others
-    circuit.py     the pins, wiring and sleep state of a board, which outlast its app
-    filesystem.py  `open` and `os`
-    hardware.py    `attach(board)`, with which users add their own hardware
-    networking.py  `network`, sockets, and the libraries that need them
-    part_names.py  the label of a part, from the app's name for it
-    stdlib.py      MicroPython's standard library, made from CPython's
-    framebuf.py    MicroPython's module of that name; font.txt is its font
+    app_node.py      the kind of node that has such a board
+    app_platform.py  runs the app of a node
+    app_thread.py    lets an app pause in time.sleep
+    stack.py         whether a board would have the stack to run its node during that pause
+    fake_chip.py     the modules and pins available to an app; fakes/ has `machine` and others
+    circuit.py       the pins, wiring and sleep state of a board, which outlast its app
+    filesystem.py    `open` and `os`
+    hardware.py      `attach(board)`, with which users add their own hardware
+    networking.py    `network`, sockets, and the libraries that need them
+    part_names.py    the label of a part, from the app's name for it
+    stdlib.py        MicroPython's standard library, made from CPython's
+    framebuf.py      MicroPython's module of that name; font.txt is its font
 """

@@ -18,9 +18,11 @@ from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.timing.model import Timing
 from raftnow.tools.sim.world import World
 
-BOOT_MS = 700  # from a reset or a wake-up to the first step, as on an emulated ESP32
-CLICK_MS = 150  # a button stays pressed for at least this time
-_POLL_MS = 10  # of the inputs that the user's hardware drives
+# An emulated ESP32 takes this long from a reset or a wake-up to its first step.
+BOOT_MS = 700
+CLICK_MS = 150  # A button stays pressed for at least this time.
+# The inputs that the user's hardware drives are read this often.
+_POLL_MS = 10
 
 
 class Output(Observer[SimulatedNode]):
@@ -54,9 +56,9 @@ class AppNode(SimulatedNode):
         self.is_asleep = False
         self.is_restarting = False
         self.random_range = 0.0, 1.0
-        self._reset_cause = PWRON_RESET  # for which `halt` stands
-        self._return_us: int | None = None  # when it starts again by itself
-        self._awake_us = 0  # the total before `circuit.woke_us`
+        self._reset_cause = PWRON_RESET  # the cause that the next `halt` reports to the chip
+        self._return_us: int | None = None  # when the node starts again by itself
+        self._awake_us = 0  # the total time awake before `circuit.woke_us`
         self._is_awake = False
         self._is_polled = False
 
@@ -81,7 +83,7 @@ class AppNode(SimulatedNode):
                 node.give_app_a_turn()
 
     def give_app_a_turn(self) -> None:
-        """Run a step of the app and then one of the node, unless it is busy or idle."""
+        """Run a step of the app and then one of the node, unless the node is busy or idle."""
         if self.busy_until_us > self.world.now_us or self._is_idle():
             return
         self.clock.begin_work(self.world.now_us)
@@ -89,7 +91,7 @@ class AppNode(SimulatedNode):
             self.platform.step(self.world.own_app)
         except (Exception, SystemExit) as error:
             self.fail(error)
-        if self.alive:  # the app may have restarted the node, or put it to sleep
+        if self.alive:  # The app may have restarted the node, or put it to sleep.
             self.wake()
 
     def _is_idle(self) -> bool:
@@ -125,7 +127,8 @@ class AppNode(SimulatedNode):
             if self.is_asleep and (reason := self.circuit.pin_wake_reason()):
                 self.end_sleep(reason)
         except Exception as error:
-            self.circuit.drivers.clear()  # or it would fail again at every poll
+            # Disconnect the user's functions, which would otherwise fail again at every poll.
+            self.circuit.drivers.clear()
             for observer in self.world.observers:
                 observer.hardware_failed(self, error)
 
@@ -165,7 +168,8 @@ class AppNode(SimulatedNode):
         self.platform.report("restarts: " + why)
         self.platform.halt(RuntimeError(why) if is_crash else None)
         if was_alive and not self.alive:
-            return  # by force
+            return  # The app had to be stopped by force, which has already reset the chip.
+
         self.platform.log_line("restarts: " + why)
         if is_crash:
             self.crashes.crashed()
@@ -192,7 +196,9 @@ class AppNode(SimulatedNode):
 
     def awake_us(self) -> int:
         """Return the total time for which the chip has had power, and has not been asleep."""
-        return self._awake_us + (self.world.now_us - self.circuit.woke_us if self._is_awake else 0)
+        if not self._is_awake:
+            return self._awake_us
+        return self._awake_us + self.world.now_us - self.circuit.woke_us
 
     def boot(self) -> None:
         self._wake_chip()
@@ -218,7 +224,7 @@ class AppNode(SimulatedNode):
         self.circuit.stop(cause)
 
     def _wake_chip(self) -> None:
-        """Begin a boot, unless it has begun."""
+        """Begin a boot, unless the chip is already awake."""
         if not self._is_awake:
             self._is_awake = True
             self.is_asleep = False
@@ -234,6 +240,7 @@ class AppNode(SimulatedNode):
         self.world.at(self._return_us, self._return, self._return_us)
 
     def _return(self, now_us: int) -> None:
+        """Wake or start the node, unless this return has been cancelled or rescheduled."""
         if self._return_us != now_us:
             return
         if self.is_asleep:

@@ -9,7 +9,6 @@ import contextlib
 import operator
 import re
 import sys
-from collections import deque
 from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
 from random import Random
 from traceback import walk_tb
@@ -64,7 +63,7 @@ class Loop(asyncio.BaseEventLoop):
         return bool(ready or (timers and timers[0].when() <= now_us / 1_000_000))
 
     def step(self) -> None:
-        """Run what is due. After a round that has taken a step's time, the node is due instead."""
+        """Run what is due, but stop once STEP_MS have passed, so that the node gets its turn."""
         began_s = self.time()
         # In a browser, another loop is already running.
         outer = asyncio._get_running_loop()  # noqa: SLF001  no public call nests loops
@@ -97,19 +96,22 @@ class SimulatedPlatform:
         self._node = node
         self._circuit = circuit
         self._sleep = sleep
-        self._random = Random("%d/app %d" % (world.seed, node.id))
+        self._random = Random(f"{world.seed}/app {node.id}")
         self._runner: Runner | None = None
         self._is_boot = True
         self._own: dict[str, bytes] = {}  # the node's built-in app when the runner was created
         self._sources: dict[str, bytes] = {}
-        self._can_pause = False  # the app may sleep, so its time slices get a thread
-        self._tasks: PausableCall | None = None  # that thread; between steps, only if it sleeps
-        self._handlers: dict[Callable, asyncio.TimerHandle] = {}  # of pins and timers, pending
+        self._can_pause = False  # True if the app may sleep: its time slices then get a thread
+        # The thread of the current time slice outlasts a step only while the app sleeps.
+        self._tasks: PausableCall | None = None
+        # These pin and timer handlers are scheduled, and have not run yet.
+        self._handlers: dict[Callable, asyncio.TimerHandle] = {}
         self._seen: tuple = ()  # the `_surroundings` that the app's tasks have seen
         self._idle_until_us = 0
-        self._has_warned_of_stack = False  # in this run
+        self._has_warned_of_stack = False  # Each run of an app gets one warning.
         self._wake_buttons: dict[int, dict] = {}  # the parts that stay after the app has ended
-        self._loop: Loop  # set by open(), as is _modules
+        # open() sets these two for each run of an app.
+        self._loop: Loop
         self._modules: Modules
 
     @property
@@ -122,19 +124,22 @@ class SimulatedPlatform:
         """Return the app's peripherals (lamps, buttons, ...) by pin, then the user's controls."""
         circuit = self._circuit
         parts = self._wake_buttons if self.chip is None else self.chip.parts
-        return [
-            part | {"value": circuit.user_inputs[part["pin"]]}
-            if part["pin"] in circuit.user_inputs and part["kind"] not in _OUTPUT_KINDS
-            else part
-            for part in [*(parts[pin] for pin in sorted(parts)), *circuit.controls.values()]
-        ]
+        peripherals = [parts[pin] for pin in sorted(parts)]
+
+        shown = []
+        for part in [*peripherals, *circuit.controls.values()]:
+            if part["pin"] in circuit.user_inputs and part["kind"] not in _OUTPUT_KINDS:
+                part = part | {"value": circuit.user_inputs[part["pin"]]}
+            shown.append(part)
+        return shown
 
     def is_idle(self, own: dict[str, bytes], now_us: int) -> bool:
         """Return True if the app needs no `step` at `now_us`. A board skips the same steps."""
         if now_us >= self._idle_until_us or self._tasks or self._seen != self._surroundings(own):
             return False
-        run = self._runner and self._runner.run
-        return bool(run) and not (self._loop.is_due(now_us) or run.needs_polling())
+        if self._runner is None or self._runner.run is None:
+            return False
+        return not (self._loop.is_due(now_us) or self._runner.run.needs_polling())
 
     def _surroundings(self, own: dict[str, bytes]) -> tuple:
         """Return what may wake or stop an app, apart from its own timers."""
@@ -148,7 +153,8 @@ class SimulatedPlatform:
         Args:
             own: The built-in app, as in World.own_app.
         """
-        self._seen = () if self._tasks else self._surroundings(own)  # a sleep wakes no other task
+        # While one task is in time.sleep, the other tasks do not run, and so see no change.
+        self._seen = () if self._tasks else self._surroundings(own)
         self._idle_until_us = self._node.clock.began_us + 1000 * IDLE_APP_MS
         runner = self._current_runner(own)
         if runner is None or not (runner.run or runner.start_if_due()):
@@ -156,6 +162,7 @@ class SimulatedPlatform:
         if not (self._tasks or runner.supervise()):
             runner.finish()
             return
+
         assert runner.run is not None
         run = runner.run
         had_failed = runner.run.error is not None
@@ -173,7 +180,7 @@ class SimulatedPlatform:
                 self._chip.held_us = 0
 
     def halt(self, crash: Exception | None) -> None:
-        """Stop the app, as in Runner.halt. The node is off afterwards if that has taken force.
+        """Stop the app, as in Runner.halt. If that takes force, the node is off afterwards.
 
         Only the node's own clock advances meanwhile.
         """
@@ -183,7 +190,8 @@ class SimulatedPlatform:
             return
         runner.halt(crash)
         with self._restarting_by_force():
-            with contextlib.suppress(Exception, SystemExit):  # the crash may happen again
+            # The error that has crashed the node may be raised again while the app stops.
+            with contextlib.suppress(Exception, SystemExit):
                 while self._tasks or runner.supervise():
                     self._run_tasks(runner)
                     node.clock.begin_work(node.clock.began_us + self._chip.held_us + 1000 * STEP_MS)
@@ -224,9 +232,10 @@ class SimulatedPlatform:
         runner = self._runner
         if runner is not None:
             if own != self._own and not self._node.apps.running_app:
-                runner.retire()  # the built-in app was edited in the browser
+                runner.retire()  # The built-in app was edited in the browser.
             if runner.run or not runner.is_replaced():
                 return runner
+
         self._own = own
         self._runner = None
         if self._node.apps.running_app or own:
@@ -238,7 +247,7 @@ class SimulatedPlatform:
         return self._runner
 
     def _run_tasks(self, runner: Runner) -> None:
-        """Run the tasks that are due, or the one that sleeps. Raises Reset if that takes force."""
+        """Run the due tasks, or resume the sleeping one. Raises Reset if force ends the app."""
         run = runner.run
         assert run is not None
         self._chip.begin_step(self._modules.names, self._node.clock_ms())
@@ -249,9 +258,11 @@ class SimulatedPlatform:
                 self._tasks = PausableCall(lambda: self._guarded(run, self._step_loop))
             elif is_due:
                 self._guarded(run, self._step_loop)
+
         self._resume_tasks()
         if self._chip.interrupts:
-            run.fail(Blocked(), BLOCKED)  # the app may have caught it
+            # Fail the run here, because the app may have caught the Blocked exception.
+            run.fail(Blocked(), BLOCKED)
         if self._tasks is None:
             runner.check_locks()
 
@@ -298,6 +309,7 @@ class SimulatedPlatform:
                 self._run_handlers(run)
                 if end_us - chip.ticks_us() < 1000 * STEP_MS:
                     break
+
         chip.is_sleeping_in_handler = chip.is_in_handler and is_needed
         try:
             chip.sleep_us(end_us - chip.ticks_us())
@@ -305,7 +317,7 @@ class SimulatedPlatform:
             chip.is_sleeping_in_handler = False
 
     def _has_stack_for(self, ms: int, library_calls: int) -> bool:
-        """Return True if the node can run in this sleep. Otherwise say why, once that matters."""
+        """Return True if the node can run in this sleep. If it cannot, warn of a long sleep."""
         if not stack.is_too_deep(self._modules.names, library_calls):
             return True
         if self._chip.slice_ms() + ms >= SLOW_MS and not self._has_warned_of_stack:
@@ -315,7 +327,10 @@ class SimulatedPlatform:
 
     def _current_line(self) -> str:
         frames = self._chip.frames()
-        return "%s line %d" % frames[-1] if frames else "the app"
+        if not frames:
+            return "the app"
+        file, line = frames[-1]
+        return f"{file} line {line}"
 
     def _run_handlers(self, run: Run) -> None:
         """Run the handlers that are due. As in MicroPython, none interrupts another."""
@@ -340,15 +355,17 @@ class SimulatedPlatform:
     # Platform interface.
 
     def log(self, error: BaseException, prefix: str) -> Iterable[object]:
-        frames = [frame for frame in self.traceback(error) if frame[0][:-3] in self._sources]
-        lines = ['  File "%s", line %d\n' % frame for frame in frames]
-        text = "Traceback (most recent call last):\n" + "".join(lines)
+        text = "Traceback (most recent call last):\n"
+        for file, line in self.traceback(error):
+            if file.removesuffix(".py") in self._sources:
+                text += f'  File "{file}", line {line}\n'
         text += f"{type(error).__name__}: {error}"
         self._node.print(text)
         return self._node.log(prefix + type(error).__name__, text.encode(errors="replace") + b"\n")
 
     def log_line(self, text: str) -> None:
-        deque(self._node.log(text, b""), maxlen=0)
+        for _ in self._node.log(text, b""):
+            pass  # Each iteration performs one step of the write.
 
     def on_stable(self) -> None:
         pass
@@ -356,18 +373,18 @@ class SimulatedPlatform:
     def load(self, number: int) -> tuple[list[str], bool]:
         files = self._node.files
         if number:
-            self._sources, app = self._node.modules(), app_files.load(files, number)
+            self._sources = self._node.modules()
+            app = app_files.load(files, number)
             return list(self._sources), app_files.AppFileSystem(app).files_at < app.total
-        # Only its files are flashed, because source code may be too large for a bundle.
+        # Only the built-in app's data files are flashed: its source may be too large for a bundle.
         self._sources, packed = split_app(self._own)
         if packed:
             files.put(app_files.FLASHED, app_files.file_data(b"app 0\n" + packed))
         return list(self._sources), bool(packed)
 
-    def open(self, run: Run) -> None:
-        node = self._node
-        circuit = self._circuit
-        loop = self._loop = Loop(lambda: self._chip.ticks_us() / 1_000_000)
+    def _new_loop(self, run: Run) -> Loop:
+        """Return an event loop whose tasks belong to `run`, and whose errors fail `run`."""
+        loop = Loop(lambda: self._chip.ticks_us() / 1_000_000)
 
         def task_factory(
             loop: asyncio.AbstractEventLoop, coroutine: _Coroutine, /, **options: object
@@ -377,7 +394,8 @@ class SimulatedPlatform:
             return task
 
         def check_done(task: asyncio.Task, coroutine: _Coroutine) -> None:
-            coroutine.close()  # avoids a warning if the task was cancelled before it started
+            # Closing avoids a warning if the task was cancelled before it started.
+            coroutine.close()
             is_unread = task._log_traceback  # noqa: SLF001  asyncio tells this in no other way
             is_unawaited = is_unread and not task.cancelled()
             if is_unawaited and (error := task.exception()) is not None:
@@ -389,6 +407,12 @@ class SimulatedPlatform:
 
         loop.set_task_factory(task_factory)
         loop.set_exception_handler(on_error)
+        return loop
+
+    def open(self, run: Run) -> None:
+        node = self._node
+        circuit = self._circuit
+        self._loop = self._new_loop(run)
         self._can_pause = HAS_THREADS and any(map(_MAY_SLEEP.search, self._sources.values()))
         self._handlers = {}
         self._has_warned_of_stack = False
@@ -421,6 +445,7 @@ class SimulatedPlatform:
         for unwind in (self._resume_tasks, self._step_loop):
             with contextlib.suppress(BaseException):
                 unwind()
+
         sys.settrace(before)
         self._loop.close()
         circuit = self._circuit
@@ -445,7 +470,7 @@ class SimulatedPlatform:
         return self._modules.load
 
     def end_import(self) -> None:
-        self._chip.begin_slice()  # as on a board, a slow import causes no warning
+        self._chip.begin_slice()  # As on a board, a slow import causes no warning.
 
     def classify(self, error: BaseException) -> str | None:
         if isinstance(error, Reset):

@@ -1,13 +1,13 @@
 """A call that can pause in the middle, as an app in time.sleep must while the simulation goes on.
 
-It has a thread, but never runs at the same time as its caller, so runs stay deterministic.
+The call has a thread, but never runs at the same time as its caller, so runs stay deterministic.
 """
 
 import _thread
 import sys
 from collections.abc import Callable
 
-HAS_THREADS = sys.platform != "emscripten"  # Python in a browser has none
+HAS_THREADS = sys.platform != "emscripten"  # Python in a browser has no threads.
 
 
 class PausableCall:
@@ -17,13 +17,14 @@ class PausableCall:
         self._error: BaseException | None = None
         self._is_done = False
         # Each side waits for its own lock, which the other side releases.
-        self._own_turn, self._callers_turn = _thread.allocate_lock(), _thread.allocate_lock()
+        self._own_turn = _thread.allocate_lock()
+        self._callers_turn = _thread.allocate_lock()
         self._own_turn.acquire()
         self._callers_turn.acquire()
         _thread.start_new_thread(self._run, (function,))
 
     def resume(self) -> bool:
-        """Run the function until it pauses (True) or returns (False). Raises what it raises."""
+        """Run the function until it pauses (True) or returns (False). Its errors propagate."""
         self._own_turn.release()
         self._callers_turn.acquire()
         if self._error is not None:

@@ -14,7 +14,7 @@ from raftnow.tools.sim.board.fakes._models import (
 )
 
 _PIN_WAKES = {"ext0": EXT0_WAKE, "ext1": EXT1_WAKE, "gpio": 7}
-_UNUSED = None, 0
+_UNUSED = None, 0  # the pad of an unused pin: not driven, and pulled low
 RTC_BYTES = 2050
 
 
@@ -54,13 +54,15 @@ class Circuit:
         self.outputs: dict[int, dict] = {}
         self.rtc = BytesIO(bytes(RTC_BYTES))
         self.rtc_time: dict[str, int] = {}
-        self._watchers: dict[int, tuple[int, Callable[[int], object]]] = {}  # with the last level
+        # Each watched pin has its last level, and the function to call at an edge.
+        self._watchers: dict[int, tuple[int, Callable[[int], object]]] = {}
 
     # Pins
 
     def output(self, pin: int) -> float | None:
         """Return the level or duty cycle with which the chip drives `pin`, or None."""
-        return self.pads.get(pin, _UNUSED)[0]
+        output, _ = self.pads.get(pin, _UNUSED)
+        return output
 
     def level(self, pin: int) -> int:
         """Return the digital level at `pin`. A pressed button pulls it away from its resistor."""
@@ -70,14 +72,15 @@ class Circuit:
         if pin in self.drivers:
             driven = self.driven(pin)
             return pull if driven is None else int(driven >= 0.5)
-        return pull ^ bool(self.user_inputs.get(pin))
+        is_pressed = self.user_inputs.get(pin)
+        return 1 - pull if is_pressed else pull
 
     def driven(self, pin: int) -> float | None:
         """Return the result of the user's function for `pin`. Raises TypeError if it is invalid."""
         value = self.drivers[pin]()
         if not (value is None or hasattr(value, "__float__")):
             raise TypeError(
-                "the function of pin %d must return a number or None, not %r" % (pin, value)
+                f"the function of pin {pin} must return a number or None, not {value!r}"
             )
         return value
 
@@ -117,7 +120,7 @@ class Circuit:
 
     def check_wake_sources(self) -> None:
         """Raise the ValueError of machine.deepsleep if a pin cannot wake this chip."""
-        pins = self.wake_sources.get("gpio", ((), False))[0]
+        pins, _ = self.wake_sources.get("gpio", ((), False))
         valid = MODELS[self.chip].gpio
         if pins and not valid:
             raise ValueError("DEEPSLEEP with gpio pins not supported on this chip")
@@ -127,8 +130,10 @@ class Circuit:
     def pin_wake_reason(self) -> int:
         """Return the wake reason if the levels of the pins end a deep sleep now, or else 0."""
         for source, (pins, level) in self.wake_sources.items():
-            # On the other chips, WAKEUP_ALL_LOW means that any pin is low.
+            # WAKEUP_ALL_LOW needs all pins low only on a plain ESP32. Other chips need one pin.
             needs_all = source == "ext1" and not level and self.chip == "ESP32"
-            if pins and (all if needs_all else any)(self.level(pin) == level for pin in pins):
+            matches = (self.level(pin) == level for pin in pins)
+            is_woken = all(matches) if needs_all else any(matches)
+            if pins and is_woken:
                 return _PIN_WAKES[source]
         return 0

@@ -40,8 +40,9 @@ FAKES = Path(__file__).parent / "fakes"
 _APP_TIME = ROOT / "firmware" / "board" / "app_time.py"
 _NO_HINTS = __future__.annotations.compiler_flag  # MicroPython does not evaluate type hints
 _SCHEDULER_DEPTH = 8  # MicroPython drops an interrupt if this many handlers are waiting
-_LINE_US = 10  # a real chip executes about 100 lines per ms
-_FREE_US = 10_000  # of each step, lines take no simulated time: it is the interval between steps
+_LINE_US = 10  # A real chip executes about 100 lines per ms.
+# The first lines of a step take no simulated time, because they fit in the interval between steps.
+_FREE_US = 10_000
 OURS = ("raftnow.raft.", "raftnow.firmware.")  # the parts of raftnow that a board has
 _CHECKPOINT = "__checkpoint__"  # the name of FakeChip.checkpoint in an app
 
@@ -127,30 +128,38 @@ class FakeChip:
         self.parts: dict[int, dict] = {}  # pin -> the peripheral (lamp, button, ...) at that pin
         self.held_us = 0  # how long this step has blocked the node
         self.interrupts = 0  # number of times that Blocked was raised during this step
-        self.is_in_handler = False  # of a pin or timer
+        self.is_in_handler = False  # True while a pin or timer handler runs
         self.is_sleeping_in_handler = False
-        self.halted: BaseException | None = None  # raised in app code that must not run
+        self.halted: BaseException | None = None  # the error to raise if app code still runs
         self._app_files: set[str] = set()
-        self._began_ms = 0  # the step, on the clock of the firmware
+        self._began_ms = 0  # when the step began, on the clock of the firmware
         self.busy_us = 0  # what the step would have taken on a chip so far
         self.busy_at: list[tuple[str, int]] = []  # the app's `frames` when it was last checked
-        self._slice_began_us = 0  # the value of `busy_us` then
+        self._slice_began_us = 0  # the value of `busy_us` when the time slice began
         self._timers: dict[int, Callable] = {}  # the number of a running timer -> its handler
         self._waiting = 0  # the number of pin handlers that have not begun
 
     def tell(self, message: dict) -> None:
         """Handle a message from the fakes. Only changes of an output are recorded."""
-        if "pin" in message:
-            kind = "lights" if "colours" in message else "display" if "rows" in message else "lamp"
-            self._put(kind, **message)
-            self.node.on_output(message)
+        if "pin" not in message:
+            return
+        if "colours" in message:
+            kind = "lights"
+        elif "rows" in message:
+            kind = "display"
+        else:
+            kind = "lamp"
+        self._put(kind, **message)
+        self.node.on_output(message)
 
     def _put(self, kind: str, pin: int, **how: object) -> None:
-        part = self.parts.get(pin)
-        if part is None:
-            # The app names only the bus of a display.
-            part = {"name": kind if kind == "display" else name_in_caller(self.node.sources)}
-        self.parts[pin] = {"kind": kind, "pin": pin, "name": part["name"], **how}
+        if pin in self.parts:
+            name = self.parts[pin]["name"]
+        elif kind == "display":
+            name = kind  # The app's variable names the bus, not the display.
+        else:
+            name = name_in_caller(self.node.sources)
+        self.parts[pin] = {"kind": kind, "pin": pin, "name": name, **how}
 
     def read_input(self, pin: int, kind: str, usual: float) -> float:
         """Register an input of this `kind` at `pin`. Return its value, by default `usual`."""
@@ -211,8 +220,8 @@ class FakeChip:
             self.held_us += part_us
             self._spend(part_us)
 
-    # The counterpart of firmware.board.stopper. It counts lines, because simulated time does not
-    # advance during a step.
+    # The following methods do the job of firmware.board.stopper. They count executed lines,
+    # because simulated time does not advance during a step.
 
     def begin_step(self, app_files: set[str], now_ms: int) -> None:
         """Begin a time slice, in which `resume_counting` counts the lines of `app_files`."""
@@ -263,7 +272,7 @@ class FakeChip:
         """Return the (file, line) of each of the app's calls that is running, outermost first."""
         stack = walk_stack(inspect.currentframe())
         calls = [(frame.f_code.co_filename, line) for frame, line in stack]
-        return [call for call in reversed(calls) if call[0] in self._app_files]
+        return [(file, line) for file, line in reversed(calls) if file in self._app_files]
 
     def _until_watch_us(self) -> int:
         return 1000 * WATCH_MS - self.busy_us % (1000 * WATCH_MS)
@@ -276,8 +285,9 @@ class FakeChip:
             return
         if self.halted is not None:
             raise self.halted
+
         self.busy_at = self.frames()
-        # A board's timer cannot interrupt a handler. Only a sleep in it still watches the locks.
+        # A board's timer cannot interrupt a handler. The locks are then watched only in a sleep.
         is_watched = not self.is_in_handler or self.is_sleeping_in_handler
         is_overdue = is_watched and self.runner.watch_locks(self.now_ms())
         assert self.runner.run is not None
@@ -330,18 +340,26 @@ class Modules:
         own = {"__import__": self._import, "print": self._print, "open": self._files.open}
         own[_CHECKPOINT] = chip.checkpoint
         self._builtins = stdlib.builtins_of_app() | own | self._supplied_in(subset.BUILTINS)
-        clock = _module(
+        self._loaded: dict[str, Any] = {"_chip": chip}
+        self._load_time()
+
+    def _load_time(self) -> None:
+        """Load the fake `time`, which is built on a `utime` that has the chip's clock."""
+        chip = self._chip
+        self._loaded["utime"] = _module(
             "utime",
             ticks_us=chip.ticks_us,
             sleep_us=chip.sleep_us,
             gmtime=time.gmtime,
             mktime=lambda fields: calendar.timegm(tuple(fields)),
         )
-        self._loaded = {"_chip": chip, "utime": clock}
-        # The fake is built on that `utime`. For the app, both names are the same module.
-        fake = self._loaded["utime"] = self.load("time")
+        fake = self.load("time")
+        self._loaded["utime"] = fake  # For the app, both names are the same module.
+
+        app_time = self._run(_module("_app_time"), _compile(_APP_TIME))
         fake.sleep_ms = chip.sleep_ms
-        fake.gmtime = fake.localtime = self._run(_module("_app_time"), _compile(_APP_TIME)).gmtime
+        fake.gmtime = app_time.gmtime
+        fake.localtime = app_time.gmtime
 
     def load(self, name: str) -> Any:
         """Import and return the module `name`. Exceptions from its code propagate."""
@@ -353,16 +371,20 @@ class Modules:
             return self._loaded[name]
         if self._is_own(name):
             return self._load_own(name)
-        if (FAKES / (name + ".py")).exists():
-            return self._run(_module(name, **self._library(name)), _compile(FAKES / (name + ".py")))
+
+        fake_path = FAKES / f"{name}.py"
+        if fake_path.exists():
+            return self._run(_module(name, **self._library(name)), _compile(fake_path))
         if name == "raftnow" or (name + ".").startswith(OURS):
             return importlib.import_module(name)
         if (full_name := subset.module_named(name)) not in (None, name):
-            return self.load(full_name)  # without the legacy prefix "u"
+            return self.load(full_name)  # The app has used a legacy name, such as `ujson`.
+
         names = self._library(name) | self._chip.networking.contents(name) | self._supplied_in(name)
         if not (names or full_name):
             raise ImportError(stdlib.why_no_module(name))
-        module = self._loaded[name] = _module(name, **names)
+        module = _module(name, **names)
+        self._loaded[name] = module
         if "." in name:
             package, _, child = name.rpartition(".")
             setattr(self.load(package), child, module)
@@ -379,8 +401,11 @@ class Modules:
             names = {each: getattr(self._files, each) for each in dir(self._files)}
             names |= {"urandom": self._chip.node.random.randbytes, "uname": lambda: stdlib.UNAME}
             return stdlib.offered(name, names)
+
         names = stdlib.contents(name, self._chip.node.random, self._schedule, self._builtins)
-        return names | {"stdout": self._stdout, "stderr": self._stdout} if name == "sys" else names
+        if name == "sys":
+            return names | {"stdout": self._stdout, "stderr": self._stdout}
+        return names
 
     def _schedule(self, call: Callable[[Any], object], argument: object) -> None:
         self._chip.node.later(0, lambda: call(argument))
@@ -397,11 +422,15 @@ class Modules:
     def _load_own(self, name: str) -> ModuleType:
         package, _, child = name.rpartition(".")
         parent = self.load(package) if package else None
-        if name in self._loaded:  # by its package
+        if name in self._loaded:  # Loading the package may have imported this module.
             return self._loaded[name]
+
         path = name.replace(".", "/")
         if path not in self._sources:
-            package, path = name, path + "/__init__"  # a package need not have that file
+            # The name is that of a package, which need not have an __init__.py.
+            package = name
+            path += "/__init__"
+
         source = self._sources.get(path, b"")
         _show_in_tracebacks(source, path + ".py")
         code = _compile_app(source, path + ".py")
@@ -433,21 +462,27 @@ class Modules:
             caller = sys._getframe(1)  # noqa: SLF001  documented, despite its name
             package = (globals or caller.f_globals).get("__package__")
             name = importlib.util.resolve_name("." * level + name, package)
+
         module = self.load(name)
-        # MicroPython also takes True, as its own lazy loaders pass.
-        for child in () if fromlist is True else fromlist or ():
+        if not fromlist:
+            return self.load(name.split(".")[0])  # `import a.b` binds `a`.
+        if fromlist is True:  # MicroPython accepts True, and its own lazy loaders pass it.
+            return module
+
+        for child in fromlist:
             if hasattr(module, child):
                 continue
             if self._is_own(name + "." + child) or subset.module_named(name + "." + child):
                 setattr(module, child, self.load(name + "." + child))
             elif stand_in := stdlib.stand_in(name, child):
                 setattr(module, child, stand_in)
-        return module if fromlist else self.load(name.split(".")[0])  # `import a.b` binds `a`
+        return module
 
     def _print(
         self, *values: object, sep: str = " ", end: str = "\n", file: StandardOutput | None = None
     ) -> None:
-        (self._stdout if file is None else file).write(sep.join(map(str, values)) + end)
+        stream = self._stdout if file is None else file
+        stream.write(sep.join(map(str, values)) + end)
 
 
 @lru_cache(maxsize=64)
@@ -459,15 +494,18 @@ def _compile_app(source: bytes, file: str) -> CodeType:
         if isinstance(node, ast.Try):
             blocks = [node.finalbody, *(handler.body for handler in node.handlers)]
         elif isinstance(node, ast.While) and node.lineno == node.end_lineno:
-            blocks = [node.body]  # `while True: pass` is one instruction, and is never traced
+            blocks = [node.body]  # `while True: pass` is one instruction, and is never traced.
         for block in filter(None, blocks):
             call = ast.Expr(ast.Call(ast.Name(_CHECKPOINT, ast.Load()), [], []))
             block.insert(0, ast.copy_location(call, block[0]))
+
     try:
         return compile(ast.fix_missing_locations(tree), file, "exec", _NO_HINTS)
-    except SyntaxError as error:  # as for `await` in a generator; mpy-cross has accepted it
-        text = "%s: only boards can run this module. Supply a fake %s"
-        raise SyntaxError(text % (error.msg, stdlib.HOW_TO_SUPPLY), error.args[1]) from None
+    except SyntaxError as error:
+        # CPython rejects some code that mpy-cross accepts, such as `await` in a generator.
+        text = f"{error.msg}: only boards can run this module. Supply a fake {stdlib.HOW_TO_SUPPLY}"
+        _, location = error.args
+        raise SyntaxError(text, location) from None
 
 
 def _show_in_tracebacks(source: bytes, file: str) -> None:

@@ -4,6 +4,7 @@ As with littlefs, a write is durable only after `flush` or `close`.
 """
 
 import io
+import math
 import posixpath
 from collections.abc import Callable, Iterator
 from types import SimpleNamespace
@@ -13,23 +14,45 @@ from raftnow.tools.sim.hardware.memory_storage import MemoryFiles
 from raftnow.tools.sim.timing.model import ERASE_US
 
 _BLOCK = 4096
-_INLINE_MAX = 128  # a longer file has blocks of its own, each of which is erased before a write
+_INLINE_MAX = 128  # A longer file has blocks of its own, each of which is erased before a write.
 _IS_FILE = 0x8000
 _IS_FOLDER = 0x4000
-_NOT_FOLDER, _NOT_EMPTY = 20, 39  # errors of littlefs for which MicroPython has no name
-_ERRORS = {1: "EPERM", 2: "ENOENT", 5: "EIO", 9: "EBADF", 11: "EAGAIN", 12: "ENOMEM", 13: "EACCES"}
-_ERRORS |= {17: "EEXIST", 19: "ENODEV", 21: "EISDIR", 22: "EINVAL", 95: "EOPNOTSUPP"}
-_ERRORS |= {104: "ECONNRESET", 105: "ENOBUFS", 111: "ECONNREFUSED", 112: "EADDRINUSE"}
-_ERRORS |= {113: "ECONNABORTED", 116: "ETIMEDOUT", 118: "EHOSTUNREACH", 119: "EINPROGRESS"}
-_ERRORS |= {120: "EALREADY", 128: "ENOTCONN"}
-# The module of an ESP32. Programs often test for its numbers, which are not those of any host.
+# MicroPython has no names for these two errors of littlefs.
+_NOT_FOLDER = 20
+_NOT_EMPTY = 39
+_ERRORS = {
+    1: "EPERM",
+    2: "ENOENT",
+    5: "EIO",
+    9: "EBADF",
+    11: "EAGAIN",
+    12: "ENOMEM",
+    13: "EACCES",
+    17: "EEXIST",
+    19: "ENODEV",
+    21: "EISDIR",
+    22: "EINVAL",
+    95: "EOPNOTSUPP",
+    104: "ECONNRESET",
+    105: "ENOBUFS",
+    111: "ECONNREFUSED",
+    112: "EADDRINUSE",
+    113: "ECONNABORTED",
+    116: "ETIMEDOUT",
+    118: "EHOSTUNREACH",
+    119: "EINPROGRESS",
+    120: "EALREADY",
+    128: "ENOTCONN",
+}
+# This is an ESP32's `errno` module. Apps often test for its numbers, which differ from a host's.
 errno = SimpleNamespace(errorcode=_ERRORS, **{name: number for number, name in _ERRORS.items()})
 
 
 def os_error(number: int) -> OSError:
     """Return an OSError that looks like MicroPython's, which has no subclasses."""
     error = OSError(number)
-    error.errno, error.strerror = number, errno.errorcode.get(number, "")
+    error.errno = number
+    error.strerror = errno.errorcode.get(number, "")
     return error
 
 
@@ -75,7 +98,8 @@ class FileSystem:
     def _save(self, name: str, data: bytes, written: int) -> None:
         if self._has_power() and name in self._files.contents:
             self._files.put(name, data)
-            self._block(ERASE_US * -(-written // _BLOCK) * (len(data) > _INLINE_MAX))
+            if len(data) > _INLINE_MAX:
+                self._block(ERASE_US * math.ceil(written / _BLOCK))
 
     def open(self, file: str, mode: str = "r", *ignored: object, **options: object) -> "File":
         name = self._name(file)
@@ -99,15 +123,15 @@ class FileSystem:
     def ilistdir(self, path: str = "") -> Iterator[tuple[str, int, int, int]]:
         folder = self._folder(self._name(path))
         files = self._files
-        names = sorted(
-            one for one in [*files.contents, *files.folders] if posixpath.dirname(one) == folder
-        )
-        sizes = [len(files.contents.get(name, b"")) for name in names]
-        kinds, zeros = [*map(self._kind, names)], [0] * len(names)
-        return zip(map(posixpath.basename, names), kinds, zeros, sizes, strict=True)
+        entries = []
+        for name in sorted([*files.contents, *files.folders]):
+            if posixpath.dirname(name) == folder:
+                size = len(files.contents.get(name, b""))
+                entries.append((posixpath.basename(name), self._kind(name), 0, size))
+        return iter(entries)
 
     def listdir(self, path: str = "") -> list[str]:
-        return [entry[0] for entry in self.ilistdir(path)]
+        return [name for name, *_ in self.ilistdir(path)]
 
     def stat(self, path: str) -> tuple[int, ...]:
         name = self._name(path)
@@ -167,7 +191,8 @@ class File:
         self._mode = mode
         self._save = save
         self._data = io.BytesIO(b"" if "w" in mode else files.contents.get(name, b""))
-        self._written = int("w" in mode)  # bytes since the last flush; truncating counts
+        # This counts the bytes since the last flush. Truncating counts as one, so that it is saved.
+        self._written = 1 if "w" in mode else 0
         self.seek = self._data.seek
         self.tell = self._data.tell
         self.readinto = self._data.readinto
@@ -178,7 +203,8 @@ class File:
         return data if "b" in self._mode else data.decode()
 
     def read(self, size: int = -1) -> Any:
-        if "b" not in self._mode and size > 0:  # it counts characters
+        # In text mode, `size` counts characters, each of which has up to 4 bytes.
+        if "b" not in self._mode and size > 0:
             ahead = self._data.getvalue()[self.tell() :][: 4 * size]
             size = len(ahead.decode(errors="replace")[:size].encode())
         return self._decoded(self._data.read(size))

@@ -15,7 +15,7 @@ GS2_HMSB = 5
 GS8 = 6
 
 _BITS = {MONO_VLSB: 1, MONO_HLSB: 1, MONO_HMSB: 1, GS2_HMSB: 2, GS4_HMSB: 4, GS8: 8, RGB565: 16}
-_LEFT_IS_HIGH = (MONO_HLSB, GS4_HMSB)  # the leftmost pixel of a byte is in its high bits
+_LEFT_IS_HIGH = (MONO_HLSB, GS4_HMSB)  # The leftmost pixel of a byte is in its high bits.
 _SIDE_MAX = 0xFFFF
 _QUADRANTS = ((1, -1), (-1, -1), (-1, 1), (1, 1))  # signs of x and y, by bit of an ellipse's mask
 _FONT_LINES = Path(__file__).with_name("font.txt").read_text("ascii").splitlines()
@@ -27,7 +27,9 @@ def text_columns(text: str | bytes) -> bytes:
     data = text.encode() if isinstance(text, str) else text
     if not isinstance(data, bytes):
         raise TypeError(f"can't convert '{type(text).__name__}' object to str implicitly")
-    return b"".join(_FONT[c - 32 if 32 <= c < 128 else -1] for c in data.partition(b"\0")[0])
+    codes, _, _ = data.partition(b"\0")
+    # The font begins with the space. Its last glyph stands for all unknown characters.
+    return b"".join(_FONT[code - 32] if 32 <= code < 128 else _FONT[-1] for code in codes)
 
 
 class _Canvas:
@@ -41,6 +43,7 @@ class _Canvas:
             raise ValueError
         if format not in _BITS:
             raise ValueError("invalid format")
+
         self.data = memoryview(buffer).cast("B")
         self.width = width
         self.height = height
@@ -49,7 +52,8 @@ class _Canvas:
         self.mask = (1 << self.bits) - 1
         # Rows begin at a byte, except in MONO_VLSB, where a byte is a column of eight rows.
         self.row_bytes = stride if format == MONO_VLSB else (stride * self.bits + 7) // 8
-        self.size = self._locate(width - 1, height - 1)[0] + (self.bits + 7) // 8
+        last_offset, _ = self._locate(width - 1, height - 1)
+        self.size = last_offset + (self.bits + 7) // 8
         if self.size > len(self.data):
             raise ValueError
 
@@ -61,6 +65,12 @@ class _Canvas:
         if self.format in _LEFT_IS_HIGH:
             shift = 8 - self.bits - shift
         return y * self.row_bytes + offset, shift
+
+    def _stored(self, colour: int) -> int:
+        """Return the bits of a pixel with this `colour`."""
+        if self.bits == 1:
+            return 1 if colour else 0
+        return colour & self.mask
 
     def get(self, x: int, y: int) -> int | None:
         if not (0 <= x < self.width and 0 <= y < self.height):
@@ -74,7 +84,7 @@ class _Canvas:
         if not (0 <= x < self.width and 0 <= y < self.height):
             return
         at, shift = self._locate(x, y)
-        colour = colour != 0 if self.bits == 1 else colour & self.mask
+        colour = self._stored(colour)
         if self.format == RGB565:
             self.data[at : at + 2] = colour.to_bytes(2, "little")
         else:
@@ -83,8 +93,9 @@ class _Canvas:
     def fill_rect(self, x: int, y: int, width: int, height: int, colour: int) -> None:
         columns = range(max(0, x), min(self.width, x + width))
         rows = range(max(0, y), min(self.height, y + height))
-        if len(columns) * len(rows) * self.bits == 8 * self.size:  # every bit: apps do this often
-            word = self.mask * (colour != 0) if self.bits == 1 else colour & self.mask
+        # Apps often fill the whole buffer, so that case has a fast path.
+        if len(columns) * len(rows) * self.bits == 8 * self.size:
+            word = self._stored(colour)
             pattern = (word * (0xFFFF // self.mask)).to_bytes(2, "little")
             self.data[: self.size] = (pattern * self.size)[: self.size]
             return
@@ -165,17 +176,25 @@ class FrameBuffer:
 
     def rect(self, x: int, y: int, w: int, h: int, c: int, f: bool = False, /) -> None:
         sides = [(x, y, w, 1), (x, y + h - 1, w, 1), (x, y, 1, h), (x + w - 1, y, 1, h)]
-        for area in [(x, y, w, h)] if f else sides:
+        areas = [(x, y, w, h)] if f else sides
+        for area in areas:
             self._framebuf_canvas.fill_rect(*map(index, (*area, c)))
 
     def ellipse(
         self, x: int, y: int, xr: int, yr: int, c: int, f: bool = False, m: int = 15, /
     ) -> None:
         x, y, xr, yr, c = map(index, (x, y, xr, yr, c))
-        points = _arc(xr, yr) + [point[::-1] for point in _arc(yr, xr)] if xr or yr else [(0, 0)]
+        if xr or yr:
+            points = _arc(xr, yr) + [(dx, dy) for dy, dx in _arc(yr, xr)]
+        else:
+            points = [(0, 0)]
+
         for bit, (right, down) in enumerate(_QUADRANTS):
-            for dx, dy in points if m >> bit & 1 else ():
-                left, width = (min(0, right * dx), dx + 1) if f else (right * dx, 1)
+            if not m & (1 << bit):
+                continue
+            for dx, dy in points:
+                left = min(0, right * dx) if f else right * dx
+                width = dx + 1 if f else 1
                 self._framebuf_canvas.fill_rect(x + left, y + down * dy, width, 1, c)
 
     def poly(self, x: int, y: int, coords: Any, c: int, f: bool = False, /) -> None:
@@ -188,6 +207,7 @@ class FrameBuffer:
             for x1, y1, x2, y2 in edges:
                 canvas.line(x + x1, y + y1, x + x2, y + y2, c)
             return
+
         for row in range(-y, canvas.height - y):
             crossings = []
             for x1, y1, x2, y2 in edges:
@@ -212,8 +232,10 @@ class FrameBuffer:
     def scroll(self, xstep: int, ystep: int, /) -> None:
         canvas = self._framebuf_canvas
         # Begin at the side towards which the pixels move, so that none is overwritten unread.
-        for y in range(canvas.height)[:: -1 if index(ystep) >= 0 else 1]:
-            for x in range(canvas.width)[:: -1 if index(xstep) >= 0 else 1]:
+        y_direction = -1 if index(ystep) >= 0 else 1
+        x_direction = -1 if index(xstep) >= 0 else 1
+        for y in range(canvas.height)[::y_direction]:
+            for x in range(canvas.width)[::x_direction]:
                 if (colour := canvas.get(x - xstep, y - ystep)) is not None:
                     canvas.put(x, y, colour)
 

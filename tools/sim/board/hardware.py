@@ -32,7 +32,7 @@ class Board:
 
     def __init__(self, node: AppNode) -> None:
         self.id: int = node.id
-        self.name: str = node.config.name or "node%d" % node.id
+        self.name: str = node.config.name or f"node{node.id}"
         self.i2c: dict[int, Any] = node.circuit.i2c
         self.modules: dict[str, Any] = node.circuit.modules
         self._node = node
@@ -53,9 +53,8 @@ class Board:
             ValueError: `name` is not one of the supported chips, such as `"ESP32-S3"`.
         """
         if name not in MODELS:
-            raise ValueError(
-                "there is no chip {!r}: choose one of {}".format(name, ", ".join(MODELS))
-            )
+            choices = ", ".join(MODELS)
+            raise ValueError(f"there is no chip {name!r}: choose one of {choices}")
         self._circuit.chip = name
         for pin in self._circuit.drivers:
             self._check_pin(pin)
@@ -70,7 +69,7 @@ class Board:
     def drive(self, pin: int, value: Callable[[], float | None]) -> None:
         """Connect the input at `pin` to your function `value()`.
 
-        It is called whenever the app reads the pin, after every change of an output or a control,
+        `value` is called when the app reads the pin, after every change of an output or a control,
         and every 10 ms. A change of its result triggers the pin's interrupt, or wakes the chip.
 
         Args:
@@ -84,7 +83,7 @@ class Board:
         """
         self._check_pin(pin)
         if not callable(value):
-            raise TypeError("the value of pin %d must be a function: write `lambda:` first" % pin)
+            raise TypeError(f"the value of pin {pin} must be a function: write `lambda:` first")
         self._circuit.drivers[pin] = value
         self._node.poll_inputs()
 
@@ -111,8 +110,10 @@ class Board:
 
     def _check_pin(self, pin: int) -> None:
         if pin not in MODELS[self._circuit.chip].pins:
-            text = "an %s has no pin %r: for another chip, call `board.set_chip` first"
-            raise ValueError(text % (self._circuit.chip, pin))
+            raise ValueError(
+                f"an {self._circuit.chip} has no pin {pin!r}: for another "
+                "chip, call `board.set_chip` first"
+            )
 
     def _add_control(self, name: str, value: float, **how: object) -> Callable[[], float]:
         controls = self._circuit.controls
@@ -122,14 +123,15 @@ class Board:
         if any(control["name"] == name for control in controls.values()):
             raise ValueError(f"{self.name} already has a control named {name!r}")
         pin = -1 - len(controls)
-        controls[pin], user_inputs[pin] = {"pin": pin, "name": name, **how}, value
+        controls[pin] = {"pin": pin, "name": name, **how}
+        user_inputs[pin] = value
         return lambda: user_inputs[pin]
 
 
 def load(file: str | PathLike[str]) -> Callable[[Board], object]:
     """Run `file`, and return its `attach`. Raises UserError if it has none.
 
-    Like a script, it can import the files beside it.
+    Like a script, the file can import the files beside it.
     """
     if (folder := str(Path(file).resolve().parent)) not in sys.path:
         sys.path.append(folder)
@@ -168,5 +170,5 @@ def attach(file: Path, nodes: Iterable[AppNode]) -> None:
     except Exception as error:
         frames = walk_tb(error.__traceback__)
         lines = [line for frame, line in frames if frame.f_code.co_filename == str(file)]
-        where = "%s, line %d" % (file, lines[-1]) if lines else file
+        where = f"{file}, line {lines[-1]}" if lines else file
         raise UserError(f"{where}: {type(error).__name__}: {error}") from None

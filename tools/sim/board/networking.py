@@ -1,7 +1,7 @@
 """The network as an app on a simulated node sees it: a router, behind which no server answers.
 
 A connection is refused at once, or gets no response at all if a test has made its server silent.
-An app's own server gets no client. Waits follow the rules of board/waiting_socket.py.
+An app's own server gets no client. Waits follow the rules of firmware.board.waiting_socket.
 """
 
 import asyncio
@@ -18,21 +18,48 @@ from raftnow.firmware.wifi.dns import DNS_TRIES, TRY_MS
 from raftnow.tools.sim.board.filesystem import errno, os_error
 from raftnow.tools.sim.medium.memory_router import MemoryRouter
 
-_FOREVER_US = 1 << 40  # until the node stops its app
-_ROUND_TRIPS_MS = 50  # to a name server and to a time server
+# A wait of this length lasts until the node stops its app.
+_FOREVER_US = 1 << 40
+# Asking a name server and then a time server takes this long.
+_ROUND_TRIPS_MS = 50
 # How many calls a board has on its stack during a wait, between the app and its time.sleep_ms.
 _SOCKET_CALLS = 2
 _LIBRARY_CALLS = _SOCKET_CALLS + 2
 _NO_SUCH_HOST = -202
 _NOWHERE = ("0.0.0.0",) * 4
-_NETWORK = {"STA_IF": 0, "AP_IF": 1, "AUTH_OPEN": 0, "AUTH_WEP": 1, "AUTH_WPA_PSK": 2}
-_NETWORK |= {"AUTH_WPA2_PSK": 3, "AUTH_WPA_WPA2_PSK": 4, "STAT_IDLE": 1000, "STAT_CONNECTING": 1001}
-_NETWORK |= {"STAT_GOT_IP": 1010, "STAT_BEACON_TIMEOUT": 200, "STAT_NO_AP_FOUND": 201}
-_NETWORK |= {"STAT_WRONG_PASSWORD": 202, "STAT_ASSOC_FAIL": 203, "STAT_CONNECT_FAIL": 203}
-_NETWORK |= {"STAT_HANDSHAKE_TIMEOUT": 204}
-_SOCKET = {"AF_INET": 2, "AF_INET6": 10, "SOCK_STREAM": 1, "SOCK_DGRAM": 2, "SOCK_RAW": 3}
-_SOCKET |= {"IPPROTO_IP": 0, "IPPROTO_TCP": 6, "IPPROTO_UDP": 17, "IP_ADD_MEMBERSHIP": 0x400}
-_SOCKET |= {"SOL_SOCKET": 0xFFF, "SO_REUSEADDR": 4, "SO_BROADCAST": 0x20, "TCP_NODELAY": 1}
+_NETWORK = {
+    "STA_IF": 0,
+    "AP_IF": 1,
+    "AUTH_OPEN": 0,
+    "AUTH_WEP": 1,
+    "AUTH_WPA_PSK": 2,
+    "AUTH_WPA2_PSK": 3,
+    "AUTH_WPA_WPA2_PSK": 4,
+    "STAT_IDLE": 1000,
+    "STAT_CONNECTING": 1001,
+    "STAT_GOT_IP": 1010,
+    "STAT_BEACON_TIMEOUT": 200,
+    "STAT_NO_AP_FOUND": 201,
+    "STAT_WRONG_PASSWORD": 202,
+    "STAT_ASSOC_FAIL": 203,
+    "STAT_CONNECT_FAIL": 203,
+    "STAT_HANDSHAKE_TIMEOUT": 204,
+}
+_SOCKET = {
+    "AF_INET": 2,
+    "AF_INET6": 10,
+    "SOCK_STREAM": 1,
+    "SOCK_DGRAM": 2,
+    "SOCK_RAW": 3,
+    "IPPROTO_IP": 0,
+    "IPPROTO_TCP": 6,
+    "IPPROTO_UDP": 17,
+    "IP_ADD_MEMBERSHIP": 0x400,
+    "SOL_SOCKET": 0xFFF,
+    "SO_REUSEADDR": 4,
+    "SO_BROADCAST": 0x20,
+    "TCP_NODELAY": 1,
+}
 _SELECT = {"POLLIN": 1, "POLLOUT": 4, "POLLERR": 8, "POLLHUP": 16}
 
 
@@ -152,7 +179,7 @@ class Networking:
         self.sleep_ms(_ROUND_TRIPS_MS, _LIBRARY_CALLS)
 
     def _getaddrinfo(self, host: str | bytes, port: int, *others: object) -> list[tuple]:
-        """No name is known, except that of a silent server, which stands for its address."""
+        """Resolve `host`. Only a silent server's name is known, and it serves as the address."""
         host = _text(host) or "0.0.0.0"
         self.look_up(host, _SOCKET_CALLS)
         if not (is_ip_address(host) or self.is_silent(host)):
@@ -182,11 +209,14 @@ class Networking:
 
 def _setting(settings: dict[str, Any], name: str, *value: object) -> Any:
     """Get a setting, or set it to `value`."""
-    return settings.update({name: value[0]}) if value else settings[name]
+    if not value:
+        return settings[name]
+    settings[name] = value[0]
+    return None
 
 
 class WLAN:
-    """What firmware.apps.wlan leaves to the chip's class of that name."""
+    """The methods of `network.WLAN` that firmware.apps.wlan passes on to the chip."""
 
     IF_STA = 0
     IF_AP = 1
@@ -202,15 +232,23 @@ class WLAN:
         self._network = network
         self._is_ap = interface == self.IF_AP
         mac = network.mac[:5] + bytes([network.mac[5] + interface])
-        self._values = {"mac": mac, "hostname": "mpy-esp32", "dhcp_hostname": "mpy-esp32"}
-        self._values |= {"pm": 0, "reconnects": 0, "txpower": 19.5}
-        self._addresses: tuple[str, ...] = ()  # those that the app has set
+        self._values = {
+            "mac": mac,
+            "hostname": "mpy-esp32",
+            "dhcp_hostname": "mpy-esp32",
+            "pm": 0,
+            "reconnects": 0,
+            "txpower": 19.5,
+        }
+        self._addresses: tuple[str, ...] = ()  # the addresses that the app has set
 
     def config(self, *names: str, **values: Any) -> Any:
         if not names:
             if self._network.router and not self._is_ap:
-                self._network.router.wlan.config(**values)  # it refuses them while it connects
-            return self._values.update(values)
+                # The Wi-Fi driver raises an error if it is connecting.
+                self._network.router.wlan.config(**values)
+            self._values.update(values)
+            return None
         ssid = self._network.router.wlan.ssid if self._network.router else ""
         values = {"ssid": ssid, "essid": ssid, **self._values, "channel": self._network.channel()}
         if names[0] not in values:
@@ -221,11 +259,12 @@ class WLAN:
         if addresses:
             self._addresses = () if addresses[0] == "dhcp" else tuple(addresses[0])
             return None
-        own = "192.168.4.1" if self._is_ap else "10.0.0.%d" % (1 + self._network.mac[5])
-        usual = own, "255.255.255.0", "10.0.0.1", "10.0.0.1"
-        return self._addresses or (
-            usual if self._is_ap or self._network.is_connected() else _NOWHERE
-        )
+        if self._addresses:
+            return self._addresses
+        if not (self._is_ap or self._network.is_connected()):
+            return _NOWHERE
+        own = "192.168.4.1" if self._is_ap else f"10.0.0.{1 + self._network.mac[5]}"
+        return own, "255.255.255.0", "10.0.0.1", "10.0.0.1"
 
     def ipconfig(self, *names: str, **values: object) -> Any:
         own, mask, gateway, _ = self.ifconfig() or _NOWHERE
@@ -233,7 +272,8 @@ class WLAN:
         return known[names[0]] if names else None
 
     def isconnected(self) -> bool:
-        return False  # only the access point is asked, which gets no client
+        # This is called only for the board's own access point, which never has a client.
+        return False
 
     def status(self, name: str = "") -> Any:
         if name == "rssi" and not self._network.is_connected():

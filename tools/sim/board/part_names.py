@@ -32,7 +32,7 @@ def name_in_caller(sources: Mapping[str, bytes]) -> str:
 def _call_names(source: bytes) -> dict[tuple[int | None, int | None], str]:
     """Return {(line, column) at which a call ends: its name}."""
     names = {}
-    for node in ast.walk(parse(source)):  # an assignment comes before the calls in it
+    for node in ast.walk(parse(source)):  # An assignment comes before the calls in it.
         if isinstance(node, ast.Assign):
             target = node.targets[0]
             value = node.value
@@ -44,11 +44,15 @@ def _call_names(source: bytes) -> dict[tuple[int | None, int | None], str]:
                     if isinstance(call, ast.Call):
                         names[call.end_lineno, call.end_col_offset] = _name(target)
         elif isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute):
-            if node.func.attr.islower():  # a method, unlike `machine.Pin`
+            if node.func.attr.islower():  # This is a method, not a class like `machine.Pin`.
                 names[node.end_lineno, node.end_col_offset] = _name(node.func.value)
     return names
 
 
 def _name(node: ast.expr) -> str:
     """Return "fan" for `fan`, `self.fan` and `self._fan`, and "" for any other expression."""
-    return (getattr(node, "id", "") or getattr(node, "attr", "")).strip("_")
+    if isinstance(node, ast.Name):
+        return node.id.strip("_")
+    if isinstance(node, ast.Attribute):
+        return node.attr.strip("_")
+    return ""

@@ -14,7 +14,7 @@ from raftnow.firmware.apps.run import STACK_BYTES
 
 CALL_BYTES = 400
 MAIN_BYTES = 3536 - 2 * CALL_BYTES
-_IMPORT_CALLS = 3  # the top level of a module takes as much as this many calls
+_IMPORT_CALLS = 3  # The top level of a module takes as much stack as this many calls.
 # A board makes the calls in these files too.
 _ALSO_ON_BOARDS = (wlan.__file__, str(Path(__file__).parent / "fakes" / "time.py"))
 TOO_DEEP = (
@@ -30,7 +30,9 @@ def is_too_deep(app_files: Collection[str], library_calls: int) -> bool:
         app_files: The files of the app's code.
         library_calls: The calls that only a board makes, because a fake replaces them here.
     """
-    calls = library_calls  # counting `main` makes up for not counting `sleep_ms` itself
+    # The loop counts `main`, which MAIN_BYTES already includes, but not `sleep_ms`. The two errors
+    # cancel out.
+    calls = library_calls
     for frame, _ in walk_stack(inspect.currentframe()):
         code = frame.f_code
         if code.co_filename in app_files or code.co_filename in _ALSO_ON_BOARDS:

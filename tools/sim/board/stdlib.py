@@ -23,7 +23,7 @@ from raftnow.tools.image import partitions
 from raftnow.tools.sim.board.filesystem import errno, os_error
 
 HOW_TO_SUPPLY = "in your `attach(board)`: see docs/how-to/simulate-hardware.md"
-_RELEASE = "%d.%d.%d" % subset.version()
+_RELEASE = ".".join(map(str, subset.version()))
 UNAME = collections.namedtuple("uname", "sysname nodename release version machine")(
     "esp32", "esp32", _RELEASE, "v" + _RELEASE, "Generic ESP32 module with ESP32"
 )
@@ -31,12 +31,21 @@ _FREE_HEAP = 100_000
 _LOG_LEVELS = ("NONE", "ERROR", "WARNING", "INFO", "DEBUG", "VERBOSE")
 # CPython's modules of these names behave as those of a board do.
 _ALIKE = ("array", "binascii", "cmath", "hashlib", "heapq", "io", "json", "math", "re")
-_ALIKE_IN_ASYNCIO = ("CancelledError", "TimeoutError", "Event", "Lock", "Task", "current_task")
-_ALIKE_IN_ASYNCIO += ("get_event_loop", "run")
+_ALIKE_IN_ASYNCIO = (
+    "CancelledError",
+    "TimeoutError",
+    "Event",
+    "Lock",
+    "Task",
+    "current_task",
+    "get_event_loop",
+    "run",
+)
 _SLEEP_MAX_MS = (1 << 29) - 1  # half the period of the ticks
-_WITHOUT_STEPS = (str, bytes, bytearray, memoryview, tuple, array.array)  # in a slice
+# MicroPython cannot slice these types with a step.
+_WITHOUT_STEPS = (str, bytes, bytearray, memoryview, tuple, array.array)
 _32_BITS = str.maketrans("lLP", "iII")  # formats of `struct` that have 64 bits on a host
-# The names of the tests in an app.
+# An app calls the tests that `Checks` inserts by these names.
 _ATTRIBUTE = "__attribute__"
 _SLICE = "__slice__"
 _ASYNC_FOR = "__async_for__"
@@ -44,16 +53,21 @@ _BUFFER = "__as_buffer__"
 
 
 def not_simulated(path: str, supplied: str = "") -> str:
-    """Return the error for what only real boards have. A user can supply it, or `supplied`."""
-    text = 'boards have `%s`, but it is not simulated: supply `board.modules["%s"]` %s'
-    return text % (path.removeprefix("builtins."), supplied or path, HOW_TO_SUPPLY)
+    """Return the error for the name `path`, which only real boards have.
+
+    The error advises the user to supply a fake of `supplied`, by default of `path` itself.
+    """
+    name = path.removeprefix("builtins.")
+    fake = f'board.modules["{supplied or path}"]'
+    return f"boards have `{name}`, but it is not simulated: supply `{fake}` {HOW_TO_SUPPLY}"
 
 
 def why_absent(owner: str, name: str) -> str | None:
-    """Return why a simulated module or class lacks `name`, or None if the table cannot tell."""
+    """Return why a simulated module or class lacks `name`, or None if `subset` cannot tell."""
     if subset.lacks(owner, name):
         return subset.why_missing(owner, name)
-    is_opaque = subset.module_named(owner) and not subset.names_in(owner)  # such as `flashbdev`
+    # `subset` lists some modules, such as `flashbdev`, without their contents.
+    is_opaque = subset.module_named(owner) and not subset.names_in(owner)
     if name not in subset.names_in(owner) and not is_opaque:
         return None
     return not_simulated(f"{owner}.{name}", "" if subset.module_named(owner) else owner)
@@ -75,18 +89,27 @@ def stand_in(module: str, name: str) -> type | None:
     """Return what `from module import name` gets if only boards have that name.
 
     Raises:
-        ImportError, AttributeError: The table says that boards lack it too.
+        ImportError, AttributeError: `subset` says that boards lack it too.
     """
     module = subset.module_named(module) or module
-    why = name not in ("*", "__getattr__") and why_absent(module, name)
-    if why and subset.lacks(module, name):
-        raise (AttributeError if subset.raises_attribute_error(module, name) else ImportError)(why)
-    return _NotSimulated(name, (), {"_why": why}) if why else None
+    if name in ("*", "__getattr__"):
+        return None
+    why = why_absent(module, name)
+    if not why:
+        return None
+
+    if not subset.lacks(module, name):
+        return _NotSimulated(name, (), {"_why": why})
+    if subset.raises_attribute_error(module, name):
+        raise AttributeError(why)
+    raise ImportError(why)
 
 
 def why_no_module(name: str) -> str:
     """Return the error for a module that boards do not have."""
-    return ": ".join(filter(None, [f"no module named '{name}'", subset.replacement(name)]))
+    text = f"no module named '{name}'"
+    advice = subset.replacement(name)
+    return f"{text}: {advice}" if advice else text
 
 
 def explain(error: BaseException | None) -> None:
@@ -97,7 +120,10 @@ def explain(error: BaseException | None) -> None:
     elif isinstance(error, AttributeError) and error.name:
         value = error.obj
         owners = [value.__name__] if isinstance(value, ModuleType) else map(_owner, _classes(value))
-        why = next(filter(None, (why_absent(owner, error.name or "") for owner in owners)), None)
+        for owner in owners:
+            why = why_absent(owner, error.name)
+            if why:
+                break
     if error is not None and why:
         error.args = (why,)
 
@@ -107,7 +133,7 @@ def _classes(value: object) -> tuple[type, ...]:
 
 
 def _owner(kind: type) -> str:
-    """Return the name under which the table may have the class `kind`."""
+    """Return the name under which `subset` may list the class `kind`."""
     module = "machine" if kind.__module__ in ("_buses", "_pin") else kind.__module__
     if module.endswith(".networking"):
         module = "network" if kind.__name__ == "WLAN" else "socket"
@@ -121,7 +147,7 @@ def builtins_of_app() -> dict[str, Any]:
     """Return the built-in names of an app."""
     names = offered(subset.BUILTINS, vars(builtins))
     names |= {"__build_class__": builtins.__build_class__, "getattr": _getattr, "hasattr": _hasattr}
-    names["const"] = _unchanged  # MicroPython's compiler knows it without an import
+    names["const"] = _unchanged  # MicroPython's compiler knows `const` without an import
     return names | {
         _ATTRIBUTE: _check_attribute,
         _SLICE: _check_slice,
@@ -157,7 +183,8 @@ def contents(
         case "esp32":
             names = {"Partition": Partition, "HEAP_EXEC": 1, "HEAP_DATA": 4}
             names["idf_heap_info"] = lambda capabilities: [(_FREE_HEAP,) * 4]
-            names |= {"mcu_temperature": lambda: 40, "raw_temperature": lambda: 104}  # °C and °F
+            # The first temperature is in °C, and the second in °F.
+            names |= {"mcu_temperature": lambda: 40, "raw_temperature": lambda: 104}
         case "gc":
             names = dict.fromkeys(("collect", "disable", "enable", "threshold"), _nothing)
             names |= dict.fromkeys(("mem_alloc", "mem_free"), lambda: _FREE_HEAP)
@@ -174,7 +201,8 @@ def contents(
             names["unpack"] = names["unpack_from"]
         case "sys":
             names = vars(sys) | _identity()
-            names |= {"path": [], "modules": {}}  # an app that changes them must not harm the host
+            # The app gets its own `path` and `modules`, so that it cannot harm the host's.
+            names |= {"path": [], "modules": {}}
             names["print_exception"] = lambda error, file=None: built_in["print"](
                 f"{type(error).__name__}: {error}", file=file
             )
@@ -252,7 +280,7 @@ class Partition:
         return *self._table[self._label], False
 
     def get_next_update(self) -> NoReturn:
-        raise os_error(errno.ENOENT)  # the table has no partitions for updates
+        raise os_error(errno.ENOENT)  # The table has no partitions for updates.
 
 
 class deque(collections.deque):
@@ -291,8 +319,10 @@ class _Sleep:
 
     def __init__(self, ms: int) -> None:
         if operator.index(ms) > _SLEEP_MAX_MS:
-            text = "MicroPython cannot sleep for over %d s: use a loop, or `asyncio.Event().wait()`"
-            raise OverflowError(text % (_SLEEP_MAX_MS // 1000))
+            raise OverflowError(
+                f"MicroPython cannot sleep for over {_SLEEP_MAX_MS // 1000} s: use"
+                " a loop, or `asyncio.Event().wait()`"
+            )
         self._seconds = ms / 1000
 
     def __await__(self) -> Generator[Any, None, None]:
@@ -323,20 +353,22 @@ def _as_task(awaitable: Any) -> asyncio.Task:
 
 
 async def _gather(*awaitables: Any, return_exceptions: bool = False) -> list:
-    """As MicroPython's, which starts nothing until it is awaited."""
+    """Imitate MicroPython's `gather`, which starts nothing until it is awaited."""
     return await asyncio.gather(*map(_as_task, awaitables), return_exceptions=return_exceptions)
 
 
 async def _wait_for(aw: Any, timeout: float | None) -> Any:
-    """As MicroPython's, which always starts a task. CPython's differs between versions."""
+    """Imitate MicroPython's `wait_for`, which always starts a task. CPython's does not always."""
     task = _as_task(aw)
     if timeout is None:
         return await task
-    task.add_done_callback(lambda task: task.cancelled() or task.exception())  # it is awaited
+    # Retrieving the exception marks the task as awaited, so its failure does not end the app.
+    task.add_done_callback(lambda task: task.cancelled() or task.exception())
     try:
         await asyncio.wait([task], timeout=timeout)
     finally:
         is_late = task.cancel()
+
     if is_late:
         await asyncio.wait([task])
         raise TimeoutError
@@ -399,31 +431,36 @@ def _check_attribute(value: object, name: str, *keywords: str) -> object:
     for kind in _classes(value):
         owner = subset.HOST_TYPES.get(kind)
         if owner is not None:
-            may_set = not isinstance(value, type | asyncio.BaseEventLoop)  # as the app may
+            # An app may have set an attribute of this name on an ordinary instance.
+            may_set = not isinstance(value, type | asyncio.BaseEventLoop)
             is_own = may_set and name in getattr(value, "__dict__", ())
             if is_own or not hasattr(kind, name):
                 break
             if subset.lacks(owner, name):
                 raise AttributeError(subset.why_missing(owner, name))
-            if why := keywords and subset.why_rejected(owner, name, None, keywords):
+            if keywords and (why := subset.why_rejected(owner, name, None, keywords)):
                 raise TypeError(why)
             break
-        if name in vars(kind):  # the app's own class has it
+        if name in vars(kind):  # The app's own class defines the attribute.
             break
     return value
 
 
 def _check_slice(value: object, step: object) -> object:
     if type(value) in _WITHOUT_STEPS and step not in (None, 1):
-        text = "MicroPython cannot slice `%s` with a step: use `reversed`, or a list"
-        raise NotImplementedError(text % type(value).__name__)
+        raise NotImplementedError(
+            f"MicroPython cannot slice `{type(value).__name__}` with a "
+            "step: use `reversed`, or a list"
+        )
     return value
 
 
 def _check_async_for(value: object) -> object:
     if isinstance(value, AsyncGeneratorType):
-        text = "MicroPython has no asynchronous generators: use a class with `__aiter__` and"
-        raise AttributeError(text + " `__anext__`")
+        raise AttributeError(
+            "MicroPython has no asynchronous generators: "
+            "use a class with `__aiter__` and `__anext__`"
+        )
     return value
 
 
@@ -437,4 +474,5 @@ def _getattr(value: object, name: str, /, *default: object) -> object:
 
 
 def _hasattr(value: object, name: str, /) -> bool:
-    return _getattr(value, name, _hasattr) is not _hasattr
+    missing = object()
+    return _getattr(value, name, missing) is not missing

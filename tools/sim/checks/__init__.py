@@ -1,7 +1,8 @@
-"""What must hold in every simulated run. The world calls these; they do not import it.
+"""What must hold in every simulated run. World imports these modules, not the reverse.
 
 invariants.py       lists all properties, and checks them after every event
-frames.py           checks those of frames: presence, relaying and airtime
+frames.py           checks the properties of frames: presence, relaying and airtime
 safety.py           Raft's safety invariants, which rigs/explore checks too
-linearizability.py  checks the calls and results of the clients
+history.py          records the calls and results of the clients
+linearizability.py  checks that such a history is linearizable
 """

@@ -6,18 +6,22 @@ from raftnow.firmware.frame_types import HELLO, RELAY_REQUEST
 from raftnow.host_ui.client.client import original_of
 from raftnow.host_ui.client.names import TYPE_NAMES
 from raftnow.raft.message import ACK, APPEND, FIRST_CLIENT_ID, VOTE, VOTE_REQUEST, Message
+from raftnow.raft.wire import SRC_AT, TYPE_AT
 from raftnow.tools.sim.checks.safety import SafetyChecks
 from raftnow.tools.sim.environment import Environment
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
 
 _REPEATS_MAX = 40  # identical frames that a node may send per second: twice the heartbeat rate
-_ROUNDING_US = 2000  # a node drops frames this much older than its longest election timeout
-_CLIENT_AGE_US = 2_000_000 + _ROUNDING_US  # the same limit for client frames
+# Because of rounding, a node may accept a frame that is this much older than its longest election
+# timeout.
+_ROUNDING_US = 2000
+_CLIENT_AGE_US = 2_000_000 + _ROUNDING_US  # the greatest age of an accepted client frame
 _KNOWN_US = 600_000_000  # how long a node relies on its estimate of a peer's clock
-_RELAYS_BEATS = 70  # a request holds for 60 heartbeats, and its expiry is noticed a little later
-_STUCK_BEATS = 55  # a node waits 60 heartbeats for an election, from the first RequestVote
-_FRAMES_KEPT = 5000  # more than are sent within _CLIENT_AGE_US
+# A relay request holds for 60 heartbeats, and its expiry is noticed a little later.
+_RELAYS_BEATS = 70
+_STUCK_BEATS = 55  # A node waits 60 heartbeats for an election, from the first RequestVote.
+_FRAMES_KEPT = 5000  # Fewer frames than this are sent within _CLIENT_AGE_US.
 
 # A frame is a repetition if it equals an earlier one in these fields, so acks of different frames
 # are not. Unlisted types are responses: a node may send one per request, even if an attacker
@@ -43,12 +47,14 @@ class FrameChecks(Observer[SimulatedNode]):
         self._checks = checks
         self._drift_ppm = drift_ppm
         self._sent_at = {}  # frame -> (send time, {(node, boot) that accepted it})
-        self._accepted = {}  # node id -> the frame that it accepted last, until it has relayed it
-        self._asked_ms = {}  # (node id, boot) -> its clock at the last request that it should relay
+        # This maps a node's id to the last frame that the node has accepted and not yet relayed.
+        self._accepted = {}
+        # This maps (node id, boot) to the node's clock when the node was last asked to relay.
+        self._asked_ms = {}
         self._jumped_us = 0  # sum of all clock jumps: a frame may appear newer by this much
         self._lead_us = 0  # the most that a frame's `seq` was ahead of its sender's clock
         self._second = 0
-        self._reads = 0  # since the first frame of this second
+        self._reads = 0  # the number of reads since the first frame of this second
         self._repeat_counts = Counter()  # (node, type, contents) of the frames sent in this second
 
     def clock_jumped(self, ms: float) -> None:
@@ -58,18 +64,19 @@ class FrameChecks(Observer[SimulatedNode]):
         self._reads += 1
 
     def sending(self, node: SimulatedNode, frame: bytes) -> None:
-        # A frame's age is computed from its `seq`. In a burst, that grows although no time passes.
+        # A frame's age follows from its `seq`. In a burst, `seq` grows although no time passes.
         codec = node.running.transport.codec
         self._lead_us = max(self._lead_us, 1000 * (codec.seq - codec.clock(codec.now_ms)))
         if original_of(frame) != frame:
             self._check_copy(node, original_of(frame))
         elif message := self._world.message_of(frame):
-            self._checks.counts["hellos"] += message.type == HELLO
+            if message.type == HELLO:
+                self._checks.counts["hellos"] += 1
             if message.type in _REPEAT_FIELDS:
                 self._check_repeats(node, message)
 
     def transmitted(self, node_id: int, frame: bytes) -> None:
-        if original_of(frame) == frame:  # a copy is as old as its original
+        if original_of(frame) == frame:  # A copy is as old as its original.
             while len(self._sent_at) >= _FRAMES_KEPT:
                 del self._sent_at[next(iter(self._sent_at))]
             self._sent_at[frame] = self._world.real_us, set()
@@ -80,10 +87,13 @@ class FrameChecks(Observer[SimulatedNode]):
         # The age counts until the frame is read: the work after that can take any time.
         age_us = self._world.real_us + node.radio.read_us - sent_us
         drift_us = 2 * self._drift_ppm * min(self._world.now_us, _KNOWN_US) // 1_000_000
-        limit_us = 1000 * node.config.settings.election_max_ms + _ROUNDING_US
-        if age_us - drift_us - self._jumped_us - self._lead_us > (
-            _CLIENT_AGE_US if message.src >= FIRST_CLIENT_ID else limit_us
-        ):
+        if message.src >= FIRST_CLIENT_ID:
+            limit_us = _CLIENT_AGE_US
+        else:
+            limit_us = 1000 * node.config.settings.election_max_ms + _ROUNDING_US
+
+        tolerance_us = drift_us + self._jumped_us + self._lead_us
+        if age_us > limit_us + tolerance_us:
             template = "node %d accepts a %s of node %d that is %d ms old"
             facts = (node.id, TYPE_NAMES[message.type], message.src, age_us // 1000)
             self._checks.broken("presence", template, *facts)
@@ -92,6 +102,7 @@ class FrameChecks(Observer[SimulatedNode]):
             self._checks.broken(
                 "presence", template, node.id, TYPE_NAMES[message.type], message.src
             )
+
         receivers.add((node.id, node.boots))
         self._accepted[node.id] = frame
         is_stuck = message.type == VOTE_REQUEST and _has_long_had_no_leader(node)
@@ -103,9 +114,11 @@ class FrameChecks(Observer[SimulatedNode]):
         self._checks.counts["relayed"] += 1
         if self._accepted.pop(node.id, None) != frame:
             template = "node %d relays a frame of node %d that it has not just accepted"
-            self._checks.broken("relaying", template, node.id, frame[4])
-        if frame[1] in (VOTE_REQUEST, VOTE) and not _has_long_had_no_leader(node):
-            self._checks.broken("relaying", "node %d relays a %s", node.id, TYPE_NAMES[frame[1]])
+            self._checks.broken("relaying", template, node.id, frame[SRC_AT])
+        if frame[TYPE_AT] in (VOTE_REQUEST, VOTE) and not _has_long_had_no_leader(node):
+            self._checks.broken(
+                "relaying", "node %d relays a %s", node.id, TYPE_NAMES[frame[TYPE_AT]]
+            )
         asked_ms = self._asked_ms.get((node.id, node.boots))
         limit_ms = _RELAYS_BEATS * node.config.settings.heartbeat_ms
         if asked_ms is None or node.clock_ms() - asked_ms > limit_ms:
@@ -118,9 +131,11 @@ class FrameChecks(Observer[SimulatedNode]):
             self._second = second
             self._reads = 0
             self._repeat_counts.clear()
+
         signature = node.id, kind, *[str(getattr(message, name)) for name in _REPEAT_FIELDS[kind]]
         self._repeat_counts[signature] += 1
         # Each read may cost the leader an extra heartbeat, identical to the others.
-        if self._repeat_counts[signature] > _REPEATS_MAX + (self._reads if kind == APPEND else 0):
+        allowed = _REPEATS_MAX + self._reads if kind == APPEND else _REPEATS_MAX
+        if self._repeat_counts[signature] > allowed:
             template = "node %d sends the same %s more than %d times a second"
             self._checks.broken("airtime", template, node.id, TYPE_NAMES[kind], _REPEATS_MAX)

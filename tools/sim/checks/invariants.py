@@ -17,7 +17,7 @@ It covers Figure 3 of the Raft paper, plus properties of the clients, the radio 
     durable before sent    a node sends no term, vote or entry that is not yet on its flash
     durable majority       a committed entry is on the flash of a majority of the voters
     store                  a node's store is the result of the committed entries that it applied
-    no false alarm         so the corruption check never finds that a store has diverged
+    no false alarm         the corruption check never finds that a store has diverged
     fresh after restart    a node restarts with all that it had applied 5 s before its last step
     freshness              a node that considers itself current has applied all that was committed
                            4 s ago
@@ -25,9 +25,9 @@ It covers Figure 3 of the Raft paper, plus properties of the clients, the radio 
     durability             an entry reported to a client as COMMITTED stays committed
     exactly once           a command is applied at most once, and never after it was rejected
     linearizable reads     a read reflects every write that any client knew of when the read began
-    linearizability        one order of all calls explains their results (histories.py)
-    mutual exclusion       no node enters a lock while another is inside, unless that one was paused
-                           beyond the margin; tokens increase (holders.py)
+    linearizability        one order of all calls explains their results (linearizability.py)
+    mutual exclusion       no node enters a lock while another is inside, unless the other paused
+                           beyond the margin; tokens increase (workloads/holders.py)
     lock retention         no lock is lost while its holder and a majority have power and lossless
                            links (only after holders.require_lock_retention)
     no node fails          no assertion fails, no other exception escapes, and no node receives a
@@ -83,7 +83,7 @@ from raftnow.tools.sim.environment import Environment
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer, Proposal, SimulatedRead
 
-_FORGETS_MS = 5000  # a restart may undo what a node applied within this time
+_FORGETS_MS = 5000  # A restart may undo what a node applied within this time.
 _FRESH_TIMEOUTS = 4000 / 300  # the 4 s of the freshness rule, in longest election timeouts
 
 
@@ -96,7 +96,7 @@ class _SeenNode(Seen):
     snapshot_index: int = 0
     base_index: int = 0
     recent: deque = field(default_factory=deque)  # (node's ms, applied index) within _FORGETS_MS
-    restart_index: int = 0  # the applied index before those
+    restart_index: int = 0  # the applied index that a restart must preserve
 
 
 class Checks(SafetyChecks, Observer[SimulatedNode]):
@@ -108,7 +108,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         self.votes = {}  # (term, identity) -> identity of the candidate
         self._nodes: list[SimulatedNode] = []
         self._transfer_targets = {}  # term -> the leadership transfer target that campaigned in it
-        self._answers: list[Proposal] = []  # to be checked after the current event
+        self._answers: list[Proposal] = []  # results to check after the current event
         self.token = 0  # the highest fencing token so far
         self.clocks_wrong_until_us = -inf  # when the last clock jump ended
         self.applied: list[Applied] = []  # every command, when it first took effect
@@ -117,12 +117,15 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         self._fresh_snapshots = []  # (node, Snapshot) that are new in this step
         self._index = 0  # index of the entry that self.store is applying
         self._erased = []  # DurableViews of nodes whose flash was erased later
-        self.store = config.new_state_machine()  # after all committed entries
+        # The reference store has applied all committed entries.
+        self.store = config.new_state_machine()
         self._apply = self.store.apply
         self.store.apply = self._execute
         self._sessions = Sessions(self.store)
-        self._digests = [self.store.digest()]  # of the store, by applied index
-        self._tables = [snapshot_digest(self._sessions.snapshot_parts())]  # of the sessions
+        # These three lists have an item for each applied index: the digest of the store, the digest
+        # of the sessions, and the configuration.
+        self._digests = [self.store.digest()]
+        self._session_digests = [snapshot_digest(self._sessions.snapshot_parts())]
         self._configurations = [config.initial_configuration]
         self._committed_us = []  # when each entry was committed
         self._apps = {0}  # apps that the cluster has committed
@@ -176,6 +179,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             self.broken(
                 "durable before sent", template, node.id, TYPE_NAMES[kind], term, durable.term
             )
+
         if kind == APPEND:
             self.leads(term, node.id)
         elif kind == ACK:
@@ -188,26 +192,28 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
                 self.broken("durable before sent", template, *facts)
         elif kind == VOTE_REQUEST:
             if not message.flags & PRE_VOTE:
-                self._votes(node, term, message.sender, message.sender)
+                self._check_vote(node, term, message.sender, message.sender)
             if message.flags & TRANSFER:
                 self._transfer_targets[term] = node.id
         elif message.flags & (GRANTED | PRE_VOTE) == GRANTED:
             candidate = identity(message.dst, message.dst_incarnation)
-            self._votes(node, term, message.sender, candidate)
+            self._check_vote(node, term, message.sender, candidate)
 
     def booted(self, node: SimulatedNode) -> None:
         """Check the state that `node` has recovered from its journal."""
         # A term that was sent or written to flash must survive; one held only in RAM need not. A
         # wiped node has a new identity and starts from scratch.
-        min_term = max((t for t, who in self.votes if who == node.raft.identity), default=0)
-        min_term = max(min_term, node.raft.log.last_term)
+        voted_terms = [term for term, voter in self.votes if voter == node.raft.identity]
+        min_term = max([node.raft.log.last_term, *voted_terms])
         if node.raft.term < min_term:
             template = "node %d voted or wrote in term %d, but restarts in term %d"
             self.broken("monotonicity", template, node.id, min_term, node.raft.term)
+
         floor = self._seen[node.id].restart_index if node.running.persistence.lost is None else 0
         if node.raft.applied_index < floor:
             template = "node %d restarts at applied index %d, but had applied %d long before"
             self.broken("fresh after restart", template, node.id, node.raft.applied_index, floor)
+
         self._seen[node.id] = _SeenNode(
             node.raft.term, snapshot_index=node.raft.snapshot.index, restart_index=floor
         )
@@ -268,7 +274,8 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         # Fast path: most heartbeats change nothing that is checked.
         if state != seen.state or self._answers:
             seen.state = state
-            self._changed(node, raft, log, seen)
+            self._check_changes(node, raft, log, seen)
+
         if node.running.transport.drops["contradiction"]:
             template = "node %d has received a frame that contradicts its own state"
             self.broken("no node fails", template, node.id)
@@ -296,8 +303,8 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         """Return True if every node is running and has applied every entry of every log."""
         end = len(self.committed)
         return all(
-            b.alive and b.raft.applied_index == end and b.raft.log.last_index == end
-            for b in self._nodes
+            node.alive and node.raft.applied_index == end and node.raft.log.last_index == end
+            for node in self._nodes
         )
 
     def finish(self) -> None:
@@ -314,7 +321,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
 
     # The properties.
 
-    def _changed(self, node: SimulatedNode, raft: Raft, log: Log, seen: _SeenNode) -> None:
+    def _check_changes(self, node: SimulatedNode, raft: Raft, log: Log, seen: _SeenNode) -> None:
         if log.base_index > seen.commit_index:
             # A node may append or overwrite entries, commit them and compact them in a single step,
             # if it is the only voter or has already overheard enough acks.
@@ -324,16 +331,17 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
                         del seen.entries[index - 1 :]
                     if index == len(seen.entries) + 1:
                         seen.entries.append(entry)
-        self._compacted(node, log, seen)
+
+        self._check_compaction(node, log, seen)
         self.check_step(node.id, raft, seen, node.durable.term)
-        self._applied(node, raft, seen)
+        self._check_applied(node, raft, seen)
         while self._answers:
             self._check_answer(self._answers.pop(0))
         if raft.applied_index != seen.applied_index:
             seen.recent.append((node.clock_ms(), raft.applied_index))
         seen.applied_index = raft.applied_index
 
-    def _compacted(self, node: SimulatedNode, log: Log, seen: _SeenNode) -> None:
+    def _check_compaction(self, node: SimulatedNode, log: Log, seen: _SeenNode) -> None:
         """Check that a snapshot ends at a committed entry. The store digest checks its contents."""
         base = log.base_index
         taken = node.raft.snapshot
@@ -344,6 +352,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             else:
                 self.counts["snapshots"] += 1
             self._fresh_snapshots.append((node, taken))
+
         known = len(self.committed)
         has_other_term = 0 < base <= known and log.base_term != self.committed[base - 1][0]
         if has_other_term or base > max(known, len(seen.entries)):
@@ -360,7 +369,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         executed = self._executions
         return any(at in executed and at not in given for at in range(applied + 1, index + 1))
 
-    def _snapshot_is_right(self, node: SimulatedNode, taken: Snapshot) -> None:
+    def _check_snapshot(self, node: SimulatedNode, taken: Snapshot) -> None:
         """Check the snapshot's configuration and the sessions against the committed entries."""
         expected = self._configurations[min(taken.index, len(self._configurations) - 1)]
         assert taken.configuration is not None
@@ -368,20 +377,19 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             template = "node %d has a snapshot up to entry %d with the members %s, expected %s"
             facts = (node.id, taken.index, taken.configuration.members, expected.members)
             self.broken("membership", template, *facts)
-        if (
-            snapshot_digest(node.raft.sessions.snapshot_parts())
-            != self._tables[node.raft.applied_index]
-        ):
+        digest = snapshot_digest(node.raft.sessions.snapshot_parts())
+        if digest != self._session_digests[node.raft.applied_index]:
             template = "the sessions of node %d after entry %d do not match the committed entries"
             self.broken("store", template, node.id, node.raft.applied_index)
 
     def leads(self, term: int, node_id: int) -> None:
         if term not in self.leaders:
             self.counts["elections"] += 1
-            self.counts["transfers"] += self._transfer_targets.get(term) == node_id
+            if self._transfer_targets.get(term) == node_id:
+                self.counts["transfers"] += 1
         super().leads(term, node_id)
 
-    def _votes(self, node: SimulatedNode, term: int, who: int, candidate: int) -> None:
+    def _check_vote(self, node: SimulatedNode, term: int, who: int, candidate: int) -> None:
         first = self.votes.setdefault((term, who), candidate)
         if first != candidate:
             template = "node %d votes for %s and for %s in term %d"
@@ -406,19 +414,24 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             self._apply_committed(index)
 
     def _apply_committed(self, index: int) -> None:
-        entry = self.committed[index - 1]
+        """Apply the committed entry at `index` to the reference store, and record the result."""
+        _, kind, data = self.committed[index - 1]
         self.counts["committed"] += 1
         self._committed_us.append(self.world.now_us)
         self._index = index
-        self._sessions.apply(index, entry[1], entry[2])
+        self._sessions.apply(index, kind, data)
         self._digests.append(self.store.digest())
-        self._tables.append(snapshot_digest(self._sessions.snapshot_parts()))
-        self.counts["apps"] += entry[1] == METADATA
+        self._session_digests.append(snapshot_digest(self._sessions.snapshot_parts()))
+
+        if kind == METADATA:
+            self.counts["apps"] += 1
         self._apps.add(self._sessions.metadata[metadata.APP])
+
         before = self.configuration
-        is_change = entry[1] == CONFIGURATION
-        self._configurations.append(membership.decode(entry[2]) if is_change else before)
-        self.counts["changes"] += self.configuration.members != before.members
+        after = membership.decode(data) if kind == CONFIGURATION else before
+        self._configurations.append(after)
+        if after.members != before.members:
+            self.counts["changes"] += 1
 
     def continue_from(self, older: "Checks", raft: Raft) -> None:
         """Begin with the committed entries of `raft`, which a recovery has chosen.
@@ -434,42 +447,44 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
 
     def _execute(self, command: bytes) -> int:
         """Apply `command`, from the committed entry at `_index`, to the reference state machine."""
-        self._once(self._index, command)
+        self._check_applied_once(self._index, command)
         self.applied.append(Applied(self.world.now_us, self._index, command))
         code = self._apply(command)
         self._executions.setdefault(self._index, {})[command] = code
         return code
 
-    def _once(self, index: int, command: bytes) -> None:
+    def _check_applied_once(self, index: int, command: bytes) -> None:
         if self.proposal_counts[command] != 1:
-            return  # proposed more than once: the copies are indistinguishable
+            return  # Several proposals of the same command cannot be told apart.
         first_index = self._committed_at.setdefault(command, index)
         if first_index != index:
             template = "the command %s is applied at index %d and again at %d"
             self.broken("exactly once", template, command.hex(), first_index, index)
         if command in self._rejected:
-            self._was_rejected(self._rejected[command], index)
+            self._report_false_rejection(self._rejected[command], index)
 
-    def _was_rejected(self, proposal: Proposal, index: int) -> None:
+    def _report_false_rejection(self, proposal: Proposal, index: int) -> None:
         template = "node %d definitely rejected %s (code %d), but it is applied at index %d"
         self.broken(
             "exactly once", template, proposal.node, proposal.command.hex(), proposal.code, index
         )
 
-    def _applied(self, node: SimulatedNode, raft: Raft, seen: _SeenNode) -> None:
+    def _check_applied(self, node: SimulatedNode, raft: Raft, seen: _SeenNode) -> None:
         for index, command in self._commands:
             if command not in self._executions.get(index, ()):
                 entry = self.committed[index - 1] if index <= len(self.committed) else None
                 template = "node %d applies %s at index %d, but the committed entry is %s"
                 self.broken("state machine safety", template, node.id, command.hex(), index, entry)
+
         self._commands.clear()
         for owner, taken in self._fresh_snapshots:
-            self._snapshot_is_right(owner, taken)
+            self._check_snapshot(owner, taken)
         self._fresh_snapshots.clear()
         if raft.applied_index > raft.commit_index:
             template = "node %d has applied up to %d and committed up to %d"
             facts = (node.id, raft.applied_index, raft.commit_index)
             self.broken("state machine safety", template, *facts)
+
         if raft.applied_index != seen.applied_index:
             if node.running.state_machine.digest() != self._digests[raft.applied_index]:
                 template = "node %d has %s after entry %d, which does not match the committed log"
@@ -483,27 +498,30 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
     def _check_answer(self, proposal: Proposal) -> None:
         assert proposal.code is not None
         if proposal.code == COMMITTED:
-            known = proposal.index <= len(self.committed) and self.committed[proposal.index - 1]
-            if not known or proposal.command not in known[2] or proposal.term not in (0, known[0]):
-                template = "node %d reported %s as committed in entry %d of term %d, but that is %s"
-                facts = (
-                    proposal.node,
-                    proposal.command.hex(),
-                    proposal.index,
-                    proposal.term,
-                    known,
-                )
-                self.broken("durability", template, *facts)
+            self._check_committed(proposal)
         elif proposal.code >= REJECTED and self.proposal_counts[proposal.command] == 1:
             code = self._executions.get(proposal.index, {}).get(proposal.command)
             if code is not None:
                 # The state machine itself rejected the command, so the codes must match.
                 if code != proposal.code:
-                    self._was_rejected(proposal, proposal.index)
+                    self._report_false_rejection(proposal, proposal.index)
                 return
             self._rejected[proposal.command] = proposal
             if proposal.command in self._committed_at:
-                self._was_rejected(proposal, self._committed_at[proposal.command])
+                self._report_false_rejection(proposal, self._committed_at[proposal.command])
+
+    def _check_committed(self, proposal: Proposal) -> None:
+        """Check that the entry which the proposer was told of is committed, with its command."""
+        entry = None
+        if proposal.index <= len(self.committed):
+            entry = self.committed[proposal.index - 1]
+            term, _, data = entry
+            if proposal.command in data and proposal.term in (0, term):
+                return
+
+        template = "node %d reported %s as committed in entry %d of term %d, but that is %s"
+        facts = (proposal.node, proposal.command.hex(), proposal.index, proposal.term, entry)
+        self.broken("durability", template, *facts)
 
     def broken(self, name: str, template: str, *facts: object) -> None:
         raise self.world.violation(name, template % facts)

@@ -47,10 +47,13 @@ from raftnow.host_ui.client.store_text import command_text, decode_key, parsed_c
 from raftnow.raft.message import BAD_COMMAND, COMMITTED, INDETERMINATE, LEASE, LINEARIZABLE, STALE
 
 Values = dict[Any, Any]  # the contents of a store
-# Only an applied write has one of these.
+# Only an applied write has one of these result codes.
 _STORE_CODES = COMMITTED, MISMATCH, NOT_AN_INTEGER, OVERFLOW, FULL, NOT_OWNER, NOT_HELD
-# How the keys of leases and timers begin.
-_LEASES = _LOCK, _OWNER_OF, _TTL_OF = decode_key(LOCK), decode_key(OWNER_OF), decode_key(TTL_OF)
+# The keys of leases and timers begin with these prefixes.
+_LOCK = decode_key(LOCK)
+_OWNER_OF = decode_key(OWNER_OF)
+_TTL_OF = decode_key(TTL_OF)
+_LEASES = (_LOCK, _OWNER_OF, _TTL_OF)
 _LEVELS = {LINEARIZABLE: "linearizable", LEASE: "lease", STALE: "stale"}
 _STATES_SHOWN = 5
 
@@ -68,7 +71,7 @@ class Applied:
     command: bytes
 
     def __str__(self) -> str:
-        return "%d entry %d: %s" % (self.at_us, self.index, command_text(self.command))
+        return f"{self.at_us} entry {self.index}: {command_text(self.command)}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,9 +94,10 @@ class Write:
     value: int | None = None
 
     def __str__(self) -> str:
-        result = RESULT_TEXTS.get(self.code) or "rejected with code %d" % self.code
-        facts = self.called_us, self.returned_us or "", self.client, command_text(self.command)
-        return "%d..%s %s: %s" % facts + f" ({result})"
+        result = RESULT_TEXTS.get(self.code, f"rejected with code {self.code}")
+        returned = self.returned_us or ""
+        command = command_text(self.command)
+        return f"{self.called_us}..{returned} {self.client}: {command} ({result})"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -124,8 +128,8 @@ class Read:
 
     def __str__(self) -> str:
         what = self.prefix + "*" if self.key is None else self.key
-        facts = self.called_us, self.returned_us, self.client, _LEVELS[self.level], what
-        return "%d..%d %s: %s read of %s" % facts + f" = {self.values!r}"
+        period = f"{self.called_us}..{self.returned_us}"
+        return f"{period} {self.client}: {_LEVELS[self.level]} read of {what} = {self.values!r}"
 
 
 @dataclass(slots=True)
@@ -144,7 +148,7 @@ class OperationHistory:
 
 def check(history: OperationHistory) -> None:
     """Raise NotLinearizable unless the applied writes explain all responses in `history`."""
-    states: list[Values] = [{}]  # states[n]: after n applied writes
+    states: list[Values] = [{}]  # states[n] is the store after n applied writes.
     codes = []
     totals = []
     for applied in history.applied:
@@ -152,6 +156,7 @@ def check(history: OperationHistory) -> None:
         states.append(state)
         codes.append(code)
         totals.append(total)
+
     for write, code, total in zip(_requests(history, codes), codes, totals, strict=True):
         if write.code not in (code, INDETERMINATE):
             raise NotLinearizable(f"{write}: the result should be: {RESULT_TEXTS[code]}")
@@ -177,28 +182,46 @@ def execute(store: Values, command: bytes, bytes_max: int) -> tuple[Values, int,
         changes, expect = arguments
     elif kind == "cas":
         expect = {key: arguments[0]}
-    lease = command[1 : 1 + LEASE_SIZE] if command[0] in (AS_OWNER, AS_EPHEMERAL) else b""
-    for held in filter(None, [store.get(_OWNER_OF + changed) for changed in changes]):
-        if lease < held or lease[OWNER_ID_AT] != held[OWNER_ID_AT]:
-            return store, NOT_OWNER, None
+
+    if not _may_change(store, command, changes):
+        return store, NOT_OWNER, None
     if kind == "add":
         if type(store.get(key, 0)) is not int:
             return store, NOT_AN_INTEGER, None
-        changes[key] = total = store.get(key, 0) + arguments[0]
+        total = store.get(key, 0) + arguments[0]
+        changes[key] = total
         if not -(2**31) <= total < 2**31:
             return store, OVERFLOW, None
-    for key, value in reversed(expect.items()):  # the lock comes last, and has priority
+
+    # A lock is the last expectation, but its failure takes priority over a mismatch.
+    for key, value in reversed(expect.items()):
         if store.get(key) != value:
-            return store, NOT_HELD if key[0] == _LOCK and value is not None else MISMATCH, None
+            expects_lock = key[0] == _LOCK and value is not None
+            code = NOT_HELD if expects_lock else MISMATCH
+            return store, code, None
+
     for key, value in list(changes.items()):
         changes |= _side_effects(store, command, key, value)
     after: Values = {key: value for key, value in (store | changes).items() if value is not None}
     if any(key[0] == _LOCK for key in changes):
         bytes_max += LOCK_BYTES
+
     keys_max = max(bytes_max // BYTES_PER_KEY, len(store))
-    if len(after) > keys_max or bytes_max < _size(after) > _size(store):
+    size = _size(after)
+    grows_too_large = size > bytes_max and size > _size(store)
+    if len(after) > keys_max or grows_too_large:
         return store, FULL, None
     return after, COMMITTED, total
+
+
+def _may_change(store: Values, command: bytes, changes: Values) -> bool:
+    """Return False if one of the changed keys is ephemeral, and `command` is not its owner's."""
+    lease = command[1 : 1 + LEASE_SIZE] if command[0] in (AS_OWNER, AS_EPHEMERAL) else b""
+    for key in changes:
+        held = store.get(_OWNER_OF + key)
+        if held and (lease < held or lease[OWNER_ID_AT] != held[OWNER_ID_AT]):
+            return False
+    return True
 
 
 def _size(store: Values) -> int:
@@ -212,7 +235,9 @@ def _side_effects(store: Values, command: bytes, key: str, value: Any) -> Values
     """Return what else changes when `command` sets `key` to `value`."""
     header = command[1 : 1 + LEASE_SIZE]
     if key.startswith(_LEASES):
-        return {key[1:]: None} if value is None and key in store and key[0] != _LOCK else {}
+        # The end of an owner's lease or of a timer deletes the key to which it belongs.
+        has_ended = value is None and key in store
+        return {key[1:]: None} if has_ended and key[0] != _LOCK else {}
     if value is None:
         return {_OWNER_OF + key: None, _TTL_OF + key: None}
     owner = {_OWNER_OF + key: header} if command[0] == AS_EPHEMERAL else {}
@@ -222,7 +247,7 @@ def _side_effects(store: Values, command: bytes, key: str, value: Any) -> Values
 def _requests(history: OperationHistory, codes: list[int]) -> list[Write]:
     """Return the write that caused each of `history.applied`, whose results should be `codes`.
 
-    No write causes two.
+    No write is returned twice.
     """
     waiting = defaultdict(list)  # command -> the writes that have not been applied yet
     for write in sorted(history.writes, key=attrgetter("called_us")):
@@ -237,10 +262,12 @@ def _requests(history: OperationHistory, codes: list[int]) -> list[Write]:
             text = f"{applied} is applied, but no such write is pending then"
             others = [write for write in history.writes if write.command == applied.command]
             raise NotLinearizable("\n  ".join(map(str, [text, *others[-_STATES_SHOWN:]])))
-        # Of equal writes with the right result, the first to return has the fewest chances.
+        # Among equal writes with the right result, choose the one that returns first: the others
+        # can still explain later entries.
         right = [write for write in possible if write.code in (code, INDETERMINATE)]
         found.append(min(right or possible, key=_deadline_us))
         same.remove(found[-1])
+
     for writes in waiting.values():
         for write in writes:
             if write.code in _STORE_CODES:
@@ -250,7 +277,10 @@ def _requests(history: OperationHistory, codes: list[int]) -> list[Write]:
 
 def _changes_a_lease(command: bytes) -> bool:
     parsed = parsed_command(command)
-    return parsed is not None and parsed[0] == "cas" and str(parsed[1]).startswith(_LEASES)
+    if parsed is None:
+        return False
+    kind, key, _ = parsed
+    return kind == "cas" and str(key).startswith(_LEASES)
 
 
 def _deadline_us(write: Write) -> float:
@@ -271,7 +301,7 @@ def _check_reads(history: OperationHistory, states: list[Values]) -> None:
     floors = defaultdict(lambda: [(-inf, 0)])
     for read in sorted(history.reads, key=attrgetter("returned_us")):
         earlier = floors[read.boot]
-        first = earlier[bisect_right(earlier, (read.called_us, inf)) - 1][1]
+        _, first = earlier[bisect_right(earlier, (read.called_us, inf)) - 1]
         if read.level != STALE:
             first = max(first, bisect_left(moments, read.called_us))
         possible = range(first, bisect_right(moments, read.returned_us) + 1)
@@ -281,7 +311,8 @@ def _check_reads(history: OperationHistory, states: list[Values]) -> None:
             lines = [f"{read} matches none of the states that it may see:"]
             lines += [repr(read.view(states[n])) for n in possible[-_STATES_SHOWN:]]
             raise NotLinearizable("\n  ".join(lines))
-        earlier.append((read.returned_us, max(found, earlier[-1][1])))
+        _, floor = earlier[-1]
+        earlier.append((read.returned_us, max(found, floor)))
 
 
 def _is_same(one: Values, other: Values) -> bool:

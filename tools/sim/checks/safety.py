@@ -75,19 +75,22 @@ class SafetyChecks:
             self.broken(
                 "state machine safety", template, node_id, raft.commit_index, log.last_index
             )
+
         leads = raft.role == LEADER
         still_leads = leads and seen.role == LEADER and raft.term == seen.term
         if raft.role == seen.role == CANDIDATE and raft.term == seen.term:
             self._stable_candidate(node_id, raft, seen)
+
         self._append_only(node_id, raft, seen, still_leads)
         self._log_matching(node_id, raft, seen, durable_term)
         if leads and not still_leads:
             self.leads(raft.term, node_id)
             for index, term in enumerate(self.committed_in, 1):
                 if term < raft.term:
-                    self._complete(node_id, raft, index)
+                    self._leader_completeness(node_id, raft, index)
         for index in range(seen.commit_index + 1, raft.commit_index + 1):
             self.commits(node_id, raft, seen, index)
+
         seen.term = raft.term
         seen.configuration = raft.configuration
         seen.role = raft.role
@@ -140,34 +143,37 @@ class SafetyChecks:
         before = log.term_at(first - 1) or 0
         for index in range(first, log.last_index + 1):
             entry = log.entry(index)
+            term, kind, _ = entry
             known = (entry, before)
-            if entry[0] <= durable_term:
+            if term <= durable_term:
                 # An entry of a newer term is not durable yet: a power cut may remove it, and no
                 # other node has received it.
-                known = self.entries.setdefault((index, entry[0]), known)
+                known = self.entries.setdefault((index, term), known)
             if known != (entry, before):
                 template = "node %d holds %s after term %d at index %d, elsewhere it is %s after %d"
                 self.broken("log matching", template, node_id, entry, before, index, *known)
-            if entry[1] == CONFIGURATION and (index, entry[0]) not in self.known_changes:
-                self.known_changes.add((index, entry[0]))
+            if kind == CONFIGURATION and (index, term) not in self.known_changes:
+                self.known_changes.add((index, term))
                 self._one_voter_changes(node_id, raft, index, entry)
-            if entry[0] > raft.term or entry[0] < before:
+            if term > raft.term or term < before:
                 template = "node %d in term %d holds an entry of term %d after one of %d, index %d"
-                self.broken("log matching", template, node_id, raft.term, entry[0], before, index)
-            before = entry[0]
+                self.broken("log matching", template, node_id, raft.term, term, before, index)
+            before = term
             seen.entries.append(entry)
         if seen.entries[first - 1 : first - 1 + len(held)] != held:
             self.counts["truncations"] += 1
 
     def _one_voter_changes(self, node_id: int, raft: Raft, index: int, entry: Entry) -> None:
-        before = membership.find_newest(raft, index - 1)[1].voters
-        after = membership.decode(entry[2]).voters
+        _, previous = membership.find_newest(raft, index - 1)
+        _, _, data = entry
+        before = previous.voters
+        after = membership.decode(data).voters
         changed = [format_identity(who) for who in sorted(set(before) ^ set(after))]
         if len(changed) > 1:
             template = "node %d has a configuration at index %d that changes the voters %s at once"
             self.broken("membership", template, node_id, index, changed)
 
-    def _complete(self, node_id: int, raft: Raft, index: int) -> None:
+    def _leader_completeness(self, node_id: int, raft: Raft, index: int) -> None:
         """Check that leader `raft` has entry `index`, committed in an earlier term (§5.4.3)."""
         log = raft.log
         entry = self.committed[index - 1]
@@ -186,7 +192,9 @@ class SafetyChecks:
                 facts = (node_id, entry, index, self.committed[index - 1])
                 self.broken("state machine safety", template, *facts)
             return
-        holders = self.holders(index, entry[0])
+
+        term, _, _ = entry
+        holders = self.holders(index, term)
         # One step may commit an entry and then change the configuration, so a majority of either
         # configuration suffices.
         for counted in (seen.configuration, raft.configuration):
@@ -195,11 +203,12 @@ class SafetyChecks:
                 break
         else:
             template = "node %d commits entry %d of term %d, which is on the flash of %s only"
-            facts = (node_id, index, entry[0], ", ".join(map(format_identity, holders)) or "nobody")
+            facts = (node_id, index, term, ", ".join(map(format_identity, holders)) or "nobody")
             self.broken("durable majority", template, *facts)
+
         self.committed.append(entry)
         self.committed_in.append(raft.term)
         for number, other in self.others():
             # There may be a leader of a later term already.
             if other.role == LEADER and other.term > raft.term:
-                self._complete(number, other, index)
+                self._leader_completeness(number, other, index)

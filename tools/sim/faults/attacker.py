@@ -5,7 +5,7 @@ from random import Random
 
 from raftnow.firmware.frame_types import HELLO
 from raftnow.raft.message import EVERYONE, FIRST_CLIENT_ID
-from raftnow.raft.wire import FRAME_MAX
+from raftnow.raft.wire import DST_AT, FRAME_MAX, SRC_AT, TYPE_AT
 from raftnow.tools.sim.world import World
 
 _HOUR_MS = 3_600_000
@@ -24,6 +24,7 @@ class Attacker:
         self._ids = list(world.nodes)
 
     def keep_replaying(self, mean_ms: float) -> None:
+        """Replay a random frame to a random node, now and then about every `mean_ms`."""
         self._world.links.play_back(self._random.randrange(1 << 30), self._random.choice(self._ids))
         delay_us = 1 + int(1000 * self._random.expovariate(1 / mean_ms))
         self._later(delay_us, self.keep_replaying, mean_ms)
@@ -34,17 +35,19 @@ class Attacker:
         end = len(recorded)
         begin = max(0, end - self._random.randrange(1, _RECENT_FRAMES))
         for number in range(begin, min(end, begin + _LATE_FRAMES)):
-            src, dst = recorded[number][4:6]
-            if src != node_id and dst in (node_id, EVERYONE):
+            frame = recorded[number]
+            if frame[SRC_AT] != node_id and frame[DST_AT] in (node_id, EVERYONE):
                 self._world.links.play_back(number, node_id)
 
     def hold_back(self, node_id: int) -> None:
+        """Intercept the node's frames for a moment, and deliver them up to 20 times as late."""
         held_ms = self._random.randrange(5, 300)
         self._world.links.hold_back(node_id, held_ms)
         later_us = int(1000 * held_ms * 20 ** self._random.random())
         self._later(later_us, self._world.links.give_back, node_id)
 
     def pass_an_hour(self) -> None:
+        """Intercept the frames of all nodes, and deliver them after the clocks skip an hour."""
         for node_id in self._ids:
             self._world.links.hold_back(node_id, _HELD_MS)
         self._later(1000 * _HELD_MS, self._world.hardware.skip, _HOUR_MS)
@@ -56,6 +59,7 @@ class Attacker:
             )
 
     def send_bad_frame(self) -> None:
+        """Send a node a recorded frame with flipped bits, a truncated frame, or random bytes."""
         random = self._random
         recorded = self._world.sent
         if recorded and random.random() < 0.8:
@@ -73,7 +77,9 @@ class Attacker:
 def flood(world: World, random: Random, ms: float, per_second: float) -> None:
     """For the next `ms`, replay frames that trigger a handshake: Hellos and client frames."""
     numbers = [
-        n for n, frame in enumerate(world.sent) if frame[1] == HELLO or frame[4] >= FIRST_CLIENT_ID
+        number
+        for number, frame in enumerate(world.sent)
+        if frame[TYPE_AT] == HELLO or frame[SRC_AT] >= FIRST_CLIENT_ID
     ]
 
     def play(number: int) -> None:

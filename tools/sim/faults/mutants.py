@@ -68,7 +68,7 @@ class Mutant:
         except (LookupError, SyntaxError) as error:
             raise CatalogueError(f"{self.location}: mutant '{self.name}': {error}")
         texts = {}
-        # From the end, so that an edit does not move those that are left.
+        # Edit from the end, so that the offsets of the remaining edits stay valid.
         for file, begin, end, code in sorted(edits, reverse=True):
             text = texts.get(file, _sources()[file])
             texts[file] = text[:begin] + code + text[end:]
@@ -99,7 +99,7 @@ def read_catalogue(path: Path) -> list[Mutant]:
     found = {}
     for part in parts:
         read = _MUTANT.fullmatch(part)
-        location = "%s:%d" % (path, number)
+        location = f"{path}:{number}"
         if read is None:
             what = "a mutant needs a name, source, killers, and the lines 'in', '-' and '+'"
             raise CatalogueError(f"{location}: {what}")
@@ -124,10 +124,11 @@ def _edit(function: str, old: str, new: str) -> tuple[str, int, int, str]:
     """
     found = list(_occurrences(old, function))
     if len(found) > 1:
-        raise LookupError("`%s` is %d times in %s: quote more of it" % (old, len(found), function))
+        raise LookupError(f"`{old}` is {len(found)} times in {function}: quote more of it")
     if not found:
         places = ", ".join(sorted({name for _, name, _ in _occurrences(old)})) or "no function"
         raise LookupError(f"`{old}` is not in {function}, but in {places}")
+
     [(file, _, node)] = found
     if isinstance(node, ast.expr):
         ast.parse(new, mode="eval")
@@ -135,6 +136,7 @@ def _edit(function: str, old: str, new: str) -> tuple[str, int, int, str]:
     else:
         ast.parse(new)
         code = new.replace("\n", "\n" + " " * node.col_offset)
+
     text = _sources()[file]
     assert node.end_lineno is not None
     assert node.end_col_offset is not None
@@ -148,7 +150,7 @@ def _occurrences(code: str, function: str = "") -> Iterator[tuple[str, str, ast.
     definition = "def " + function.rpartition(".")[2]
     for file, text in _sources().items():
         if definition not in text:
-            continue  # parsing is the slow part
+            continue  # Parsing is the slow part.
         for name, tree in _functions(text):
             if not function or function in (name, name.rpartition(".")[2]):
                 yield from ((file, name, node) for node in _matches(tree, wanted))
@@ -172,11 +174,15 @@ def _offset(text: str, line: int, column: int) -> int:
 
 @functools.cache
 def _functions(text: str) -> list[tuple[str, ast.AST]]:
-    """Return (`function` or `Class.method`, its syntax tree) for all those of a module."""
+    """Return (`function` or `Class.method`, its syntax tree) for each function of a module."""
     found = []
     for node in ast.parse(text).body:
-        is_class = isinstance(node, ast.ClassDef)
-        prefix, parts = (node.name + ".", node.body) if is_class else ("", [node])
+        if isinstance(node, ast.ClassDef):
+            prefix = node.name + "."
+            parts = node.body
+        else:
+            prefix = ""
+            parts = [node]
         for part in parts:
             if isinstance(part, ast.FunctionDef | ast.AsyncFunctionDef):
                 found.append((prefix + part.name, part))

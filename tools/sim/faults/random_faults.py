@@ -17,12 +17,20 @@ from raftnow.tools.sim.workloads.holders import start_holder
 from raftnow.tools.sim.workloads.writes import Workload
 from raftnow.tools.sim.world import World
 
-DRIFT_MAX_PPM = 9000  # two clocks may differ in rate by `drift_percent`, 2 by default
+DRIFT_MAX_PPM = 9000  # Two clocks may differ in rate by `drift_percent`, 2 by default.
 _KIND = "kind_"  # prefix of the methods that define a kind of fault
-_SHARE = 0.5  # of the runs that have a given kind of fault
-_SHARES = {"clock_jumps": 0.15, "floods": 0.15, "one_way_links": 0.2, "epochs": 0.25}  # rarer kinds
-_SHARES |= {"settings": 0.3, "bare_majorities": 0.15}
-# What the owner of a cluster may change. Nodes that differ in the last four do not work together.
+# This share of the runs has a given kind of fault, unless _SHARES makes that kind rarer.
+_SHARE = 0.5
+_SHARES = {
+    "clock_jumps": 0.15,
+    "floods": 0.15,
+    "one_way_links": 0.2,
+    "epochs": 0.25,
+    "settings": 0.3,
+    "bare_majorities": 0.15,
+}
+# The owner of a cluster may make these edits to a config. Nodes that differ in one of the last
+# four do not work together.
 _EDITS = (
     "relay=false",
     "rate=far",
@@ -37,11 +45,11 @@ _EDITS = (
     "drift_percent=10",
 )
 _JUMP_MAX_MS = 1500
-_SILENT_US = 400_000  # after this time, a leader knows that a node is silent
-_TEST_US = 500_000  # longer than a lease and an election together
+_SILENT_US = 400_000  # After this time, a leader knows that a node is silent.
+_TEST_US = 500_000  # An old leader is probed for longer than a lease and an election take.
 _DEPOSED_US = 1_000_000  # how long an unreachable leader may stay in its role
-_ELECTION_US = 600_000  # longer than an election takes
-_ISOLATION_US = 3_000_000  # longer than the TTL of a lock
+_ELECTION_US = 600_000  # An election takes less time than this.
+_ISOLATION_US = 3_000_000  # A holder may be cut off for longer than the TTL of its lock.
 _POLL_US = 2000
 _LEASE_US = 150_000  # approximate duration of a leader lease
 _TESTS = 8
@@ -75,7 +83,8 @@ class RandomFaults:
     ) -> None:
         self._start_holder = start_holder
         self.world = world
-        self.random = random = Random("%d/%s" % (world.seed, stream))
+        random = Random(f"{world.seed}/{stream}")
+        self.random = random
         self._ids = list(world.nodes)
         self._attacker = Attacker(world, random, self._later)
         self._workload = Workload(world.nodes[1].config.new_state_machine())
@@ -88,6 +97,7 @@ class RandomFaults:
         kinds = [name.removeprefix(_KIND) for name in vars(RandomFaults) if name.startswith(_KIND)]
         if not set(required) <= set(kinds):
             raise ValueError("unknown kind of fault; choose from: " + ",".join(kinds))
+
         for name in kinds:
             # Draw both numbers for every kind, so that omitting one kind does not affect others.
             exists = random.random() < _SHARES.get(name, _SHARE)
@@ -95,6 +105,7 @@ class RandomFaults:
             if name in required or (exists and not only):
                 self.kinds.append(name)
                 getattr(self, _KIND + name)(strength)
+
         self._every(random.uniform(100, 3000), self._repair)
         self._every(random.uniform(20, 1000), self._write_on_any_node)
         self._every(random.uniform(20, 1000), self._read)
@@ -172,7 +183,7 @@ class RandomFaults:
         self._every(10_000 - 8000 * strength, self._restart_and_silence)
 
     def kind_changes(self, strength: float) -> None:
-        """Remove, promote and demote members by admin request. The leader restores them itself."""
+        """Remove, promote and demote members by admin request. The leader undoes the changes."""
         role = partial(self.random.choice, (REMOVED, VOTER, LEARNER))
         self._every(3000 - 2500 * strength, self.world.admin.change, role, self._any_node)
 
@@ -214,6 +225,7 @@ class RandomFaults:
                 world.links.place(node_id, x, 0)
             for node_id in self._ids[2:]:
                 world.links.place(node_id, 90, 10 * node_id)
+
         if self.random.random() < 0.5:
             ms = partial(self.random.randint, 10, 2000)
             self._every(5000 - 4000 * strength, self.world.links.jam, ms)
@@ -246,7 +258,8 @@ class RandomFaults:
         else:
             pairs = [pair for pair in combinations(self._ids, 2) if self.random.random() < 0.35]
             apply = partial(self._cut_links, pairs)
-        self._every(300 - 250 * strength, apply)  # other faults occasionally heal all links
+        # Repeat the cuts, because other faults occasionally heal all links.
+        self._every(300 - 250 * strength, apply)
 
     def kind_epochs(self, strength: float) -> None:
         """Make nodes boot shortly before their epoch ends."""
@@ -262,11 +275,11 @@ class RandomFaults:
         self._every(15_000 - 10_000 * strength, self._isolate_holder)
 
     def kind_settings(self, strength: float) -> None:
-        """Give one node after another an edited config, or their first one again."""
+        """Give one node after another an edited config, or its first config again."""
         self._every(10_000 - 7000 * strength, self._roll_out)
 
     def kind_bare_majorities(self, strength: float) -> None:
-        """End with a stuck election, for which every node has been erased that can be spared."""
+        """End with a stuck election, after erasing every node that a majority can do without."""
         begin_us = self._end_us - int(1_000_000 * (4 + 4 * strength))
         self._later(max(0, begin_us - self.world.now_us), self._leave_bare_majority)
 
@@ -348,10 +361,12 @@ class RandomFaults:
             for group in groups:
                 if bridge not in group:
                     group.append(bridge)
+
         if self.random.random() < 0.2:
             # Star topology: every node reaches only the hub, which may lack entries.
             hub = self._any_node()
             groups = [[hub, node_id] for node_id in self._others(hub)]
+
         leader = self.world.leader()
         self.world.links.partition([group for group in groups if group])
         if leader is not None:
@@ -368,7 +383,7 @@ class RandomFaults:
     def _before_the_end(
         self, delay_us: int, function: Callable[..., object], *arguments: object
     ) -> None:
-        """Like `_later`, for a change of the links: after the faults, they belong to `settle`."""
+        """Like `_later`, but skip a call that would come after the faults, and disturb `settle`."""
         if self.world.now_us + delay_us < self._end_us:
             self.world.after(delay_us, function, *arguments)
 
@@ -383,16 +398,22 @@ class RandomFaults:
 
     def _roll_out(self) -> None:
         random = self.random
-        words = " ".join(random.sample(_EDITS, random.choice((0, 0, 1, 1, 3)))).split()
+        edits = random.sample(_EDITS, random.choice((0, 0, 1, 1, 3)))
+        words = " ".join(edits).split()
         apart_us = random.choice((1, 100_000, 1_000_000))
         for position, node_id in enumerate(random.sample(self._ids, len(self._ids))):
             if random.random() < 0.8 and self.world.now_us + position * apart_us < self._end_us:
                 self._later(position * apart_us, self._configure, node_id, words)
 
     def _configure(self, node_id: int, words: Sequence[str]) -> None:
-        if self.world.checks.committed:  # or the cluster could be created with another capacity
-            self.world.configure(node_id, *([words] if words else []))
-            self.world.restart(node_id)
+        # An edit before the first commit could create the cluster with another capacity.
+        if not self.world.checks.committed:
+            return
+        if words:
+            self.world.configure(node_id, words)
+        else:
+            self.world.configure(node_id)  # A transcript needs the form without WORDS.
+        self.world.restart(node_id)
 
     def _crash_all(self) -> None:
         for node_id in self._ids:
@@ -483,9 +504,9 @@ class RandomFaults:
         world = self.world
         if world.nodes[node_id].alive or world.nodes[node_id].boots != boots:
             return
-        intact = [b.durable.identity for b in world.nodes.values() if b.id != node_id]
+        intact = {node.durable.identity for node in world.nodes.values() if node.id != node_id}
         for configuration in world.checks.configurations():
-            if sum(who in intact for who in configuration.voters) < configuration.majority:
+            if len(intact.intersection(configuration.voters)) < configuration.majority:
                 return
         world.wipe(node_id)
 
@@ -525,13 +546,26 @@ class AssumedFaults(RandomFaults):
     """
 
     _ALWAYS = ("crashes", "partitions")
-    _SOMETIMES = ("loss", "delay", "duplicates", "cuts", "power_cuts", "blackouts", "slow_flash")
-    _SOMETIMES += ("replays", "transfers", "successions", "pauses", "noise", "one_way_links")
+    _SOMETIMES = (
+        "loss",
+        "delay",
+        "duplicates",
+        "cuts",
+        "power_cuts",
+        "blackouts",
+        "slow_flash",
+        "replays",
+        "transfers",
+        "successions",
+        "pauses",
+        "noise",
+        "one_way_links",
+    )
 
     def __init__(self, world: World, seconds: float, number: int) -> None:
-        random = Random("%d/kinds %d" % (world.seed, number))
+        random = Random(f"{world.seed}/kinds {number}")
         kinds = [*self._ALWAYS, *(kind for kind in self._SOMETIMES if random.random() < _SHARE)]
-        super().__init__(world, seconds, ",".join(kinds), "faults %d" % number)
+        super().__init__(world, seconds, ",".join(kinds), f"faults {number}")
 
     def kind_slow_flash(self, strength: float) -> None:
         for node_id in self._ids:
@@ -545,7 +579,8 @@ class AssumedFaults(RandomFaults):
         self._every(1000 - 900 * strength, self._pause)
 
     def _pause(self) -> None:
-        if self.world.now_us >= self._next_pause_us:  # or pauses could add up
+        # Keep the pauses apart, because together they could exceed a lock's margin.
+        if self.world.now_us >= self._next_pause_us:
             self._next_pause_us = self.world.now_us + 500_000
             super()._pause()
 

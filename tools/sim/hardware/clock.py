@@ -13,7 +13,7 @@ class NodeClock:
 
     Attributes:
         began_us: When the present work began.
-        elapsed_us: How long it has taken so far.
+        elapsed_us: How long that work has taken so far.
         stale_us: In the step after a stall, the outdated time that the driver still sees.
     """
 
@@ -54,7 +54,8 @@ class NodeClock:
 
     def world_us(self, local_ms: int) -> int:
         """Return the world's time at which the clock reaches `local_ms`."""
-        return self._zero_us - self._world.skipped_us - (-local_ms * 1000 * _MILLION // self._rate)
+        since_zero_us = -(-local_ms * 1000 * _MILLION // self._rate)  # The division rounds up.
+        return self._zero_us - self._world.skipped_us + since_zero_us
 
     def shift(self, ms: float) -> None:
         """Move the clock forward by `ms`, or stop it for `-ms` if `ms` is negative."""

@@ -25,8 +25,8 @@ class FlashFaults:
 
     Attributes:
         write_us: Each sync blocks the node for this long.
-        stall: The probability that it takes `stall_us` more, as if a sector were erased.
-        cut_at_sync: 1: the power is cut in the next sync; 0: in none.
+        stall: The probability that a sync takes `stall_us` more, as if a sector were erased.
+        cut_at_sync: The power is cut in this sync, where 1 is the next one. 0 means no cut.
         tears: A power cut leaves a part of that sync's data on the flash.
     """
 
@@ -50,7 +50,7 @@ class SimulatedStorage(MemoryStorage):
 
     def sync(self) -> None:
         # If the power is cut, raw flash keeps what was programmed until then.
-        self._cut_if_due(self._faults.tears and len(self.pending))
+        self._cut_if_due(len(self.pending) if self._faults.tears else 0)
         super().sync()
         self._take_time()
 
@@ -137,7 +137,8 @@ class WatchedJournal(Journal):
         super().__init__(storage)
         self._durable = durable
         self._on_write = on_write
-        self._noted = []  # (method of the view, its arguments): called after the next sync
+        # Each (method of the view, *arguments) in this list is called after the next sync.
+        self._noted = []
 
     def recover(self) -> Recovered:
         found = super().recover()
@@ -145,7 +146,7 @@ class WatchedJournal(Journal):
         view.identity = identity(*found.identity[:2]) if found.identity else 0
         view.set_hard_state(found.term, found.vote)
         view.base = 0 if found.snapshot is None else found.snapshot.index
-        view.terms = [entry[0] for entry in found.entries]
+        view.terms = [term for term, _, _ in found.entries]
         return found
 
     def hard_state(self, term: int, vote: int) -> None:
@@ -159,7 +160,8 @@ class WatchedJournal(Journal):
     def entry(self, index: int, entry: Entry, applied_index: int = 0) -> None:
         super().entry(index, entry, applied_index)
         self._durable.fresh.append((index, entry))
-        self._noted.append((self._durable.append, index, entry[0]))
+        term, _, _ = entry
+        self._noted.append((self._durable.append, index, term))
 
     def snapshot(self, snapshot: Snapshot) -> None:
         super().snapshot(snapshot)

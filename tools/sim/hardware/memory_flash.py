@@ -18,9 +18,13 @@ if TYPE_CHECKING:
 
     # A leading `__` makes a parameter positional-only: MicroPython cannot parse `/`.
     class OperationLog(Protocol):
+        """A receiver of each write and erase, such as a list."""
+
         def append(self, __operation: Operation) -> object: ...
 
     class Rng(Protocol):
+        """A source of random numbers, such as rigs.rng.Rng."""
+
         def below(self, __n: int) -> int: ...
         def pick(self, __some: Sequence[int]) -> int: ...
         def bytes(self, __n: int) -> "builtins.bytes": ...
@@ -29,6 +33,15 @@ if TYPE_CHECKING:
 SECTOR = 4096
 BURST = 64  # bytes that ESP-IDF writes at a time
 ERASED = b"\xff" * SECTOR
+
+# These are operations of a block device's `ioctl`.
+_BLOCK_COUNT = 4
+_BLOCK_SIZE = 5
+_ERASE_BLOCK = 6
+
+# An operation that a power cut interrupts has one of these effects.
+_EFFECTS = 5
+_NOTHING, _EVERYTHING, _A_PART, _RANDOM_BITS, _NEARLY_ALL = range(_EFFECTS)
 
 
 class FlashPowerCut(Exception):
@@ -85,11 +98,11 @@ class MemoryFlash:
         self._do((self._range(sector, offset, len(data)), bytes(data)))
 
     def ioctl(self, op: int, arg: int) -> int:
-        if op == 4:
+        if op == _BLOCK_COUNT:
             return self.sectors
-        if op == 5:
+        if op == _BLOCK_SIZE:
             return SECTOR
-        if op != 6:  # a file system is mounted, unmounted or synced
+        if op != _ERASE_BLOCK:  # A file system is mounted, unmounted or synced.
             return 0
         if arg in self.bad:
             raise OSError(5)
@@ -105,7 +118,8 @@ class MemoryFlash:
     def _do(self, operation: "Operation") -> None:
         if self.is_off:
             raise FlashPowerCut()
-        if operation[1] is None:
+        _, data = operation
+        if data is None:
             self.erases += 1
         if self.log is not None:
             self.log.append(operation)
@@ -155,25 +169,27 @@ def do_partly(image: bytearray, operation: "Operation", rng: "Rng", weak: "dict[
     which become `weak`. A chip writes bursts in order; its erase order is unknown.
     """
     at, data = operation
-    effect = rng.below(5)
-    if effect == 1:
+    effect = rng.below(_EFFECTS)
+    if effect == _NOTHING:
+        return
+    if effect == _EVERYTHING:
         do(image, operation, weak)
-    elif effect == 4:
+    elif effect == _NEARLY_ALL:
         _do_nearly(image, operation, rng, weak)
-    elif effect and data is not None:
+    elif data is not None:
         done = rng.below(len(data))
-        if effect == 3:
+        if effect == _RANDOM_BITS:
             done -= done % BURST
         do(image, (at, data[:done]), weak)
-        if effect == 3:
+        if effect == _RANDOM_BITS:
             for i in range(done, min(done + BURST, len(data))):
                 image[at + i] &= data[i] | rng.below(256)
-    elif effect:
+    else:
         _erase_partly(image, at, effect, rng)
 
 
 def _erase_partly(image: bytearray, at: int, effect: int, rng: "Rng") -> None:
-    if effect == 2:
+    if effect == _A_PART:
         first = at + rng.below(SECTOR)
         last = first + rng.below(at + SECTOR - first + 1)
         image[first:last] = ERASED[: last - first]

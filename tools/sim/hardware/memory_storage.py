@@ -41,7 +41,7 @@ class MemoryStorage(WearCounters):
         self.image = bytearray(image)
         self.pending = bytearray()
         self._at = 0
-        self._whole = 0
+        self._whole = 0  # the size of the image after the last compaction
         self.failing = False
 
     def find(self) -> None:
@@ -122,13 +122,14 @@ class MemoryFiles:
         if mode != "rb":
             if "/" in name:
                 self.make_folder(name.split("/")[0])
-            return _New(self.contents, name, self.contents.get(name, b"") * (mode == "ab"))
+            kept = self.contents.get(name, b"") if mode == "ab" else b""
+            return _New(self.contents, name, kept)
         if name not in self.contents:
             raise OSError(errno.ENOENT)
         return io.BytesIO(self.contents[name])
 
     def put(self, name: str, data: bytes) -> None:
-        """Write a file as a host does by USB, in none of the node's time."""
+        """Write a file as a host does by USB, which takes none of the node's time."""
         self.contents[name] = data
 
     def make_folder(self, folder: str) -> bool:
@@ -147,7 +148,7 @@ class MemoryFiles:
         del self.contents[name]
 
     def free_kb(self) -> int:
-        return -(-self.space() // 1024)
+        return (self.space() + 1023) // 1024
 
     def space(self) -> int:
         """Return the free bytes."""

@@ -21,7 +21,7 @@ class SimulatedRadio:
 
     Attributes:
         original: The frame that was read last; for a relayed copy, its original.
-        read_us: When it was read, counted from the start of the node's present work.
+        read_us: When that frame was read, counted from the start of the node's present work.
         is_silent: As in EspNowRadio. Only tests set it.
         is_mute: A fault: while this returns True, nobody receives the node.
         misses: A fault: the node does not receive a frame for which this returns True.
@@ -56,6 +56,7 @@ class SimulatedRadio:
         self._on_send = on_send
         self._rxbuf: deque[tuple[bytes, int]] = deque()
         self._rxbuf_bytes = 0
+        # A scheduled transmission or channel change is dropped if this count has changed meanwhile.
         self._power_cuts = 0
         world.air.station(mac, on=False)
 
@@ -104,7 +105,7 @@ class SimulatedRadio:
             self._world.air.station(self._mac, channel)
 
     def _has_moved_on(self) -> bool:
-        """Return True if the Wi-Fi driver has changed the channel by itself since the last look."""
+        """Return True if the Wi-Fi driver has changed the channel by itself since the last call."""
         if self.router is None:
             return False
         before = self.channel

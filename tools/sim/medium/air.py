@@ -31,7 +31,7 @@ T = TypeVar("T")
 QUEUE_MAX = 32  # frames in a transmit queue; a full queue drops the newest
 SLOT_US = 9  # backoff slot time (802.11g)
 _NEAR_DBM = -40  # signal strength if the sender or the receiver has no position
-_SENT_DBM = 20  # ESP-IDF: default maximum
+_SENT_DBM = 20  # ESP-IDF's default maximum transmit power
 _FIRST_METRE_DB = 40  # path loss over the first metre: free space at 2.44 GHz
 _DECADE_DB = 30  # path loss per tenfold distance: 20 in free space, 40 with walls
 _SENSED_DBM = -82  # carrier sense threshold: 802.11 OFDM CCA
@@ -41,13 +41,16 @@ _MARGIN_DB = 10  # capture threshold: a frame this much stronger survives a coll
 class Profile(NamedTuple):
     """Medium access parameters."""
 
-    difs_us: int  # the channel must be idle for this long before the backoff begins: 802.11g
+    difs_us: int  # The channel must be idle for this long before the backoff begins: 802.11g.
     slots: int  # the longest backoff, in slots: 802.11g
-    blind_us: int  # a transmission is not sensed until this long after its start: one slot
+    blind_us: int  # A transmission is not sensed until this long after its start: one slot.
     frame_us: int  # minimum interval between a radio's frames: measured at 54 Mbit/s
 
 
-PROFILES = {"plain": Profile(0, 0, 0, 0), "radio": Profile(28, 15, SLOT_US, 260)}
+PROFILES = {
+    "plain": Profile(difs_us=0, slots=0, blind_us=0, frame_us=0),
+    "radio": Profile(difs_us=28, slots=15, blind_us=SLOT_US, frame_us=260),
+}
 
 # Within one microsecond, transmissions end before others begin.
 _ENDS, _BEGINS = range(2)
@@ -58,7 +61,7 @@ class _Medium:
     """The state of one channel."""
 
     channel: int
-    active: list["Frame"] = field(default_factory=list)  # being transmitted, by start time
+    active: list["Frame"] = field(default_factory=list)  # frames on the air, by start time
     busy_us: int = 0  # total time during which any station was transmitting
     busy_until_us: int = 0
 
@@ -68,13 +71,14 @@ class Station:
     """A radio, with its channel, transmit queue and counters."""
 
     mac: bytes
-    medium: _Medium  # its channel
+    medium: _Medium  # the station's channel
     on: bool = False
     rate: float = 1  # Mbit/s
     position: tuple[float, float] | None = None  # metres; None: in range of all stations
-    queue: deque["Frame"] = field(default_factory=deque)  # the head is contending or being sent
+    queue: deque["Frame"] = field(default_factory=deque)  # The head is contending or being sent.
     slots: int = 0  # remaining backoff slots
-    idle_us: int = 0  # when it last sensed the channel become idle; the backoff begins DIFS later
+    # The station last sensed the channel become idle at this time. Its backoff begins DIFS later.
+    idle_us: int = 0
     start_us: int = 0  # when the head of the queue may be transmitted
     ready_us: int = 0  # when the radio is ready for the next frame
     frames: int = 0  # frames sent
@@ -90,11 +94,12 @@ class Frame:
     token: Any
     order: int  # tie-breaker for frames that may begin at the same time: lowest first
     medium: _Medium
-    begin_us: int = 0  # these three are set when the transmission begins
+    # The next three fields are set when the transmission begins.
+    begin_us: int = 0
     end_us: int = 0
     rate: float = 0
     listeners: list[Station] = field(default_factory=list)  # stations reachable over the links
-    overlapping: list[Station] = field(default_factory=list)  # those that transmit meanwhile
+    overlapping: list[Station] = field(default_factory=list)  # stations that transmit meanwhile
 
 
 class Air(Links):
@@ -112,7 +117,7 @@ class Air(Links):
         self._events = []  # heap of (us, phase, serial, method, argument)
         self._serial = 0
         self._output = []  # what advance() returns next
-        self._jammed_us = 0  # all stations sense noise until this time
+        self._jammed_us = 0  # All stations sense noise until this time.
         self._delay_us = (0, 0)  # shortest and longest extra delay
         self._duplicate = 0.0
         self._levels = {}  # (Station, Station) -> dBm, a cache
@@ -138,8 +143,11 @@ class Air(Links):
         medium = self._media.setdefault(channel, _Medium(channel))
         station = self.stations.get(mac)
         if station is None:
-            station = self.stations[mac] = Station(bytes(mac), medium)
-        station.rate = rate or station.rate
+            station = Station(bytes(mac), medium)
+            self.stations[mac] = station
+        if rate:
+            station.rate = rate
+
         before = station.medium
         station.medium = medium
         station.on = on
@@ -168,17 +176,18 @@ class Air(Links):
         """
         sender = self.stations[src]
         self._run(now_us)
-        frame = Frame(sender, length, token, self._next(), sender.medium)
+        frame = Frame(sender, length, token, self._next_serial(), sender.medium)
         if len(sender.queue) >= QUEUE_MAX:
             self.lost["overflow"] += 1
             self._output.append((now_us, frame, [], True))
             return now_us
+
         sender.queue.append(frame)
         self._find_listeners(frame)
         if len(sender.queue) == 1:
             self._contend(sender)
         due_us = self.next_us()
-        assert due_us is not None  # at least this frame is pending
+        assert due_us is not None  # At least this frame is pending.
         return due_us
 
     def next_us(self) -> int | None:
@@ -207,20 +216,23 @@ class Air(Links):
             method(argument)
         self._now_us = now_us
 
-    def _next(self) -> int:
+    def _next_serial(self) -> int:
         self._serial += 1
         return self._serial
 
     def _at(self, at_us: int, phase: int, method: Callable[[T], None], argument: T) -> None:
-        heappush(self._events, (at_us, phase, self._next(), method, argument))
+        heappush(self._events, (at_us, phase, self._next_serial(), method, argument))
 
     def _find_listeners(self, frame: Frame) -> None:
         """Set the frame's listeners to the stations reachable over the links."""
         sender = frame.sender
-        medium = frame.medium = sender.medium
-        stations = self.stations.values()
-        listeners = [s for s in stations if s.on and s.medium is medium and s is not sender]
-        listeners = [s for s in listeners if self.passes(sender.mac, s.mac)]
+        medium = sender.medium
+        frame.medium = medium
+        listeners = []
+        for station in self.stations.values():
+            is_listening = station.on and station.medium is medium and station is not sender
+            if is_listening and self.passes(sender.mac, station.mac):
+                listeners.append(station)
         if self.reach is not None:
             listeners = self.reach(frame, listeners)
         frame.listeners = listeners
@@ -268,11 +280,12 @@ class Air(Links):
 
     def _begins(self, due_us: int) -> None:
         if due_us != self._due_us:
-            return  # superseded by an earlier event
+            return  # An earlier event has superseded this one.
         self._due_us = None
         ready = [station for station in self._waiting if station.start_us == due_us]
         for station in sorted(ready, key=lambda station: station.queue[0].order):
-            if station.start_us == due_us:  # otherwise it deferred to a frame that just began
+            # The station may have deferred to a frame that began earlier in this loop.
+            if station.start_us == due_us:
                 self._waiting.remove(station)
                 self._start(station, station.queue[0])
         if self._waiting:
@@ -281,20 +294,23 @@ class Air(Links):
     def _start(self, station: Station, frame: Frame) -> None:
         """Begin transmitting `frame` from `station`."""
         if frame.medium is not station.medium:
-            self._find_listeners(frame)  # the sender has changed its channel
+            self._find_listeners(frame)  # The sender has changed its channel.
         medium = frame.medium
         now_us = self._now_us
         frame.rate = station.rate
         frame.begin_us = now_us
-        frame.end_us = end_us = now_us + airtime_us(frame.length, frame.rate)
+        end_us = now_us + airtime_us(frame.length, frame.rate)
+        frame.end_us = end_us
         for other in medium.active:
             if other.end_us > now_us:
                 frame.overlapping.append(other.sender)
                 other.overlapping.append(station)
+
         medium.active.append(frame)
         for waiting in self._waiting:
             if waiting.medium is medium:
                 self._defer(waiting, frame)
+
         station.frames += 1
         station.airtime_us += end_us - now_us
         medium.busy_us += max(0, end_us - max(now_us, medium.busy_until_us))
@@ -313,6 +329,7 @@ class Air(Links):
                 received.append((station, level))
             else:
                 self.lose(frame.sender.mac, station.mac, reason)
+
         frame.medium.active.remove(frame)
         self._output.append((self._now_us, frame, self._delivered(frame, received), True))
         sender = frame.sender
@@ -333,7 +350,8 @@ class Air(Links):
             return [(station.mac, level) for station, level in received]
         deliveries = []
         for station, level in received:
-            for _ in range(1 + (self.rng.random() < self._duplicate)):
+            copies = 2 if self.rng.random() < self._duplicate else 1
+            for _ in range(copies):
                 delay_us = self.rng.randint(least_us, most_us)
                 if delay_us:
                     late = frame, station, level
@@ -350,8 +368,10 @@ class Air(Links):
     def _received(self, frame: Frame, station: Station) -> tuple[int, str | None]:
         """Return (RSSI in dBm, reason for the loss), with reason None if `frame` is received."""
         level = self._level(frame.sender, station)
-        if level < RATES[frame.rate].dbm or frame.rate < 1 <= station.rate:
-            return level, "weak"  # only radios in long range mode receive long range frames
+        # Only radios in long range mode (below 1 Mbit/s) receive long range frames.
+        lacks_long_range = frame.rate < 1 <= station.rate
+        if level < RATES[frame.rate].dbm or lacks_long_range:
+            return level, "weak"
         for other in frame.overlapping:
             if other is station:
                 return level, "deaf"

@@ -3,7 +3,7 @@
 from collections import Counter
 from random import Random
 
-_IN_NONE = frozenset((-1,))
+_IN_NONE = frozenset((-1,))  # the group of the stations that a partition does not list
 
 
 def check_probability(p: float) -> None:

@@ -35,7 +35,8 @@ class MemoryNetwork(AccessPoint):
     def set_router(self, channel: int) -> None:
         """Switch the router on, on `channel`, or off if that is 0."""
         self.has_router = channel > 0
-        self.channel = channel or self.channel
+        if channel:
+            self.channel = channel
 
     def in_range_of(self, node_id: int) -> list[AccessPoint]:
         """Return the access points that are on, and reach that node."""

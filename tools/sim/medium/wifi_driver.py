@@ -11,17 +11,20 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any
 
-STAT_WRONG_PASSWORD = 15  # the handshake has timed out
+STAT_WRONG_PASSWORD = 15  # The handshake has timed out.
 STAT_BEACON_TIMEOUT = 200
 STAT_NO_AP_FOUND = 201
 STAT_IDLE = 1000
 STAT_CONNECTING = 1001
 STAT_GOT_IP = 1010
 
-CALL_MS = 3  # `connect`, `disconnect` and setting the channel take 2 to 5 ms
-KEY_MS = 235  # the first answer for a password blocks the next call for this long
-JOIN_MS = 1100  # from the answer to `isconnected()`, if the DHCP server answers at once
-LOSS_MS = 8500  # until a lost router is noticed
+CALL_MS = 3  # `connect`, `disconnect` and setting the channel take 2 to 5 ms.
+# When a router first answers, the driver derives the key from the password. That blocks the next
+# call for this long.
+KEY_MS = 235
+# `isconnected()` is true this long after the router's answer, if DHCP takes no time.
+JOIN_MS = 1100
+LOSS_MS = 8500  # The driver notices a lost router after this time.
 _ANSWER_MS = 17
 _REJECTION_MS = 4000
 _DWELL_MS = 120
@@ -92,7 +95,7 @@ class WifiDriver:
         self.derived_ms: float | None = None
         self._key = ""
         self._answered: tuple[str, str] | None = None  # the last network that has answered
-        self._derived: tuple[str, str] | None = None  # the one whose key is known
+        self._derived: tuple[str, str] | None = None  # the network whose key is known
         self._reconnects = -1
         self._first_channel = 1
         self._state = _IDLE
@@ -157,7 +160,7 @@ class WifiDriver:
         if self._state in (_SCANNING, _ASSOCIATED):
             raise OSError("Wifi Internal State Error")
 
-    # For the fakes of the radio and of sockets.
+    # The fakes of the radio and of sockets call the following methods.
 
     def is_idle(self) -> bool:
         """Return True unless a scan or a router determines the channel."""
@@ -222,7 +225,7 @@ class WifiDriver:
     def _follow_router(self, now_ms: float) -> None:
         router = self._access_point()
         if self._silent_ms is not None:
-            # It is assumed that a router that is back dismisses the stations that it has forgotten.
+            # Assumed: a router that comes back has forgotten its stations, and disconnects them.
             if router is not None or now_ms - self._silent_ms >= LOSS_MS:
                 self._fail(STAT_BEACON_TIMEOUT, now_ms)
         elif router is None:

@@ -5,5 +5,6 @@ They drive a World from outside. Nothing else in the simulator imports this fold
     scenario.py  reads, plays and rewrites a file
     runner.py    executes its commands
     output.py    the commands that print the state of nodes
+    recorder.py  records a run for the viewer, or transcribes it as commands
     lessons/     the scenarios that ship, for `raftnow play`
 """

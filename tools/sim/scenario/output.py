@@ -23,6 +23,7 @@ from raftnow.raft.message import (
     VOTE,
     VOTE_REQUEST,
     Message,
+    id_of,
 )
 from raftnow.tools.sim.actions.forms import CommandError, form
 from raftnow.tools.sim.node import SimulatedNode
@@ -34,10 +35,17 @@ from raftnow.tools.sim.world import World
 _GLYPHS = {FOLLOWER: ".", PRE_CANDIDATE: "~", CANDIDATE: "?", LEADER: "*"}
 _LONG_LOG = 24  # entries; longer logs are printed as 1x40
 # Frame names. Some types have several: an Append without entries is a Heartbeat.
-_KINDS = ["AppendEntries", "Append", "Heartbeat", "Ack", "Refusal"]
-_KINDS += ["RequestPreVote", "RequestVote", "PreVote", "Vote"]
-_KINDS += [
-    name for kind, name in TYPE_NAMES.items() if kind not in (APPEND, ACK, VOTE_REQUEST, VOTE)
+_KINDS = [
+    "AppendEntries",
+    "Append",
+    "Heartbeat",
+    "Ack",
+    "Refusal",
+    "RequestPreVote",
+    "RequestVote",
+    "PreVote",
+    "Vote",
+    *(name for kind, name in TYPE_NAMES.items() if kind not in (APPEND, ACK, VOTE_REQUEST, VOTE)),
 ]
 
 
@@ -62,7 +70,8 @@ class SentFrame:
 def check_kind(word: str) -> None:
     """Raise CommandError unless `word` is a frame name or `*`."""
     if word != "*" and word not in _KINDS:
-        raise CommandError("there are no frames '{}'; there are {}".format(word, ", ".join(_KINDS)))
+        known = ", ".join(_KINDS)
+        raise CommandError(f"there are no frames '{word}'; there are {known}")
 
 
 class ScenarioOutput(ABC):
@@ -82,13 +91,13 @@ class ScenarioOutput(ABC):
         `~` a pre-candidate, and `x` a powered-off node, whose flash is shown. Long logs are
         abbreviated as `1x40`.
         """
-        rows = [(b, *_terms(b)) for b in self.world.nodes.values()]
+        rows = [(node, *_terms(node)) for node in self.world.nodes.values()]
         label = _runs if max(len(terms) for _, terms, _ in rows) > _LONG_LOG else _each
         lines = []
         for node, terms, commit in rows:
             glyph = _GLYPHS[node.raft.role] if node.alive else "x"
             committed = f"[{label(terms[:commit])}]" if commit else " "
-            line = "%d %s %s%s" % (node.id, glyph, committed, label(terms[commit:]))
+            line = f"{node.id} {glyph} {committed}{label(terms[commit:])}"
             lines.append(line.rstrip())
         return lines
 
@@ -99,27 +108,31 @@ class ScenarioOutput(ABC):
         lines = ["  role           term  vote  leader  commit  applied  last"]
         for node in self.world.nodes.values():
             if not node.alive:
-                lines.append("%d off" % node.id)
+                lines.append(f"{node.id} off")
                 continue
             raft = node.raft
-            facts = (raft.term, raft.vote & 0xFF or "-", raft.leader or "-", raft.commit_index)
-            facts = (node.id, ROLE_NAMES[raft.role]) + facts
-            facts += (raft.applied_index, raft.log.last_index)
-            lines.append("%d %-14s %4d  %4s  %6s  %6d  %7d  %4d" % facts)
+            vote = _id_text(id_of(raft.vote))
+            leader = _id_text(raft.leader)
+            lines.append(
+                f"{node.id} {ROLE_NAMES[raft.role]:<14} {raft.term:4}  {vote:>4}  {leader:>6}  "
+                f"{raft.commit_index:6}  {raft.applied_index:7}  {raft.log.last_index:4}"
+            )
         return lines
 
     def picture(self) -> list[str]:
         """Return what a step of a lesson shows: the role, term, vote and log of each node."""
         lines = ["  role           term  vote  log, [committed]"]
-        committed = [entry[0] for entry in self.world.checks.committed]
+        committed = [term for term, _, _ in self.world.checks.committed]
         for node in self.world.nodes.values():
             role = NodeState(node.id, 0, **report_of(self.world, node).facts).role_name
             state = node.raft if node.alive else node.durable
             terms, _ = _terms(node)
-            count = sum(term in ("s", known) for term, known in zip(terms, committed, strict=False))
-            log = (f"[{_each(terms[:count])}]" if count else " ") + _each(terms[count:])
-            facts = node.id, role, state.term, state.vote & 0xFF or "-", log
-            lines.append(("%d %-14s %4d  %4s  %s" % facts).rstrip())
+            pairs = zip(terms, committed, strict=False)
+            count = sum(1 for term, committed_term in pairs if term in ("s", committed_term))
+            log = f"[{_each(terms[:count])}]" if count else " "
+            log += _each(terms[count:])
+            vote = _id_text(id_of(state.vote))
+            lines.append(f"{node.id} {role:<14} {state.term:4}  {vote:>4}  {log}".rstrip())
         return lines
 
     @form("progress")
@@ -129,10 +142,10 @@ class ScenarioOutput(ABC):
         if node_id is None:
             return ["no leader"]
         raft = self.world.nodes[node_id].raft
-        lines = ["%d leads, its log ends at %d" % (node_id, raft.log.last_index)]
+        lines = [f"{node_id} leads, its log ends at {raft.log.last_index}"]
         for who, follower in raft.followers.items():
             behind = ", catching up" if follower.is_behind() else ""
-            lines.append("%d matches %d%s" % (who & 0xFF, follower.match_index, behind))
+            lines.append(f"{id_of(who)} matches {follower.match_index}{behind}")
         return lines
 
     @form("results")
@@ -142,7 +155,7 @@ class ScenarioOutput(ABC):
         for label, several in self.proposed:
             counts = Counter(proposal.code for proposal in several)
             for code, count in counts.items():
-                share = "%d of them " % count if len(counts) > 1 else ""
+                share = f"{count} of them " if len(counts) > 1 else ""
                 lines.append(f"{label}: {share}{_result(code)}")
         return lines or ["no proposals"]
 
@@ -153,8 +166,8 @@ class ScenarioOutput(ABC):
         for read in self.world.history.readings:
             text = _result(read.code)
             if read.code == COMMITTED:
-                text = "%s, entry %d applied" % (_listed(read.values), read.index)
-            lines.append("%d: %s" % (read.node, text))
+                text = f"{_listed(read.values)}, entry {read.index} applied"
+            lines.append(f"{read.node}: {text}")
         return lines or ["no reads"]
 
     @form("members")
@@ -180,7 +193,7 @@ class ScenarioOutput(ABC):
         sent = self._frames[self._shown :]
         counts = Counter(frame.text for frame in sent if not kinds or any(map(frame.fits, kinds)))
         self.forget()
-        lines = [text + ("  (%d times)" % n if n > 1 else "") for text, n in counts.items()]
+        lines = [f"{text}  ({n} times)" if n > 1 else text for text, n in counts.items()]
         return lines or ["none"]
 
     @form("forget")
@@ -198,19 +211,22 @@ class ScenarioOutput(ABC):
         check_linearizability(self.world)
         if checks.all_equal():
             checks.finish()
-        led = ", ".join("%d by %d" % pair for pair in sorted(checks.leaders.items()))
-        return ["safe; %d committed; terms led: %s" % (len(checks.committed), led or "none")]
+        terms = [f"{term} by {leader}" for term, leader in sorted(checks.leaders.items())]
+        led = ", ".join(terms) if terms else "none"
+        return [f"safe; {len(checks.committed)} committed; terms led: {led}"]
+
+
+def _id_text(node_id: int) -> str:
+    return str(node_id) if node_id else "-"
 
 
 def _listed(values: dict[str, object]) -> str:
-    items = sorted(values.items(), key=lambda item: natural_order(item[0]))
-    return (
-        " ".join(
-            str(value) if key == str(at) else f"{key}={value}"
-            for at, (key, value) in enumerate(items)
-        )
-        or "empty"
-    )
+    """Format a store. A key is left out if it equals the position of its value."""
+    words = []
+    for position, key in enumerate(sorted(values, key=natural_order)):
+        value = values[key]
+        words.append(str(value) if key == str(position) else f"{key}={value}")
+    return " ".join(words) or "empty"
 
 
 def _result(code: int | None) -> str:
@@ -222,7 +238,7 @@ def _together(label: Iterable[tuple[int, str]]) -> list[str]:
     nodes = {}
     for node_id, text in label:
         nodes.setdefault(text, []).append(str(node_id))
-    return ["{}: {}".format(" ".join(ids), text) for text, ids in nodes.items()]
+    return [" ".join(ids) + ": " + text for text, ids in nodes.items()]
 
 
 def _members(node: SimulatedNode) -> str:
@@ -232,7 +248,9 @@ def _members(node: SimulatedNode) -> str:
         return "!"
     voters = " ".join(map(format_identity, node.raft.configuration.voters))
     learners = " ".join(map(format_identity, node.raft.configuration.learners))
-    return voters + (f" [{learners}]" if learners else "") or "nobody"
+    if learners:
+        return f"{voters} [{learners}]"
+    return voters or "nobody"
 
 
 def _terms(node: SimulatedNode) -> tuple[list[int | str], int]:
@@ -253,4 +271,4 @@ def _each(terms: Sequence[int | str]) -> str:
 
 def _runs(terms: Sequence[int | str]) -> str:
     runs = [(term, len(list(run))) for term, run in groupby(terms)]
-    return " ".join("%sx%d" % run if run[1] > 1 else str(run[0]) for run in runs)
+    return " ".join(f"{term}x{count}" if count > 1 else str(term) for term, count in runs)

@@ -8,7 +8,7 @@ from raftnow.host_ui.model.node_state import NodeState
 from raftnow.host_ui.model.recording import FAULT
 from raftnow.host_ui.model.report import Report
 from raftnow.host_ui.model.timeline import Live
-from raftnow.raft.message import FOLLOWER, VOTER
+from raftnow.raft.message import FOLLOWER, VOTER, id_of
 from raftnow.tools.sim.actions.forms import spelled
 from raftnow.tools.sim.environment import codec_of
 from raftnow.tools.sim.node import SimulatedNode
@@ -47,7 +47,8 @@ class Recorder(Observer[SimulatedNode]):
         for node_id, node in world.nodes.items():
             log = ObservedLog.segment(0, 0, node.durable.terms)
             known = NodeState(node_id, now_ms, role=FOLLOWER, term=node.durable.term, log=log)
-            known.last_index = known.durable_index = log.last
+            known.last_index = log.last
+            known.durable_index = log.last
             self.live.model.nodes[node_id] = known
         self.live.checkpoints[0].model = self.live.model.copy()
         self._world = world
@@ -79,7 +80,7 @@ class StateRecorder(Recorder):
         self.report()
 
     def report(self) -> None:
-        """Record the true state of each node of which the frames have given a different picture."""
+        """Record the true state of each node, where it differs from what the frames have shown."""
         for node in self._world.nodes.values():
             self.live.report(report_of(self._world, node))
 
@@ -90,18 +91,31 @@ def report_of(world: World, node: SimulatedNode) -> Report:
     now_ms = world.now_us // 1000
     rafts = [one.raft for one in world.alive() if one.raft.configuration.voters]
     newest = max(rafts, key=lambda raft: (raft.log.last_term, raft.log.last_index), default=None)
-    member = newest.configuration.find(node.id)[1] if newest else VOTER
+    member = newest.configuration.role_of(node.id) if newest else VOTER
     state = node.raft if node.alive else durable
-    known = partial(Report, now_ms, node.id, state.term, state.vote & 0xFF)
+    known = partial(Report, now_ms, node.id, state.term, id_of(state.vote))
     if not node.alive:
-        first, terms = durable.base + 1, list(durable.terms)  # the view lacks a snapshot's term
-        if not durable.base or not terms:
-            first, terms = 0, [0, *terms]
+        if durable.base and durable.terms:
+            # A DurableView lacks the snapshot's term, so the report begins at the next entry.
+            first = durable.base + 1
+            terms = list(durable.terms)
+        else:
+            first = 0
+            terms = [0, *durable.terms]
         return known(first, terms, durable.last_index, member)
+
     raft = node.raft
     log = node.raft.log
-    terms = [log.base_term, *(log.entry(at + 1)[0] for at in range(log.base_index, log.last_index))]
-    return partial(known, log.base_index, terms, durable.last_index, member)(
+    terms = [log.base_term]
+    for index in range(log.base_index + 1, log.last_index + 1):
+        term, _, _ = log.entry(index)
+        terms.append(term)
+
+    return known(
+        log.base_index,
+        terms,
+        durable.last_index,
+        member,
         role=raft.role,
         commit_index=raft.commit_index,
         applied_index=raft.applied_index,

@@ -47,10 +47,11 @@ def run_line(runner: "ScenarioRunner", line: str) -> list[str]:
     """Run one command and return its output lines. Raises CommandError if the line is invalid."""
     name = line.split()[0]
     if name not in COMMANDS:
-        raise CommandError(
-            "unknown command '{}'; there are {}".format(name, ", ".join(sorted(COMMANDS)))
-        )
-    command, found = find(COMMANDS[name], line, runner.given and list(runner.given.nodes))
+        known = ", ".join(sorted(COMMANDS))
+        raise CommandError(f"unknown command '{name}'; there are {known}")
+
+    node_ids = None if runner.given is None else list(runner.given.nodes)
+    command, found = find(COMMANDS[name], line, node_ids)
     target = _ACTIONS[command](runner.world) if command in _ACTIONS else runner
     printed = []
     for arguments in found:
@@ -70,7 +71,7 @@ class _Events(Observer[SimulatedNode]):
 
     def __init__(self) -> None:
         self._lines = []
-        self._before = {}  # node -> (role, term), once it has changed
+        self._before = {}  # node -> (role, term) after its last step
 
     def take(self) -> list[str]:
         lines = self._lines
@@ -78,25 +79,27 @@ class _Events(Observer[SimulatedNode]):
         return lines
 
     def stepped(self, node: SimulatedNode) -> None:
-        now = (node.raft.role, node.raft.term)
-        before = self._before.get(node.id, (FOLLOWER, 0))
-        self._before[node.id] = now
-        if now == before:
+        role = node.raft.role
+        term = node.raft.term
+        old_role, old_term = self._before.get(node.id, (FOLLOWER, 0))
+        self._before[node.id] = (role, term)
+        if role == old_role and term == old_term:
             return
-        campaign_line = "%d campaigns for term %d" % (node.id, now[1])
-        if now[0] == CANDIDATE:
+
+        campaign_line = f"{node.id} campaigns for term {term}"
+        if role == CANDIDATE:
             self._lines.append(campaign_line)
-        elif now[0] == LEADER:
+        elif role == LEADER:
             if campaign_line in self._lines:
                 self._lines.remove(campaign_line)
-            self._lines.append("%d leads term %d" % (node.id, now[1]))
-        elif before[0] == LEADER:
-            self._lines.append("%d steps down" % node.id)
+            self._lines.append(f"{node.id} leads term {term}")
+        elif old_role == LEADER:
+            self._lines.append(f"{node.id} steps down")
 
     def died(self, node: SimulatedNode, how: str) -> None:
         self._before.pop(node.id, None)
         if how != "power off":
-            self._lines.append("%d: %s" % (node.id, how))
+            self._lines.append(f"{node.id}: {how}")
 
 
 @dataclass
@@ -125,22 +128,35 @@ class _Rule:
 # The conditions of `until` and `answer`.
 _CONDITIONS = {
     "leader": lambda runner: runner.world.leader() is not None,
-    "answered": lambda runner: all(a.code is not None for _, all_ in runner.proposed for a in all_),
+    "answered": lambda runner: _all_answered(runner),
     "equal": lambda runner: _all_equal(runner.world),
     "A leads": lambda runner, a: _has_role(runner.world.nodes[a], LEADER),
     "A campaigns": lambda runner, a: _has_role(runner.world.nodes[a], CANDIDATE),
-    "A votes": lambda runner, a: all(
-        b.driver.persistence.lost or b.raft.configuration.find(a)[1] == VOTER
-        for b in runner.world.alive()
-    ),
-    "A belongs": lambda runner, a: (
-        runner.world.nodes[a].alive and not runner.world.nodes[a].driver.persistence.lost
-    ),
-    "A commits N": lambda runner, a, index: (
-        runner.world.nodes[a].alive and runner.world.nodes[a].raft.commit_index >= index
-    ),
+    "A votes": lambda runner, a: _is_voter_everywhere(runner.world, a),
+    "A belongs": lambda runner, a: _is_member(runner.world.nodes[a]),
+    "A commits N": lambda runner, a, index: _has_committed(runner.world.nodes[a], index),
     "A holds N of T": lambda runner, a, *entry: runner.world.nodes[a].durable.holds(*entry),
 }
+
+
+def _all_answered(runner: "ScenarioRunner") -> bool:
+    for _, proposals in runner.proposed:
+        if any(proposal.code is None for proposal in proposals):
+            return False
+    return True
+
+
+def _is_voter_everywhere(world: World, node_id: int) -> bool:
+    members = filter(_is_member, world.nodes.values())
+    return all(node.raft.configuration.role_of(node_id) == VOTER for node in members)
+
+
+def _is_member(node: SimulatedNode) -> bool:
+    return node.alive and not node.running.persistence.lost
+
+
+def _has_committed(node: SimulatedNode, index: int) -> bool:
+    return node.alive and node.raft.commit_index >= index
 
 
 def _has_role(node: SimulatedNode, role: int) -> bool:
@@ -165,7 +181,7 @@ class ScenarioRunner(ScenarioOutput):
         self._held = []  # (SentFrame, receiver), the oldest first
         self._rules = []
         self.proposed = []  # ("node, command", a Proposal for each value)
-        self._client: SimulatedClient | None = None  # the one for `write`
+        self._client: SimulatedClient | None = None  # the client of the command `write`
 
     @property
     def world(self) -> World:
@@ -193,7 +209,7 @@ class ScenarioRunner(ScenarioOutput):
         """
         check_size(count)
         joined = "blank" not in words[:1]
-        settings = read_settings(words[0 if joined else 1 :])
+        settings = read_settings(words if joined else words[1:])
         given = {name: settings.pop(name) for name in _OF_WORLD if name in settings}
         given = {"seed": 1, "boot_spread_ms": 0, **given}
         if "mhz" in settings:
@@ -210,20 +226,24 @@ class ScenarioRunner(ScenarioOutput):
         term is that of the last entry."""
         node = self._world.nodes[node_id]
         if node.boots:
-            raise CommandError("node %d has started: put 'flash' right after 'nodes'" % node_id)
+            raise CommandError(f"node {node_id} has started: put 'flash' right after 'nodes'")
         match = re.fullmatch(_FLASHED, " ".join(words))
         if match is None:
             raise CommandError("write 'flash A [term T] [vote V] log' and the terms of the entries")
+
+        term_text, vote_text, log_text = match.groups()
         terms = []
-        for word in match[3].split():
+        for word in log_text.split():
             term, _, times = word.partition("x")
             terms += [int(term)] * int(times or 1)
         if terms != sorted(terms):
             raise CommandError("terms in a log must not decrease: sort them")
+
         journal = Journal(node.open_storage())
         journal.recover()
-        vote = match[2] and identity(int(match[2]), 1)
-        journal.hard_state(max([int(match[1] or 0)] + terms), vote or 0)
+        vote = identity(int(vote_text), 1) if vote_text else 0
+        given_term = int(term_text) if term_text else 0
+        journal.hard_state(max([given_term, *terms]), vote)
         for index, term in enumerate(terms, 1):
             command = set_command(index % 5, 1000 * term + index)
             journal.entry(index, (term, COMMAND, command))
@@ -246,7 +266,7 @@ class ScenarioRunner(ScenarioOutput):
         same log. `A votes`: A is a voter in all logs. `A belongs`: A is a member.
         """
         if not self.world.run_until_true(self._condition(words), limit_ms):
-            return ["not within %d ms" % limit_ms]
+            return [f"not within {int(limit_ms)} ms"]
 
     @form("explain")
     def explain(self) -> list[str]:
@@ -276,7 +296,7 @@ class ScenarioRunner(ScenarioOutput):
         for node in self.world.alive():
             self.timer(node.id, 0 if node is chosen else ELECTION_LIMIT_MS)
         if not self.world.run_until_true(lambda: _has_role(chosen, LEADER), ELECTION_LIMIT_MS):
-            return ["%d does not lead within %d ms" % (node_id, ELECTION_LIMIT_MS)]
+            return [f"{node_id} does not lead within {ELECTION_LIMIT_MS} ms"]
 
     @form("timeout A..")
     def timeout(self, node_id: int) -> None:
@@ -302,11 +322,14 @@ class ScenarioRunner(ScenarioOutput):
             raise CommandError("write 'propose A set KEY VALUE', or add, or cas")
         spans = [[int(end) for end in word.split("..")] for word in words[1:]]
         count = max(span[-1] - span[0] for span in spans) + 1
-        commands = [
-            _CHANGES[words[0]](*(span[0] + step * (len(span) > 1) for span in spans))
-            for step in range(count)
-        ]
-        text = "%d, %s" % (self._alive(node_id).id, " ".join(words))
+        new_command = _CHANGES[words[0]]
+        commands = []
+        for step in range(count):
+            # A range such as `1..9` advances with each write, while a single number stays.
+            numbers = [span[0] + step if len(span) > 1 else span[0] for span in spans]
+            commands.append(new_command(*numbers))
+
+        text = f"{self._alive(node_id).id}, " + " ".join(words)
         self.proposed.append((text, [self.world.propose(node_id, command) for command in commands]))
 
     @form("write A WORDS")
@@ -369,9 +392,9 @@ class ScenarioRunner(ScenarioOutput):
         self.world.run(0)
         if not self._held:
             raise CommandError("no frame is held: 'hold' one before 'release'")
-        for one in self._held[which]:
-            self._held.remove(one)
-            self.world.links.deliver(one[1], one[0].raw)
+        for frame, node_id in self._held[which]:
+            self._held.remove((frame, node_id))
+            self.world.links.deliver(node_id, frame.raw)
 
     @form("play back KIND FROM -> TO", "play back WHICH KIND FROM -> TO")
     def play_back(self, *frames: Any) -> None:
@@ -383,8 +406,10 @@ class ScenarioRunner(ScenarioOutput):
         found = [f for f in self._frames if f.fits(kind) and src in (None, f.src)]
         if not found:
             raise CommandError("no such frame was sent yet")
-        for frame in found[which[0] if which else LAST]:
-            for node_id in [dst] if dst else self.world.nodes:
+        selection = which[0] if which else LAST
+        receivers = [dst] if dst else self.world.nodes
+        for frame in found[selection]:
+            for node_id in receivers:
                 if node_id != frame.src:
                     self.world.links.deliver(node_id, frame.raw)
 
@@ -393,14 +418,14 @@ class ScenarioRunner(ScenarioOutput):
     def _alive(self, node_id: int) -> SimulatedNode:
         node = self.world.nodes[node_id]
         if not node.alive:
-            raise CommandError("node %d has no power: 'restart %d' first" % (node_id, node_id))
+            raise CommandError(f"node {node_id} has no power: 'restart {node_id}' first")
         return node
 
     def _reached(self, sent: Frame, stations: list[Station]) -> list[Station]:
         """Record a node's frame, apply `drop` and `hold`, and return the remaining receivers."""
         nodes = {node.mac: node for node in self._world.nodes.values()}
         if sent.sender.mac not in nodes:
-            return stations  # a client sent it
+            return stations  # A client has sent the frame.
         message = self._world.message_of(sent.token)
         assert message is not None
         frame = SentFrame(sent.token, message)
@@ -420,7 +445,7 @@ def _commands_of(owner: type) -> list[Callable]:
     return [method for method in vars(owner).values() if hasattr(method, "forms")]
 
 
-# For each action, the function that finds its first argument in a World.
+# This maps each action to a function that returns the part of a World on which it is called.
 _ACTIONS: dict[Callable, Callable[[World], object]] = {
     **dict.fromkeys([*_commands_of(World), start_client, start_holder], lambda world: world),
     **dict.fromkeys(_commands_of(AdminActions), lambda world: world.admin),

@@ -54,9 +54,9 @@ class Scenario:
         self.path = pathlib.Path(path)
         self.text = read_text(self.path)
         self.title = self.text.partition("\n")[0].removeprefix("# ")
-        self.question, self.moral, self.source = map(
-            self._header_field, ("Question", "Moral", "Source")
-        )
+        self.question = self._header_field("Question")
+        self.moral = self._header_field("Moral")
+        self.source = self._header_field("Source")
         self.shows = re.findall(r"\w+", self._header_field("Shows")) or ["log", "votes"]
 
     def _header_field(self, head: str) -> str:
@@ -86,7 +86,7 @@ class Scenario:
         expected = False
         for number, line in enumerate(self.text.splitlines(), 1):
             if expected and line:
-                continue  # the old output
+                continue  # The actual output replaces the expected output.
             expected = False
             made.append(line)
             if before is not None and line != _DIVIDER:
@@ -97,9 +97,11 @@ class Scenario:
                 expected = True
             elif line and not line.startswith("#"):
                 output += self._run_line(runner, number, line)
+
         if output:
             raise ScenarioError(
-                f"{self._location(number)}: the last command prints something: add a line '{_DIVIDER}'"
+                f"{self._location(number)}: the last command prints something: "
+                f"add a line '{_DIVIDER}'"
             )
         return "\n".join(made) + "\n"
 
@@ -118,8 +120,8 @@ class Scenario:
             ScenarioError: A line is invalid, a property is violated, or there are no nodes.
         """
         if unknown := set(self.shows) - set(TOPICS):
-            text = "%s: a lesson cannot show '%s', only %s"
-            raise ScenarioError(text % (self.path, min(unknown), ", ".join(TOPICS)))
+            known = ", ".join(TOPICS)
+            raise ScenarioError(f"{self.path}: a lesson cannot show '{min(unknown)}', only {known}")
         recorder = None
         comment = []  # the words of the comment above the line
 
@@ -131,13 +133,16 @@ class Scenario:
                 recorder.note(SHOWS + " ".join(self.shows))
             if recorder is None or not line:
                 return
+
             command, *words = line.split()
             if command == "#":
                 comment.extend(words)
                 return
+
             recorder.report()
             if comment or command == "explain":
-                recorder.note(STEP * (command == "explain") + " ".join(comment))
+                prefix = STEP if command == "explain" else ""
+                recorder.note(prefix + " ".join(comment))
                 comment.clear()
             self._note_command(recorder, runner, command, words)
 
@@ -169,15 +174,22 @@ class Scenario:
     def _location(self, number: int) -> str:
         path = self.path.resolve()
         shown = path.relative_to(ROOT) if path.is_relative_to(ROOT) else path
-        return "%s:%d" % (shown, number)
+        return f"{shown}:{number}"
 
 
 def manual() -> str:
     """Return the help text: the names and titles of the lessons, then every command."""
-    paths = sorted(LESSONS_FOLDER.glob("*.txt"))
-    ours = [f"{path.stem}: {Scenario(path).title}" for path in paths]
-    commands = [
-        "{}: {}".format(", ".join(m.forms), " ".join(str(m.__doc__).split())) for m in METHODS
-    ]
-    topics = ["", "Words for a lesson's 'Shows:'", "", *map(": ".join, TOPICS.items())]
-    return "\n".join(["Lessons", "", *ours, *topics, "", "Commands", "", *commands])
+    lines = ["Lessons", ""]
+    for path in sorted(LESSONS_FOLDER.glob("*.txt")):
+        lines.append(f"{path.stem}: {Scenario(path).title}")
+
+    lines += ["", "Words for a lesson's 'Shows:'", ""]
+    for topic, meaning in TOPICS.items():
+        lines.append(f"{topic}: {meaning}")
+
+    lines += ["", "Commands", ""]
+    for method in METHODS:
+        forms = ", ".join(method.forms)
+        help_text = " ".join(str(method.__doc__).split())
+        lines.append(f"{forms}: {help_text}")
+    return "\n".join(lines)

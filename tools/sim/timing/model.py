@@ -27,12 +27,14 @@ COSTS = pathlib.Path(__file__).with_name("costs.json")
 
 MHZ = 240
 CYCLES_PER_INSTRUCTION = 1.7
-FLASH_MHZ, FAST_FLASH_MHZ = 40, 80  # a plain ESP32's flash clock, without and with `fast_flash`
-MISS_US = 4  # to fill a cache line of 32 bytes from flash, in DIO mode at FLASH_MHZ
-ERASE_US = 45_000  # for a flash sector
-PROGRAM_US, PROGRAM_BYTE_US = 300, 2  # for a flash write, and for each of its bytes
-READ_US = 23  # for a read of 32 bytes by the file system
-TICK_US = 10_000  # of FreeRTOS: a sleeping loop notices frames and timeouts only after a tick
+FLASH_MHZ = 40  # a plain ESP32's flash clock
+FAST_FLASH_MHZ = 80  # the flash clock with the setting `fast_flash`
+MISS_US = 4  # the time to fill a cache line of 32 bytes from flash, in DIO mode at FLASH_MHZ
+ERASE_US = 45_000  # the time to erase a flash sector
+PROGRAM_US = 300  # the fixed time of a flash write
+PROGRAM_BYTE_US = 2  # the additional time for each written byte
+READ_US = 23  # the time that the file system takes to read 32 bytes
+TICK_US = 10_000  # A sleeping loop notices frames and timeouts only at a tick of FreeRTOS.
 SECTORS = 64  # size of the `raft` partition that `make flash` creates: 256 KB
 
 # An ESP32's counts relative to those in the table, which come from the ESP32-C3's image with fake
@@ -42,7 +44,7 @@ MISSES_FACTOR = 1.15
 
 SNAPSHOT_KINDS = ("pack", "save", "restore", "spool_read", "spool_write")
 _BY_ROLE = ("in", "out", "core", "tick", "loop", "wake")
-_WATCH_US = 1000  # a loop that stays awake polls the radio this often
+_WATCH_US = 1000  # A loop that stays awake polls the radio this often.
 
 
 def duration_us(instructions: float, misses: float, mhz: int, flash_mhz: int = FLASH_MHZ) -> float:
@@ -92,15 +94,19 @@ class Costs:
         points = next(self.work[name] for name in names if name in self.work)
         above = bisect(points, [size])
         if above == 0:
-            return list(points[0][1:])
+            _, *counts = points[0]
+            return list(counts)
+
         if above == len(points):
             # Snapshots take time in proportion to their size. Other sizes were all measured.
-            factor = size / points[-1][0] if kind in SNAPSHOT_KINDS else 1
-            return [factor * count for count in points[-1][1:]]
-        low = points[above - 1]
-        high = points[above]
-        share = (size - low[0]) / (high[0] - low[0])
-        return [a + share * (b - a) for a, b in zip(low[1:], high[1:], strict=True)]
+            largest_size, *counts = points[-1]
+            factor = size / largest_size if kind in SNAPSHOT_KINDS else 1
+            return [factor * count for count in counts]
+
+        low_size, *low = points[above - 1]
+        high_size, *high = points[above]
+        share = (size - low_size) / (high_size - low_size)
+        return [a + share * (b - a) for a, b in zip(low, high, strict=True)]
 
 
 @functools.cache
@@ -155,13 +161,16 @@ class Processor:
         self._frames = 0
         self._garbage = IdleGc(self._collect, lambda: 0)
         self._poll_us = _WATCH_US
-        self._results: list[tuple[int, Callable[[], object]]] = []  # (when due, in waits; resume)
+        # Each result has the value of `_waits` at which its call returns, and the function that
+        # resumes the app.
+        self._results: list[tuple[int, Callable[[], object]]] = []
         self._waits = 0
         probes.attach(driver, self._mark)
 
     def _mark(self, move: int, kind: str | None, frame_type: int, size: int) -> None:
         if kind is not None:
-            self._frames += kind in ("skip", "out", "copy")
+            if kind in ("skip", "out", "copy"):
+                self._frames += 1
             self.charge(kind, size, frame_type)
 
     def charge(self, kind: str, size: int = 0, frame_type: int = 0) -> None:
@@ -207,9 +216,13 @@ class Processor:
 
     def _return_results(self) -> None:
         count = len(self._results)
-        while self._results and self._results[0][0] <= self._waits:
+        while self._results:
+            due_waits, resume = self._results[0]
+            if due_waits > self._waits:
+                break
             self.charge("return", count)
-            self._results.pop(0)[1]()
+            del self._results[0]
+            resume()
 
     def wait(self, now_us: int, has_input: bool) -> int:
         """Begin the wait that the firmware chooses, and return its end unless a frame arrives."""
@@ -217,11 +230,13 @@ class Processor:
         self._poll_us = TICK_US if sleep_ms else _WATCH_US
         if sleep_ms:
             return self.notices_us(now_us + 1000 * sleep_ms)
-        return now_us if has_input or self._results else now_us + 1000 * self._driver.idle_ms()
+        if has_input or self._results:
+            return now_us
+        return now_us + 1000 * self._driver.idle_ms()
 
     def notices_us(self, at_us: int) -> int:
         """Return when the waiting loop notices something that happens at `at_us`."""
-        phase_us = self._driver.raft.id * 3819  # spreads the nodes' ticks evenly
+        phase_us = self._driver.raft.id * 3819  # This factor spreads the nodes' ticks evenly.
         return at_us + (phase_us - at_us) % self._poll_us
 
 
@@ -242,5 +257,5 @@ class FlashTime:
         self._clock = clock
 
     def append(self, operation: tuple) -> None:
-        data = operation[1]
+        _, data = operation
         self._clock.elapsed_us += ERASE_US if data is None else program_us(len(data))

@@ -24,10 +24,10 @@ if TYPE_CHECKING:
     Mark = Callable[[int, str | None, int, int], None]
 
 # How a mark changes the stack of unfinished work.
-ENTER = 0  # nested work begins
-LEAVE = 1  # it ends, and the enclosing work continues
-SWITCH = 2  # the innermost work ends, and other work takes its place
-LABEL = 3  # the innermost work continues; its kind and size are only known now
+ENTER = 0  # Nested work begins.
+LEAVE = 1  # Nested work ends, and the enclosing work continues.
+SWITCH = 2  # The innermost work ends, and other work takes its place.
+LABEL = 3  # The innermost work continues; its kind and size are only known now.
 
 _TYPE = 0x1F  # the bits of a frame's second byte that hold its type
 
@@ -56,7 +56,7 @@ KINDS = {
     "leases": ("the timers of locks and ephemeral keys, or counting a renewal", "leases"),
     "relay": ("examining a frame for relaying, before or after it is decoded", "relay nodes"),
     "copy": ("repeating a frame as a relay node", "bytes"),
-    # These lie outside the driver, so `attach` does not mark them.
+    # These kinds lie outside the driver, so `attach` does not mark them.
     "loop": ("the main loop, from a step until it waits", ""),
     "holding": ("the same while the app is inside a lock, which the loop supervises", ""),
     "wake": ("the main loop and asyncio, from a wait until the next step", ""),
@@ -161,7 +161,7 @@ def _attach_proposals(replica: "Replica", mark: "Mark") -> None:
         pending = len(proposals.pending)
         mark(ENTER, None, 0, 0)
         collect()
-        # An answer may have proposed again.
+        # A result's callback may have proposed more commands.
         mark(LABEL, "results", 0, max(0, pending - len(proposals.pending)))
         mark(LEAVE, None, 0, 0)
 
@@ -251,7 +251,7 @@ def _attach_relay(relay: "Relay", mark: "Mark") -> None:
 def _attach_frames(driver: "Driver", mark: "Mark") -> None:
     radio = driver.transport.radio
     codec = driver.transport.codec
-    # Taken from the class, because a simulated radio outlives its driver and is attached again.
+    # Use the class's methods: a simulated radio outlives its driver, and has the old wrappers.
     receive = type(radio).receive
     send = type(radio).send
     sleep_us = type(radio).sleep_us
@@ -274,12 +274,12 @@ def _attach_frames(driver: "Driver", mark: "Mark") -> None:
         mark(LEAVE, None, 0, 0)
 
     def marked_send(frame: "memoryview | bytearray") -> object:
-        if frame[1] <= _TYPE:  # otherwise it is a copy
+        if frame[1] <= _TYPE:  # A relayed copy has higher bits set too.
             mark(LABEL, "out", frame[1], len(frame))
         return send(radio, frame)
 
     def marked_sleep(us: int) -> None:
-        # A chip waits in a loop. That is no work: the simulator passes this time by itself.
+        # A chip's busy wait does not count as work, because the simulator adds that time itself.
         mark(ENTER, None, 0, 0)
         sleep_us(radio, us)
         mark(LEAVE, None, 0, 0)

@@ -14,15 +14,17 @@ from raftnow.tools.sim.hardware.clock import NodeClock
 from raftnow.tools.sim.hardware.memory_storage import MemoryFiles
 from raftnow.tools.sim.timing.model import ERASE_US, READ_US, program_us
 
-_BLOCK = 4096  # littlefs erases a block when a file first grows into it
-_CACHE = 128  # it programs this much at a time, and reads it back; a shorter file needs no block
-_COMMITS_MAX = 61  # each change of a folder is appended to its log, which is compacted when full
-# Reads, for each file in a folder and each commit in its log.
+_BLOCK = 4096  # littlefs erases a block when a file first grows into it.
+# littlefs programs this many bytes at a time, and reads them back. A shorter file needs no block.
+_CACHE = 128
+_COMMITS_MAX = 61  # Each change of a folder is appended to its log, which is compacted when full.
+# These operations take so many reads for each file in a folder and each commit in its log.
 _LIST_READS = 2.4
 _RENAME_READS = 3.6
 _COMPACT_READS = 10
+# These operations take a fixed number of reads.
 _OPEN_READS = 180
-_FREE_READS = 2100  # to count the used blocks, and to list the reserve
+_FREE_READS = 2100  # `free_kb` counts the used blocks, and lists the reserve.
 
 
 class TimedFiles(MemoryFiles):
@@ -31,7 +33,8 @@ class TimedFiles(MemoryFiles):
     def __init__(self, clock: NodeClock) -> None:
         super().__init__()
         self._clock = clock
-        self._commits: Counter[str] = Counter()  # by folder, since its last compaction
+        # This counts the commits of each folder since its last compaction.
+        self._commits: Counter[str] = Counter()
 
     def names(self) -> list[str]:
         self._scan(APP_FOLDER, _LIST_READS)
@@ -71,7 +74,7 @@ class TimedFiles(MemoryFiles):
         self._clock.elapsed_us += ERASE_US
 
     def _scan(self, folder: str, reads: float) -> None:
-        files = sum(dirname(name) == folder for name in self.contents)
+        files = sum(1 for name in self.contents if dirname(name) == folder)
         self.charge_read(reads * files * (files + self._commits[folder]))
 
     def charge_commit(self, name: str) -> None:
@@ -93,14 +96,15 @@ class _TimedFile:
         self._name = name
         self._file = file
         self._needs_commit = mode != "rb"
-        self._has_block = False  # its last block was erased since it was opened
+        self._has_block = False  # True once a write has erased a block for this open file
 
     def seek(self, *position: int) -> int:
         return self._file.seek(*position)
 
     def read(self, size: int = -1) -> bytes:
         data = self._file.read(size)
-        self._files.charge_read(max(size, len(data)) * 4 // _CACHE + 1)  # like reads of 32 bytes
+        # Filling the cache costs as much as four reads of 32 bytes.
+        self._files.charge_read(max(size, len(data)) * 4 // _CACHE + 1)
         return data
 
     def write(self, data: Buffer) -> None:

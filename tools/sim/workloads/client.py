@@ -22,7 +22,7 @@ from raftnow.tools.sim.workloads.writes import Workload
 from raftnow.tools.sim.world import World
 
 _OWN_VALUES = 12  # low bits for a per-client counter, so that values are unique across clients
-_POLL_US = 20_000  # a client does its work this often
+_POLL_US = 20_000  # A client does its work this often.
 
 
 @action("client TIME")
@@ -31,7 +31,7 @@ def start_client(world: World, result_timeout_ms: float) -> None:
     answer within this time.
     """
     number = len(world.clients)
-    random = Random("%d/client %d" % (world.seed, number))
+    random = Random(f"{world.seed}/client {number}")
     world.clients.append(
         SimulatedClient(world, FIRST_CLIENT_ID + number, random, result_timeout_ms)
     )
@@ -63,9 +63,9 @@ class SimulatedClient:
         self._result_timeout_ms = result_timeout_ms
         self._workload = Workload(world.nodes[1].config.new_state_machine())
         self._value = node_id << _OWN_VALUES
-        self._restarts = random.choice((0.0, 0.0, 0.3))
+        self._restart_share = random.choice((0.0, 0.0, 0.3))
         self._request = 0
-        self._proposal: Proposal | None = None  # the one in flight
+        self._proposal: Proposal | None = None  # the write in flight
         self._buf = bytearray(FRAME_MAX)
         self._start()
         world.add_listener(self._overhear)
@@ -103,7 +103,7 @@ class SimulatedClient:
         if self._proposal is None:
             if not self.keeps_running:
                 return
-            if self.random.random() < self._restarts:
+            if self.random.random() < self._restart_share:
                 self._start()
             self._value += 1
             data = self._workload.command(self.random, self._value)
@@ -130,9 +130,8 @@ class SimulatedClient:
 
     def _overhear(self, frame: bytes) -> None:
         """Handle a frame sent by a node."""
-        if (
-            frame[DST_AT] != self.me and frame[TYPE_AT] != HELLO
-        ) or self.random.random() < self.loss:
+        is_relevant = frame[DST_AT] == self.me or frame[TYPE_AT] == HELLO
+        if not is_relevant or self.random.random() < self.loss:
             return
         message = self.world.message_of(frame)
         if message is None:
@@ -150,10 +149,14 @@ class SimulatedClient:
                     self._commands.retry(command, self._some_node(), self._now_ms)
                     continue
                 except ValueError:
-                    pass  # its session is closed
-            code = COMMITTED if command.state == DONE else max(command.code, REJECTED)
-            if command.state == STATE_INDETERMINATE:
+                    pass  # The command's session is closed, so it cannot be retried.
+
+            if command.state == DONE:
+                code = COMMITTED
+            elif command.state == STATE_INDETERMINATE:
                 code = INDETERMINATE
+            else:
+                code = max(command.code, REJECTED)
             proposal = self._proposal
             self._proposal = None
             assert proposal is not None

@@ -33,7 +33,11 @@ class _Proxy:
 
 
 def _both(first: Callable, second: Callable) -> Callable:
-    return lambda *arguments: (first(*arguments), second(*arguments))
+    def call_both(*arguments: object) -> None:
+        first(*arguments)
+        second(*arguments)
+
+    return call_both
 
 
 def recorded(world: World, node: SimulatedNode) -> Replica:
@@ -72,10 +76,11 @@ def check_linearizability(world: World) -> None:
 
 
 def _write(proposal: Proposal) -> Write:
-    client = "node %d" % proposal.node
+    client = f"node {proposal.node}"
     code = proposal.code
     if code is None or (code != COMMITTED and code < REJECTED):
         return Write(client=client, command=proposal.command, called_us=proposal.at_us)
+
     return Write(
         client=client,
         command=proposal.command,
@@ -90,7 +95,7 @@ def _write(proposal: Proposal) -> Write:
 def _read(reading: SimulatedRead) -> Read:
     assert reading.answered_us is not None
     return Read(
-        client="node %d" % reading.node,
+        client=f"node {reading.node}",
         called_us=reading.at_us,
         returned_us=reading.answered_us,
         values=reading.values,

@@ -19,12 +19,13 @@ from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.workloads.histories import recorded
 from raftnow.tools.sim.world import World
 
-MUTUAL_EXCLUSION = "mutual exclusion"  # the names of the properties
+# A Violation reports these names of properties.
+MUTUAL_EXCLUSION = "mutual exclusion"
 LOCK_RETENTION = "lock retention"
 KEY = LOCK + b"pump"
 TTLS_MS = (1000, 2000)
 _GRACE_US = 1000 * (CHECK_MS + MARGIN_MS)
-_RECOVERY_US = 1_000_000  # a node may need this long to serve again after a fault
+_RECOVERY_US = 1_000_000  # A node may need this long to serve again after a fault.
 
 
 @action("lock A..")
@@ -51,7 +52,7 @@ class _Retention(Observer[SimulatedNode]):
     def __init__(self, world: World) -> None:
         self._world = world
         self._boots = {node.id: node.boots for node in world.nodes.values()}
-        self._off_us: dict[int, int] = {}  # node id -> when it was last seen off, or to restart
+        self._off_us: dict[int, int] = {}  # node id -> when it was last seen off or restarted
         self._led_us: dict[int, int] = {}  # node id -> when it was last seen as a leader
         self._returning: set[int] = set()  # ids of the nodes that have yet to find the channel
         self._watch()
@@ -64,10 +65,13 @@ class _Retention(Observer[SimulatedNode]):
         channel = self._world.checks.metadata[CHANNEL]
         for node in self._world.nodes.values():
             if not node.alive or node.boots != self._boots.get(node.id):
-                self._boots[node.id], self._off_us[node.id] = node.boots, self._world.now_us
+                self._boots[node.id] = node.boots
+                self._off_us[node.id] = self._world.now_us
                 self._returning.add(node.id)
             elif node.id in self._returning and channel not in (0, node.channels.home):
-                self._off_us[node.id] = self._world.now_us  # it was off when its cluster moved
+                # The node has missed a channel change, and counts as off until it finds its
+                # cluster.
+                self._off_us[node.id] = self._world.now_us
             else:
                 self._returning.discard(node.id)
             if node.alive and node.raft.role == LEADER:
@@ -94,6 +98,7 @@ class _Retention(Observer[SimulatedNode]):
             leaders -= off
         else:
             off |= self._blocked_by_wifi(since_us)
+
         for majority in combinations(map(id_of, configuration.voters), configuration.majority):
             group = sorted({node.id, *majority, *leaders})
             links = permutations([world.nodes[node_id].mac for node_id in group], 2)
@@ -113,7 +118,8 @@ class Holder:
 
     key = KEY
     hold_mean_s = 4.0
-    write_share = 0.03  # of its polls while it is inside
+    # Inside the lock, the app writes at this share of its polls.
+    write_share = 0.03
 
     def __init__(
         self, world: World, node: SimulatedNode, ttls_ms: tuple[int, ...] = TTLS_MS
@@ -122,11 +128,11 @@ class Holder:
         self._world = world
         self.node = node
         self._ttls_ms = ttls_ms
-        self._random = Random("%d/holder %d" % (world.seed, node.id))
+        self._random = Random(f"{world.seed}/holder {node.id}")
         self._claim: LockClaim | None = None
-        self._boot = 0  # in which `_claim` was made
-        self.valid_us = 0  # when it last found its lease valid, on `real_us`
-        self._leave_us = 0  # likewise
+        self._boot = 0  # the boot in which `_claim` was made
+        self.valid_us = 0  # when the app last found its lease valid, on `real_us`
+        self._leave_us = 0  # when the app will leave the lock, on `real_us`
         self._is_lost = False
         world.at(world.now_us, self._poll, True)
 
@@ -136,7 +142,9 @@ class Holder:
         claim = self._claim
         node = self.node
         is_running = node.alive and node.boots == self._boot
-        return claim.token if is_running and claim is not None and claim.index else 0
+        if is_running and claim is not None and claim.index:
+            return claim.token
+        return 0
 
     def _wake(self) -> None:
         self._world.at(self.node.clock.time_us, self._poll, False)
@@ -160,7 +168,8 @@ class Holder:
         now_us = self._world.real_us
         if not self.keeps_running:
             leases.release_all()
-        elif claim is None or claim not in leases.claims:  # after a restart, or the end of an app
+        elif claim is None or claim not in leases.claims:
+            # A restart, or the end of an app, drops the node's claims.
             self._claim = leases.claim(self.key, self._random.choice(self._ttls_ms), self._wake)
             self._boot = self.node.boots
             self._is_lost = False
@@ -185,7 +194,7 @@ class Holder:
 
     def _write(self, leases: Leases, claim: LockClaim) -> None:
         """Write to a key that other clients use too: under the lock, or as an ephemeral key."""
-        command = set_command("lamp", "holder %d" % self._world.now_us)
+        command = set_command("lamp", f"holder {self._world.now_us}")
         command = self._random.choice(
             (
                 while_held(self.key, claim.lease, command),
@@ -203,10 +212,11 @@ class Holder:
         highest = checks.token
         checks.token = max(checks.token, self.token)
         if world.now_us < checks.clocks_wrong_until_us + 2000 * max(TTLS_MS):
-            return  # a clock jump violates the bound on drift
+            return  # A clock jump violates the bound on drift.
         if self.token <= highest:
             template = "node %d enters with token %d, after a holder with token %d"
             checks.broken(MUTUAL_EXCLUSION, template, self.node.id, self.token, highest)
+
         for other in world.holders:
             if not isinstance(other, Holder) or other is self or other.key != self.key:
                 continue

@@ -7,7 +7,7 @@ from raftnow.tools.sim.workloads.writes import unconditional_command
 from raftnow.tools.sim.world import World
 
 LIVENESS_MS = 10_000  # 33 times the longest election timeout
-_LAST_VALUES = 1 << 24  # values from here up are unused by the fault phase
+_LAST_VALUES = 1 << 24  # Values from here up are unused by the fault phase.
 
 
 def settle(world: World) -> None:
@@ -22,7 +22,7 @@ def settle(world: World) -> None:
         return world.leader() and world.checks.all_equal()
 
     if any(holder.keeps_running for holder in world.holders):
-        demand(world, lambda: any(h.token for h in world.holders), "a lock holder")
+        demand(world, lambda: any(holder.token for holder in world.holders), "a lock holder")
         for holder in world.holders:
             holder.keeps_running = False
         demand(world, lambda: not world.checks.store.has_leases(), "the end of all leases")
@@ -32,7 +32,7 @@ def settle(world: World) -> None:
 
     def one_app() -> object:
         # Agreeing on the app takes one more entry, which may not be on all nodes yet.
-        return len({b.apps.running_app for b in world.alive()}) == 1 and quiet()
+        return len({node.apps.running_app for node in world.alive()}) == 1 and quiet()
 
     demand(world, one_app, "one app")
     world.checks.finish()
@@ -41,11 +41,11 @@ def settle(world: World) -> None:
 def _committed_everywhere(world: World) -> Callable[[], bool]:
     """Return a predicate that retries a write on the leader until all nodes have applied it."""
     tries = []
-    boots = []  # of the node at each try
+    boots = []  # the proposing node's boot count at each try
 
     def has_failed() -> bool:
         last = tries[-1]
-        if not last.code:  # an app may restart its node, which then never answers
+        if not last.code:  # An app may restart its node, which then never answers.
             return world.nodes[last.node].boots != boots[-1]
         return last.code != COMMITTED
 
@@ -72,9 +72,12 @@ def demand(
     """
     if not world.run_until_true(predicate, limit_ms):
         nodes = "; ".join(
-            "node %d term %d, %d/%d"
-            % (b.id, b.raft.term, b.raft.applied_index, b.raft.log.last_index)
-            for b in world.alive()
+            f"node {node.id} term {node.raft.term}, "
+            f"{node.raft.applied_index}/{node.raft.log.last_index}"
+            for node in world.alive()
         )
-        facts = "%d ms after the last fault, still missing: %s; leader %s; %s"
-        raise world.violation("liveness", facts % (limit_ms, what, world.leader(), nodes))
+        raise world.violation(
+            "liveness",
+            f"{int(limit_ms)} ms after the last fault, still missing: {what}; "
+            f"leader {world.leader()}; {nodes}",
+        )

@@ -21,13 +21,13 @@ class Workload:
 
     def __init__(self, store: KeyValueStore) -> None:
         self._keys = [*range(6), 0xFFFF, "lamp", "größe", "x" * KEY_MAX_BYTES]
-        self._keys += ["name %d" % n for n in range(store.bytes_max // 100)]
+        self._keys += [f"name {n}" for n in range(store.bytes_max // 100)]
 
     def command(self, random: Random, value: int) -> bytes:
         """Return a random command. `value` must not have been used before."""
         key = random.choice(self._keys)
         made = random.choice(
-            (value, value, value, "text %d" % value, b"%d" % value, value % 4096 + 0.5)
+            (value, value, value, f"text {value}", b"%d" % value, value % 4096 + 0.5)
         )
         kind = random.random()
         if kind < 0.4:
@@ -36,6 +36,7 @@ class Workload:
             changes = {random.choice(self._keys): random.choice((made, None, True)), key: made}
             expected = random.choice((None, None, 1))
             return update_command(changes, {random.choice(self._keys): expected})
+
         if kind < 0.7:
             return add_command(key, value)
         if kind < 0.75:
@@ -44,13 +45,15 @@ class Workload:
             expected = random.choice((None, random.randrange(value + 1)))
             return cas_command(key, expected, made)
         if kind < 0.95:
-            return add_command(key, 0x7FFFFFFF - value)  # a second one overflows
+            return add_command(key, 0x7FFFFFFF - value)  # A second such addition overflows.
+
         if kind < 0.99:
-            # fills the store
-            return set_command(key, ("%d " % value * VALUE_MAX_BYTES)[:VALUE_MAX_BYTES])
+            # Values of the greatest length fill the store.
+            return set_command(key, (f"{value} " * VALUE_MAX_BYTES)[:VALUE_MAX_BYTES])
+        # The remaining commands are random bytes, and mostly malformed.
         return bytes([random.randrange(5)]) + random.randbytes(6)
 
 
 def unconditional_command(value: int) -> bytes:
     """Return a command that is never rejected, whatever the store contains."""
-    return delete_command("nothing %d" % value)
+    return delete_command(f"nothing {value}")

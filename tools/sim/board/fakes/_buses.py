@@ -13,6 +13,7 @@ from _ssd1306 import SSD1306
 
 _DISPLAY_ADDRESS = 0x3C
 _SCANNED = range(0x08, 0x78)
+_I2C_BYTE_BITS = 9  # Each byte is followed by an ack bit.
 _UART_FIFO = 128  # bytes
 
 _displays = {}  # SDA pin -> the display on that bus
@@ -41,18 +42,19 @@ class SoftI2C:
     def init(
         self, scl: Pin | int, sda: Pin | int, *, freq: int = 400000, timeout: int = 50000
     ) -> None:
-        _number(scl)
-        self._hz, pin = freq, _number(sda)
+        _number(scl)  # This raises ValueError if the pin does not exist.
+        self._hz = freq
+        pin = _number(sda)
         self._display = _displays.setdefault(pin, SSD1306(pin))
 
     def _transfer(self, address: int, count: int) -> object:
         """Return the device at `address` after the time of `count` bytes, each with its ack."""
-        _block(9, self._hz)
+        _block(_I2C_BYTE_BITS, self._hz)
         device = self._devices().get(address)
         if device is None:
             advice = "no simulated device at 0x%02X. Add one with `board.i2c[0x%02X] = device`"
             raise OSError(errno.ENODEV, _chip.explain("ENODEV", advice % (address, address)))
-        _block(9 * count, self._hz)
+        _block(_I2C_BYTE_BITS * count, self._hz)
         return device
 
     def _devices(self) -> dict[int, object]:
@@ -61,7 +63,7 @@ class SoftI2C:
         return devices
 
     def scan(self) -> list[int]:
-        _block(9 * len(_SCANNED), self._hz)
+        _block(_I2C_BYTE_BITS * len(_SCANNED), self._hz)
         devices = self._devices()
         return [address for address in _SCANNED if devices.get(address) is not None]
 
@@ -80,7 +82,7 @@ class SoftI2C:
 
     def readfrom(self, addr: int, nbytes: int, stop: bool = True) -> bytes:
         data = self._transfer(addr, nbytes).read(nbytes)
-        if data is None or isinstance(data, (int, str)):  # `bytes` would turn an int into zeros
+        if data is None or isinstance(data, (int, str)):  # `bytes` would turn an int into zeros.
             text = "`read` of the simulated I2C device 0x%02X must return bytes, not %r"
             raise TypeError(text % (addr, data))
         data = bytes(data)
@@ -130,7 +132,8 @@ class SoftSPI:
         self.init(baudrate, **options)
 
     def init(self, baudrate: int | None = None, **options: object) -> None:
-        self._hz = baudrate or self._hz
+        if baudrate:
+            self._hz = baudrate
 
     def deinit(self) -> None:
         pass
@@ -187,9 +190,12 @@ class UART:
         **options: object,
     ) -> None:
         if baudrate:
-            self._byte_us = 10 * 1000000 // baudrate  # with a start bit and a stop bit
-        self._timeout_ms = self._timeout_ms if timeout is None else timeout
-        self._txbuf = self._txbuf if txbuf is None else txbuf
+            # A byte takes 10 bits, including its start bit and its stop bit.
+            self._byte_us = 10 * 1000000 // baudrate
+        if timeout is not None:
+            self._timeout_ms = timeout
+        if txbuf is not None:
+            self._txbuf = txbuf
 
     def deinit(self) -> None:
         pass
@@ -220,5 +226,5 @@ class UART:
 
 
 def _bytes_of(buffer: bytes | bytearray | str) -> bytes:
-    """Return the bytes of a buffer. In MicroPython, a string is one."""
+    """Return the bytes of a buffer. In MicroPython, a string is a buffer too."""
     return buffer.encode() if isinstance(buffer, str) else bytes(memoryview(buffer))

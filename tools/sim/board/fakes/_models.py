@@ -7,8 +7,11 @@ EXT0_WAKE, EXT1_WAKE, TIMER_WAKE, TOUCHPAD_WAKE, ULP_WAKE = range(2, 7)
 
 def _pins(text: str) -> tuple[int, ...]:
     """Return the numbers in a string like "0-3 7"."""
-    spans = [span.split("-") for span in text.split()]
-    return tuple([pin for span in spans for pin in range(int(span[0]), int(span[-1]) + 1)])
+    pins = []
+    for span in text.split():
+        ends = span.split("-")
+        pins.extend(range(int(ends[0]), int(ends[-1]) + 1))
+    return tuple(pins)
 
 
 class Peripherals:
@@ -16,11 +19,11 @@ class Peripherals:
 
     Attributes:
         pins: The pins that exist (machine_pin.h).
-        input_only: Those without an output driver (machine_pin.c).
-        analog: Those with an ADC that works while the radio is on (machine_adc.c).
-        ext0: Those that `esp32.wake_on_ext0` takes; none if the chip lacks it (modesp32.h).
+        input_only: The pins without an output driver (machine_pin.c).
+        analog: The pins with an ADC that works while the radio is on (machine_adc.c).
+        ext0: The pins that `esp32.wake_on_ext0` takes; none if the chip lacks it (modesp32.h).
         ext1: The same for `wake_on_ext1`.
-        gpio: Those with which `wake_on_gpio` can end a deep sleep.
+        gpio: The pins with which `wake_on_gpio` can end a deep sleep.
         timers: The number of hardware timers.
         i2c: The default (SCL, SDA) of each hardware I2C bus (machine_i2c.h).
     """
@@ -36,8 +39,12 @@ class Peripherals:
         ext1: str = "",
         gpio: str = "",
     ) -> None:
-        self.pins, self.input_only, self.analog = _pins(pins), _pins(input_only), _pins(analog)
-        self.ext0, self.ext1, self.gpio = _pins(ext0), _pins(ext1), _pins(gpio)
+        self.pins = _pins(pins)
+        self.input_only = _pins(input_only)
+        self.analog = _pins(analog)
+        self.ext0 = _pins(ext0)
+        self.ext1 = _pins(ext1)
+        self.gpio = _pins(gpio)
         self.timers = timers
         self.i2c = i2c
 
@@ -49,9 +56,15 @@ _BUS = (18, 19)
 _NEWER_BUS = (9, 8)
 
 MODELS = {
-    "ESP32": Peripherals("0-23 25-27 32-39", "32-39", 4, (_BUS, (25, 26)), "34-39", _RTC, _RTC),
-    "ESP32-S2": Peripherals("0-21 33-46", "1-20", 4, (_BUS, _NEWER_BUS), "46", "0-21", "0-21"),
-    "ESP32-S3": Peripherals("0-21 33-48", "1-20", 4, (_NEWER_BUS, _NEWER_BUS), "", "0-21", "0-21"),
+    "ESP32": Peripherals(
+        "0-23 25-27 32-39", "32-39", 4, (_BUS, (25, 26)), input_only="34-39", ext0=_RTC, ext1=_RTC
+    ),
+    "ESP32-S2": Peripherals(
+        "0-21 33-46", "1-20", 4, (_BUS, _NEWER_BUS), input_only="46", ext0="0-21", ext1="0-21"
+    ),
+    "ESP32-S3": Peripherals(
+        "0-21 33-48", "1-20", 4, (_NEWER_BUS, _NEWER_BUS), ext0="0-21", ext1="0-21"
+    ),
     "ESP32-C3": Peripherals("0-13 20-21", "0-4", 2, (_NEWER_BUS,), gpio="0-5"),
     "ESP32-C5": Peripherals("0-12 23-28", "1-6", 2, (_BUS,), ext1=_SHARED_RTC, gpio="0-6"),
     "ESP32-C6": Peripherals("0-11 14-23", "0-6", 2, (_BUS,), ext1=_SHARED_RTC, gpio="0-7"),

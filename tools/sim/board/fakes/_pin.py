@@ -75,8 +75,11 @@ class Pin:
             return
         if mode == Pin.IN and self._mode in _OUTPUTS:
             _chip.tell({"pin": self._id, "level": 0})
-        self._mode = self._mode if mode is None else mode
-        self._pull = self._pull if pull == -1 else pull
+        if mode is not None:
+            self._mode = mode
+
+        if pull != -1:
+            self._pull = pull
         if value is not None:
             self._level = 1 if value else 0
         if self._mode in _OUTPUTS:
@@ -86,7 +89,8 @@ class Pin:
         self._set_pad()
 
     def _set_pad(self) -> None:
-        is_open_drain = self._mode == Pin.OPEN_DRAIN  # it is assumed to have a pull-up
+        # An open drain is assumed to have a pull-up resistor.
+        is_open_drain = self._mode == Pin.OPEN_DRAIN
         drives = self._mode == Pin.OUT or (is_open_drain and not self._level)
         pull = 1 if is_open_drain or self._pull == Pin.PULL_UP else 0
         _chip.set_pad(self._id, self._level if drives else None, pull)
@@ -128,7 +132,7 @@ class Pin:
         **options: object,
     ) -> None:
         """Call `handler(pin)` on the edges that `trigger` selects, or set the pin of ext0."""
-        ext0_pins = _chip.wake_sources.get("ext0", ((), False))[0]
+        ext0_pins, _ = _chip.wake_sources.get("ext0", ((), False))
         if wake is not None and trigger in (Pin.WAKE_LOW, Pin.WAKE_HIGH):
             if self._id not in MODEL.ext0:
                 raise pin_error("invalid pin for wake", self._id, "is no ext0 pin")
@@ -137,6 +141,7 @@ class Pin:
             if wake & DEEPSLEEP:
                 _chip.wake_sources["ext0"] = (self._id,), trigger == Pin.WAKE_HIGH
             return
+
         if self._id in ext0_pins:
             del _chip.wake_sources["ext0"]
         self._handler = handler

@@ -6,9 +6,12 @@ Contrast, scrolling and the panel's timing are accepted, and have no effect.
 import _chip
 
 _WIDTH = 128
-_PAGES = 8  # of eight rows each
+_PAGES = 8  # A page has eight rows.
 _ROWS = 8 * _PAGES
 _HORIZONTAL, _VERTICAL, _BY_PAGE = range(3)
+# These are the bits of a control byte.
+_ONE_BYTE_FOLLOWS = 0x80
+_IS_DATA = 0x40
 # The number of bytes that follow a command, if any.
 _ARGUMENTS = {0x21: 2, 0x22: 2, 0xA3: 2, 0x26: 6, 0x27: 6, 0x29: 5, 0x2A: 5}
 for _command in b"\x20\x81\x8d\xa8\xad\xd3\xd5\xd9\xda\xdb":
@@ -48,8 +51,8 @@ class SSD1306:
         at = 0
         while at < len(data):
             control = data[at]
-            end = at + 2 if control & 0x80 else len(data)
-            handle = self._store if control & 0x40 else self._collect
+            end = at + 2 if control & _ONE_BYTE_FOLLOWS else len(data)
+            handle = self._store if control & _IS_DATA else self._collect
             for byte in data[at + 1 : end]:
                 handle(byte)
             at = end
@@ -57,12 +60,15 @@ class SSD1306:
 
     def _store(self, byte: int) -> None:
         self._ram[self._page * _WIDTH + self._column] = byte
-        column_wraps = self._column == self._columns[1]
-        page_wraps = self._page == self._pages[1]
+
+        first_column, last_column = self._columns
+        first_page, last_page = self._pages
+        column_wraps = self._column == last_column
+        page_wraps = self._page == last_page
         if self._mode != _VERTICAL or page_wraps:
-            self._column = self._columns[0] if column_wraps else (self._column + 1) % _WIDTH
+            self._column = first_column if column_wraps else (self._column + 1) % _WIDTH
         if self._mode == _VERTICAL or (self._mode == _HORIZONTAL and column_wraps):
-            self._page = self._pages[0] if page_wraps else (self._page + 1) % _PAGES
+            self._page = first_page if page_wraps else (self._page + 1) % _PAGES
 
     def _collect(self, byte: int) -> None:
         self._command.append(byte)
@@ -113,11 +119,13 @@ class SSD1306:
             ram = b"\xff" * len(ram)
         elif self._is_inverse:
             ram = bytes([255 - byte for byte in ram])
+
         lines = [(row + self._start_line + self._offset) % _ROWS for row in range(self._height)]
         if self._is_upside_down:
             lines.reverse()
         if self._shown == (ram, lines, self._is_mirrored):
             return
+
         self._shown = ram, lines, self._is_mirrored
         rows = []
         for line in lines:

@@ -6,17 +6,19 @@ from machine import Pin
 
 
 class DHTBase:
+    """A sensor at `pin`. The user sets its temperature, and its humidity is always 50 %."""
+
     def __init__(self, pin: Pin) -> None:
         self.pin = pin
         self._celsius = 0
         self._percent = 0
-        self._feel()
+        self._ambient_celsius()
 
-    def _feel(self) -> float:
+    def _ambient_celsius(self) -> float:
         return _chip.read_input(_pin.number_of(self.pin), "thermometer", 21.0)
 
     def measure(self) -> None:
-        self._celsius = self._feel()
+        self._celsius = self._ambient_celsius()
         self._percent = 50
 
 

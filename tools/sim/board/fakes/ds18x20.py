@@ -11,21 +11,25 @@ _AT_POWER_ON = 85.0  # degrees Celsius, until the first conversion completes
 
 
 class DS18X20:
+    """A thermometer whose reading changes only when a conversion has completed."""
+
     def __init__(self, onewire: OneWire) -> None:
         self.ow = onewire
-        self._celsius = self._next = _AT_POWER_ON
+        self._celsius = _AT_POWER_ON
+        self._next = _AT_POWER_ON  # the result of the conversion that has begun
         self._begun_ms = None
         self._settings = b"\x4b\x46\x7f"  # two alarm limits, and the resolution: 12 bits
-        self._feel()
+        self._ambient_celsius()
 
-    def _feel(self) -> float:
+    def _ambient_celsius(self) -> float:
         return _chip.read_input(_pin.number_of(self.ow.pin), "thermometer", 21.0)
 
     def scan(self) -> list[bytearray]:
         return self.ow.scan()
 
     def _dropped_bits(self) -> int:
-        return 3 - (self._settings[2] >> 5 & 3)
+        resolution = (self._settings[2] >> 5) & 3  # 0 means 9 bits, and 3 means all 12.
+        return 3 - resolution
 
     def write_scratch(self, rom: bytes, settings: bytes) -> None:
         self._settings = bytes(settings)
@@ -37,7 +41,7 @@ class DS18X20:
     def convert_temp(self) -> None:
         """Start a conversion, which takes 750 ms at the full resolution."""
         steps = 16 >> self._dropped_bits()
-        self._next = round(self._feel() * steps) / steps
+        self._next = round(self._ambient_celsius() * steps) / steps
         self._begun_ms = time.ticks_ms()
 
     def read_temp(self, rom: bytes) -> float:

@@ -13,10 +13,9 @@ _UNCHANGED = object()
 def _wake_on(
     source: str, pins: list[machine.Pin | int] | None, level: bool | None, valid: tuple[int, ...]
 ) -> None:
-    old_pins, old_level = _chip.wake_sources.get(source, ((), False))
-    numbers = (
-        old_pins if pins is None else tuple([_pin.number_of(machine.Pin(pin)) for pin in pins])
-    )
+    numbers, old_level = _chip.wake_sources.get(source, ((), False))
+    if pins is not None:
+        numbers = tuple([_pin.number_of(machine.Pin(pin)) for pin in pins])
     for number in numbers:
         if number not in valid:
             raise _pin.pin_error("invalid pin", number, "is no wake-up pin")
@@ -26,7 +25,12 @@ def _wake_on(
 if _pin.MODEL.ext0:
 
     def wake_on_ext0(pin: object = _UNCHANGED, level: bool | None = None) -> None:
-        pins = None if pin is _UNCHANGED else [] if pin is None else [pin]
+        if pin is _UNCHANGED:
+            pins = None
+        elif pin is None:
+            pins = []
+        else:
+            pins = [pin]
         _wake_on("ext0", pins, level, _pin.MODEL.ext0)
 
 
@@ -39,5 +43,5 @@ if _pin.MODEL.ext1:
 
 
 def wake_on_gpio(pins: list[machine.Pin | int] | None = None, level: bool | None = None) -> None:
-    """As on a chip, it is `machine.deepsleep` that rejects an unsuitable pin."""
+    """Accept any pins. As on a chip, only `machine.deepsleep` rejects an unsuitable one."""
     _wake_on("gpio", pins, level, _pin.MODEL.pins)

@@ -62,7 +62,7 @@ def reset() -> None:
 
 
 def soft_reset() -> None:
-    raise SystemExit  # in MicroPython, this function is sys.exit
+    raise SystemExit  # In MicroPython, this function is sys.exit.
 
 
 def deepsleep(ms: int) -> None:
@@ -85,7 +85,9 @@ def unique_id() -> bytes:
     same id (esp-idf #18062).
     """
     mac = _chip.link.mac
-    return mac[:3] + b"\xff\xfe" + mac[3:4] if _chip.settings.get("has_eui64") else mac
+    if _chip.settings.get("has_eui64"):
+        return mac[:3] + b"\xff\xfe" + mac[3:4]
+    return mac
 
 
 class _Words:
@@ -120,8 +122,8 @@ class WDT:
         return "<WDT>"
 
     def feed(self) -> None:
-        # The firmware feeds it in every loop iteration, so rate-limit the messages to the
-        # supervisor.
+        # The firmware feeds the watchdog in every loop iteration, so the messages to the
+        # supervisor are rate-limited.
         now = time.ticks_ms()
         if time.ticks_diff(now, WDT._reported_ms) * 8 >= WDT._timeout_ms:
             WDT._reported_ms = now
@@ -143,7 +145,8 @@ class Timer:
         if not 0 <= id < _pin.MODEL.timers:
             raise ValueError("invalid Timer number")
         if id not in cls._timers:
-            timer = cls._timers[id] = object.__new__(cls)
+            timer = object.__new__(cls)
+            cls._timers[id] = timer
             timer._id = id
             timer._mode = 0
             timer._period = 0
@@ -188,15 +191,18 @@ class RTC:
 
     def datetime(self, new: tuple[int, ...] | None = None) -> tuple[int, ...] | None:
         if new is not None:
-            seconds = time.mktime(tuple(new[:3]) + tuple(new[4:7]) + (0, 0))
-            _chip.rtc_time["offset_us"] = seconds * 1000000 + new[7] - _chip.ticks_us()
+            year, month, day, _, hour, minute, second, microsecond = new
+            seconds = time.mktime((year, month, day, hour, minute, second, 0, 0))
+            _chip.rtc_time["offset_us"] = seconds * 1000000 + microsecond - _chip.ticks_us()
             return None
-        now = time.gmtime()
-        return now[:3] + (now[6],) + now[3:6] + (time.time_ns() // 1000 % 1000000,)
+        year, month, day, hour, minute, second, weekday, _ = time.gmtime()
+        microsecond = time.time_ns() // 1000 % 1000000
+        return year, month, day, weekday, hour, minute, second, microsecond
 
     def init(self, new: tuple[int, ...]) -> None:
         """Set the clock. Unlike in `datetime`, the hour directly follows the day."""
-        self.datetime(tuple(new[:3]) + (0,) + tuple(new[3:6]) + (new[7],))
+        year, month, day, hour, minute, second, _, microsecond = new
+        self.datetime((year, month, day, 0, hour, minute, second, microsecond))
 
 
 class Signal:
@@ -214,7 +220,7 @@ class Signal:
     def value(self, level: object = None) -> int | None:
         if level is None:
             return self._pin.value() ^ self._invert
-        self._pin.value(bool(level) ^ self._invert)
+        self._pin.value(not level if self._invert else level)
 
     def on(self) -> None:
         self.value(1)
@@ -287,7 +293,9 @@ class PWM:
         return self._hz if hz is None else self.init(freq=hz)
 
     def duty(self, duty: int | None = None) -> int | None:
-        return (self._duty * 1023 + _FULL // 2) // _FULL if duty is None else self.init(duty=duty)
+        if duty is not None:
+            return self.init(duty=duty)
+        return (self._duty * 1023 + _FULL // 2) // _FULL
 
     def duty_u16(self, duty: int | None = None) -> int | None:
         return self._duty if duty is None else self.init(duty_u16=duty)
@@ -333,7 +341,7 @@ class ADC:
         return share
 
     def init(self, atten: int = ATTN_0DB) -> None:
-        pass  # the slider covers the whole range, whatever the attenuation
+        pass  # The slider covers the whole range, whatever the attenuation.
 
     atten = init
 

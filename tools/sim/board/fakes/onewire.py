@@ -6,10 +6,12 @@ ROM = b"\x28raft01\x00"
 
 
 class OneWireError(Exception):
-    pass
+    """The error of the real module, which apps catch. The fake never raises it."""
 
 
 class OneWire:
+    """The bus at `pin`."""
+
     def __init__(self, pin: Pin) -> None:
         self.pin = pin
 

@@ -59,7 +59,9 @@ def sleep_ms(ms: int) -> None:
 
 def sleep_us(us: int) -> None:
     end = _host.ticks_us() + us
-    while us > 0:  # a sleep ends early for a scheduled function, which runs at this jump
+    # The host's sleep ends early when a function is scheduled. MicroPython runs that function when
+    # the loop jumps back.
+    while us > 0:
         _host.sleep_us(min(us, _HALF))
         us = end - _host.ticks_us()
 
@@ -80,4 +82,5 @@ localtime = gmtime
 
 
 def mktime(fields: tuple[int, ...]) -> int:
-    return _host.mktime(fields) - _EPOCH_2000  # the supervisor has set the time zone
+    # The host's `mktime` uses the time zone, which a virtual board's supervisor has set.
+    return _host.mktime(fields) - _EPOCH_2000
