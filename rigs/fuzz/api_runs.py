@@ -12,8 +12,8 @@ are checked, in addition to those of every run:
     api clock       `clock_ms` steps back and jumps only as documented, and all nodes agree on it
                     once the faults have ended.
     api time        See rigs.fuzz.time_runs.
-    api lock        No task enters a lock while another is inside, unless that one has been paused
-                    beyond the margin. Tokens increase. A cancellation from outside stays one.
+    api lock        No task enters a lock while another is inside, unless the other has been paused
+                    beyond the margin. Tokens increase. A cancellation never becomes LockLost.
     api fence       An `update` with a lock is not applied once a later holder has entered, and
                     raises LockLost after the `async with`.
     api nodes       `leader` is one of `nodes`, and has led. When a node is cut off and when it is
@@ -21,8 +21,9 @@ are checked, in addition to those of every run:
     api ephemeral   An ephemeral key is protected from other nodes, and lasts as long as its app
                     runs and has contact.
 
-These apps run without firmware.apps.runner. It restarts a node whose task stays in a lost lock,
-which would hide the API's own failure to cancel that task. rigs.fuzz.output_runs tests the runner.
+These apps run without firmware.apps.runner, which restarts a node whose task stays in a lost lock.
+Such a restart would hide the API's own failure to cancel the task. rigs.fuzz.output_runs tests the
+runner.
 """
 
 import asyncio
@@ -32,7 +33,7 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from itertools import count
 from random import Random
-from typing import Any
+from typing import Any, NamedTuple
 
 from raftnow.firmware.api.backend import Backend
 from raftnow.firmware.api.cluster import Cluster
@@ -61,46 +62,66 @@ from raftnow.tools.sim.workloads.liveness import LIVENESS_MS, demand, settle
 from raftnow.tools.sim.world import World
 from rigs.fuzz.time_runs import TimeChecker
 
-_TURN_US = 5000  # between two turns of an app's event loop, so the store can change at each await
-_SAMPLE_US = 5 * _TURN_US  # between two readings of a clock
-_FRESH_US = 5_000_000  # what a node had applied this long before a power cut survives it
-_CONTENTION_MS = 6000  # of calls in quick succession, summed over all nodes
+# An app's event loop gets one turn this often, so the store can change at each await.
+_TURN_US = 5000
+_SAMPLE_US = 5 * _TURN_US  # the time between two readings of a clock
+# An entry survives a power cut if the node has applied it this long before.
+_FRESH_US = 5_000_000
+# The apps make calls in quick succession for this time, divided by the number of nodes.
+_CONTENTION_MS = 6000
 _JUMP_MS = 1000
-_CLOCK_SETTLES_MS = 2000  # a clock may pause for a second
+_CLOCK_SETTLES_MS = 2000  # A clock may pause for a second.
 _CLOCK_ERROR_MS = 25  # the delay of a frame, and the drift during a few heartbeats
 _SET_TIME_S = 5  # the mean time between two calls of `set_time` in the cluster
 _EPHEMERAL_S = 2
-_QUORUM_MS, _ONLINE_MS = 2000, 4000  # as in the docstrings of `has_quorum` and `online`
+# The docstrings of `has_quorum` and `online` promise these two times.
+_QUORUM_MS = 2000
+_ONLINE_MS = 4000
 _ELECTION_MS = 3000
-_SPREAD_MS = 15_000  # a follower's pause and the leader's, twice, because frames can collide
+# The time of day spreads after a follower's pause and the leader's. This limit allows for two
+# attempts, because frames can collide.
+_SPREAD_MS = 15_000
 
 _LOCK = "pump"
 _FENCED = "fenced"
 _EPHEMERAL = "here"
 _PREFIX = "api/"
-_FIRST, _LAST, _TICKET, _SUM = (_PREFIX + name for name in ("a", "z", "ticket", "sum"))
+_FIRST = _PREFIX + "a"
+_LAST = _PREFIX + "z"
+_TICKET = _PREFIX + "ticket"
+_SUM = _PREFIX + "sum"
 _KEYS = _FIRST, _LAST, _SUM
 # `items` lets other tasks run between _FIRST and _LAST only if there are this many keys.
-_FILLERS = {_PREFIX + "f%d" % n: n for n in range(16)}
-# In this order, because StoreFull is a Rejected. The apps cause no other rejection.
+_FILLERS = {f"{_PREFIX}f{n}": n for n in range(16)}
+# Each exception stands for one result code. The apps cause no other rejection.
 _CODES = {Unavailable: codes.NO_LEADER, StoreFull: FULL, Rejected: NOT_AN_INTEGER}
+
+
+class _ClockSample(NamedTuple):
+    """A reading of the cluster clock, with the term of its time base and the node's own time."""
+
+    base_term: int
+    local_ms: int
+    cluster_ms: int
 
 
 class _ApiApp:
     """The tasks that call the API during one boot of `node`."""
 
-    def __init__(self, node: "_ApiNode") -> None:
+    def __init__(self, node: "ApiNode") -> None:
         self._node = node
         self._world = node.world
         self._run = node.run
-        self._name = "app %d" % node.id
+        self._name = f"app {node.id}"
         self._boot = (node.id, node.boots)
-        self._random = Random("%d/api %d %d" % (node.world.seed, *self._boot))
+        self._random = Random(f"{node.world.seed}/api {node.id} {node.boots}")
         self._loop = Loop(lambda: node.world.now_us / 1_000_000)
         self._waiting: dict[tuple, dict] = {}  # (key, prefix) of a waiting watcher -> what it knows
         self._checked: dict[tuple, int] = {}  # (key, prefix) -> the revision of its last check
         self.backend = Backend(recorded(node.world, node))
         self.cluster = Cluster(self.backend)
+
+        # Each watcher has the arguments of `_watch`: (key, prefix, slowness_s).
         self._watchers = [(_FIRST, "", 0), (None, _PREFIX, 0), (None, "", 0.3)]
         self._callers = [self._loop.create_task(self._call_at_random()) for _ in range(2)]
         self._tasks = self._callers + [
@@ -153,7 +174,8 @@ class _ApiApp:
     async def _set_time_at_random(self) -> None:
         world = self._world
         run = self._run
-        random = Random("%d/api time %d %d" % (world.seed, *self._boot))
+        node_id, boot = self._boot
+        random = Random(f"{world.seed}/api time {node_id} {boot}")
         while True:
             await asyncio.sleep(random.expovariate(1 / _SET_TIME_S / len(world.nodes)))
             if run.are_apps_calling:
@@ -165,7 +187,7 @@ class _ApiApp:
         write = self._write
         key = random.choice(_KEYS)
         number = next(self._run.numbers)
-        value = random.choice((number, number, number + 0.5, "%d" % number, b"%d" % number))
+        value = random.choice((number, number, number + 0.5, str(number), b"%d" % number))
         match random.choice(("ticket", "add", "set", "delete", "cas", "update", "update", "items")):
             case "ticket":
                 ticket = await write(kvstore.add_command(_TICKET, 1), lambda: cluster.add(_TICKET))
@@ -186,7 +208,8 @@ class _ApiApp:
                 seen = await self._read(None)
                 changes: dict = {_FIRST: value, _LAST: value}
                 if self._node.running.state_machine.bytes_max == kvstore.BYTES_MAX:
-                    changes |= {key: _FILLERS[key] for key in sorted(_FILLERS.keys() - seen)[:8]}
+                    missing = sorted(_FILLERS.keys() - seen)
+                    changes |= {filler: _FILLERS[filler] for filler in missing[:8]}
                 expect = {key: seen.get(key)} if random.random() < 0.5 else {}
                 command = kvstore.update_command(changes, expect)
                 await write(command, lambda: cluster.update(changes, expect=expect))
@@ -194,7 +217,9 @@ class _ApiApp:
                 for _ in range(5):
                     await self._read(None)
 
-    async def _write(self, command: bytes, call: Callable[[], Awaitable], has_sum=False) -> Any:
+    async def _write(
+        self, command: bytes, call: Callable[[], Awaitable], has_sum: bool = False
+    ) -> Any:
         """Return `await call()`, and record it as a request for `command`."""
         world = self._world
         run = self._run
@@ -202,15 +227,17 @@ class _ApiApp:
         run.writes.append(Write(client=self._name, command=command, called_us=world.now_us))
 
         def returned(code: int, value: int | None = None) -> None:
-            facts: dict = {"returned_us": world.now_us, "code": code, "value": value}
-            run.writes[at] = replace(run.writes[at], index=None, **facts)
+            run.writes[at] = replace(
+                run.writes[at], index=None, returned_us=world.now_us, code=code, value=value
+            )
 
         try:
             result = await call()
         except tuple(_CODES) as error:
             returned(_CODES[type(error)])
             raise
-        returned(MISMATCH if result is False else codes.COMMITTED, result if has_sum else None)
+        code = MISMATCH if result is False else codes.COMMITTED
+        returned(code, result if has_sum else None)
         return result
 
     async def _read(self, key: str | None) -> dict:
@@ -222,15 +249,22 @@ class _ApiApp:
             assert pairs == sorted(dict(pairs).items()), f"items are not sorted: {pairs}"
         else:
             pairs = [(key, await self.cluster.get(key, stale=stale))]
-        return self._record_read(
-            called_us, key, pairs, codes.STALE if stale else codes.LINEARIZABLE
-        )
+        level = codes.STALE if stale else codes.LINEARIZABLE
+        return self._record_read(called_us, key, pairs, level)
 
     def _record_read(self, called_us: int, key: str | None, pairs: list, level: int) -> dict:
         values = {key: value for key, value in pairs if value is not None}
-        facts: dict = {"key": key, "prefix": "" if key else _PREFIX, "level": level}
-        facts |= {"called_us": called_us, "returned_us": self._world.now_us, "boot": self._boot}
-        self._node.reads.append(Read(client=self._name, values=values, **facts))
+        read = Read(
+            client=self._name,
+            called_us=called_us,
+            returned_us=self._world.now_us,
+            values=values,
+            key=key,
+            prefix="" if key else _PREFIX,
+            level=level,
+            boot=self._boot,
+        )
+        self._node.reads.append(read)
         return values
 
     async def _watch(self, key: str | None, prefix: str, slowness_s: float) -> None:
@@ -244,9 +278,12 @@ class _ApiApp:
             except TimeoutError:
                 continue
             del self._waiting[key, prefix]
-            known[pair[0]] = pair[1]
-            if not slowness_s:  # `wait_for` with a timeout returns a few turns after the watcher
-                self._record_read(self._world.now_us, pair[0], [pair], codes.STALE)
+            changed_key, value = pair
+            known[changed_key] = value
+            # A slow watcher's pair is not recorded, because `wait_for` with a timeout returns it a
+            # few turns late.
+            if not slowness_s:
+                self._record_read(self._world.now_us, changed_key, [pair], codes.STALE)
             elif self._random.random() < 0.1:
                 await asyncio.sleep(slowness_s)
 
@@ -259,8 +296,11 @@ class _ApiApp:
             wanted = dict.fromkeys(known)
             wanted |= {key: store.get(key)} if key else dict(store.items(prefix))
             if known != wanted:
-                facts = self._name, key or prefix + "*", known, contents(store)
-                text = "{}: the watcher of {} waits with {}, but the store has {}".format(*facts)
+                watched = key if key else prefix + "*"
+                text = (
+                    f"{self._name}: the watcher of {watched} waits with {known}, "
+                    f"but the store has {contents(store)}"
+                )
                 raise self._world.violation("api watch", text)
 
 
@@ -273,20 +313,21 @@ class _ApiHolder:
         is_running: True from the start of `run` until it has ended those leases.
     """
 
-    def __init__(self, node: "_ApiNode") -> None:
+    def __init__(self, node: "ApiNode") -> None:
         self.node = node
         self._world = node.world
         self.token = 0
         self.keeps_running = True
         self.is_running = False
-        self._random = Random("%d/api holder %d" % (node.world.seed, node.id))
+        self._random = Random(f"{node.world.seed}/api holder {node.id}")
 
     async def run(self, cluster: Cluster) -> None:
         """Take the lock again and again, and end each turn by a cancellation from outside."""
         self.is_running = True
         while self.keeps_running:
-            with contextlib.suppress(Error):  # no later boot may keep this key alive
-                await cluster.set("e%d.%d" % (self.node.id, self.node.boots), 1, ephemeral=True)
+            # The key is unique to this boot, so that no later boot keeps it alive.
+            with contextlib.suppress(Error):
+                await cluster.set(f"e{self.node.id}.{self.node.boots}", 1, ephemeral=True)
             task = asyncio.create_task(self.hold(cluster, self._random.choice(TTLS_MS)))
             await asyncio.wait([task], timeout=self._random.uniform(0.1, Holder.hold_mean_s))
             is_cancelled = task.cancel()
@@ -315,7 +356,7 @@ class _ApiHolder:
         while True:
             is_inside = self.token == lock.token
             try:
-                await cluster.update({_FENCED: "%d" % lock.token}, lock=lock)
+                await cluster.update({_FENCED: str(lock.token)}, lock=lock)
             except LockLost:
                 return
             except Error:
@@ -331,17 +372,18 @@ class _ApiHolder:
         highest = checks.token
         checks.token = max(checks.token, token)
         if world.now_us < checks.clocks_wrong_until_us + 2000 * max(TTLS_MS):
-            return  # a clock jump violates the bound on drift
+            return  # A clock jump violates the bound on drift.
         if token <= highest:
-            raise world.violation("api lock", "token %d follows token %d" % (token, highest))
+            raise world.violation("api lock", f"token {token} follows token {highest}")
+
         for other in world.holders:
-            assert isinstance(other.node, _ApiNode)
+            assert isinstance(other.node, ApiNode)
             if other.token and world.real_us - other.node.turned_us <= 1000 * MARGIN_MS:
-                facts = "node %d enters while node %d is inside" % (self.node.id, other.node.id)
+                facts = f"node {self.node.id} enters while node {other.node.id} is inside"
                 raise world.violation("api lock", facts)
 
 
-class _ApiNode(SimulatedNode):
+class ApiNode(SimulatedNode):
     """A node with an _ApiApp.
 
     Attributes:
@@ -353,7 +395,7 @@ class _ApiNode(SimulatedNode):
     world: World
     run: "ApiRun"
 
-    def __init__(self, *arguments) -> None:
+    def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self.app: _ApiApp | None = None
         self.reads: list[Read] = []
@@ -364,14 +406,22 @@ class _ApiNode(SimulatedNode):
     def boot(self) -> None:
         super().boot()
         self.app = _ApiApp(self)
-        self._sample: tuple | None = None  # (base term, local time, cluster time)
+        self._sample: _ClockSample | None = None
         if self.running.persistence.lost is not None:
             self._stepped_us = 0
-        # A read from long before the power cut bounds those of this boot: count it as one.
-        before = (self.id, self.boots - 1)
-        old = [r for r in self.reads if r.boot == before and r.key is None]
-        old = [read for read in old if read.returned_us < self._stepped_us - _FRESH_US]
-        self.reads += [replace(read, boot=(self.id, self.boots)) for read in old[-1:]]
+        self._carry_over_an_old_read()
+
+    def _carry_over_an_old_read(self) -> None:
+        """Count the last read from long before the power cut as a read of this boot.
+
+        The history check then fails if this boot sees an older state than that read did.
+        """
+        previous_boot = (self.id, self.boots - 1)
+        durable_us = self._stepped_us - _FRESH_US
+        for read in reversed(self.reads):
+            if read.boot == previous_boot and read.key is None and read.returned_us < durable_us:
+                self.reads.append(replace(read, boot=(self.id, self.boots)))
+                return
 
     def step(self) -> int:
         deadline_ms = super().step()
@@ -409,7 +459,7 @@ class _ApiNode(SimulatedNode):
         return self.app.backend
 
     def start_task(self, coroutine: Coroutine) -> asyncio.Task:
-        """Run `coroutine` in the app. The task's result is its result, or the Error it raises."""
+        """Run `coroutine` in the app. If it raises an Error, the task returns that Error."""
 
         async def caught() -> object:
             try:
@@ -425,29 +475,37 @@ class _ApiNode(SimulatedNode):
         cluster = self.cluster
         leader = cluster.leader
         if leader and not (leader.id in self.run.leaders and leader in cluster.nodes):
-            raise self.world.violation("api nodes", "node %d names %r leader" % (self.id, leader))
+            raise self.world.violation("api nodes", f"node {self.id} names {leader!r} leader")
 
     def cluster_ms(self) -> int:
         """Return the app's `clock_ms()`, and check it against the previous one."""
         now_ms = self.cluster.clock_ms()
         base_term = self.running.replica.cluster_clock.base_term
         before = self._sample
-        self._sample = (base_term, self.clock_ms(), now_ms)
-        if before is not None:
-            step_ms = difference(now_ms, before[2])
-            passed_ms = self.clock_ms() - before[1]
-            # A leader with a newer base moves this clock too, until that adopts the older one.
-            since_us = self.world.now_us - 1000 * _CLOCK_SETTLES_MS
-            newest = max([before[0], *(t for t, us in self.run.led_us.items() if us > since_us)])
-            may_jump = not before[0] or base_term < newest or self.run.clocks_differ
-            has_jumped = abs(step_ms - passed_ms) >= _JUMP_MS
-            if -_JUMP_MS < step_ms < 0 or (has_jumped and not may_jump):
-                text = "the clock of node %d steps by %d ms in %d ms"
-                raise self.world.violation("api clock", text % (self.id, step_ms, passed_ms))
+        self._sample = _ClockSample(base_term, self.clock_ms(), now_ms)
+        if before is None:
+            return now_ms
+
+        step_ms = difference(now_ms, before.cluster_ms)
+        passed_ms = self.clock_ms() - before.local_ms
+        steps_back = -_JUMP_MS < step_ms < 0
+        has_jumped = abs(step_ms - passed_ms) >= _JUMP_MS
+        if steps_back or (has_jumped and not self._may_jump(before.base_term, base_term)):
+            facts = f"the clock of node {self.id} steps by {step_ms} ms in {passed_ms} ms"
+            raise self.world.violation("api clock", facts)
         return now_ms
 
+    def _may_jump(self, old_base_term: int, base_term: int) -> bool:
+        """Return True if the cluster clock may jump between readings with these time bases."""
+        if not old_base_term or self.run.clocks_differ:
+            return True
+        # A leader with a newer base moves this clock too, until the leader adopts the older base.
+        since_us = self.world.now_us - 1000 * _CLOCK_SETTLES_MS
+        recent_terms = [term for term, led_us in self.run.led_us.items() if led_us > since_us]
+        return base_term < max([old_base_term, *recent_terms])
 
-class ApiRun(Observer[_ApiNode]):
+
+class ApiRun(Observer[ApiNode]):
     """A world with an _ApiApp on each node, and its last phase. It takes the options of World.
 
     Attributes:
@@ -460,9 +518,9 @@ class ApiRun(Observer[_ApiNode]):
         time_checker: The check of the time of day.
     """
 
-    expired = ()  # this phase is too short for the long timers
+    expired = ()  # This phase is too short for the long timers.
 
-    def __init__(self, seed: int, **options) -> None:
+    def __init__(self, seed: int, **options: Any) -> None:
         self.are_apps_calling = True
         self.pause_s = 0.3
         self.numbers = count(1)
@@ -472,11 +530,11 @@ class ApiRun(Observer[_ApiNode]):
         self.led_us: dict[int, int] = {}  # {a time base's term: when a leader last had it}
         self._fenced = None  # the value of _FENCED at the last turn
         options["settings"] = options["settings"] | {"ephemeral_s": _EPHEMERAL_S}
-        self.world = World(seed, kind=_ApiNode, observers=[self], **options)
+        self.world = World(seed, kind=ApiNode, observers=[self], **options)
         self.time_checker = TimeChecker(self.world)
         self._turn()
 
-    def added(self, node: _ApiNode) -> None:
+    def added(self, node: ApiNode) -> None:
         node.run = self
 
     def clock_jumped(self, ms: float) -> None:
@@ -513,13 +571,13 @@ class ApiRun(Observer[_ApiNode]):
         before = self._fenced
         self._fenced = self.world.checks.store.get(_FENCED)
         if self._fenced != before and int(self._fenced or 0) < self.world.checks.token:
-            facts = self._fenced, self.world.checks.token
-            text = "token %s writes after token %d has entered" % facts
+            text = f"token {self._fenced} writes after token {self.world.checks.token} has entered"
             raise self.world.violation("api fence", text)
 
     def play(self) -> None:
         """Let the apps finish in a repaired cluster, and check what they saw. Raises Violation."""
-        self.pause_s = 0.01  # under faults, few calls succeed, and fewer overlap
+        # During the faults few calls have succeeded, and fewer have overlapped. Make up for that.
+        self.pause_s = 0.01
         self.world.run(_CONTENTION_MS // len(self.world.nodes))
         self.are_apps_calling = False
         self.time_checker.note_kept()
@@ -543,7 +601,7 @@ class ApiRun(Observer[_ApiNode]):
     def _cut_off_a_node(self) -> None:
         """Cut off one node, often the leader, in one of two situations that faults rarely reach."""
         holders = [node.holder for node in self.world.nodes.values() if node.holder]
-        # They would end the leases that are taken here too.
+        # A holder that ends releases all leases of its app, including any that are taken below.
         demand(self.world, lambda: not any(h.is_running for h in holders), "the end of the holders")
         self._await_view([], LIVENESS_MS)
         voters = [node.id for node in self.world.nodes[1].cluster.nodes if node.voter]
@@ -551,13 +609,16 @@ class ApiRun(Observer[_ApiNode]):
             node for node in self.world.nodes.values() if len(voters) > 2 or node.id not in voters
         ]
         if not spare:
-            return  # the others would lose their quorum too
-        leaders = [node for node in spare if node.id == self.world.leader()]
-        alone = self.world.random.choice(self.world.random.choice((spare, leaders or spare)))
-        rest = [node for node in self.world.nodes.values() if node is not alone]
-        self.world.random.choice((self._cut_off_an_owner, self._cut_off_a_holder))(alone, rest)
+            return  # The others would lose their quorum too.
 
-    def _cut_off_a_holder(self, alone: _ApiNode, rest: list[_ApiNode]) -> None:
+        leaders = [node for node in spare if node.id == self.world.leader()]
+        candidates = self.world.random.choice((spare, leaders or spare))
+        alone = self.world.random.choice(candidates)
+        rest = [node for node in self.world.nodes.values() if node is not alone]
+        cut_off = self.world.random.choice((self._cut_off_an_owner, self._cut_off_a_holder))
+        cut_off(alone, rest)
+
+    def _cut_off_a_holder(self, alone: ApiNode, rest: list[ApiNode]) -> None:
         """Bring a lock holder back just after the next has entered, with a write still pending."""
         holders = [_ApiHolder(alone), _ApiHolder(rest[0])]
         tasks = []
@@ -569,28 +630,30 @@ class ApiRun(Observer[_ApiNode]):
             demand(self.world, lambda h=holder, t=task: h.token or t.done(), "a lock holder")
             if holder.node is alone:
                 isolate(self.world, alone.id)
+
         self.world.links.heal()
         self.world.run(500)
         for task in tasks:
             task.cancel()
 
-    def _cut_off_an_owner(self, alone: _ApiNode, rest: list[_ApiNode]) -> None:
+    def _cut_off_an_owner(self, alone: ApiNode, rest: list[ApiNode]) -> None:
         """Check what all apps see while a node with an ephemeral key is away, and afterwards."""
         has_key = self._result(alone, alone.cluster.set(_EPHEMERAL, 1, ephemeral=True)) is None
-        if has_key:  # otherwise the store is full
+        if has_key:  # The write fails if the store is full.
             self.world.run(1200 * _EPHEMERAL_S)
             if type(self._result(rest[0], rest[0].cluster.delete(_EPHEMERAL))) is not Rejected:
                 raise self.world.violation(
                     "api ephemeral", "the key has expired, or is not protected"
                 )
+
         isolate(self.world, alone.id)
-        self.world.links.hold_back(
-            alone.id, 60_000
-        )  # or a prompt replay could bridge the partition
+        # Intercept the node's frames too, because a prompt replay could bridge the partition.
+        self.world.links.hold_back(alone.id, 60_000)
         cut_ms = self.world.now_ms
         self.world.run(_QUORUM_MS)
         if alone.cluster.has_quorum or alone.cluster.leader:
-            raise self.world.violation("api nodes", "node %d is alone, but has a quorum" % alone.id)
+            raise self.world.violation("api nodes", f"node {alone.id} is alone, but has a quorum")
+
         self._await_view([alone], _ONLINE_MS - _QUORUM_MS)
         # A new leader restarts the TTL.
         left_ms = cut_ms + _ELECTION_MS + 1000 * _EPHEMERAL_S - self.world.now_ms
@@ -598,20 +661,21 @@ class ApiRun(Observer[_ApiNode]):
             lambda: self.world.checks.store.get(_EPHEMERAL) is None, left_ms
         ):
             raise self.world.violation("api ephemeral", "the key of an unreachable node stays")
+
         self.world.links.heal()
         self.world.links.give_back(alone.id)
-        demand(self.world, lambda: alone.cluster.has_quorum, "a quorum for node %d" % alone.id)
+        demand(self.world, lambda: alone.cluster.has_quorum, f"a quorum for node {alone.id}")
         self._await_view([], _ONLINE_MS)
         if self._result(alone, alone.cluster.get(_EPHEMERAL)) == 1:
             raise self.world.violation("api ephemeral", "the key has come back with its node")
 
-    def _result(self, node: _ApiNode, call: Coroutine) -> object:
+    def _result(self, node: ApiNode, call: Coroutine) -> object:
         """Return the result of a `call` by the app of `node`, or the Error that it raises."""
         task = node.start_task(call)
         demand(self.world, task.done, "the result of a call")
         return task.result()
 
-    def _await_view(self, alone: list[_ApiNode], limit_ms: int) -> None:
+    def _await_view(self, alone: list[ApiNode], limit_ms: int) -> None:
         """Run until all apps see the leader and who is online, except those cut off `alone`.
 
         Followers may take LIVENESS_MS longer, because the leader's reports can collide.
@@ -623,15 +687,20 @@ class ApiRun(Observer[_ApiNode]):
             for node in self.world.nodes.values():
                 cluster = node.cluster
                 online = {each.id for each in (cluster.node, *cluster.nodes) if each.online}
-                view = cluster.has_quorum, cluster.leader and cluster.leader.id, online
-                if view != (
-                    (False, None, {node.id}) if node in alone else (True, self.world.leader(), rest)
-                ):
+                leader_id = cluster.leader.id if cluster.leader else None
+                view = (cluster.has_quorum, leader_id, online)
+                if node in alone:
+                    expected = (False, None, {node.id})
+                else:
+                    expected = (True, self.world.leader(), rest)
+                if view != expected:
                     wrong[node.id] = view
             if not wrong:
                 return
-            is_follower = [node_id in rest - {self.world.leader()} for node_id in wrong]
-            if self.world.now_ms >= end_ms + (LIVENESS_MS if all(is_follower) else 0):
+
+            followers = rest - {self.world.leader()}
+            grace_ms = LIVENESS_MS if followers.issuperset(wrong) else 0
+            if self.world.now_ms >= end_ms + grace_ms:
                 facts = f"{rest} are connected, but (has_quorum, leader, online) are {wrong}"
                 raise self.world.violation("api nodes", facts)
             self.world.run(100)
@@ -654,7 +723,7 @@ class ApiRun(Observer[_ApiNode]):
             )
 
     def _check_history(self) -> None:
-        """Check the history in which the apps' calls replace what their nodes made of them."""
+        """Check the history as the apps saw it: their calls replace their nodes' requests."""
         history = history_of(self.world)
         commands = {write.command for write in self.writes}
         history.writes = [w for w in history.writes if w.command not in commands] + self.writes

@@ -28,11 +28,12 @@ KINDS = (
     "locks",
     "committed",
 )
-LEAST_PRESENT = 0.3  # each of KINDS must occur in this share of the runs
-_COVERAGE_RUNS = 100  # smaller campaigns skip the coverage check
-_COVERAGE_TIMER_RUNS = 1000  # campaigns of this size must see each timer expire
-_COVERAGE_HOUSEHOLDS = 200  # with so many of those runs, each action of the owner must succeed
-_COVERAGE_NODES = 3  # smaller clusters skip the coverage check: conflicts and snapshots are rare
+LEAST_PRESENT = 0.3  # Each of KINDS must occur in this share of the runs.
+_COVERAGE_RUNS = 100  # Smaller campaigns skip the coverage check.
+_COVERAGE_TIMER_RUNS = 1000  # Campaigns of this size must see each timer expire.
+# In a campaign with this many household runs, each action of the owner must succeed at least once.
+_COVERAGE_HOUSEHOLDS = 200
+_COVERAGE_NODES = 3  # Smaller clusters skip the coverage check: conflicts and snapshots are rare.
 _PROGRESS_S = 5
 _SUMS = ("events", "virtual_seconds", "operations", *KINDS)
 
@@ -87,12 +88,14 @@ def _play(world: World, kinds: list[str], play: Callable[[], None], record: str 
         recorder = Recorder(world)
         recording = recorder.live.record(record)
         recorder.note("faults: " + ", ".join(kinds))
+
     began_s = time.perf_counter()
     broken = catch_violation(world, play)
     if record:
         if broken is not None:
             recorder.note(f"{broken.property} does not hold: {broken.facts}")
         recording.close()
+
     result = {
         "ok": broken is None,
         "seed": world.seed,
@@ -131,42 +134,36 @@ def fuzz(
     Raises:
         ValueError: There is no such profile.
     """
-    began_s = reported_s = time.perf_counter()
-    results = []
+    began_s = time.perf_counter()
     run_seed = partial(run, nodes=nodes, seconds=seconds, profile=profile)
-    with workers() as pool:
-        for result in pool.map(run_seed, range(first_seed, first_seed + runs)):
-            results.append(result)
-            if not result["ok"]:
-                break
-            if time.perf_counter() - reported_s >= _PROGRESS_S:
-                reported_s = time.perf_counter()
-                _print_progress("%d of %d runs, no violation" % (len(results), runs))
+    results = _run_until_violation(run_seed, range(first_seed, first_seed + runs))
+    last = results[-1]
+
     sums = {name: round(sum(result[name] for result in results), 3) for name in _SUMS}
-    present = {
-        kind: round(sum(result[kind] > 0 for result in results) / len(results), 3) for kind in KINDS
-    }
-    is_broad = not profile and runs >= _COVERAGE_RUNS and not 0 < nodes < _COVERAGE_NODES
-    checks_coverage = result["ok"] and is_broad
-    rare = [kind for kind in KINDS if checks_coverage and present[kind] < LEAST_PRESENT]
-    timers = [name for each in PROFILES.values() for name in each.timers]
-    expired = {name: sum(name in result["expired"] for result in results) for name in timers}
-    if checks_coverage and runs >= _COVERAGE_TIMER_RUNS and not nodes and seconds >= FAULTS_S:
-        rare += [name for name in timers if not expired[name]]
+    present = {kind: _share_with(kind, results) for kind in KINDS}
+    expired = _expired_timers(results)
     households = [result["actions"] for result in results if "actions" in result]
-    actions = {
-        name: sum(each[name] for each in households) for one in households[:1] for name in one
-    }
-    if result["ok"] and len(households) >= _COVERAGE_HOUSEHOLDS:
+    actions = Counter()
+    for succeeded in households:
+        actions.update(succeeded)
+
+    rare = []
+    has_few_nodes = 0 < nodes < _COVERAGE_NODES
+    if last["ok"] and not profile and runs >= _COVERAGE_RUNS and not has_few_nodes:
+        rare += [kind for kind in KINDS if present[kind] < LEAST_PRESENT]
+        if runs >= _COVERAGE_TIMER_RUNS and not nodes and seconds >= FAULTS_S:
+            rare += [name for name, count in expired.items() if not count]
+    if last["ok"] and len(households) >= _COVERAGE_HOUSEHOLDS:
         rare += [name for name, count in actions.items() if not count]
+
     report = {
-        "ok": result["ok"] and not rare,
+        "ok": last["ok"] and not rare,
         "runs": len(results),
-        "violations": int(not result["ok"]),
+        "violations": 0 if last["ok"] else 1,
         "seconds": round(time.perf_counter() - began_s, 3),
         "present": present,
         "expired": expired,
-        "actions": actions,
+        "actions": dict(actions),
         "profiles": Counter(result["profile"] for result in results),
         "profile_seconds": {
             name: round(sum(each["seconds"] for each in results if each["profile"] == name), 1)
@@ -179,18 +176,53 @@ def fuzz(
     if rare:
         report["rare"] = rare
         _print_progress("these events happened in too few runs to be tested: " + ", ".join(rare))
-    if not result["ok"]:
-        violation = result["violation"]
-        report |= {"seed": result["seed"], "violation": violation, "replay": violation["replay"]}
-        _print_progress("broken: {property}, at {at_ms:.3f} ms: {facts}".format(**violation))
-        _print_progress("to run it again: {replay}".format(**violation))
-        _print_progress(
-            "to see it: add '--record run.raftlog', then run 'raftnow replay run.raftlog'"
-        )
-        shrink = violation["replay"].replace("make sim", "make shrink")
-        _print_progress(f"to get a short scenario: {shrink} > new.txt")
+
+    if not last["ok"]:
+        violation = last["violation"]
+        report |= {"seed": last["seed"], "violation": violation, "replay": violation["replay"]}
+        _print_violation(violation)
     return report
 
 
-def _print_progress(text):
+def _run_until_violation(run_seed: Callable[[int], dict], seeds: range) -> list[dict]:
+    """Return the reports of the runs in order, up to and including the first that fails."""
+    results = []
+    reported_s = time.perf_counter()
+    with workers() as pool:
+        for result in pool.map(run_seed, seeds):
+            results.append(result)
+            if not result["ok"]:
+                break
+            if time.perf_counter() - reported_s >= _PROGRESS_S:
+                reported_s = time.perf_counter()
+                _print_progress(f"{len(results)} of {len(seeds)} runs, no violation")
+    return results
+
+
+def _share_with(kind: str, results: list[dict]) -> float:
+    """Return the share of the runs that had an event of this `kind`."""
+    matching = [result for result in results if result[kind] > 0]
+    return round(len(matching) / len(results), 3)
+
+
+def _expired_timers(results: list[dict]) -> dict[str, int]:
+    """Return {name of a long timer: the number of runs in which it expired}."""
+    expired = {}
+    for profile in PROFILES.values():
+        for name in profile.timers:
+            expired[name] = sum(1 for result in results if name in result["expired"])
+    return expired
+
+
+def _print_violation(violation: dict) -> None:
+    at_ms = violation["at_ms"]
+    replay = violation["replay"]
+    shrink = replay.replace("make sim", "make shrink")
+    _print_progress(f"broken: {violation['property']}, at {at_ms:.3f} ms: {violation['facts']}")
+    _print_progress(f"to run it again: {replay}")
+    _print_progress("to see it: add '--record run.raftlog', then run 'raftnow replay run.raftlog'")
+    _print_progress(f"to get a short scenario: {shrink} > new.txt")
+
+
+def _print_progress(text: str) -> None:
     print(text, file=sys.stderr, flush=True)

@@ -15,33 +15,37 @@ from raftnow.collector.finder import ChannelAnnouncer
 from raftnow.firmware.auth import SecretRing, cluster_hash
 from raftnow.firmware.node import peers
 from raftnow.firmware.services import channels
-from raftnow.raft.membership import NODES_MAX
-from raftnow.raft.message import COMMITTED, VOTER
+from raftnow.raft.membership import NODES_MAX, Configuration
+from raftnow.raft.message import COMMITTED, VOTER, id_of
 from raftnow.tools.sim.faults.attacker import flood
 from raftnow.tools.sim.faults.random_faults import jump_clock
+from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.workloads.liveness import demand, settle
 from raftnow.tools.sim.workloads.writes import unconditional_command
+from raftnow.tools.sim.world import World
 
 SHORT_S = 20
-LONG_S = 680  # the longest timers last 600 s, and some start only after the first minute
+LONG_S = 680  # The longest timers last 600 s, and some start only after the first minute.
 _FAULTS = 4  # clock jumps and floods in a phase, on average
-_PAUSE_MAX_MS = 10_000  # between two rounds
+_PAUSE_MAX_MS = 10_000  # the longest time between two rounds
 _RECOVERY_MS = 3000
 # A node that the leader cannot hear may have to find a relay node for a new epoch's handshake.
 _RELAYED_RECOVERY_MS = 6000
 _FLOOD_MS = 3000
-_HELLOS_MAX = 8  # per node and second during a flood: the rate limit, its burst, real handshakes
-_HANDSHAKES_MS = 1000  # after a node has begun an epoch
+# During a flood, a node may send this many Hellos per second. That allows for the rate limit, its
+# burst, and real handshakes.
+_HELLOS_MAX = 8
+_HANDSHAKES_MS = 1000  # Handshakes go on for this long after a node has begun an epoch.
 _COLLECTOR_MS = 2000
-_CHANGE_MS = 100  # enough to commit a membership change
+_CHANGE_MS = 100  # A membership change is committed within this time.
 
 
-def _has_given_up_collector(node) -> bool:
+def _has_given_up_collector(node: SimulatedNode) -> bool:
     received_ms = node.channels.collector_ms
     return received_ms is not None and node.clock_ms() - received_ms >= channels.FORGOTTEN_MS
 
 
-# Report names of the simulated firmware's timers that last a minute or more.
+# A report uses these names for the firmware's timers that last a minute or more.
 TIMERS = ("epoch", "reverification", "verification", "collector", "promotion", "replacement")
 
 
@@ -52,13 +56,13 @@ class Endurance:
         expired: The TIMERS that were seen to expire.
     """
 
-    def __init__(self, world, seconds: float):
+    def __init__(self, world: World, seconds: float) -> None:
         self.world = world
         self.expired: set[str] = set()
         self._seconds = seconds
-        self._random = Random("%d/endurance" % world.seed)
+        self._random = Random(f"{world.seed}/endurance")
         self._one_way = ()  # (source, destination) of the link that is cut
-        self._voters = set()  # as of the last poll
+        self._voters = set()  # the voters at the last poll
 
     def play(self) -> None:
         """Run the phase, then clear all faults again.
@@ -80,7 +84,8 @@ class Endurance:
         while world.now_ms < end_ms:
             next_ms = world.now_ms + pause_ms
             if self._random.random() < _FAULTS * pause_ms / (1000 * self._seconds):
-                self._random.choice((self._flood, self._jump_clock))()
+                fault = self._random.choice((self._flood, self._jump_clock))
+                fault()
             demand(world, self._all_follow, "every node follows the leader", recovery_ms)
             self._note_timers()
             self._write()
@@ -123,20 +128,26 @@ class Endurance:
         )
         end_ms = world.now_ms + _COLLECTOR_MS
 
-        def on_frame(frame):
+        def on_frame(frame: bytes) -> None:
             if world.now_ms < end_ms:
                 world.at(world.now_us, answer, frame)
 
-        def answer(frame):
+        def answer(frame: bytes) -> None:
             finder.on_frame(frame, len(frame), int(world.now_ms))
 
         world.add_listener(on_frame)
         while world.now_ms < end_ms:
             world.run_until(finder.tick(int(world.now_ms)))
 
-    def _configuration(self):
+    def _leader(self) -> SimulatedNode:
+        """Wait for a leader, and return it."""
         demand(self.world, self.world.leader, "a leader", _RECOVERY_MS)
-        return self.world.nodes[self.world.leader()].raft.configuration
+        leader = self.world.leader()
+        assert leader is not None
+        return self.world.nodes[leader]
+
+    def _configuration(self) -> Configuration:
+        return self._leader().raft.configuration
 
     def _begin_lasting_fault(self) -> None:
         """Crash a voter and add a spare node, or cut the link from a voter to the leader.
@@ -147,10 +158,12 @@ class Endurance:
         if dies and len(self.world.nodes) < NODES_MAX:
             self.world.join(len(self.world.nodes) + 1)
             settle(self.world)
-        voters = [who & 0xFF for who in self._configuration().voters]
-        leader = self.world.leader()
+
+        voters = [id_of(who) for who in self._configuration().voters]
+        leader = self._leader().id
         if len(voters) < 3:
             return
+
         victim = self._random.choice([node_id for node_id in voters if node_id != leader])
         if dies:
             self.world.crash(victim)
@@ -169,12 +182,12 @@ class Endurance:
         world.run(_FLOOD_MS)
         hellos = world.checks.counts["hellos"] - before
         epoch_ages_ms = [
-            node.driver.transport.codec.clock(node.clock_ms()) for node in world.alive()
+            node.running.transport.codec.clock(node.clock_ms()) for node in world.alive()
         ]
         if min(epoch_ages_ms) < _FLOOD_MS + _HANDSHAKES_MS:
-            return  # a new epoch needs a handshake with every peer
+            return  # A new epoch needs a handshake with every peer.
         if hellos > _HELLOS_MAX * len(world.nodes) * _FLOOD_MS / 1000:
-            facts = "replayed frames triggered %d Hellos within %d ms" % (hellos, _FLOOD_MS)
+            facts = f"replayed frames triggered {hellos} Hellos within {_FLOOD_MS} ms"
             raise world.violation("airtime", facts)
 
     def _all_follow(self) -> bool:
@@ -200,8 +213,13 @@ class Endurance:
         )
         for proposal in proposals:
             if proposal.code != COMMITTED:
-                facts = "node %d answers a write with code %d, although the cluster is available"
-                raise world.violation("liveness", facts % (proposal.node, proposal.code))
+                raise world.violation(
+                    "liveness",
+                    (
+                        f"node {proposal.node} answers a write with code "
+                        f"{proposal.code}, although the cluster is available"
+                    ),
+                )
 
     def _note_timers(self) -> None:
         nodes = self.world.alive()
@@ -212,9 +230,9 @@ class Endurance:
         ]
         before = self._voters
         self._voters = set(self._configuration().voters)
-        is_long = self._seconds >= LONG_S  # short runs have short membership timers
+        is_long = self._seconds >= LONG_S  # Short runs have short membership timers.
         seen = {
-            "epoch": any(node.driver.transport.codec.epoch > node.boot_epoch for node in nodes),
+            "epoch": any(node.running.transport.codec.epoch > node.boot_epoch for node in nodes),
             "reverification": any(age_ms >= peers.VERIFIED_MS // 2 for age_ms in ages_ms),
             "verification": any(age_ms >= peers.VERIFIED_MS for age_ms in ages_ms),
             "collector": any(map(_has_given_up_collector, nodes)),
@@ -224,6 +242,6 @@ class Endurance:
         self.expired.update(name for name in TIMERS if seen[name])
 
 
-def last_phase(seconds: float, world, faults_s: float) -> AbstractContextManager[Endurance]:
+def last_phase(seconds: float, world: World, faults_s: float) -> AbstractContextManager[Endurance]:
     """Return the last phase of a profile whose endurance phase lasts `seconds`."""
     return nullcontext(Endurance(world, seconds))

@@ -13,6 +13,7 @@ These properties are checked too, again from what the calls return:
 import asyncio
 import contextlib
 import re
+from collections.abc import Callable, Coroutine
 from functools import partial
 from random import Random
 from types import SimpleNamespace
@@ -22,12 +23,12 @@ from raftnow.firmware.api.cluster import Cluster
 from raftnow.firmware.api.errors import Error, LockLost, StoreFull
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.workloads.liveness import demand, settle
-from rigs.fuzz.api_runs import ApiRun
+from rigs.fuzz.api_runs import ApiNode, ApiRun
 
 _GUIDE = ROOT / "docs" / "how-to" / "count-events.md"
-_TTLS_S = {"t1": 1, "t2": 2.5, "t6": 6}  # by key
+_TTLS_S = {"t1": 1, "t2": 2.5, "t6": 6}  # the TTL of each key
 _LAST_TTL_S = 3
-_ELECTION_MS = 700  # between two leadership transfers
+_ELECTION_MS = 700  # the time between two leadership transfers
 _CALL_S = 3  # how long a call waits for a quorum
 _LOCK = "tried"
 
@@ -43,8 +44,8 @@ def recipe() -> dict[str, Any]:
 class ExpiryRun(ApiRun):
     """An ApiRun whose apps have some more tasks."""
 
-    def __init__(self, seed: int, **options) -> None:
-        self._draws = Random("%d/expiry" % seed)
+    def __init__(self, seed: int, **options: Any) -> None:
+        self._draws = Random(f"{seed}/expiry")
         self._recipe = recipe()
         self._boots: dict[int, int] = {}  # node id -> the boot whose app has these tasks
         # key -> (`now_us`, `real_us`) at the call of the latest write that has returned
@@ -59,7 +60,7 @@ class ExpiryRun(ApiRun):
                     node.start_task(task(node.cluster))
         super()._turn()
 
-    # While the faults happen.
+    # These tasks run during the faults.
 
     async def _write(self, cluster: Cluster) -> None:
         keys = list(_TTLS_S)
@@ -119,7 +120,8 @@ class ExpiryRun(ApiRun):
             await asyncio.sleep(0)
             end_ms = node.clock_ms() + 1000 * max(timeout, _CALL_S)
             while not task.done():
-                is_overdue = node.clock_ms() > end_ms  # it may have been paused: give it a turn
+                # The node may have been paused, so an overdue task gets a few more turns to end.
+                is_overdue = node.clock_ms() > end_ms
                 for _ in range(3):
                     await asyncio.sleep(0.03)
                 if is_overdue and not task.done() and not entered.is_set():
@@ -130,8 +132,8 @@ class ExpiryRun(ApiRun):
     async def _count(self, cluster: Cluster) -> None:
         retry = self._recipe["retry"]
         count_event = self._recipe["count_event"]
-        key = "n%d" % cluster.node.id
-        allowed = (1, 2)  # the last event before a power cut may still be committed
+        key = f"n{cluster.node.id}"
+        allowed = (1, 2)  # The last event before a power cut may still be committed.
         count = await retry(cluster.get, key, 0)
         while self.are_apps_calling:
             with contextlib.suppress(StoreFull):
@@ -139,26 +141,27 @@ class ExpiryRun(ApiRun):
                 before = count
                 count = await retry(cluster.get, key, 0)
                 if count - before not in allowed:
-                    facts = "one event takes %s from %d to %d" % (key, before, count)
+                    facts = f"one event takes {key} from {before} to {count}"
                     raise self.world.violation("api events", facts)
                 allowed = (1,)
             await asyncio.sleep(self._draws.choice((0, 0, 0.5 * len(self.world.nodes))))
 
-    # Afterwards.
+    # These checks run after the faults.
 
     def play(self) -> None:
         """Also check what holds only without faults. Raises Violation."""
         super().play()
-        self.world.run(1000 * max(_TTLS_S.values()))  # until the tasks have ended
+        # Wait until the apps' tasks have ended.
+        self.world.run(1000 * max(_TTLS_S.values()))
         self._check_lock()
         self._check_expiry()
         self._check_event_in_an_outage()
         settle(self.world)
 
-    def _any_node(self):
+    def _any_node(self) -> ApiNode:
         return self._draws.choice(list(self.world.nodes.values()))
 
-    def _on_any_node(self, call) -> Any:
+    def _on_any_node(self, call: Callable[[Cluster], Coroutine]) -> Any:
         node = self._any_node()
         return self._result(node, call(node.cluster))
 
@@ -181,9 +184,10 @@ class ExpiryRun(ApiRun):
         task = node.start_task(hold(node.cluster))
         demand(self.world, lambda: inside.is_set() or task.done(), "the result of trying a lock")
         holder = self._on_any_node(lambda cluster: cluster.holder(_LOCK))
-        seen = inside.is_set(), holder and holder.id, self._on_any_node(is_free)
+        holder_id = holder.id if holder else None
+        seen = inside.is_set(), holder_id, self._on_any_node(is_free)
         if seen != (True, node.id, False):
-            facts = "node %d tries a free lock; (entered, holder, free) are %s" % (node.id, seen)
+            facts = f"node {node.id} tries a free lock; (entered, holder, free) are {seen}"
             raise self.world.violation("api timeout", facts)
         task.cancel()
 
@@ -197,6 +201,7 @@ class ExpiryRun(ApiRun):
                 lambda key=key: self.world.checks.store.get(key) is None,
                 "the end of " + key,
             )
+
         self._on_any_node(lambda cluster: cluster.set("t1", 1, ttl=1))
         is_permanent = self._on_any_node(lambda cluster: cluster.set("t1", 1)) is None
         self._on_any_node(lambda cluster: cluster.set("t2", 1, ttl=_LAST_TTL_S))
@@ -205,12 +210,12 @@ class ExpiryRun(ApiRun):
             raise self.world.violation(
                 "api expiry", "a key with a TTL stays, or one without is gone"
             )
+
         self._on_any_node(lambda cluster: cluster.set("t2", 1, ttl=_LAST_TTL_S))
         for _ in range(3000 * _LAST_TTL_S // _ELECTION_MS):
             voters = [node.id for node in self.world.nodes[1].cluster.nodes if node.voter]
-            self.world.admin.transfer(
-                self._draws.choice([v for v in voters if v != self.world.leader()] or voters)
-            )
+            followers = [voter for voter in voters if voter != self.world.leader()]
+            self.world.admin.transfer(self._draws.choice(followers or voters))
             self.world.run(_ELECTION_MS)
             if self.world.checks.store.get("t2") is None:
                 return
@@ -219,20 +224,21 @@ class ExpiryRun(ApiRun):
     def _check_event_in_an_outage(self) -> None:
         """Cut a sender off between its read and its write, for longer than random faults do.
 
-        If it only stops hearing, the write is committed, but the result does not arrive.
+        If the sender only stops receiving, the write is committed, but the result does not arrive.
         """
         node = self._any_node()
         is_heard = self._draws.random() < 0.5
         cluster = node.cluster
-        key = "n%d" % node.id
+        key = f"n{node.id}"
         calls = []
 
         async def write(method: Any, *arguments: Any) -> Any:
             if not calls:
                 for other in sorted(self.world.nodes.keys() - {node.id}):
-                    (self.world.links.cut if is_heard else self.world.links.cut_link)(
-                        other, node.id
-                    )
+                    if is_heard:
+                        self.world.links.cut(other, node.id)
+                    else:
+                        self.world.links.cut_link(other, node.id)
                 self.world.after(1_200_000 * _CALL_S, self.world.links.heal)
             calls.append(arguments)
             return await method(*arguments)

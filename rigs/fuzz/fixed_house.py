@@ -20,11 +20,11 @@ from raftnow.tools.sim.world import World
 
 RANGE = "range"
 
-_SERVED_MS = 120_000  # a far node may try several relay nodes, and waits longer after each
-_ROUNDS = 3  # in a row, in each of which all nodes must write
-_ROUND_MS = 3000  # as long as a request for relaying holds
-_CHANGE_MS = 100  # enough to commit a membership change
-_FIRST_VALUE = 1 << 26  # values from here up are unused by the other phases
+_SERVED_MS = 120_000  # A far node may try several relay nodes, and waits longer after each.
+_ROUNDS = 3  # All nodes must write in this many consecutive rounds.
+_ROUND_MS = 3000  # A round lasts as long as a request for relaying holds.
+_CHANGE_MS = 100  # A membership change is committed within this time.
+_FIRST_VALUE = 1 << 26  # Values from here up are unused by the other phases.
 
 Links = set[tuple[int, int]]  # (sender, receiver)
 
@@ -49,7 +49,11 @@ def _is_within_limits(links: Links, nodes: Collection[int], voters: Collection[i
     relay_nodes_max = 3 if len(nodes) <= 12 else 1
     if any(len(_reached(links, node, relay_nodes_max + 1)) < len(nodes) for node in nodes):
         return False
-    return any(2 * len(_reached(links, voter, 1) & set(voters)) > len(voters) for voter in voters)
+    for voter in voters:
+        voters_in_range = _reached(links, voter, hops=1) & set(voters)
+        if 2 * len(voters_in_range) > len(voters):
+            return True
+    return False
 
 
 def _reached(links: Links, first: int, hops: int) -> set[int]:
@@ -84,6 +88,7 @@ class FixedHouse:
         for link in permutations(world.nodes, 2):
             if link not in links:
                 world.links.cut(*link)
+
         world.links.lose(self._random.choice((0, 0.05)))
         self._demand_writes(links, "the move")
         for node_id in world.nodes:

@@ -1,4 +1,4 @@
-"""What the fuzz runs have in common in which a majority stays healthy, and so must keep serving."""
+"""The base of the fuzz runs in which a majority stays healthy, and so must keep serving."""
 
 from collections.abc import Callable, Sequence
 from random import Random
@@ -24,7 +24,7 @@ class HealthyRun:
         self._world = world
         self._random = random
         self._end_us = int(1e6 * seconds)
-        self._term = 0  # in which the faults began; 0 until then
+        self._term = 0  # the term in which the faults began; 0 until then
         self._later(0, self._await_cluster)
 
     def _begin(self) -> None:
@@ -38,7 +38,7 @@ class HealthyRun:
         if not set(self.kinds) <= set(known):
             raise ValueError("unknown kind of fault; choose from: " + ",".join(known))
 
-    def _later(self, ms: float, function: Callable[..., object], *arguments) -> None:
+    def _later(self, ms: float, function: Callable[..., object], *arguments: object) -> None:
         at_us = self._world.now_us + int(1000 * ms)
         if at_us < self._end_us:
             self._world.at(at_us, function, *arguments)

@@ -10,6 +10,7 @@ Only the pins are checked:
 
 from contextlib import AbstractContextManager, nullcontext
 from random import Random
+from typing import Any
 
 from raftnow.tools.app.packing import pack
 from raftnow.tools.sim.board.app_node import AppNode
@@ -23,23 +24,31 @@ from rigs import lock_apps
 ONE_OUTPUT = "one output"
 
 _APP_S = 6  # the mean time between two pushes
-_TROUBLE_S = 3  # and between two of the holder's troubles
+_TROUBLE_S = 3  # the mean time between two faults of the holder
 _CUT_OFF_MS = 3000
-_STARTS_MS = 1500  # from a push until that app usually has a holder
+_STARTS_MS = 1500  # A pushed app usually has a holder after this time.
 _CALM_APPS = 3
-# Many of the apps are these, for which it matters how soon they are ended by force.
-_STAYING = ("bare except", "bare except in a child", "slow finally", "blocking finally")
-_STAYING += ("sleeping finally", "sleeps in a bare except", "another task sleeps")
+# These apps stay inside a lost lock until they are ended by force, so they are drawn more often.
+_STAYING = (
+    "bare except",
+    "bare except in a child",
+    "slow finally",
+    "blocking finally",
+    "sleeping finally",
+    "sleeps in a bare except",
+    "another task sleeps",
+)
 
 
 class OutputRun(Observer[AppNode]):
     """Apps that compete for one lock, and the last phase of their run. It takes World's options."""
 
-    expired = ()  # this phase is too short for the long timers
+    expired = ()  # This phase is too short for the long timers.
 
-    def __init__(self, seed: int, **options) -> None:
-        self._draws = Random("%d/outputs" % seed)
-        self._kinds = [_STAYING, list(lock_apps.BODIES)]  # of apps; each is drawn equally often
+    def __init__(self, seed: int, **options: Any) -> None:
+        self._draws = Random(f"{seed}/outputs")
+        # Each of these groups of apps is drawn equally often.
+        self._kinds = [_STAYING, list(lock_apps.BODIES)]
         if seed % 2 == 0:
             options["settings"] = (options.get("settings") or {}) | {"app_wifi": True}
             self._kinds.append(list(lock_apps.CALLERS))
@@ -56,16 +65,17 @@ class OutputRun(Observer[AppNode]):
 
     def output_changed(self, node: AppNode) -> None:
         on = self.on()
-        self.world.checks.counts["locks"] += len(on) == 1
-        if len(on) > 1:
+        if len(on) == 1:
+            self.world.checks.counts["locks"] += 1
+        elif len(on) > 1:
             self.world.after(0, self._report, f"the outputs of nodes {on} are on")
 
     def printed(self, node: AppNode, text: str) -> None:
         if text == lock_apps.LEFT_ON:
-            self.world.after(0, self._report, "the output of node %d was left on" % node.id)
+            self.world.after(0, self._report, f"the output of node {node.id} was left on")
 
     def _report(self, facts: str) -> None:
-        """Raise the violation, outside the app: that could catch it."""
+        """Raise the violation. This runs as an event of its own, where no app can catch it."""
         raise self.world.violation(ONE_OUTPUT, facts)
 
     def disturb_for(self, seconds: float) -> None:
@@ -93,7 +103,8 @@ class OutputRun(Observer[AppNode]):
         settle(self.world)
 
     def _random_app(self) -> bytes:
-        name = self._draws.choice(self._draws.choice(self._kinds))
+        group = self._draws.choice(self._kinds)
+        name = self._draws.choice(group)
         return lock_apps.source(name, self._draws.choice(TTLS_MS) / 1000).encode()
 
     def _push(self, source: bytes) -> None:
@@ -105,12 +116,12 @@ class OutputRun(Observer[AppNode]):
     def _trouble_holder(self) -> None:
         """Cut the holder off, let its firmware restart or crash, or both."""
         for holder in self.on():
-            is_crash = self._draws.choice((None, None, False, True))
-            if is_crash is None or self._draws.random() < 0.5:
+            fault = self._draws.choice(("isolation", "isolation", "restart", "crash"))
+            if fault == "isolation" or self._draws.random() < 0.5:
                 isolate(self.world, holder)
                 self.world.after(1000 * _CUT_OFF_MS, self.world.links.heal)
-            if is_crash is not None and self.world.nodes[holder].alive:
-                self.world.nodes[holder].reset("at random", is_crash)
+            if fault != "isolation" and self.world.nodes[holder].alive:
+                self.world.nodes[holder].reset("at random", is_crash=fault == "crash")
 
 
 def new_faults(world: World, seconds: float, only: str) -> RandomFaults:

@@ -9,6 +9,7 @@ cluster from serving (docs/design/protocol.md, "Priorities"):
     liveness         A node that returns catches up, even with erased flash, whatever the load.
 """
 
+from collections.abc import Callable
 from random import Random
 
 from raftnow.firmware.api.lock import default_ttl_ms
@@ -17,6 +18,7 @@ from raftnow.firmware.store.kvstore import set_command
 from raftnow.firmware.store.results import RESULT_TEXTS
 from raftnow.raft.message import BUSY, COMMITTED, id_of
 from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.observer import Proposal, SimulatedRead
 from raftnow.tools.sim.workloads.holders import Holder
 from raftnow.tools.sim.workloads.liveness import LIVENESS_MS
 from raftnow.tools.sim.world import World
@@ -25,14 +27,20 @@ from rigs.fuzz.healthy_runs import HealthyRun
 SERVICE = "service"
 
 _KINDS = ("writers", "readers", "long_values", "excess", "outages", "wipes")
-# The most tasks that write, and that read, in the whole cluster. With long values, half as many.
+# At most this many tasks write in the whole cluster, and as many read. Long values halve the limit.
 _TASKS_MAX = 8
 _EXCESS_TASKS_MAX = 40
-_LONG_KEYS = 30  # with the longest values, they nearly fill the store
+_LONG_KEYS = 30  # This many keys with the longest values nearly fill the store.
 _LOAD_S = (2, 10)  # the range of the time between two changes of the load
-_OUTAGE_S = (1, 6)  # and of an outage, and of the pause after its nodes have caught up
+_OUTAGE_S = (
+    1,
+    6,
+)  # the range of an outage's length, and of the pause after its nodes have caught up
 _CONTENDERS = 3
 _POLL_MS = 50
+
+_Request = Proposal | SimulatedRead
+_Call = Callable[[SimulatedNode], _Request]
 
 
 class Overload(HealthyRun):
@@ -43,7 +51,7 @@ class Overload(HealthyRun):
     """
 
     def __init__(self, world: World, seconds: float, only: str = "") -> None:
-        random = Random("%d/overload" % world.seed)
+        random = Random(f"{world.seed}/overload")
         super().__init__(world, seconds, random)
         self._load = 0  # the number of the present load: the tasks of earlier ones end
         self._writes = 0
@@ -66,20 +74,24 @@ class Overload(HealthyRun):
         random = self._random
         self._load += 1
         tasks_max = _EXCESS_TASKS_MAX if "excess" in self.kinds else _TASKS_MAX
-        tasks_max //= 2 if "long_values" in self.kinds else 1
+        if "long_values" in self.kinds:
+            tasks_max //= 2
+
         for kind, call in (("writers", self._write), ("readers", self._read)):
             nodes = random.sample(self._world.alive(), random.randint(1, len(self._world.alive())))
-            tasks = random.choice((1, 2, 8)) * (kind in self.kinds)
+            tasks = random.choice((1, 2, 8))
+            if kind not in self.kinds:
+                continue
             for node in (nodes * tasks)[:tasks_max]:
                 self._repeat(call, node, self._load)
         self._later(1000 * random.uniform(*_LOAD_S), self._change_load)
 
-    def _repeat(self, call, node: SimulatedNode, load: int) -> None:
+    def _repeat(self, call: _Call, node: SimulatedNode, load: int) -> None:
         if load != self._load or node.id in self._away:
             return
         self._later(_POLL_MS // 5, self._await, call(node), call, node, load, node.boots)
 
-    def _write(self, node: SimulatedNode):
+    def _write(self, node: SimulatedNode) -> Proposal:
         self._writes += 1
         if "long_values" in self.kinds:
             key = self._writes % _LONG_KEYS
@@ -87,16 +99,20 @@ class Overload(HealthyRun):
             return self._world.propose(node.id, set_command(key, value))
         return self._world.propose(node.id, set_command(self._writes % 250, self._writes))
 
-    def _read(self, node: SimulatedNode):
+    def _read(self, node: SimulatedNode) -> SimulatedRead:
         return self._world.read(node.id)
 
-    def _await(self, request, call, node: SimulatedNode, load: int, boots: int) -> None:
+    def _await(
+        self, request: _Request, call: _Call, node: SimulatedNode, load: int, boots: int
+    ) -> None:
         world = self._world
         if max(world.checks.leaders) != self._term:
             world.checks.broken(SERVICE, "the leader of term %d is replaced", self._term)
         if not node.alive or node.boots != boots:
             return
-        is_busy_read = request.code == BUSY and call == self._read  # the app's API would repeat it
+
+        # A busy read is not a failure, because an app's API would repeat it.
+        is_busy_read = request.code == BUSY and call == self._read
         if not request.code:
             self._later(_POLL_MS // 5, self._await, request, call, node, load, boots)
         elif request.code == COMMITTED or is_busy_read or "excess" in self.kinds:

@@ -82,7 +82,7 @@ _LAST_PHASES = [
         "house",
         10,
         sizes=(5, 7, 5, 4),
-        has_small_limits=False,  # Short timers would change the voters for which it is built.
+        has_small_limits=False,  # Short timers would change the voters that the layout relies on.
         last_phase=fixed_house.last_phase,
     ),
 ]
@@ -97,7 +97,8 @@ _LOADS = [
         new_world=router_runs.new_world,
         new_faults=router_runs.RouterFaults,
         sizes=router_runs.SIZES,
-        drifting_nodes_max=5,  # At the drift that is still safe, more handshakes can cost a lock.
+        # In a larger cluster, the handshakes that the greatest safe drift causes can cost a lock.
+        drifting_nodes_max=5,
         last_phase=router_runs.last_phase,
     ),
     Trait("overload", 1, new_faults=overload_runs.Overload, sizes=_LARGE, has_partition=True),
@@ -159,8 +160,8 @@ def plan_run(
 ) -> Plan:
     """Return the Plan of a run. The seed chooses what the other arguments leave open.
 
-    A run that is shortened or has `only` aims at something. So unless they are named, it has the
-    profile "protocol" and the first trait of each group.
+    A run that is shortened or has `only` is meant to test something specific. By default, such a
+    run has the profile "protocol" and the first trait of each group.
 
     Args:
         seed: Determines the run.
@@ -177,6 +178,7 @@ def plan_run(
         profile = "protocol" if is_aimed else profile_of(seed)
     if profile not in PROFILES:
         raise ValueError("unknown profile; choose from: " + ", ".join(PROFILES))
+
     words = only.split(",")
     random = Random(f"{seed}/traits")
     setup = PROFILES[profile].setup
@@ -188,7 +190,9 @@ def plan_run(
             (trait,) = random.choices(group, [each.weight for each in group])
         setup = replace(setup, **trait.changes)
         traits.append(trait.name)
-    nodes = nodes or setup.sizes[seed % len(setup.sizes)]
+
+    if not nodes:
+        nodes = setup.sizes[seed % len(setup.sizes)]
     replay = f"make sim SEED={seed} PROFILE={profile} NODES={nodes} SECONDS={seconds:g}"
     if only:
         replay += f" ONLY={only}"

@@ -13,6 +13,7 @@ import contextlib
 import io
 from collections.abc import Iterator
 from random import Random
+from typing import Any
 
 from raftnow.firmware.config.values import CHANNELS
 from raftnow.firmware.store.kvstore import set_command
@@ -27,20 +28,22 @@ from rigs.fuzz.healthy_runs import HealthyRun
 from rigs.wifi import GATEWAY_SETTINGS, Wifi, keep_own_lock
 
 HOUSEKEEPING = "housekeeping"
-SIZES = (3, 5, 3, 4, 3, 7, 3, 12, 3, 5, 3, 4, 3, 5, 3, 20, 3)  # the cost is quadratic in the size
+SIZES = (3, 5, 3, 4, 3, 7, 3, 12, 3, 5, 3, 4, 3, 5, 3, 20, 3)  # The cost is quadratic in the size.
 
-_KINDS = ("own_locks", "writes", "crashes", "isolation")
+_LOADS = ("own_locks", "writes")
+_NODE_FAULTS = ("crashes", "isolation")
+_KINDS = _LOADS + _NODE_FAULTS
 _ROUTER_S = (2, 15)  # the range of the time between two changes of the router
-_FAULT_S = (1, 8)  # and of a node's fault, and of the pause after it
-_WRITE_MS = (50, 1000)  # and of the mean time between two writes
+_FAULT_S = (1, 8)  # the range of the length of a node's fault, and of the pause after it
+_WRITE_MS = (50, 1000)  # the range of the mean time between two writes
 _CONTENDERS = 3
 # The shortest TTLs that docs/reference/locks.md advises.
-_TTL_PER_MEMBER_MS = 80  # a leader of 20 nodes can take 250 ms to answer
-_TTL_PER_HOLDER_MS = 300  # and it cannot serve 50 renewals per second
-_LARGE = 12  # the leader of more nodes needs time to spare when they all search or join
+_TTL_PER_MEMBER_MS = 80  # A leader of 20 nodes can take 250 ms to answer.
+_TTL_PER_HOLDER_MS = 300  # A leader cannot serve 50 renewals per second.
+_LARGE = 12  # In a larger cluster, the leader needs spare time while all nodes join the router.
 _TTL_PER_HOLDER_LARGE_MS = 600
 _ELECTION_MS = 1000
-_SEARCH_MS = 30_000  # as docs/how-to/use-wifi.md promises
+_SEARCH_MS = 30_000  # docs/how-to/use-wifi.md promises that the router is found in this time.
 
 
 class RouterFaults(HealthyRun, Observer):
@@ -53,15 +56,15 @@ class RouterFaults(HealthyRun, Observer):
     expired = ()
 
     def __init__(self, world: World, seconds: float, only: str = "") -> None:
-        random = Random("%d/router" % world.seed)
+        random = Random(f"{world.seed}/router")
         super().__init__(world, seconds, random)
         self._writes = 0
-        self._leader = NOBODY  # the one that must stay
+        self._leader = NOBODY  # the leader that must stay
         self._sensors: set[str] = set()  # the ephemeral keys that have been seen
-        self.kinds = [kind for kind in _KINDS[:2] if random.random() < 0.5]
+        self.kinds = [kind for kind in _LOADS if random.random() < 0.5]
         self.kinds += random.choice(([], [], ["crashes"], ["crashes", "isolation"]))
         self._restrict(only, _KINDS)
-        self._node_faults = [kind for kind in self.kinds if kind in _KINDS[2:]]
+        self._node_faults = [kind for kind in self.kinds if kind in _NODE_FAULTS]
         self._wifi = world.find(Wifi)
         world.observers.append(self)
 
@@ -71,10 +74,11 @@ class RouterFaults(HealthyRun, Observer):
         per_node_ms = self._per_holder_ms() if "own_locks" in self.kinds else _TTL_PER_MEMBER_MS
         for node in random.sample(world.alive(), _CONTENDERS):
             world.holders.append(Holder(world, node, self._ttls_ms(per_node_ms)))
-            command = set_command("sensor %d" % node.id, 1)
+            command = set_command(f"sensor {node.id}", 1)
             recorded(world, node).propose(node.leases.as_ephemeral(command), lambda *result: None)
         if "own_locks" in self.kinds:
             self._lock_all()
+
         if "writes" in self.kinds:
             self._write(random.uniform(*_WRITE_MS))
         if self._node_faults:
@@ -112,7 +116,9 @@ class RouterFaults(HealthyRun, Observer):
         world = self._world
         random = self._random
         holders = [holder.node.id for holder in world.holders[:_CONTENDERS] if holder.token]
-        victim = random.choice(random.choice((holders, [])) or list(world.nodes))
+        targets_holder = random.choice((True, False))
+        candidates = holders if targets_holder and holders else list(world.nodes)
+        victim = random.choice(candidates)
         if random.choice(self._node_faults) == "crashes":
             world.crash(victim)
         else:
@@ -155,7 +161,7 @@ class RouterFaults(HealthyRun, Observer):
         settle(world)
 
 
-def new_world(seed: int, **options) -> World:
+def new_world(seed: int, **options: Any) -> World:
     """Return a world with a router. The arguments are those of World."""
     options["settings"] = GATEWAY_SETTINGS | options["settings"]
     return World(seed, observers=[Wifi()], **options)
@@ -163,6 +169,6 @@ def new_world(seed: int, **options) -> World:
 
 @contextlib.contextmanager
 def last_phase(world: World, faults_s: float) -> Iterator[RouterFaults]:
-    """Enclose a run."""
-    with contextlib.redirect_stdout(io.StringIO()):  # the gateway prints its state
+    """Enclose a run, and discard what its gateways print."""
+    with contextlib.redirect_stdout(io.StringIO()):
         yield world.find(RouterFaults)

@@ -142,8 +142,9 @@ def _small_limits(seed: int, nodes: int) -> dict:
         "log_bytes": random.choice((1024, 8192)),
         "window": random.choice((4, 64)),
         **random.choice(_CAPACITIES),
-        # Short timers, so that a run has many membership changes.
+        # `| 1` rounds up to an odd number.
         "planned_voters": min(VOTERS_MAX, random.choice((nodes, nodes, max(1, nodes - 2))) | 1),
+        # The timers are short, so that a run has many membership changes.
         "promote_ms": random.choice((100, 500, 2000)),
         "replace_ms": random.choice((1000, 3000, 60_000)),
         "bootstrap_ms": 1000,

@@ -8,9 +8,12 @@ attempt tries several seeds. A household's run loses its steps and its features 
 
 import textwrap
 import time
+from collections.abc import Callable, Iterator
 from functools import partial
+from typing import Any
 
 from raftnow.tools.sim.actions.forms import CommandError, milliseconds
+from raftnow.tools.sim.environment import Violation
 from raftnow.tools.sim.scenario.runner import ScenarioRunner, run_line
 from raftnow.tools.sim.workloads.histories import LINEARIZABILITY, check_linearizability
 from raftnow.tools.sim.workloads.liveness import settle
@@ -20,14 +23,21 @@ from rigs.fuzz.profiles import FAULTS_S, plan_run
 from rigs.fuzz.runs import FaultRun, Plan
 
 LIMIT_S = 600
-_SLACK_US = 1_000_000  # with fewer commands, the violation may occur this much later
+_SLACK_US = 1_000_000  # With fewer commands, the violation may occur this much later.
 _SEEDS = 4  # seeds that are tried for each attempt
 _WIDTH = 96
-_NO_VIOLATION = "seed %d violates no invariant: choose a seed that fails in 'make fuzz'"
+
+Options = dict[str, Any]  # the options of a World
+Actions = list[tuple[int, str]]  # (time in us, scenario line)
+Progress = Callable[[str], object]
 
 
 class NotShrunk(Exception):
     """The run cannot be shrunk. The message says why."""
+
+
+def _no_violation(seed: int) -> NotShrunk:
+    return NotShrunk(f"seed {seed} violates no invariant: choose a seed that fails in 'make fuzz'")
 
 
 class _Failure:
@@ -39,44 +49,49 @@ class _Failure:
         settles: Whether all faults are healed at the end.
     """
 
-    def __init__(self, options, actions, settles, violation):
+    def __init__(
+        self, options: Options, actions: Actions, settles: bool, violation: Violation
+    ) -> None:
         self.options = options
         self.actions = actions
         self.settles = settles
         self.violation = violation
 
-    def breaks(self, options=None, actions=None, seeds=1):
+    def breaks(
+        self, options: Options | None = None, actions: Actions | None = None, seeds: int = 1
+    ) -> bool:
         """Try these options and actions with up to `seeds` seeds. If the same invariant is
         violated, keep them and return True.
         """
-        options = options or self.options
+        options = self.options if options is None else options
         actions = self.actions if actions is None else actions
         for more in range(seeds):
-            thrown = {**options, "seed": options["seed"] + more}
-            violation, done = self._played(thrown, actions)
+            reseeded = {**options, "seed": options["seed"] + more}
+            violation, done = self._played(reseeded, actions)
             if violation is not None and violation.property == self.violation.property:
-                self.options = thrown
+                self.options = reseeded
                 self.actions = done
                 self.violation = violation
-                self.settles &= len(done) == len(actions)
+                if len(done) < len(actions):
+                    self.settles = False  # The violation now comes before the end.
                 return True
         return False
 
-    def _played(self, options, actions):
+    def _played(self, options: Options, actions: Actions) -> tuple[Violation | None, Actions]:
         """Play the scenario, and return (the Violation or None, the actions before it)."""
         runner = ScenarioRunner()
         done = []
         try:
             run_line(runner, nodes_line(options))
         except CommandError:
-            return None, done  # a setting that another one depends on was removed
+            return None, done  # A setting that another one depends on was removed.
 
-        def go():
-            for action in actions:
-                if action[0]:
-                    runner.world.run_until(action[0] / 1000)
-                done.append(action)
-                run_line(runner, action[1])
+        def play() -> None:
+            for at_us, line in actions:
+                if at_us:
+                    runner.world.run_until(at_us / 1000)
+                done.append((at_us, line))
+                run_line(runner, line)
             if self.settles:
                 run_line(runner, "settle")
             else:
@@ -84,48 +99,50 @@ class _Failure:
             if self.violation.property == LINEARIZABILITY:
                 check_linearizability(runner.world)
 
-        return campaign.catch_violation(runner.world, go), done
+        return campaign.catch_violation(runner.world, play), done
 
-    def text(self, seed):
+    def text(self, seed: int) -> str:
         """Return the text of the scenario file."""
         violation = self.violation
         moral = f"Moral: (say it) {violation.property}: {violation.facts}"
-        lines = ["# Seed %d: %s" % (seed, violation.property), "#"]
+        lines = [f"# Seed {seed}: {violation.property}", "#"]
         lines += textwrap.wrap(moral, _WIDTH, initial_indent="# ", subsequent_indent="#   ")
-        lines += ["# Source: simulator, seed %d." % seed, "", nodes_line(self.options)]
+        lines += [f"# Source: simulator, seed {seed}.", "", nodes_line(self.options)]
         now_us = 0
         for at_us, line in self.actions:
             if at_us > now_us:
                 lines.append("run " + milliseconds((at_us - now_us) / 1000))
                 now_us = at_us
             lines.append(line)
+
         if self.settles:
             lines.append("settle")
         else:
-            lines.append("run %dms" % (violation.at_ms - now_us / 1000 + 1))
+            remaining_ms = int(violation.at_ms - now_us / 1000 + 1)
+            lines.append(f"run {remaining_ms}ms")
         return "\n".join([*lines, "check", "----"]) + "\n"
 
 
-def nodes_line(options):
+def nodes_line(options: Options) -> str:
     """Return the first command of a scenario, for a World with these options."""
     options = dict(options)
-    words = ["nodes", "%d" % options.pop("nodes")]
+    words = ["nodes", str(options.pop("nodes"))]
     if not options.pop("joined", True):
         words.append("blank")
     settings = options.pop("settings", {})
-    return " ".join(
-        words + ["{}={}".format(*pair) for pair in (*options.items(), *settings.items())]
-    )
+    for name, value in (*options.items(), *settings.items()):
+        words.append(f"{name}={value}")
+    return " ".join(words)
 
 
 def shrink(
-    seed,
-    nodes=0,
+    seed: int,
+    nodes: int = 0,
     seconds: float = FAULTS_S,
     limit_s: float = LIMIT_S,
-    on_progress=None,
-    profile="",
-):
+    on_progress: Progress = lambda text: None,
+    profile: str = "",
+) -> str:
     """Return a short scenario that violates the same invariant as the run of `seed`.
 
     The search stops after `limit_s` seconds.
@@ -134,40 +151,41 @@ def shrink(
         NotShrunk: The run violates no invariant, or does not when it is played as a scenario.
         ValueError: There is no such profile.
     """
-    on_progress = on_progress or (lambda text: None)
     until_s = time.monotonic() + limit_s
     plan = plan_run(seed, nodes, seconds, profile=profile)
     if plan.profile == "household":
         return _shrink_household(seed, nodes, seconds, until_s, on_progress)
-    scenario = _told(plan)
-    on_progress("%d actions: %s" % (len(scenario.actions), scenario.violation))
+
+    scenario = _transcribe(plan)
+    on_progress(f"{len(scenario.actions)} actions: {scenario.violation}")
     if not scenario.breaks():
-        raise NotShrunk("seed %d violates an invariant, but not when played as a scenario" % seed)
+        raise NotShrunk(f"seed {seed} violates an invariant, but not when played as a scenario")
     for tried in _smaller(scenario):
         if time.monotonic() > until_s:
             break
         if scenario.breaks(**tried, seeds=_SEEDS):
-            on_progress(
-                "%d actions, at %.0f ms" % (len(scenario.actions), scenario.violation.at_ms)
-            )
+            on_progress(f"{len(scenario.actions)} actions, at {scenario.violation.at_ms:.0f} ms")
     return scenario.text(seed)
 
 
-def _shrink_household(seed, nodes, seconds, until_s, on_progress):
+def _shrink_household(
+    seed: int, nodes: int, seconds: float, until_s: float, on_progress: Progress
+) -> str:
     """Return the diary of a run with fewer steps and features, and the command that plays it."""
 
-    def played(only=""):
+    def played(only: str = "") -> dict:
         return campaign.run(seed, nodes, seconds, only=only, profile="household")
 
     result = played()
     if result["ok"]:
-        raise NotShrunk(_NO_VIOLATION % seed)
+        raise _no_violation(seed)
     kept = [*result["faults"], *map(str, result["steps"])]
     untried = list(kept)
     while untried and time.monotonic() < until_s:
         word = untried.pop()
         fewer = [other for other in kept if other != word]
-        attempt = played(",".join(fewer) or "0")  # there is no step 0
+        # An empty `only` would keep everything. "0" keeps nothing, because there is no step 0.
+        attempt = played(",".join(fewer) or "0")
         if (
             not attempt["ok"]
             and attempt["violation"]["property"] == result["violation"]["property"]
@@ -176,11 +194,14 @@ def _shrink_household(seed, nodes, seconds, until_s, on_progress):
             kept = fewer
             untried = list(fewer)
             on_progress("it fails with only " + ",".join(kept))
-    ending = "broken: {property}: {facts}\nto run it again: {replay}".format(**result["violation"])
-    return "\n".join([*result["diary"], ending])
+
+    violation = result["violation"]
+    broken = f"broken: {violation['property']}: {violation['facts']}"
+    return "\n".join([*result["diary"], broken, f"to run it again: {violation['replay']}"])
 
 
-def _told(plan: Plan) -> _Failure:
+def _transcribe(plan: Plan) -> _Failure:
+    """Play the run, and return its violation and the actions before it. Raises NotShrunk."""
     if plan.setup.new_world is not World:
         raise NotShrunk(f"a run of the profile '{plan.profile}' cannot be shrunk: use 'make sim'")
     seed = plan.seed
@@ -191,36 +212,41 @@ def _told(plan: Plan) -> _Failure:
         options["mhz"] = world.timing.mhz
     violation = campaign.catch_violation(world, lambda: world.run_until(plan.seconds * 1000))
     if violation is not None:
-        return _Failure(options, actions, False, violation)
-    told = list(actions)
-    for rest in (settle, check_linearizability):
-        violation = violation or campaign.catch_violation(world, partial(rest, world))
-    if violation is not None:
-        return _Failure(options, told, True, violation)
+        return _Failure(options, actions, settles=False, violation=violation)
+
+    before_settling = list(actions)  # Settling appends actions of its own.
+    for phase in (settle, check_linearizability):
+        violation = campaign.catch_violation(world, partial(phase, world))
+        if violation is not None:
+            return _Failure(options, before_settling, settles=True, violation=violation)
+
     if not campaign.run(seed, plan.nodes, plan.seconds, profile=plan.profile)["ok"]:
-        text = "seed %d fails in its last phase, which cannot be shrunk: use 'make sim'"
-        raise NotShrunk(text % seed)
-    raise NotShrunk(_NO_VIOLATION % seed)
+        raise NotShrunk(
+            f"seed {seed} fails in its last phase, which cannot be shrunk: use 'make sim'"
+        )
+    raise _no_violation(seed)
 
 
-def _smaller(scenario):
+def _smaller(scenario: _Failure) -> Iterator[dict[str, Any]]:
     """Yield smaller candidates: without one kind of command; without a half of the commands, a
     quarter, and so on; and without single options.
     """
     commands = [line.split()[0] for _, line in scenario.actions]
     for command in sorted(set(commands), key=commands.count, reverse=True):
-        yield {
-            "actions": [action for action in scenario.actions if action[1].split()[0] != command]
-        }
+        others = [(at_us, line) for at_us, line in scenario.actions if line.split()[0] != command]
+        yield {"actions": others}
+
     size = len(scenario.actions)
     while size:
-        before = at = len(scenario.actions)
+        before = len(scenario.actions)
+        at = before
         while at > 0:
             # Start at the end, because later commands depend on earlier ones.
             at = max(0, min(at, len(scenario.actions)) - size)
             yield {"actions": scenario.actions[:at] + scenario.actions[at + size :]}
         if len(scenario.actions) == before:
             size //= 2
+
     for name in ("boot_spread_ms", "drift_ppm"):
         yield {"options": {**scenario.options, name: 0}}
     for name in tuple(scenario.options["settings"]):

@@ -7,6 +7,7 @@
 The settings are a day apart, so a node's time shows which one it follows.
 """
 
+from random import Random
 from typing import NamedTuple
 
 from raftnow.firmware.api.cluster import Cluster
@@ -16,11 +17,11 @@ from raftnow.tools.sim.world import World
 
 _DAY_S = 86_400
 _DAYS = 12_000
-# As in docs/how-to/time-of-day.md.
+# docs/how-to/time-of-day.md states the next three bounds.
 _HANDOVER_S = 0.3
 _CLOSE_S = 1
 _AGREE_S = 1
-_BURST_S = 0.05  # in a burst of frames, a node's `seq` runs ahead of its clock
+_BURST_S = 0.05  # In a burst of frames, a node's `seq` runs ahead of its clock.
 
 
 class _Setting(NamedTuple):
@@ -34,7 +35,9 @@ class _Setting(NamedTuple):
 
     def rank(self, bonus_s: float = 0) -> tuple[bool, float]:
         """Return a key by which the setting that must win is the greatest."""
-        return not self.is_fallback, (-self.at_s if self.is_fallback else self.at_s) + bonus_s
+        # The oldest fallback wins among fallbacks, and the newest setting among the others.
+        precedence_s = -self.at_s if self.is_fallback else self.at_s
+        return not self.is_fallback, precedence_s + bonus_s
 
 
 class TimeChecker:
@@ -51,7 +54,7 @@ class TimeChecker:
         self._followed: dict[tuple[int, int], _Setting] = {}  # by (node id, boot)
         self._kept: _Setting | None = None
 
-    async def set_time(self, cluster: Cluster, random) -> None:
+    async def set_time(self, cluster: Cluster, random: Random) -> None:
         """Set the time to noon of a day that has not been used, earlier or later than the last."""
         day = random.randrange(_DAYS)
         if day not in self._settings:
@@ -66,21 +69,24 @@ class TimeChecker:
         boot = (node.id, node.boots)
         if unix_s is None:
             if boot in self._followed:
-                raise self._world.violation("api time", "node %d has lost the time" % node.id)
+                raise self._world.violation("api time", f"node {node.id} has lost the time")
             return
+
         setting = self._settings.get((unix_s - FIRST_S) // _DAY_S)
         if setting is None:
-            facts = "node %d has the time %d, which nobody has set" % (node.id, unix_s)
+            facts = f"node {node.id} has the time {unix_s}, which nobody has set"
             raise self._world.violation("api time", facts)
         if setting.is_fallback and not self._followed.get(boot, setting).is_fallback:
-            raise self._world.violation("api time", "node %d prefers a fallback" % node.id)
+            raise self._world.violation("api time", f"node {node.id} prefers a fallback")
         self._followed[boot] = setting
-        # The sum of all that the bound allows, on either side. `time()` rounds down.
+
         error_s = unix_s - setting.unix_s - (self._now_s() - setting.at_s)
         handovers = len(self._world.nodes) - 1 + self._boots() - setting.boots
         drift_s = self._drift_s(setting) + _BURST_S
-        if not -drift_s - _HANDOVER_S * handovers - 1 <= error_s <= drift_s:
-            facts = "the time of node %d is wrong by %.2f s" % (node.id, error_s)
+        # Drift goes either way. Each handover loses time, and `time()` rounds down by up to 1 s.
+        lag_max_s = drift_s + _HANDOVER_S * handovers + 1
+        if not -lag_max_s <= error_s <= drift_s:
+            facts = f"the time of node {node.id} is wrong by {error_s:.2f} s"
             raise self._world.violation("api time", facts)
 
     def note_kept(self) -> None:
@@ -89,7 +95,7 @@ class TimeChecker:
         self._kept = max(filter(None, kept), key=_Setting.rank, default=None)
 
     def has_spread(self, clusters: list[Cluster]) -> bool:
-        """Return True if all agree on that setting, or on one that they cannot tell from it."""
+        """Return True if all nodes follow the kept setting, or one made at nearly the same time."""
         if self._kept is None:
             return True
         times = [time for cluster in clusters if (time := cluster.time()) is not None]

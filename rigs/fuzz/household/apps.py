@@ -4,9 +4,12 @@ from collections.abc import Sequence
 from textwrap import indent
 
 LOCKS = {"pump": 5, "heater": 18}  # name -> the output that its holder switches on
-ON_BATTERY, IS_LOGGING, IS_BROKEN = 25, 26, 27  # inputs
-CRASH = "crashes its node"  # the node does that when an app prints it
-SERVER = "alerts.example.org"  # the holder of the pump keeps calling it
+# These input pins tell an app about its board.
+ON_BATTERY = 25
+IS_LOGGING = 26
+IS_BROKEN = 27
+CRASH = "crashes its node"  # A node crashes when its app prints this text.
+SERVER = "alerts.example.org"  # The holder of the pump keeps calling this server.
 WRONG_FILES = "has the files of another app"
 
 # {name: the statements with which `main` begins}. Add further apps here.
@@ -110,7 +113,14 @@ def modules(name: str, version: int, features: Sequence[str]) -> dict[str, bytes
     """Return the module and files of the app `name`. Each `version` is another app to a node."""
     statements = indent((GOOD | BAD)[name], 4 * " ")
     values = {"version": version, "features": features, "statements": statements}
-    values["network"] = ", network" * ("wifi" in features)  # it makes steps slower
-    files = dict.fromkeys(("/version", "/data/starts", f"/only{version}"), b"%d" % version)
-    source = _APP % (globals() | values) + (_CALL_SERVER if "wifi" in features else "")
-    return {"app": source.encode()} | (files if "files" in features else {})
+    # An app that imports `network` gets a thread, which makes its steps slower.
+    values["network"] = ", network" if "wifi" in features else ""
+    source = _APP % (globals() | values)
+    if "wifi" in features:
+        source += _CALL_SERVER
+
+    app = {"app": source.encode()}
+    if "files" in features:
+        for path in ("/version", "/data/starts", f"/only{version}"):
+            app[path] = str(version).encode()
+    return app

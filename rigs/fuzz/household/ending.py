@@ -9,7 +9,14 @@ from collections.abc import Callable
 
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.node.admin import ADMIN_FAILS, ADMIN_MOVE
-from raftnow.firmware.node.metadata import APP, ON_TRIAL, SETTINGS, TURN
+from raftnow.firmware.node.metadata import (
+    APP,
+    ON_TRIAL,
+    PREVIOUS_APP,
+    PREVIOUS_SETTINGS,
+    SETTINGS,
+    TURN,
+)
 from raftnow.firmware.store.kvstore import delete_command, update_command
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.printing import node_label
@@ -22,11 +29,13 @@ from rigs.fuzz.household.house import House, HouseNode
 from rigs.fuzz.household.invariants import Invariants
 from rigs.fuzz.household.owner import Owner
 
-_LIMIT_MS = 40_000  # an election in a row takes about 10 s, and may need several attempts
-_PATIENT_MS = 200_000  # for what waits for the firmware's long timers
+# When the nodes stand in a row, an election takes about 10 s, and may need several attempts.
+_LIMIT_MS = 40_000
+_PATIENT_MS = 200_000  # the limit for anything that depends on the firmware's long timers
 _POLL_MS = 100
+_TURN_NODE_MASK = 0xFF  # the bits of metadata[TURN] that hold a node id
 _CHORES_MAX = 12
-_STATUS_TRIES = 3  # on weak links, it may see an election
+_STATUS_TRIES = 3  # On weak links, `raftnow status` may happen to see an election.
 _TIME_ERROR_S = 2
 _WEAK_LINK = "has a weak signal", "do not reach the collector"
 
@@ -57,6 +66,7 @@ class Ending:
         self._note("all nodes restart")
         for node in self._house.nodes(with_battery=True):
             node.kill(0.5)
+
         self._demand_write()
         self._demand_holders()
         self._demand_keys()
@@ -66,11 +76,11 @@ class Ending:
         self._invariants.check_history()
 
     def _demand(self, what: str, is_done: Callable[[], object], limit_ms: int = _LIMIT_MS) -> None:
-        """Like `demand`, but cheaper: it looks only now and then."""
+        """Like `demand`, but cheaper, because it calls `is_done` only every _POLL_MS."""
         end_ms = self._world.now_ms + limit_ms
         while not is_done() and self._world.now_ms < end_ms:
             self._world.run(_POLL_MS)
-        demand(self._world, is_done, "%s, after %d s" % (what, limit_ms // 1000), 0)
+        demand(self._world, is_done, f"{what}, after {limit_ms // 1000} s", 0)
 
     def _finish_recipes(self) -> None:
         for _ in range(_CHORES_MAX):
@@ -91,8 +101,12 @@ class Ending:
     def _is_settled(self) -> bool:
         metadata = self._world.checks.metadata
         members = self._world.checks.configuration
-        is_changing = max(metadata[APP + 1], metadata[SETTINGS + 1]) >= ON_TRIAL
-        return not (is_changing or metadata[TURN] & 0xFF) and all(
+        is_on_trial = max(metadata[PREVIOUS_APP], metadata[PREVIOUS_SETTINGS]) >= ON_TRIAL
+        restarting_node = metadata[TURN] & _TURN_NODE_MASK
+        if is_on_trial or restarting_node:
+            return False
+
+        return all(
             (node.apps.running_app, node.config.pushed) == (metadata[APP], metadata[SETTINGS])
             and node.identity.numbers.get(nvs.TRIAL) <= 0
             and members.contains(node.durable.identity)
@@ -102,17 +116,24 @@ class Ending:
 
     def _demand_write(self) -> None:
         """Demand that a write of each node that does not sleep is committed."""
-        world = self._world
         for node in self._house.nodes():
-            tries = [(node.boots, world.propose(node.id, delete_command("nothing")))]
+            self._demand_write_of(node)
 
-            def is_written(node: HouseNode = node, tries: list = tries) -> bool:
-                boots, write = tries[-1]
-                if write.code != COMMITTED and (write.code or node.boots != boots):
-                    tries.append((node.boots, world.propose(node.id, delete_command("nothing"))))
-                return write.code == COMMITTED
+    def _demand_write_of(self, node: HouseNode) -> None:
+        boots = node.boots
+        write = self._world.propose(node.id, delete_command("nothing"))
 
-            self._demand("a write of node %d" % node.id, is_written)
+        def is_written() -> bool:
+            nonlocal boots, write
+            if write.code == COMMITTED:
+                return True
+            # Retry after a failure, and after a restart, which leaves the write without a result.
+            if write.code or node.boots != boots:
+                boots = node.boots
+                write = self._world.propose(node.id, delete_command("nothing"))
+            return False
+
+        self._demand(f"a write of node {node.id}", is_written)
 
     def _fail_what_is_proven(self) -> None:
         """Let all nodes report that the app and the settings fail. The trial rule must hold."""
@@ -130,18 +151,21 @@ class Ending:
 
         self._demand("the right time of day on all nodes, if one knows it", has_spread)
 
+    def _locks(self) -> list[str]:
+        return list(apps.LOCKS) if "locks" in self._house.features else []
+
     def _demand_holders(self) -> None:
-        for lock in apps.LOCKS if "locks" in self._house.features else ():
+        for lock in self._locks():
             self._demand("a holder of the " + lock, lambda k=lock: self._invariants.holders(k))
 
     def _hand_on_locks(self) -> None:
         """Switch each holder off: for good if the others can do without it, else for a moment."""
-        for lock in apps.LOCKS if "locks" in self._house.features else ():
+        for lock in self._locks():
             self._demand_holders()
             for holder in self._invariants.holders(lock):
-                self._note("node %d, which holds the %s, loses power" % (holder.id, lock))
+                self._note(f"node {holder.id}, which holds the {lock}, loses power")
                 holder.kill()
-                self._world.run(3000)  # the leader may still promote it
+                self._world.run(3000)  # The leader may still promote the holder to a voter.
                 if not self._can_spare(holder):
                     holder.start()
                 self._demand_holders()
@@ -184,7 +208,7 @@ class Ending:
         """Demand that a change from the broker is committed, and published."""
         broker = self._house.wifi.broker
         topic = f"raftnow/{CLUSTER}/store/goal"
-        goal = "%d" % self._world.now_ms
+        goal = str(int(self._world.now_ms))
 
         def is_published() -> bool:
             self._follow_router_advice()
@@ -212,7 +236,7 @@ class Ending:
                 leader.call(lambda d: d.replica.send_admin(leader.id, ADMIN_MOVE, channels[0]))
 
     def _demand_wifi(self) -> None:
-        """Demand that the cluster is with an access point, and that all apps in its range join."""
+        """Demand that the cluster is on an access point's channel, and the apps in range join."""
         house = self._house
 
         def have_joined() -> bool:
@@ -240,20 +264,25 @@ class Ending:
             if any("bug" in problem["do"] for problem in problems):
                 break
             self._world.run(5000)
-        facts = "; ".join("{what}: {do}".format(**problem) for problem in problems)
+        facts = "; ".join(f"{problem['what']}: {problem['do']}" for problem in problems)
         raise self._world.violation("liveness", "'raftnow status' says: " + facts)
 
     def _is_excused(self, problem: dict, found: dict) -> bool:
+        """Return True if `raftnow status` may report this `problem` in a healthy house."""
         what = problem["what"]
         house = self._house
         excused = [node for node in house.nodes(with_battery=True) if node.board.is_on_battery]
-        if "everything depends on it" in what:  # it is true, unless two more could vote
+        # The warning about a single voter is right, unless two more nodes could have been promoted.
+        if "everything depends on it" in what:
             leader = self._world.nodes[found["leader"]]
             able = [n for n in house.nodes() if n is not leader and n.config.settings.vote]
             is_near = any(house.are_in_range(node, leader) for node in able)
             is_planned = leader.config.settings.planned_voters > 1
-            return not (is_planned and is_near and len(able) > 1) or "real_timers" in house.features
-        if "restarts often" in what:  # it says so for minutes after a bad push has crashed a node
+            could_promote = is_planned and is_near and len(able) > 1
+            return not could_promote or "real_timers" in house.features
+
+        # This warning stays for minutes after a bad push has crashed a node.
+        if "restarts often" in what:
             excused = [node for node in house.nodes(with_battery=True) if node.has_crashed]
         names = tuple(node_label(node.id, node.config.name) + " " for node in excused)
         return what.startswith(names) or any(text in what for text in _WEAK_LINK)

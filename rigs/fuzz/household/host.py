@@ -35,9 +35,9 @@ from raftnow.tools.sim.board.app_node import BOOT_MS
 from raftnow.tools.sim.collector_radio import CollectorRadio
 from rigs.fuzz.household.house import Board, House
 
-_POLL_MS = 10  # between two steps of the collector
-_UPTIME_MS = 1_000_000  # of the host, when the run begins
-_USB_MS = 300  # for which a command stops a board
+_POLL_MS = 10  # the time between two steps of the collector
+_UPTIME_MS = 1_000_000  # the host's uptime when the run begins
+_USB_MS = 300  # A USB command stops a board for this long.
 _IS_FOLDER = 0x4000
 _CHANGE = link.Link.change
 
@@ -83,18 +83,21 @@ class Usb:
             inside = [path.removeprefix(prefix) for path in self.files() if path.startswith(prefix)]
             return sorted({path.partition("/")[0] for path in inside})
 
+        def remove(path: str) -> None:
+            if path in self.files():
+                self._board.files.remove(path[1:])
+
         def find_journal(*_: object, **__: object) -> tuple[()]:
             assert self._board.node is None, "a command erases the journal of a node"
             return ()
 
         numbers = self._board.identity.numbers
-        files = self._board.files
         nvs = SimpleNamespace(erase_key=lambda name: numbers.set(name, 0), commit=lambda: None)
         modules = {
             "os": SimpleNamespace(
                 listdir=listdir,
-                stat=lambda path: [_IS_FOLDER * bool(listdir(path))],
-                remove=lambda path: path in self.files() and files.remove(path[1:]),
+                stat=lambda path: [_IS_FOLDER if listdir(path) else 0],
+                remove=remove,
             ),
             "esp32": SimpleNamespace(
                 NVS=lambda _: nvs, Partition=SimpleNamespace(find=find_journal, TYPE_DATA=1)
@@ -135,7 +138,7 @@ class Host:
         self.agreed: list[str] = []
         self.accepted: list[str] = []
         self._radio = CollectorRadio(house.world)
-        self._random = Random("%d/host" % house.world.seed)
+        self._random = Random(f"{house.world.seed}/host")
         self._collector: Collector
         config = json.dumps(house.first_file.collector_config()).encode()
         self.usb(house.collector.mac).write(provision.CONFIG, config)
@@ -207,12 +210,16 @@ class Host:
         random_bytes = self._random.randbytes
         while radio.receive():
             pass
+
         own = Config(provision.config_of(self.usb(self._house.collector.mac))).collector
         identity = own.clusters, own.discovery_key, own.secret_number
-        tunings = [lambda channel: None] * 2  # its radio is always on the cluster's channel
+        # The collector need not tune, because its radio is always on the cluster's channel.
+        tunings = [lambda channel: None] * 2
         finder = ChannelFinder(*identity, radio, random_bytes, int(self._world.now_ms), *tunings)
         udp, host_end = pipe()
-        self._collector = Collector(radio, udp, identity[1], identity[0], random_bytes, finder)
+        self._collector = Collector(
+            radio, udp, own.discovery_key, own.clusters, random_bytes, finder
+        )
         return cast(socket.socket, host_end)
 
     def _wait(self, readers: list, writers: list, errors: list, timeout_s: float) -> None:

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from random import Random
+from typing import Any, NamedTuple
 
 from raftnow.firmware.auth import SecretRing
 from raftnow.firmware.board.crashes import Crashes
@@ -24,30 +25,43 @@ from rigs.wifi import GATEWAY_SETTINGS, Wifi
 
 # {name: the share of the runs that have it}
 FEATURES = {
-    "row": 0.4,  # a board reaches only those in its own room and in the next
-    "weak_links": 0.3,  # each link always loses some frames, and long ones more often
+    "row": 0.4,  # A board reaches only those in its own room and in the next.
+    "weak_links": 0.3,  # Each link always loses some frames, and long ones more often.
     "battery": 0.4,  # a further board, which sleeps
     "spare": 0.2,  # a further board, which may become a voter
     "gateway": 0.35,
     "locks": 0.6,
     "ephemeral": 0.4,
     "expiring": 0.4,
-    "full": 0.3,  # the apps fill the store
-    "time": 0.5,  # the cluster knows the time of day
-    "files": 0.4,  # the apps have files, and write to them
-    "wifi": 0.3,  # the apps join the router's network
+    "full": 0.3,  # The apps fill the store.
+    "time": 0.5,  # The cluster knows the time of day.
+    "files": 0.4,  # The apps have files, and write to them.
+    "wifi": 0.3,  # The apps join the router's network.
     "real_timers": 0.03,  # see run.SHORT_TIMERS
-    "careless": 0.5,  # the owner names a wrong node, repeats a command, or swaps two steps
+    "careless": 0.5,  # The owner names a wrong node, repeats a command, or swaps two steps.
 }
 ROOMS = 3
-CRASHING, UNHEARD = ("led", 6), ("txpower", 2)  # settings that are valid, but not on these boards
 _SHORT_SETTINGS = {"promote_ms": 3000, "replace_ms": 30_000}
-_SMALL_STORE = 450  # all but the log must fit: 60 bytes for each of six nodes, and 60 for the rest
-_TURN_US = 50_000  # between two turns of an app: with one every 10 ms, a run costs twice as much
-_WEAK_LOSS = 0.3  # of the longest frames, on the weakest link
-_REPEATER_SHARE = 0.3  # of the houses have a second access point
+# A small store must hold all keys except the apps' log: 60 bytes for each of six nodes, and 60 for
+# the rest.
+_SMALL_STORE = 450
+# An app gets a turn this often. With a turn every 10 ms, a run would take twice as long.
+_TURN_US = 50_000
+_WEAK_LOSS = 0.3  # The weakest link loses this share of the longest frames.
+_REPEATER_SHARE = 0.3  # This share of the houses has a second access point.
 _MISSED_PROBES = 0.3
 _ADDRESS_MAX_MS = 10_000
+
+
+class BadSetting(NamedTuple):
+    """A setting that is valid, but that breaks the boards of a house."""
+
+    name: str
+    value: int
+
+
+CRASHING = BadSetting("led", 6)
+UNHEARD = BadSetting("txpower", 2)
 
 
 def _sealing_of(frame: Buffer) -> tuple[int, int]:
@@ -72,7 +86,8 @@ class Board:
 
     def erase(self) -> None:
         """Erase the whole flash."""
-        self.files, self.identity = MemoryFiles(), MemoryIdentity(int(self.mac, 16))
+        self.files = MemoryFiles()
+        self.identity = MemoryIdentity(int(self.mac, 16))
         if self.node is not None:
             self.node.wipe()
 
@@ -87,14 +102,18 @@ class HouseNode(AppNode):
 
     def install(self, board: Board, settings: dict) -> None:
         """Run on `board` from the next boot on, with the `settings` of its config file."""
-        if board.node is None:  # it must not draw the epoch of an earlier board with this id
-            self.random = Random("%d/board %s" % (self.world.seed, board.mac))
+        # A new board gets its own random stream, so that it does not draw the epoch of an earlier
+        # board with this node id.
+        if board.node is None:
+            self.random = Random(f"{self.world.seed}/board {board.mac}")
         self.board = board
         board.node = self
         self.files = board.files
         self.identity = board.identity
         self.crashes = Crashes(board.identity.numbers)
-        self.flash(settings | ({} if "real_timers" in self.house.features else _SHORT_SETTINGS))
+        if "real_timers" not in self.house.features:
+            settings = settings | _SHORT_SETTINGS
+        self.flash(settings)
         self.set_input(apps.ON_BATTERY, board.is_on_battery)
         self.set_input(apps.IS_LOGGING, self.house.is_logging)
 
@@ -108,18 +127,22 @@ class HouseNode(AppNode):
 
     def boot(self) -> None:
         super().boot()
-        self.radio.is_mute = lambda: getattr(self.config, UNHEARD[0]) == UNHEARD[1]
-        if getattr(self.config, CRASHING[0]) == CRASHING[1]:
+        self.radio.is_mute = lambda: getattr(self.config, UNHEARD.name) == UNHEARD.value
+        if getattr(self.config, CRASHING.name) == CRASHING.value:
             self.crash_soon()
 
     def crash_soon(self) -> None:
         """Let the firmware crash after the present step."""
         self.has_crashed = True
-        self.world.after(0, lambda: self.alive and self.reset("by a crash", is_crash=True))
+        self.world.after(0, self._crash)
+
+    def _crash(self) -> None:
+        if self.alive:
+            self.reset("by a crash", is_crash=True)
 
     def restart(self, reason: str) -> None:
         if "settings" not in reason and "repair" not in reason:
-            facts = "node %d restarts, because %s" % (self.id, reason)
+            facts = f"node {self.id} restarts, because {reason}"
             raise self.world.violation("needless restart", facts)
         super().restart(reason)
 
@@ -136,7 +159,7 @@ class HouseNode(AppNode):
 
 
 class House(Observer[HouseNode]):
-    """A new cluster with these `features`, and as many `voters`. `options` are those of World.
+    """A new cluster with these `features`, and this many `voters`. `options` are those of World.
 
     Attributes:
         first_file: The cluster file with which the boards were flashed.
@@ -144,27 +167,24 @@ class House(Observer[HouseNode]):
         is_logging: True while the apps fill the store.
     """
 
-    def __init__(self, seed: int, voters: int, features: list[str], **options) -> None:
+    def __init__(self, seed: int, voters: int, features: list[str], **options: Any) -> None:
         self.features = features
         self.is_logging = "full" in features
         self.wifi = Wifi()
-        self._random = Random("%d/house" % seed)
-        self._made = 0  # boards so far
-        self._length_max = FRAME_MAX  # of the frames that pass
+        self._random = Random(f"{seed}/house")
+        self._made = 0  # the number of boards so far
+        self._length_max = FRAME_MAX  # Longer frames are lost.
         self._calm_ms = 0.0  # when the last fault ends
         self._nodes: dict[bytes, HouseNode] = {}  # by MAC
         self._weakness: dict[frozenset[bytes], float] = {}
         self._readers: dict[tuple[int, int], Callable[[bytes], Message | None]] = {}
+
         self.collector = self.new_board()
-        rooms = self._random.sample(range(voters), voters)
-        self.boards = [self.new_board(ROOMS * room // max(ROOMS, voters)) for room in rooms]
-        for feature in "battery", "spare":
-            if feature in features and self.has_space():
-                self.boards.append(
-                    self.new_board(self._random.randrange(ROOMS), feature != "spare")
-                )
-        self.close_gaps()
-        file = self.first_file = self._new_file(voters)
+        self.boards: list[Board] = []
+        self._place_boards(voters)
+        file = self._new_file(voters)
+        self.first_file = file
+
         configs = {entry.id: file.node_config(entry.id) for entry in file.boards if entry.id}
         self.world = World(
             seed,
@@ -175,7 +195,7 @@ class House(Observer[HouseNode]):
             joined=False,
             **options,
         )
-        self._set_up_router(Random("%d/router" % seed))
+        self._set_up_router(Random(f"{seed}/router"))
         self.world.own_app = apps.modules("plain", 0, features)
         self.world.air.reach = self._reach
         self.world.message_of = self._message_of
@@ -184,6 +204,17 @@ class House(Observer[HouseNode]):
             node.install(board, configs[node_id])
             if node_id > voters:
                 self.world.after(0, node.power_on)
+
+    def _place_boards(self, voters: int) -> None:
+        """Spread the voters over the rooms, and add the boards that the features call for."""
+        for position in self._random.sample(range(voters), voters):
+            room = ROOMS * position // max(ROOMS, voters)
+            self.boards.append(self.new_board(room))
+        for feature in ("battery", "spare"):
+            if feature in self.features and self.has_space():
+                room = self._random.randrange(ROOMS)
+                self.boards.append(self.new_board(room, is_on_battery=feature == "battery"))
+        self.close_gaps()
 
     def _set_up_router(self, random: Random) -> None:
         """Make the router as awkward as real ones are."""
@@ -203,8 +234,11 @@ class House(Observer[HouseNode]):
     def _new_file(self, voters: int) -> ClusterConfig:
         file = ClusterConfig(CLUSTER, bytes.fromhex(SECRET_HEX), [], timezone="UTC")
         file.settings = {"planned_voters": voters | 1, "ephemeral_s": 3}
-        file.settings |= {"bytes_max": _SMALL_STORE} if "full" in self.features else {}
-        file.settings |= {"app_wifi": True} if "wifi" in self.features else {}
+        if "full" in self.features:
+            file.settings["bytes_max"] = _SMALL_STORE
+        if "wifi" in self.features:
+            file.settings["app_wifi"] = True
+
         file.gateway = GATEWAY_SETTINGS["gateway"] if "gateway" in self.features else {}
         file.boards = [BoardEntry(self.collector.mac, "collector", 0, is_ready=True)]
         for node_id, board in enumerate(self.boards, 1):
@@ -245,7 +279,7 @@ class House(Observer[HouseNode]):
         return [each for each in stations if self._passes(sender, self._nodes.get(each.mac), frame)]
 
     def _passes(self, sender: HouseNode | None, receiver: HouseNode | None, frame: Frame) -> bool:
-        if sender is None or receiver is None:  # the collector
+        if sender is None or receiver is None:  # The collector is in range of every node.
             return True
         if "weak_links" in self.features:
             link = frozenset((sender.mac, receiver.mac))
@@ -272,14 +306,17 @@ class House(Observer[HouseNode]):
 
     def _message_of(self, frame: bytes) -> Message | None:
         """Decode a frame of any generation, with any secret that a node has had."""
-        read = len(frame) >= HEADER_SIZE and self._readers.get(_sealing_of(frame))
+        if len(frame) < HEADER_SIZE:
+            return None
+        read = self._readers.get(_sealing_of(frame))
         return read(frame) if read else None
 
     def printed(self, node: HouseNode, text: str) -> None:
         if text == apps.CRASH:
             node.crash_soon()
-        elif text == apps.WRONG_FILES:  # raise it outside the app, which could catch it
-            self.world.after(0, self.world.checks.broken, "own files", "node %d " % node.id + text)
+        elif text == apps.WRONG_FILES:
+            # Raise the violation in a later event, because the app could catch it here.
+            self.world.after(0, self.world.checks.broken, "own files", f"node {node.id} {text}")
 
     def repaired(self) -> None:
         self._length_max = FRAME_MAX
@@ -308,24 +345,27 @@ class House(Observer[HouseNode]):
     def _victim(self, random: Random) -> HouseNode:
         nodes = self.nodes(with_battery=True)
         leaders = [node for node in nodes if node.id == self.world.leader()]
-        return random.choice(random.choice((nodes, leaders or nodes)))
+        candidates = random.choice((nodes, leaders or nodes))
+        return random.choice(candidates)
 
     def fault_power(self, random: Random, seconds: float) -> str:
         victim = self._victim(random)
         nodes = self.nodes(with_battery=True)
-        chosen = random.choice(([victim], [victim], nodes, [n for n in nodes if n is not victim]))
+        others = [node for node in nodes if node is not victim]
+        chosen = random.choice(([victim], [victim], nodes, others))
         for node in chosen:
             node.kill()
-        return "nodes %s lose power" % [node.id for node in chosen] if chosen else ""
+        node_ids = [node.id for node in chosen]
+        return f"nodes {node_ids} lose power" if chosen else ""
 
     def fault_isolation(self, random: Random, seconds: float) -> str:
         victim = self._victim(random)
         self.world.links.partition([[victim.id]])
-        return "node %d is cut off" % victim.id
+        return f"node {victim.id} is cut off"
 
     def fault_long_frames(self, random: Random, seconds: float) -> str:
         self._length_max = random.choice((60, 90, 150))
-        return "frames of over %d bytes are lost" % self._length_max
+        return f"frames of over {self._length_max} bytes are lost"
 
     def fault_storm(self, random: Random, seconds: float) -> str:
         faults = AssumedFaults(self.world, seconds, random.getrandbits(20))
@@ -337,17 +377,20 @@ class House(Observer[HouseNode]):
         return "all sensors fail, so the apps raise"
 
     def fault_router(self, random: Random, seconds: float) -> str:
-        if not {"gateway", "wifi"} & {*self.features}:
+        if "gateway" not in self.features and "wifi" not in self.features:
             return ""
         broker = self.wifi.broker
         channel = random.choice((0, broker.channel, random.randint(1, CHANNELS)))
         self.wifi.set_router(channel)
         if channel and random.random() < 0.3:
-            broker.reason = 0x88  # the server is unavailable
+            broker.reason = 0x88  # The server is unavailable.
         # Afterwards either DNS is silent, or the server that the apps call.
         if channel % 2:
             broker.has_internet = False
         else:
             broker.silent_servers.add(apps.SERVER)
-        text = "the router restarts on channel %d" % channel if channel else "the router is off"
-        return text + (", and the broker is down" if broker.reason else "")
+
+        text = f"the router restarts on channel {channel}" if channel else "the router is off"
+        if broker.reason:
+            text += ", and the broker is down"
+        return text

@@ -29,11 +29,13 @@ from rigs.fuzz.household import apps
 from rigs.fuzz.household.house import House, HouseNode
 
 SERIAL = "serial"  # a key that is always 1, except in a store that the owner must repair
-DAMAGED = 2  # its value there
+DAMAGED = 2  # the value of SERIAL in a damaged store
 _FIELDS = {ADMIN_RUN: APP, ADMIN_CONFIGURE: SETTINGS}
 
 
 def _in_generation(event: Callable[..., None]) -> Callable[..., None]:
+    """Wrap an observer's method, so that it ignores the nodes of other generations."""
+
     def observe(self: "_Generation", node: SimulatedNode, *arguments: object) -> None:
         if self.includes(node):
             event(self, node, *arguments)
@@ -51,7 +53,8 @@ class _Generation(Checks):
     sending = _in_generation(Checks.sending)
 
     def __init__(self, invariants: "Invariants", generation: int) -> None:
-        world = self._world = invariants.world
+        world = invariants.world
+        self._world = world
         super().__init__(world, world.nodes[1].config)
         self._invariants = invariants
         self.generation = generation
@@ -59,13 +62,14 @@ class _Generation(Checks):
         self.counts = world.checks.counts
         for node in world.nodes.values():
             self.added(node)
-        world.observers[world.observers.index(world.checks)] = world.checks = self
+        world.observers[world.observers.index(world.checks)] = self
+        world.checks = self
 
     def includes(self, node: SimulatedNode) -> bool:
         return (node.id, node.boots) in self.boots
 
     def have_majority(self, nodes: list[HouseNode]) -> bool:
-        """Return True if `nodes` have one in the committed configuration, and in any later one."""
+        """Return True if `nodes` are a majority in the committed and all later configurations."""
         nodes = [node for node in nodes if self.includes(node)]
         intact = {node.durable.identity for node in nodes}
         configurations = [self.configuration]
@@ -80,7 +84,10 @@ class _Generation(Checks):
             super().booted(node)
 
     def others(self) -> list[tuple[int, Raft]]:
-        return [each for each in super().others() if self.includes(self._world.nodes[each[0]])]
+        nodes = self._world.nodes
+        return [
+            (node_id, raft) for node_id, raft in super().others() if self.includes(nodes[node_id])
+        ]
 
     def answered(self, proposal: Proposal) -> None:
         if proposal.node >= FIRST_CLIENT_ID or self.includes(self._world.nodes[proposal.node]):
@@ -98,10 +105,14 @@ class _Generation(Checks):
                 self._invariants.check_change(field, before, self.metadata[field])
 
     def broken(self, name: str, template: str, *facts: object) -> None:
-        if name == "no false alarm" and facts[0] in self._invariants.repairing:
-            return
-        if not (name in ("store", "no false alarm") and facts[0] in self._invariants.damaged):
-            super().broken(name, template, *facts)
+        """Raise a Violation, unless a store that was damaged on purpose or a repair explains it."""
+        if name in ("store", "no false alarm"):
+            node_id = facts[0]
+            if node_id in self._invariants.damaged:
+                return
+            if name == "no false alarm" and node_id in self._invariants.repairing:
+                return
+        super().broken(name, template, *facts)
 
 
 class Invariants(Observer[HouseNode]):
@@ -123,14 +134,17 @@ class Invariants(Observer[HouseNode]):
         self.damaged: set[int] = set()
         self.repairing: set[int] = set()
         self.checks = _Generation(self, 1)
-        self.world.observers.insert(0, self)  # before `checks`, which `booted` may replace
+        # This observer comes first, because its `booted` may replace `checks`.
+        self.world.observers.insert(0, self)
 
     def check_change(self, field: int, before: tuple, number: int) -> None:
         """Check that the metadata `before` allow `field` to become `number`."""
         self.changes.append((field, number))
-        if (field, number) not in self.permitted and before[field + 1] != number | ON_TRIAL:
+        previous = before[field + 1]  # PREVIOUS_APP follows APP, and likewise for SETTINGS.
+        is_rollback = previous == number | ON_TRIAL
+        if (field, number) not in self.permitted and not is_rollback:
             what = "app" if field == APP else "settings"
-            facts = "the nodes replace the %s %d by %d, unasked" % (what, before[field], number)
+            facts = f"the nodes replace the {what} {before[field]} by {number}, unasked"
             raise self.world.violation("trial rule", facts)
         self.permitted.discard((field, number))
 
@@ -152,14 +166,15 @@ class Invariants(Observer[HouseNode]):
             self.world.history.forget_results()
             self.checks = _Generation(self, generation)
             self.checks.continue_from(older, node.raft)
-            self.permitted.update(self.requests)  # its log may have entries that were not committed
+            # The recovered log may hold earlier requests that were not committed then.
+            self.permitted.update(self.requests)
         if gateway := node.running.replica.find(Gateway):
-            gateway.replica = gateway.writer.replica = recorded(self.world, node)
+            gateway.replica = recorded(self.world, node)
+            gateway.writer.replica = gateway.replica
 
     def stepped(self, node: HouseNode) -> None:
-        gateway = node.config.gateway and node.service(Gateway)
-        if gateway and gateway.own_report == gateway_appointer.FAILED:
-            raise self.world.violation("no node fails", "the gateway of node %d raises" % node.id)
+        if node.config.gateway and node.service(Gateway).own_report == gateway_appointer.FAILED:
+            raise self.world.violation("no node fails", f"the gateway of node {node.id} raises")
 
     def wiping(self, node: HouseNode) -> None:
         self.damaged.discard(node.id)
@@ -181,7 +196,9 @@ class Invariants(Observer[HouseNode]):
     def output_changed(self, node: HouseNode) -> None:
         for lock in apps.LOCKS:
             holders = [holder.id for holder in self.holders(lock)]
-            self.checks.counts["locks"] += holders == [node.id]
-            if len(holders) > 1:  # raise it outside the app, which could catch it
+            if holders == [node.id]:
+                self.checks.counts["locks"] += 1
+            if len(holders) > 1:
+                # Raise the violation in a later event, because the app could catch it here.
                 facts = f"nodes {holders} switch on the {lock}"
                 self.world.after(0, self.checks.broken, "one output", facts)

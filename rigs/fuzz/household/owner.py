@@ -42,8 +42,9 @@ from rigs.fuzz.household.invariants import DAMAGED, SERIAL, Invariants
 _REJECTED = re.compile(
     "nothing (has|was) changed|nothing to recover|no previous app", re.IGNORECASE
 )
-_SILENT_MS = 1000  # until then, the leader may rely on a lost node in a change of the members
-_SLIP_SHARE = 0.3  # of a careless owner's opportunities
+# For this long after a node is lost, the leader may still rely on it in a membership change.
+_SILENT_MS = 1000
+_SLIP_SHARE = 0.3  # A careless owner makes a mistake at this share of the opportunities.
 _UNKNOWN_NODE = 44
 _KEEPSAKE = "meter.csv"  # a file that is on each board when a command begins
 _DELETES_FILES = "all other files"
@@ -64,7 +65,8 @@ class Owner:
     def __init__(
         self, house: House, invariants: Invariants, folder: Path, note: Callable[[str], object]
     ) -> None:
-        self.host, self.random = Host(house), Random(0)
+        self.host = Host(house)
+        self.random = Random(0)
         self.host.agreed.append(_DELETES_FILES)
         self.file = str(folder / "cluster.toml")
         self._house = house
@@ -82,11 +84,12 @@ class Owner:
     def command(self, text: str, function: Callable[[], object]) -> bool:
         """Run the command `text`, maybe twice, and return whether it has succeeded."""
         has_succeeded = self._run(text, function)
-        if self._slips():
-            has_succeeded |= self._run(text + " (again)", function)
+        if self._slips() and self._run(text + " (again)", function):
+            return True
         return has_succeeded
 
     def _slips(self) -> bool:
+        """Decide at random whether the owner makes a mistake now."""
         return "careless" in self._house.features and self.random.random() < _SLIP_SHARE
 
     def _wrong_node(self, right: int) -> int:
@@ -107,7 +110,9 @@ class Owner:
         """Run a command once. It must lose no data unasked, and a rejected one has no effect."""
         invariants = self._invariants
         content = Path(self.file).read_bytes()
-        self._copies += [content] * (content not in self._copies)
+        if content not in self._copies:
+            self._copies.append(content)
+
         configs = self._configs()
         requests = len(invariants.requests)
         changes = len(invariants.changes)
@@ -116,6 +121,7 @@ class Owner:
             error = self.host.run(function)
         if error:
             self._note("  fails: " + error)
+
         if _REJECTED.search(error):
             asked = set(invariants.requests[requests:])
             invariants.permitted -= asked
@@ -147,7 +153,7 @@ class Owner:
         return [provision.config_of(self.host.usb(board.mac)) for board in self._house.boards]
 
     @contextmanager
-    def _editing(self):
+    def _editing(self) -> Iterator[ClusterConfig]:
         cluster = ClusterConfig.load(self.file)
         yield cluster
         cluster.save(self.file)
@@ -166,16 +172,22 @@ class Owner:
 
         def push() -> None:
             with connect(self.file) as link:
-                holders = app_commands.deploy(link, app, members := link.present())
+                members = link.present()
+                holders = app_commands.deploy(link, app, members)
                 app_commands.await_switch(link, members, holders, app.number)
 
-        return self.command("app push '%s' (app %d)" % (name, app.number), push)
+        return self.command(f"app push '{name}' (app {app.number})", push)
+
+    def _is_rolled_back(self, field: int, earlier_changes: int) -> bool:
+        """Return True if `field` has changed twice after that number of `earlier_changes`."""
+        fields = [changed for changed, _ in self._invariants.changes[earlier_changes:]]
+        return fields.count(field) == 2
 
     def do_push_bad_app(self) -> bool:
-        """It succeeds if the cluster rolls back."""
+        """Push an app that fails. Return True if the cluster rolls back."""
         changes = len(self._invariants.changes)
         self.do_push_app(apps.BAD)
-        return [field for field, _ in self._invariants.changes[changes:]].count(APP) == 2
+        return self._is_rolled_back(APP, changes)
 
     def do_go_back(self) -> bool:
         if not self._versions and self.random.random() < 0.7:
@@ -192,21 +204,24 @@ class Owner:
         name, values = self.random.choice((("ephemeral_s", (2, 4)), ("planned_voters", (1, 3, 5))))
         with self._editing() as cluster:
             others = [value for value in values if value != cluster.settings[name]]
-            value = cluster.settings[name] = self.random.choice(others)
-        return self._push_settings("(%s = %d)" % (name, value))
+            value = self.random.choice(others)
+            cluster.settings[name] = value
+        return self._push_settings(f"({name} = {value})")
 
     def do_push_bad_settings(self) -> bool:
-        """It succeeds if the cluster rolls back. The owner then corrects the file."""
+        """Push a bad setting, then correct the file. Return True if the cluster rolls back."""
         name, value = self.random.choice((CRASHING, CRASHING, CRASHING, UNHEARD))
         board = self.random.choice(self._house.boards)
         changes = len(self._invariants.changes)
         with self._editing() as cluster:
-            setattr(entry := self._entry(cluster, board), name, value)
+            entry = self._entry(cluster, board)
+            setattr(entry, name, value)
+
         before = self._settings
-        self._push_settings("(%s = %d on node %d)" % (name, value, entry.id))
+        self._push_settings(f"({name} = {value} on node {entry.id})")
         with self._editing() as cluster:
             setattr(self._entry(cluster, board), name, None)
-        is_back = [field for field, _ in self._invariants.changes[changes:]].count(SETTINGS) == 2
+        is_back = self._is_rolled_back(SETTINGS, changes)
         self._settings = before if is_back else None
         return is_back
 
@@ -217,9 +232,13 @@ class Owner:
             if not Flasher(file or self.file, self.host, vote=vote).run([Port(board.mac)]):
                 raise SystemExit(1)
 
-        words = "flash" + " --no-vote" * (vote is False) + " --cluster old.toml" * bool(file)
-        which = "node %d" % board.node.id if board.node else "a new board"
-        return self.command("%s (%s, in room %d)" % (words, which, board.room), flash)
+        words = "flash"
+        if vote is False:
+            words += " --no-vote"
+        if file:
+            words += " --cluster old.toml"
+        which = f"node {board.node.id}" if board.node else "a new board"
+        return self.command(f"{words} ({which}, in room {board.room})", flash)
 
     def _add(self, room: int, is_on_battery: bool) -> bool:
         board = self._house.new_board(room, is_on_battery)
@@ -234,20 +253,32 @@ class Owner:
         return self._house.has_space() and self._add(self.random.randrange(ROOMS), is_on_battery)
 
     def _spare(self, count: int = 1, voters: bool = False) -> list[HouseNode]:
-        """Choose `count` nodes, but leave one that has healthy data and may vote. Or return []."""
+        """Choose `count` nodes to do without, or return [] if there are too few.
+
+        One node that has healthy data and may vote is always kept. With `voters`, only voters are
+        chosen.
+        """
         members = self._world.checks.configuration
         cluster = ClusterConfig.load(self.file)
-        keepers = [
-            node
-            for node in self._house.nodes()
-            if members.contains(node.durable.identity) and node.durable.last_index
-            if self._entry(cluster, node.board).vote and node.id not in self._invariants.damaged
-            if self._invariants.checks.includes(node)
-        ]
-        keeper = keepers and self.random.choice(keepers)
+
+        def could_carry_on(node: HouseNode) -> bool:
+            return (
+                members.contains(node.durable.identity)
+                and node.durable.last_index > 0
+                and self._entry(cluster, node.board).vote
+                and node.id not in self._invariants.damaged
+                and self._invariants.checks.includes(node)
+            )
+
+        keepers = [node for node in self._house.nodes() if could_carry_on(node)]
+        if not keepers:
+            return []
+        keeper = self.random.choice(keepers)
+
         nodes = [node for node in self._house.nodes(with_battery=True) if node is not keeper]
-        nodes = [node for node in nodes if not voters or node.durable.identity in members.voters]
-        return self.random.sample(nodes, count) if keeper and len(nodes) >= count else []
+        if voters:
+            nodes = [node for node in nodes if node.durable.identity in members.voters]
+        return self.random.sample(nodes, count) if len(nodes) >= count else []
 
     def do_demote(self) -> bool:
         for node in self._spare(voters=True):
@@ -255,11 +286,12 @@ class Owner:
                 return self._flash(node.board, vote=False)
             with self._editing() as cluster:
                 self._entry(cluster, node.board).vote = False
-            return self._push_settings("(vote = false on node %d)" % node.id)
+            return self._push_settings(f"(vote = false on node {node.id})")
         return False
 
     def _lose(self, nodes: list[HouseNode]) -> None:
-        self._note("nodes %s break" % [node.id for node in nodes])
+        node_ids = [node.id for node in nodes]
+        self._note(f"nodes {node_ids} break")
         for node in nodes:
             node.stop()
             self._house.boards.remove(node.board)
@@ -303,23 +335,26 @@ class Owner:
 
     def do_erase(self) -> bool:
         for node in self._spare():
-            self._note("the flash of node %d is erased" % node.id)
+            self._note(f"the flash of node {node.id} is erased")
             node.stop()
             self._world.run(_SILENT_MS)
             node.board.erase()
-            return self._flash(node.board) and (not self._lacks_majority() or self._recover())
+            if not self._flash(node.board):
+                return False
+            return self._recover() if self._lacks_majority() else True
         return False
 
     def do_use_old_file(self) -> bool:
-        """It succeeds if the command notices."""
+        """Run a command with an outdated cluster file. Return True if the command rejects it."""
         if len(self._copies) < 2:
-            self.random.choice((self.do_add, self.do_push_settings, self.do_rotate))()
+            change_file = self.random.choice((self.do_add, self.do_push_settings, self.do_rotate))
+            change_file()
         old = self._old_file
         old.write_bytes(self.random.choice(self._copies))
         if self.random.random() < 0.7:
             is_accepted = self._flash(self.random.choice(self._house.boards), str(old))
         else:
-            # The newer settings will be those of `old`.
+            # If this push succeeds, a later one must be allowed to replace the settings of `old`.
             self.host.agreed.append(r"cluster\.toml .* has newer settings")
             push = partial(config_commands.push, True, str(old))
             is_accepted = self.command("config push --cluster old.toml", push)
@@ -339,7 +374,8 @@ class Owner:
             with self.host.usb(self._world.nodes[found.seed[0]].board.mac) as board:
                 recovery.recover(cluster, self.file, found, board)
 
-        self._house.await_calm()  # "Power on all remaining boards near the collector"
+        # The guide tells the owner to power on all remaining boards first.
+        self._house.await_calm()
         self._world.run_until_true(lambda: not self._world.leader(), _STEP_DOWN_MS)
         return self.command("cluster recover", recover)
 
@@ -348,15 +384,20 @@ class Owner:
         lost = self._spare(len(voters) - len(voters) // 2, voters=True)
         if not lost:
             return False
+
         self._lose(lost)
         is_recovered = self._recover()
-        if self.random.random() < 0.5:  # with more, the old generation could go on
-            self._note("node %d comes back" % (node := lost.pop()).id)
+        # At most one lost node comes back. With more, the old generation could go on.
+        if self.random.random() < 0.5:
+            node = lost.pop()
+            self._note(f"node {node.id} comes back")
             self._house.boards.append(node.board)
             node.is_halted = False
             node.start()
+
         self._house.close_gaps()
-        if len(voters) == 1:  # the old voter is a cluster of its own until it learns of this
+        # A former single voter is a cluster of its own until it learns of the recovery.
+        if len(voters) == 1:
             self._world.run(_SILENT_MS)
         return is_recovered
 
@@ -386,7 +427,7 @@ class Owner:
 
     def do_rotate(self) -> bool:
         boards = self._all_boards()
-        if self.random.random() < 0.5:  # the others follow another day
+        if self.random.random() < 0.5:  # The owner leaves some boards for another day.
             boards = self.random.sample(boards, self.random.randrange(1, len(boards)))
         return self._rotate(boards)
 
@@ -421,9 +462,10 @@ class Owner:
         can_tell = len(nodes) >= 3 and {node.raft.identity for node in nodes} >= set(voters)
         if damaged or not can_tell or not world.checks.store.get(SERIAL):
             return False
+
         # A damaged leader could send its snapshot to another node before the damage is found.
         node = self.random.choice([node for node in nodes if node.id != world.leader()])
-        self._note("the store of node %d is damaged" % node.id)
+        self._note(f"the store of node {node.id} is damaged")
         damaged.add(node.id)
         KeyValueStore.apply(node.running.state_machine, set_command(SERIAL, DAMAGED))
         boots = node.boots
@@ -470,6 +512,7 @@ class Owner:
             is_there = any(node.id == member and chip in (0, node.identity.chip) for node in nodes)
             if role != REMOVED and not is_there:
                 return partial(self._remove, member)
+
         if gone := cluster.node_ids - {node.id for node in nodes}:
             return partial(self._remove, min(gone))
         if cluster.next_secret:
@@ -482,9 +525,14 @@ class Owner:
         return self._push_settings if self.must_push_settings() else None
 
     def must_push_settings(self) -> bool:
-        """Return True if those of the file were not kept, or have failed three times on a node."""
+        """Return True if the file's settings were not kept, or failed three times on a node."""
         settings = self._world.checks.metadata[SETTINGS]
-        return settings != self._settings or any(
-            0 < settings == -numbers.get(nvs.TRIAL) and not numbers.get(nvs.TRIAL_BOOTS)
-            for numbers in [board.identity.numbers for board in self._house.boards]
-        )
+        if settings != self._settings:
+            return True
+
+        for board in self._house.boards:
+            numbers = board.identity.numbers
+            has_failed = settings > 0 and numbers.get(nvs.TRIAL) == -settings
+            if has_failed and not numbers.get(nvs.TRIAL_BOOTS):
+                return True
+        return False

@@ -22,7 +22,7 @@ from rigs.fuzz.runs import Plan
 
 ACTIONS = [name.removeprefix("do_") for name in vars(Owner) if name.startswith("do_")]
 FAULTS = [name.removeprefix("fault_") for name in vars(House) if name.startswith("fault_")]
-# Idle time costs as much as any other, so all but a few runs shorten the firmware's long timers.
+# Idle time is as slow to simulate as any other, so most runs shorten the firmware's long timers.
 SHORT_TIMERS: dict[object, dict] = {
     trial_and_rollback: {"_APP_TRIAL_MS": 8000, "_APP_TRIAL_MAX_MS": 16_000},
     runner: {"_STABLE_MS": 8000},
@@ -31,8 +31,25 @@ SHORT_TIMERS: dict[object, dict] = {
     gateway: {"_RETRY_MS": 15_000},
     gateway_appointer: {"_BROKER_MS": 15_000},
 }
-_STEP_S = 6  # a run has one step for so many of its `seconds`
-_FAULT_SHARE = 0.4  # of the steps
+_STEP_S = 6  # A run has one step for so many of its `seconds`.
+_FAULT_SHARE = 0.4  # This share of the steps is a fault, and the rest are the owner's actions.
+
+
+def _choose_steps(random: Random, seconds: float, words: list[str]) -> dict[int, str]:
+    """Return {number: the name of a step}. `words` may name the kinds or numbers to keep."""
+    named = [word for word in words if word in FAULTS + ACTIONS]
+    steps = {}
+    for number in range(1, 1 + math.ceil(seconds / _STEP_S)):
+        if named:
+            steps[number] = random.choice(named)
+        elif random.random() < _FAULT_SHARE:
+            steps[number] = random.choice(FAULTS)
+        else:
+            steps[number] = random.choice(ACTIONS)
+
+    if words and not named:
+        return {number: name for number, name in steps.items() if str(number) in words}
+    return steps
 
 
 class HouseholdRun:
@@ -57,20 +74,17 @@ class HouseholdRun:
         known = [*FEATURES, *FAULTS, *ACTIONS]
         if not all(word.isdigit() or word in known for word in words):
             raise ValueError("unknown feature or step; choose from: " + ",".join(known))
+
+        # The features are drawn even if `words` replace them, so that the steps stay the same.
         features = [name for name, share in FEATURES.items() if random.random() < share]
-        features = [name for name in FEATURES if name in words] if words else features
-        named = [word for word in words if word in FAULTS + ACTIONS]
-        self.steps = {
-            number: random.choice(named or (FAULTS if random.random() < _FAULT_SHARE else ACTIONS))
-            for number in range(1, 1 + math.ceil(plan.seconds / _STEP_S))
-        }
-        if words and not named:
-            self.steps = {
-                number: self.steps[number] for number in self.steps if str(number) in words
-            }
+        if words:
+            features = [name for name in FEATURES if name in words]
+        self.steps = _choose_steps(random, plan.seconds, words)
+
         self.kinds = features
         self.succeeded = Counter(dict.fromkeys(ACTIONS, 0))
-        self.diary = ["%d voters; features: %s" % (plan.nodes, ", ".join(features) or "none")]
+        listed = ", ".join(features) if features else "none"
+        self.diary = [f"{plan.nodes} voters; features: {listed}"]
         self._house = House(
             plan.seed, plan.nodes, features, drift_ppm=plan.drift_ppm(), replay=plan.replay
         )
@@ -88,24 +102,36 @@ class HouseholdRun:
         world = self.world
         house = self._house
         with contextlib.ExitStack() as stack:
-            stack.enter_context(contextlib.redirect_stdout(io.StringIO()))  # the firmware prints
-            for module, timers in {} if "real_timers" in house.features else SHORT_TIMERS.items():
-                stack.enter_context(patch.multiple(module, **timers))
+            # Discard what the firmware prints.
+            stack.enter_context(contextlib.redirect_stdout(io.StringIO()))
+            if "real_timers" not in house.features:
+                for module, timers in SHORT_TIMERS.items():
+                    stack.enter_context(patch.multiple(module, **timers))
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
             owner = Owner(house, self._invariants, folder, self._note)
+
             demand(world, world.leader, "a first leader", 30_000)
             world.propose(world.leader() or 1, update_command({SERIAL: 1, "goal": 0}, {}))
             if "time" in house.features:
                 world.admin.set_time(round(owner.host.unix_s()))
             world.run(1000)
+
             for number, name in self.steps.items():
-                random = owner.random = Random("%d/step %d" % (world.seed, number))
-                if name in FAULTS:
-                    self._begin_fault(name, random)
-                else:
-                    self.succeeded[name] += getattr(owner, "do_" + name)()
-                    world.run(1000 * random.choice((0, 0, 1, 4)))
+                self._play_step(owner, number, name)
             Ending(house, self._invariants, owner, self._note).play()
+
+    def _play_step(self, owner: Owner, number: int, name: str) -> None:
+        # Each step has its own random stream, so that shrinking can leave out other steps.
+        random = Random(f"{self.world.seed}/step {number}")
+        owner.random = random
+        if name in FAULTS:
+            self._begin_fault(name, random)
+            return
+
+        action = getattr(owner, "do_" + name)
+        if action():
+            self.succeeded[name] += 1
+        self.world.run(1000 * random.choice((0, 0, 1, 4)))
 
     def _begin_fault(self, name: str, random: Random) -> None:
         """Begin a fault soon. Half of the time, the next step does not wait for its end."""
