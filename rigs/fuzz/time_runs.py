@@ -50,8 +50,9 @@ class TimeChecker:
     def __init__(self, world: World) -> None:
         self.jumped_s = 0.0
         self._world = world
-        self._settings: dict[int, _Setting] = {}  # by their day since FIRST_S
-        self._followed: dict[tuple[int, int], _Setting] = {}  # by (node id, boot)
+        self._settings: dict[int, _Setting] = {}  # day since FIRST_S -> the setting of that day
+        # This maps (node id, boot) to the setting that the node has followed last.
+        self._followed: dict[tuple[int, int], _Setting] = {}
         self._kept: _Setting | None = None
 
     async def set_time(self, cluster: Cluster, random: Random) -> None:

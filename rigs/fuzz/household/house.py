@@ -175,7 +175,7 @@ class House(Observer[HouseNode]):
         self._made = 0  # the number of boards so far
         self._length_max = FRAME_MAX  # Longer frames are lost.
         self._calm_ms = 0.0  # when the last fault ends
-        self._nodes: dict[bytes, HouseNode] = {}  # by MAC
+        self._nodes: dict[bytes, HouseNode] = {}  # MAC -> node
         self._weakness: dict[frozenset[bytes], float] = {}
         self._readers: dict[tuple[int, int], Callable[[bytes], Message | None]] = {}
 

@@ -193,22 +193,25 @@ class SafetyChecks:
                 self.broken("state machine safety", template, *facts)
             return
 
-        term, _, _ = entry
-        holders = self.holders(index, term)
-        # One step may commit an entry and then change the configuration, so a majority of either
-        # configuration suffices.
-        for counted in (seen.configuration, raft.configuration):
-            voters = [who for who in counted.voters if who in holders]
-            if counted.voters and len(voters) >= counted.majority:
-                break
-        else:
-            template = "node %d commits entry %d of term %d, which is on the flash of %s only"
-            facts = (node_id, index, term, ", ".join(map(format_identity, holders)) or "nobody")
-            self.broken("durable majority", template, *facts)
-
+        self._durable_majority(node_id, raft, seen, index)
         self.committed.append(entry)
         self.committed_in.append(raft.term)
         for number, other in self.others():
             # There may be a leader of a later term already.
             if other.role == LEADER and other.term > raft.term:
                 self._leader_completeness(number, other, index)
+
+    def _durable_majority(self, node_id: int, raft: Raft, seen: Seen, index: int) -> None:
+        """Check that a majority of the voters has the entry at `index` on flash."""
+        term, _, _ = seen.entries[index - 1]
+        holders = self.holders(index, term)
+        # One step may commit an entry and then change the configuration, so a majority of either
+        # configuration suffices.
+        for counted in (seen.configuration, raft.configuration):
+            voters = [who for who in counted.voters if who in holders]
+            if counted.voters and len(voters) >= counted.majority:
+                return
+
+        names = ", ".join(map(format_identity, holders)) if holders else "nobody"
+        template = "node %d commits entry %d of term %d, which is on the flash of %s only"
+        self.broken("durable majority", template, node_id, index, term, names)

@@ -180,7 +180,8 @@ class ScenarioRunner(ScenarioOutput):
         self._shown = 0  # how many of _frames the command `frames` has printed
         self._held = []  # (SentFrame, receiver), the oldest first
         self._rules = []
-        self.proposed = []  # ("node, command", a Proposal for each value)
+        # Each `propose` or `write` command adds (its label, the list of its Proposals).
+        self.proposed = []
         self._client: SimulatedClient | None = None  # the client of the command `write`
 
     @property
