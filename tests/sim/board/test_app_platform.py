@@ -124,3 +124,17 @@ async def main(cluster):
     assert kinds == ["button", "lamp", "thermometer", "lights", "thermometer", "slider"]
     assert shown(world, "lights", "colours") == {1: [[0, 0, 0], [255, 0, 9]]}
     assert shown(world, "lamp", "hz") == {1: 440}
+
+
+def test_write_to_a_full_file_system_raises_the_error_of_a_board():
+    source = """
+async def main(cluster):
+    try:
+        open("big", "wb").write(bytes(2_000_000))
+    except OSError as error:
+        print("errno", error.errno)
+"""
+
+    _, output = runs(source, for_ms=100)
+
+    assert (1, "errno 28") in output

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from types import SimpleNamespace
 from typing import Any, Self
 
+from raftnow.firmware.flash.records import FULL
 from raftnow.tools.sim.hardware.memory_storage import MemoryFiles
 from raftnow.tools.sim.timing.model import ERASE_US
 
@@ -228,7 +229,7 @@ class File:
         if not set(self._mode) & set("wax+"):
             raise os_error(errno.EBADF)
         if self._written + len(data) > self._files.space():
-            raise os_error(errno.ENOSPC)
+            raise os_error(FULL)
         if "a" in self._mode:
             self.seek(0, io.SEEK_END)
         self._written += len(data)
