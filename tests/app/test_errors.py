@@ -27,14 +27,15 @@ CPYTHON_ONLY = "async def main(cluster):\n    print([await cluster.get(key) for 
             "line 2: boards have no module raftnow.firmware.noth",
         ),
         (
-            "x = %r\n" % ("long" * 14000) + MAIN,
+            f"x = {'long' * 14000!r}\n" + MAIN,
             r"lamp.py: it has 5\d\.\d KB when compiled, and boards accept 52 KB: shorten",
         ),
     ],
 )
 @pytest.mark.parametrize("is_source", [False, True])
 def test_an_app_that_boards_could_not_run_is_rejected(app_file, source, why, is_source):
-    with pytest.raises(UserError, match=re.escape(why) if "\\" not in why else why):
+    is_pattern = "\\" in why
+    with pytest.raises(UserError, match=why if is_pattern else re.escape(why)):
         load(app_file(source, "lamp.py"), is_source)
 
 
@@ -120,6 +121,7 @@ def test_folder_is_bundled_as_one_app_whose_modules_import_each_other(tmp_path):
     assert app.name == "house.py"
     assert app.bundle.startswith(b"house ")
     assert app == load(tmp_path), "bundling is deterministic"
+
     (tmp_path / "other.py").write_text(MAIN)
     with pytest.raises(UserError, match="more than one"):
         load(tmp_path)
@@ -128,6 +130,7 @@ def test_folder_is_bundled_as_one_app_whose_modules_import_each_other(tmp_path):
 def test_module_list_includes_the_modules_of_the_official_build():
     """The transcript was recorded on an official build."""
     golden = (ROOT / "tests" / "golden" / "language.txt").read_text()
+
     imported = re.findall(r"^>>> import ((?:\w+(?:\.\w+)?, ){5,}.*)$", golden, re.M)
     names = {name.split(".")[0] for line in imported for name in line.split(", ")}
     assert len(names) > 20
@@ -143,5 +146,6 @@ def test_examples_can_be_pushed():
 @pytest.mark.parametrize("command", ["demo --plain --seconds 1 --port 0", "flash --dry-run"])
 def test_commands_reject_an_app_that_only_cpython_compiles(app_file, command):
     done = run_cli(*command.split(), "--app", app_file(CPYTHON_ONLY, "lamp.py"))
+
     assert done.exit_code == 1
     assert "lamp.py, line 2: SyntaxError" in str(done.exception)

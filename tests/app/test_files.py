@@ -45,6 +45,7 @@ def test_linked_folder_is_sent_once_even_if_it_links_back(tmp_path):
     write(tmp_path, {"app/main.py": "PAGES = 'www'\n" + MAIN, "pages/a.html": "x"})
     (tmp_path / "app/www").symlink_to(tmp_path / "pages")
     (tmp_path / "pages/again").symlink_to(tmp_path / "pages")
+
     assert sent(tmp_path / "app") == {"www/a.html"}
 
 
@@ -52,9 +53,9 @@ def test_copy_of_a_board_is_never_sent_whatever_the_name_of_the_cluster_file(tmp
     names = "garden.toml", "saved/a0b1c2d3e4f5/2026-01-01-120000/wifi.dat", "saved/goal"
     write(tmp_path, dict.fromkeys(names, "x") | {"main.py": "print('saved')\n" + MAIN})
     assert sent(tmp_path) == {"saved/goal"}
-    assert "(0.1 KB): saved/goal\nleft out: garden.toml." in "\n".join(
-        Footprint(tmp_path).forecast()
-    )
+
+    forecast = "\n".join(Footprint(tmp_path).forecast())
+    assert "(0.1 KB): saved/goal\nleft out: garden.toml." in forecast
 
 
 FOLDERS = st.lists(st.sampled_from(["data/", "www/", "raftnow-logs/", "raftnow/"]), max_size=2)
@@ -63,16 +64,23 @@ RESERVED = ["cluster.toml", "Cluster.TOML~", "boot.py", "app.py", "app.mpy", "ra
 
 @given(FOLDERS.map("".join), st.sampled_from(["", "/", "./"]), st.text(" \t", max_size=2))
 def test_secret_and_the_files_of_the_firmware_are_never_sent(folder, root, indent):
-    """The app names them and their folder. The cluster file also has an edited copy, and a link."""
+    """The app's code names these files and their folder.
+
+    The folder also has an edited copy of the cluster file, and a link to the cluster file.
+    """
     names = [folder + name for name in (*RESERVED, "copy", "link", "page")]
-    code = "NAMES = %r\n" % [root + name for name in (*names, folder, "main.py")]
+    paths = [root + name for name in (*names, folder, "main.py")]
+    code = f"NAMES = {paths!r}\n"
+
     with TemporaryDirectory() as path:
         app = write(Path(path), dict.fromkeys(names, "") | {"main.py": code + MAIN})
         ClusterConfig.create("garden", [1]).save(app / "garden.toml")
         write(app, {folder + "copy": textwrap.indent((app / "garden.toml").read_text(), indent)})
         (app / folder / "link").unlink()
         (app / folder / "link").symlink_to(app / "garden.toml")
-        assert sent(app) == (set() if "raftnow" in folder else {folder + "page"})
+
+        expected = set() if "raftnow" in folder else {folder + "page"}
+        assert sent(app) == expected
 
 
 def test_tools_explain_a_file_that_cannot_be_sent(tmp_path):
@@ -80,6 +88,7 @@ def test_tools_explain_a_file_that_cannot_be_sent(tmp_path):
     write(tmp_path, {"a.html": "x" * 60_000})
     with pytest.raises(UserError, match=r"accept 52 KB.* the largest are a.html \(58.6 KB\)"):
         packing.load(tmp_path)
+
     with pytest.warns(UserWarning, match="a single file is sent without a.html, www/b.html:"):
         Simulation(tmp_path / "main.py")
 
@@ -107,6 +116,7 @@ def test_each_node_keeps_what_it_saves_and_gets_a_missing_file_again(tmp_path):
         sim.run(2)
         sim.restart(2)
         sim.run(2)
+
     first, second = sim.nodes
     assert first.output == ["0 back ['gone']"]
     assert second.output[1:] == ["1 back ['gone']"]
@@ -129,6 +139,7 @@ def app(version: str, size: int = 5000) -> bytes:
 
 
 def with_an_app(nodes: int, **options) -> tuple[World, list]:
+    """Return a world that runs app "a", and a list of what its nodes print from now on."""
     output = Output()
     world = settled(1, nodes, kind=AppNode, observers=[output], **options)
     world.admin.push(app("a"))
@@ -143,21 +154,25 @@ def test_power_cut_at_any_time_of_a_push_leaves_an_app_with_its_own_files(then):
     """While the node is off, the cluster may go back to the old app."""
     for ms in range(0, 1000, 50):
         world, lines = with_an_app(1)
+
         world.admin.push(app("b"))
         world.run(ms)
         world.crash(1)
         world.restart(1)
         world.admin.push(app(then))
         world.run(2000)
+
         texts = [text for _, text in lines]
         assert set(texts) <= {"a ['aaa', 'aaa', 'own']", "b ['bbb', 'bbb', 'own']"}, ms
         assert texts[-1][0] == then
         world.close()
+
     assert len(texts) > 1, "the last cut came after the push"
 
 
 def test_writing_the_largest_files_causes_no_election():
     world, lines = with_an_app(3, timing=Timing())
     world.admin.push(app("b", 50_000))
+
     assert world.run_until_true(lambda: len(lines) == 3, 20_000)
     assert len(world.checks.leaders) == 1

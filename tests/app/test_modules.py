@@ -1,6 +1,7 @@
 """An app may be a folder with packages and libraries, for all commands and in simulations."""
 
 import re
+import stat
 import sys
 
 import pytest
@@ -30,6 +31,7 @@ def test_each_simulated_node_has_its_own_instances_of_the_modules(tmp_path):
     with Simulation(write(tmp_path)) as sim:
         sim.run(seconds=1)
         assert [node.output for node in sim.nodes] == 3 * [[PRINTS]]
+
     assert "web" not in sys.modules
     assert "/lib" not in sys.path
 
@@ -42,14 +44,16 @@ def test_library_that_blocks_a_simulated_node_is_stopped(tmp_path):
 
 
 def test_flashed_app_is_read_like_a_pushed_one(tmp_path, monkeypatch):
-    long = "x" * APP_CHUNK_MAX  # the header spans several chunks
+    # With a module name of this length, the bundle's header spans several chunks.
+    long = "x" * APP_CHUNK_MAX
     app = write(tmp_path, {"a.py": f"import p.{long}\n" + MAIN, f"lib/p/{long}.py": "x = 1"})
     ((path, data),) = provision.compiled_app(app).items()
     monkeypatch.chdir(tmp_path)
     (tmp_path / path[1:]).write_bytes(data)
     folder = AppFileSystem(open_app(Files(), 0))
     assert folder.names == ["a", "p/" + long]
-    assert folder.stat("/p")[0] == 0x4000
+    assert folder.stat("/p")[0] == stat.S_IFDIR
+
     for module in modules.find(app):
         buffer = bytearray(1000)
         size = folder.open(f"/{module.name}.mpy", "rb").readinto(buffer)
@@ -60,12 +64,15 @@ def test_flashed_app_is_read_like_a_pushed_one(tmp_path, monkeypatch):
 @pytest.mark.parametrize("command", ["demo --plain --seconds 1 --port 0", "flash --dry-run"])
 def test_commands_check_all_modules_of_a_folder(tmp_path, command):
     write(tmp_path, FILES | {"lib/crc.py": "\nimport zlib\n"})
+
     done = run_cli(*command.split(), "--app", tmp_path)
+
     assert "crc.py, line 2: boards have no module zlib" in str(done.exception)
 
 
 def test_simulated_nodes_reject_an_mpy_file_unless_it_has_its_source(tmp_path):
     write(tmp_path, FILES, compiled="lib/crc")
+
     assert load(tmp_path).name == "main.py"
     with pytest.raises(UserError, match=r"crc\.mpy: simulated nodes .* --no-mpy"):
         Simulation(tmp_path)
@@ -77,7 +84,8 @@ def test_simulated_nodes_reject_an_mpy_file_unless_it_has_its_source(tmp_path):
     [
         (b"M\x06\x2b\x1f", None),  # xtensawin
         (b"M\x06\x2f\x1f", None),  # rv32imc
-        (b"M\x06\x01\x1f", None),  # bytecode does not depend on the sub-version
+        # Bytecode does not depend on the sub-version.
+        (b"M\x06\x01\x1f", None),
         (b"M\x05\x02\x1f", "it has .mpy version 5.2, and boards need 6.3"),
         (b"M\x06\x2a\x1f", "it has .mpy version 6.2, and boards need 6.3"),
         (b"M\x06\x13\x1f", "it was compiled for another processor"),  # armv6m
@@ -89,6 +97,7 @@ def test_simulated_nodes_reject_an_mpy_file_unless_it_has_its_source(tmp_path):
 def test_header_of_an_mpy_file_is_checked(tmp_path, header, why):
     write(tmp_path, {"a.py": "import driver\n" + MAIN})
     (tmp_path / "driver.mpy").write_bytes(header)
+
     if why is None:
         assert load(tmp_path).bundle.endswith(header)
     else:
@@ -124,7 +133,7 @@ def test_header_of_an_mpy_file_is_checked(tmp_path, header, why):
         (MAIN + "import p.x\n", "@micropython.viper\ndef f():\n    pass\n", "x.py.*-march"),
         (
             MAIN + "import p.x\n",
-            "FONT = %r\n" % ("long" * 14000),
+            f"FONT = {'long' * 14000!r}\n",
             r"boards accept 52 KB: .* largest modules are \S*x.py \(5\d\.\d KB\)",
         ),
     ],

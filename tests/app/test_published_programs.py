@@ -48,6 +48,7 @@ def test_what_works_on_a_board_runs_without_a_warning(tmp_path, line, files):
 def test_what_cannot_work_is_an_error_only_if_something_calls_it(tmp_path, statement):
     files = {"b.py": f"import _thread\ndef inner():\n    {statement}\ndef outer():\n    inner()"}
     [warning] = warnings_of(app(tmp_path, "import b", files))
+
     assert "b.py, line 3" in warning
     with pytest.raises(UserError, match="b.py, line 3"):
         modules.find(app(tmp_path, "import b; b.outer()", files))
@@ -66,6 +67,7 @@ def test_what_cannot_work_is_an_error_only_if_something_calls_it(tmp_path, state
 )
 def test_hazard_gets_a_warning_with_its_line(tmp_path, line, why):
     [warning] = warnings_of(app(tmp_path, line))
+
     assert "a.py, line 3" in warning
     assert why in warning
 
@@ -97,4 +99,5 @@ def test_task_that_outlives_its_lock_gets_one_warning(tmp_path, cleanup, count):
     with Simulation(app(tmp_path, lines), nodes=1) as sim:
         sim.run(7)
     warnings = [line.partition(":")[0] for line in sim.nodes[0].output]
+
     assert warnings == count * ["the task of a.py line 6 has outlived the lock 'heater'"]

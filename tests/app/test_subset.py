@@ -19,8 +19,14 @@ from tests.support.cli import run_cli
 SECTIONS = snippets.load()
 ALL = [*sum(SECTIONS.values(), []), *(each.snippet for each in snippets.DIFFERENCES)]
 # The check only warns of a module that is imported like this, so all its snippets get to run.
-OPTIONAL = "try:\n    import cases\nexcept ImportError:\n    pass\n"
-OPTIONAL += "async def main(cluster):\n    await cases.main(cluster)\n"
+OPTIONAL = """\
+try:
+    import cases
+except ImportError:
+    pass
+async def main(cluster):
+    await cases.main(cluster)
+"""
 
 
 @pytest.fixture(scope="module")
@@ -44,7 +50,8 @@ def simulated(tmp_path_factory):
 def verdict(folder, files):
     """Return the check's error or its warnings, as one text."""
     try:
-        return "".join("warning: " + text for text in modules.checked(write(folder, files))[1])
+        _, found = modules.checked(write(folder, files))
+        return "".join("warning: " + text for text in found)
     except UserError as error:
         return f"error: {error}"
 
@@ -55,6 +62,7 @@ class TestOnBoth:
     @pytest.mark.costly
     def test_snippets_have_the_same_outcome(self, on_board, simulated):
         compared = [text for name in SECTIONS.keys() - {"rejected"} for text in SECTIONS[name]]
+
         assert len(compared) >= 100
         pairs = {text: (on_board[text], simulated[text]) for text in compared}
         assert {text: pair for text, pair in pairs.items() if pair[0] != pair[1]} == {}
@@ -63,6 +71,7 @@ class TestOnBoth:
     def test_only_the_snippets_that_work_raise_nothing(self, section, on_board):
         outcomes = {text: on_board[text] for text in SECTIONS[section]}
         raising = {text: out for text, out in outcomes.items() if out.endswith(("Error", "ption"))}
+
         assert raising == ({} if section == "works" else outcomes)
 
     def test_known_differences_are_as_documented(self, on_board, simulated):
@@ -70,6 +79,7 @@ class TestOnBoth:
             each._replace(board=on_board[each.snippet], simulated=simulated[each.snippet])
             for each in snippets.DIFFERENCES
         ]
+
         assert found == snippets.DIFFERENCES
         assert all(each.board != each.simulated for each in found)
 
@@ -80,6 +90,7 @@ def test_check_of_each_snippet(section, tmp_path):
     found = {
         text: verdict(tmp_path, {"a.py": snippets.module([text])}) for text in SECTIONS[section]
     }
+
     assert {text: why for text, why in found.items() if why.partition(":")[0] != expected} == {}
 
 
@@ -92,16 +103,20 @@ def test_table_is_that_of_the_official_images():
 def test_fakes_have_no_function_class_or_method_that_boards_lack():
     chip = FakeChip(bytes(6), Circuit(), Surroundings())
     load = Modules(chip, print).load
+
     found = set()
     for name in (file.stem for file in FAKES.glob("[!_]*.py")):
         module = load(name)
         defined = {key for key, v in vars(module).items() if getattr(v, "__module__", "") == name}
         found |= {(name, key) for key in defined}
+
         for key in subset.names_in(name):
             if isinstance(kind := getattr(module, key, None), type):
                 found |= {(f"{name}.{key}", method) for method in dir(kind)}
+
     assert len(found) > 100
-    assert {pair for pair in found if subset.lacks(*pair) and pair[1][0] != "_"} == set()
+    public = {(owner, name) for owner, name in found if not name.startswith("_")}
+    assert {pair for pair in public if subset.lacks(*pair)} == set()
 
 
 def test_replacements_are_for_what_boards_lack():
@@ -109,7 +124,8 @@ def test_replacements_are_for_what_boards_lack():
         owner, _, name = path.rpartition(".")
         assert not subset.module_named(path), path
         assert name not in subset.names_in(owner or subset.BUILTINS), path
-        assert not owner or subset.lacks(owner, name), path
+        if owner:
+            assert subset.lacks(owner, name), path
 
 
 @pytest.mark.parametrize(
@@ -127,6 +143,7 @@ def test_simulation_and_flash_reject_with_file_line_and_replacement(tmp_path, li
     app = write(tmp_path, {"a.py": MAIN + f"    {line}\n"})
     with pytest.raises(UserError, match=r"a\.py, line 3: .*" + why) as raised:
         Simulation(app)
+
     done = run_cli("flash", "--dry-run", "--app", app)
     assert str(done.exception) == str(raised.value)
 
@@ -142,12 +159,13 @@ def test_push_rejects_a_missing_module_or_name_and_warns_of_a_suspected_one(
 
         assert "a.py, line 3: boards have no module enum" in str(push("import enum").exception)
         assert "a.py, line 3: MicroPython has no `format`" in str(push("format(1)").exception)
+
         done = push("lambda text: text.zfill(2)")
         assert done.exit_code == 0
         assert "line 3: `.zfill()` will probably fail" in done.output
 
 
-# CPython cannot compile these.
+# CPython cannot compile these sources.
 ONLY_ON_BOARDS = [
     "class Barrier:\n    def __await__(self):\n        await self.event.wait()\n",
     "def wait(event):\n    yield\n    await event.wait()\n",
@@ -159,6 +177,7 @@ ONLY_ON_BOARDS = [
 @pytest.mark.parametrize("text", ONLY_ON_BOARDS)
 def test_coroutines_and_generators_are_the_same_on_a_board(tmp_path, file, text):
     app = write(tmp_path, {"a.py": "import b\n" + MAIN, file: text})
+
     assert packing.load(app).name == "a.py"
     with pytest.raises(SimulationFailure, match="only boards can run"), Simulation(app, 1) as sim:
         sim.run(seconds=0.5)
@@ -184,6 +203,7 @@ def test_module_that_a_package_loads_lazily_is_part_of_the_app(tmp_path, use):
     files |= {"lib/parts/switch.py": "Switch = print('loaded')", "lib/parts/queue.py": ""}
     app = write(tmp_path, files)
     assert [module.name for module in modules.find(app)] == ["a", "parts/__init__", "parts/switch"]
+
     with Simulation(app, nodes=1) as sim:
         sim.run(seconds=0.5)
     assert sim.nodes[0].output == ["loaded"]
@@ -194,6 +214,7 @@ def test_suspected_method_is_a_warning_until_it_fails(tmp_path):
     warning = "a.py, line 3: `.zfill()` will probably fail: MicroPython has no `str.zfill`"
     with pytest.warns(UserWarning) as issued:
         sim = Simulation(app, nodes=["hall"])
+
     assert warning in str(issued[0].message)
     with pytest.raises(SimulationFailure, match="no `str.zfill`"), sim:
         sim.run(seconds=1)
@@ -223,6 +244,7 @@ def test_correct_program_passes_without_a_warning(tmp_path, files):
 
 def test_function_of_a_library_is_not_an_error_because_it_may_never_be_called(tmp_path):
     files = {"a.py": "import b\n" + MAIN, "lib/b.py": "import time\ndef f():\n    time.monotonic()"}
+
     assert verdict(tmp_path, files).startswith("warning: ")
     conditional = {"lib/b.py": "import time\nif time.time():\n    time.monotonic()"}
     assert verdict(tmp_path, files | conditional).startswith("warning: ")
@@ -234,7 +256,9 @@ def test_function_of_a_library_is_not_an_error_because_it_may_never_be_called(tm
 def test_real_libraries_pass_without_a_warning_and_can_be_imported(tmp_path):
     app = libraries.install(tmp_path)
     assert verdict(app, {"a.py": "import bme280, microdot, ssd1306\n" + MAIN}) == ""
-    with warnings.catch_warnings(action="ignore"), Simulation(app, nodes=1) as sim:  # of the heap
+
+    # The simulation's warning about the heap is expected.
+    with warnings.catch_warnings(action="ignore"), Simulation(app, nodes=1) as sim:
         sim.run(seconds=0.5)
 
 
@@ -242,9 +266,14 @@ def test_every_module_of_a_board_can_be_imported(tmp_path):
     names = re.findall(r"(?m)^(?:module|alias) ([a-z]\S*):", subset.TABLE.read_text())
     names = [name for name in names if name not in subset.RADIO_MODULES]
     lines = [f"import {name}\n{name}\n" for name in names]
-    lines += [f"from {m} import {n}\n" for m in names for n in subset.names_in(m) if n[0] != "_"]
-    lines.append("from flashbdev import bdev\n")  # the table does not know its names
-    with warnings.catch_warnings(action="ignore"):  # of TLS
+    for module in names:
+        public = [name for name in subset.names_in(module) if not name.startswith("_")]
+        lines += [f"from {module} import {name}\n" for name in public]
+    # The table does not list the names in flashbdev.
+    lines.append("from flashbdev import bdev\n")
+
+    # The simulation's warning about TLS is expected.
+    with warnings.catch_warnings(action="ignore"):
         with Simulation(write(tmp_path, {"a.py": "".join(lines) + MAIN}), nodes=1) as sim:
             sim.run(seconds=0.5)
 
@@ -263,8 +292,9 @@ def test_what_is_not_simulated_says_how_to_supply_it(tmp_path, line, path, suppl
     app = write(tmp_path, {"a.py": MAIN + f"    {line}\n    print('ran')\n"})
     with pytest.raises(SimulationFailure) as raised, Simulation(app, nodes=1) as sim:
         sim.run(seconds=1)
-    text = 'boards have `%s`, but it is not simulated: supply `board.modules["%s"]`'
-    assert text % (path, supplied) in str(raised.value)
+    text = f'boards have `{path}`, but it is not simulated: supply `board.modules["{supplied}"]`'
+    assert text in str(raised.value)
+
     with Simulation(app, nodes=1) as sim:
         sim.nodes[0].board.modules[supplied] = mock.Mock()
         sim.run(seconds=1)
@@ -285,4 +315,5 @@ except OSError as error:
 """
     with Simulation(write(tmp_path, {"a.py": lines + MAIN}), nodes=1) as sim:
         sim.run(seconds=1)
+
     assert sim.nodes[0].output == ["4 ['nvs', 'phy_init', 'raft', 'vfs']", "[Errno 2] ENOENT"]
