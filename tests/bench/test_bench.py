@@ -1,6 +1,7 @@
 """Small runs of the benchmarks, and the guarantees that they measure."""
 
 import json
+import math
 import shutil
 import sys
 from pathlib import Path
@@ -14,7 +15,7 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.raft.membership import NODES_MAX, VOTERS_MAX
 from raftnow.raft.message import APPEND, SNAPSHOT
 from raftnow.raft.snapshot import BURST
-from raftnow.raft.wire import SNAPSHOT_DATA_MAX
+from raftnow.raft.wire import SNAPSHOT_DATA_MAX, TYPE_AT
 from rigs.bench import benchmarks, chip, housekeeping, locks, plots, relay, report
 from rigs.bench.cluster import BenchCluster
 from rigs.docs import tables
@@ -39,13 +40,16 @@ def test_benchmark_runs_and_saves_its_rows(name, tmp_path):
 @pytest.mark.slow
 def test_app_push_and_crash_log_do_not_silence_a_busy_leader():
     for row in housekeeping.file_writes(4, 3):
-        assert 50 < row["longest_gap"] <= 130 and not row["elections"], row
+        assert 50 < row["longest_gap"] <= 130, row
+        assert not row["elections"], row
 
 
 @pytest.mark.slow
 def test_no_lock_is_lost_to_readers_a_push_and_a_missing_router():
     (row,) = housekeeping.router_off(0.25)
-    assert row["probes"] > 2 and row["reads"] > 500, row
+
+    assert row["probes"] > 2, row
+    assert row["reads"] > 500, row
     assert (row["locks_lost"], row["elections"]) == (0, 0)
 
 
@@ -63,15 +67,18 @@ def test_node_fetches_an_app_while_all_others_write_without_a_pause():
     world.crash(absent)
     world.admin.push(b"app 8000\n" + bytes(8000))
     world.run(1000)
+
     world.restart(absent)
     apps = world.nodes[absent].apps
     cluster.keep_writing([*set(world.nodes) - {absent}], 8, 15, lambda: apps.running_app > 0)
+
     assert apps.running_app
     assert len(world.checks.leaders) == 1
 
 
 def test_concurrent_tasks_commit_more_writes():
     few, many = chip.throughput((1, 8), 1, 3)
+
     assert 0 < few["committed"] < many["committed"]
     assert many["airtime_share"] <= 1
     assert 0 <= few["fairness"] <= 1
@@ -81,6 +88,7 @@ def test_concurrent_tasks_commit_more_writes():
 def test_largest_cluster_keeps_the_leader_that_it_elects_at_power_up():
     """Regression: votes, HELLOs and acks kept all processors busy, and so caused more of them."""
     (row,) = chip.power_up(1, [(NODES_MAX, VOTERS_MAX)])
+
     assert row["elections"] == 0
     assert row["deposed"] <= 1
     assert row["first_leader"] < 2000
@@ -99,10 +107,12 @@ def test_largest_cluster_settles_after_each_failover():
             world.restart(node_id)
         cluster.settled()
         world.run(2000)
+
         dead = cluster.leader()
         terms = len(world.checks.leaders)
         world.crash(dead)
         world.run(3000)
+
         assert {node.raft.applied_index for node in world.alive()} == {len(world.checks.committed)}
         assert not world.relays()
         assert len(world.checks.leaders) == terms + 1
@@ -117,27 +127,26 @@ def test_writes_continue_during_a_leadership_transfer():
 
 
 def calls_for(writes):
-    """Return the function calls per write on a single node whose app makes this many concurrent
-    `writes`.
-    """
+    """Return the function calls per write, when a single node makes `writes` concurrent writes."""
     testbed = Testbed(1)
     testbed.boot(1)
     testbed.run(1000)
-    asked = testbed[1].driver.replica
+    replica = testbed[1].driver.replica
     called = []
     answered = []
 
     def count_call(frame, event, _):
-        # A board's AES is built in, and the calls of the host's depend on what it has cached.
+        # AES is left out: a board has it built in, and a host's calls depend on a cache.
         if event == "call" and "_cryptolib" not in frame.f_code.co_filename:
             called.append(1)
 
-    for count in (1, writes):  # the first one opens the session
+    # The first round opens the session, and is not counted.
+    for count in (1, writes):
         called.clear()
         answered.clear()
         sys.setprofile(count_call)
         for value in range(count):
-            asked.propose(set_command(0, value), lambda *result: answered.append(result))
+            replica.propose(set_command(0, value), lambda *result: answered.append(result))
         while len(answered) < count:
             testbed.run(testbed.step_ms)
         sys.setprofile(None)
@@ -150,30 +159,39 @@ def test_concurrent_writes_are_cheaper_than_single_ones():
 
 
 def test_two_nodes_share_the_chunks_of_a_snapshot():
-    """One of them may miss the first burst, because it is still in its handshake."""
+    """One of the nodes may miss the first burst, because it is still in its handshake."""
     cluster = BenchCluster(5)
     for number in range(30):
-        cluster.write(cluster.leader(), set_command("text %d" % number, "x" * VALUE_MAX_BYTES))
+        cluster.write(cluster.leader(), set_command(f"text {number}", "x" * VALUE_MAX_BYTES))
+
+    # Two followers miss so many writes that they need a snapshot.
     off = [node_id for node_id in cluster.world.nodes if node_id != cluster.world.leader()][:2]
     for node_id in off:
         cluster.world.crash(node_id)
     for _ in range(100):
         cluster.write(cluster.world.leader())
+
     leader = cluster.world.nodes[cluster.world.leader()].raft
-    chunks = -(-leader.pack_snapshot().size // SNAPSHOT_DATA_MAX)
-    kinds = []
-    cluster.world.add_listener(lambda frame: kinds.append((frame[1], len(frame) > 100)))
+    chunks = math.ceil(leader.pack_snapshot().size / SNAPSHOT_DATA_MAX)
+    frames = []
+    cluster.world.add_listener(lambda frame: frames.append((frame[TYPE_AT], len(frame))))
+
     for node_id in off:
         cluster.world.restart(node_id)
     cluster.settled()
-    cluster.world.run(500)  # for the last acks, which follow the flash writes
-    assert chunks <= sum(kind == SNAPSHOT for kind, _ in kinds) <= chunks + BURST + len(off)
-    assert sum(kind == APPEND and is_long for kind, is_long in kinds) <= 3 * len(off)
+    # Wait for the last acks, which follow the flash writes.
+    cluster.world.run(500)
+
+    kinds = [kind for kind, _ in frames]
+    long_appends = [size for kind, size in frames if kind == APPEND and size > 100]
+    assert chunks <= kinds.count(SNAPSHOT) <= chunks + BURST + len(off)
+    assert len(long_appends) <= 3 * len(off)
 
 
 @pytest.mark.slow
 def test_only_relaying_serves_five_in_a_row_and_a_dead_relay_node_is_replaced():
     row, dense = relay.relaying(2, ("5 in a row", "5, two to each side"))
+
     assert row["served"] == dense["served"] == 2
     assert row["unrelayed"] == 0
     assert 0 < row["one_relay"]
@@ -185,6 +203,7 @@ def test_only_relaying_serves_five_in_a_row_and_a_dead_relay_node_is_replaced():
 def test_lock_survives_the_death_of_the_leader_but_not_a_partition():
     (row,) = locks.lock_retention(0.05, 2, losses=(0.0,))
     assert row["lost_idle"] == row["lost_in_deaths"] == 0
+
     cluster = locks.Contest(3, 0.0)
     cluster.wait(cluster.holder)
     cluster.world.links.lose(1)
@@ -196,11 +215,14 @@ def test_results_reach_the_page_the_readme_and_reproducible_plots(tmp_path):
     columns = [column for plot in plots.PLOTS.values() for column in plot.columns]
     row = dict.fromkeys(columns, 777) | {"nodes": 5, "loss": 0.05, "tasks": 1, "ttl_ms": 2000}
     row |= {"flash_mhz": 40, "failover": 777}
+
     for name in report.BENCHMARKS:
         (tmp_path / (name + ".json")).write_text(json.dumps([row]))
     page = Path(shutil.copy(tables.BENCHMARKS, tmp_path))
     readme = Path(shutil.copy(tables.README, tmp_path))
+
     report.write_documents(tmp_path, page, readme)
+
     assert "| 777 writes/s |" in readme.read_text()
     assert "](plots/latency.svg)" in page.read_text()
     drawn = (tmp_path / "plots" / "latency.svg").read_text(encoding="utf-8")
@@ -208,6 +230,7 @@ def test_results_reach_the_page_the_readme_and_reproducible_plots(tmp_path):
     assert "777" in drawn
     assert "<!--" not in drawn
     assert "<script" not in drawn
+
     (tmp_path / "jam.json").unlink()
     with pytest.raises(UserError, match='not updated: first run .make bench NAME="jam"'):
         report.write_documents(tmp_path, page, readme)
@@ -215,27 +238,32 @@ def test_results_reach_the_page_the_readme_and_reproducible_plots(tmp_path):
 
 def test_a_jammed_channel_loses_no_committed_writes():
     (row,) = benchmarks.jam(2, 3, 1)
-    assert row["lost"] == 0 < row["committed"]
+
+    assert row["lost"] == 0
+    assert row["committed"] > 0
     assert row["leader_p99"] < 2000
 
 
 @pytest.mark.slow
 def test_writes_stay_within_the_airtime_limit():
-    """The limit holds at any offered load. In these two seconds, a burst may use one more second's
-    share.
+    """The limit holds at any offered load.
+
+    A burst may use one more second's share, so a run of 4 s may use the share of 5 s.
     """
     (narrow,) = chip.throughput((32,), 4, 5)
     assert narrow["airtime_share"] < 0.30 * 5 / 4 + 0.02
     assert narrow["elections"] == 0
-    # At 1 Mbit/s; and among ESP32-C6 boards, which always send at that rate, with one node that
-    # assumes that they are as fast as itself.
+
+    # The first cluster sends at 1 Mbit/s. The second has four ESP32-C6 boards, which always send at
+    # that rate, and one faster node, which assumes that all nodes are as fast as itself.
     for share, settings in ((10, {"rate": FAR}), (30, {"slow": (1, 2, 3, 4)})):
         few = BenchCluster(5, airtime_percent=share, **settings)
         few.warm_up()
         few.world.run(2000)
         before_us = few.busy_us()
         few.flood(400, 4)
-        assert (few.busy_us() - before_us) / 4e6 < share / 100 * 5 / 4 + 0.06
+        used_share = (few.busy_us() - before_us) / 4e6
+        assert used_share < share / 100 * 5 / 4 + 0.06
 
 
 def test_reads_stay_within_the_airtime_limit():
@@ -246,9 +274,11 @@ def test_reads_stay_within_the_airtime_limit():
             cluster.world.read(number % 5 + 1)
             cluster.world.run(40)
 
-    ask(3)  # a burst may use more
+    # The first seconds are not measured, because a burst may exceed the limit.
+    ask(3)
     before_us = cluster.busy_us()
     ask(6)
+
     assert (cluster.busy_us() - before_us) / 6e6 < 0.33
 
 

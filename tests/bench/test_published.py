@@ -18,9 +18,10 @@ pytestmark = pytest.mark.slow
 
 HEAP = json.loads(measure.RESULTS.read_text())
 HEAP_SLACK_BYTES = 256
-# Moving code changes which parts of it share a line of the emulated flash cache.
+# Moving code changes which functions share a line of the emulated flash cache.
 TIME_SLACK = 0.05
-LOAD_SLACK = 0.08  # five orders of the same modules differed by over 5 %
+# The load differed by over 5 % between five orderings of the same modules.
+LOAD_SLACK = 0.08
 
 
 def test_published_memory_figures_met_their_limits():
@@ -30,6 +31,7 @@ def test_published_memory_figures_met_their_limits():
 @pytest.mark.needs("images")
 def test_heap_in_use_is_as_published():
     found = measure.idle_memory(lambda text: None) | measure.task_memory()
+
     published = {name: HEAP["basics"][name] for name in found}
     assert found == pytest.approx(published, abs=HEAP_SLACK_BYTES), "run 'make ram'"
 
@@ -37,6 +39,7 @@ def test_heap_in_use_is_as_published():
 @pytest.mark.needs("images")
 def test_store_operations_take_as_long_as_published():
     found = {name + "_ms": time_ms for name, time_ms in store_times().items()}
+
     published = {name: HEAP["basics"][name] for name in found}
     assert found == pytest.approx(published, rel=TIME_SLACK, abs=0.3), "run 'make ram'"
 
@@ -45,16 +48,18 @@ def test_store_operations_take_as_long_as_published():
 def test_idle_load_of_the_emulated_chip_is_that_of_the_cost_table():
     table = costs().observed
     found = Everyday(table["mhz"], lambda text: None).observed
+
     published = {name: table[name] for name in found}
     assert found == pytest.approx(published, rel=LOAD_SLACK), "run 'make costs'"
 
 
 def test_write_latency_is_as_published():
     section = BENCHMARKS.read_text("utf-8").split("### latency\n")[1].split("###")[0]
-    head, _, *rows = (
-        line.strip("| ").split(" | ") for line in section.split("\n") if line[:1] == "|"
-    )
-    published = next(dict(zip(head, map(float, row), strict=True)) for row in rows if row[0] == "5")
+    table = [line for line in section.split("\n") if line.startswith("|")]
+    head, _, *rows = (line.strip("| ").split(" | ") for line in table)
+    five_nodes = next(row for row in rows if row[0] == "5")
+    published = dict(zip(head, map(float, five_nodes), strict=True))
+
     (found,) = chip.latency(nodes=(5,))
     for name in "leader_median", "follower_median", "leader_idle", "follower_idle":
         assert found[name] == pytest.approx(published[name], rel=0.03), "run 'make bench'"
