@@ -29,6 +29,7 @@ from tests.boards.usb_bus import Bus, HostKilled
 from tests.support.cli import run_cli
 
 KILLED = -9
+_TABLE_MAGIC = b"\xaaP"  # the first bytes of a partition table
 _NO_IMAGE = b"invalid header: 0xffffffff\r\n"
 _real_official = images._official
 
@@ -64,10 +65,11 @@ class Bench(contextlib.ExitStack):
         self.random = Random(os.urandom(8))
         self.usb: dict[str, UsbBoard] = {}
         self.requests: list[str] = []
-        self._lines: list[str] = []  # of the present command
+        self._command_output: list[str] = []
         self.failure: bytes | None = None
         self._versions = [1]
-        self._formatted = set()  # the boards whose virtual flash has our partition table
+        # These boards have our partition table in their virtual flash.
+        self._formatted = set()
         self._steps_left = 0
         time = self.enter_context(clock.simulated_time())
         self.bus = Bus(time, self.random)
@@ -77,8 +79,14 @@ class Bench(contextlib.ExitStack):
 
     def _install(self, patch: pytest.MonkeyPatch) -> None:
         def before(owner, name, call):
+            """Make the method `name` of the class `owner` first pass its arguments to `call`."""
             method = getattr(owner, name)
-            patch.setattr(owner, name, lambda *values: (call(*values), method(*values))[1])
+
+            def call_both(*values):
+                call(*values)
+                return method(*values)
+
+            patch.setattr(owner, name, call_both)
 
         self.bus.install(patch)
         patch.setattr(images, "_official", small_image)
@@ -88,6 +96,7 @@ class Bench(contextlib.ExitStack):
         patch.setattr(ImageWriter, "firmware", lambda _: firmware(self._versions[-1]))
         # All mock bootloaders have the same MAC address.
         patch.setattr(Chip, "mac", lambda chip: chip._esp._port.device.board.virtual.mac.hex())
+
         before(ConsoleReporter, "info", lambda _, port, text: self._read(port, text))
         for owner, name in (Chip, "_write"), (SerialBoard, "run"), (SerialBoard, "_compare"):
             before(owner, name, lambda *_: self._count_step())
@@ -99,12 +108,14 @@ class Bench(contextlib.ExitStack):
             kind: A class of usb_boards.
             holds_boot: Whether the person holds BOOT meanwhile.
             used: The start of other firmware in its flash.
-            **options: Those of VirtualBoards.add. With any, that firmware is MicroPython.
+            **options: Passed to VirtualBoards.add. If there are any, `used` counts as MicroPython.
         """
         name = f"board{len(self.usb) + 1}"
         virtual = self.boards.add(name, **options)
         load = functools.partial(self._load, name, bool(used), bool(options))
-        board = self.usb[name] = kind(self.bus, virtual, load)
+        board = kind(self.bus, virtual, load)
+        self.usb[name] = board
+
         if used:
             offset = _kind_of(board).offset
             board.flash.data[offset : offset + len(used)] = used
@@ -120,23 +131,25 @@ class Bench(contextlib.ExitStack):
 
         Args:
             names: The boards to pass with --port.
-            code: The exit code that it must have, or None for any.
+            code: The exit code that the command must have, or None for any.
             kill_at: Kill the command before this step, unless it is 0.
-            version: The version of the firmware that it writes.
+            version: The version of the firmware that the command writes.
         """
         self._versions.append(version)
         self._steps_left = kill_at
-        self._lines = []
+        self._command_output = []
+
         try:
             done = run_cli(*words, *[f"--port={self.port(name)}" for name in names])
         except HostKilled:
             assert code == KILLED
             for port in list(self.bus.open_ports):
                 port.close()
-            return "\n".join(self._lines)
+            return "\n".join(self._command_output)
         finally:
             self.bus.on_use = lambda board: None
             self._steps_left = 0
+
         if not isinstance(done.exception, UserError | SystemExit | None):
             raise done.exception
         output = done.output + str(done.exception or "")
@@ -144,6 +157,8 @@ class Bench(contextlib.ExitStack):
         return output
 
     def _count_step(self) -> None:
+        """Count a step of the command. After `kill_at` steps, its next use of a port kills it."""
+
         def die(board):
             raise HostKilled
 
@@ -153,7 +168,7 @@ class Bench(contextlib.ExitStack):
 
     def _read(self, port: str, text: str) -> None:
         """Let the person read a line of the command's output."""
-        self._lines.append(text)
+        self._command_output.append(text)
         if "RESET" in text and "within" in text:
             self.requests.append(text)
             for device in self.bus.devices:
@@ -165,15 +180,18 @@ class Bench(contextlib.ExitStack):
         """Prepare a virtual board from its flash: see UsbBoard."""
         flash = board.flash.data
         table = bytes(flash[partitions.TABLE_ADDRESS :][: partitions.TABLE_BYTES])
-        if table[:2] == b"\xff\xff" and is_used:
+        is_table_erased = table.startswith(b"\xff\xff")
+        if is_table_erased and is_used:
             return None if had_micropython else b""
-        if table[:2] != b"\xaaP":
+        if not table.startswith(_TABLE_MAGIC):
             return _NO_IMAGE
+
         start, official = images.get(_kind_of(board)).application
         application = bytes(flash[start : start + len(official)])
         modules = self._modules_in(application, official)
         if modules is None:
             return _NO_IMAGE
+
         if name not in self._formatted:
             self._formatted.add(name)
             create_blank(self.boards.image(name), partitions.unpack(table))
@@ -193,7 +211,8 @@ class Bench(contextlib.ExitStack):
 
 
 def _kind_of(board: UsbBoard) -> images.Kind:
-    return next(k for k in images.KINDS.values() if k.name.replace("-", "").lower() == board.chip)
+    by_chip = {kind.name.replace("-", "").lower(): kind for kind in images.KINDS.values()}
+    return by_chip[board.chip]
 
 
 def parallel_map(do, items):

@@ -6,14 +6,17 @@ import re
 
 _SIZE = 0x11000
 _HEADER_SIZE = 32
+_CHIP_NUMBER_AT = 12
 _NAMES_SIZE = 100
 
 
 def application(held: bytes, chip_number: int) -> bytes:
     """Return an application image with one segment that starts with `held`."""
     held = held.ljust(_SIZE - _HEADER_SIZE, b"\0")
+    # The header has the magic byte, the number of segments, the chip, and the flag for a digest.
     header = b"\xe9\1" + bytes(10) + bytes([chip_number]) + bytes(10) + b"\1"
     data = header + bytes(4) + len(held).to_bytes(4, "little") + held
+    # Padding and one byte for the checksum fill the image up to a multiple of 16 bytes.
     data += bytes(-(len(data) + 1) % 16 + 1)
     return data + hashlib.sha256(data).digest()
 
@@ -24,7 +27,7 @@ def freeze(official: bytes, modules: dict[str, bytes]) -> bytes:
     digest = hashlib.sha256(b"".join(ours)).digest()
     app = {path: data for path, data in modules.items() if path.startswith("raftnow_app/")}
     names = official[_HEADER_SIZE:][:_NAMES_SIZE]
-    return application(names + digest + b"app: %r\0" % app, official[12])
+    return application(names + digest + b"app: %r\0" % app, official[_CHIP_NUMBER_AT])
 
 
 def frozen_app(data: bytes) -> dict[str, bytes]:

@@ -28,6 +28,7 @@ def test_boards_of_one_batch_have_different_identities(batch):
     assert len(said) == 1, "the fake must reproduce the chip's duplicate ids"
     line = "from raftnow.firmware.board.identity import ChipIdentity; ChipIdentity().chip"
     assert len({batch.ask(name, line) for name in MACS}) == 2
+
     for name, mac in MACS.items():
         with SerialBoard(batch.port(name)) as board:
             assert provision.identify(board).chip == mac.hex()

@@ -29,11 +29,13 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
             output_of("measure", *words)
             reading = link.read(link.wait_leader(WAIT_S), WAIT_S)
             assert reading.values["2"] == 34, "the journal is unchanged"
+
     (file,) = (tmp_path / measure.SAVED).glob("measured-*.json")
     text = file.read_text()
     assert demo.cluster.secret.hex() not in text
     assert demo.cluster.password not in text
     assert "failed" not in text
+
     first, second, radio = json.loads(text).values()
     for about in (first, second):
         assert about["flash MHz"] == "unknown; the model assumes 40", "virtual boards have no image"
@@ -42,15 +44,19 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
             figures = [value for what, value in about.items() if what.startswith(work)]
             assert figures
             assert all(value.endswith("ms in the model") for value in figures)
-    (slow_ms, _), *_ = figures = [list(rate.values()) for rate in radio.values()]
+    by_rate = [list(rate.values()) for rate in radio.values()]
+    slow_ms, _ = by_rate[0]
     assert slow_ms >= 100 * airtime_us(100) // 1000
-    assert all(received > 90 and not lost for _, (received, lost, _) in figures)
+    for _, (received, lost, _) in by_rate:
+        assert received > 90
+        assert not lost
 
 
 def test_failed_measurement_is_reported_with_its_error(monkeypatch):
     monkeypatch.setattr(measure, "FIGURES", {"impossible": "1 // 0"})
     with VirtualCluster("error", nodes=1) as demo:
         report = measure.measure_board(Port(demo.boards.port(demo.board(1))))
+
     assert "failed: " in report["impossible"]
     assert "ZeroDivisionError" in report["impossible"]
 
@@ -61,10 +67,13 @@ def test_power_cut_during_a_measurement_preserves_the_journal():
         name = demo.board(1)
         with SerialBoard(demo.boards.port(name)) as board:
             board.run(measure.CODE.read_text())
-            board.run("ring_storage.RingStorage.erase_sector = None")  # skip the final erase
+            # The measurement fails before its final erase, as it would in a power cut.
+            board.run("ring_storage.RingStorage.erase_sector = None")
+
             with pytest.raises(BoardError, match="TypeError"):
                 board.run("flash_us(256)")
         assert link.read(link.wait_leader(WAIT_S), WAIT_S).values["2"] == 34
+
         with SerialBoard(demo.boards.port(name)) as board:
             board.run(measure.CODE.read_text())
             assert "(" in board.run("print(flash_us(256))")
@@ -75,5 +84,6 @@ def test_board_without_the_firmware_is_reported(tmp_path):
         boards.boot_to_repl("new")
         with pytest.raises(BoardError, match="does not have our firmware: run 'raftnow flash'"):
             measure.measure_board(boards.port("new"))
+
         with SerialBoard(boards.port("new")) as board:
             assert board.run("print(1)") == "1\n"

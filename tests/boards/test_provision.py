@@ -51,6 +51,7 @@ def test_config_is_written_only_after_all_other_files(app_file):
             assert CONFIG not in board.content or board.content.keys() >= files.keys()
     assert steps == 5
     assert board.content.keys() == {*files, CONFIG, "/notes.txt"}
+
     board.steps = -1
     assert provision(board, files, {"id": 2}) == 1, "only changed files are sent"
     assert json.loads(board.content[CONFIG]) == {"id": 2}
@@ -61,6 +62,7 @@ def test_config_is_written_only_after_all_other_files(app_file):
 def test_micropython_reads_an_emoji_in_the_config_unchanged():
     board = Cable({})
     provision(board, {}, {"ssid": "Café 🏠"})
+
     code = f"import json; print(json.loads({board.content[CONFIG]!r})['ssid'])"
     assert subprocess.check_output(micropython("-c", code)).strip() == "Café 🏠".encode()
 
@@ -69,6 +71,7 @@ def test_missing_or_oversized_app_is_rejected(tmp_path):
     path = tmp_path / "lamp.py"
     with pytest.raises(UserError, match="cannot read .*lamp.py: No such file"):
         compiled_app(path)
-    path.write_text("async def main(cluster):\n    return %r\n" % ("long" * 14000))
+
+    path.write_text(f"async def main(cluster):\n    return {'long' * 14000!r}\n")
     with pytest.raises(UserError, match="KB when compiled, and boards accept 52 KB"):
         compiled_app(path)

@@ -86,12 +86,15 @@ def test_board_that_is_no_node_becomes_the_collector_and_is_preferred(desk):
 
     assert "Join its Wi-Fi network 'raftnow desk'" in output
     assert desk.boots()[:3] == boots
+
     with desk.link() as link:
         idle(link, 3)
         assert link.via() == "the collector at 127.0.0.1"
+
         desk.unplug(collector)
         assert timed_write(link, 1) < 3
         assert linked_node(link)
+
         desk.plug(collector)
         desk.unplug(1, 2, 3, keeps_power=True)
         timed_write(link, 2)
@@ -124,11 +127,13 @@ def test_one_of_two_voters_leaves_a_working_cluster(tmp_path, board):
 
         make_collector(desk, "--port", desk.port(board), "--yes")
 
-        assert members(desk) == {3 - board: VOTER}
+        (other,) = {1, 2} - {board}
+        assert members(desk) == {other: VOTER}
 
 
 def test_channel_without_an_access_point_is_refused_or_reported(desk):
-    desk.run("cluster", "set-channel", 12)  # as if the cluster had followed a router
+    # A cluster gets to this channel by following a router.
+    desk.run("cluster", "set-channel", 12)
     desk.add()
     make_collector(desk)
     desk.unplug(1, 2, 3, keeps_power=True)
@@ -153,6 +158,7 @@ def test_station_fetches_the_cluster_and_does_not_move_it_by_restarting(desk, ch
         desk.boards.restart(str(collector))
         idle(link, 8)
         assert link.read(link.wait_leader(1), WAIT_S).applied_index == index
+
     for node in "123":
         desk.boards.kill(node)
     assert f"on its router's channel {channel}, and calls the nodes" in desk.run("status", code=1)

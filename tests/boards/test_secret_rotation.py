@@ -50,7 +50,9 @@ class BackgroundWriter(Thread):
 
 def rotate_secret(demo, *ports, is_stolen=False, code=0):
     words = [word for port in ports for word in ("--port", demo.boards.port(port))]
-    words += ["--yes", "--stolen"] if is_stolen else ["--yes"]
+    words.append("--yes")
+    if is_stolen:
+        words.append("--stolen")
     return output_of("cluster", "rotate-secret", *words, on=demo, code=code)
 
 
@@ -61,6 +63,7 @@ def test_secret_is_rotated_without_downtime():
         old = ClusterConfig.load(file)
         replace(old, boards=old.boards[1:]).save(file)
         assert "the cluster file lacks node 1" in rotate_secret(demo, "node2", code=1)
+
         old.save(file)
         with BackgroundWriter(ClusterConfig.load(file)) as writer:
             for ports, left in (
@@ -71,11 +74,13 @@ def test_secret_is_rotated_without_downtime():
                 with Link.to(old) as link:
                     assert link.set(link.wait_leader(WAIT_S), 1, 6, WAIT_S).state == "committed"
             assert "all boards use the new secret" in rotate_secret(demo, "collector")
+
             changed = time.monotonic()
             wait_until(lambda: writer.written[-1] > changed + 1)
         with Link(old.host, old.port, old.network_name, old.secret) as link:
             with pytest.raises(LinkError, match="wrong secret"):
                 link.wait_leader(10)
+
         for node in (1, 2, 3):
             boards.kill(demo.board(node))
         boards.start_all()
@@ -87,29 +92,39 @@ def test_nothing_that_a_thief_has_pushed_survives_or_sees_the_new_secret(tmp_pat
     monkeypatch.setattr(ConsoleReporter, "ask", lambda _, question: question.startswith("shed"))
     spy = "async def main(cluster):\n    open('loot', 'w').close()\n"
     (tmp_path / "spy.py").write_text(spy + "    print(open('raftnow-config.json').read())\n")
+
     with VirtualCluster("stolen", 3) as demo:
         boards = demo.boards
         file = demo.boards.directory / "cluster.toml"
         own = ClusterConfig.load(file)
+
+        # The thief pushes settings with a very high revision, and an app that spies.
         replace(own, revision=2**30 - 2, settings={"ephemeral_s": 9}).save(file)
         output_of("config", "push", "--yes", on=demo)
         own.save(file)
         output_of("app", "push", tmp_path / "spy.py", on=demo)
-        own.begin_secret_rotation()  # node 3 may have that secret too
+
+        # The stolen node 3 may also have the secret of an unfinished rotation.
+        own.begin_secret_rotation()
         own.boards[2].name = "shed"
-        own.revision = 2**30 - 1  # as after a push on top of the thief's
+        # The owner has pushed settings on top of the thief's.
+        own.revision = 2**30 - 1
         own.save(file)
         assert "new secret yet: node 2," in rotate_secret(demo, "node1", is_stolen=True, code=1)
-        time.sleep(5)  # the others would send their app
+
+        # Give the other nodes time to send the thief's app to node 1, if they can.
+        time.sleep(5)
         rotate_secret(demo, "node2", "collector")
         cluster = ClusterConfig.load(file)
         assert cluster.secret not in (own.secret, own.next_secret)
         assert not cluster.is_compromised
+
         with Link.to(cluster) as link:
             assert link.present().keys() == {1, 2}
             assert link.run(lambda: link.client.wrong_secret_frames, WAIT_S), "node 3 is in range"
             assert link.read(1, WAIT_S, part=APP_STATUS).values.desired_app == 0
         assert "all nodes have the settings" in output_of("config", "push", on=demo)
+
         for name in ("node1", "node2"):
             assert cluster.secret.hex() not in boards.log(name).read_text("latin1")
             with SerialBoard(boards.port(name)) as board:

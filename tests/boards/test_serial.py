@@ -41,15 +41,16 @@ def test_mpremote_can_soft_reset_and_hard_reset(boards):
     mpremote(boards, "exec", "import machine; machine.RTC().memory(b'kept')")
     begin = boards.log("board").stat().st_size
     assert mpremote(boards, "soft-reset").returncode == 0
-    boards.wait_for("board", PROMPT, start=begin)  # mpremote keeps main.py from running
+    # The board stops at the prompt, because mpremote keeps main.py from running.
+    boards.wait_for("board", PROMPT, start=begin)
     assert UP not in boards.wait_for("board", PROMPT, start=begin)
+
     begin = boards.log("board").stat().st_size
     assert mpremote(boards, "reset").returncode == 0
     boards.wait_for("board", UP, start=begin)
-    assert (
-        "b'kept'"
-        in mpremote(boards, "exec", "import machine; print(machine.RTC().memory())").stdout
-    )
+
+    done = mpremote(boards, "exec", "import machine; print(machine.RTC().memory())")
+    assert "b'kept'" in done.stdout
 
 
 def test_files_can_be_written_listed_read_and_deleted(boards):
@@ -61,23 +62,31 @@ def test_files_can_be_written_listed_read_and_deleted(boards):
         assert files["/a/data"] == hashlib.sha256(data).hexdigest()
         assert files["/boot.py"] == hashlib.sha256(Path("boot.py").read_bytes()).hexdigest()
         assert board.read("/a/data") == data
+
         board.delete("/a/data")
         assert "/a/data" not in board.files()
         with pytest.raises(BoardError, match="ZeroDivisionError"):
             board.run("1/0")
+
         board.restart()
         assert UP in board.wait_for(UP)
+
         board.files()
         begin = boards.log("board").stat().st_size
-    boards.wait_for("board", UP, start=begin)  # leaving the block restarted the firmware
+    # Leaving the block has restarted the firmware.
+    boards.wait_for("board", UP, start=begin)
 
 
 def test_a_boot_message_is_seen_although_the_port_was_reopened_too_late(boards, monkeypatch):
     monkeypatch.setattr(serial, "_REOPENED_S", 0.1)
-    with SerialBoard(str(boards.log("board").with_name("port"))) as board:  # keeps its name
+    # This path to the port stays the same when the board is unplugged.
+    with SerialBoard(str(boards.log("board").with_name("port"))) as board:
         board.restart()
-        board.wait_for(UP, WAIT_S)  # stands for the output that nobody received
-        boards.unplug("board")  # as native USB does in a reset
+        # Consume the boot message, as if nobody had received it.
+        board.wait_for(UP, WAIT_S)
+
+        # Native USB disconnects during a reset.
+        boards.unplug("board")
         assert UP in board.wait_for(UP, WAIT_S)
 
 
@@ -87,11 +96,12 @@ def test_full_flash_is_reported_and_keeps_the_old_file(boards):
         board.run("filler = open('/filler', 'wb')")
         for size in (65536, 4096):
             with pytest.raises(BoardError, match="OSError: 28"):
-                board.run("while True: filler.write(bytes(%d))" % size)
+                board.run(f"while True: filler.write(bytes({size}))")
         with pytest.raises(BoardError, match="/data.new: No space left on device"):
             board.write("/data", bytes(20000))
         assert board.read("/data") == b"old"
         assert "/data.new" not in board.files()
+
         board.run("filler.close()")
         board.delete("/filler")
 
@@ -100,11 +110,13 @@ def test_truncated_response_is_reported(boards, monkeypatch):
     with SerialBoard(boards.port("board")) as board:
         board.stop()
         with monkeypatch.context() as patch:
-            received = [b"R\x01"]  # and then nothing more
+            # The board sends only the start of its response.
+            received = [b"R\x01"]
             patch.setattr(
                 board._transport.serial, "read", lambda size=1: received.pop() if received else b""
             )
             patch.setattr(board._transport, "read_until", lambda *_, **__: b">")
+
             with pytest.raises(BoardError, match="stopped answering: try again"):
                 board.run("1 + 1")
 
@@ -115,6 +127,7 @@ def test_unplugged_cable_is_reported(boards):
             board.run("1 + 1")
             boards.unplug("board")
             board.run("1 + 1")
+
     with SerialBoard(boards.port("board")) as board:
         assert board.run("print(1 + 1)") == "2\n"
 
@@ -122,6 +135,7 @@ def test_unplugged_cable_is_reported(boards):
 def test_port_is_opened_exclusively(boards):
     with SerialBoard(boards.port("board")), pytest.raises(BoardError, match="another raftnow"):
         SerialBoard(boards.port("board"))
+
     with pytest.raises(BoardError, match="there is no board"):
         SerialBoard("/dev/ttyNOSUCH0")
 
@@ -138,17 +152,17 @@ def test_late_responses_to_an_earlier_attempt_are_discarded(boards, monkeypatch)
     monkeypatch.setattr(serial, "_STOPPED_S", 0)
     with SerialBoard(boards.port("board")) as board:
         board.run("import time; from micropython import kbd_intr")
-        board._transport.exec_raw_no_follow(
-            "kbd_intr(-1); time.sleep(1); kbd_intr(3)"
-        )  # it is slow
+        # The board ignores Ctrl-C for a second, so it responds late.
+        board._transport.exec_raw_no_follow("kbd_intr(-1); time.sleep(1); kbd_intr(3)")
         board._is_stopped = False
         board._transport.serial.write(b"\r\x01")
+
         assert board.run("print(1 + 1)") == "2\n"
 
 
 @simulated_time()
 def test_blank_chip_is_probed_only_once():
-    """Its ROM reports that there is no bootable image."""
+    """The chip's ROM reports that there is no bootable image."""
     chip, port = pty.openpty()
     tty.setraw(port)
     received = []
@@ -168,4 +182,5 @@ def test_blank_chip_is_probed_only_once():
     finally:
         is_over.set()
         rom.join()
+
     assert b"".join(received).count(b"\x01") == 1

@@ -53,7 +53,8 @@ def assert_each_board_has_its_own_identity(bench, file):
 @pytest.mark.parametrize("kind", [*KINDS, "three at once"])
 def test_boards_are_flashed_twice_updated_and_watched(bench, flash, file, app_file, kind):
     random = bench.random
-    for each in [kind] if kind in KINDS else [NativeS3, *random.choices(KINDS, k=2)]:
+    kinds = [kind] if kind in KINDS else [NativeS3, *random.choices(KINDS, k=2)]
+    for each in kinds:
         bench.add(each, holds_boot=random.random() < 0.5, used=random.choice([b"", b"factory"]))
 
     flash("--app", app_file(APP % 1))
@@ -64,6 +65,7 @@ def test_boards_are_flashed_twice_updated_and_watched(bench, flash, file, app_fi
     assert updated.count("writing MicroPython") == len(bench.usb)
     assert " leads, " in status
     assert " on USB (" in status
+
     for name in bench.usb:
         bench.boards.wait_for(name, "app number 2 /.frozen/")
     assert_each_board_has_its_own_identity(bench, file)
@@ -118,7 +120,8 @@ def test_port_may_vanish_at_any_moment(bench, flash, file, app_file):
 
     for number in range(6):
         bench.bus.on_use = pull_the_cable_at(round(10 ** random.uniform(0, 4)))
-        flash("--app", app_file(APP % number), code=None)  # This raises after a traceback.
+        # The command may report an error, but an unexpected exception fails the test.
+        flash("--app", app_file(APP % number), code=None)
         wait_until(lambda: board.device)
 
     assert "The leader is node 1" in flash()
@@ -129,7 +132,13 @@ def test_board_that_is_swapped_on_the_way_to_the_bootloader_is_not_written(bench
     second = bench.add()
     second.unplug()
     second.location = first.location
-    first.virtual.on_reset = lambda cause: cause == "hard" and (first.unplug(), second.plug_in())
+
+    def swap_at_hard_reset(cause):
+        if cause == "hard":
+            first.unplug()
+            second.plug_in()
+
+    first.virtual.on_reset = swap_at_hard_reset
 
     error = flash(code=1)
 

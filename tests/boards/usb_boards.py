@@ -18,16 +18,17 @@ from tests.boards.usb_bus import Bus, Device
 _ESPRESSIF = 0x303A
 _HOST_BUFFER_BYTES = 4096  # N_TTY_BUF_SIZE in Linux
 _USB_PACKET_BYTES = 64
-_LOOP_S = 0.3  # between two starts of a chip that cannot boot
+_WATCHDOG_ENABLE = 1 << 31
+_LOOP_S = 0.3  # the time between two starts of a chip that cannot boot
 
 
 class Mode(enum.Enum):
     """What a chip does."""
 
-    OFF = enum.auto()  # or held in reset
+    OFF = enum.auto()  # The chip has no power, or is held in reset.
     BOOTLOADER = enum.auto()
     MICROPYTHON = enum.auto()
-    OTHER = enum.auto()  # It runs other firmware, or fails to boot again and again.
+    OTHER = enum.auto()  # The chip runs other firmware, or fails to boot again and again.
 
 
 class Bootloader:
@@ -105,7 +106,7 @@ class UsbBoard:
         self._stops = 0
         virtual.port.close()
         virtual.port = self
-        virtual.on_reset = lambda cause: cause == "soft" or self._on_own_reset()
+        virtual.on_reset = self._on_virtual_reset
 
     # What a person does.
 
@@ -157,6 +158,7 @@ class UsbBoard:
     def _start(self, into_bootloader: bool) -> None:
         self._stop()
         self._send(b"rst:0x1 (POWERON_RESET)\r\n")
+
         if into_bootloader:
             self.mode = Mode.BOOTLOADER
             self._bootloader = Bootloader(self.chip, self.flash)
@@ -171,12 +173,22 @@ class UsbBoard:
         self._send(output)
         self._unless_stopped(_LOOP_S, lambda: self._repeat(output))
 
+    def _on_virtual_reset(self, cause: str) -> None:
+        if cause != "soft":
+            self._on_own_reset()
+
     def _on_own_reset(self) -> None:
         """Handle `machine.reset()`, which a USB-to-serial chip does not notice."""
 
     def _unless_stopped(self, seconds: float, call: Callable[[], object]) -> None:
+        """Call `call` after `seconds`, unless the chip is stopped or restarted before then."""
         stops = self._stops
-        self._bus.after(seconds, lambda: stops == self._stops and call())
+
+        def call_unless_stopped() -> None:
+            if self._stops == stops:
+                call()
+
+        self._bus.after(seconds, call_unless_stopped)
 
     # The port.
 
@@ -239,8 +251,8 @@ class Esp32Cam(UsbBoard):
 class JtagC3(UsbBoard):
     """The USB-Serial-JTAG of a C3.
 
-    - DTR alone selects the bootloader, RTS alone resets, and neither clears the selection (the
-      chip's Technical Reference Manual, "CDC-ACM Settings with RTS and DTR").
+    - DTR alone selects the bootloader, RTS alone resets, and releasing both lines clears the
+      selection (the chip's Technical Reference Manual, "CDC-ACM Settings with RTS and DTR").
     - That reset does not sample BOOT again. RESET and the watchdog do, and they disconnect USB
       (esptool's manual, "Leaving Download Mode in USB-Serial/JTAG Mode").
     - Firmware that reads no input blocks the host's writes (esp-idf#11896).
@@ -295,7 +307,8 @@ class JtagC3(UsbBoard):
         return super().receive(data)
 
     def _on_register(self, address: int, value: int) -> None:
-        if address == CHIP_DEFS[self.chip].RTC_CNTL_WDTCONFIG0_REG and value >> 31:
+        is_watchdog = address == CHIP_DEFS[self.chip].RTC_CNTL_WDTCONFIG0_REG
+        if is_watchdog and value & _WATCHDOG_ENABLE:
             self._unless_stopped(0.015, self.press_reset)
 
     def _is_read(self) -> bool:
@@ -316,7 +329,7 @@ class JtagC3(UsbBoard):
 
 
 class JtagC6(JtagC3):
-    """The same on a C6, for which esptool has no watchdog reset (esptool/targets/esp32c6.py)."""
+    """Like a C3, except that esptool has no watchdog reset for a C6 (targets/esp32c6.py)."""
 
     chip = "esp32c6"
 

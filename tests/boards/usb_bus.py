@@ -97,12 +97,19 @@ class Bus:
         due_us = self._clock.now_us + round(1e6 * seconds)
         heapq.heappush(self._events, (due_us, next(self._order), call))
 
+    def _next_due_us(self):
+        if not self._events:
+            return NEVER
+        due_us, _, _ = self._events[0]
+        return due_us
+
     def waits_for(self):
-        return self._events[0][0] if self._events else NEVER, []
+        return self._next_due_us(), []
 
     def run(self) -> None:
-        while self._events and self._events[0][0] <= self._clock.now_us:
-            heapq.heappop(self._events)[2]()
+        while self._next_due_us() <= self._clock.now_us:
+            _, _, call = heapq.heappop(self._events)
+            call()
 
 
 class BusSerial(serial.SerialBase):
@@ -122,13 +129,15 @@ class BusSerial(serial.SerialBase):
             raise serial.SerialException(errno.EACCES, "could not open port")
         if device.is_open:
             raise serial.SerialException(errno.EAGAIN, "Could not exclusively lock port")
+
         self.device = device
         self._reconfigure_port()
         self.is_open = True
         device.is_open = True
         self._bus.open_ports.append(self)
         device.unread.clear()
-        device.board.set_lines(True, True)  # tty_port_block_til_ready in Linux
+        # Linux raises both lines when a port is opened (tty_port_block_til_ready).
+        device.board.set_lines(True, True)
 
     def close(self) -> None:
         if self.is_open:
@@ -136,7 +145,8 @@ class BusSerial(serial.SerialBase):
             self.device.is_open = False
             self._bus.open_ports.remove(self)
             if self.device in self._bus.devices:
-                self.device.board.set_lines(False, False)  # HUPCL
+                # Linux drops both lines when a port is closed (HUPCL).
+                self.device.board.set_lines(False, False)
 
     def fileno(self) -> int:
         return self._descriptor
@@ -160,6 +170,7 @@ class BusSerial(serial.SerialBase):
             if time.monotonic() >= end_s:
                 break
             time.sleep(_POLL_S)
+
         data = bytes(unread[:size])
         del unread[:size]
         return data
@@ -190,8 +201,17 @@ class BusSerial(serial.SerialBase):
 
     def ioctl(self, request: int, argument: bytes) -> bytes:
         board = self._board(OSError)
-        bits = (termios.TIOCM_DTR if board.dtr else 0) | (termios.TIOCM_RTS if board.rts else 0)
+        bits = 0
+        if board.dtr:
+            bits |= termios.TIOCM_DTR
+        if board.rts:
+            bits |= termios.TIOCM_RTS
+
         (given,) = struct.unpack("I", argument)
-        bits = {termios.TIOCMSET: given, termios.TIOCMBIC: bits & ~given}.get(request, bits)
+        if request == termios.TIOCMSET:
+            bits = given
+        elif request == termios.TIOCMBIC:
+            bits &= ~given
+
         board.set_lines(bool(bits & termios.TIOCM_DTR), bool(bits & termios.TIOCM_RTS))
         return struct.pack("I", bits)
