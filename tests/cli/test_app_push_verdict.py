@@ -43,13 +43,16 @@ def verdict(capsys, answers, current=NEW, holders=(1, 2, 3)):
 
 def test_a_node_that_has_just_restarted_does_not_prove_a_rollback(capsys):
     code, output = verdict(capsys, [WORKS, report(NEW, 0), WORKS])
+
     assert code == 0
     assert "went back" not in output
 
 
 def test_a_rollback_shows_only_the_errors_of_the_new_app(capsys):
     answers = [report(OLD, OLD, "old error", "new error"), report(OLD, OLD, "old error"), None]
+
     code, output = verdict(capsys, answers, current=OLD)
+
     assert code == 1
     assert "went back" in output
     assert "new error" in output
@@ -58,6 +61,7 @@ def test_a_rollback_shows_only_the_errors_of_the_new_app(capsys):
 
 def test_a_lost_request_is_not_called_a_rollback(capsys):
     code, output = verdict(capsys, 3 * [report(OLD, OLD)], current=OLD)
+
     assert code == 1
     assert "went back" not in output
     assert "try again" in output

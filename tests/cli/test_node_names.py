@@ -23,13 +23,16 @@ def test_status_radio_and_the_views_show_names():
         assert "house leads" in text
         assert "3 gate" in text
         assert "via shed" in text
+
         text = "\n".join(radio.lines(radio.listen(demo.cluster, 1.5)))
         assert "received by shed" in text
         assert "gate has no good link" in text
         assert "via shed" in text
+
         with Link.to(demo.cluster, lambda received: observe.frame(model, received)) as link:
             link.run(lambda: False, 2)
             scene = SceneBuilder().show(model, link.now_ms())
+
     assert [node.title.split(" (")[0] for node in scene.nodes.values()] == NAMES
     assert scene.nodes[3].word.endswith("via shed")
     assert "shed is online" in [event.text for event in model.events]
@@ -38,14 +41,15 @@ def test_status_radio_and_the_views_show_names():
 def test_status_takes_the_name_of_a_dead_node_from_the_cluster_file():
     with DemoCluster(3, names=NAMES) as demo:
         demo.kill(3)
-        assert "gate, a voter, is silent" in "\n".join(
-            status.lines(status.collect(demo.cluster, 1))
-        )
+        text = "\n".join(status.lines(status.collect(demo.cluster, 1)))
+
+        assert "gate, a voter, is silent" in text
 
 
 def test_cluster_file_with_a_duplicate_name_is_rejected(tmp_path):
-    boards = [BoardEntry("0123456789a%d" % n, "node", n, name="shed") for n in (1, 2)]
+    boards = [BoardEntry(f"0123456789a{n}", "node", n, name="shed") for n in (1, 2)]
     ClusterConfig.create("garden", [1, 2], boards=boards).save(tmp_path / "cluster.toml")
+
     with pytest.raises(ClusterError, match="nodes 1 and 2 cannot both have the name 'shed'"):
         ClusterConfig.load(tmp_path / "cluster.toml")
 
@@ -62,15 +66,18 @@ def test_name_that_a_node_tells_overrules_an_outdated_cluster_file():
 @pytest.mark.costly(fast_cases=1)
 def test_commands_take_a_name_wherever_they_take_an_id(tmp_path, is_in_file):
     with DemoCluster(3, names=["house", "to-do", "2 gates"]) as demo:
-        if not is_in_file:  # as after the install page
+        # The install page writes a cluster file that lists no boards.
+        if not is_in_file:
             demo.cluster.boards = []
         demo.cluster.save(tmp_path / "cluster.toml")
         output_of("set", "x", "1", "--node", "to-do", on=demo)
         assert output_of("app", on=demo).splitlines()[1].startswith("to-do    no app")
         assert output_of("transfer", "2 gates", on=demo) == "2 gates is the leader\n"
         assert demo.world.leader() == 3
+
         output_of("transfer", "node2", on=demo)
         assert demo.world.leader() == 2
+
         output_of("fault", "cut", "to-do", "to", "2", "gates", "for", "1", "s", on=demo)
         demo.kill(1)
         demo.sleep(2)
@@ -78,5 +85,7 @@ def test_commands_take_a_name_wherever_they_take_an_id(tmp_path, is_in_file):
             output = output_of(*words, on=demo, code=1)
             assert "'shed'" in output
             assert "to-do" in output
-        if is_in_file:  # a dead node cannot tell its name
+
+        # A dead node cannot tell its name, so the name must come from the file.
+        if is_in_file:
             output_of("cluster", "remove", "--yes", "house", on=demo)
