@@ -8,9 +8,7 @@ from raftnow.firmware.frame_types import HELLO, POLL, STATUS, Codec
 from raftnow.firmware.node.peers import echo
 from raftnow.firmware.store import pages
 from raftnow.host_ui.client.client import Client
-from raftnow.raft.message import (
-    Message,
-)
+from raftnow.raft.message import Message
 from raftnow.raft.wire import FRAME_MAX, TAG_SIZE
 from tests.portable.network import holding, make_message
 
@@ -32,9 +30,10 @@ class FakeNode:
     def __init__(self, node, secret=SECRET, incarnation=1):
         self.codec = Codec(cluster_hash(NAME), SecretRing(secret), node, incarnation, 1)
         self.batch = protocol.Batch()
-        self.ahead_ms = 0  # how far its clock is ahead of the client's
+        self.ahead_ms = 0  # how far the node's clock is ahead of the client's
 
     def says(self, kind, dst, **fields):
+        """Return the datagram in which the collector passes on a frame from this node to `dst`."""
         buf = bytearray(FRAME_MAX)
         length = self.codec.encode(make_message(kind, self.codec.src, dst=dst, **fields), buf)
         self.batch.add(1, -50, b"\2\0\0\0\0\1", buf, length)

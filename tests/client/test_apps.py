@@ -14,7 +14,7 @@ from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.push import Push
 from raftnow.host_ui.client.requests import DONE
 from raftnow.raft.message import COMMITTED, STALE
-from raftnow.raft.wire import TAG_SIZE
+from raftnow.raft.wire import TAG_SIZE, TYPE_AT
 from raftnow.tools.sim.hardware.memory_storage import MemoryFiles
 from rigs.rng import Rng
 from tests.portable.bundles import number_of
@@ -34,7 +34,8 @@ class DeployTestbed(Testbed):
         self.loss = loss
         self.rng = Rng(n)
         self.drop = lambda message, to: self.is_lost()
-        self.has_collector = True  # False cuts the client off from the nodes
+        # Without a collector, the client is cut off from the nodes.
+        self.has_collector = True
         self.from_client = []
         self.erased_ms = {}  # {node: when its flash sector erase ends}
         self.batch = protocol.Batch()
@@ -58,6 +59,7 @@ class DeployTestbed(Testbed):
             for node in self.on():
                 if self.now_ms >= self.erased_ms.get(node.number, 0):
                     node.driver.step()
+
             self.client.tick(self.now_ms)
             for datagram in self.client.outgoing():
                 if self.has_collector and protocol.kind_of(datagram) == protocol.SEND:
@@ -66,6 +68,7 @@ class DeployTestbed(Testbed):
                     for node in self.on():
                         if not self.is_lost():
                             node.radio.inbox.append(frame)
+
             if until():
                 return True
         return False
@@ -74,7 +77,11 @@ class DeployTestbed(Testbed):
         return Push(self.client, number_of(bundle), bundle, list(self.nodes))
 
     def activate(self, bundle):
-        """Send the admin request that activates `bundle`; yield False until done, then True."""
+        """Activate `bundle` with an admin request, and repeat the request if it fails.
+
+        This generator yields whether the request has succeeded, so its `__next__` can be the
+        condition of `run`.
+        """
         while True:
             command = None
             if self.leader():
@@ -82,6 +89,7 @@ class DeployTestbed(Testbed):
                 command = self.client.admin_request(
                     leader, ADMIN_RUN, number_of(bundle), self.now_ms
                 )
+
             while command and not command.finished:
                 yield False
             if command and command.state == DONE:
@@ -100,12 +108,12 @@ class DeployTestbed(Testbed):
         """Push and activate each bundle in turn, and wait until all nodes that are on run it."""
         for bundle in bundles:
             assert self.run(9000, self.pushes(bundle).__next__)
-            assert self.run(500, self.is_one)
+            assert self.run(500, self.has_converged)
 
     def apps(self):
         return {node.apps.running_app for node in self.on()}
 
-    def is_one(self):
+    def has_converged(self):
         """Return True if all nodes run their leader's app."""
         leader = self.leader()
         return leader and self.apps() == {leader.raft.sessions.metadata[metadata.APP]}
@@ -127,8 +135,9 @@ def make_testbed(monkeypatch):
     def slow(incoming, offset, data):
         """Model the sector erase before a write, during which the node is blocked."""
         if incoming.needs_chunk(offset) and incoming.saved_chunks % CHUNKS_A_SECTOR == 0:
-            number = next(b.number for b in made[-1].on() if b.files is incoming._files)
-            made[-1].erased_ms[number] = made[-1].now_ms + ERASE_MS
+            testbed = made[-1]
+            number = next(node.number for node in testbed.on() if node.files is incoming._files)
+            testbed.erased_ms[number] = testbed.now_ms + ERASE_MS
         return take(incoming, offset, data)
 
     def make(**options):
@@ -167,6 +176,7 @@ def test_20_kb_reach_five_nodes_in_seconds_while_a_client_writes(make_testbed):
 
     testbed.frames.clear()
     assert testbed.run(10_000, step)
+
     statuses = [status for status in testbed.of(STATUS, 2) if status.part == APP_STATUS]
     shares = [AppStatus.read(status.data).share(SIZE) for status in statuses]
     assert shares[-1] is None
@@ -182,6 +192,7 @@ def test_push_without_a_majority_names_the_silent_nodes(testbed):
     testbed[1].off()
     testbed[2].off()
     push = testbed.push(bundle_of(b"a"))
+
     assert testbed.run(20_000, lambda: push.step(testbed.now_ms))
     what = "only 1 of 3 nodes have the app, and nodes 1, 2 do not answer: are they on?"
     assert push.problem == what
@@ -191,6 +202,7 @@ def test_push_needs_no_learner_that_is_asleep(testbed):
     bundle = bundle_of(b"a")
     sleepers = [4, 5, 6]
     push = Push(testbed.client, number_of(bundle), bundle, [1, 2, 3, *sleepers], learners=sleepers)
+
     assert testbed.run(20_000, lambda: push.step(testbed.now_ms))
     assert push.holds == [1, 2, 3]
     assert not push.problem
@@ -209,36 +221,48 @@ def test_write_latency_during_a_push_is_bounded_by_one_erase(make_testbed):
         return push.step(testbed.now_ms)
 
     assert testbed.run(10_000, step)
-    took_ms = [write.elapsed_ms for write in writes[1:-1]]  # the first one opens a session
-    assert len(took_ms) > 50 and ERASE_MS < max(took_ms) < 2 * ERASE_MS, took_ms
+    # The first write opens a session, and the last one may be unfinished.
+    took_ms = [write.elapsed_ms for write in writes[1:-1]]
+    assert len(took_ms) > 50, took_ms
+    assert ERASE_MS < max(took_ms) < 2 * ERASE_MS, took_ms
 
 
 @pytest.mark.costly
 def test_nodes_converge_on_one_app_after_any_power_loss(make_testbed):
     """Cut a follower, the leader, all nodes, the client or the collector, at twenty points."""
     testbed = make_testbed(n=3, loss=0.05)
-    runs = 0
+    before = 0
     ended = []
+
     for moment in range(20):
-        bundle = bundle_of(bytes([65 + moment]), 2000)
+        bundle = bundle_of(bytes([ord("A") + moment]), 2000)
         pushing = testbed.pushes(bundle)
         testbed.run(30 * moment, pushing.__next__)
         leader = testbed.leader().number
         follower = leader % 3 + 1
-        cut = ([follower], [leader], [1, 2, 3], [], [])[moment % 5]
-        has_client = moment % 5 != 3
-        testbed.has_collector = moment % 5 != 4
+
+        victim = ("follower", "leader", "all nodes", "client", "collector")[moment % 5]
+        cut = {"follower": [follower], "leader": [leader], "all nodes": [1, 2, 3]}.get(victim, [])
+        has_client = victim != "client"
+        testbed.has_collector = victim != "collector"
+
         for number in cut:
             testbed[number].off()
-        testbed.run(100 * moment % 700, pushing.__next__ if has_client else lambda: False)
+        outage_ms = 100 * moment % 700
+        testbed.run(outage_ms, pushing.__next__ if has_client else lambda: False)
         testbed.boot(*cut)
         testbed.has_collector = True
-        assert not has_client or testbed.run(30_000, pushing.__next__), moment
-        assert testbed.run(20_000, testbed.is_one), moment
+
+        if has_client:
+            assert testbed.run(30_000, pushing.__next__), moment
+        assert testbed.run(20_000, testbed.has_converged), moment
+
         after = testbed.apps().pop()
-        assert after in (runs, number_of(bundle)), moment
+        assert after in (before, number_of(bundle)), moment
+
         ended.append(after == number_of(bundle))
-        runs = after
+        before = after
+
     assert ended.count(True) >= 15
     assert not all(ended)
 
@@ -254,9 +278,11 @@ def test_node_that_was_off_fetches_the_app_from_its_peers(make_testbed):
     assert sorted(push.holds) == [3, 4, 5]
     assert sorted(push.silent) == [1, 2]
     assert testbed.run(2000, testbed.activate(bundle).__next__)
+
     testbed.frames.clear()
     testbed.boot(1, 2)
     assert testbed.run(20_000, lambda: testbed.apps() == {number_of(bundle)})
+
     sent = len(testbed.recorded(APP_CHUNK))
     assert sent < 1.6 * app_files.count_chunks(SIZE), "a chunk that one node requests reaches both"
 
@@ -265,8 +291,10 @@ def test_push_resumes_after_all_nodes_were_unreachable(make_testbed):
     testbed = make_testbed()
     push = testbed.push(bundle_of(b"a"))
     assert not testbed.run(2000, lambda: push.step(testbed.now_ms))
+
     testbed.has_collector = False
     assert not testbed.run(9000, lambda: push.step(testbed.now_ms))
+
     testbed.has_collector = True
     assert testbed.run(30_000, lambda: push.step(testbed.now_ms))
     assert sorted(push.holds) == [1, 2, 3, 4, 5]
@@ -277,27 +305,32 @@ def test_replayed_and_forged_chunks_install_no_app(testbed):
     sent = []
     for bundle in (OLD, NEW):
         testbed.deploy(bundle)
-        sent.append([frame for frame in testbed.from_client if frame[1] == APP_CHUNK])
+        sent.append([frame for frame in testbed.from_client if frame[TYPE_AT] == APP_CHUNK])
         testbed.from_client.clear()
+
     outsider = Client(
         "demo", b"another secret, of 32 bytes or more", lambda size: bytes([8] * size)
     )
     outsider.send_app_chunk(number_of(OLD), OLD, 0, testbed.now_ms)
     forged = outsider.outgoing()[-1][protocol.CONTENT_AT : -TAG_SIZE]
+
     for number in testbed.nodes:
         app_files.remove(testbed[number].files, number_of(OLD))
-        testbed.boot(number)  # after a restart, it knows no peers
+        # After a restart, the node knows no peers.
+        testbed.boot(number)
         for frame in (*sent[0], forged):
             testbed[number].radio.inbox.append(frame)
     testbed.run(1000)
+
     assert [app_files.numbers(node.files) for node in testbed.on()] == 3 * [[number_of(NEW)]]
     assert testbed.apps() == {number_of(NEW)}
 
 
 def test_replayed_admin_requests_do_not_bring_back_an_earlier_app(testbed):
     testbed.deploy(OLD, NEW)
-    recorded = [frame for frame in testbed.from_client if frame[1] == ADMIN_REQUEST]
+    recorded = [frame for frame in testbed.from_client if frame[TYPE_AT] == ADMIN_REQUEST]
     assert len(recorded) >= 2
+
     for node in testbed.on():
         node.radio.inbox.extend(recorded[:-1])
     testbed.run(2000)
@@ -309,16 +342,16 @@ def test_replayed_chunk_does_not_suppress_chunk_requests(testbed):
     testbed[1].off()
     bundle = bundle_of(b"a")
     testbed.deploy(bundle)
-    recorded = [frame for frame in testbed.from_client if frame[1] == APP_CHUNK][0]
+    recorded = [frame for frame in testbed.from_client if frame[TYPE_AT] == APP_CHUNK][0]
     testbed.run(3000)
     testbed.boot(1)
 
-    def is_one():
+    def has_converged():
         if testbed.now_ms % 1000 < testbed.step_ms:
             testbed[1].radio.inbox.append(recorded)
-        return testbed.is_one()
+        return testbed.has_converged()
 
-    assert testbed.run(15_000, is_one)
+    assert testbed.run(15_000, has_converged)
 
 
 def test_app_that_fails_on_a_majority_is_rolled_back_once(testbed):
@@ -326,8 +359,10 @@ def test_app_that_fails_on_a_majority_is_rolled_back_once(testbed):
     testbed[1].apps.give_up()
     testbed.run(5000)
     assert testbed.apps() == {number_of(NEW)}, "it fails on only one of three nodes"
+
     testbed[2].apps.give_up()
     assert testbed.run(3000, lambda: testbed.apps() == {number_of(OLD)})
+
     for number in testbed.nodes:
         testbed[number].apps.give_up()
     testbed.run(5000)
@@ -346,28 +381,31 @@ def test_rollback_reason_is_reported_until_the_next_push(testbed):
         testbed[number].apps.failed("t.py line 8: NameError: x")
         testbed[number].apps.give_up()
     assert testbed.run(3000, lambda: testbed.apps() == {number_of(OLD)})
+
     testbed[1].apps.started("door")
     why = "the new app failed (t.py line 8: NameError: x), so the nodes went back to door.py"
     testbed.run(70_000)
     assert app_error() == why
+
     push = testbed.push(OLD)
     assert testbed.run(9000, lambda: push.step(testbed.now_ms))
     assert app_error() == "", "the user has pushed the old app again"
 
 
 def test_stable_app_is_not_rolled_back(testbed):
-    """It may later fail on all nodes at once, for example when there is no leader."""
+    """An app may later fail on all nodes at once, for example when there is no leader."""
     testbed.deploy(OLD)
     for number in testbed.nodes:
         testbed[number].apps.mark_stable()
         testbed[number].apps.give_up()
     testbed.run(5000)
+
     assert testbed.apps() == {number_of(OLD)}
 
 
 @pytest.mark.costly
 def test_three_apps_sent_at_once_all_arrive(make_testbed):
-    """They are sent in sequence. A complete app is kept until its client has activated it."""
+    """The apps are sent in turn. A complete app is kept until its client has activated it."""
     testbed = make_testbed(n=3, loss=0.05)
     bundles = [bundle_of(b"a"), bundle_of(b"b"), bundle_of(b"c")]
     waiting = [testbed.pushes(bundle) for bundle in bundles]
@@ -377,7 +415,7 @@ def test_three_apps_sent_at_once_all_arrive(make_testbed):
         return not waiting
 
     assert testbed.run(60_000, are_done)
-    assert testbed.run(10_000, testbed.is_one)
+    assert testbed.run(10_000, testbed.has_converged)
     assert testbed.apps() < {number_of(bundle) for bundle in bundles}
 
 
@@ -385,11 +423,12 @@ def test_fetch_moves_on_from_a_peer_with_a_corrupt_copy(testbed):
     testbed[1].off()
     bundle = bundle_of(b"a", 2000)
     testbed.deploy(bundle)
-    damaged = testbed[2].files.open("raftnow-pushed/%d" % number_of(bundle), "wb")
+    damaged = testbed[2].files.open(f"raftnow-pushed/{number_of(bundle)}", "wb")
     damaged.write(bytes(2100) + bytes(range(10)) + (2000).to_bytes(2, "little"))
     damaged.close()
     testbed.boot(1)
-    assert testbed.run(20_000, testbed.is_one)
+
+    assert testbed.run(20_000, testbed.has_converged)
 
 
 def test_node_stops_asking_for_a_previous_app_that_no_node_has(testbed, monkeypatch):
@@ -399,6 +438,7 @@ def test_node_stops_asking_for_a_previous_app_that_no_node_has(testbed, monkeypa
         app_files.remove(node.files, number_of(OLD))
     testbed.boot(*testbed.nodes)
     testbed.run(20_000)
+
     assert testbed.recorded(CHUNK_REQUEST)
     assert all(node.apps._deployment is None for node in testbed.on())
 
@@ -407,9 +447,15 @@ def test_download_that_always_fails_its_check_is_repeated_with_a_backoff(testbed
     testbed[1].off()
     testbed.deploy(bundle_of(b"a", 100))
     checks = []
-    monkeypatch.setattr(app_download, "verify", lambda *_: checks.append(1) or [False])
+
+    def fail_verification(*_):
+        checks.append(1)
+        return [False]
+
+    monkeypatch.setattr(app_download, "verify", fail_verification)
     testbed.boot(1)
     testbed.run(10_000)
+
     assert 1 < len(checks) < 5
 
 
@@ -421,6 +467,7 @@ def test_node_with_full_flash_writes_nothing_and_backs_off(testbed):
     testbed.boot(1)
     testbed.frames.clear()
     testbed.run(20_000)
+
     assert testbed[1].files.names() == []
     assert len(testbed.recorded(APP_CHUNK)) < 10
 
@@ -432,6 +479,7 @@ def test_push_names_the_node_whose_flash_is_full(testbed):
         push = testbed.push(bundle_of(b"a"))
         assert testbed.run(20_000, lambda push=push: push.step(testbed.now_ms) or push.problem)
         assert push.problem.startswith("node 2 has only 9 KB free") == (free_kb == 9)
+
     assert sorted(push.holds) == [1, 2, 3]
 
 
@@ -440,9 +488,10 @@ def test_corrupt_app_file_does_not_crash_a_node(testbed):
     testbed.deploy(bundle_of(b"a", 2000))
     (number,) = app_files.numbers(testbed[2].files)
     for end in (b"", b"\0", b"\xff\xff", b"\xff\xff\xff" + (500).to_bytes(2, "little")):
-        file = testbed[2].files.open("raftnow-pushed/%d" % number, "wb")
+        file = testbed[2].files.open(f"raftnow-pushed/{number}", "wb")
         file.write(end)
         file.close()
+
         for offset in (0, 1 << 15):
             asked = make_message(CHUNK_REQUEST, 1, digest=number, offset=offset)
             testbed[2].apps.deployment().on_chunk_request(asked)
@@ -473,6 +522,7 @@ def test_node_serves_chunks_at_a_limited_rate(testbed):
         asked = make_message(CHUNK_REQUEST, 1, digest=number_of(bundle), offset=0)
         testbed[2].apps.deployment().on_chunk_request(asked)
         testbed.run(5)
+
     assert 0 < len(testbed.recorded(APP_CHUNK)) <= 20
 
 
@@ -480,8 +530,10 @@ def test_node_frees_an_idle_deployment_but_still_serves_a_peer_that_asks_rarely(
     bundle = bundle_of(b"a", 2000)
     testbed.deploy(bundle)
     assert testbed.run(1000, testbed.activate(bundle).__next__)
+
     testbed.run(16_000)
     assert testbed[2].apps._deployment is None
+
     testbed.frames.clear()
     for _ in range(2):
         asked = make_message(CHUNK_REQUEST, 1, digest=number_of(bundle), offset=0)

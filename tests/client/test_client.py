@@ -38,6 +38,7 @@ from tests.portable.network import holding
 
 
 def result(node, client, command, code, index=0, term=0, **fields):
+    """Return the datagram with which `node` answers the client's `command` with `code`."""
     given = {
         "dst_incarnation": client.codec.incarnation,
         "dst_epoch": client.codec.epoch,
@@ -72,6 +73,7 @@ def node():
 
 def test_a_client_has_an_id_in_the_client_range():
     ids = {make_client(seed).id for seed in range(200)}
+
     assert ids == set(range(FIRST_CLIENT_ID, LAST_CLIENT_ID + 1))
     assert all(make_client(seed).codec.incarnation >= 1 for seed in range(200))
 
@@ -83,6 +85,7 @@ def test_subscription_renews_each_second_and_faster_before_the_first_response(cl
             client.datagram(welcome(client), now_ms)
         client.tick(now_ms)
         times += [now_ms for d in client.outgoing() if protocol.kind_of(d) == protocol.SUBSCRIBE]
+
     assert times == [0, 50, 100, 150, 1150, 2150, 3150]
 
 
@@ -106,8 +109,10 @@ def test_command_passes_handshake_and_session_setup_and_commits():
     (forward,) = sent(client)
     assert (forward.kind, forward.request) == (SESSION_COMMAND, command.request)
     assert forward.data == commands_entry(8, 1, 0, set_command(2, 34))
+
     client.datagram(result(node, client, command, ACCEPTED, 9, 4), 30)
     assert (command.state, command.log_index, command.log_term) == (requests.IN_LOG, 9, 4)
+
     client.datagram(result(node, client, command, COMMITTED, 9, 4), 41)
     assert command.finished
     assert command.text == "committed as entry 9 in 41 ms"
@@ -120,12 +125,14 @@ def test_command_is_retransmitted_until_its_result_arrives(client, node):
     opened(client, node)
     command = client.set(3, 0, 1, 0)
     sent(client)
+
     times = []
     for now_ms in range(10, 2000, 10):
         if now_ms == 800:
             client.datagram(result(node, client, command, ACCEPTED, 5, 1), now_ms)
         client.tick(now_ms)
         times += [now_ms for m in sent(client) if m.type == FORWARD]
+
     assert times == [250, 500, 750, 1000, 1250, 1500, 1750]
 
 
@@ -136,6 +143,7 @@ def test_a_command_that_no_node_accepted_is_certainly_rejected(client):
     client._introduced(3, 1, 10)
     late = client.admin_request(3, ADMIN_TRANSFER, 4, 10)
     client.tick(5010)
+
     assert command.state == admin_request.state == requests.STATE_REJECTED
     assert "nothing was changed" in command.text
     assert late.state == requests.STATE_INDETERMINATE
@@ -147,26 +155,31 @@ def test_an_unanswered_command_is_indeterminate(client, node):
     client.tick(5000)
     assert command.state == requests.STATE_INDETERMINATE
     assert "may still be committed" in command.text
+
     late = result(node, client, command, COMMITTED, 9, 4)
     client.datagram(late, 5100)
     assert command.state == requests.STATE_INDETERMINATE
 
 
 def test_retried_indeterminate_command_keeps_its_sequence_number():
-    """The first node may have applied it. The session prevents it from being applied twice."""
+    """The first node may have applied the command, and the session prevents a second time."""
     client = make_client()
     nodes = {3: FakeNode(3), 4: FakeNode(4)}
     opened(client, nodes[3])
+
     command = client.set(3, 0, 1, 0)
     (first,) = sent(client)
     client.tick(5000)
     client.finished()
     sent(client)
+
     client.retry(command, 4, 6000)
     (again,) = sent(client)
     assert (again.dst, again.data) == (4, first.data)
+
     client.datagram(result(nodes[4], client, command, BAD_COMMAND), 6010)
     assert command.state == requests.STATE_INDETERMINATE, "the first node may have applied it"
+
     client.retry(command, 4, 7000)
     client.datagram(result(nodes[4], client, command, COMMITTED, 9, 4), 7010)
     assert command.state == requests.DONE
@@ -181,9 +194,11 @@ def test_write_for_any_node_fails_over_between_nodes():
     command = client.set(None, 0, 1, 0)
     assert sent(client) == []
     assert command.text == "waiting for a leader"
+
     client.datagram(nodes[3].says(APPEND, EVERYONE, term=1), 10)
     assert command.node == 3
     assert sent(client)[0].kind == OPEN_SESSION
+
     client.datagram(
         result(nodes[3], client, command, COMMITTED, 6, 1, request=command.request + 1), 20
     )
@@ -192,9 +207,11 @@ def test_write_for_any_node_fails_over_between_nodes():
     client.tick(270)
     again = [m for m in sent(client) if m.type == FORWARD]
     assert [(m.dst, m.data) for m in again] == [(4, first.data)], "node 3 has not responded"
+
     client.datagram(nodes[5].says(APPEND, EVERYONE, term=2), 300)
     again = [m for m in sent(client) if m.type == FORWARD]
     assert [(m.dst, m.data) for m in again] == [(5, first.data)], "a new leader gets it at once"
+
     client.datagram(result(nodes[4], client, command, COMMITTED, 9, 2), 310)
     assert command.text == "committed as entry 9 in 310 ms", (
         "the result counts, whatever node sends it"
@@ -206,6 +223,7 @@ def test_write_accepted_by_the_leader_does_not_fail_over():
     nodes = {node: FakeNode(node) for node in (3, 4)}
     client.datagram(nodes[3].says(APPEND, EVERYONE, term=1), 0)
     opened(client, nodes[3])
+
     command = client.set(None, 0, 1, 0)
     for now_ms in range(0, 1000, 250):
         client.datagram(result(nodes[3], client, command, ACCEPTED, 9, 1), now_ms + 10)
@@ -219,6 +237,7 @@ def test_write_goes_through_a_follower_if_the_leader_is_out_of_range(client, nod
     for now_ms in range(0, 300, 50):
         client.datagram(node.says(ACK, 5, term=1), now_ms)
         client.tick(now_ms)
+
     assert command.node == 3
 
 
@@ -229,6 +248,7 @@ def test_write_for_any_node_waits_for_a_leader(client, node):
     for now_ms in range(2000, 7001, 100):
         client.datagram(node.says(POLL, 4, request=1, offset=0), now_ms)
         client.tick(now_ms)
+
     assert command.text == "rejected: there was no leader within 5 s, nothing was changed"
     assert not [m for m in sent(client) if m.type == FORWARD]
 
@@ -242,6 +262,7 @@ def test_if_a_restarted_node_rejects_a_command_the_result_is_indeterminate(clien
     client._introduced(3, 2, 20)
     client.datagram(result(node, client, command, BUSY), 30)
     assert command.state == requests.STATE_INDETERMINATE
+
     first = client.set(3, 0, 2, 40)
     client.datagram(result(node, client, first, BUSY), 50)
     assert first.state == requests.STATE_REJECTED
@@ -253,6 +274,7 @@ def test_session_retains_the_result_of_a_retryable_command(client, node):
     client.tick(5000)
     sent(client)
     client.set(3, 0, 2, 6000)
+
     (forward,) = sent(client)
     assert forward.data[:9] == commands_entry(6, 3, 1)
 
@@ -264,9 +286,11 @@ def test_expired_session_is_reopened_and_the_command_resent(client, node):
     client.datagram(result(node, client, command, NO_SESSION), 10)
     (opening,) = sent(client)
     assert opening.kind == OPEN_SESSION
+
     client.datagram(result(node, client, opening, COMMITTED, 20, 1), 20)
     (forward,) = sent(client)
     assert forward.data == commands_entry(20, 1, 0, set_command(0, 7))
+
     client.datagram(result(node, client, command, COMMITTED, 21, 1), 30)
     assert command.state == requests.DONE
 
@@ -287,11 +311,13 @@ def test_retransmitted_command_gets_a_new_session_only_if_it_cannot_have_been_ap
 
     reject()
     assert command.finished == (used_index > 30)
+
     if not command.finished:
         (opening,) = sent(client)
         client.datagram(result(node, client, opening, COMMITTED, 60, 1), RESEND_MS)
         assert len(sent(client)) == 1
-        reject()  # the other copy
+        # The node also rejects the other copy of the command.
+        reject()
         assert not sent(client)
         assert command.session == 60
 
@@ -300,6 +326,7 @@ def test_commands_in_flight_are_limited_to_the_session_window(client, node):
     opened(client, node)
     commands = [client.set(3, 0, n, 0) for n in range(WINDOW + 3)]
     assert len(sent(client)) == WINDOW
+
     client.datagram(result(node, client, commands[0], COMMITTED, 9, 1), 10)
     client.tick(260)
     numbers = {m.data[4] for m in sent(client) if m.type == FORWARD}
@@ -320,6 +347,7 @@ def test_final_result_codes_finish_the_command(client, node, code, state):
     opened(client, node)
     command = client.set(3, 500, 1, 0)
     client.datagram(result(node, client, command, code), 10)
+
     assert command.state == state
     assert command.text
 
@@ -328,6 +356,7 @@ def test_result_carries_the_output_of_the_command(client, node):
     opened(client, node)
     command = client.change(3, add_command("ticket", -2), 0)
     client.datagram(result(node, client, command, COMMITTED, 7, 1, data=b"\xfe\xff\xff\xff"), 10)
+
     assert command.state == requests.DONE
     assert command.output == -2
 
@@ -338,6 +367,7 @@ def test_result_for_another_client_is_ignored(client, node, fields):
     command = client.set(3, 0, 1, 0)
     client.datagram(result(node, client, command, COMMITTED, 9, 4, **fields), 10)
     assert command.state == requests.SENT
+
     client.datagram(result(FakeNode(4), client, command, COMMITTED, 9, 4), 10)
     assert command.state == requests.SENT
 
@@ -363,6 +393,7 @@ def test_id_collision_makes_the_client_pick_a_new_id(client, node):
     assert client.id != before
     assert admin_request.state == requests.STATE_INDETERMINATE
     assert command.state == requests.SENT
+
     client.datagram(result(node, client, command, COMMITTED, 9, 4), 20)
     assert command.state == requests.DONE
 
@@ -372,6 +403,7 @@ def test_challenge_from_the_collector_counts_as_contact(client):
     client.tick(0)
     client.datagram(welcome(client), 0)
     client.datagram(protocol.prove(client.subscription.name, b"a nonce."), 60_000)
+
     assert client.subscription.last_seen_ms == 60_000
 
 
@@ -381,6 +413,7 @@ def test_frames_with_a_wrong_secret_are_counted_and_ignored():
     client.datagram(node.says(APPEND, EVERYONE, term=1), 10)
     assert client.wrong_secret_frames == 1
     assert client.nodes == {}
+
     (received,) = client.received()
     assert received.message is None
     assert received.reason == "tag"
@@ -390,15 +423,18 @@ def test_polls_use_only_their_share_of_the_airtime(client):
     nodes = [FakeNode(node_id) for node_id in range(1, 6)]
     used_us = 0
     for now_ms in range(0, 20000, 5):
-        if now_ms % 50 == 0:  # every node's store keeps changing
+        # Every node's store keeps changing.
+        if now_ms % 50 == 0:
             for node in nodes:
                 client.datagram(node.says(ACK, 1, applied_index=now_ms, digest=1), now_ms)
+
         poll = poll_in(client, now_ms)
         if poll is not None:
             values = [1000] * 20
             status = nodes[poll.dst - 1].status(client.id, poll.request, values)
             client.datagram(status, now_ms + 3)
             used_us += airtime_us(34, FAR) + airtime_us(len(status) - 20, FAR)
+
     assert 0.7 * 0.02 < used_us / 20e6 <= 0.02
 
 
@@ -407,7 +443,7 @@ def test_no_polls_without_a_collector(client, node):
     client.datagram(node.says(ACK, 1, applied_index=1), 10)
     assert poll_in(client, 20).dst == 3
     assert poll_in(client, 160) is None
-    assert poll_in(client, 9000, has_collector=False) is None  # the collector is silent
+    assert poll_in(client, 9000, has_collector=False) is None
 
 
 def test_node_with_a_changed_store_is_polled_first():
@@ -417,15 +453,18 @@ def test_node_with_a_changed_store_is_polled_first():
     now_ms = 0
     for node in nodes.values():
         client.datagram(node.says(ACK, 1, applied_index=7, digest=digest), now_ms)
+
     asked = []
     for _ in range(12):
         now_ms += 300
         poll = poll_in(client, now_ms)
         asked.append((poll.dst, poll.part))
         client.datagram(nodes[poll.dst].status(client.id, poll.request, [0] * 5), now_ms)
+
     assert {part for _, part in asked[:3]} == {STORE}
     assert set(asked) == {(node_id, part) for node_id in nodes for part in (STORE, *TURNS)}
     assert poll_in(client, now_ms + 200) is None
+
     client.datagram(nodes[2].says(ACK, 1, applied_index=8, digest=6), now_ms)
     poll = poll_in(client, now_ms + 600)
     assert (poll.dst, poll.part) == (2, STORE)
@@ -448,9 +487,9 @@ def test_replayed_frames_do_not_look_like_a_live_cluster():
         client.tick(now_ms)
     assert not client.nodes
     assert client.leader is None
-    assert {received.reason for received in client.received() if not received.ours} == {
-        "unverified"
-    }
+
+    reasons = {received.reason for received in client.received() if not received.ours}
+    assert reasons == {"unverified"}
 
 
 def test_frames_that_are_two_seconds_late_are_ignored():
@@ -467,19 +506,22 @@ def test_frames_that_are_two_seconds_late_are_ignored():
     assert question.type == HELLO
     assert question.dst == 3
     assert client.leader is None
+
     client.datagram(node.greets(client, 110, False), 115)
     receives(1, 5000, 6900)
     assert client.leader == (1, 3), "the network may be slow"
+
     receives(2, 8000, 10_100)
     assert client.leader == (1, 3), "but not that slow"
 
 
 def test_leader_is_known_as_soon_as_its_handshake_completes():
-    """Waiting for its next heartbeat would delay the first command by 50 ms."""
+    """Waiting for the leader's next heartbeat would delay the first command by 50 ms."""
     client = make_client(skips_handshake=False)
     node = FakeNode(3)
     client.datagram(node.says(APPEND, EVERYONE, term=4), 10)
     assert client.leader is None
+
     client.datagram(node.greets(client, 20, False, term=4), 20)
     assert client.leader == (4, 3)
 
@@ -489,6 +531,7 @@ def test_status_for_another_client_is_ignored(client, node):
     answer(client, node, [1, 2, 3])
     client.datagram(recorded, 10)
     client.datagram(node.status(client.id + 1, 1, [6, 6, 6]), 20)
+
     assert client.stores() == {3: (7, {"0": 1, "1": 2, "2": 3})}
 
 
@@ -496,6 +539,7 @@ def test_node_restart_discards_its_cached_store(client, node):
     answer(client, node, [1, 2, 3])
     node.codec.epoch = 2
     client.datagram(node.says(ACK, 1, applied_index=1), 10)
+
     assert client.stores() == {}
 
 
@@ -508,7 +552,9 @@ def test_gaps_between_datagrams_count_as_lost_but_not_after_a_restart(client, no
     datagrams = [node.says(ACK, 1) for _ in range(200)]
     for i in (0, 1, 4, 3, 150):
         client.datagram(datagrams[i], 0)
+    # Datagrams 2 and 3 are skipped, 3 arrives late, and then 5 to 149 are skipped.
     assert client.subscription.lost == 2 - 1 + 145
+
     for ticks_ms in (9000, 50):
         client.subscription.subscribe()
         client.datagram(welcome(client, ticks_ms), 0)
@@ -520,14 +566,16 @@ def test_rejected_frames_are_counted_and_explained(client):
     client.datagram(protocol.rejected(protocol.TOO_FAST), 0)
     assert client.subscription.rejected == 1
     assert "slow down" in client.subscription.rejection
+
     client.datagram(protocol.rejected(200), 0)
     assert "200" in client.subscription.rejection
 
 
 def test_the_old_version_of_a_node_is_forgotten_after_its_update(client, node):
-    frame = bytes([VERSION + 1 << 4, 1, *cluster_hash(NAME).to_bytes(2, "little"), 3]) + bytes(40)
+    frame = bytes([(VERSION + 1) << 4, 1, *cluster_hash(NAME).to_bytes(2, "little"), 3]) + bytes(40)
     node.batch.add(1, -50, b"\2\0\0\0\0\1", frame, len(frame))
     client.datagram(bytes(node.batch.take()), 0)
     assert client.other_versions == {3: VERSION + 1}
+
     client.datagram(node.says(ACK, 1), 0)
     assert client.other_versions == {}

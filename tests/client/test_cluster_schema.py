@@ -24,12 +24,28 @@ VALID = {
     "link": "station",
     "ssid": "attic",
     "password": "long enough",
-    "settings": {"button": 0, "led": 2, "led_low": True, "watchdog_s": 20, "txpower": 8}
-    | {"bytes_max": 1000, "cpu_mhz": 160, "relay": False, "ephemeral_s": 10}
-    | {"planned_voters": 3},
-    "gateway": {"wifi": "attic", "wifi_password": "long enough", "broker": "10.0.0.1", "port": 1883}
-    | {"user": "me", "password": "secret", "entities": {"lamp": {"component": "light"}}}
-    | {"nodes": [1]},
+    "settings": {
+        "button": 0,
+        "led": 2,
+        "led_low": True,
+        "watchdog_s": 20,
+        "txpower": 8,
+        "bytes_max": 1000,
+        "cpu_mhz": 160,
+        "relay": False,
+        "ephemeral_s": 10,
+        "planned_voters": 3,
+    },
+    "gateway": {
+        "wifi": "attic",
+        "wifi_password": "long enough",
+        "broker": "10.0.0.1",
+        "port": 1883,
+        "user": "me",
+        "password": "secret",
+        "entities": {"lamp": {"component": "light"}},
+        "nodes": [1],
+    },
     "boards": {"0123456789ab": {"name": "shed", "vote": True}},
     "state": {
         "secret": SECRET,
@@ -39,8 +55,15 @@ VALID = {
         "secret_number": 0,
         "created_with": {"bytes_max": 1000, "planned_voters": 3},
         "boards": {
-            "0123456789ab": {"role": "node", "id": 1, "incarnation": 1, "secret_number": 0}
-            | {"is_ready": True, "was_erased": False, "usb": "10c4:ea60 at 1-2"}
+            "0123456789ab": {
+                "role": "node",
+                "id": 1,
+                "incarnation": 1,
+                "secret_number": 0,
+                "is_ready": True,
+                "was_erased": False,
+                "usb": "10c4:ea60 at 1-2",
+            }
         },
     },
 }
@@ -57,10 +80,26 @@ def paths(table, prefix=()):
 
 
 PATHS = list(paths(VALID))
-# All except user-chosen names: MAC addresses, keys of the store, and Home Assistant options.
+# These paths leave out the names that users choose: MAC addresses, keys of the store, and Home
+# Assistant options.
 FIXED_PATHS = [path for path in PATHS if "entities" not in path[:-1] and path[-2:-1] != ("boards",)]
-WRONG_VALUES = ["", "x", "²", "².0.0.1", -1, 1 << 40, 1.5, True, [], [[]], ["x"], [0], {"x": 1}]
-WRONG_VALUES += [datetime.date(2026, 1, 1), float("nan")]
+WRONG_VALUES = [
+    "",
+    "x",
+    "²",
+    "².0.0.1",
+    -1,
+    1 << 40,
+    1.5,
+    True,
+    [],
+    [[]],
+    ["x"],
+    [0],
+    {"x": 1},
+    datetime.date(2026, 1, 1),
+    float("nan"),
+]
 DELETE = object()
 
 
@@ -79,6 +118,7 @@ def load(tmp_path_factory):
             if value is DELETE:
                 del table[path[-1]]
         file.write_text(tomlkit.dumps(values))
+
         try:
             cluster = ClusterConfig.load(file)
         except ClusterError as error:
@@ -87,8 +127,10 @@ def load(tmp_path_factory):
             assert SECRET[:8] not in text
             assert not PYTHON_ERROR.search(text)
             return text
+
         for config in cluster.node_config(1), cluster.collector_config():
-            Config(json.loads(json.dumps(config, allow_nan=False)))  # as a board would parse it
+            # A board must be able to parse the config.
+            Config(json.loads(json.dumps(config, allow_nan=False)))
         return ""
 
     return load
@@ -108,7 +150,8 @@ def test_a_misspelled_name_gets_a_suggestion(load, path):
 def test_a_wrong_or_missing_value_is_named_or_harmless(load, path):
     for value in (*WRONG_VALUES, DELETE):
         error = load({path: value})
-        assert not error or re.search(rf"\b{path[-1]}\b", error), (value, error)
+        if error:
+            assert re.search(rf"\b{path[-1]}\b", error), (value, error)
 
 
 @pytest.mark.parametrize(
@@ -146,6 +189,7 @@ def test_later_planned_voters_does_not_change_the_initial_configuration():
     cluster = ClusterConfig.create("garden", [], settings={"planned_voters": 5})
     cluster.begin([1, 2, 3, 4, 5])
     cluster.settings["planned_voters"] = 1
+
     assert cluster.node_config(1)["voters"] == [1, 2, 3, 4, 5]
 
 
@@ -154,6 +198,7 @@ def test_only_a_possible_gateway_gets_its_settings(load):
     cluster = ClusterConfig.create("garden", [1, 2], gateway=gateway | {"nodes": [2]})
     other = cluster.node_config(1)
     named = cluster.node_config(2)
+
     assert "gateway" not in other
     assert named["gateway"] == gateway
     assert other["gateway_nodes"] == named["gateway_nodes"] == [2]
@@ -180,4 +225,6 @@ toml_values = st.recursive(
 @given(st.sampled_from(PATHS), st.none() | names, toml_values)
 @settings(max_examples=200, deadline=None)
 def test_any_edit_gives_a_usable_file_or_a_clear_error(load, path, new_name, value):
-    load({path if new_name is None else (*path[:-1], new_name): value})
+    if new_name is not None:
+        path = (*path[:-1], new_name)
+    load({path: value})

@@ -11,6 +11,7 @@ from raftnow.firmware.frame_types import STATUS
 from raftnow.firmware.store.encoding import LOCK
 from raftnow.raft.message import EVERYONE, FIRST_CLIENT_ID, OPEN_SESSION, RESULT
 from raftnow.raft.sessions import SESSIONS_MAX, client_name
+from raftnow.raft.wire import TYPE_AT
 from raftnow.tools import connect
 from raftnow.tools.build import ROOT
 from tests.support.demo_cluster import DemoCluster, is_forward
@@ -44,9 +45,12 @@ def as_script(test):
 def frames_of(demo, kind):
     """Return a list that collects the frames of type `kind` that nodes send from now on."""
     frames = []
-    demo.world.add_listener(
-        lambda frame: frame[1] == kind and frames.append(demo.world.message_of(frame))
-    )
+
+    def collect(frame):
+        if frame[TYPE_AT] == kind:
+            frames.append(demo.world.message_of(frame))
+
+    demo.world.add_listener(collect)
     return frames
 
 
@@ -56,8 +60,10 @@ async def test_script_has_the_store_api_of_an_app(cluster, demo):
     assert await cluster.update({"t/b": True, "u": b"\0"}, expect={"t/a": 21.5})
     assert not await cluster.cas("t/a", 20, 22)
     assert await cluster.items("t/") == [("t/a", 21.5), ("t/b", True)]
+
     await cluster.delete("t/a")
     assert await cluster.get("t/a", "none") == "none"
+
     sums = await asyncio.gather(*(cluster.add("n") for _ in range(5)))
     assert sorted(sums) == [1, 2, 3, 4, 5]
     with pytest.raises(raftnow.Rejected, match="does not hold an integer"):
@@ -69,7 +75,7 @@ async def test_script_has_the_store_api_of_an_app(cluster, demo):
 @pytest.mark.parametrize("node", [None, 2])
 @pytest.mark.costly(fast_cases=1)
 def test_script_that_has_lost_its_session_during_a_pause_writes_exactly_once(demo, node):
-    """The first copy of its write is lost, so it cannot tell which copy the rejection is for."""
+    """The write's first copy is lost, so the script cannot tell which copy was rejected."""
 
     async def script(cluster):
         assert await cluster.add("n") == 1
@@ -87,7 +93,10 @@ def test_script_that_has_lost_its_session_during_a_pause_writes_exactly_once(dem
 
 @as_script
 async def test_script_is_told_what_only_an_app_can_do(cluster, demo):
-    app_only = {name for name in dir(raftnow.Cluster) if name[0] != "_"} - set(dir(cluster))
+    app_only = {name for name in dir(raftnow.Cluster) if not name.startswith("_")} - set(
+        dir(cluster)
+    )
+
     assert {"lock", "time"} <= app_only
     for name in app_only:
         with pytest.raises(AttributeError, match="only in an app"):
@@ -110,13 +119,15 @@ def test_get_costs_one_frame_and_does_not_wait_for_a_dead_node(demo):
         await cluster.sleep(3)
 
     run(script)
-    assert len([one for one in statuses if one.dst != EVERYONE]) == 1  # not the time of day
+    # Broadcasts of the time of day are not counted.
+    assert len([one for one in statuses if one.dst != EVERYONE]) == 1
 
 
 @as_script
 async def test_calls_fail_over_when_the_leader_dies(cluster, demo):
     await cluster.set("lamp", 1)
     demo.kill(1)
+
     assert await cluster.get("lamp") == 1
     assert await cluster.add("lamp") == 2
 
@@ -139,6 +150,7 @@ def test_write_whose_result_is_lost_is_indeterminate(demo):
     async def script(cluster):
         await cluster.set("lamp", 1)
         demo.kill(*demo.nodes)
+
         with pytest.raises(raftnow.Indeterminate):
             await cluster.set("lamp", 2)
 
@@ -151,6 +163,7 @@ def test_calls_use_only_the_chosen_node(demo):
 
     async def script(cluster):
         await cluster.set(2, 34)
+
         assert await cluster.get(2) == 34
         assert cluster.last_write.node == 3
 
@@ -161,9 +174,11 @@ def test_calls_use_only_the_chosen_node(demo):
 @as_script
 async def test_cancelled_write_is_not_sent_again(cluster, demo):
     write = asyncio.create_task(cluster.set("lamp", 1))
-    await asyncio.sleep(0)  # it waits for a session
+    # Let the write start, and wait for its session.
+    await asyncio.sleep(0)
     write.cancel()
     await cluster.sleep(1)
+
     assert await cluster.get("lamp") is None
 
 
@@ -177,16 +192,23 @@ async def test_watcher_never_goes_back_when_it_fails_over_to_a_node_that_is_behi
 
     task = asyncio.create_task(watch())
     await cluster.sleep(1)
+
+    # Node 3 misses a write.
     demo.kill(3)
     await cluster.set("count", 1)
     await cluster.sleep(1)
+
+    # Only node 3 is left, whose store is out of date.
     demo.kill(1, 2)
     demo.revive(3)
     await cluster.sleep(4)
+
+    # The quorum returns.
     demo.revive(2)
     await cluster.set("count", 2)
     await cluster.sleep(3)
     task.cancel()
+
     assert seen == [None, 1, 2]
 
 
@@ -212,6 +234,7 @@ def test_csv_logger_example_logs_each_change(demo, capsys):
 
     run(script)
     rows = [row[1:] for row in csv.reader(capsys.readouterr().out.splitlines())]
+
     assert rows == [["key", "value"], *(["temp/bed", text] for text in ("21.5", "off, dry", ""))]
 
 
@@ -223,6 +246,7 @@ def test_script_reaches_the_demo_only_if_it_asks_for_it(demo, tmp_path, monkeypa
     monkeypatch.chdir(tmp_path)
     with pytest.raises(raftnow.Unavailable, match=r"no cluster.toml.*connect\(demo=True\)"):
         run(script)
+
     run(script, demo=True)
     monkeypatch.setattr(connect, "CLUSTER_FILE", tmp_path / "ended.toml")
     demo.cluster.save("cluster.toml")
@@ -238,6 +262,7 @@ async def test_script_writes_keys_that_expire(cluster, demo):
     with pytest.raises(ValueError, match="ttl must be 1 to"):
         await cluster.set("heat", True, ttl=-1)
     assert await cluster.get("heat")
+
     await cluster.sleep(2.5)
     assert [await cluster.get(key) for key in ("heat", "n", "a")] == [None, None, 1]
 
@@ -254,4 +279,4 @@ async def test_script_reads_the_nodes_and_the_holder_of_a_lock(cluster, demo):
     assert holder == nodes[1]
     assert holder.online
     facts = [(node.id, node.name, node.voter, node.online) for node in nodes]
-    assert facts == [(n, "node%d" % n, True, n != 3) for n in (1, 2, 3)]
+    assert facts == [(n, f"node{n}", True, n != 3) for n in (1, 2, 3)]

@@ -23,9 +23,12 @@ def test_cbc_matches_the_reference_library(size):
     clear = bytearray(size)
     there = aes(KEY, 2, iv)
     back = aes(KEY, 2, iv)
-    for at in range(0, size, 32):  # the same object continues the chain
+
+    # Each call on the same object continues the chain.
+    for at in range(0, size, 32):
         there.encrypt(text[at : at + 32], memoryview(encrypted)[at : at + 32])
         back.decrypt(encrypted[at : at + 32], memoryview(clear)[at : at + 32])
+
     assert encrypted == library.encryptor().update(text)
     assert clear == text
     with pytest.raises(ValueError):
@@ -37,7 +40,8 @@ def test_sealed_frame_matches_the_protocol_specification(end):
     frame = bytearray(itertools.islice(itertools.cycle(range(7, 250)), end)) + bytes(8)
     frame[1] = FORWARD
     text = bytes(frame)
-    secret = KEY + bytes([end])  # several, as a carry decides how CMAC derives its subkey
+    # Each case has another secret, because a carry bit decides how CMAC derives its subkey.
+    secret = KEY + bytes([end])
     ring = SecretRing(secret)
     ring.seal(frame, end)
 
@@ -50,5 +54,6 @@ def test_sealed_frame_matches_the_protocol_specification(end):
     expected = text[:16] + chain(text[16:end])
     cmac = CMAC(algorithms.AES(derive(b"tag")[:16]))
     cmac.update(expected)
+
     assert frame == expected + cmac.finalize()[:8]
     assert ring.open(frame, end, 0)[:end] == text[:end]

@@ -33,13 +33,13 @@ def discovered(home: Home) -> dict:
         return dict(pairs)
 
     home.run(1000)
-    return {
-        "{}/{}".format(topic.split("/")[1], topic.split("/store_")[1].removesuffix("/config")): (
-            json.loads(text, object_pairs_hook=unique)
-        )
-        for topic, text in home.broker.kept.items()
-        if "/store_" in topic
-    }
+    messages = {}
+    for topic, text in home.broker.kept.items():
+        if "/store_" in topic:
+            component = topic.split("/")[1]
+            entity_id = topic.split("/store_")[1].removesuffix("/config")
+            messages[f"{component}/{entity_id}"] = json.loads(text, object_pairs_hook=unique)
+    return messages
 
 
 @pytest.mark.parametrize("has_all", [False, True])
@@ -53,6 +53,7 @@ def test_each_option_replaces_the_default_of_the_gateway(has_all):
         assert all(named[option] == ["mine"] for option in COMPONENTS[kind].options.split())
         assert not [value for value in config.values() if str(value).endswith("~")]
         del given[kind]
+
     assert not given
 
 
@@ -74,6 +75,7 @@ def test_new_key_gets_the_type_of_its_entity(options, texts, value):
     home = started(f"k = {{ {options} }}")
     for text in texts:
         home.command("k", text)
+
     assert repr(home.store.get("k")) == repr(value)
 
 
@@ -83,9 +85,11 @@ def test_keys_of_an_entity_have_no_default_entity_until_it_is_removed():
         home.set(key, value)
     defaults = discovered(home).keys()
     assert defaults == {"number/goal", "text/mode", "number/temp_2f_hall"}
+
     home.connect(entries(HEATING))
     assert discovered(home).keys() == {"climate/heating"}
     assert home.broker.kept[BASE + "store/mode"] == "off"
+
     home.connect(entries('heating.component = "switch"'))
     assert discovered(home).keys() == defaults | {"switch/heating"}
 
@@ -94,12 +98,12 @@ def test_entity_follows_a_key_that_is_ephemeral_or_expires():
     home = started(HEATING.replace(" }", ", ttl = 60 }"))
     config = discovered(home)["climate/heating"]
     assert (config["curr_temp_t"], config["temp_stat_t"]) == ("~/+/temp%2Fhall", "~/+/goal")
+
     home.set("temp/hall", 19, AS_EPHEMERAL)
     home.command("goal", "22")
-    assert [home.broker.kept[BASE + "ephemeral/" + key] for key in ("temp%2Fhall", "goal")] == [
-        "19",
-        "22",
-    ]
+    assert home.broker.kept[BASE + "ephemeral/temp%2Fhall"] == "19"
+    assert home.broker.kept[BASE + "ephemeral/goal"] == "22"
+
     home.set("temp/hall", None)
     expire(home)
     assert not [topic for topic in home.broker.kept if "ephemeral/" in topic]
@@ -109,6 +113,7 @@ def test_entity_follows_a_key_that_is_ephemeral_or_expires():
 def test_key_of_an_entity_keeps_a_configured_entity_and_overrules_an_excluded_prefix():
     others = '"*".exclude = true\n"temp/*".component = "sensor"\ngoal.component = "number"\n'
     home = started(HEATING + others + f"again = {{ {CLIMATE} }}")
+
     assert home.command("mode", "off").endswith("committed")
     names = {"climate/heating", "climate/again", "number/goal", "sensor/temp_2f_hall"}
     assert discovered(home).keys() == names
@@ -139,10 +144,12 @@ def test_key_that_names_a_node_belongs_to_its_device():
     for key in ("t/shed", "shed/door/open", "sheds"):
         home.set(key, 1)
     devices = {config["name"]: config["dev"] for config in discovered(home).values()}
+
     node = json.loads(home.broker.kept["homeassistant/binary_sensor/raftnow_demo/node_1/config"])
     assert devices["t"] == devices["door/open"] == node["dev"]
     assert node["dev"]["name"] == "shed"
-    assert node["dev"]["via_device"] == devices["sheds"]["ids"] != node["dev"]["ids"]
+    assert node["dev"]["via_device"] == devices["sheds"]["ids"]
+    assert devices["sheds"]["ids"] != node["dev"]["ids"]
 
 
 @pytest.mark.parametrize(
@@ -177,10 +184,10 @@ def test_key_that_names_a_node_belongs_to_its_device():
     ],
 )
 def test_mistake_is_reported_with_its_line(tmp_path, toml, advice):
-    head = 'name = "a"\nstate.secret = "%s"\nstate.nodes = [\n1]\n[gateway.entities]\n' % (
-        "5e" * 32
-    )
+    secret = "5e" * 32
+    head = f'name = "a"\nstate.secret = "{secret}"\nstate.nodes = [\n1]\n[gateway.entities]\n'
     (tmp_path / "a").write_text(head + 'lamp.component = "light"\n\n' + toml + "\n\n[settings]")
+
     with pytest.raises(ClusterError, match=", line 8: ") as error:
         ClusterConfig.load(tmp_path / "a")
     assert advice in str(error.value)

@@ -66,8 +66,8 @@ def test_scenario_separators_are_accepted():
         ("time-out 3 70000 ms", "0 to 65535 ms"),
         ("mute leader", "cannot read 'leader'"),
         ("mute " + "9" * 5000, "cannot read '9"),
-        ("mute 3 for %s s" % ("9" * 5000), "cannot read 'for 9"),
-        ("pause 3 %s ms" % ("9" * 5000), "cannot read '9"),
+        (f"mute 3 for {'9' * 5000} s", "cannot read 'for 9"),
+        (f"pause 3 {'9' * 5000} ms", "cannot read '9"),
         ("cut 1 3", "cut 1 to 3"),
         ("partition 1 2", "partition 1 2 / 3 4 5"),
         ("partition 1 2 |", "partition 1 2"),
@@ -92,9 +92,10 @@ class RecordingClient:
 
 
 def test_in_a_partition_each_node_ignores_the_other_groups():
-    """That includes node 5, which the client has never received."""
+    """The fault also goes to node 5, from which the client has never received a frame."""
     client = RecordingClient()
     FaultInjector(client).do(parse("partition 1 2 | 3 4 5"), 0)
+
     ignored = {1: (3, 4, 5), 2: (3, 4, 5), 3: (1, 2), 4: (1, 2), 5: (1, 2)}
     assert client.faults == [(node, KINDS["deafen"][1], 100, ignored[node]) for node in ignored]
 
@@ -133,12 +134,13 @@ def test_a_mute_leader_is_replaced_and_recovers_without_the_client(tmp_path):
         path = str(running.boards.directory / "cluster.toml")
         (tmp_path / "gone.py").write_text(GONE)
         environment = os.environ | {"PYTHONPATH": str(tmp_path)}
-        done = run_python("gone", path, "mute %d for 2 s" % old, env=environment)
-        assert done.stdout == "node %d: done\n" % old, done.stderr
+        done = run_python("gone", path, f"mute {old} for 2 s", env=environment)
+        assert done.stdout == f"node {old}: done\n", done.stderr
         assert link.wait_leader(WAIT_S, other_than=old) != old
         seen = link.client.nodes[old]
         muted_ms = seen.last_seen_ms
         assert link.run(lambda: seen.last_seen_ms > muted_ms + 1000, WAIT_S)
         assert running.boards.boots(running.board(old)) == 1
+
         output_of("fault", "reboot", old, on=running)
         assert link.run(lambda: running.boards.boots(running.board(old)) == 2, WAIT_S)

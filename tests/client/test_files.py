@@ -8,16 +8,16 @@ import pytest
 from raftnow.firmware.config import Config
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
 
-STATE = """\
+STATE = f"""\
 [state]
-secret = "%s"
+secret = "{"00" * 32}"
 nodes = [1, 2]
-boards.aa = {role = "node", id = 1, is_ready = true}
-boards.bb = {role = "node", id = 2}
-boards.cc = {role = "collector", id = 0}
-boards.c3 = {role = "node", id = 2}
-boards.c6 = {role = "collector", id = 0}
-""" % ("00" * 32)
+boards.aa = {{role = "node", id = 1, is_ready = true}}
+boards.bb = {{role = "node", id = 2}}
+boards.cc = {{role = "collector", id = 0}}
+boards.c3 = {{role = "node", id = 2}}
+boards.c6 = {{role = "collector", id = 0}}
+"""
 NOTED = f"""\
 # My garden. Do not lose the secret!
 name = "garden" # as the cat is called
@@ -51,6 +51,7 @@ def file(tmp_path):
 def test_file_saved_by_notepad_is_read(file):
     file.write_bytes(b"\xef\xbb\xbf" + NOTED.replace("\n", "\r\n").encode())
     assert ClusterConfig.load(file).name == "garden"
+
     file.write_bytes(NOTED.encode("utf-16"))
     with pytest.raises(ClusterError, match="save it as"):
         ClusterConfig.load(file)
@@ -66,6 +67,7 @@ def test_saving_preserves_comments(file, text):
     cluster.save(file)
     own = comments_of(text)
     assert [comment for comment in comments_of(file.read_text()) if comment in own] == own
+
     again = ClusterConfig.load(file)
     assert [vars(board) for board in again.boards] == [vars(board) for board in cluster.boards]
     assert again.settings == {"led": 8}
@@ -103,6 +105,7 @@ def test_the_comment_of_a_board_is_deleted_with_it(file):
     cluster = ClusterConfig.load(file)
     del cluster.boards[1]
     cluster.save(file)
+
     saved = file.read_text()
     assert "pond" not in saved
     assert "# under the roof" in saved
@@ -116,6 +119,7 @@ def test_saving_preserves_a_symbolic_link(file, tmp_path):
     cluster = ClusterConfig.load(link)
     cluster.channel = 6
     cluster.save(link)
+
     assert link.is_symlink()
     assert ClusterConfig.load(file).channel == 6
 
@@ -126,6 +130,7 @@ def test_a_router_may_have_no_password(file):
     cluster = ClusterConfig.load(file)
     cluster.begin_secret_rotation()
     cluster = cluster.with_next_secret()
+
     assert cluster.password == cluster.collector_config()["password"] == ""
     assert Config(cluster.collector_config()).collector.password == ""
 
@@ -136,12 +141,14 @@ def test_settings_of_one_board_overrule_those_for_all(file):
     file.write_text(text + own + "[boards.c6]\ntxpower = 11\n")
     ClusterConfig.load(file).save(file)
     assert own in file.read_text()
+
     cluster = ClusterConfig.load(file)
     names = "txpower", "led", "led_low", "button"
     assert [cluster.node_config(1).get(name) for name in names] == [19, 2, True, None]
     assert [cluster.node_config(2)[name] for name in names] == [8, 8, False, -1]
     assert Config(cluster.node_config(1)).txpower == 19
     assert [Config(cluster.collector_config(chip)).txpower for chip in ("c6", "other")] == [11, 19]
+
     file.write_text(file.read_text().replace("txpower = 11", "txpower = 21"))
     with pytest.raises(ClusterError, match="txpower must be an integer from 2 to 20"):
         ClusterConfig.load(file)
@@ -152,6 +159,7 @@ def test_a_default_password_cannot_be_guessed_and_changes_with_the_secret(file):
     cluster = ClusterConfig.load(file)
     first = cluster.password
     assert len(first) == 20
+
     cluster.begin_secret_rotation()
     cluster = cluster.with_next_secret()
     assert len(cluster.password) == 20

@@ -21,6 +21,7 @@ KNOWN = ClusterConfig(
 
 def test_status_names_the_active_gateway_and_its_uptime():
     described = gateway_status.described(KNOWN, (3, 6, ACTIVE, 3723))
+
     assert described["what"] is None
     text = "node 3 is the gateway to 10.0.0.5, on channel 6, since 1:02:03"
     assert gateway_status.line(described) == text
@@ -47,5 +48,6 @@ def test_status_names_the_active_gateway_and_its_uptime():
 )
 def test_each_gateway_error_has_a_description_and_a_remedy(kind, number, what):
     described = gateway_status.described(KNOWN, (3, 6, kind, number))
+
     assert what in described["what"]
     assert described["do"]

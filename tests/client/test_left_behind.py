@@ -18,6 +18,7 @@ HOST = 0
 
 
 def apart(ones, others):
+    """Return the links in both directions between each of `ones` and each of `others`."""
     return [link for one in ones for other in others for link in ((one, other), (other, one))]
 
 
@@ -46,7 +47,7 @@ def cut(demo, situation):
     """Cut the links of `situation`, and then set key 0 to 1."""
     demo.live.radio.unheard = {src for src, dst in LINKS[situation] if dst == HOST}
     for link in LINKS[situation]:
-        demo.world.air.cut(*(mac_of(end) if end else OUTSIDER for end in link))
+        demo.world.air.cut(*(OUTSIDER if end == HOST else mac_of(end) for end in link))
     demo.world.propose(1, set_command(0, 1))
 
 
@@ -62,6 +63,7 @@ def test_watch_raises_within_its_timeout_only_if_it_is_behind(demo, situation):
         async with raftnow.connect(demo.cluster.path, timeout=5) as cluster:
             watcher = cluster.watch(0)
             assert await anext(watcher) == ("0", 0)
+
             cut(demo, situation)
             seen = []
 
@@ -77,6 +79,7 @@ def test_watch_raises_within_its_timeout_only_if_it_is_behind(demo, situation):
                 return
             assert following.done()
             assert isinstance(following.exception(), raftnow.Unavailable)
+
             heal(demo)
             assert seen == [1] or await anext(watcher) == ("0", 1), "the watcher can continue"
 
@@ -90,6 +93,7 @@ def test_script_that_blocks_is_not_told_that_its_watch_is_behind(demo):
             await anext(watcher)
             cut(demo, "healthy")
             demo.sleep(8)
+
             assert await anext(watcher) == ("0", 1)
 
     asyncio.run(script())
@@ -99,7 +103,9 @@ def test_script_that_blocks_is_not_told_that_its_watch_is_behind(demo):
 def test_watch_command_says_when_it_falls_behind_and_when_it_catches_up(demo):
     demo.world.after(1_000_000, cut, demo, "minority")
     demo.world.after(12_000_000, heal, demo)
+
     done = run_cli("watch", "0", "--seconds", "16", on=demo)
+
     assert (done.exit_code, done.stdout) == (0, "0\n1\n")
     behind, current = done.stderr.splitlines()
     assert "may be out of date" in behind
@@ -109,7 +115,9 @@ def test_watch_command_says_when_it_falls_behind_and_when_it_catches_up(demo):
 @pytest.mark.parametrize("situation", ["minority", "unheard node", "far leader"])
 def test_stale_get_command_warns_if_its_node_has_no_quorum(demo, situation):
     cut(demo, situation)
+
     done = run_cli("get", "0", "--stale", on=demo)
+
     assert done.exit_code == 0
     assert ("may be out of date" in done.stderr) == (situation in BEHIND)
 
@@ -129,8 +137,12 @@ def test_viewers_warn_within_five_seconds_only_if_they_are_behind(demo, situatio
             return ["may be out of date" in text for text in texts]
 
         assert warnings_after(2) == [False, False]
+
         cut(demo, situation)
-        assert warnings_after(5.1 if situation in BEHIND else 8) == [situation in BEHIND] * 2
-        assert sum("may be out of date" in text for text in events) == (situation in BEHIND)
+        is_behind = situation in BEHIND
+        assert warnings_after(5.1 if is_behind else 8) == [is_behind, is_behind]
+        warning_events = [text for text in events if "may be out of date" in text]
+        assert len(warning_events) == (1 if is_behind else 0)
+
         heal(demo)
         assert warnings_after(4) == [False, False]

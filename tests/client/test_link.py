@@ -2,6 +2,7 @@
 
 import socket
 import time
+from itertools import pairwise
 from types import SimpleNamespace
 
 import pytest
@@ -36,11 +37,13 @@ def test_wait_leader_returns_a_leader_that_falls_silent_right_after_it_was_seen(
     with Link("127.0.0.1", 9, "test", bytes(16)) as link:
         answers = iter([3])
         monkeypatch.setattr(link, "leader", lambda: next(answers, None))
+
         assert link.wait_leader(0) == 3
 
 
 def test_write_and_read_succeed_over_a_slow_network(cluster, link):
     cluster.network.delay_ms = 250
+
     assert link.set(None, 2, 34, 10).state == requests.DONE
     assert link.read(1, 5).values["2"] == 34
 
@@ -49,8 +52,12 @@ def test_clock_keeps_running_while_the_host_is_suspended(monkeypatch):
     """Linux's CLOCK_MONOTONIC stops during suspend."""
     before_ms = link_module.clock_ms()
     real = time.clock_gettime_ns
-    slept = lambda clock: real(clock) + 10**10 * (clock == time.CLOCK_BOOTTIME)  # noqa: E731
-    monkeypatch.setattr(time, "clock_gettime_ns", slept)
+
+    def after_a_suspension(clock):
+        suspended_ns = 10**10 if clock == time.CLOCK_BOOTTIME else 0
+        return real(clock) + suspended_ns
+
+    monkeypatch.setattr(time, "clock_gettime_ns", after_a_suspension)
     assert link_module.clock_ms() - before_ms >= 10_000
 
 
@@ -59,7 +66,8 @@ def test_queued_frames_are_not_backdated_before_the_last_poll():
     for ticks, times in (
         ((100, 900, 1900), (3210, 4000, 5000)),
         ((9000, 50, 60), (3210, 4990, 5000)),
-        ((None, 50, 60), (4990, 5000, 5000)),  # the client's own frame has no ticks
+        # The client's own frame has no ticks.
+        ((None, 50, 60), (4990, 5000, 5000)),
     ):
         frames = [ReceivedFrame(5000, b"", None, ticks_ms=each) for each in ticks]
         link_module._date_back(frames, 3210)
@@ -68,20 +76,24 @@ def test_queued_frames_are_not_backdated_before_the_last_poll():
 
 @pytest.mark.parametrize("is_first", [True, False])
 def test_write_fails_over_when_the_leader_dies(cluster, link, is_first):
-    """It is applied only once, although it was sent to two nodes."""
+    """The write is applied only once, although it was sent to two nodes."""
     link.wait_leader(5)
-    if not is_first:  # so that it has a session
+    # An earlier write gives the client a session.
+    if not is_first:
         assert link.set(None, 0, 1, 5).state == requests.DONE
+
     cluster.kill(1)
     began_ms = link.now_ms()
     command = link.change(None, add_command(2, 34), 10)
     took_ms = link.now_ms() - began_ms
-    assert command.state == requests.DONE and took_ms < 1000, (command.text, took_ms)
+    assert command.state == requests.DONE, (command.text, took_ms)
+    assert took_ms < 1000, (command.text, took_ms)
     assert link.read(2, 5).values["2"] == 34
 
 
 def test_failed_compare_and_set_is_rejected(link):
     command = link.change(1, cas_command(2, 9, 1), 5)
+
     assert command.state == requests.STATE_REJECTED
     assert "compare-and-set failed" in command.text
 
@@ -105,6 +117,7 @@ def test_closed_port_is_reported(monkeypatch, simulated_time):
 def test_silent_collector_is_reported(cluster, link, monkeypatch):
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 300)
     cluster.network.is_down = True
+
     with pytest.raises(LinkError, match="no answer from the collector"):
         link.wait_leader(2)
 
@@ -116,6 +129,7 @@ def test_write_whose_response_is_lost_is_reported_as_indeterminate(cluster, link
         cluster.network.is_down = is_forward(datagram)
 
     assert link.set(None, 0, 1, 5).state == requests.DONE
+
     cluster.network.loses = go_down_after_a_forward
     with pytest.raises(
         LinkError, match="^the change may still be committed: no answer from the collector"
@@ -132,12 +146,18 @@ def test_a_collector_that_had_no_time_to_answer_is_not_silent(cluster, link, mon
         assert link.diagnosis() == ""
         link.wait_leader(5)
     cluster.network.is_down = True
+
     assert link.run(lambda: "no answer from the collector" in link.diagnosis(), 3)
 
 
 def test_no_diagnosis_during_startup(link):
     diagnoses = set()
-    link.run(lambda: diagnoses.add(link.diagnosis()) or link.leader() is not None, 5)
+
+    def has_leader():
+        diagnoses.add(link.diagnosis())
+        return link.leader() is not None
+
+    link.run(has_leader, 5)
     assert diagnoses == {""}
 
 
@@ -178,6 +198,7 @@ def test_queued_frames_are_backdated_to_their_reception_time(cluster, link):
     times = [one.at_ms for one in link.poll() if one.mac is not None]
     assert times == sorted(times)
     assert times[0] >= before_ms - 50
-    gaps = [b - a for a, b in zip(times, times[1:], strict=False)]
+
+    gaps = [later - earlier for earlier, later in pairwise(times)]
     assert times[-1] - times[0] > 300
     assert max(gaps) < 300

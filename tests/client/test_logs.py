@@ -16,7 +16,7 @@ from tests.harness.marks import slow_except
 from tests.support.cli import output_of, run_cli
 from tests.support.demo_cluster import DemoCluster
 
-# Lines of 40 characters, with the boot's random number and a count.
+# This app prints lines of 40 characters: a random number for each boot, and a count.
 COUNTS = """
 import asyncio, random
 async def main(cluster):
@@ -82,9 +82,13 @@ def check_shown(shown: list[str], printed: list[str]) -> None:
             assert is_marked
             assert any(line.endswith(text[1:]) for line in printed[last + 1 :])
         else:
-            assert places[text] > last if is_marked else places[text] == last + 1, text
+            if is_marked:
+                assert places[text] > last, text
+            else:
+                assert places[text] == last + 1, text
             last = places[text]
             is_marked = False
+
     assert last == len(printed) - 1, "the newest line always arrives"
 
 
@@ -104,6 +108,7 @@ def test_no_line_is_lost_at_five_lines_a_second(seed):
     world.own_app = {"app": (COUNTS % 0.2).encode()}
     world.run(12_000)
     stop(world)
+
     for node in world.nodes:
         assert texts_of(follower, node) == [text for at, text in printed if at == node]
         assert len(texts_of(follower, node)) >= 55
@@ -116,6 +121,7 @@ def test_output_is_skipped_also_for_a_node_that_the_host_has_not_received_yet():
     late = Follower(world)
     late.logs.skip_to({3: world.nodes[3].console.end})
     world.run(3000)
+
     assert texts_of(late, 2)
     assert texts_of(first, 3)
     assert not texts_of(late, 3)
@@ -129,6 +135,7 @@ def test_gaps_are_marked_and_no_line_is_repeated_or_out_of_order(seed):
     pause = "random.choice((0, 0.01, 0.01, 0.02, 0.05, 0.05, 0.6))"
     world.own_app = {"app": (COUNTS % pause).encode()}
     world.links.duplicate(0.1)
+
     for _ in range(6):
         world.links.lose(random.choice((0, 0.1, 0.4)))
         world.links.delay(random.choice((0, 50)))
@@ -136,10 +143,12 @@ def test_gaps_are_marked_and_no_line_is_repeated_or_out_of_order(seed):
         random.choice(list(world.nodes.values())).kill(random.uniform(0.01, 0.4))
     world.run(2000)
     stop(world)
+
     for node in world.nodes:
         check_shown(texts_of(follower, node), [text for at, text in printed if at == node])
         times = [line.at_ms for line in follower.lines if line.node == node]
         assert times == sorted(times)
+
     assert {logs.GAP, logs.RESTARTED} <= {line.text for line in follower.lines}
 
 
@@ -148,8 +157,10 @@ def test_gaps_are_marked_and_no_line_is_repeated_or_out_of_order(seed):
 def test_app_that_prints_without_a_pause_costs_no_election_no_lock_and_no_flash_write(seed):
     world, follower, printed = followed(seed)
     world.own_app = {"app": FLOODS.encode()}
-    assert world.run_until_true(lambda: sum(text == "enters" for _, text in printed) == 3, 5000)
-    world.run(3500)  # until the applied index of the locks' entries is durable
+    assert world.run_until_true(lambda: [text for _, text in printed].count("enters") == 3, 5000)
+
+    # Wait until the applied index of the locks' entries is durable.
+    world.run(3500)
 
     def wear() -> list:
         return [(node.durable.writes, dict(node.files.contents)) for node in world.alive()]
@@ -164,7 +175,7 @@ def test_app_that_prints_without_a_pause_costs_no_election_no_lock_and_no_flash_
     assert wear() == before
     assert len(world.checks.leaders) == terms
     assert "leaves" not in {text for _, text in printed}
-    count = sum(one.type == STATUS and one.part == LOGS for one in replies)
+    count = len([one for one in replies if one.type == STATUS and one.part == LOGS])
     assert 0 < count <= 1.5 * 3 * 5000 / logs.ROUND_MS, "it is polled as rarely as an idle node"
     stop(world)
 
@@ -174,6 +185,7 @@ def test_restart_before_the_first_answer_is_marked():
     world.run(2000)
     follower = Follower(world)
     assert world.run_until_true(lambda: 1 in follower.client.nodes, 3000)
+
     world.nodes[1].kill(0.1)
     world.run(3000)
     assert texts_of(follower, 1) == [logs.RESTARTED]
@@ -184,9 +196,11 @@ def test_admission_of_a_node_is_not_marked_as_a_restart():
     world.run(2000)
     world.wipe(3)
     world.nodes[3].start()
-    world.nodes[1].kill(2)  # without a leader, the host sees node 3 before it has an incarnation
+    # Without a leader, the host sees node 3 before that node has an incarnation.
+    world.nodes[1].kill(2)
     follower = Follower(world)
     world.run(6000)
+
     assert follower.client.nodes[3].boot[0] > 1
     assert texts_of(follower, 3) == []
 
@@ -199,9 +213,11 @@ def test_new_epoch_without_a_restart_repeats_no_line():
     node.start()
     world.run(2000)
     follower.lines.clear()
+
     world.own_app = {"app": (COUNTS % 0.5).encode()}
     world.run(6000)
     stop(world)
+
     assert node.running.transport.codec.epoch > node.boot_epoch
     assert texts_of(follower, node.id) == [text for at, text in printed if at == node.id]
 
@@ -221,6 +237,7 @@ async def main(cluster):
     follower = Follower(world)
     world.run(3000)
     world.own_app = {"app": source.encode()}
+
     assert world.run_until_true(lambda: world.nodes[4].boots == 7, 20_000)
     assert texts_of(follower, 4).count("sleeps") == output.lines.count((4, "sleeps")) == 6
 
@@ -233,6 +250,7 @@ def test_line_has_the_time_at_which_it_was_printed_and_needs_no_newline():
     world.nodes[1].console.write(b"...")
     follower = Follower(world)
     world.run(2000)
+
     early, dots = follower.lines
     assert (early.text, dots.text) == ("früh", "...")
     assert abs(early.at_ms - 2000) <= 1000
@@ -245,6 +263,7 @@ def test_follower_shows_the_crash_log_entry_of_a_restart_but_no_older_ones():
     world.run(3000)
     world.reset(1, "for a test")
     world.run(3000)
+
     assert {line.text for line in follower.lines} == {
         logs.RESTARTED,
         "crash log: restarts: for a test",
@@ -258,10 +277,11 @@ def demo():
 
 
 def test_logs_shows_whole_crash_logs_and_the_output_and_restarts_nothing(demo):
-    entries = ["entry %d %s" % (number, "x" * 400) for number in range(10)]
+    entries = [f"entry {number} " + "x" * 400 for number in range(10)]
     for entry in entries:
         list(crashes.write(demo.nodes[2].files, entry))
     assert demo.nodes[2].files.size(crashes.OLD_LOG)
+
     demo.world.own_app = {"app": b"async def main(cluster):\n  print('up\\x1b[2J')"}
     done = run_cli("logs", on=demo)
     assert done.exit_code == 0, done.output
@@ -276,7 +296,9 @@ def test_logs_shows_whole_crash_logs_and_the_output_and_restarts_nothing(demo):
 def test_logs_names_the_nodes_that_do_not_answer_or_are_unknown(demo):
     demo.nodes[1].print("hello")
     demo.kill(2)
+
     done = run_cli("logs", "fan", "shed", on=demo)
+
     assert done.exit_code == 1
     assert "fan: hello" in done.stdout
     assert "shed does not answer" in done.stderr
@@ -285,7 +307,9 @@ def test_logs_names_the_nodes_that_do_not_answer_or_are_unknown(demo):
 
 def test_follow_shows_new_lines_of_the_named_node_only(demo):
     demo.world.own_app = {"app": (COUNTS % 0.2).encode()}
+
     lines = run_cli("logs", "-f", "--seconds", "4", "shed", on=demo).stdout.splitlines()
+
     numbers = [int(re.fullmatch(TIME + r"shed: \d+ (\d+) *", line)[1]) for line in lines]
     assert numbers == list(range(len(numbers)))
     assert len(numbers) > 15
@@ -294,6 +318,7 @@ def test_follow_shows_new_lines_of_the_named_node_only(demo):
 def test_restart_restarts_one_node_once_and_needs_no_leader(demo):
     demo.kill(1, 3)
     assert run_cli("restart", "shed", on=demo).stdout == "shed has restarted\n"
+
     demo.sleep(2)
     assert demo.nodes[2].boots == 2
     assert "fan does not answer" in str(run_cli("restart", "fan", on=demo).exception)
@@ -305,7 +330,9 @@ def test_ended_app_is_a_problem_until_it_is_restarted(demo):
     demo.world.own_app = {"app": source.encode()}
     demo.sleep(2)
     output_of("app", "restart", "fan", "3", on=demo)
+
     done = run_cli("status", on=demo)
+
     assert done.exit_code == 3
     assert "! shed: app.py has ended" in done.stdout
     assert [row.split()[1] for row in done.stdout.splitlines() if "app error" in row] == ["shed"]

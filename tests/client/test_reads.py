@@ -33,9 +33,10 @@ class StoreNode(FakeNode):
         super().__init__(3)
         self.store = KeyValueStore()
         self.keys = []
-        while (
-            self.store.apply(set_command(key := "room/%05d" % len(self.keys), value)) == COMMITTED
-        ):
+        for number in itertools.count():
+            key = f"room/{number:05d}"
+            if self.store.apply(set_command(key, value)) != COMMITTED:
+                break
             self.keys.append(key)
         self.states = [self.store.snapshot()]
         self.bytes_sent = 0
@@ -58,10 +59,13 @@ class StoreNode(FakeNode):
         reply = pages.reply(self.store, bytes(poll.data))
         fields = {"request": poll.request, "total": sum(map(len, reply)), **self.moment}
         self.bytes_sent += fields["total"]
-        return [
-            self.says(STATUS, poll.src, offset=sum(map(len, reply[:at])), data=page, **fields)
-            for at, page in enumerate(reply)
-        ]
+
+        datagrams = []
+        offset = 0
+        for page in reply:
+            datagrams.append(self.says(STATUS, poll.src, offset=offset, data=page, **fields))
+            offset += len(page)
+        return datagrams
 
 
 def polls(client):
@@ -86,6 +90,7 @@ def test_reading_one_key_sends_one_key():
     node = StoreNode()
     reading = client.read(3, 0, keys=key_range("room/00100"))
     serve(client, node)
+
     assert reading.values == {"room/00100": 1000}
     assert node.bytes_sent == pages.PAGE_HEAD_SIZE + 16
     assert client.stores() == {}, "a range is not the node's store"
@@ -99,10 +104,11 @@ def test_read_ends_although_three_keys_change_before_each_reply(value):
     def write():
         for key in node.keys[:3]:
             count = 1000 + len(node.states)
-            node.apply(set_command(key, count if value == 1000 else "%0128d" % count))
+            node.apply(set_command(key, count if value == 1000 else f"{count:0128d}"))
 
     reading = client.read(3, 0)
     levels = [poll.level for poll in serve(client, node, write)]
+
     assert reading.values == dict(node.store.items())
     assert levels == [LINEARIZABLE] + [STALE] * (len(levels) - 1)
 
@@ -113,11 +119,13 @@ def test_background_polls_transfer_only_the_changes():
     client.read(3, 0)
     serve(client, node)
     node.bytes_sent = 0
+
     node.apply(set_command("room/00007", 2000))
     node.apply(delete_command("room/00200"))
     client.datagram(node.says(ACK, 1, **node.moment), 10)
     (datagram,) = node.answer(poll_in(client, 10))
     client.datagram(datagram, 10)
+
     assert client.stores() == {3: (2, dict(node.store.items()))}
     assert [frame.store for frame in client.received() if frame.store][-1] == node.states[-1]
     assert node.bytes_sent == pages.PAGE_HEAD_SIZE + 16 + 12
@@ -131,6 +139,7 @@ def test_late_replies_to_retransmitted_polls_cause_no_further_polls():
         client.tick(now_ms)
     waiting = polls(client)
     assert 3 < len(waiting) < 3000 / RESEND_MS
+
     for poll in waiting:
         for datagram in node.answer(poll):
             client.datagram(datagram, 3000)
@@ -143,13 +152,15 @@ def test_read_that_cannot_catch_up_ends_and_says_why():
     client = make_client()
     node = StoreNode("x" * 128)
     reading = client.read(3, 0)
+
     for now_ms in range(0, 2 * COMMAND_TIMEOUT_MS, 100):
         for key in node.keys[: 2 * pages.PAGES_MAX]:
-            node.apply(set_command(key, "%0128d" % now_ms))
+            node.apply(set_command(key, f"{now_ms:0128d}"))
         for poll in polls(client):
             for datagram in node.answer(poll):
                 client.datagram(datagram, now_ms)
         client.tick(now_ms)
+
     assert reading.finished
     assert "changes faster than node 3" in reading.reason
 
@@ -163,22 +174,30 @@ def test_every_read_is_the_range_at_one_moment_despite_writes_loss_and_restarts(
     reading = None
     in_flight = []
     done = 0
+
     for now_ms in range(0, 20_000, 50):
         if reading is None:
             prefix = rng.choice(("", "room/000", "room/000", "room/0001", "none"))
             reading = client.read(3, now_ms, keys=key_range(None, prefix))
             began = len(node.states) - 1
-        for _ in range(rng.choice((0, 1, 3)) if rng.random() > 0.01 else 60):
+
+        is_burst = rng.random() <= 0.01
+        writes = 60 if is_burst else rng.choice((0, 1, 3))
+        for _ in range(writes):
             key = rng.choice(node.keys)
-            value = "%d" % now_ms * rng.randrange(12)
+            value = str(now_ms) * rng.randrange(12)
             node.apply(set_command(key, value) if value else delete_command(key))
         if rng.random() < 0.02:
             node.restart()
+
+        # A poll may be lost or duplicated.
         client.tick(now_ms)
         for poll in polls(client):
             for _ in range(rng.choice((0, 1, 1, 1, 2))):
                 in_flight += node.answer(poll)
                 node.apply(set_command(rng.choice(node.keys), now_ms))
+
+        # A reply may be delayed or lost.
         arriving = in_flight
         in_flight = []
         for datagram in arriving:
@@ -186,6 +205,7 @@ def test_every_read_is_the_range_at_one_moment_despite_writes_loss_and_restarts(
                 in_flight.append(datagram)
             elif rng.random() > 0.1:
                 client.datagram(datagram, now_ms)
+
         if reading.state == DONE:
             then = KeyValueStore()
             then.restore([node.states[reading.applied_index]])
@@ -194,6 +214,7 @@ def test_every_read_is_the_range_at_one_moment_despite_writes_loss_and_restarts(
             done += 1
         if reading.finished:
             reading = None
+
     assert done
 
 
@@ -216,16 +237,21 @@ def test_backup_of_a_full_store_succeeds_while_three_apps_write():
     demo.world.own_app = {"writers": WRITERS}
     with demo, demo.link() as link:
         demo.sleep(0.5)
-        keys = ("room/%05d" % number for number in itertools.count())
+
+        # Fill the store.
+        keys = (f"room/{number:05d}" for number in itertools.count())
         while True:
             fill = update_command(dict.fromkeys(itertools.islice(keys, 10), 1000))
             if link.change(None, fill, 10).code == FULL:
                 break
+
         before = link.read(1, 10, part=MEMBERS).applied_index
         taken = backup.take(link, demo.cluster)
+
     values = taken["values"]
-    assert len(values) > 270 and taken["applied_index"] > before + 10, "the apps were writing"
-    assert all(values["a%d" % node] == -values["z%d" % node] for node in (1, 2, 3))
+    assert len(values) > 270, "the apps were writing"
+    assert taken["applied_index"] > before + 10, "the apps were writing"
+    assert all(values[f"a{node}"] == -values[f"z{node}"] for node in (1, 2, 3))
 
 
 HOLDER = b"""
@@ -247,8 +273,10 @@ def test_a_host_sees_who_holds_what_but_backup_and_restore_leave_it_out():
         values = backup.take(link, demo.cluster)["values"]
         assert "pump" in values
         assert not [key for key in values if key.startswith("here/")]
+
         backup.restore(link, {}, lambda: None)
         store = store_of(link.read(1, 10, LINEARIZABLE).mirror.snapshot())
+
     assert lock_holders(store) == {"pump": values["pump"]}
-    assert ephemeral_owners(store) == {"here/%d" % node: node for node in (1, 2, 3)}
+    assert ephemeral_owners(store) == {f"here/{node}": node for node in (1, 2, 3)}
     assert list(contents(store)) == list(ephemeral_owners(store))

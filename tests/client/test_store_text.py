@@ -28,7 +28,8 @@ def test_a_key_can_be_typed_as_it_is_shown(key):
     try:
         set_command(key, 0)
     except ValueError:
-        return  # too long
+        return  # The key is too long.
+
     assert read_key(str(key)) == str(key)
 
 
@@ -59,6 +60,7 @@ def test_an_update_is_parsed_and_formatted():
     changes = {"a": 1, "b": None}
     expect = {"b": 2, "c": None}
     command = update_command(changes, expect)
+
     assert parsed_command(command) == ("update", None, (changes, expect))
     assert command_text(command) == 'set "a" to 1 and delete "b" if "b" is 2 and "c" is missing'
 
@@ -85,6 +87,7 @@ def test_invalid_key_is_explained():
 )
 def test_commands_are_encoded_parsed_and_formatted(what, key, values, text):
     command = CHANGES[what](key, *values)
+
     assert parsed_command(command) == (what, key, values)
     assert command_text(command) == entry_text(COMMAND, command) == text
 
@@ -92,6 +95,7 @@ def test_commands_are_encoded_parsed_and_formatted(what, key, values, text):
 def test_entry_text_lists_all_its_commands():
     data = commands_entry(7, 1, 0, set_command(1, 2), add_command("n", -4))
     assert entry_text(SESSION_COMMAND, data) == 'set key 1 to 2, add -4 to "n"'
+
     data = commands_entry(7, 1, 0, set_command(1, 2), fence=metadata_fence(4, 3))
     assert entry_text(SESSION_COMMAND, data) == "set key 1 to 2"
     assert command_text(b"\x09\x01") == "command 0901"
@@ -103,6 +107,7 @@ def test_control_characters_are_escaped():
     name = "\x1b[2Jlamp"
     value = "on\x1b]0;mine\x07 \x9b1m"
     texts = [key_text(name), command_text(set_command(name, value))]
+
     for text in [*texts, change_text(name, value, "off"), value_text(value)]:
         assert text.isprintable()
         assert "lamp" in text or "mine" in text

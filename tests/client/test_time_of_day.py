@@ -13,7 +13,8 @@ from raftnow.firmware.services.time_of_day import END_S, FIRST_S, TimeOfDay
 from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
 from raftnow.host_ui.client.time_of_day import encode_zone, host_zone_name
 
-# With the southern hemisphere, odd offsets, half an hour of daylight saving, and Ramadan.
+# These zones cover the southern hemisphere, odd offsets, half an hour of daylight saving time, and
+# changes for Ramadan.
 ZONES = """
     UTC Europe/Berlin Europe/Dublin America/St_Johns America/Santiago America/Nuuk Asia/Kathmandu
     Australia/Lord_Howe Pacific/Chatham Pacific/Kiritimati Etc/GMT+12 Africa/Casablanca Asia/Gaza
@@ -27,10 +28,12 @@ def test_local_time_of_a_node_is_that_of_zoneinfo(name):
     service = TimeOfDay(Mock(), Mock(), Mock(), rules, Mock())
     zone = ZoneInfo(name)
     moments = [FIRST_S, END_S - 1, *random.Random(name).sample(range(FIRST_S, END_S), 500)]
+    # Each rule has three bytes, of which the first two are its duration in quarters of an hour.
     change = FIRST_S
     for at in range(0, len(rules) - 3, 3):
         change += 900 * int.from_bytes(rules[at : at + 2])
         moments += [change - 1, change]
+
     for unix_s in moments:
         assert service.localtime(unix_s) == datetime.fromtimestamp(unix_s, zone).timetuple()[:8]
 
