@@ -19,8 +19,10 @@ def test_status_and_radio_name_the_relay_node():
     with DemoCluster(nodes=3) as demo, demo.link() as link:
         demo.world.links.cut_link(1, 3)
         assert link.run(lambda: demo.world.relays() and demo.world.nodes[3].raft.leader, 10)
+
         found = radio.listen(demo.cluster, 1.2)
         (row,) = [line for line in status.lines(status.collect(demo.cluster)) if "via" in line]
+
     assert row.split()[0] == "3"
     assert "via node 2" in row
     assert "dBm" not in row
@@ -33,6 +35,7 @@ def test_node_that_only_the_collector_cannot_receive_is_not_silent():
         demo.live.radio.unheard.add(3)
         found = status.collect(demo.cluster, 1)
         (advice,) = radio.listen(demo.cluster, 2)["advice"]
+
     assert advice.startswith("node 3 works, but is out of this host's range")
     assert found["voters_reachable"] == 3
     assert found["may_fail"] == 1
@@ -53,15 +56,19 @@ def test_topology_view_crosses_out_a_silent_node_only_if_the_leader_misses_it_to
         shown(1)
         demo.live.radio.unheard.add(3)
         demo.world.nodes[4].kill()
-        nodes = shown(7)  # the first of three neighbour tables may predate the silence
+        # Wait for three neighbour tables, because the first may predate the silence.
+        nodes = shown(7)
         assert nodes[3].style != GONE
         assert nodes[3].word == "far from host"
         assert nodes[4].style == GONE
+
         demo.world.restart(4)
         demo.world.nodes[3].kill()
         assert shown(5)[3].style == GONE
+
         demo.world.restart(3)
         assert shown(5)[3].style != GONE
+
         demo.world.nodes[1].kill()
         demo.world.nodes[3].kill()
         assert shown(6)[3].style == GONE, "there is no leader to confirm it"
@@ -71,10 +78,13 @@ def test_topology_view_crosses_out_a_silent_node_only_if_the_leader_misses_it_to
 @pytest.mark.costly(fast_cases=1)
 def test_demo_can_put_a_node_out_of_the_leaders_range(option, monkeypatch):
     demo = DemoCluster(nodes=3)
-    importlib.import_module("raftnow.tools.demo.bugs")  # it derives a class from the real Demo
+    # This module derives a class from Demo, so import it before Demo is replaced.
+    importlib.import_module("raftnow.tools.demo.bugs")
     monkeypatch.setattr("raftnow.tools.demo.demo.Demo", lambda **options: demo)
     monkeypatch.setattr("raftnow.tools.cli.view.show", lambda *_, **__: demo.sleep(2))
+
     done = run_cli("demo", "--plain", "--nodes", "3", *option.split())
+
     assert done.exit_code == 0
     assert demo.world.relays() == {3: 2}
 
@@ -85,9 +95,11 @@ def test_topology_view_shows_each_hop():
     world.links.row()
     world.run(1500)
     assert SceneBuilder().show(model, world.now_ms).nodes[3].word == "follower via node 2"
+
     marks = [Mark(0, APPEND, 1, None, 1, 1, True), Mark(0, ACK, 3, 1, 1, 1, True)]
     hops = [(mark.src, mark.dst) for mark in routed(marks, model)]
     assert hops == [(1, 2), (2, 3), (3, 2), (2, 1)]
+
     world.links.heal()
     world.run(9000)
     assert list(routed(marks, model)) == marks

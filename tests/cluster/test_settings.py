@@ -19,6 +19,8 @@ from tests.support.demo_cluster import DemoCluster
 
 
 class Garden(DemoCluster):
+    """A demo cluster whose owner edits and pushes the cluster file."""
+
     def push(self, code=0):
         return output_of("config", "push", "--yes", on=self, code=code)
 
@@ -35,6 +37,7 @@ class Garden(DemoCluster):
         cluster.save(self.cluster.path)
 
     def each(self, name):
+        """Return the setting `name` of each node."""
         return [getattr(node.config, name) for node in self.nodes.values()]
 
 
@@ -47,29 +50,36 @@ def garden():
 @pytest.mark.costly
 def test_differences_are_shown_and_applied_only_after_confirmation(garden, monkeypatch):
     def change(cluster):
-        cluster.settings["ephemeral_s"], cluster.timezone = 9, "Asia/Tokyo"
+        cluster.settings["ephemeral_s"] = 9
+        cluster.timezone = "Asia/Tokyo"
         cluster.boards[0].name = "barn"
         cluster.boards[1].txpower = 8
 
     garden.edit(change)
     assert "settings of barn, node 2, node 3 differ from the cluster file" in garden.problems()
+
     output = garden.preview()
     assert "--yes" in output
     assert garden.each("pushed") == [0, 0, 0]
     assert 'name: "shed" -> "barn"  (barn)' in output
     assert '-> "Asia/Tokyo"  (all nodes)' in output
     assert "txpower: (not set) -> 8  (node 2)" in output
-    monkeypatch.setattr("raftnow.tools.cluster.settings.POLL_S", 5)  # so it misses some turns
+
+    # The command polls so rarely that it misses the turns of some nodes.
+    monkeypatch.setattr("raftnow.tools.cluster.settings.POLL_S", 5)
     output = garden.push()
     assert output.endswith("all nodes have the new settings\n")
     assert output.count(" restarts\n") == 3
     assert garden.each("txpower") == [20, 8, 20]
     assert garden.each("name") == ["barn", "", ""]
     assert garden.each("zone_rules") == [b"\0\0\x24"] * 3
+
     output_of("status", on=garden)
     assert "all nodes have the settings of the file" in garden.push()
     assert [node.boots for node in garden.nodes.values()] == [2, 2, 2]
-    garden.cluster.save(garden.cluster.path)  # a copy from before the push
+
+    # Put back the cluster file from before the push.
+    garden.cluster.save(garden.cluster.path)
     for output in garden.problems(), garden.preview():
         assert "from another copy of the cluster file" in output
 
@@ -84,6 +94,7 @@ def test_setting_that_needs_usb_stops_the_whole_push(garden):
     assert 'rate: "fast" -> "far"  (all nodes)' in output
     assert "needs USB" in output
     assert "these settings need USB" in garden.problems()
+
     garden.edit(lambda cluster: setattr(cluster, "secret", bytes(32)))
     assert "A new secret or cluster name cannot be pushed" in garden.push(code=1)
     assert not any(node.files.names() for node in garden.nodes.values())
@@ -98,10 +109,16 @@ def test_owner_is_warned_of_fewer_voters_and_of_less_memory_for_the_app(garden):
     output = garden.preview()
     assert "warning: only shed, node 3 may vote" in output
     assert "writes pause" not in output
-    assert f"warning: an app may then hold only {str(chips.WIFI_APP_KB)} on" in output
+    assert f"warning: an app may then hold only {chips.WIFI_APP_KB} on" in output
+
     garden.kill(3)
     assert "writes pause" in garden.preview()
-    garden.edit(lambda cluster: [setattr(board, "vote", False) for board in cluster.boards])
+
+    def take_all_votes(cluster):
+        for board in cluster.boards:
+            board.vote = False
+
+    garden.edit(take_all_votes)
     output = garden.push(code=1)
     assert "no node could vote" in output
     assert garden.nodes[1].boots == 1
@@ -115,6 +132,7 @@ def test_edit_during_the_question_is_not_overwritten(garden, monkeypatch):
     garden.edit(lambda cluster: cluster.settings.update(led=4))
     garden.push()
     assert garden.each("led") == [4, 4, 4]
+
     saved = ClusterConfig.load(garden.cluster.path)
     assert (saved.settings["led"], saved.revision) == (2, 1)
 
@@ -127,6 +145,7 @@ def test_events_call_a_node_by_its_name(garden, capsys):
     garden.world.at(garden.world.now_us + 3_000_000, garden.kill, 1)
     watch(garden.cluster, 6, plain=True)
     out = capsys.readouterr().out
+
     assert 'shed acquires lock "shed" if it is free' in out
     assert "node 2 acquires" in out
     assert "node 1" not in out.split("shed acquires")[1]
@@ -141,6 +160,7 @@ def mute_at_the_lowest_power(garden):
 def test_failure_of_one_node_is_reported(garden):
     mute_at_the_lowest_power(garden)
     garden.edit(lambda cluster: setattr(cluster.boards[0], "txpower", 2))
+
     assert "failed on shed, so the nodes went back" in garden.push(code=1)
     assert garden.each("pushed") == [0, 0, 0]
     assert "a push has failed on shed" in garden.problems()
@@ -153,13 +173,16 @@ def test_push_that_fails_after_its_trial_names_the_node_and_can_be_withdrawn(gar
 
     def merged_badly(flashed, files, number):
         values = merged(flashed, files, number)
-        return values | ({"txpower": 99} if (values["id"], values.get("led")) == (3, 4) else {})
+        if values["id"] == 3 and values.get("led") == 4:
+            return values | {"txpower": 99}
+        return values
 
     monkeypatch.setattr(settings_files, "_merged", merged_badly)
     monkeypatch.setattr(ConsoleReporter, "confirm", lambda *_: world.nodes[3].kill(25))
     garden.edit(lambda cluster: setattr(cluster.boards[2], "led", 4))
     assert "failed on node 3, so only the others have them" in garden.push(code=1)
     assert world.now_ms < 60_000
+
     garden.edit(lambda cluster: setattr(cluster.boards[2], "led", None))
     assert "withdraw the last push  (node 3)" in garden.push()
     assert len(set(garden.each("pushed"))) == 1
@@ -187,6 +210,7 @@ def test_sleeping_node_stays_awake_for_its_change(garden):
     garden.sleep(5)
     garden.edit(lambda cluster: setattr(cluster.boards[2], "name", "well"))
     output = garden.push()
+
     assert "no answer from well" in output
     assert "not reached yet: well" in output
     sleeper = garden.nodes[3]
@@ -200,6 +224,7 @@ def test_push_after_the_last_revision_leaves_the_cluster_file_valid(garden):
     garden.edit(lambda cluster: cluster.settings.update(ephemeral_s=9))
     garden.push()
     garden.cluster.save(garden.cluster.path)
+
     assert "rotate-secret --stolen" in garden.push(code=1)
     assert ClusterConfig.load(garden.cluster.path).revision == 0
 
@@ -208,7 +233,13 @@ def test_push_after_the_last_revision_leaves_the_cluster_file_valid(garden):
 def test_wrong_wifi_password_is_kept_and_reported_but_never_shown(garden, monkeypatch):
     received = []
     drain = Client.received
-    monkeypatch.setattr(Client, "received", lambda c: received.extend(got := drain(c)) or got)
+
+    def drain_and_record(client):
+        drained = drain(client)
+        received.extend(drained)
+        return drained
+
+    monkeypatch.setattr(Client, "received", drain_and_record)
     garden.world.network.rejection = 202
     monkeypatch.setattr(settings, "GATEWAY_S", 8)
     gateway = gateway_settings("10.0.0.1", 1883, user="me", password="hunter2", ntp_server="")
@@ -217,10 +248,12 @@ def test_wrong_wifi_password_is_kept_and_reported_but_never_shown(garden, monkey
     output = garden.push(code=3)
     assert 'gateway.entities.t.unit_of_measurement: (not set) -> "°C"' in output
     assert "the router rejects the password" in output
-    assert "the Wi-Fi home rejects the password" in output  # on the console
+    # This line comes from a node's console.
+    assert "the Wi-Fi home rejects the password" in output
     assert [each.wifi_password for each in garden.each("gateway")] == ["at the door"] * 3
 
-    def write(_):  # a node's settings take several frames, between which the store changes
+    # A node's settings take several frames. Let the store change between those frames.
+    def write(_):
         garden.world.at(garden.world.now_us + 15_000, write, None)
         garden.nodes[2].running.replica.propose(set_command("t", 1), lambda *result: None)
 
@@ -228,6 +261,7 @@ def test_wrong_wifi_password_is_kept_and_reported_but_never_shown(garden, monkey
     garden.edit(lambda cluster: cluster.gateway.update(password="hunter3"))
     output += garden.preview()
     assert output.count("gateway.password: a new password  (all nodes)") == 2
+
     data = "".join(str(frames.fields(frame).get("data")) for frame in received)
     assert b"settings 1\n".hex() in data
     for secret in "hunter", "at the door", garden.secret.hex()[:16]:
@@ -254,9 +288,12 @@ def test_every_setting_of_a_node_can_be_pushed_or_needs_usb():
 def test_sealed_settings_need_their_secret_and_every_bit():
     sealed = seal(b"1" * 16, '{"ä": 1}'.encode())
     assert unseal(b"1" * 16, sealed) == {"ä": 1}
+
     damaged = [
         sealed[:at] + bytes([sealed[at] ^ 1]) + sealed[at + 1 :] for at in range(len(sealed))
     ]
-    for secret, data in [(b"2" * 16, sealed), *((b"1" * 16, each) for each in [b"", *damaged])]:
+    with pytest.raises(ValueError):
+        unseal(b"2" * 16, sealed)
+    for data in b"", *damaged:
         with pytest.raises(ValueError):
-            unseal(secret, data)
+            unseal(b"1" * 16, data)

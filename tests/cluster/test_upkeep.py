@@ -22,6 +22,7 @@ def test_dead_voter_is_reported_until_a_person_removes_it(home):
     report = home.run("status", code=DEGRADED)
     assert "3 of 3 voters" in report
     assert "cellar, a learner, is silent" in report
+
     home.run("cluster remove cellar", "y")
     assert "cellar" not in home.run("status")
 
@@ -29,6 +30,7 @@ def test_dead_voter_is_reported_until_a_person_removes_it(home):
 def test_secret_is_rotated_after_a_death_without_deleting_files(home):
     home.lose(4)
     assert "'raftnow cluster remove'" in home.run("cluster rotate-secret", code=1)
+
     home.run("cluster remove shed", "y")
     assert "all boards use the new secret" in home.run("cluster rotate-secret")
     assert home.with_saved_file() == [1, 2, 3]
@@ -40,6 +42,7 @@ def test_secret_is_rotated_after_a_death_without_deleting_files(home):
 )
 def test_removal_of_a_wrong_node_changes_nothing(home, node, reason):
     home.lose(4)
+
     before = home.cluster
     assert reason in home.run(f"cluster remove {node}", "n", code=1)
     assert home.cluster == before
@@ -50,6 +53,7 @@ def test_replacement_with_the_same_id_and_name_is_neither_removed_nor_locked_out
     home.lose(4)
     new = home.buy()
     assert "'raftnow cluster remove'" in home.run("flash --name shed", usb=[new], code=1)
+
     home.run("cluster remove shed", "y")
     home.run("flash --name shed", usb=[new])
     assert "shed is running" in home.run("cluster remove 4 --yes", code=1)
@@ -66,6 +70,7 @@ def test_removal_keeps_the_section_of_a_new_board_that_waits_for_the_id(home):
     for node in home.nodes():
         node.raft.settings.replace_ms = 600_000
     assert "another board has its id" in home.run("flash", usb=[new])
+
     home.run("cluster remove 4", "y")
     home.world.run(3000)
     assert home.cluster.boards[4].chip == new.mac
@@ -74,6 +79,7 @@ def test_removal_keeps_the_section_of_a_new_board_that_waits_for_the_id(home):
 
 def test_declined_lock_out_changes_nothing(home):
     home.lose(4)
+
     before = home.cluster
     assert "all other files of hall, attic, cellar" in home.run(STOLEN, "yn", code=1)
     assert home.cluster == before
@@ -86,6 +92,7 @@ def test_lock_out_with_one_cable_asks_before_each_deletion(home):
     for command in "flash", "cluster rotate-secret":
         assert "all other files of attic" in home.run(command, "n", [attic], code=1)
     assert home.with_saved_file() == [2, 3, 4]
+
     secret = home.cluster.secret
     home.run(STOLEN + " --yes", usb=[attic, cellar, home.collector])
     assert home.cluster.secret == secret
@@ -98,12 +105,14 @@ def test_theft_of_a_board_with_the_new_secret_begins_the_lock_out_again(home):
     secret = home.cluster.secret
     home.lose(3)
     home.run(STOLEN, "yy")
+
     assert home.cluster.secret != secret
 
 
 def test_stolen_majority_is_locked_out_before_the_recovery(home):
     home.lose(2, 3)
     assert "'raftnow cluster recover'" in home.run(STOLEN, "yyy", code=1)
+
     home.run("cluster recover", "y")
     assert "all boards use the new secret" in home.run("cluster rotate-secret")
 
@@ -114,6 +123,7 @@ def test_boards_that_a_recovery_leaves_behind_are_reported_until_they_are_remove
     home.lose(2)
     assert "changes that reached only attic" in home.run("cluster recover", "y")
     assert "shed is in the cluster file" in home.run("status", code=DEGRADED)
+
     home.run("cluster remove attic", "y")
     home.run("cluster remove shed", "y")
     home.run("status")
@@ -123,6 +133,7 @@ def test_flash_asks_before_it_deletes_the_source_of_an_app(home, app_file):
     app = app_file("async def main(cluster):\n    pass\n")
     hall = home.boards[0]
     hall.files.put("app.py", b"# the only copy")
+
     assert "Delete it?" in home.run(f"flash --app {app}", "n", [hall], code=1)
     assert "app.py" in hall.files.contents
 
@@ -133,7 +144,9 @@ def test_restore_names_every_key_that_it_deletes(home, tmp_path):
     for key in keys:
         home.world.propose(1, set_command(key, 1))
         home.world.run(100)
+
     output = home.run(f"restore {tmp_path}/empty.json", "n", code=1)
+
     assert [key for key in keys if key not in output] == []
 
 
