@@ -13,7 +13,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # could not interrupt them.
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
-# With `make test ARGS=...`, the commands of make that the tests try would get those options too.
+# Some tests run make, which must not inherit the options of `make test ARGS=...`.
 os.environ.pop("MAKEFLAGS", None)
 
 # By default, pytest shows the values in a failed assertion only in test files, not in helpers.
@@ -37,12 +37,14 @@ def pytest_configure():
     """Reject a mistyped MICROPYTHON, for which the tests would merely be skipped."""
     try:
         if path := interpreter.chosen():
-            os.environ[interpreter.VARIABLE] = path  # some tests change the working directory
+            # Store the absolute path, because some tests change the working directory.
+            os.environ[interpreter.VARIABLE] = path
     except interpreter.InterpreterMissing as error:
         raise pytest.UsageError(str(error)) from None
 
 
-@pytest.hookimpl(tryfirst=True)  # before xdist reads the groups, and -m the marks
+# This hook must run before xdist reads the groups, and before -m reads the marks.
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items):
     """Defer the costly tests, and keep each file in one process to share its fixtures."""
     marks.defer_costly(items)
@@ -77,7 +79,7 @@ def pytest_make_collect_report():
 
 @pytest.fixture(autouse=True, scope="session")
 def isolated_user_config(tmp_path_factory):
-    """Keep the viewer in tests from the user's preferences, and the USB link from the user's."""
+    """Keep the viewer's preferences and the USB link's state out of the user's folders."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("XDG_CONFIG_HOME", str(tmp_path_factory.mktemp("config")))
         patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
@@ -87,7 +89,8 @@ def isolated_user_config(tmp_path_factory):
 @pytest.fixture(autouse=True)
 def own_demo(request, tmp_path_factory, monkeypatch):
     """Keep commands from finding the demo of another worker, or the user's."""
-    if marks.runs_like_a_fast_test(request.node):  # child processes of others use the real file
+    # Slow tests keep the real file, because their child processes would not see the patch.
+    if marks.runs_like_a_fast_test(request.node):
         file = tmp_path_factory.getbasetemp() / "demo" / "cluster.toml"
         for module in ("demo.running_demo", "cli.common", "connect"):
             monkeypatch.setattr(f"raftnow.tools.{module}.CLUSTER_FILE", file)
@@ -103,7 +106,8 @@ def short_waits(request, monkeypatch):
 @pytest.fixture
 def simulated_time():
     """Run the test, and each Demo that it starts, in simulated time (rigs/clock.py)."""
-    from rigs.demo_clock import demos_in_simulated_time  # only these tests need the demo
+    # The import is local, so that other tests do not load the demo.
+    from rigs.demo_clock import demos_in_simulated_time
 
     with demos_in_simulated_time():
         yield
@@ -111,7 +115,8 @@ def simulated_time():
 
 @pytest.fixture
 def broker(tmp_path):
-    from rigs.virtual.mqtt import Mosquitto  # only these tests need the virtual boards
+    # The import is local, so that other tests do not load the virtual boards.
+    from rigs.virtual.mqtt import Mosquitto
 
     broker = Mosquitto(tmp_path)
     yield broker
