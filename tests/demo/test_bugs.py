@@ -19,6 +19,7 @@ def test_cluster_is_restored_after_a_failed_attempt(tmp_path):
         if leaders:
             leaders.append(scene.link.wait_leader(WAIT_S))
             return
+
         leaders.append(None)
         scene.simulated.part([[node_id] for node_id in scene.nodes])
         scene.simulated.kill(1)
@@ -29,5 +30,6 @@ def test_cluster_is_restored_after_a_failed_attempt(tmp_path):
     demo.bug = replace(demo.bug, show=show)
     with demo:
         wait_until(lambda: len(leaders) > 1)
+
         assert leaders[1]
         assert all(node.alive for node in demo.world.nodes.values())

@@ -33,6 +33,7 @@ def test_action_is_not_lost_because_another_client_has_just_left(demo):
             other.wait_leader(WAIT_S)
         SimulationControl(link).run_at(0.5)
         link.run(lambda: False, 0.2)
+
         assert demo.live.speed == 0.5
 
 
@@ -41,13 +42,14 @@ def test_action_is_not_lost_because_another_client_has_just_left(demo):
     [
         ("--example=lamp", "set lamp false"),
         ("--example=pump", "status"),
-        ("--app=%s" % (ROOT / "examples" / "pump.py"), "status"),
+        (f"--app={ROOT / 'examples' / 'pump.py'}", "status"),
     ],
 )
 def test_demo_suggests_a_command_that_suits_its_app(option, command, monkeypatch):
     monkeypatch.setattr("raftnow.tools.cli.view.show", lambda *_, **__: None)
     monkeypatch.setenv("PATH", "")
     monkeypatch.setattr("sys.argv", ["raftnow/__main__.py"])
+
     command = "-m raftnow " + command
     assert f" {command}\n" in output_of("demo", "--plain", "--port=0", "--nodes=1", option)
 
@@ -55,11 +57,12 @@ def test_demo_suggests_a_command_that_suits_its_app(option, command, monkeypatch
 def test_second_demo_needs_another_port_and_gets_its_own_cluster_file(demo):
     assert is_running(demo.cluster.path)
     with Demo(3, file=demo.cluster.path) as second:
-        assert second.cluster.path.name == "cluster-%d.toml" % second.cluster.port
+        assert second.cluster.path.name == f"cluster-{second.cluster.port}.toml"
         assert is_running(second.cluster.path)
     assert is_running(demo.cluster.path)
-    with pytest.raises(DemoError, match="port %d is in use" % demo.cluster.port):
+    with pytest.raises(DemoError, match=f"port {demo.cluster.port} is in use"):
         Demo(3, port=demo.cluster.port, file=demo.cluster.path.with_name("other.toml"))
+
     demo.__exit__()
     assert not is_running(demo.cluster.path)
 
@@ -71,6 +74,7 @@ def test_cli_controls_power_even_if_all_nodes_are_off(demo):
         assert "power" in output_of("fault", "kill", "leader", on=demo)
         assert link.run(lambda: simulated.state.nodes[first] is None, WAIT_S)
         assert link.wait_leader(WAIT_S, other_than=first) != first
+
         for node in {1, 2, 3} - {first}:
             output_of("fault", "kill", str(node), on=demo)
         assert "powered on" in output_of("fault", "start", str(first), on=demo)
@@ -85,6 +89,7 @@ def test_cli_does_not_claim_a_power_cut_that_was_lost(demo, monkeypatch):
     monkeypatch.setattr("raftnow.tools.cli.faults.WAIT_S", 0.5)
     monkeypatch.setattr(SimulationControl, "__bool__", lambda _: True)
     monkeypatch.setattr(SimulationControl, "_act", lambda *words: None)
+
     assert "may or may not" in output_of("fault", "kill", "1", on=demo, code=1)
 
 
@@ -95,7 +100,12 @@ def test_heal_ends_the_faults_of_other_clients_and_their_views_show_that(demo):
         presenter = Presenter(link, watching.live)
 
         def wait(condition):
-            wait_until(lambda: (watching.poll(), presenter.view_state()) and condition())
+            def holds_after_a_refresh():
+                watching.poll()
+                presenter.view_state()
+                return condition()
+
+            wait_until(holds_after_a_refresh)
 
         wait(lambda: len(model.followers()) == 3)
         SimulationControl(link).part([[1], [2, 3]])
@@ -118,6 +128,7 @@ def test_web_ui_reports_a_rejected_fault(demo):
         presenter = Presenter(link, watching.live)
         link.wait_leader(WAIT_S)
         presenter.execute(["fault", "transfer 9"])
+
         assert link.run(link.client.finished, WAIT_S)
         assert [kind for kind, _ in presenter.view_state()["notices"]] in (["bad"], ["warn"])
 
@@ -126,12 +137,21 @@ def test_web_ui_reports_a_rejected_fault(demo):
 def test_identical_output_is_merged(demo, alive, whose):
     wait_until(lambda: len(demo.world.alive()) == 3)
     for node in demo.world.alive()[alive:]:
-        node.kill()  # before the host has received it
+        # The node dies before the host has received a frame from it.
+        node.kill()
     with Watch(demo.cluster, with_output=True) as watching:
-        wait_until(lambda: watching.poll() is None or len(watching.link.client.nodes) == alive)
+
+        def poll():
+            time.sleep(0.01)
+            watching.poll()
+
+        watching.poll()
+        wait_until(lambda: len(watching.link.client.nodes) == alive, step=poll)
+
         demo.world.own_app = {"app": b"print('hello')\nx = nix"}
-        wait_until(lambda: watching.poll() is None or watching.live.output.count >= 5)
+        wait_until(lambda: watching.live.output.count >= 5, step=poll)
         shown = [event.text for event in watching.live.model.events if event.kind == "note"]
+
     assert [line.partition(f"  {whose}: ")[2] for line in shown[:5]] == [
         "hello",
         "Traceback (most recent call last):",
@@ -149,7 +169,9 @@ def test_simulation_controls_require_the_secret(demo):
         simulated = SimulationControl(intruder)
         intruder.run(lambda: intruder.client.subscription.denied, WAIT_S)
         simulated.kill(1)
+
         assert intruder.client.subscription.state is None
+
     with Link.to(demo.cluster) as link:
         assert link.run(lambda: link.client.subscription.state, WAIT_S)
         assert all(parts is not None for parts in link.client.subscription.state.nodes.values())
@@ -165,6 +187,7 @@ def test_client_waits_while_simulated_time_is_stopped(demo):
         leader = link.wait_leader(WAIT_S)
         simulated.run_at(0)
         assert link.run(lambda: simulated.state.speed == 0, WAIT_S)
+
         link.poll()
         since_ms = link.now_ms()
         command = client.set(None, 0, 7, since_ms)
@@ -175,6 +198,7 @@ def test_client_waits_while_simulated_time_is_stopped(demo):
         assert link.now_ms() - since_ms < 100
         assert not command.finished
         assert link.leader() == leader
+
         simulated.run_at(0.2)
         assert link.run(lambda: command.finished, 2)
         assert command.state == "committed"
@@ -189,6 +213,7 @@ def test_app_is_deployed_by_radio_and_a_faulty_one_is_rolled_back(demo, tmp_path
     lamp.write_text("from machine import Pin\nasync def main(c):\n  Pin(4, Pin.OUT).on()\n")
     bad.write_text("async def main(cluster):\n  nix\n")
     assert "node 3  lamp.py" in output_of("app", "push", str(lamp), on=demo)
+
     with Link.to(demo.cluster) as link:
         assert link.run(lambda: link.client.subscription.state, WAIT_S)
         lit = [{"kind": "lamp", "pin": 4, "name": "", "level": 1}]
@@ -202,8 +227,10 @@ def test_partition_with_a_dead_node_reports_each_node(demo):
     with Link.to(demo.cluster) as link:
         simulated = SimulationControl(link)
         assert link.run(lambda: simulated and len(link.client.nodes) == 3, WAIT_S)
+
         simulated.kill(3)
         assert link.run(lambda: simulated.state.nodes[3] is None, WAIT_S)
+
     output = output_of("fault", "partition", "1", "/", "2", "3", on=demo, code=1)
     assert output.splitlines() == [
         "node 1: done",
@@ -217,7 +244,9 @@ def test_a_push_over_a_faulty_app_prints_the_error_of_the_new_one(demo, tmp_path
     demo.world.own_app = {"old": b"async def main(cluster):\n  old_name\n"}
     new = tmp_path / "new.py"
     new.write_text("async def main(cluster):\n  new_name\n")
+
     done = run_cli("app", "push", new, on=demo)
+
     assert done.exit_code == 1
     assert "went back" in done.output
     assert "new.py line 2: NameError" in done.output

@@ -19,7 +19,7 @@ from tests.support.demo_cluster import DemoCluster
 
 
 def test_broker_connection_needs_no_select_poll(monkeypatch):
-    """Windows does not have it."""
+    """Windows has no `select.poll`."""
     monkeypatch.delattr(select, "poll")
     with socket.create_server(("127.0.0.1", 0)) as server:
         stream = HostStream(*server.getsockname())
@@ -27,6 +27,7 @@ def test_broker_connection_needs_no_select_poll(monkeypatch):
             wait_until(stream.is_open)
             assert stream.read() == b""
             assert stream.write(b"ping") == 4
+
             broker.send(broker.recv(1))
             wait_until(lambda: stream.read() == b"p")
         stream.close()
@@ -38,6 +39,7 @@ def test_stream_from_before_a_power_cut_is_closed_at_the_next_connection():
         earlier = router.network.connect(router, *server.getsockname(), False)
         demo.world.reset(1)
         demo.nodes[1].new_router().connect(*server.getsockname())
+
         with pytest.raises(OSError, match="Bad file descriptor"):
             earlier.read()
 
@@ -52,7 +54,8 @@ def test_float_and_switch_flow_both_ways_without_configuration(broker, tmp_path)
     ):
 
         def is_set(key: str, value: float) -> bool:
-            person.process()  # keeps the connection alive
+            # Keep the person's connection to the broker alive.
+            person.process()
             return link.set(None, key, value, REAL_WAIT_S).state == "committed"
 
         def is_stored(key: str, value: float) -> bool:
@@ -62,6 +65,7 @@ def test_float_and_switch_flow_both_ways_without_configuration(broker, tmp_path)
         person.until(lambda: is_set("goal", 21.5) and is_set("pump", True))
         person.until(lambda: person.last("store/goal") == "21.5")
         person.until(lambda: person.last("store/pump") == "ON")
+
         number = "homeassistant/number/raftnow_demo/store_goal/config"
         switch = "homeassistant/switch/raftnow_demo/store_pump/config"
         person.until(lambda: person.last(number) and person.last(switch))
@@ -78,12 +82,11 @@ def test_float_and_switch_flow_both_ways_without_configuration(broker, tmp_path)
 
 def test_the_address_of_a_broker_is_parsed():
     gateway = gateway_settings_at("me:secret@127.0.0.1:1884")
-    assert [gateway[name] for name in ("user", "password", "broker", "port")] == [
-        "me",
-        "secret",
-        "127.0.0.1",
-        1884,
-    ]
+
+    assert gateway["user"] == "me"
+    assert gateway["password"] == "secret"
+    assert gateway["broker"] == "127.0.0.1"
+    assert gateway["port"] == 1884
     assert "user" not in gateway_settings_at("127.0.0.1")
     assert gateway_settings_at("127.0.0.1")["port"] == 1883
     for wrong in ("", "127.0.0.1:x", "no such name"):

@@ -31,12 +31,14 @@ def test_demo_resumes_after_a_suspension(monkeypatch, suspended_ms, monotonic_st
 
     run(2000)
     clock.client_ms += suspended_ms
-    clock.monotonic_ms += 0 if monotonic_stops else suspended_ms
+    if not monotonic_stops:
+        clock.monotonic_ms += suspended_ms
     run(1500)
     before_ms = demo._link.now_ms()
     first = demo._link.leader()
     assert first is not None
-    demo.execute(json.dumps(["fault", "kill %d" % first]))
+
+    demo.execute(json.dumps(["fault", f"kill {first}"]))
     command = demo._link.client.set(None, "lamp", 1, before_ms)
     run(2000)
     assert demo._link.now_ms() - before_ms == pytest.approx(2000, abs=200)
@@ -53,12 +55,15 @@ def test_slow_device_shows_no_error_and_sees_the_first_write(monkeypatch, step_m
     demo = browser_demo.BrowserDemo()
     state = {}
     events = []
+
     demo.execute(json.dumps(["run", "lamp", ""]))
     while demo.world.now_ms < 2000:
         clock.ms += step_ms
         state = json.loads(demo.step())
         assert not state["error"]
-        events = events or state["events"]
+        if not events:
+            events = state["events"]
+
     assert events[0][4].endswith("is online")
     assert str(state["logs"]).count("'text': 'lamp = true'") == browser_demo.NODES
 
@@ -68,7 +73,9 @@ def test_clock_does_not_jump_after_a_script_has_paused():
     host = SimpleNamespace(ms=0)
     clock = SimulationClock(lambda: host.ms)
     times_ms = []
-    for host.ms, simulated_ms in ((0, 0), (30_000, 4000), (30_010, 30_010), (30_210, 30_210)):
+    for host_ms, simulated_ms in ((0, 0), (30_000, 4000), (30_010, 30_010), (30_210, 30_210)):
+        host.ms = host_ms
         clock.synchronize(SimulationState(simulated_ms, 1, {}, ""))
         times_ms.append(clock.now_ms())
+
     assert times_ms[-1] - times_ms[1] == 210

@@ -34,7 +34,9 @@ def test_tour_ends_in_agreement_and_its_figures_are_those_of_the_air(run, no_scr
         sent.append((live.world.now_ms, node_id, frame))
 
     monkeypatch.setattr(LiveCluster, "transmitted", record)
+
     output = output_of("demo")
+
     assert len(output.splitlines()) <= 45
     assert output.isascii()
     assert output.count("[0, 34, 0, 0, 0]") == 5
@@ -50,7 +52,9 @@ def test_tour_ends_in_agreement_and_its_figures_are_those_of_the_air(run, no_scr
 @pytest.mark.costly
 def test_tour_fails_if_a_copy_differs(no_screen, monkeypatch):
     monkeypatch.setattr("raftnow.tools.demo.tour.WAIT_S", 2)
+
     output = output_of("demo", "--tour", "--bug", "wrong-sum", code=1)
+
     assert "[1, 35, 1, 1, 1]" in output
     assert "the copies do not agree: node 3 should have [0, 34, 0, 0, 0]" in output
 
@@ -68,6 +72,7 @@ def test_tour_fails_if_a_step_does_not_go_as_it_says(ignored, error, no_screen, 
 @pytest.mark.parametrize("option", ["--plain", "--seconds=1", "--example=pump", "--nodes=3"])
 def test_other_options_keep_the_demo_running(option, no_screen, monkeypatch):
     monkeypatch.setattr(view, "show", lambda *_, **__: None)
+
     assert "simulated nodes are running" in output_of("demo", "--port=0", option)
     assert "cannot be combined" in output_of("demo", "--tour", option, code=1)
 
@@ -79,7 +84,8 @@ def test_demo_in_a_pipe_ends_although_its_usual_port_is_taken():
         try:
             taken.bind(("127.0.0.1", view.DEMO_PORT))
         except OSError:
-            pass  # another program has taken the port already
+            # Another program has taken the port already.
+            pass
         output = subprocess.check_output(
             [sys.executable, "-m", "raftnow", "demo"],
             stdin=subprocess.DEVNULL,
@@ -87,4 +93,5 @@ def test_demo_in_a_pipe_ends_although_its_usual_port_is_taken():
             text=True,
             timeout=REAL_WAIT_S,
         )
+
     assert "All five copies agree" in output

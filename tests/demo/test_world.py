@@ -11,7 +11,7 @@ from raftnow.tools.demo.live import STEP_MAX_MS, LiveCluster, random_ranges
 from raftnow.tools.sim.collector_radio import CollectorRadio
 from tests.support.app_worlds import LEADER_MS, live_cluster, lives
 
-GROWS = list, dict, set, deque, bytearray
+CONTAINERS = list, dict, set, deque, bytearray
 
 
 def order(seed, nodes=3):
@@ -30,6 +30,7 @@ def test_seed_determines_the_order_of_leaders(seed):
     first, second, _ = order(seed)
     world, _ = lives(seed=seed)
     assert world.run_until_true(world.leader, LEADER_MS) == first
+
     world.run(500)
     world.nodes[first].kill()
     assert world.run_until_true(world.leader, LEADER_MS) == second
@@ -44,6 +45,7 @@ def test_collector_does_not_follow_a_node_that_visits_another_channel():
     leader = world.nodes[world.leader()]
     world.find(CollectorRadio).send(bytes(40))
     world.run(10)
+
     assert sum(leader.running.transport.codec.drops.values()) == 1, "it has received the frame"
 
 
@@ -53,11 +55,15 @@ def test_clock_follows_the_caller_without_catching_up_after_a_gap():
     for now_s in (100, 100.01, 100.02):
         live.advance(now_s)
     assert world.now_ms == pytest.approx(20)
-    live.advance(500)  # the host was busy or suspended
+
+    # The host was busy or suspended for 400 s.
+    live.advance(500)
     assert world.now_ms == pytest.approx(20 + STEP_MAX_MS)
+
     live.run_at(0.5)
     live.advance(500.02)
     assert world.now_ms == pytest.approx(30 + STEP_MAX_MS)
+
     live.run_at(0)
     live.advance(500.04)
     assert world.now_ms == pytest.approx(30 + STEP_MAX_MS)
@@ -69,8 +75,10 @@ def test_node_restarts_after_a_timed_kill():
     world.nodes[3].kill(3)
     world.run(2900)
     assert not world.nodes[3].alive
+
     world.run(200)
     assert world.nodes[3].alive
+
     world.nodes[3].kill(1)
     world.nodes[3].kill()
     world.run(3000)
@@ -88,6 +96,7 @@ def test_crashed_node_restarts():
     world.run(200)
     assert not world.nodes[leader].alive
     assert output == [(leader, "restarts: after ValueError in fail: a bug")]
+
     world.run(LEADER_MS)
     assert world.nodes[leader].alive
     assert world.leader()
@@ -102,13 +111,16 @@ def test_memory_use_is_bounded():
     for _ in range(2):
         world.run(8000)
         sizes.append(sum(map(len, held(world))))
+
     assert sizes[1] < 1.5 * sizes[0], sizes
 
 
 def held(world):
     """Yield the containers that the world and its nodes hold."""
-    for thing in (world, *world.nodes.values(), *(b.durable for b in world.nodes.values())):
-        yield from (value for value in vars(thing).values() if isinstance(value, GROWS))
+    nodes = world.nodes.values()
+    storages = [node.durable for node in nodes]
+    for thing in (world, *nodes, *storages):
+        yield from (value for value in vars(thing).values() if isinstance(value, CONTAINERS))
 
 
 @pytest.mark.parametrize("name", EXAMPLES)
@@ -120,13 +132,15 @@ def test_each_example_starts_in_place_of_the_first_one(name):
     world.run(600)
     live.run_example(name)
     world.run(500)
+
     assert live.example == name
     assert not [text for _, text in output if "Error" in text]
     assert all((node.platform.chip is None) == (name == NO_APP) for node in world.nodes.values())
     assert all(part["name"] for parts in live.parts().values() for part in parts)
     for store in world.stores().values():
         assert EXAMPLES[name].values.items() <= store.items()
-        assert ("lamp" in store, "0" in store) == (name == FIRST, name == NO_APP)
+        assert ("lamp" in store) == (name == FIRST)
+        assert ("0" in store) == (name == NO_APP)
 
 
 def test_editing_the_running_example_keeps_the_store():
@@ -134,11 +148,14 @@ def test_editing_the_running_example_keeps_the_store():
     world = live.world
     live.run_example(FIRST, {"app": b"async def main(c):\n  return"})
     assert world.run_until_true(lambda: "lamp" in world.stores().get(1, ()), LEADER_MS)
+
     live.run_example(FIRST, {"app": b"async def main(c):\n  await c.set('kept', 1)"})
     assert world.run_until_true(lambda: "kept" in world.stores()[1], LEADER_MS)
+
     live.run_example(FIRST, {"app": b"async def main(c):\n  pass"})
     world.run(300)
     assert "kept" in world.stores()[1]
+
     live.run_example(FIRST)
     assert world.run_until_true(lambda: world.stores()[1] == {"lamp": True}, LEADER_MS)
 
@@ -170,6 +187,7 @@ def test_parts_are_named_after_the_variables_of_the_app():
     world.own_app = {"app": NAMES_ITS_PARTS}
     world.run(500)
     captions = [caption_of(part) for part in live.parts()[1]]
+
     assert captions == ["button", "lamp", "heater", "fan", "pin 12", "knob"]
     assert not live.example
 
@@ -177,6 +195,7 @@ def test_parts_are_named_after_the_variables_of_the_app():
 def test_first_values_do_not_return_if_the_user_deletes_them_at_once():
     world, _ = lives()
     assert world.run_until_true(lambda: any(world.stores().values()), LEADER_MS)
+
     leader = world.leader()
     world.propose(leader, update_command(dict.fromkeys(EXAMPLES[NO_APP].values)))
     world.run(2000)
