@@ -22,5 +22,5 @@ def python_files(document: Path) -> dict[str, str]:
     for number, (language, name, source) in enumerate(blocks):
         if language == "diff":
             source = "\n".join(line[1:] for line in source.split("\n") if line[:1] != "-")
-        files[name or "block%d.py" % number] = source
+        files[name or f"block{number}.py"] = source
     return files

@@ -17,9 +17,11 @@ from rigs.docs import tables
 from tests.docs.documents import DOCUMENTS, python_files
 from tests.support.demo_cluster import DemoCluster
 
-ELSEWHERE = "a-real-project.md"  # it needs a driver: see test_real_project.py
+# This page needs a driver, so test_real_project.py tests it.
+ELSEWHERE = "a-real-project.md"
 PAGES = [page for page in DOCUMENTS if python_files(page) and page.name != ELSEWHERE]
-WRITTEN = "lamp", "visitors", "presses", "online/node1"  # each app without a test sets one of these
+# Each documented app that has no test of its own sets one of these keys.
+WRITTEN = "lamp", "visitors", "presses", "online/node1"
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
@@ -30,10 +32,13 @@ def test_every_python_block_runs(page, tmp_path, monkeypatch):
     for name, source in files.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(source)
+
     tested = "".join(source for name, source in files.items() if name.startswith("test_"))
     for name, source in files.items():
+        app_name = name.split("/")[0]
         if name.startswith("test_"):
-            tests = [value for key, value in runpy.run_path(name).items() if key[:5] == "test_"]
+            defined = runpy.run_path(name)
+            tests = [value for key, value in defined.items() if key.startswith("test_")]
             assert tests
             for test in tests:
                 test()
@@ -41,7 +46,7 @@ def test_every_python_block_runs(page, tmp_path, monkeypatch):
             with DemoCluster(nodes=3) as demo:
                 shutil.copy(demo.cluster.path or "", "cluster.toml")
                 runpy.run_path(name)
-        elif '"{}"'.format(name.split("/")[0]) not in tested:
+        elif f'"{app_name}"' not in tested:
             with Simulation(name, nodes=1) as sim:
                 sim.run_until(lambda: sim.leader)
                 sim.nodes[0].press(0)
@@ -51,6 +56,7 @@ def test_every_python_block_runs(page, tmp_path, monkeypatch):
 def test_example_cluster_file_is_valid(tmp_path):
     page = (ROOT / "docs" / "reference" / "cluster-toml.md").read_text()
     (tmp_path / "cluster.toml").write_text(page.split("```toml\n")[1].split("```")[0])
+
     assert ClusterConfig.load(tmp_path / "cluster.toml").node_config(1)["name"] == "shed"
 
 
@@ -67,8 +73,10 @@ def test_test_vector_follows_from_the_documented_steps():
 
     plaintext = vector["plaintext"]
     assert plaintext[2:4] == hashlib.sha256(b"garden").digest()[:2]
+
     unpadder = padding.PKCS7(128).unpadder()
     assert (unpadder.update(plaintext) + unpadder.finalize()).endswith(b"\x01\x04lamp\xfb")
+
     iv = Cipher(algorithms.AES(aes_keys[:16]), modes.ECB()).encryptor().update(plaintext[:16])
     encryptor = Cipher(algorithms.AES(aes_keys[16:]), modes.CBC(iv)).encryptor()
     sealed = plaintext[:16] + encryptor.update(plaintext[16:])

@@ -27,6 +27,7 @@ TESTS = "\n".join(p.read_text() for p in (ROOT / "tests").rglob("test_*.py"))
 def test_the_generated_parts_are_up_to_date(path):
     text = path.read_text()
     assert tables.rewritten(path, text) == text, "run 'make regen' and read the diff"
+
     for table in tables.DOCUMENTS[path]().values():
         other = text.replace(table, "something else\n", 1)
         assert other != text
@@ -62,11 +63,14 @@ def test_new_cluster_file_accepts_every_documented_setting(tmp_path):
     for document in (ROOT / "docs").rglob("*.md"):
         named |= set(re.findall(r"`([a-z_]+) = ([^`]+)`", document.read_text()))
     assert {"led", "txpower", "button", "faults"} <= {name for name, _ in named}
+
     for name, value in named:
         ClusterConfig.create("garden", [1], boards=[BoardEntry("ab", "node", 1)]).save(file)
         line = f"{name} = {value}"
         text, count = re.subn(rf"(?m)^{name} = .*$", line, file.read_text())
-        file.write_text(text if count else text.replace("[settings]", "[settings]\n" + line))
+        if count == 0:
+            text = text.replace("[settings]", "[settings]\n" + line)
+        file.write_text(text)
         cluster = ClusterConfig.load(file)
         assert (vars(cluster) | cluster.node_config(1))[name] == tomllib.loads(line)[name]
 
@@ -76,14 +80,16 @@ def test_contributing_lists_all_layers_in_their_order():
     rows = re.findall(r"^\| (`.*?) \|", layout, re.M)
     named = [name.replace("/", ".") for name in re.findall(r"`([^`]+)`", " ".join(rows))]
     linter = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]
+
     layers = linter["contracts"][0]["layers"]
     assert named == [layer.removeprefix("raftnow.") for layer in reversed(layers)]
 
 
 def test_the_changelog_begins_with_this_version_and_its_protocols():
     newest = (ROOT / "CHANGELOG.md").read_text().split("\n## ")[1]
+
     assert newest.startswith(raftnow.__version__)
-    spoken = "Radio protocol %d, collector protocol %d." % (wire.VERSION, protocol.VERSION)
+    spoken = f"Radio protocol {wire.VERSION}, collector protocol {protocol.VERSION}."
     assert spoken in newest
 
 
@@ -92,18 +98,23 @@ def test_links_in_documents_work():
         headings = re.findall(r"^#+ (.*)$", path.read_text(), re.M)
         return {re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-") for heading in headings}
 
-    links = [
-        (document.name, document.parent / name if name else document, anchor)
-        for document in DOCUMENTS
-        for name, anchor in re.findall(r"\]\((?!\w+://)([^)#]*)#?([^)]*)\)", document.read_text())
-    ]
+    local_link = re.compile(r"\]\((?!\w+://)([^)#]*)#?([^)]*)\)")
+    links = []
+    for document in DOCUMENTS:
+        for name, anchor in local_link.findall(document.read_text()):
+            target = document.parent / name if name else document
+            links.append((document.name, target, anchor))
     assert links
     for source, path, anchor in links:
-        assert path.exists() and (not anchor or anchor in anchors(path)), (source, path, anchor)
+        assert path.exists(), (source, path)
+        if anchor:
+            assert anchor in anchors(path), (source, path, anchor)
 
 
 def test_the_path_of_a_write_names_functions_that_exist():
-    steps = re.findall(r"`([\w.]+)`", PROTOCOL.split("## The path of a write")[1].split("\n## ")[0])
+    section = PROTOCOL.split("## The path of a write")[1].split("\n## ")[0]
+
+    steps = re.findall(r"`([\w.]+)`", section)
     assert steps
     assert all(callable(pkgutil.resolve_name("raftnow." + step)) for step in steps)
 
@@ -115,11 +126,9 @@ def test_no_file_names_a_machine_or_a_package_host():
     wrong = re.compile(r"(?<!\w)/(work|root|home|tmp)/\w|pypi\.org|deb\.debian|npmjs", re.I)
     for name in filter(None, tracked):
         path = ROOT / name
-        if (
-            path.suffix in (".png", ".gif", ".bin")
-            or name == "tests/docs/test_docs.py"
-            or not path.is_file()
-        ):
+        is_binary = path.suffix in (".png", ".gif", ".bin")
+        is_this_test = name == "tests/docs/test_docs.py"
+        if is_binary or is_this_test or not path.is_file():
             continue
         found = wrong.search(path.read_text())
         assert found is None, (name, found)
@@ -129,8 +138,10 @@ def test_no_file_names_a_machine_or_a_package_host():
 def test_site_builds_with_working_links_and_no_external_resources():
     done = subprocess.run(["make", "docs", "DOCS_NEEDS="], cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
+
     pages = list((ROOT / "build" / "site").rglob("*.html"))
     assert len(pages) > 20
+
     for page in pages:
         loads = r"<(?:script|link|img|iframe)[^>]*(?:src|href)=.https?:[^>]*>"
         assert re.findall(loads, page.read_text()) == []
@@ -143,6 +154,7 @@ def test_api_reference_has_every_public_name_of_an_app():
     page = (ROOT / "docs" / "reference" / "app-api.md").read_text()
     described = re.findall(r"## (?:Cluster\.)?(\w+)\n", page) + re.findall(r"- `(\w+)` \(", page)
     members = [name for name in dir(raftnow.Cluster) if not name.startswith("_")]
+
     assert set(raftnow.__all__ + members) - set(described) == set()
 
 
@@ -154,7 +166,8 @@ def broken_links(pages):
         for link in set(re.findall(r'<(?:a|img) [^>]*?(?:href|src)="([^":]*)"', text)):
             name, _, anchor = urllib.parse.unquote(html.unescape(link)).partition("#")
             target = (page.parent / name).resolve() if name else page
-            target = target / "index.html" if target.is_dir() else target
+            if target.is_dir():
+                target /= "index.html"
             if not target.exists() or (anchor and f'id="{anchor}"' not in texts[target]):
                 broken.add((str(page), link))
     return broken
@@ -163,11 +176,13 @@ def broken_links(pages):
 def test_navigation_lists_every_page():
     navigation = (ROOT / "zensical.toml").read_text()
     pages = [path.relative_to(ROOT).as_posix() for path in (ROOT / "docs").glob("*/*.md")]
+
     assert [page for page in pages if f'"{page}"' not in navigation] == []
 
 
 def test_readme_links_to_the_pages_that_only_the_website_has(tmp_path):
     site.collect(tmp_path)
+
     index = (tmp_path / "index.md").read_text()
     assert "](try/index.html)" in index
 
@@ -180,6 +195,7 @@ def test_every_setting_has_a_meaning_for_the_reference():
 def test_reference_says_what_happens_while_nodes_disagree_about_each_setting():
     page = (ROOT / "docs" / "reference" / "cluster-toml.md").read_text()
     section = page.partition("## While nodes disagree")[2]
+
     for table in cluster_schema.TOP, cluster_schema.SETTINGS, cluster_schema.BOARD:
         for name, (kind, _) in table.settings.items():
             assert f"`{name}`" in section or kind is dict, name

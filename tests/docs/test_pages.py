@@ -18,12 +18,15 @@ from rigs import __main__ as rigs
 from rigs import libraries
 from tests.docs.documents import python_files
 
-PAGES = ["README.md", "CONTRIBUTING.md"]
-PAGES += sorted(str(path.relative_to(ROOT)) for path in ROOT.glob("docs/*/*.md"))
-# These need USB, a display or user input, so only their arguments are checked here.
-NOT_RUN = r"demo|app push|flash|update|logs|measure|voter|lesson \w|cluster (rotate-secret|destroy)"
-NOT_RUN += r"|use-port|fault \S+[.]faults"
-CLUSTERLESS = {"replay", "check", "export", "play", "lesson"}  # these read a file
+DOC_PAGES = sorted(str(path.relative_to(ROOT)) for path in ROOT.glob("docs/*/*.md"))
+PAGES = ["README.md", "CONTRIBUTING.md", *DOC_PAGES]
+# These commands need USB, a display or user input, so only their arguments are checked here.
+NOT_RUN = (
+    r"demo|app push|flash|update|logs|measure|voter|lesson \w|cluster (rotate-secret|destroy)"
+    r"|use-port|fault \S+[.]faults"
+)
+# These commands read a file, and take no --cluster.
+CLUSTERLESS = {"replay", "check", "export", "play", "lesson"}
 DEGRADED = 3  # the exit code of `status` if a node is off
 
 
@@ -61,6 +64,7 @@ def test_commands_exist_and_take_these_arguments(page, tmp_path, monkeypatch):
     for name in libraries.EXAMPLES:
         (tmp_path / "build" / name).mkdir(parents=True)
     (tmp_path / "examples").symlink_to(ROOT / "examples")
+
     within = re.findall(r"`((?:make|raftnow) [^`]+)`", (ROOT / page).read_text())
     commands = [*blocks(page), *map(shlex.split, within)]
     for words in commands:
@@ -83,14 +87,17 @@ def test_tutorial_commands_succeed(page, tmp_path, monkeypatch, simulated_time):
     commands = blocks(f"docs/{page}.md")
     monkeypatch.chdir(tmp_path)
     file = str(tmp_path / "demo.toml")
+
     with Demo(file=Path(file)) as demo:
         with Link.to(demo.cluster) as link:
             link.wait_leader(30)
         for first, *words in commands:
             if first != "raftnow" or re.match(NOT_RUN, " ".join(words)):
                 continue
+
             options = ["--cluster", file] if words[0] not in CLUSTERLESS else []
-            if words[:2] == ["cluster", "repair"]:  # it asks only on a terminal
+            # This command asks for confirmation only on a terminal.
+            if words[:2] == ["cluster", "repair"]:
                 options.append("--yes")
             done = CliRunner().invoke(cli.app, [*words, *options], input="y\n")
             fine = (0, DEGRADED) if words[0] == "status" else (0,)
