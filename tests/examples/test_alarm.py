@@ -37,9 +37,12 @@ def test_siren_sounds_only_for_an_intruder_or_a_fire(tmp_path, seed):
         door.press("open")
         sim.chaos(2)
         sim.run_until(lambda: siren.pin(HORN), timeout=15)
-        sim.run(1)  # the panel may still be booting
+
+        # The panel may still be booting.
+        sim.run(1)
         enter("01234#")
         assert sim.get("state") == "intruder"
+
         enter("1234#")
         sim.run_until(lambda: not siren.pin(HORN))
 

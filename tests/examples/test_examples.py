@@ -29,10 +29,12 @@ def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
         assert levels(sim) == [0, 0, 0]
         sim.node(2).click(BUTTON)
         sim.run_until(lambda: levels(sim) == [1, 1, 1], timeout=1)
+
         leader = sim.leader
         sim.kill(leader)
         sim.run(2)
         assert levels(sim) == [node != leader for node in sim.nodes]
+
         sim.restart(leader)
         sim.run_until(lambda: levels(sim) == [1, 1, 1], timeout=2)
 
@@ -46,6 +48,7 @@ def test_wall_switch_works_alone_and_the_others_follow_when_the_quorum_is_back()
             assert levels(sim) == [expected, 0, 0]
             sim.run(2.5)
             assert levels(sim) == [expected, 0, 0]
+
         sim.heal()
         sim.run(3)
         assert levels(sim) == [1, 1, 1]
@@ -72,15 +75,21 @@ def test_greenhouse_nodes_measure_report_and_ventilate():
         fan, log, _, bed = sim.nodes
         assert sorted(log.output) == ["temp/east 21.0", "temp/west 21.0"]
         assert not fan.pin(LAMP)
+
         bed.set_sensor(4, 28.1)
         sim.run_until(lambda: fan.pin(LAMP), timeout=6)
+
         sim.set("limit", 28.1)
         sim.run_until(lambda: not fan.pin(LAMP), timeout=1)
         assert log.output[-1] == "temp/west 28.1"
+
         sim.set("limit", 25)
         sim.run_until(lambda: fan.pin(LAMP), timeout=1)
+
         sim.kill(bed)
-        sim.run_until(lambda: not fan.pin(LAMP), timeout=10)  # its last value no longer counts
+        # The last value of the dead node no longer counts.
+        sim.run_until(lambda: not fan.pin(LAMP), timeout=10)
+
         sim.chaos(5)
         sim.set("limit", 20.5)
         sim.run_until(lambda: fan.pin(LAMP))
@@ -90,10 +99,12 @@ def test_knob_of_any_thermostat_sets_the_goal_of_all():
     with started("thermostat") as sim:
         sim.run(2)
         assert levels(sim) == [0, 0, 0]
+
         sim.node(1).set_sensor(34, 1)
         sim.run_until(lambda: levels(sim) == [1, 1, 1], timeout=3)
         sim.run_until(lambda: sim.get("mode") == "heat" and sim.get("temperature/node2"))
         assert sim.get("goal") == 30
+
         sim.set("mode", "off")
         sim.run_until(lambda: levels(sim) == [0, 0, 0], timeout=3)
 
@@ -101,7 +112,7 @@ def test_knob_of_any_thermostat_sets_the_goal_of_all():
 def test_rooms_of_the_house_reach_the_goal():
     with started("house") as sim:
         sim.set("goal", 18.5)
-        sim.run_until(lambda: [sim.get("room %d" % node.id) for node in sim.nodes] == 3 * [18.5])
+        sim.run_until(lambda: [sim.get(f"room {node.id}") for node in sim.nodes] == 3 * [18.5])
 
 
 def test_rainbow_visits_every_node():
@@ -117,8 +128,10 @@ def test_every_display_shows_the_presses_of_all_buttons():
             node.click(BUTTON)
         sim.run(0.5)
         assert all(node.displays("count 3") and not node.displays("count 0") for node in sim.nodes)
+
         sim.kill(1)
         assert sim.node(1).display() == []
+
         sim.restart(1)
         sim.run_until(lambda: sim.node(1).displays("count 3"), timeout=2)
 
@@ -128,6 +141,7 @@ def test_sleeper_shows_what_it_has_missed_and_voters_stay_awake(app_file):
     with Simulation(app_file(source.replace("60_000", "3000")), learners=["battery"]) as sim:
         *voters, battery = sim.nodes
         sim.run_until(lambda: battery.output and not battery.alive)
+
         sim.always(lambda: all(node.alive for node in voters))
         for goal in (21.5, 18):
             sim.set("goal", goal)
@@ -151,6 +165,7 @@ def test_one_pump_runs_at_a_time():
             sim.heal()
             sim.restart(holder)
             sim.run(1)
+
         sim.chaos(10)
         sim.run_until(lambda: pumping(sim))
 
@@ -239,16 +254,19 @@ def test_checkup_shows_what_the_hardware_checklist_says():
         def lit():
             return next((node for node in sim.nodes if node.pin(LAMP)), None)
 
-        sim.run_until(lambda: lit() and any(line[:6] == "count " for line in lit().output))
+        sim.run_until(lambda: lit() and any(line.startswith("count ") for line in lit().output))
+
         unplugged = lit()
         sim.kill(unplugged)
         sim.run_until(lit, timeout=3)
+
         sim.restart(unplugged)
         sim.run(2)
 
         hung = lit()
         hung.click(BUTTON, 0.5)
         sim.run_until(lambda: lit() not in (None, hung), timeout=3)
+
         sim.run(2)
         assert "did not leave the lock 'led' in time" in "".join(hung.output)
 
@@ -258,6 +276,7 @@ def test_checkup_shows_what_the_hardware_checklist_says():
             if node != holder:
                 sim.kill(node)
         sim.run_until(lambda: not lit(), timeout=2)
+
         for node in sim.nodes:
             sim.restart(node)
         sim.run_until(lambda: lit() and lit().get("count", 0) > count)

@@ -9,7 +9,7 @@ from raftnow.testing import Simulation, SimulationFailure
 
 APP = Path(__file__).parents[2] / "examples" / "irrigation.py"
 VALVE = 4
-CHECK_S = 5  # between two checks of the app
+CHECK_S = 5  # the time between two checks of the app
 
 
 @pytest.fixture
@@ -41,8 +41,10 @@ def test_irrigation_is_at_six_on_each_day_around_a_change_of_daylight_saving_tim
             for hour in range(six - 1, six + 2):
                 sim.set_time(datetime(2026, month, day + days, hour, tzinfo=UTC))
                 sim.run(2.2)
-                assert len(waterings(sim)) == days + (hour >= six)
-        assert waterings(sim) == ["2026-%02d-%d" % (month, day + days) for days in range(3)]
+                expected = days + 1 if hour >= six else days
+                assert len(waterings(sim)) == expected
+
+        assert waterings(sim) == [f"2026-{month:02d}-{day + days}" for days in range(3)]
 
 
 def test_irrigation_is_not_repeated_in_an_hour_that_is(app):
@@ -51,6 +53,7 @@ def test_irrigation_is_not_repeated_in_an_hour_that_is(app):
         for when in "2026-10-25 02:00+02:00", "2026-10-25 02:00+01:00", "2026-10-24 02:00":
             sim.set_time(when)
             sim.run(3)
+
         assert waterings(sim) == ["2026-10-25"]
 
 
@@ -70,8 +73,9 @@ def test_irrigation_is_not_repeated_after_a_failed_claim_while_the_date_was_wron
     app.write_text(app.read_text() + OUTAGE_ON_THE_SECOND)
     with Simulation(app) as sim:
         for day in 1, 2, 1:
-            sim.set_time("2026-06-%02d 06:00" % day)
+            sim.set_time(f"2026-06-{day:02d} 06:00")
             sim.run(3)
+
         assert waterings(sim) == ["2026-06-01"]
 
 
@@ -81,34 +85,42 @@ def test_irrigation_is_missed_only_if_its_winner_dies_although_leaders_die_at_si
     with Simulation(app, seed=seed) as sim:
         sim.always(lambda: valves(sim) <= 1)
         for day, delay_ms in enumerate((-200, 0, 0.5, 1, 1.5, 2, 3, 5, 20), 11):
-            today = "2026-06-%d" % day
+            today = f"2026-06-{day}"
             sim.run_until(lambda: sim.leader)
+
             sim.set_time(today + " 05:59:59")
             if delay_ms < 0:
                 sim.run(1 + delay_ms / 1000)
-            else:  # after the first claim has reached the leader's log
+            else:
+                # The delay begins when the first claim has reached the leader's log.
                 log = sim.leader._node.raft.log
                 sim.run_until(lambda log=log, before=log.last_index: log.last_index > before)
                 sim.run(delay_ms / 1000)
+
             dead = sim.leader
             sim.kill(dead)
             sim.run(3)
             sim.restart(dead)
             sim.run(2)
+
             date, winner = sim.get("watered").split()
             assert date == today
-            assert waterings(sim).count(today) in ((0, 1) if winner == dead.name else (1,))
+            allowed_counts = (0, 1) if winner == dead.name else (1,)
+            assert waterings(sim).count(today) in allowed_counts
 
 
 def test_irrigation_happens_although_the_result_of_its_claim_was_lost(app):
     with Simulation(app, nodes=5) as sim:
         sim.set_time("05:59:58")
         sim.run_until(lambda: sim.get("watered"))
+
         winner = sim.node(sim.get("watered").split()[1])
         assert winner.get("watered") is None
+
         sim.partition([winner])
         sim.run(5)
         assert waterings(sim) == []
+
         sim.heal()
         sim.run_until(lambda: winner.pin(VALVE))
         assert waterings(sim) == ["2026-01-01"]
@@ -123,10 +135,12 @@ def test_irrigation_waits_for_the_time_after_a_power_cut_of_all_nodes_and_says_w
         sim.run(2 * CHECK_S + 1)
         assert waterings(sim) == []
         assert sim.get("watered") is None
+
         for node in sim.nodes:
             [line] = node.output
             assert "the time is unknown" in line
             assert "raftnow time set" in line
+
         sim.set_time("06:20")
         sim.run_until(lambda: valves(sim) == 1, timeout=CHECK_S + 1)
 
@@ -149,6 +163,7 @@ def test_node_that_has_slept_asks_again_and_its_rtc_is_utc_from_2000(app_file):
         sim.set_time("2026-06-01 12:00")
         output = sim.node("probe").output
         sim.run_until(lambda: len(output) == 4, timeout=15)
+
         known = "time (12, 0) (6, 30) 946684800"
         assert output == ["boot None 2000", known, "boot None 2026", known]
 
@@ -170,6 +185,7 @@ def test_node_passes_its_setting_on_although_it_sleeps_at_once(app_file):
         sim.run_until(lambda: sim.leader)
         sim.set("x", 1)
         sim.run_until(lambda: sim.node("gps").get("x"))
+
         sim.set_time("12:00")
         sim.run_until(lambda: (sim.nodes[0].time() or 0) >= 1800000000, timeout=3)
 

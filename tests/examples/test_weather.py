@@ -29,11 +29,13 @@ def test_node_with_a_display_shows_the_readings_of_the_node_with_a_sensor(tmp_pa
         sensor = BME280(roof.board.slider("celsius", -3.5, -10, 50), lambda: 81, lambda: 998)
         roof.board.i2c.update({SENSOR: sensor, DISPLAY: None})
         sim.run_until(lambda: sim.get("pressure/roof"))
+
         sim.run(1.5)
         assert hall.displays("roof")
         assert hall.displays("-3.5C 81% 998")
         assert roof.display() == []
         assert sim.get("temperature/hall") is None
+
         roof.set_sensor("celsius", 20)
         sim.restart(roof)
         sim.run_until(lambda: sim.get("temperature/roof") == 20)
@@ -46,6 +48,7 @@ def test_readings_reach_home_assistant_with_the_documented_settings(tmp_path):
     wifi = Wifi()
     entities = expand(tomllib.loads(block)["entities"])
     broker = wifi.broker
+
     gateway = GATEWAY_SETTINGS["gateway"] | {"entities": entities}
     world = World(1, 2, kind=AppNode, observers=[wifi], settings={"gateway": gateway})
     world.own_app = sources(libraries.example("weather", tmp_path))
@@ -60,13 +63,17 @@ def test_readings_reach_home_assistant_with_the_documented_settings(tmp_path):
 
     world.run_until_true(lambda: published() == wanted and len(sensors()) > 6, 20_000)
     assert published() == wanted
-    assert sum('"measurement","unit_of_meas":"hPa"' in broker.kept[t] for t in sensors()) == 2
+
+    pressure = '"measurement","unit_of_meas":"hPa"'
+    barometers = [topic for topic in sensors() if pressure in broker.kept[topic]]
+    assert len(barometers) == 2
 
 
 def test_device_that_returns_too_few_bytes_is_reported(app_file):
     app = "from machine import I2C\nasync def main(cluster):\n    I2C(0).readfrom(%d, 300)\n"
     sim = Simulation(app_file(app % SENSOR), nodes=1)
     sim.nodes[0].board.i2c[SENSOR] = BME280(lambda: 0, lambda: 0, lambda: 1000)
+
     with pytest.raises(SimulationFailure, match=r"0x76 returned 256 bytes from read\(300\)"):
         sim.run(1)
 
@@ -80,5 +87,7 @@ def test_device_that_returns_too_few_bytes_is_reported(app_file):
 )
 def test_demo_explains_a_faulty_hardware_file(app_file, source, error):
     words = "demo --plain --seconds 0.1 --port 0 --hardware".split()
+
     done = run_cli(*words, app_file(source, "hardware.py"))
+
     assert error in str(done.exception)
