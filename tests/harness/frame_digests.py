@@ -30,7 +30,8 @@ def frame_digest(request, monkeypatch):
         monkeypatch.setattr(kind, name, record_and_send)
 
     record(Environment, "transmit", lambda world, node_id, mac, frame: (world.now_us, frame))
-    record(Air, "submit", lambda air, now_us, mac, *rest: (now_us, mac))  # also of virtual boards
+    # The frames of virtual boards also pass through Air.
+    record(Air, "submit", lambda air, now_us, mac, *rest: (now_us, mac))
     yield
     with open(request.config.getoption("frame_digests"), "a") as file:
         digest = hashlib.sha256(repr(frames).encode()).hexdigest()

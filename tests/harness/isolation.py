@@ -24,16 +24,18 @@ from tests.harness.marks import runs_like_a_fast_test
 from tests.harness.seeding import sitecustomize as seeding
 
 SEED = os.environ.setdefault("PYTHONHASHSEED", "1")
-_EXIT_S = 10  # a thread may still be returning when its test ends
+# A thread gets this long to exit, because it may still be returning when its test ends.
+_EXIT_S = 10
 
 
 def _id_of(node: pytest.Item) -> str:
     """Return the id of a test, without the group that xdist appends."""
-    return "{}::{}".format(node.nodeid.partition("::")[0], node.name)
+    path, _, _ = node.nodeid.partition("::")
+    return f"{path}::{node.name}"
 
 
 def _seed_of(name: str) -> bytes:
-    return hashlib.sha256((f"{SEED} {name}").encode()).digest()
+    return hashlib.sha256(f"{SEED} {name}".encode()).digest()
 
 
 def pytest_addoption(parser):
@@ -42,8 +44,10 @@ def pytest_addoption(parser):
 
 def pytest_configure():
     clock.install()
-    gc.set_threshold(100_000)  # each test ends with a collection, so few are needed in between
-    os.environ.pop(seeding.SEED_FILE, None)  # that of a test which runs pytest
+    # Each test ends with a garbage collection, so few are needed in between.
+    gc.set_threshold(100_000)
+    # If a test has started this pytest, leave the seed file of that test alone.
+    os.environ.pop(seeding.SEED_FILE, None)
     seeding.use_seed(_seed_of("collection"))
     # By default, Hypothesis fails a test by the wall clock, tries the failures of earlier runs
     # first, and draws the constants of all modules that any test has imported.
@@ -60,7 +64,8 @@ def pytest_configure():
 
 
 def pytest_collection_modifyitems(config, items):
-    if config.getoption("shuffle"):  # each file stays together, to share its fixtures
+    # The tests of a file stay together, to share their fixtures.
+    if config.getoption("shuffle"):
         items.sort(key=lambda item: (_seed_of(item.path.name), item.path, _seed_of(_id_of(item))))
 
 
@@ -71,7 +76,8 @@ def pytest_terminal_summary(terminalreporter, exitstatus):
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_fixture_setup(fixturedef):
-    if fixturedef.scope == "module":  # it must not matter which test needs it first
+    # A shared fixture has its own seed, so it does not matter which test needs it first.
+    if fixturedef.scope == "module":
         seeding.use_seed(_seed_of(fixturedef.argname))
 
 
@@ -91,20 +97,28 @@ def isolated_test(request):
     seeding.use_seed(seed)
     if hypothesis.is_hypothesis_test(request.function):
         hypothesis.seed(seed)(request.function)
+
     is_real = test.get_closest_marker("real_time") or not runs_like_a_fast_test(test)
     threads = threading.enumerate()
-    gc.freeze()  # from now on, the garbage collector sees only what this test creates
-    with _closing_nodes(), contextlib.nullcontext() if is_real else _without_real_time():
+    # From now on, the garbage collector sees only what this test creates.
+    gc.freeze()
+    time_source = contextlib.nullcontext() if is_real else _without_real_time()
+    with _closing_nodes(), time_source:
         yield
-    test.funcargs.clear()  # the values of its fixtures are garbage too
-    gc.collect()  # an unclosed object warns now, which pyproject.toml makes an error
+
+    # The values of the test's fixtures are garbage too.
+    test.funcargs.clear()
+    # An unclosed object warns when it is collected, and pyproject.toml makes warnings errors.
+    gc.collect()
     leaks = [one for one in gc.get_objects() if _is_open(one)]
     for thread in set(threading.enumerate()) - set(threads):
         if not isinstance(thread, clock.Thread):
             thread.join(_EXIT_S)
-        leaks += [thread] * thread.is_alive()
+        if thread.is_alive():
+            leaks.append(thread)
+
     if leaks:
-        pytest.fail("it has leaked " + ", ".join(map(repr, leaks)), pytrace=False)
+        pytest.fail("the test has leaked " + ", ".join(map(repr, leaks)), pytrace=False)
 
 
 def _is_open(one: object) -> bool:
@@ -142,6 +156,8 @@ def _without_real_time() -> Iterator[None]:
 
     with clock.simulated_time(), pytest.MonkeyPatch.context() as patch:
         patch.setattr(threading.Thread, "start", start_participant)
-        if boards := sys.modules.get("rigs.virtual.process"):  # it needs Linux
-            patch.setattr(boards, "SLICE_US", 0)  # or their timing depends on the host's speed
+        # The module needs Linux, so it is patched only if a test has imported it.
+        if boards := sys.modules.get("rigs.virtual.process"):
+            # With time slices, the timing of virtual boards would depend on the host's speed.
+            patch.setattr(boards, "SLICE_US", 0)
         yield

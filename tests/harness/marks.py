@@ -15,10 +15,14 @@ def defer_costly(items: Iterable[pytest.Item]) -> None:
     tests: dict[str, list[pytest.Item]] = {}
     for item in items:
         if item.get_closest_marker("costly") and not item.get_closest_marker("slow"):
-            tests.setdefault(item.nodeid.partition("[")[0], []).append(item)
+            function, _, _ = item.nodeid.partition("[")
+            tests.setdefault(function, []).append(item)
+
     for cases in tests.values():
         count = cases[0].get_closest_marker("costly").kwargs.get("fast_cases", 0)
-        fast = {number * (len(cases) - 1) // max(1, count - 1) for number in range(count)}
+        last_position = len(cases) - 1
+        gaps = max(1, count - 1)
+        fast = {number * last_position // gaps for number in range(count)}
         for position, case in enumerate(cases):
             if position not in fast:
                 case.add_marker(pytest.mark.slow(is_only_costly=True))

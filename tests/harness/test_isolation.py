@@ -70,9 +70,11 @@ def test_all_randomness_follows_from_the_seed_and_the_test(tmp_path):
 @pytest.mark.slow
 def test_a_leak_fails_the_test_that_caused_it(tmp_path):
     (tmp_path / "test_it.py").write_text(LEAKS)
+
     output = run_pytest("-p", "tests.harness.isolation", tmp_path)
+
     failed = set(re.findall(r"^(?:FAILED|ERROR) \S*::(\w+)", output, re.MULTILINE))
-    tests = {line[4:].split("(")[0] for line in LEAKS.splitlines() if line.startswith("def ")}
+    tests = set(re.findall(r"^def (\w+)", LEAKS, re.MULTILINE))
     assert failed == tests - {"test_innocent"}, output
 
 
@@ -84,7 +86,11 @@ def test_frames_are_the_same_alone_and_after_other_tests(tmp_path):
         file = tmp_path / str(number)
         run_pytest("-p", "tests.harness.frame_digests", f"--frame-digests={file}", *tests)
         digests.append(file.read_text().splitlines()[-1])
-    assert digests[0] == digests[1] and int(digests[0].split()[0]) > 20, "frames"
+
+    alone, after_others = digests
+    frame_count = int(alone.split()[0])
+    assert alone == after_others
+    assert frame_count > 20
 
 
 def test_failing_wait_says_what_it_saw():

@@ -29,7 +29,9 @@ def test_each_case_is_either_fast_or_slow(pytester, selection, names):
     pytester.makeini("[pytest]\nmarkers =\n slow\n costly")
     pytester.makepyfile(TESTS)
     options = "--collect-only", "-q", "-m", selection, "-p", "no:pytest-qt"
+
     result = pytester.runpytest_inprocess(*options, plugins=[conftest])
+
     assert [line.partition("::")[2] for line in result.outlines if "::" in line] == names
 
 
@@ -37,4 +39,5 @@ def test_each_case_is_either_fast_or_slow(pytester, selection, names):
 def test_costly_test_keeps_simulated_time():
     began_ns = time.monotonic_ns()
     time.sleep(1)
+
     assert time.monotonic_ns() - began_ns == 1_000_000_000

@@ -7,9 +7,11 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 # Only a failing test waits this long.
-WAIT_S = 30  # in simulated time
-CONDITION_S = WAIT_S  # the default of `wait_until`. In a fast test, tests/conftest.py shortens it
-REAL_WAIT_S = 120  # for a program with a clock of its own
+WAIT_S = 30  # seconds of simulated time
+# This is the default timeout of `wait_until`. tests/conftest.py shortens it for fast tests.
+CONDITION_S = WAIT_S
+# This timeout is for a program with a clock of its own.
+REAL_WAIT_S = 120
 
 
 def wait_until(
@@ -31,17 +33,20 @@ def explained(condition: Callable[[], object]) -> str:
     code = getattr(condition, "__code__", None)
     if code is None or code.co_name != "<lambda>":
         return f"{condition!r} returns {condition()!r}"
+
     body = next(
         node.body
         for node in ast.walk(ast.parse(Path(code.co_filename).read_bytes()))
         if isinstance(node, ast.Lambda) and node.lineno == code.co_firstlineno
     )
     names = condition.__globals__ | inspect.getclosurevars(condition).nonlocals
+
     lines = ["still false: " + ast.unparse(body)]
     for source in map(ast.unparse, _operands(body)):
         try:
-            lines.append("%s = %.2000r" % (source, eval(source, names)))
-        except Exception as error:  # `and` may have skipped this operand
+            lines.append(f"{source} = {eval(source, names)!r:.2000}")
+        except Exception as error:
+            # In the lambda, an `and` may have guarded this operand.
             lines.append(f"{source} raises {error!r}")
     return "\n  ".join(lines)
 

@@ -7,7 +7,8 @@ import os
 import random
 import sys
 
-# The name of a file that holds the seed, and then one more byte for each child process so far.
+# This environment variable names a file that holds the seed, followed by one byte for each child
+# process so far.
 SEED_FILE = "RAFTNOW_TEST_SEED_FILE"
 _FRONT_ENDS = (__name__, "random", "secrets", "uuid")
 
@@ -19,6 +20,7 @@ _real_seed = random.Random.seed
 
 
 def _urandom(size: int) -> bytes:
+    """Return `size` bytes from the stream of the nearest caller that is not in _FRONT_ENDS."""
     frame = sys._getframe()
     while (module := frame.f_globals.get("__name__", "")) in _FRONT_ENDS and frame.f_back:
         frame = frame.f_back
@@ -32,7 +34,7 @@ def _seed_generator(generator: random.Random, a=None, version: int = 2) -> None:
 
 
 def use_seed(seed: bytes) -> None:
-    """Make `os.urandom`, `secrets`, `random`, each new `Random()` and child follow from `seed`."""
+    """Seed `os.urandom`, `secrets`, `random`, each new `Random()` and each child process."""
     _seed_this_process(seed)
     if SEED_FILE in os.environ:
         with open(os.environ[SEED_FILE], "wb") as file:
@@ -43,14 +45,16 @@ def _seed_this_process(seed: bytes) -> None:
     global _seed
     _seed = seed
     _streams.clear()
-    os.urandom = random._urandom = _urandom
+    os.urandom = _urandom
+    random._urandom = _urandom
     random.Random.seed = _seed_generator
     random.seed(seed)
 
 
 if __name__ == "sitecustomize" and os.path.exists(os.environ.get(SEED_FILE, "")):
     with open(os.environ[SEED_FILE], "a+b", buffering=0) as _file:
-        _file.write(b"+")  # no two processes may be the same client
+        # Each process gets another seed, or two clients would draw the same id.
+        _file.write(b"+")
         _size = _file.tell()
         _file.seek(0)
         _seed_this_process(_file.read(_size))
