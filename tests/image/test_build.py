@@ -25,6 +25,7 @@ def test_constants_are_inlined_without_moving_a_line(root):
         "x = 'é', A**2, _TEXT, _SIZE, other.A\n",
         encoding="utf-8",
     )
+
     assert build.inlined_sources(root)["/raftnow/raft/b.py"].decode().split("\n") == [
         *("", "from raftnow.raft.a import f", "", "", ""),
         *("", "", "_SIZE = len(('éé'))"),
@@ -50,6 +51,7 @@ def test_constant_keeps_its_name_only_if_it_is_looked_up_at_run_time(root):
 def test_tuples_are_inlined_only_if_they_hold_nothing_but_literals(root):
     (root / "raft/a.py").write_text("_A = 1, ('b',)\n_B = 1, [2]\nx = _A, _B")
     built = build.inlined_sources(root)["/raftnow/raft/a.py"]
+
     assert built == b"\n_B = 1, [2]\nx = ((1, ('b',))), _B"
 
 
@@ -57,6 +59,7 @@ def test_tuples_are_inlined_only_if_they_hold_nothing_but_literals(root):
 def test_classes_and_modules_but_no_packages_forget_their_names(root, name, first_line):
     (root / "firmware" / (name + ".py")).write_text('"Doc."\nclass A:\n    """Doc.\n"""\n    x = 1')
     lines = build.inlined_sources(root)[f"/raftnow/firmware/{name}.py"].decode().split("\n")
+
     assert lines == [first_line, "class A:", "    locals().clear()", "", "    x = 1"]
 
 
@@ -78,5 +81,6 @@ def test_build_fails_if_an_inlined_name_has_another_meaning(tmp_path, monkeypatc
     (tmp_path / "b.py").write_text(source)
     files = {"/raftnow/" + path.name: path for path in tmp_path.iterdir()}
     monkeypatch.setattr(build, "firmware_files", lambda root: files)
+
     with pytest.raises(ValueError, match=r"raftnow/b.py, line \d: (a\.)?N is inlined"):
         build.inlined_sources()

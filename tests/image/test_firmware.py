@@ -19,7 +19,10 @@ from tests.support.cli import run_cli
 
 pytestmark = pytest.mark.needs("images")
 
-HEADROOM = 64 * 1024  # bytes; one flash page, by which an application can grow at once
+TABLE_AT = 0x7000  # the offset of the partition table in an image for the ESP32
+PAGE_BYTES = 64 * 1024
+# An application can grow by a whole flash page at once, so this many bytes must stay free.
+HEADROOM = PAGE_BYTES
 XTENSA = ("ESP32", "ESP32-S2", "ESP32-S3")
 
 
@@ -50,15 +53,20 @@ def check_freezing(release, modules=None):
     old, new = (Application(one.application[1]) for one in (release, image))
     changed = 0
     for address, data in old.segments.items():
-        form = "<%dI" % (len(data) // 4)
+        form = f"<{len(data) // 4}I"
         words = zip(struct.unpack_from(form, data), new.read(address, form), strict=True)
-        changed += sum(before != after for before, after in words)
-    # Allowed: the last qstr pool, the memory map, and the code that loads the module lists.
-    assert changed - 4 - 2 <= (2 if release.kind.name in XTENSA else 8)
+        changed += sum(1 for before, after in words if before != after)
+
+    # Only the last qstr pool, the memory map and the code that loads the module lists may change.
+    pool_words = 4
+    memory_map_words = 2
+    code_words = 2 if release.kind.name in XTENSA else 8
+    assert changed <= pool_words + memory_map_words + code_words
     found = Interpreter(old)
     assert new.read(found.pool + 8, "<2I") == (0, 0), "MicroPython would write strings into flash"
     taken = new.read(found.region, "<I")[0] - old.read(found.region, "<I")[0]
-    assert taken >> 16 >= (new.end >> 16) - (old.end >> 16), "ESP-IDF would reuse the added pages"
+    added_pages = new.end // PAGE_BYTES - old.end // PAGE_BYTES
+    assert taken // PAGE_BYTES >= added_pages, "ESP-IDF would reuse the added pages"
     return image
 
 
@@ -77,6 +85,7 @@ def test_fast_flash_in_the_cluster_file_changes_only_the_flash_clock(tmp_path, m
 
     old = written("ESP32")
     assert old.data == official("ESP32").data
+
     ClusterConfig.create("garden", [1], fast_flash=True).save(path)
     new = written("ESP32")
     assert measure.flash_mhz(new.application[1]) == 80
@@ -104,23 +113,24 @@ def with_two_applications(data):
     first = partitions.PartitionEntry(partitions.TYPE_APP, 0x10, 0x10000, 0x100000, "ota_0")
     second = partitions.PartitionEntry(partitions.TYPE_APP, 0x11, 0x110000, 0x100000, "ota_1")
     table = partitions.pack((*partitions.STOCK[:2], first, second))
-    return data[:0x7000] + table + data[0x7000 + len(table) :]
+    return data[:TABLE_AT] + table + data[TABLE_AT + len(table) :]
 
 
 @pytest.mark.parametrize(
     "why, damage",
     [
         ("is not an image", lambda data: b"<!DOCTYPE html>".ljust(300000)),
-        ("is not an image", lambda data: data[:0x7000]),  # only the bootloader
+        ("is not an image", lambda data: data[:TABLE_AT]),  # only the bootloader
         ("is for the ESP32-C3.* download ESP32_GENERIC", lambda data: official("ESP32-C3").data),
         ("is older than", lambda data: data.replace(b"v1.27.0 on", b"v1.19.1 on")),
         ("has its application at another offset", with_two_applications),
         ("is damaged", lambda data: data[:-5000]),
         ("is damaged", lambda data: data[:500000] + b"one wrong word" + data[500014:]),
+        # This image already contains the firmware.
         (
             "its regions of memory differ",
             lambda _: firmware_image(official("ESP32")).data,
-        ),  # already contains the firmware
+        ),
         ("its frozen modules differ", lambda data: altered(tables().pool + 12, b"\1")),
         ("its frozen modules differ", lambda data: altered(tables().names, b"x")),
         ("its regions of memory differ", lambda data: altered(tables().region + 8, bytes(4))),
@@ -135,7 +145,9 @@ def test_unrecognised_image_is_rejected(why, damage):
 @pytest.mark.slow
 def test_a_dry_run_needs_no_board(monkeypatch):
     monkeypatch.setattr(firmware, "KINDS", {"ESP32": images.KINDS["ESP32"]})
+
     done = run_cli("flash", "--all", "--dry-run")
+
     assert done.exit_code == 0
     assert "ESP32: MicroPython v1.27.0 with our firmware, 1" in done.stderr
 
@@ -148,6 +160,7 @@ def test_an_application_can_extend_beyond_the_stock_partition(chip):
     modules = {"big.py": build.compiled("big.py", b"big = b'%s'" % (b"x" * size))}
     _, application = firmware_image(official(chip), modules).application
     assert len(application) > partitions.STOCK_APPLICATION.size
+
     segments = sorted(Application(application).segments.items())
     for (address, data), (following, _) in itertools.pairwise(segments):
         assert address + len(data) <= following

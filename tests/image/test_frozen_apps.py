@@ -23,22 +23,22 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
 
 BUNDLE_AT = 0x20000000
 # What a board does before and after it runs the app at BUNDLE_AT. `%s` is what happens meanwhile.
-SCRIPT = """
+SCRIPT = f"""
 import array, asyncio, framebuf, gc, io, json, machine, re, sys, uctypes
 from raftnow.firmware.board import app_mount, board_runner
 
 class Files:
     def open(self, name, mode):
-        size = int.from_bytes(uctypes.bytes_at(%d, 4), "little")
-        return io.BytesIO(uctypes.bytes_at(%d, size))
+        size = int.from_bytes(uctypes.bytes_at({BUNDLE_AT}, 4), "little")
+        return io.BytesIO(uctypes.bytes_at({BUNDLE_AT + 4}, size))
 
 path, loaded = sys.path[:], set(sys.modules)
 names, _ = app_mount.mount(Files(), 0, 100_000)
-%%s
+%s
 for name in set(sys.modules) - loaded:
     del sys.modules[name]
 app_mount.unmount(path)
-""" % (BUNDLE_AT, BUNDLE_AT + 4)
+"""
 IMPORTS_ALL = f"""
 found = {{}}
 for name in {MODULES!r}:
@@ -108,6 +108,7 @@ def test_a_board_never_runs_a_mixture_and_loads_only_what_differs(seed):
                 for name, version in app.items()
             }
             places |= {is_frozen for _, is_frozen in found.values()}
+
     assert places == {True, False}
 
 
@@ -142,7 +143,10 @@ def test_estimates_are_close_and_frozen_code_takes_little_heap(tmp_path, library
     folder = libraries.install(write(tmp_path, {"app.py": main}))
     app = modules_of(folder)
     footprint = Footprint(folder)
-    (flashed, _), (pushed, _) = weigh(app, app), weigh({}, app)
+
+    flashed, _ = weigh(app, app)
+    pushed, _ = weigh({}, app)
+
     assert flashed < 0.4 * pushed
     assert footprint.flashed_bytes == pytest.approx(flashed, rel=0.15)
     assert footprint.pushed_bytes == pytest.approx(pushed, rel=0.15)
@@ -153,8 +157,13 @@ def test_only_the_edited_module_of_the_weather_station_is_loaded_into_the_heap(t
     flashed = modules_of(libraries.example("weather", tmp_path))
     station = tmp_path / "station.py"
     station.write_text(station.read_text().replace("PERIOD_S = 10", "PERIOD_S = 60"))
-    (before, none), (after, pushed) = weigh(flashed, flashed), weigh(flashed, modules_of(tmp_path))
-    assert (none, pushed) == ([], ["station"])
+
+    before, pushed_before = weigh(flashed, flashed)
+    after, pushed_after = weigh(flashed, modules_of(tmp_path))
+
+    assert pushed_before == []
+    assert pushed_after == ["station"]
+
     estimate = Footprint(tmp_path).module_bytes(packing.digests(flashed).values())
     assert 0 < after - before < estimate["station"]
     assert sum(estimate.values()) == pytest.approx(after, rel=0.25)

@@ -49,15 +49,19 @@ def test_the_official_release_is_downloaded_once(online):
     url = images.URL + IMAGE.name
     online[url] = IMAGE.read_bytes()
     assert images.get(ESP32).data == IMAGE.read_bytes()
+
     online[url] = b"a page of the hotel's Wi-Fi"
     assert images.get(ESP32).data == IMAGE.read_bytes()
+
     (images.CACHE / IMAGE.name).write_bytes(IMAGE.read_bytes()[:-1])
     with pytest.raises(
         ImageError, match="download ESP32_GENERIC-.* release, and put it in .*cache"
     ):
         images.get(ESP32)
+
     text = "[SSL: CERTIFICATE_VERIFY_FAILED] certificate verify failed: unable to get local issuer"
-    online[url] = URLError(ssl.SSLCertVerificationError(1, text))  # common on Macs
+    # This error is common on Macs.
+    online[url] = URLError(ssl.SSLCertVerificationError(1, text))
     with pytest.raises(ImageError, match="local issuer.*open 'Install Certificates.command'"):
         images.get(ESP32)
 
@@ -71,6 +75,7 @@ def test_download_succeeds_even_if_the_cache_is_not_writable(online, monkeypatch
     online[images.URL + IMAGE.name] = IMAGE.read_bytes()
     (tmp_path / "file").touch()
     monkeypatch.setattr(images, "CACHE", tmp_path / "file" / "cache")
+
     assert images.get(ESP32).data == IMAGE.read_bytes()
 
 

@@ -24,14 +24,16 @@ def test_manifest_freezes_the_modules_of_our_image_with_their_assertions(monkeyp
     functions = {"metadata": lambda description: None, "module": module, "package": package}
     runpy.run_path("manifest.py", functions)
     ours = build.firmware_files()
+
     assert frozen == {path: (ours[path].resolve(), 0) for path in ours.keys() - build.start_files()}
 
 
 def test_documented_partition_table_is_ours():
     text = (build.ROOT / "docs" / "how-to" / "custom-firmware.md").read_text()
     rows = re.findall(r"^ +(\w+), +(\w+), +(\w+), +(0x\w+), +(0x\w+)$", text, re.M)
-    documented = [
-        (*(NAMES[field] if field in NAMES else int(field, 16) for field in fields), label)
-        for label, *fields in rows
-    ]
+    documented = []
+    for label, *fields in rows:
+        numbers = [NAMES[field] if field in NAMES else int(field, 16) for field in fields]
+        documented.append((*numbers, label))
+
     assert documented == list(partitions.RAFTNOW)
