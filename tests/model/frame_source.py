@@ -17,11 +17,11 @@ class FrameSource:
         self.seq = {}
 
     def says(self, src, kind, term=1, dst=EVERYONE, **fields):
+        """Let the model receive a frame from node `src`, and return its message."""
         self.seq[src] = self.seq.get(src, 0) + 1
         store = fields.pop("store", None)
-        message = make_message(
-            kind, src, term, **{"dst": dst, "seq": self.seq[src], "count": self.seq[src]} | fields
-        )
+        header = {"dst": dst, "seq": self.seq[src], "count": self.seq[src]}
+        message = make_message(kind, src, term, **(header | fields))
         received = ReceivedFrame(
             self.now_ms, b"", message, None, 1, -50, b"\2\0\0\0\0\1", False, store
         )
@@ -55,4 +55,5 @@ class FrameSource:
         )
 
     def texts(self, kind=None):
+        """Return the texts of the model's events: all of them, or those of one `kind`."""
         return [e.text for e in self.model.events if kind in (None, e.kind)]

@@ -37,15 +37,18 @@ def rows(path, items):
 def test_each_frame_and_note_has_a_line(tmp_path, items):
     table = rows(tmp_path / "a.raftlog", items)
     assert len(table) == len(items)
+
     for row, item in zip(table, items, strict=True):
         since_ms = item.at_ms - items[0].at_ms
-        assert row["seconds"] == "%.3f" % (since_ms / 1000)
+        assert row["seconds"] == f"{since_ms / 1000:.3f}"
+
         if isinstance(item, Note):
             assert row["note"] == item.text
             assert row["type"] == ""
             continue
         assert row["dropped"] == (item.reason or "no")
         assert row["way"] == ("sent" if item.ours else "received")
+
         if item.message is None:
             assert row["data"] == item.frame.hex()
             continue
@@ -60,6 +63,7 @@ def test_row_contains_entries_and_timestamps(tmp_path):
     frame.rssi = -61
     frame.mac = MAC
     [row] = rows(tmp_path / "a.raftlog", [frame])
+
     assert row["entries"] == "3:0: 4:1:abcd"
     assert row["mac"] == "02:00:00:00:00:07"
     assert (row["utc"], row["rssi_dbm"]) == ("2023-11-14T22:13:21.500Z", "-61")
@@ -68,6 +72,7 @@ def test_row_contains_entries_and_timestamps(tmp_path):
 def test_export_and_replay_commands_print_every_item(tmp_path, items):
     path = recording(tmp_path / "a.raftlog", items)
     assert len(run_cli("export", path).stdout.splitlines()) == 1 + len(items)
+
     lines = run_cli("replay", path, "--plain").stdout.splitlines()
     assert len(lines) == len(load_history(path).events)
 

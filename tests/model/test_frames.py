@@ -62,6 +62,7 @@ def history():
 
 def test_reverse_iteration_yields_each_item_once_in_order(history):
     back = list(history.before(1800))
+
     assert [number for number, _ in back] == list(range(1800, 0, -1))
     assert [pack(item) for _, item in reversed(back)] == [pack(item) for item in history.items()]
     assert [number for number, _ in history.before(700)][:2] == [700, 699]
@@ -80,6 +81,7 @@ def test_every_frame_has_a_line_and_all_its_fields(history):
             continue
         types.add(received.message.type)
         assert {field[0] for field in FIELDS[received.message.type]} < set(names)
+
     assert types >= {ACK, APPEND, VOTE}
     assert types <= set(TYPE_NAMES)
 
@@ -95,6 +97,7 @@ def test_search_follows_the_playback_position(history):
     whole.go(history.count, lambda: True)
     wanted = [record[0] for record in whole.found]
     assert len(wanted) > 100
+
     search = frames.Search(history, filter, most=50)
     for number in (900, 905, 1100, 1100, 1500, 1800, 300):
         search.go(number, lambda: True)
@@ -105,9 +108,15 @@ def test_search_follows_the_playback_position(history):
 def test_interrupted_search_resumes(history):
     search = frames.Search(history, Filter("type:append", frames.NAMES))
     calls = iter(range(10**6))
-    search.go(1800, lambda: next(calls) % 7 != 6)
+
+    def has_time():
+        """Interrupt the search at every seventh call."""
+        return next(calls) % 7 != 6
+
+    search.go(1800, has_time)
     first = len(search.found)
     for _ in range(400):
-        search.go(1800, lambda: next(calls) % 7 != 6)
+        search.go(1800, has_time)
+
     assert first < 7
     assert len(search.found) > 100

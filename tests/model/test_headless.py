@@ -23,9 +23,11 @@ def test_bug_in_one_node_is_detected_live_and_in_the_recording(name, tmp_path):
                 time.sleep(POLL_S)
             alarms = watching.live.model.checker.alarms
             happened = [event.text for event in watching.live.model.events]
+
     assert alarms, "\n".join(happened[-60:])
     assert alarms[0].property == bugs.BUGS[name].property
     assert load_history(record).model.checker.alarms == alarms
+
     result = run_cli("check", record)
     assert result.exit_code == 1
     assert "✘ " + bugs.BUGS[name].property in result.stdout

@@ -32,22 +32,30 @@ def test_observed_log_never_contradicts_the_real_log(seed):
     known = None
     leader = []
     term = 0
+
     for _ in range(60):
+        # A new leader has the node's log, or a prefix of that log.
         if rng.one_in(6) or not term:
             term += 1 + rng.below(2)
             leader = node[: rng.below(len(node) + 1)] if rng.one_in(2) else list(node)
         leader += [term] * rng.below(4)
+
+        # The leader sends a segment that begins where the two logs still match.
         prev = rng.below(min(len(leader), len(node)) + 1)
         while prev and node[prev - 1] != leader[prev - 1]:
             prev -= 1
         segment = leader[prev : prev + rng.below(5)]
         node = appended(node, prev, segment)
+
         if rng.one_in(4):
-            continue  # the frame was missed
-        received = ObservedLog.segment(prev, leader[prev - 1] if prev else 0, segment)
+            # The observer misses this frame.
+            continue
+        prev_term = leader[prev - 1] if prev else 0
+        received = ObservedLog.segment(prev, prev_term, segment)
         known = received if known is None else known.with_segment(received)
         for index in range(max(1, prev), prev + len(segment) + 1):
             assert known.term_at(index) == node[index - 1]
+
         if rng.one_in(3):
             known = known.ending(len(node), node[-1] if node else 0)
             assert known.last == len(node)
@@ -56,6 +64,7 @@ def test_observed_log_never_contradicts_the_real_log(seed):
 
 def test_a_gap_within_a_term_is_filled():
     log = ObservedLog.segment(3, 1, [1, 2]).with_segment(ObservedLog.segment(9, 2))
+
     assert terms(log) == [None, None, 1, 1, 2, 2, 2, 2, 2]
     # The entries in between may be of term 2 or 3.
     assert log.with_segment(ObservedLog.segment(12, 3)).first == 12
@@ -63,6 +72,7 @@ def test_a_gap_within_a_term_is_filled():
 
 def test_only_a_conflict_truncates_the_log():
     log = ObservedLog.segment(0, 0, [1, 1, 1, 2, 2])
+
     assert terms(log.with_segment(ObservedLog.segment(1, 1, [1]))) == [1, 1, 1, 2, 2]
     assert terms(log.with_segment(ObservedLog.segment(3, 1, [3]))) == [1, 1, 1, 3]
     assert terms(log.ending(2, 1)) == [1, 1]
@@ -87,16 +97,17 @@ def test_logs_of_figure_6_are_inferred_from_frames():
     source.says(3, ACK, 2, flags=SUCCESS, index=4)
     nodes = source.model.nodes
     assert [terms(nodes[n].log, 4) for n in (1, 2, 3)] == [[1] * 4, [1, 1, 1, 2], [1, 1, 1, 2]]
-    assert source.model.holders(4, 2) == [
-        3
-    ]  # the leader reports its durable index in its next frame
+    # The leader is no holder yet, because only its next frame reports its durable index.
+    assert source.model.holders(4, 2) == [3]
     assert source.model.entry(4, 2) == (0, b"")
     assert source.model.entry(4, 1) == (1, b"lost")
+
     source.append(2, 2, 4, 2, commit=4)
     assert source.model.is_committed(4, 2)
     assert not source.model.is_committed(4, 1)
     assert source.model.is_overruled(4, 1)
     assert not source.model.is_overruled(5, 1)
+
     source.says(1, ACK, 2, flags=SUCCESS, index=4)
     assert terms(nodes[1].log) == [1, 1, 1, 2]
 
@@ -105,5 +116,6 @@ def test_reported_last_entry_ends_the_observed_log():
     source = FrameSource()
     source.says(2, VOTE_REQUEST, 5, last_index=9, last_term=4)
     assert source.model.nodes[2].log == ObservedLog([(9, 4)], 9)
+
     source.says(2, STATUS, 5, role=FOLLOWER, last_index=7, last_term=3)
     assert source.model.nodes[2].log == ObservedLog([(7, 3)], 7)

@@ -28,6 +28,7 @@ def test_live_player_shows_the_newest_state(player, live, items):
     assert player.live
     assert player.model is live.model
     assert player.at_ms == live.last_ms
+
     play(live, items[1000:])
     player.advance(200)
     assert player.at_ms == live.last_ms
@@ -44,9 +45,11 @@ def test_playback_resumes_where_it_was_paused(player, live, items):
     assert not player.live
     assert player.at_ms == held_ms
     assert state(player.model) == before
+
     player.toggle()
     player.advance(1200)
     assert player.at_ms == held_ms + 200
+
     player.advance(10**9)
     assert player.live
     assert player.model is live.model
@@ -56,19 +59,23 @@ def test_slow_motion_leaves_live_mode_and_fast_forward_returns_to_it(player, liv
     player.change_speed(1)
     assert player.live
     assert player.speed == 1
+
     player.change_speed(-3)
     assert not player.live
     assert player.playing
     assert player.speed == 0.1
     assert player.speed_text == "10× slower"
+
     begin_ms = player.at_ms
     player.advance(0)
     live.tick(live.last_ms + 2000)
     player.advance(1000)
     assert player.at_ms == begin_ms + 100
+
     player.change_speed(+100)
     assert player.speed == SPEEDS[-1]
     assert player.speed_text == "50× faster"
+
     player.advance(1100)
     assert player.live
 
@@ -81,6 +88,7 @@ def test_fractions_of_a_ms_add_up(player, live):
     player.advance(0)
     for clock_ms in range(1, 1001):
         player.advance(clock_ms)
+
     assert player.speed == 0.01
     assert player.at_ms == pytest.approx(begin_ms + 10, abs=0.001)
 
@@ -90,14 +98,18 @@ def test_steps_and_jumps_pause(player, live, items):
     assert not player.live
     assert not player.playing
     assert player.at_ms == items[998].at_ms
+
     player.step(1)
     assert player.at_ms == items[999].at_ms
+
     event = player.jump(back=True)
     assert player.at_ms == event.at_ms
     assert event in player.model.events
+
     before = player.jump(back=True)
     assert before.at_ms < event.at_ms
     assert player.jump() is not None
+
     while player.jump():
         pass
     assert player.at_ms == live.events[-1].at_ms
@@ -110,17 +122,21 @@ def test_a_recording_plays_from_its_beginning_to_its_end(live, tmp_path):
     assert player.at_ms == history.first_ms
     assert player.playing
     assert not player.live
+
     player.advance(0)
     player.advance(6000)
     assert player.at_ms == history.first_ms + 6000
+
     player.advance(10**9)
     assert player.at_ms == history.last_ms
     assert not player.playing
     assert not player.live
     assert state(player.model) == state(live.model)
+
     player.toggle()
     assert player.at_ms == history.first_ms
     assert player.playing
+
     player.go_live()
     assert player.at_ms == history.last_ms
     assert not player.live

@@ -47,6 +47,7 @@ def file(tmp_path, items):
 
 def test_random_recording_covers_all_event_kinds(items):
     model = straight(items)
+
     kinds = {event.kind for event in model.events}
     assert {"role", "election", "commit", "reboot", "silent", "back", "alarm", "note"} <= kinds
     assert any(b.store and b.store.values for b in model.nodes.values())
@@ -57,12 +58,14 @@ def test_state_does_not_depend_on_tick_frequency(items):
     model = Model()
     often = Model()
     now_ms = items[0].at_ms
+
     for item in items:
         for at_ms in range(now_ms, item.at_ms, 70):
             often.tick(at_ms)
         now_ms = item.at_ms
         apply(model, item)
         apply(often, item)
+
     assert any(event.kind == "silent" for event in model.events)
     assert state(often) == state(model)
 
@@ -73,6 +76,7 @@ def test_recording_round_trips(file, items):
     back = list(recording.items())
     assert (recording.cluster, recording.wall_ms) == (HASH, 77)
     assert len(back) == len(items)
+
     for one, other in zip(items, back, strict=True):
         assert type(one) is type(other)
         assert one.at_ms == other.at_ms
@@ -95,6 +99,7 @@ def test_live_recording_includes_earlier_and_later_items(tmp_path, items):
     play(live, items[1000:])
     writer.close()
     history = load_history(writer.path)
+
     assert state(history.model) == state(straight(items)) == state(live.model)
     assert history.wall_ms == live.wall_ms
     assert history.count == live.count
@@ -144,6 +149,7 @@ def test_a_file_that_is_not_a_recording_is_rejected(tmp_path, content, words):
     path = tmp_path / "odd.raftlog"
     if content is not None:
         path.write_bytes(content)
+
     with pytest.raises(RecordingError, match=words) as caught:
         Recording(path)
     assert str(path) in str(caught.value)
@@ -152,6 +158,7 @@ def test_a_file_that_is_not_a_recording_is_rejected(tmp_path, content, words):
 
 def test_an_existing_file_is_not_overwritten(file):
     before = file.read_bytes()
+
     with pytest.raises(RecordingError, match="exists already"):
         RecordingWriter(file)
     assert file.read_bytes() == before
@@ -165,6 +172,7 @@ def test_full_disk_raises_a_recording_error(tmp_path):
     full = os.open("/dev/full", os.O_WRONLY)
     os.dup2(full, writer._file.fileno())
     os.close(full)
+
     with pytest.raises(RecordingError, match="full.raftlog: No space left"):
         writer.write(HEADER)
     with pytest.raises(RecordingError, match="full.raftlog: No space left"):
@@ -175,6 +183,7 @@ def test_lines_that_go_back_in_time_are_skipped(tmp_path):
     path = tmp_path / "back.raftlog"
     notes = [Note(at_ms, None, "x") for at_ms in (10, 20, 15, 20, 30)]
     RecordingWriter(path, [HEADER, *map(pack, notes)]).close()
+
     assert [event.at_ms for event in load_history(path).events] == [10, 20, 20, 30]
 
 
@@ -188,6 +197,7 @@ def test_watch_can_record(tmp_path, capsys):
     assert all(
         node.store.values == dict.fromkeys("01234", 0) for node in history.model.nodes.values()
     )
+
     printed = [line.split(maxsplit=3)[-1] for line in capsys.readouterr().out.splitlines()]
     assert len(printed) == len(history.events) > 5
     for text, event in zip(printed, history.events, strict=True):
@@ -202,6 +212,7 @@ def test_recording_does_not_change_a_run_of_the_simulator(tmp_path, monkeypatch)
     recorded = campaign.run(7, 3, 4, record=path)
     assert recorded["ok"]
     assert recorded["hash"] == campaign.run(7, 3, 4)["hash"]
+
     history = load_history(path)
     assert history.model.node_ids() == [1, 2, 3]
     assert history.last_ms / 1000 == pytest.approx(recorded["virtual_seconds"], abs=1)
@@ -215,5 +226,6 @@ def test_recording_does_not_change_a_run_of_the_simulator(tmp_path, monkeypatch)
 
     monkeypatch.setattr(runs, "settle", broken)
     assert not campaign.run(1, 3, 1, record=tmp_path / "broken.raftlog")["ok"]
+
     events = load_history(tmp_path / "broken.raftlog").events
     assert events[-1].text == "a property does not hold: facts"

@@ -15,6 +15,7 @@ def test_series_has_gaps_where_a_key_is_not_a_finite_number():
     series = Series()
     for at_ms, value in enumerate((1, 1, 2.5, None, math.inf, math.nan, True)):
         take(series, 10 * at_ms, x=value, name="text")
+
     assert list(series.points) == ["x"]
     assert series.steps("x", 5, 70) == [(5, 20, 1), (20, 30, 2.5), (60, 70, 1)]
     assert series.steps("x", 21, 25) == [(21, 25, 2.5)]
@@ -27,5 +28,6 @@ def test_deleted_key_is_forgotten_with_the_history():
     take(series, 10, kept=1)
     take(series, 20, first_ms=10, kept=1)
     assert set(series.points) == {"old", "kept"}
+
     take(series, 30, first_ms=20, kept=1)
     assert set(series.points) == {"kept"}

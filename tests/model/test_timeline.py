@@ -57,6 +57,7 @@ def test_cursor_rebuilds_the_state_at_any_time(request, items, kind):
         cursor.go(at_ms)
         assert cursor.at_ms == at_ms
         assert state(cursor.model) == state(at(items, at_ms))
+
     assert state(history.model) == state(straight(items))
 
 
@@ -70,14 +71,18 @@ def test_cursor_steps_forward_and_back(live, items):
         cursor.step(1)
         assert (cursor.number, cursor.at_ms) == (number, item.at_ms)
         assert state(cursor.model) == hashes[-1]
+
     for number in (59, 58, 41, 40, 39, 0):
         cursor.step(number - cursor.number)
         assert (cursor.number, state(cursor.model)) == (number, hashes[number])
+
     cursor.step(-5)
     assert cursor.number == 0
+
     cursor.step(99999)
     assert cursor.number == 900
     assert state(cursor.model) == state(live.model)
+
     cursor.step(1)
     assert cursor.number == 900
 
@@ -88,6 +93,7 @@ def test_step_back_undoes_silence(live, items):
     cursor = Cursor(live)
     cursor.go(items[gap].at_ms - 1)
     assert any(node.silent for node in cursor.model.nodes.values())
+
     cursor.step(-1)
     assert state(cursor.model) == state(straight(items[: gap - 1]))
 
@@ -99,6 +105,7 @@ def test_cursor_is_unaffected_by_new_live_items(items):
     before = state(cursor.model)
     play(live, items[500:])
     assert state(cursor.model) == before
+
     cursor.go(live.last_ms)
     assert state(cursor.model) == state(live.model) == state(straight(items))
 
@@ -109,8 +116,10 @@ def test_cursor_skips_evicted_items(items):
     cursor.go(0)
     play(live, items[200:])
     assert live.first_ms > cursor.at_ms
+
     cursor.step(1)
     assert cursor.at_ms >= live.first_ms
+
     cursor.go(0)
     assert cursor.at_ms == live.first_ms
     assert state(cursor.model) == state(at(items, live.first_ms))
@@ -129,7 +138,10 @@ def test_memory_is_bounded(monkeypatch, keep_ms):
         kept_ms = live.last_ms - live.first_ms
         assert len(live.checkpoints) <= 15
         kept = len(list(live.items()))
-        assert 400 < kept <= 500 if keep_ms > 10_000 else 10_000 <= kept_ms < 16_000
+        if keep_ms > 10_000:
+            assert 400 < kept <= 500
+        else:
+            assert 10_000 <= kept_ms < 16_000
 
 
 def test_events_are_found_in_both_directions(live):
@@ -142,6 +154,7 @@ def test_events_are_found_in_both_directions(live):
         at_ms = event.at_ms
     assert found == times
     assert len(found) > 30
+
     back = []
     while event := live.next_event(at_ms, back=True):
         back.append(event.at_ms)
@@ -156,6 +169,7 @@ def test_silence_without_new_frames_is_an_event(live):
     live.tick(now_ms)
     assert live.events[-1].kind == SILENT
     assert live.last_ms == now_ms
+
     cursor = Cursor(live)
     cursor.go(live.last_ms)
     assert state(cursor.model) == state(live.model)
@@ -168,4 +182,5 @@ def test_frame_with_an_older_timestamp_is_clamped_to_now(items):
     play(live, items[100:110])
     cursor = Cursor(live)
     cursor.go(live.last_ms)
+
     assert state(cursor.model) == state(live.model)

@@ -68,7 +68,8 @@ CASES = {
             votes(3, 3, 2, flags=GRANTED | PRE_VOTE),
             votes(3, 3, 2, flags=0),
             votes(3, 4, 2),
-            votes(3, 4, 1, incarnation=2),  # same id, erased flash: a different node
+            # After its flash was erased, a node with the same id is a different node.
+            votes(3, 4, 1, incarnation=2),
         ],
     ),
     "a candidate also votes for another node": (
@@ -172,18 +173,24 @@ def taken(received):
 @pytest.mark.parametrize("case", CASES)
 def test_violation_raises_an_alarm_immediately(case):
     name, breaking, _ = CASES[case]
+
     checker, alarms = taken(FrameSequence(breaking).received)
+
     assert not any(alarms[:-1])
     assert [alarm.property for alarm in alarms[-1]] == [name]
     alarm = alarms[-1][0]
     assert alarm.one.text != alarm.other.text or alarm.one.node != alarm.other.node
-    assert alarm.at_ms == 1000 + 10 * len(breaking) > alarm.one.source.at_ms
+    assert alarm.at_ms == 1000 + 10 * len(breaking)
+    assert alarm.at_ms > alarm.one.source.at_ms
     assert checker.broken == {name: alarm.text}
 
 
 @pytest.mark.parametrize("case", CASES)
 def test_near_violation_raises_no_alarm(case):
-    _, alarms = taken(FrameSequence(CASES[case][2]).received)
+    _, _, nearly_breaking = CASES[case]
+
+    _, alarms = taken(FrameSequence(nearly_breaking).received)
+
     assert not any(alarms)
 
 
@@ -199,7 +206,9 @@ def test_simulator_uses_the_same_invariant_names():
 
 def test_replayed_frames_raise_no_alarm():
     case = FrameSequence([appends(1, 3, 0, 0, [3], 1), votes(3, 4, 2), appends(2, 4, 1, 3, [4], 1)])
+
     _, alarms = taken(case.received * 2)
+
     assert not any(alarms)
 
 
@@ -223,6 +232,7 @@ def test_faults_alone_cause_no_alarm(seed, timing, until_ms):
 
     world.observers.append(Sniffer())
     world.run_until(until_ms)
+
     assert checker.frames > 100
     assert not checker.alarms
 
@@ -232,7 +242,7 @@ def test_a_recording_is_checked_when_it_is_opened(case, tmp_path):
     """The exit code is 1, with both sides of the contradiction, or else 0."""
     name, breaking, near = CASES[case]
     for frames, code in ((breaking, 1), (near, 0)):
-        path = tmp_path / ("%d.raftlog" % code)
+        path = tmp_path / (f"{code}.raftlog")
         live = Live(CLUSTER, 1000)
         live.take(FrameSequence(frames).received)
         live.record(path).close()
@@ -245,7 +255,9 @@ def test_entries_that_contradict_each_other_are_shown_as_text():
     """The text names the keys, and the raw bytes show any other difference."""
     one, other = (set_command("lamp", value) for value in ("on", "off"))
     case = [appends(1, 3, 0, 0, [(3, COMMAND, one)]), appends(2, 3, 0, 0, [(3, COMMAND, other)])]
+
     _, alarms = taken(FrameSequence(case).received)
+
     alarm = next(alarm for alarm in alarms[-1] if alarm.property == trace_checker.MATCHING)
     assert 'set "lamp" to "on" (' in alarm.one.text
     assert 'to "off" (' in alarm.other.text
