@@ -61,7 +61,7 @@ class Server:
 
 
 def write(folder: Path, files: dict[str, str] = FILES, compiled: str | tuple = ()) -> Path:
-    """Write `files` into `folder`, as .mpy those whose path starts with `compiled`."""
+    """Write `files` into `folder`. A file whose path starts with `compiled` becomes an .mpy."""
     for name, text in files.items():
         path = folder / name
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -78,13 +78,21 @@ MODULES = ("a", "b", "p/__init__", "p/x", "p/y", "q/z")
 
 def random_app(random: Random, like: dict[str, int] | None = None) -> dict[str, int]:
     """Return {module path: version} of some of MODULES: mostly as in `like`, if that is given."""
-    versions = {
-        name: like.get(name, 0) if like and random.random() < 0.7 else random.randrange(4)
-        for name in MODULES
-    }
-    return {name: version for name, version in versions.items() if version} or {"a": 1}
+    versions = {}
+    for name in MODULES:
+        if like and random.random() < 0.7:
+            version = like.get(name, 0)
+        else:
+            version = random.randrange(4)
+        # Version 0 means that the app lacks the module.
+        if version:
+            versions[name] = version
+
+    if not versions:
+        return {"a": 1}
+    return versions
 
 
 def versioned(app: dict[str, int]) -> dict[str, str]:
     """Return {module path: source} of a `random_app`."""
-    return {name: "VERSION = %d\n" % version for name, version in app.items()}
+    return {name: f"VERSION = {version}\n" for name, version in app.items()}

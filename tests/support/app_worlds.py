@@ -49,16 +49,14 @@ def push(world, name, source):
     app = pack({name: source.encode()})
     leader = world.run_until_true(world.leader, LEADER_MS)
     assert world.run_until_true(world.nodes[leader].raft.is_current, 1000)
-    apps = world.nodes[leader].apps
+
+    node = world.nodes[leader]
+    apps = node.apps
     for offset in range(0, len(app.bundle), APP_CHUNK_MAX):
-        chunk = {"digest": app.number, "total": len(app.bundle), "offset": offset}
-        chunk["data"] = app.bundle[offset : offset + APP_CHUNK_MAX]
-        world.admin.touch(
-            leader,
-            lambda _, p=chunk: world.nodes[leader].receive_app_chunk(
-                make_message(APP_CHUNK, FIRST_CLIENT_ID, **p)
-            ),
-        )
+        data = app.bundle[offset : offset + APP_CHUNK_MAX]
+        fields = {"digest": app.number, "total": len(app.bundle), "offset": offset, "data": data}
+        chunk = make_message(APP_CHUNK, FIRST_CLIENT_ID, **fields)
+        world.admin.touch(leader, lambda _, chunk=chunk: node.receive_app_chunk(chunk))
     assert world.run_until_true(lambda: apps.deployment().holds(app.number), 1000)
     world.admin.touch(leader, lambda _: apps.activate(app.number))
 

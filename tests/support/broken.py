@@ -30,6 +30,7 @@ def inject(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def _nested(code: CodeType) -> Iterator[CodeType]:
+    """Yield the code of all functions and classes that `code` defines, at any depth."""
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
             yield constant

@@ -13,7 +13,9 @@ def run_cli(*words: object, on=None, typed: str = "") -> Result:
 
 
 def output_of(*words: object, on=None, code: int = 0, typed: str = "") -> str:
-    """Like `run_cli`, for a command that must exit with `code`. Return all that it tells."""
+    """Like `run_cli`, for a command that must exit with `code`. Return its output and error."""
     done = run_cli(*words, on=on, typed=typed)
     assert done.exit_code == code, done.output + str(done.exception)
-    return done.output + (str(done.exception) if isinstance(done.exception, UserError) else "")
+    if isinstance(done.exception, UserError):
+        return done.output + str(done.exception)
+    return done.output

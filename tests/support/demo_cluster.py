@@ -18,10 +18,12 @@ import time
 from collections import deque
 from collections.abc import Callable
 from pathlib import Path
+from typing import NamedTuple
 
 from raftnow.collector import protocol
 from raftnow.host_ui.client import link, simulated
 from raftnow.raft.message import FORWARD
+from raftnow.raft.wire import TYPE_AT
 from raftnow.tools.demo.demo import STEP_S, Demo
 from raftnow.tools.demo.live import random_ranges
 from raftnow.tools.sim.world import World
@@ -31,7 +33,15 @@ from rigs import clock
 def is_forward(datagram: bytes) -> bool:
     """Return whether a datagram from a client carries a write."""
     is_frame = protocol.kind_of(datagram) == protocol.SEND
-    return is_frame and datagram[protocol.CONTENT_AT + 1] == FORWARD
+    return is_frame and datagram[protocol.CONTENT_AT + TYPE_AT] == FORWARD
+
+
+class _Delayed(NamedTuple):
+    """A datagram that is on its way from or to the client at `address`."""
+
+    arrival_ms: float
+    datagram: bytes
+    address: object
 
 
 class LossySocket:
@@ -40,7 +50,7 @@ class LossySocket:
     Attributes:
         is_down: While true, all datagrams are lost.
         delay_ms: The latency in each direction.
-        loses: Called with each datagram from a client; if it returns true, that one is lost.
+        loses: Called with each datagram from a client. Returns true to lose the datagram.
         on_sent: Called with each datagram from the collector.
     """
 
@@ -51,30 +61,36 @@ class LossySocket:
         self.on_sent: Callable[[bytes], object] = lambda datagram: None
         self._udp = udp
         self._world = world
-        self._incoming: deque = deque()  # (arrival in ms, datagram, address)
-        self._outgoing: deque = deque()
+        self._incoming: deque[_Delayed] = deque()
+        self._outgoing: deque[_Delayed] = deque()
 
     def recvfrom(self, size: int) -> tuple[bytes, object]:
         with contextlib.suppress(BlockingIOError):
             while True:
                 datagram, address = self._udp.recvfrom(size)
                 if not self.is_down and not self.loses(datagram):
-                    self._incoming.append((self._world.now_ms + self.delay_ms, datagram, address))
+                    self._incoming.append(self._delayed(datagram, address))
+
         if not self._is_due(self._incoming):
             raise BlockingIOError
-        return self._incoming.popleft()[1:]
+        arrived = self._incoming.popleft()
+        return arrived.datagram, arrived.address
 
     def sendto(self, datagram: bytes, address: object) -> None:
         if not self.is_down and protocol.kind_of(datagram) != simulated.STATE:
             self.on_sent(bytes(datagram))
-            self._outgoing.append((self._world.now_ms + self.delay_ms, bytes(datagram), address))
+            self._outgoing.append(self._delayed(bytes(datagram), address))
 
     def deliver(self) -> None:
         while self._is_due(self._outgoing):
-            self._udp.sendto(*self._outgoing.popleft()[1:])
+            arrived = self._outgoing.popleft()
+            self._udp.sendto(arrived.datagram, arrived.address)
+
+    def _delayed(self, datagram: bytes, address: object) -> _Delayed:
+        return _Delayed(self._world.now_ms + self.delay_ms, datagram, address)
 
     def _is_due(self, queue: deque) -> bool:
-        return bool(queue) and queue[0][0] <= self._world.now_ms
+        return bool(queue) and queue[0].arrival_ms <= self._world.now_ms
 
 
 class DemoCluster(Demo):
@@ -90,14 +106,15 @@ class DemoCluster(Demo):
             learners=learners,
             settings=settings,
         )
-        self.name, self.secret, self.port = (
-            self.cluster.network_name,
-            self.cluster.secret,
-            self.cluster.port,
-        )
+        self.name = self.cluster.network_name
+        self.secret = self.cluster.secret
+        self.port = self.cluster.port
         self.nodes = self.world.nodes
-        self.network = self._collector._udp = LossySocket(self._udp, self.world)
+        self.network = LossySocket(self._udp, self.world)
+        self._collector._udp = self.network
         self._stack = contextlib.ExitStack()
+
+        # Lower ids get shorter election timeouts, so the live node with the lowest id wins.
         for node, timeouts in enumerate(sorted(random_ranges(nodes, 1)), 1):
             self.nodes[node].random_range = timeouts
 

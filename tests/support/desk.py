@@ -23,7 +23,7 @@ class Desk:
     """Boards with the firmware but no config. Board n is called str(n), and becomes node n.
 
     Attributes:
-        sockets: {board: the USB socket of its cable}, for those that are plugged in.
+        sockets: {board: the USB socket of its cable}, for the boards that are plugged in.
     """
 
     def __init__(self, boards: VirtualBoards, file: Path) -> None:
@@ -42,7 +42,7 @@ class Desk:
         return str(self.boards.directory / str(board) / "port")
 
     def comports(self) -> list[ListPortInfo]:
-        """Stand in for pyserial's function. Like every CP2102, all have the same serial number."""
+        """List the ports as pyserial does. All are CP2102s, which share one serial number."""
         found = []
         for board, socket in self.sockets.items():
             port = ListPortInfo(self.port(board))
@@ -93,10 +93,12 @@ def desk_with(count: int, folder: Path, **settings: object) -> Iterator[Desk]:
     with VirtualBoards(folder / "boards") as boards, pytest.MonkeyPatch.context() as patch:
         desk = Desk(boards, folder / "cluster.toml")
         ClusterConfig.create("desk", [], host="", port=free_port(), **settings).save(desk.file)
+
         patch.setattr("serial.tools.list_ports.comports", desk.comports)
         patch.setattr("raftnow.tools.boards.flash._parallel_map", parallel_map)
         patch.setattr("raftnow.host_ui.client.link.NEAR", ("127.0.0.1",))
         patch.delenv("MAKELEVEL", raising=False)
+
         for _ in range(count):
             desk.add()
         yield desk
@@ -117,7 +119,7 @@ def linked_node(link: Link) -> int:
 
 
 def idle(link: Link, seconds: float) -> None:
-    """Poll `link` as a viewer does, which no silence ends."""
+    """Poll `link` for `seconds` as a viewer does, without an error if nothing answers."""
     end_s = time.monotonic() + seconds
     while time.monotonic() < end_s:
         link.poll()

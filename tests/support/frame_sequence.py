@@ -17,7 +17,7 @@ class FrameSequence:
     def __init__(self, frames=()):
         self.now_ms = 1000
         self._codecs = {}
-        self.received = [self.says(*frame[:3], **frame[3]) for frame in frames]
+        self.received = [self.says(src, kind, term, **fields) for src, kind, term, fields in frames]
 
     def says(self, src, kind, term, /, **fields):
         """Build a frame from node `src`. `lost` is the number of frames missed before it."""
@@ -29,7 +29,10 @@ class FrameSequence:
         if boot != codec.epoch:
             codec.epoch = boot
             codec.seq = 0
-        codec.seq = fields.pop("seq", codec.seq + 1 + fields.pop("lost", 0)) - 1
+
+        next_seq = codec.seq + 1 + fields.pop("lost", 0)
+        # The codec increments its sequence number before it encodes a frame.
+        codec.seq = fields.pop("seq", next_seq) - 1
         codec.count = codec.seq & 0xFF
         message = make_message(kind, src, term, **fields)
         frame = bytearray(FRAME_MAX)
@@ -39,10 +42,12 @@ class FrameSequence:
 
 
 def appends(src, term, prev=0, prev_term=0, entries=(), commit=0, **fields):
+    """Describe an AppendEntries frame. An entry that is only a term stands for a no-op."""
     position = {"prev_index": prev, "prev_term": prev_term, "commit_index": commit}
     entries = [entry if isinstance(entry, tuple) else (entry, NOOP, b"") for entry in entries]
     return src, APPEND, term, {**position, "entries": entries, **fields}
 
 
 def applied(src, term, index, digest, **fields):
+    """Describe an ack from a node whose store has `digest` at the applied `index`."""
     return src, ACK, term, {"applied_index": index, "digest": digest, **fields}

@@ -60,7 +60,9 @@ class Home(House):
             answers: A "y" or an "n" for each question.
             usb: The boards that are plugged in; by default, all.
         """
-        plugged = [ports.Port(board.mac) for board in usb or [*self.boards, self.collector]]
+        if not usb:
+            usb = [*self.boards, self.collector]
+        plugged = [ports.Port(board.mac) for board in usb]
         with (
             self._host.in_simulation(),
             patch.object(ports, "choose", lambda *_, **__: plugged),

@@ -11,6 +11,11 @@ from typing import NamedTuple
 from raftnow.raft.message import FIRST_CLIENT_ID
 
 
+def _number_in(text: str, pattern: str) -> int | None:
+    found = re.search(pattern, text)
+    return int(found[1]) if found else None
+
+
 class Entry(NamedTuple):
     """A log entry as it is shown. `tip` is its tooltip; None if the UI has no tooltips."""
 
@@ -32,8 +37,9 @@ class Node(NamedTuple):
     def on_card(cls, lines: list[str], log: list[Entry]) -> "Node":
         """Read the lines of a node's card."""
         role, term = lines[0].split(", term ")
-        found = (re.search(words, " ".join(lines)) for words in (r"node (\d+)", r"in (\d+) ms"))
-        vote, timer_ms = (one and int(one[1]) for one in found)
+        text = " ".join(lines)
+        vote = _number_in(text, r"node (\d+)")
+        timer_ms = _number_in(text, r"in (\d+) ms")
         return cls(role, int(term), vote, log, timer_ms)
 
 
@@ -74,15 +80,19 @@ class Picture(NamedTuple):
 
     def flies(self, sign: str, senders: list[int]) -> bool:
         """Return True if frames of `sign` are in flight, and only from `senders`."""
-        flying = {node_id for one, node_id, _ in self.in_flight or () if one == sign}
-        return self.in_flight is None or (bool(flying) and flying <= set(senders))
+        if self.in_flight is None:
+            return True
+        flying = {sender for one, sender, _ in self.in_flight if one == sign}
+        return bool(flying) and flying <= set(senders)
 
 
 def _each(check: Callable[..., bool]) -> Callable[..., bool]:
     """Make `check(node, ...)` a claim about each of a list of nodes."""
-    return lambda shown, ids, *rest: all(
-        one in shown.nodes and check(shown.nodes[one], *rest) for one in ids
-    )
+
+    def claim(shown: Picture, ids: list[int], *rest) -> bool:
+        return all(one in shown.nodes and check(shown.nodes[one], *rest) for one in ids)
+
+    return claim
 
 
 def _each_index(check: Callable[..., bool]) -> Callable[..., bool]:
@@ -91,10 +101,12 @@ def _each_index(check: Callable[..., bool]) -> Callable[..., bool]:
 
 
 def _held(shown: Picture, ids: list[int], indexes: list[int], term: int) -> set[bool]:
+    """Return {True} if all the nodes hold all the entries, and {False} if none holds any."""
     return {one in shown.holders(index, term) for one in ids for index in indexes}
 
 
 def _votes(shown: Picture, ids: list[int], count: int, total: int) -> bool:
+    """Return whether each of the nodes `ids` has `count` of `total` votes."""
     votes = [node.vote for node in shown.nodes.values()]
     return len(votes) == total and all(votes.count(one) == count for one in ids)
 
@@ -104,6 +116,7 @@ def _longer(shown: Picture, one: list[int], other: list[int]) -> bool:
 
 
 def _stores(shown: Picture, key: int, value: int, ids: list[int]) -> bool:
+    """Return whether `key` has `value` on the nodes `ids`, and on no other node."""
     if shown.stores is None:
         return True
     return [n for n, text in enumerate(shown.stores[str(key)], 1) if text == str(value)] == ids
@@ -111,14 +124,25 @@ def _stores(shown: Picture, key: int, value: int, ids: list[int]) -> bool:
 
 def _timers(shown: Picture, ids: list[int], low_ms: int, high_ms: int) -> bool:
     timers = [shown.nodes[one].timer_ms for one in ids]
-    return shown.in_flight is None or all(ms and low_ms <= ms <= high_ms for ms in timers)
+    if shown.in_flight is None:
+        # A UI that shows no frames shows no timers either.
+        return True
+    return all(ms and low_ms <= ms <= high_ms for ms in timers)
+
+
+def _is_side_of_partition(shown: Picture, ids: list[int]) -> bool:
+    return shown.groups is None or ids in shown.groups
 
 
 def _are_logs_equal(shown: Picture) -> bool:
-    return len({tuple(entry[:2] for entry in node.log) for node in shown.nodes.values()}) == 1
+    logs = set()
+    for node in shown.nodes.values():
+        logs.add(tuple((entry.term, entry.is_committed) for entry in node.log))
+    return len(logs) == 1
 
 
 def _voters(shown: Picture) -> list[int]:
+    """Return the followers that have voted for a current candidate."""
     candidates = shown.having("candidate")
     return [one for one in shown.having("follower") if shown.nodes[one].vote in candidates]
 
@@ -150,9 +174,7 @@ CLAIMS: dict[str, Callable[..., bool]] = {
     "key N is N on NODES": _stores,
     "NODES times out in N ms": lambda shown, ids, ms: _timers(shown, ids, ms, ms),
     "timeout between N and N ms": lambda shown, *span: _timers(shown, list(shown.nodes), *span),
-    "a partition separates NODES from": lambda shown, ids: (
-        ids in (shown.groups or [ids]) and shown.groups != []
-    ),
+    "a partition separates NODES from": _is_side_of_partition,
     "the partition has healed": lambda shown: not shown.groups,
     "all logs are equal": _are_logs_equal,
     "logs? of NODES ends? with term N": _each(lambda node, term: node.log[-1].term == term),
@@ -180,12 +202,17 @@ CLAIMS: dict[str, Callable[..., bool]] = {
     ),
 }
 _LIST = r"(\d+(?:(?:, | and | to )\d+)*)"
-_PARTS = {"NODES": "nodes? " + _LIST, "ENTRIES": "entr(?:y|ies) " + _LIST, "N": r"(\d+)"}
-_PARTS["ROLE"] = "(follower|pre-candidate|candidate|leader|learner|joining|crashed|removed)s?"
+_PARTS = {
+    "NODES": "nodes? " + _LIST,
+    "ENTRIES": "entr(?:y|ies) " + _LIST,
+    "N": r"(\d+)",
+    "ROLE": "(follower|pre-candidate|candidate|leader|learner|joining|crashed|removed)s?",
+}
 _PART = re.compile("|".join(_PARTS))
 
 
 def _read(part: str, text: str | None) -> object:
+    """Return the value of `text`, which has matched the placeholder `part` of a phrase."""
     if text is None or part == "ROLE":
         return text
     numbers = [int(one) for one in re.findall(r"\d+", text)]
@@ -197,14 +224,18 @@ def _read(part: str, text: str | None) -> object:
 def disagreements(text: str, shown: Picture) -> list[str]:
     """Return what is wrong with `text` as a description of `shown`. Questions claim nothing."""
     statements = re.sub(r"[^.?]*\?", "", text)
+    # Each character that a claim covers is replaced by "_" in this list.
     unchecked = list(statements)
     wrong = []
+
     for phrase, is_true in CLAIMS.items():
         pattern = _PART.sub(lambda part: _PARTS[part[0]], phrase)
         for found in re.finditer(pattern, statements, re.IGNORECASE):
             unchecked[found.start() : found.end()] = "_" * len(found[0])
-            if not is_true(shown, *map(_read, _PART.findall(phrase), found.groups())):
+            arguments = map(_read, _PART.findall(phrase), found.groups())
+            if not is_true(shown, *arguments):
                 wrong.append("not shown: " + found[0])
+
     if "_" not in unchecked:
         wrong.append("no checkable claim")
     elif any(letter.isdigit() for letter in unchecked):
@@ -218,7 +249,7 @@ def _misleading_frames(shown: Picture) -> list[str]:
     for sign, sender, addressee in shown.in_flight or ():
         node = shown.nodes.get(sender)
         if sign == "vote request" and not node.role.endswith("candidate"):
-            wrong.append("node %d does not campaign, but its vote request is in flight" % sender)
+            wrong.append(f"node {sender} does not campaign, but its vote request is in flight")
         if sign == "vote" and node.vote != addressee:
-            wrong.append("node %d has not voted for %s, but its vote flies" % (sender, addressee))
+            wrong.append(f"node {sender} has not voted for {addressee}, but its vote flies")
     return wrong

@@ -30,8 +30,12 @@ class RandomFrames:
         for name, code, _ in wire.HEADER_FIELDS + wire.FIELDS[kind]:
             if name not in fields and name not in self._head:
                 # Extreme values are rare, since an exhausted term or sequence number stops a node.
-                rare = rng.one_in(8)
-                fields[name] = rng.number(*wire.FORMATS[code][2:]) if rare else rng.below(4)
+                if rng.one_in(8):
+                    _, _, lowest, highest = wire.FORMATS[code]
+                    fields[name] = rng.number(lowest, highest)
+                else:
+                    fields[name] = rng.below(4)
+
         tail = b""
         if kind in wire.WITH_ENTRIES:
             tail = self._entries(kind)
@@ -45,7 +49,8 @@ class RandomFrames:
         body = b""
         for name, code, _ in wire.HEADER_FIELDS + wire.FIELDS[fields["type"]]:
             size = wire.FORMATS[code][1]
-            body += (fields.get(name, 0) % (1 << 8 * size)).to_bytes(size, "little")
+            unsigned = fields.get(name, 0) % 256**size
+            body += unsigned.to_bytes(size, "little")
         return self.sealed(body + tail)
 
     def sealed(self, content):
@@ -68,17 +73,21 @@ class RandomFrames:
         message = Message()
         message.type = kind
         for _ in range(self._rng.below(5)):
-            of = self._rng.pick((NOOP, COMMAND, COMMAND, self._rng.below(16)))
+            entry_kind = self._rng.pick((NOOP, COMMAND, COMMAND, self._rng.below(16)))
             data = self._some_data()[: wire.COMMAND_MAX]
-            message.entries.append((self._rng.below(4), of, data))
+            message.entries.append((self._rng.below(4), entry_kind, data))
+
         buf = bytearray(wire.FRAME_MAX)
         while True:
             try:
                 length = self._codec.encode(message, buf)
             except wire.WireError:
+                # The entries do not fit into one frame.
                 message.entries.pop()
                 continue
+
             start = wire.HEADER_SIZE + wire.BODY_SIZES[kind]
             end = length - wire.TAG_SIZE
             clear = self._secrets.open(buf, end, 0)
-            return bytes(clear[start : end - clear[-1]])
+            padding = clear[-1]
+            return bytes(clear[start : end - padding])

@@ -28,6 +28,11 @@ CLUSTER = "test"
 SECRET = bytes(range(32))
 NODES = 5
 
+_NOTE = 0
+_DAMAGED_FRAME = 1
+_OWN_POLL = 2
+_ARBITRARY_FRAME = 3
+
 
 class RandomRecording:
     """A generator of `ReceivedFrame` and `Note` items; `items(n)` returns the next `n`.
@@ -56,15 +61,17 @@ class RandomRecording:
         self.now_ms += rng.pick((0, 0, 1, 3, 10, 50))
         if rng.one_in(60):
             self.now_ms += 2000
+
+        # Each of the four rare kinds of item has a chance of 1 in 40.
         how = rng.below(40)
-        if how == 0:
-            return Note(self.now_ms, rng.pick((None, 1)), "a note: ♛ %d" % rng.below(9))
-        if how == 1:
+        if how == _NOTE:
+            return Note(self.now_ms, rng.pick((None, 1)), f"a note: ♛ {rng.below(9)}")
+        if how == _DAMAGED_FRAME:
             return self._received(rng.damaged(self._frames.some())[:FRAME_MAX])
-        if how == 2:
+        if how == _OWN_POLL:
             frame = self._frames.some(type=POLL, src=0xE0)
             return ReceivedFrame.by(self._codecs[0], self.now_ms, frame, ours=True)
-        if how == 3:
+        if how == _ARBITRARY_FRAME:
             codec = self._codecs[NODES]
             codec.seq += 1
             header = {"src": NODES, "incarnation": 1, "epoch": codec.epoch, "seq": codec.seq}
@@ -76,16 +83,21 @@ class RandomRecording:
         rng = self._rng
         codec = self._codecs[node]
         if rng.one_in(10):
-            codec.seq += 1  # a lost frame
+            # The gap in the sequence numbers looks like a lost frame.
+            codec.seq += 1
         if rng.one_in(100):
+            # The node restarts.
             codec.epoch += 1
             codec.seq = 0
+
+        # The node campaigns, and becomes the leader.
         if rng.one_in(60):
             self._term += 1
             self._leader = node
             return self._frame_from(node, VOTE_REQUEST, last_index=self._sent)
         if node == self._leader:
             return self._append(node)
+
         kind = rng.pick((ACK, ACK, ACK, STATUS, VOTE))
         if kind == VOTE:
             return self._frame_from(node, VOTE, self._leader, flags=GRANTED)
@@ -101,22 +113,30 @@ class RandomRecording:
         key = self._rng.pick((0, 1, 4, "lamp", "größe"))
         command = set_command(key, self._rng.below(1000))
         self._log.append((self._term, COMMAND, command))
+
         prev = self._sent
+        prev_term = 0
         if prev:
-            self._store.apply(self._log[prev][2])
+            _, _, committed = self._log[prev]
+            self._store.apply(committed)
+            prev_term, _, _ = self._log[prev - 1]
         self._sent += 1
-        header = {"prev_index": prev, "prev_term": self._log[prev - 1][0] if prev else 0}
+
+        header = {"prev_index": prev, "prev_term": prev_term}
         entries = [self._log[prev]]
         return self._frame_from(node, APPEND, commit_index=prev, entries=entries, **header)
 
     def _frame_from(self, node, kind, dst=EVERYONE, **fields):
         message = make_message(kind, node, self._term, dst=dst, **fields)
         buf = bytearray(FRAME_MAX)
-        return self._received(bytes(buf[: self._codecs[node].encode(message, buf)]))
+        length = self._codecs[node].encode(message, buf)
+        return self._received(bytes(buf[:length]))
 
     def _received(self, frame):
-        header = self.now_ms & 0xFFFF, -40, b"\2" * 6
-        return ReceivedFrame.by(self._codecs[0], self.now_ms, frame, *header)
+        ticks_ms = self.now_ms & 0xFFFF
+        rssi = -40
+        mac = b"\2" * 6
+        return ReceivedFrame.by(self._codecs[0], self.now_ms, frame, ticks_ms, rssi, mac)
 
 
 def state(model):

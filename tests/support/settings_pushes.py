@@ -9,22 +9,25 @@ from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.workloads.liveness import LIVENESS_MS, demand
 from raftnow.tools.sim.world import World
 
-INVALID = {"txpower": 99}  # a node fails its trial with this at once
+# With these settings, a node fails its trial at once.
+INVALID = {"txpower": 99}
 _TRIAL_END_MS = 125_000 + LIVENESS_MS
-# A sole voter that nobody receives fails every trial: one of the last push, and then all those of
-# the settings that it rolls back to, if it had not confirmed them.
+# The slowest case is a sole voter whose frames nobody receives. It fails the trial of the last
+# push. If it had not confirmed the previous settings, it then fails each trial of those as well.
 _SETTLED_MS = TURN_MS + (1 + TRIAL_BOOTS_MAX) * TRIAL_MS + LIVENESS_MS
 
 
 def marks_of(revision: int) -> dict:
     """Return the settings by which `revision_of` recognises `revision`."""
-    return {"revision": revision, "ephemeral_s": 10 + revision, "name": "push %d" % revision}
+    return {"revision": revision, "ephemeral_s": 10 + revision, "name": f"push {revision}"}
 
 
 def push_settings(world: World, revision: int, own: dict[int, dict] | None = None) -> None:
     """Push the first settings, changed by `own`, {node id: values}, and marked with `revision`."""
+    if own is None:
+        own = {}
     configs = {
-        node.id: node.first_settings | marks_of(revision) | (own or {}).get(node.id, {})
+        node.id: node.first_settings | marks_of(revision) | own.get(node.id, {})
         for node in world.nodes.values()
     }
     world.admin.push(bundle_of(configs), ADMIN_CONFIGURE)
@@ -34,9 +37,9 @@ def revision_of(node: SimulatedNode) -> int:
     """Return the revision with which `node` has booted. Raises Violation if it has a mixture."""
     config = node.config
     revision = node.config.stamp[0]
-    marks = config.ephemeral_s == 10 + revision, config.name == "push %d" % revision
+    marks = config.ephemeral_s == 10 + revision, config.name == f"push {revision}"
     if marks != (revision > 0, revision > 0):
-        facts = "node %d has only a part of revision %d" % (node.id, revision)
+        facts = f"node {node.id} has only a part of revision {revision}"
         raise node.world.violation("settings change as a whole", facts)
     return revision
 
@@ -50,13 +53,20 @@ def demand_one_settings(world: World) -> None:
     def is_settled(node: SimulatedNode) -> bool:
         if not node.alive or not node.running.replica.is_current():
             return False
+
         metadata = node.running.replica.metadata()
         numbers = node.identity.numbers
         trial = numbers.get(nvs.TRIAL)
         may_change = metadata[PREVIOUS_SETTINGS] & ON_TRIAL or numbers.get(nvs.TRIAL_BOOTS)
-        is_excused = metadata[SETTINGS] == -trial != 0 and not may_change
-        has_them = node.config.pushed == metadata[SETTINGS] or is_excused
-        return has_them and trial <= 0 and not metadata[TURN] & 0xFF
+
+        # A negative trial names the settings that have failed on this node.
+        has_failed = trial != 0 and metadata[SETTINGS] == -trial
+        is_excused = has_failed and not may_change
+
+        has_settings = node.config.pushed == metadata[SETTINGS]
+        is_on_trial = trial > 0
+        node_in_turn = metadata[TURN] & 0xFF
+        return (has_settings or is_excused) and not is_on_trial and not node_in_turn
 
     def are_settled() -> bool:
         return all(map(is_settled, world.nodes.values())) and world.checks.all_equal()
@@ -74,18 +84,24 @@ def demand_no_rollback(world: World, field: int) -> None:
     """
 
     def pushes() -> set[tuple[int, ...]]:
+        """Return the pairs of (current push, previous push) that the live nodes have."""
         return {node.running.replica.metadata()[field : field + 2] for node in world.alive()}
 
     def is_proven() -> bool:
-        return bool(world.leader()) and [previous < ON_TRIAL for _, previous in pushes()] == [True]
+        if not world.leader() or len(pushes()) != 1:
+            return False
+        [(_, previous)] = pushes()
+        return previous < ON_TRIAL
 
     demand(world, is_proven, "the end of the trial", _TRIAL_END_MS)
     (proven,) = pushes()
+    current, previous = proven
+
     for node in world.alive():
         send = node.running.replica.send_admin
-        world.admin.touch(
-            node.id, lambda raft, send=send: send(raft.leader, ADMIN_FAILS, proven[0])
-        )
+        world.admin.touch(node.id, lambda raft, send=send: send(raft.leader, ADMIN_FAILS, current))
     world.run(500)
-    if (proven[1], proven[1]) in pushes() - {proven}:
+
+    rolled_back = previous, previous
+    if rolled_back in pushes() - {proven}:
         raise world.violation("trial rule", "the nodes have rolled back a push that was proven")

@@ -2,7 +2,7 @@
 
 from rigs import lock_apps
 
-# From MicroPython's quick reference for the ESP32, inside a loop.
+# This app is the example from MicroPython's quick reference for the ESP32, inside a loop.
 DS18B20 = """
 from machine import Pin
 import onewire
@@ -72,7 +72,8 @@ HANDLER_SLEEPS = lock_apps.source("careful").replace(
     "pump.on(); machine.Timer(0).init(period=1500, callback=lambda timer: time.sleep(10))",
 )
 
-# So the leader holds one, whichever node that is. The argument is the body of an endless loop.
+# Each node holds a lock of its own, so the leader holds one too, whichever node leads. `%s` is the
+# body of an endless loop.
 EACH_HOLDS_A_LOCK = (
     lock_apps.source("careful")
     .replace('lock("pump"', "lock(cluster.node.name")
@@ -81,8 +82,8 @@ EACH_HOLDS_A_LOCK = (
 )
 
 # The holder awaits, and another task of its app reads a sensor.
-_WITH_SENSOR = lock_apps.source("careful").replace("pump.on()", "pump.on(); start_sensor()")
-_WITH_SENSOR += """
+_STARTS_SENSOR = lock_apps.source("careful").replace("pump.on()", "pump.on(); start_sensor()")
+_SENSOR = """
 async def sensor(ms):
     while True:
         time.sleep_ms(ms)
@@ -91,12 +92,14 @@ async def sensor(ms):
 def start_sensor():
     %s
 """
+_WITH_SENSOR = _STARTS_SENSOR + _SENSOR
 KEEPS_MEASURING = _WITH_SENSOR % "asyncio.create_task(sensor(%d))"
 MEASURES_WHILE_LEAVING = (_WITH_SENSOR % "pass").replace(
     "  pump.off()", "  pump.off(); asyncio.create_task(sensor(750)); await asyncio.sleep(0.02)"
 )
 
-# The core's clock advances only when its node runs.
+# This app tries each way to sleep. The core's clock tells it whether the node has run meanwhile,
+# because that clock advances only when the node runs.
 SPELLINGS = """
 from time import *
 from time import sleep as imported
@@ -138,6 +141,17 @@ async def main(cluster):
         await asyncio.sleep(0.1)
     print("handled", len(handled))
 """
-SPELLINGS_OUTPUT = [name + " runs True" for name in ("sleep", "utime", "imported", "star", "loop")]
-SPELLINGS_OUTPUT += ["other task", "short waits True", "6 calls deep runs True"]
-SPELLINGS_OUTPUT += ["20 calls deep waits True", *2 * ["handler waits True"], "handled 2"]
+SPELLINGS_OUTPUT = [
+    "sleep runs True",
+    "utime runs True",
+    "imported runs True",
+    "star runs True",
+    "loop runs True",
+    "other task",
+    "short waits True",
+    "6 calls deep runs True",
+    "20 calls deep waits True",
+    "handler waits True",
+    "handler waits True",
+    "handled 2",
+]

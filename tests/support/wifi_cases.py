@@ -8,6 +8,12 @@ This module imports nothing, so that a virtual board can run it.
 
 NETWORK = "home", "eight letters"
 
+# These are results of wlan.status().
+_HANDSHAKE_TIMEOUT = 15
+_BEACON_TIMEOUT = 200
+_NO_AP_FOUND = 201
+_IDLE = 1000
+
 
 def _raises(kind, call):
     try:
@@ -22,6 +28,7 @@ def _has_answer(board):
 
 
 def _probe(board, channel, network=NETWORK):
+    """Start to connect to `network`, with a scan that begins on `channel`."""
     board.wlan.config(reconnects=0)
     board.wlan.connect(*network)
     board.wlan.disconnect()
@@ -41,7 +48,7 @@ def driver_moves_on_by_itself(board):
     _probe(board, 9, ("absent", "password"))
     assert 100 <= _time_until(board, lambda: board.wlan.config("channel") != 9) <= 150
     assert board.wlan.config("channel") == 1
-    assert 2200 <= _time_until(board, lambda: board.wlan.status() == 201) <= 2400
+    assert 2200 <= _time_until(board, lambda: board.wlan.status() == _NO_AP_FOUND) <= 2400
 
 
 def driver_waits_longer_on_a_passive_channel(board):
@@ -65,7 +72,7 @@ def only_the_first_answer_for_a_password_blocks(board):
 
 def address_comes_a_second_after_the_answer(board):
     _probe(board, 6)
-    assert board.wlan.status() == 1000
+    assert board.wlan.status() == _IDLE
     assert 1100 <= _time_until(board, board.wlan.isconnected) <= 1200
     assert board.wlan.config("channel") == 6
 
@@ -80,7 +87,7 @@ def settings_are_refused_while_connecting_and_the_channel_while_connected(board)
 
 def wrong_password_fails_after_four_seconds_on_the_same_channel(board):
     _probe(board, 6, ("home", "wrong password"))
-    assert 4000 <= _time_until(board, lambda: board.wlan.status() == 15) <= 4100
+    assert 4000 <= _time_until(board, lambda: board.wlan.status() == _HANDSHAKE_TIMEOUT) <= 4100
     assert not _has_answer(board)
     assert board.wlan.config("channel") == 6
 
@@ -90,7 +97,7 @@ def lost_router_is_noticed_late_and_without_a_scan(board):
     _time_until(board, board.wlan.isconnected)
     board.move_router(11)
     assert 8400 <= _time_until(board, lambda: not board.wlan.isconnected()) <= 9000
-    assert board.wlan.status() == 200
+    assert board.wlan.status() == _BEACON_TIMEOUT
     assert board.wlan.config("channel") == 6
 
 

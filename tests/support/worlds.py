@@ -12,6 +12,7 @@ def led(seed=1, nodes=5, **options):
 
 
 def write(world, node_id, index, value):
+    """Set the key `index` to `value` through a node, and return the result code."""
     proposal = world.propose(node_id, set_command(index, value))
     assert world.run_until_true(lambda: proposal.code is not None, 5000)
     return proposal.code
@@ -25,6 +26,7 @@ def settled(seed, nodes=5, **options):
 
 
 def is_busy(world):
+    """Return whether the leader's processor is still occupied with earlier work."""
     return world.nodes[world.leader()].busy_until_us > world.now_us
 
 
