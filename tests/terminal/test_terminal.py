@@ -44,7 +44,8 @@ def on_screen(nodes, hints=(), **settings):
     async def main(test):
         with (
             DemoCluster(nodes=nodes, **settings) as cluster,
-            mock.patch("textual._wait.process_time", float),  # or a key press waits for the CPU
+            # Without this patch, Textual waits after each key press until the CPU is idle.
+            mock.patch("textual._wait.process_time", float),
             Watch(cluster.cluster) as watching,
         ):
             app = Terminal(watching, hints=hints)
@@ -83,6 +84,7 @@ async def test_node_with_an_app_error_does_not_look_healthy(pilot, app, cluster)
     await until(pilot, lambda: "2 of 2 nodes follow" in lines(app)[0])
     cluster.world.own_app = {"app": b"async def main(c):\n  1 / (2 - c.node.id)"}
     await until(pilot, lambda: "⚠ app error on shed" in lines(app)[0])
+
     assert lines(app)[3].split()[:3] == ["⚠", "shed", "(2)"]
 
 
@@ -110,9 +112,11 @@ async def test_everything_fits_in_80_by_24_characters(pilot, app, cluster):
     ]
     assert any("node 1 leads term 1" in row for row in shown[1:])
     assert "quit" in shown[-1]
+
     app.post_message(AppBlur())
     await pilot.pause()
-    assert app.app_focus  # otherwise the key bindings vanish in a browser
+    # Without the focus, the key bindings would vanish in a browser.
+    assert app.app_focus
 
 
 def put(cluster, **values):
@@ -140,6 +144,7 @@ async def test_control_characters_from_nodes_are_escaped(pilot, app, cluster):
     await until(pilot, lambda: "[\\u001b[31m]" in lines(app)[1])
     await until(pilot, lambda: "\\u009b2J" in lines(app)[2])
     await until(pilot, lambda: any("a note \\u001b[2J" in row for row in lines(app)))
+
     assert all(map(str.isprintable, lines(app)))
 
 
@@ -153,20 +158,26 @@ def test_keys_press_a_button_and_switch_a_node_off_and_on(tmp_path, simulated_ti
         async with app.run_test(size=(80, 24)) as pilot:
             await until(pilot, lambda: lamps() == ["true"] * 3)
             assert "b button  k off/on" in lines(app)[-1]
+
             await pilot.press("3", "b")
             await until(pilot, lambda: lamps() == ["false"] * 3)
+
             await pilot.press("up", "k")
             await until(pilot, lambda: lines(app)[3].split()[:3] == ["✕", "2", "off"])
             assert [node.id for node in demo.world.alive()] == [1, 3]
+
             await pilot.press("1", "b")
             await until(pilot, lambda: lines(app)[3].endswith("false (old)"))
+
             await pilot.press("down", "b", "k")
             await until(pilot, lambda: any("node 2 has restarted" in row for row in lines(app)))
+
             await pilot.press("slash", "k", "1")
             assert app._line.value == "k1"
             assert len(demo.world.alive()) == 3
 
-    monkeypatch.setattr("textual._wait.process_time", float)  # or a key press waits for the CPU
+    # Without this patch, Textual waits after each key press until the CPU is idle.
+    monkeypatch.setattr("textual._wait.process_time", float)
     demo = Demo(3, file=tmp_path / "cluster.toml")
     demo.live.run_example("lamp")
     with demo, Watch(demo.cluster) as watching:
@@ -176,6 +187,7 @@ def test_keys_press_a_button_and_switch_a_node_off_and_on(tmp_path, simulated_ti
 @on_screen(1)
 async def test_real_boards_are_offered_no_power_switch(pilot, app, cluster):
     await pilot.press("k", "b")
+
     assert "off/on" not in lines(app)[-1]
     assert cluster.nodes[1].alive
 
@@ -201,22 +213,26 @@ async def test_silent_node_is_shown_and_filter_and_pause_work(pilot, app, cluste
     await until(pilot, lambda: any("● 4" in row for row in lines(app)))
     cluster.kill(4)
     await until(pilot, lambda: any("✕ 4" in row and "silent" in row for row in lines(app)))
+
     await pilot.press("slash")
     app._line.value = "node:4"
     await pilot.press("enter")
     shown = [row for row in lines(app)[8:-1] if "node" in row]
     assert shown
     assert all("node 4" in row for row in shown)
+
     await pilot.press("slash")
     app._line.value = "x:4"
     await pilot.press("enter")
     assert app._line.display, "a wrong filter can be corrected"
+
     app._line.value = ""
     await pilot.press("enter", "space")
     cluster.revive(4)
     await until(pilot, lambda: "paused" in lines(app)[0])
     await until(pilot, lambda: not app._watching.live.model.nodes[4].silent)
     assert any("✕ 4" in row for row in lines(app))
+
     await pilot.press("space")
     await until(pilot, lambda: any("● 4" in row for row in lines(app)))
 
@@ -237,18 +253,23 @@ def test_watch_shows_the_terminal_ui_until_a_quit_key(demo, key):
     command = [*RAFTNOW, "watch", "--cluster", demo.cluster.path]
     child = subprocess.Popen(command, cwd=ROOT, env=environment, stdin=its, stdout=its, stderr=its)
     os.close(its)
+
     shown = b""
     end = time.monotonic() + REAL_WAIT_S
     while b"leads term" not in shown and time.monotonic() < end:
         if select.select([ours], [], [], 0.2)[0]:
             shown += os.read(ours, 65536)
+
+    # Keep reading after the key, or a full terminal would block the child.
     os.write(ours, key)
     while child.poll() is None and time.monotonic() < end:
         if select.select([ours], [], [], 0.2)[0]:
             try:
                 os.read(ours, 65536)
-            except OSError:  # the terminal is closed
+            except OSError:
+                # The child has closed the terminal.
                 break
+
     assert child.wait(REAL_WAIT_S) == 0
     assert b"leads term" in shown
     assert b"\x1b[" in shown
@@ -264,8 +285,10 @@ def test_closed_pipe_is_not_an_error(demo):
         stderr=subprocess.PIPE,
     )
     assert watching.stdout.readline().endswith(b"\n")
+
     watching.stdout.close()
-    with Link.to(demo.cluster) as link:  # trigger another line, which has no reader
+    # Make the command print another line, which has no reader.
+    with Link.to(demo.cluster) as link:
         leader = link.wait_leader(REAL_WAIT_S)
         SimulationControl(link).kill(leader)
     with watching.stderr:
@@ -274,6 +297,7 @@ def test_closed_pipe_is_not_an_error(demo):
 
 def test_only_the_viewer_needs_qt():
     modules = [path.stem for path in (ROOT / "host_ui" / "model").glob("[a-z]*.py")]
-    code = "import sys, raftnow.host_ui.watch, %s; sys.exit('PyQt6' in str(sys.modules))"
-    code %= ", ".join("raftnow.host_ui.model." + name for name in modules)
+
+    imports = ", ".join(f"raftnow.host_ui.model.{name}" for name in modules)
+    code = f"import sys, raftnow.host_ui.watch, {imports}; sys.exit('PyQt6' in str(sys.modules))"
     assert subprocess.run([sys.executable, "-c", code], cwd=ROOT).returncode == 0
