@@ -13,7 +13,8 @@ from raftnow.tools.sim.scenario.scenario import run_scenario
 from tests.harness import needs
 from tests.harness.waiting import wait_until
 
-os.environ["QT_QPA_PLATFORM"] = "offscreen"  # a window system would keep real time
+# Qt draws offscreen, because a window system would run in real time.
+os.environ["QT_QPA_PLATFORM"] = "offscreen"
 
 FRAME_S = 0.05
 
@@ -36,6 +37,8 @@ def qtbot(qtbot, simulated_time, monkeypatch):
     running = []
 
     class SteppedTimer(QTimer):
+        """A timer that fires at each `step`, instead of in real time."""
+
         def start(self, interval_ms: int) -> None:
             running.append(self)
 
@@ -54,7 +57,8 @@ def qtbot(qtbot, simulated_time, monkeypatch):
             step()
 
     monkeypatch.setattr("raftnow.host_ui.viewer.window.QTimer", SteppedTimer)
-    qtbot.wait, qtbot.waitUntil = wait, functools.partial(wait_until, step=step)
+    qtbot.wait = wait
+    qtbot.waitUntil = functools.partial(wait_until, step=step)
     return qtbot
 
 
@@ -73,7 +77,7 @@ def open_window(qapp, qtbot, tmp_path):
     from raftnow.host_ui.viewer.window import Window
 
     def opened(demo=None, look=theme.DARK, **options):
-        link = demo and links.enter_context(Link.to(demo.cluster))
+        link = links.enter_context(Link.to(demo.cluster)) if demo else None
         options |= {"run_scenario": run_scenario, "recordings": tmp_path / "recordings"}
         window = Window(link, "raftnow", look, **options)
         qtbot.addWidget(window)
@@ -84,7 +88,8 @@ def open_window(qapp, qtbot, tmp_path):
 
     with contextlib.ExitStack() as links:
         yield opened
-    while Window.others:  # each later change of the theme would restyle these windows
+    # Delete the windows that are left, or each later change of the theme would restyle them.
+    while Window.others:
         Window.others.pop().deleteLater()
 
 

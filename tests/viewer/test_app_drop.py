@@ -29,22 +29,27 @@ def test_dropped_app_runs_until_an_example_is_chosen(open_window, qtbot, tmp_pat
         window = open_window(running, load=load, offers_examples=True)
         qtbot.waitUntil(lambda: len(window.model.nodes) == 3 and bool(window.model.leader()))
         assert not window.panels.form.value.acceptDrops(), "it would paste the path"
+
         app.write_text("x = = 1\n")
         drop(window, app)
         assert "count.py, line 1: SyntaxError" in boxes(window)[0]
         qtbot.waitUntil(lambda: node_fact(window, 1, "app") == "–")
+
         lines = "async def main(cluster):\n    await cluster.add(0, 1)\n"
         app.write_text(f"DATA = {bytes(6000)!r}\n" + lines)
         drop(window, app)
         qtbot.waitUntil(lambda: "next:" in node_fact(window, 1, "app"))
         qtbot.waitUntil(lambda: getattr(window.model.nodes[1].store, "values", {}).get("0") == 3)
         qtbot.waitUntil(lambda: node_fact(window, 1, "app") == "count.py")
+
         qtbot.mouseMove(window.topology, window.topology.boxes[1].center().toPoint())
         qtbot.waitUntil(lambda: "node 1 runs count.py" in QToolTip.text())
         texts = [event.text for event in window.model.events]
         assert "sending count.py to 3 nodes" in texts
+
         choices = window.demo.choices
         qtbot.waitUntil(lambda: not any(action.isChecked() for action in choices.values()))
+
         choices["pump"].trigger()
         qtbot.waitUntil(lambda: "pump" in window.model.lock_holders())
 
@@ -67,6 +72,7 @@ def test_dropped_app_does_not_wait_in_silence_for_a_leader(is_dropped_first):
             drop.take("a.py", watching.live.model)
         cluster.kill(1, 2)
         run(6)
+
         if is_dropped_first:
             assert "not deployed" in texts[-1]
         else:

@@ -28,7 +28,10 @@ def window(open_window, qtbot, tmp_path):
 
 def writes(window):
     """Return the texts in each row of the Log panel."""
-    return [[f"{c.text} {c.sign}" for c in row if c and c.text] for row in window.panels.logs.cells]
+    rows = []
+    for cells in window.panels.logs.cells:
+        rows.append([f"{cell.text} {cell.sign}" for cell in cells if cell and cell.text])
+    return rows
 
 
 def switch(window, qtbot, node):
@@ -42,11 +45,14 @@ def test_first_screen_says_one_thing_to_do_and_that_works(window, qtbot):
     assert EXAMPLES[FIRST].hint in window.demo.label.text()
     assert not any("session" in event.text for event in window.panels.events.model.rows)
     qtbot.waitUntil(lambda: not list(window.topology.marks_in_flight()))
+
     click(window, qtbot, 2, "button", 0)
     qtbot.waitUntil(lambda: writes(window) == [["lamp = true ✓", "lamp = false ✓"]] * 5)
+
     leader = window.model.leader()
     switch(window, qtbot, leader)
     qtbot.waitUntil(lambda: "4 of 5 nodes follow the leader" in window.header.label.text())
+
     switch(window, qtbot, leader)
     qtbot.waitUntil(lambda: "has restarted" in window.panels.output.toPlainText())
     assert not window.panels.output.isVisible()
@@ -55,24 +61,31 @@ def test_first_screen_says_one_thing_to_do_and_that_works(window, qtbot):
 
 @pytest.mark.costly
 def test_a_student_needs_three_clicks_at_most(window, qtbot):
-    """To write through a chosen node, to partition and heal, and to see heartbeats and terms."""
-    window.demo.choices[NO_APP].trigger()  # Examples, Five integers
+    """The tasks: write through a chosen node, partition and heal, and see heartbeats and terms."""
+    # The student chooses "Five integers" from the menu "Examples".
+    window.demo.choices[NO_APP].trigger()
     qtbot.waitUntil(lambda: column(window, 2) == dict.fromkeys("01234", "0"))
-    window.panels.store.cellClicked.emit(1, 2)  # in the column of node 3
+
+    # This cell is in the column of node 3.
+    window.panels.store.cellClicked.emit(1, 2)
     qtbot.keyClicks(window.focusWidget(), "34")
     qtbot.keyClick(window.focusWidget(), Qt.Key.Key_Return)
     qtbot.waitUntil(lambda: all(row[-1] == "[1] = 34 ✓" for row in writes(window)))
     assert window.panels.form.command.node == 3
+
     at = window.topology.boxes[window.model.leader()].center().toPoint()
     qtbot.mouseClick(window.topology, Qt.MouseButton.RightButton, pos=at)
     qtbot.keyClick(window.commands.menus[NODE], "p")
     qtbot.waitUntil(lambda: "4 of 5 nodes follow the leader" in window.header.label.text())
+
     qtbot.mouseClick(window.faults.buttons["End all faults"], LEFT)
     qtbot.waitUntil(lambda: "5 of 5 nodes follow the leader" in window.header.label.text())
+
     qtbot.mouseClick(window.header.buttons["Details"], LEFT)
-    qtbot.waitUntil(lambda: any(not one[0].loaded for one in window.topology.marks_in_flight()))
+    qtbot.waitUntil(lambda: any(not one.mark.loaded for one in window.topology.marks_in_flight()))
     assert all(map(is_seen, window.docks.buttons))
     qtbot.waitUntil(lambda: node_fact(window, 1, "term") == str(window.model.term))
+
     window.demo.choices[FIRST].trigger()
     assert window.panels.form.result.text().startswith("Any node")
     assert not window.panels.form.value.text()
@@ -83,8 +96,10 @@ def test_write_makes_one_event_and_escape_leaves_the_form(window, qtbot):
     window.panels.store.cellClicked.emit(0, 0)
     qtbot.keyClicks(window.focusWidget(), "false\r")
     qtbot.waitUntil(lambda: window.panels.form.command.finished)
+
     qtbot.wait(500)
-    assert sum("false" in event.text for event in window.panels.events.model.rows) == 1
+    assert len([event for event in window.panels.events.model.rows if "false" in event.text]) == 1
+
     qtbot.keyClick(window.focusWidget(), Qt.Key.Key_Escape)
     assert window.focusWidget() is window.topology
     qtbot.waitUntil(lambda: not window.panels.form.isVisible())
@@ -107,12 +122,15 @@ def journey(window, qtbot):
 
 @pytest.mark.costly
 def test_write_and_election_travel_hop_by_hop_and_each_node_shows_its_term(window, qtbot):
-    journey(window, qtbot)  # of the first value
+    # Let the journey of the demo's first value end.
+    journey(window, qtbot)
     leader = window.model.leader()
     click(window, qtbot, leader % 5 + 1, "button", 0)
     assert journey(window, qtbot) == [{"write"}, {"entry"}, {"ack"}]
+
     switch(window, qtbot, leader)
     assert journey(window, qtbot) == [{"vote request"}, {"vote"}, {"entry"}, {"ack"}]
+
     texts = [text for text, *_ in written(window.topology)]
     assert texts.count(f"leader, term {window.model.term}") == 1
     assert texts.count(f"follower, term {window.model.term}") == 3
@@ -123,8 +141,9 @@ def test_titles_of_a_partition_stay_on_their_sides_in_a_small_window(window, qtb
     window.resize(800, 550)
     window.faults.inject("partition 1 2 / 3 4 5")
     qtbot.waitUntil(lambda: window.topology.scene.titles)
+
     half = window.topology.width() / 2
-    titles = [one for one in written(window.topology) if "majority" in one[0]]
+    titles = [one for one in written(window.topology) if "majority" in one.text]
     for side, (_, left, _, wide, _) in zip((0, 1), titles, strict=True):
         assert side * half + 4 < left < left + wide < (side + 1) * half - 4
 
@@ -138,9 +157,12 @@ def test_example_replaces_the_users_app_and_its_output(open_window, qtbot, tmp_p
         )
         assert is_seen(window.panels.output)
         assert is_seen(window.panels.events)
+
         window.demo.choices[NO_APP].trigger()
         qtbot.waitUntil(lambda: window.demo.choices[NO_APP].isChecked())
-        qtbot.wait(1500)  # time for old lines and answers to arrive
+
+        # Give the old app's lines and answers time to arrive.
+        qtbot.wait(1500)
         assert not window.panels.output.toPlainText()
         assert not window.panels.output.isVisible()
         assert not any("that app" in event.text for event in window.model.events)
@@ -155,4 +177,5 @@ def test_output_and_app_errors_of_real_boards_are_shown(open_window, qtbot):
             lambda: 'shed:   File "app.py", line 2' in window.panels.output.toPlainText()
         )
         qtbot.waitUntil(lambda: "shed: app.py line 2: Zero" in window.error_banner.label.text())
-        assert [one[0] for one in written(window.topology)].count("⚠ app error") == 1
+
+        assert [one.text for one in written(window.topology)].count("⚠ app error") == 1

@@ -36,6 +36,7 @@ def test_shortcuts_inject_faults_into_selected_node_and_heal_them(window, qtbot,
         press(qtbot, window, keys)
         qtbot.waitUntil(lambda wanted=wanted: acts(window)[-1:] == [wanted])
     qtbot.waitUntil(lambda: "partition 4" in window.faults.label.text())
+
     press(qtbot, window, "P")
     qtbot.waitUntil(lambda: acts(window)[-1] == "heal")
     qtbot.waitUntil(window.faults.isHidden)
@@ -47,6 +48,7 @@ def test_node_menu_cuts_one_link_in_both_directions(window, qtbot):
     window.commands.menus[NODE].aboutToShow.emit()
     links = {action.text(): action for action in window.faults.links.actions()}
     assert list(links) == ["node 1", "node 3", "node 4", "node 5"]
+
     links["node 4"].trigger()
     qtbot.waitUntil(lambda: sorted(acts(window)) == ["cut 2 to 4", "cut 4 to 2"])
 
@@ -56,7 +58,10 @@ def test_rejected_fault_is_not_shown_as_active(window, qtbot, cluster):
         node.driver.replica.client_routes[frame_types.FAULT].__self__._inject = None
     press(qtbot, window, "4P")
     rejected = re.compile(r"partition 4 / 1 2 3 5: node \d: rejected")
-    matching_events = lambda: [e for e in window.model.events if rejected.match(e.text)]  # noqa: E731
+
+    def matching_events():
+        return [event for event in window.model.events if rejected.match(event.text)]
+
     qtbot.waitUntil(lambda: len(matching_events()) == 5)
     assert acts(window) == []
     assert window.topology.scene.groups == []
@@ -64,12 +69,12 @@ def test_rejected_fault_is_not_shown_as_active(window, qtbot, cluster):
 
 def test_faults_are_active_until_they_expire_or_are_ended():
     model = Model()
-    for at_ms, words in enumerate(
-        ("mute 3 for 10 s", "cut 1 -> 2", "kill 4", "reboot 3", "mute 3")
-    ):
+    faults = "mute 3 for 10 s", "cut 1 -> 2", "kill 4", "reboot 3", "mute 3"
+    for at_ms, words in enumerate(faults):
         model.note(at_ms, None, FAULT + words)
     assert list(map(str, active_faults(model, 1000))) == ["cut 1 to 2", "kill 4", "mute 3"]
     assert list(map(str, active_faults(model, 61_000))) == ["kill 4"]
+
     for words in ("heal", "start 4"):
         model.note(2000, None, FAULT + words)
     assert active_faults(model, 2000) == {}
@@ -79,6 +84,7 @@ def test_faults_are_active_until_they_expire_or_are_ended():
 def test_fault_needs_a_selected_node_if_there_is_no_leader(window, qtbot, cluster):
     cluster.kill(1, 2, 3)
     qtbot.waitUntil(lambda: window.model.leader() is None)
+
     press(qtbot, window, "UP")
     assert acts(window) == []
     assert len(boxes(window)) == 2
@@ -88,6 +94,7 @@ def test_fault_needs_a_selected_node_if_there_is_no_leader(window, qtbot, cluste
 def test_typing_in_a_field_does_not_trigger_shortcuts(window, qtbot):
     window.panels.form.value.setFocus()
     qtbot.keyClicks(window.panels.form.value, "k p")
+
     assert acts(window) == []
     assert window.panels.form.value.text() == "k p"
 
@@ -102,15 +109,19 @@ def test_node_menu_has_six_actions_and_kill_crosses_the_node_out(window, qtbot, 
 
     assert texts()[:4] == ["Switch off", "Split off", "Pause for 2 s", "Step down"]
     assert texts()[4:] == ["Cut its link to", "Other faults…"]
+
     cluster.kill(1)
     menu.actions()[0].trigger()
     simulated.kill.assert_called_once_with(1)
+
     node = window.model.nodes[1]
     qtbot.waitUntil(lambda: window.topology.is_gone(node))
     assert not node.silent, "a killed node is crossed out before the silence timeout"
     assert texts()[0] == "Switch on"
+
     menu.actions()[0].trigger()
     simulated.start.assert_called_once_with(1)
+
     cluster.revive(1)
     qtbot.waitUntil(lambda: not window.topology.is_gone(node))
 
@@ -119,7 +130,8 @@ def test_node_menu_has_six_actions_and_kill_crosses_the_node_out(window, qtbot, 
 @pytest.mark.slow
 def test_nodes_keep_their_positions_when_the_leader_dies(window, qtbot, cluster, is_injected):
     before = None
-    while before != (now := positions(window)):  # until the layout has settled
+    # Wait until the layout has settled.
+    while before != (now := positions(window)):
         before = now
         qtbot.wait(500)
     if is_injected:
@@ -132,7 +144,9 @@ def test_nodes_keep_their_positions_when_the_leader_dies(window, qtbot, cluster,
         return window.model.nodes[1].silent and window.model.leader() == 2
 
     qtbot.waitUntil(is_replaced)
-    qtbot.wait(500)  # time for an unwanted movement to start
+
+    # Give an unwanted movement time to start.
+    qtbot.wait(500)
     assert all(one == before for one in [*seen, positions(window)])
 
 
@@ -141,6 +155,7 @@ def test_partition_groups_are_drawn_apart(window, qtbot, cluster):
     topology = window.topology
     window.faults.inject("partition 1 4 / 2 3 5")
     qtbot.waitUntil(lambda: topology.scene.groups == [[1, 4], [2, 3, 5]])
+
     middle = topology.width() / 2
 
     def sides():
@@ -149,10 +164,13 @@ def test_partition_groups_are_drawn_apart(window, qtbot, cluster):
     qtbot.waitUntil(lambda: sorted(sides()) == [1, 4])
     qtbot.waitUntil(lambda: "3 of 5 nodes follow the leader" in window.header.label.text())
     assert window.faults.isVisible()
-    FaultInjector(window.link.client).do(Fault("heal"), window.now_ms())  # as another host does
+
+    # Heal the partition without telling the window, as another host would.
+    FaultInjector(window.link.client).do(Fault("heal"), window.now_ms())
     healed_ms = window.now_ms()
     qtbot.waitUntil(lambda: topology.scene.groups == [])
     assert window.now_ms() - healed_ms < 5000
+
     # A partition that this host did not inject is inferred from the leader that each node follows.
     window.history.model.groups = lambda: {1: [1, 2], 3: [3, 4]}
     qtbot.waitUntil(lambda: topology.scene.groups == [[1, 2], [3, 4, 5]])
@@ -174,6 +192,7 @@ def test_fault_dialog_lists_all_faults_and_injects_the_selected_one(window, qtbo
     words = listed(box)
     assert [text.split()[0] for text in words] == list(KINDS)
     assert {"mute 4", "cut 4 to 1", "partition 4 / 1 2 3 5", "heal", "kill 4"} <= set(words)
+
     qtbot.keyClick(box.list, Qt.Key.Key_Down)
     qtbot.keyClick(box.list, Qt.Key.Key_Return)
     qtbot.waitUntil(lambda: acts(window) == ["deafen 4"])
@@ -185,6 +204,7 @@ def test_fault_dialog_accepts_typed_faults_and_stays_open_on_error(window, qtbot
     qtbot.keyClick(box.line, Qt.Key.Key_Return)
     assert "no such fault" in box.wrong.text()
     assert box.line.text() == "mutee 3"
+
     box.line.setText("mute 3 for 5 s")
     qtbot.keyClick(box.line, Qt.Key.Key_Return)
     qtbot.waitUntil(lambda: acts(window) == ["mute 3 for 5 s"])
@@ -194,6 +214,7 @@ def test_fault_dialog_accepts_typed_faults_and_stays_open_on_error(window, qtbot
 def test_power_faults_are_not_offered_for_real_boards(window, simulated):
     simulated.__bool__.return_value = False
     box = choice(window)
+
     assert [text.split()[0] for text in listed(box)] == [one for one in KINDS if one not in POWER]
 
 
@@ -204,6 +225,7 @@ def test_faults_on_real_boards_need_confirmation(window, qtbot, simulated, monke
     monkeypatch.setattr(QMessageBox, "question", lambda *_: answers.pop(0))
     press(qtbot, window, "4U")
     assert acts(window) == []
+
     press(qtbot, window, [Qt.Key.Key_U, Qt.Key.Key_K])
     wanted = ["pause 4 2000 ms", "reboot 4"]
     qtbot.waitUntil(lambda: acts(window) == wanted)
@@ -214,6 +236,7 @@ def test_action_in_the_past_says_why_it_does_nothing(window, qtbot):
     window.player.toggle()
     for name in ("power", "heal", "write", "menu"):
         window.commands.by_name[name].trigger()
+
     assert ["press End" in text for text in boxes(window)] == [True] * 4
     assert acts(window) == []
 

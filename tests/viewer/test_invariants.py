@@ -13,12 +13,13 @@ def deliver(window, frames):
     """Deliver `frames` to the viewer at the current time."""
     sequence = FrameSequence()
     sequence.now_ms = window.history.last_ms
-    window.history.take([sequence.says(*frame[:3], **frame[3]) for frame in frames])
+    window.history.take([sequence.says(*header, **fields) for *header, fields in frames])
     window.invariants.refresh()
 
 
 def test_missed_frame_raises_no_alarm(window):
     deliver(window, [appends(6, 90), appends(6, 90, lost=1)])
+
     assert "invariants hold" in window.invariants.summary.text()
     assert window.invariants.isHidden()
 
@@ -32,15 +33,19 @@ def test_each_alarm_shows_both_conflicting_claims_until_dismissed(window):
     assert "node 6 leads term 90, and node 7 leads term 90" in text
     assert "node 6</b>" in text
     assert "node 7</b>" in text
+
     show.click()
     assert not window.player.live
     assert not window.player.playing
+
     window.player.go_live()
     close.click()
     assert "node 8 has store" in invariants.label.text()
+
     close.click()
     assert invariants.isHidden()
     assert "violated: election safety" in invariants.summary.text()
+
     invariants.summary.click()
     assert "node 7 leads term 90" in boxes(window)[0]
     assert "a confirmed change is never lost" in boxes(window)[0]
@@ -52,16 +57,19 @@ def test_strings_from_nodes_are_not_interpreted_as_html(window, qtbot):
     fill(window, 3, "lamp", evil)
     window.panels.form.submit()
     qtbot.waitUntil(lambda: "<img" in column(window, 0).get("lamp", ""))
+
     window.messages.show_error(f"there is no {evil}")
     contents = [set_command("lamp", evil + end) for end in "ab"]
     deliver(window, [appends(6 + i, 90, 0, 0, [(90, COMMAND, contents[i])]) for i in (0, 1)])
     while window.invariants.isVisible() and "elsewhere" not in window.invariants.label.text():
         # Dismiss the alarms that precede the one about the entries.
         window.invariants.buttons["Close"].click()
+
     labels = [label for label in window.findChildren(QLabel) if "elsewhere" in label.text()]
     texts = [label.text() for label in labels] + [window.panels.store.item(5, 0).toolTip()]
     window.docks.show("events")
     qtbot.waitUntil(lambda: any("<img" in event.text for event in window.panels.events.model.rows))
+
     row = ["<img" in event.text for event in window.panels.events.model.rows].index(True)
     texts.append(window.panels.events.model.index(row).data(Qt.ItemDataRole.ToolTipRole))
 
@@ -73,6 +81,7 @@ def test_strings_from_nodes_are_not_interpreted_as_html(window, qtbot):
         return "elsewhere" in QToolTip.text()
 
     qtbot.waitUntil(hover)
+
     texts.append(QToolTip.text())
     assert boxes(window)
     assert {window.panels.form.result, window.invariants.label} <= set(labels)

@@ -44,13 +44,17 @@ def prepare(window, name):
         popup.close()
     for box in window.findChildren(QDialog):
         box.close()
+
     window.player.go_live()
-    window.player.change_speed(-100 if name == "faster" else 100 if name == "slower" else 0)
+    speed_steps = {"faster": -100, "slower": 100}
+    window.player.change_speed(speed_steps.get(name, 0))
     if name in {"back", "step", "next", "before", "live"}:
         window.history.note(window.now_ms(), None, "an event behind it")
         window.player.go((window.history.first_ms + window.history.last_ms) / 2)
         window.player.playing = False
-    QApplication.processEvents()  # lets the layout reclaim a closed panel's space
+
+    # Let the layout reclaim the space of a closed panel.
+    QApplication.processEvents()
     window.activateWindow()
     window.topology.setFocus()
 
@@ -67,17 +71,21 @@ def test_every_shortcut_triggers_its_action(open_window, cluster, simulated, qtb
     monkeypatch.setattr(QFileDialog, "getSaveFileName", ask_path)
     monkeypatch.setattr(QFileDialog, "getOpenFileName", ask_path)
     qtbot.waitUntil(lambda: window.history.last_ms - window.history.first_ms > 2900)
+
     rows = [(row.name, key) for row in window.commands.rows for key in row.keys.split("; ") if key]
     rows += [(name, key) for name, _, key in PANELS]
     shortcuts = [key.toString() for one in window.actions() for key in one.shortcuts()]
     shortcuts = [key for key in shortcuts if key]
     assert len(shortcuts) == len(set(shortcuts)), "Qt ignores a key with two actions"
-    # A paused node would not respond to the shortcuts that follow.
-    for name, key in sorted(rows, key=lambda row: (row[0] == "quit", row[0] == "stall")):
+
+    # "stall" and "quit" come last, because a paused node and a closed window do not respond.
+    order = {"stall": 1, "quit": 2}
+    for name, key in sorted(rows, key=lambda row: order.get(row[0], 0)):
         prepare(window, name)
         qtbot.waitUntil(window.isActiveWindow)
         # The previous shortcut may have stopped the leader.
         qtbot.waitUntil(lambda: window.history.model.leader() is not None)
+
         before = CHANGES[name](window)
         pressed = QKeySequence(key)[0]
         qtbot.keyClick(window, pressed.key(), pressed.keyboardModifiers())
@@ -99,6 +107,7 @@ def test_shortcuts_work_while_their_menu_is_open(window, qtbot):
             ]
             if not keys:
                 continue
+
             action.triggered.disconnect()
             action.triggered.connect(lambda _, action=action: pressed.append(action.text()))
             for key in keys:
@@ -107,4 +116,5 @@ def test_shortcuts_work_while_their_menu_is_open(window, qtbot):
                 wanted.append(action.text())
                 assert pressed == wanted, (title, key.toString())
                 assert QApplication.activePopupWidget() is None
+
     assert len(pressed) > 29

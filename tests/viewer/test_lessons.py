@@ -35,14 +35,17 @@ def picture(window):
     nodes = {}
     for one in filter(is_seen, (store, logs)):
         assert one.horizontalScrollBar().maximum() == one.verticalScrollBar().maximum() == 0
+
     for at, (node_id, seen) in enumerate(window.topology.scene.nodes.items()):
         cells = filter(None, logs.cells[at]) if is_seen(logs) else ()
         log = [Entry(cell.term, cell.is_committed, cell.tip) for cell in cells]
         nodes[node_id] = Node.on_card(seen.lines, log)
+
     stores = {}
     for at in range(store.columnCount()):
         for key, text in column(window, at).items():
             stores.setdefault(key, []).append(text)
+
     marks = [flight.mark for flight in window.topology.marks_in_flight()]
     in_flight = {(sign_of(mark), mark.src, mark.dst) for mark in marks}
     return Picture(nodes, in_flight, window.topology.scene.groups, stores)
@@ -55,6 +58,7 @@ def test_viewer_shows_what_each_step_says(name, open_window, qtbot):
     window = open_lesson(name, open_window)
     assert scenario.title == LESSONS[name]
     assert scenario.question.endswith("?")
+
     banner = window.lesson
     heights = set()
     texts = []
@@ -66,6 +70,7 @@ def test_viewer_shows_what_each_step_says(name, open_window, qtbot):
         assert f"step {number} of {len(banner.lesson.steps)}" in title
         assert disagreements(text, picture(window)) == [], text
         assert yes.isVisible() == (text == scenario.question)
+
         heights.add(window.topology.height())
         if not banner.lesson.is_over:
             assert window.focusWidget() in (yes, resume)
@@ -88,10 +93,12 @@ def test_text_is_shown_only_at_its_step_and_the_question_cannot_be_skipped(open_
     player.go(player.at_ms + 1)
     assert lesson.text != first
     assert not lesson.asks
+
     player.go_live()
     next_step(window, qtbot)
     assert lesson.asks
     assert window.model.leader() is None
+
     player.toggle()
     next_step(window, qtbot)
     assert lesson.asks
@@ -114,7 +121,9 @@ def test_back_shows_each_earlier_step_as_it_was_and_asks_again(open_window, qtbo
         back.click()
         assert shown() == step
     assert not back.isEnabled()
-    window.player.go(window.player.at_ms + 5)  # between two steps
+
+    # This moment is between two steps.
+    window.player.go(window.player.at_ms + 5)
     next_step(window, qtbot)
     back.click()
     assert shown() == steps[0]
@@ -124,6 +133,7 @@ def test_saved_lesson_keeps_the_state_of_its_nodes(tmp_path):
     history = run_scenario("missed_change")
     path = tmp_path / "lesson.raftlog"
     path.write_bytes(b"".join(history.written()))
+
     assert load_history(str(path)).model.nodes == history.model.nodes
     assert history.model.nodes[1].is_off
     assert b"".join(frames_csv(history))
@@ -136,19 +146,25 @@ def test_lessons_open_from_the_menu_and_link_to_the_next_one(open_window, cluste
     first = Window.others[-1]
     qtbot.waitUntil(first.isVisible)
     assert first.windowTitle() == "One write: set 1 to 34"
+
     first.player.go_live()
     qtbot.waitUntil(lambda: first.focusWidget() is first.lesson.buttons["&Yes"])
+
     first.activateWindow()
     qtbot.waitUntil(first.isActiveWindow)
-    for key in (Qt.Key.Key_Tab, Qt.Key.Key_Space):  # from Yes to No
+
+    # Tab moves the focus from Yes to No, and Space clicks.
+    for key in (Qt.Key.Key_Tab, Qt.Key.Key_Space):
         qtbot.keyClick(first.focusWidget(), key)
     assert first.lesson.lesson.guessed == "No"
     assert first.player.playing
+
     first.lesson.buttons["Ne&xt lesson"].click()
     second = Window.others[-1]
     assert second is not first
     assert not first.isVisible()
     assert second.isVisible()
+
     live.close()
     assert not second.isVisible()
 
@@ -157,8 +173,10 @@ def test_lesson_timeline_shows_successive_leaders(open_window):
     window = open_lesson("minority_heals", open_window)
     lanes = window.panels.timeline.lanes
     nodes = window.history.model.nodes
-    leads = [part[2:] for node in nodes for part in lanes.segments(node) if part[2] == LEADER]
-    assert len(set(leads)) > 1
+    segments = [segment for node in nodes for segment in lanes.segments(node)]
+
+    terms_with_a_leader = {term for _, _, role, term in segments if role == LEADER}
+    assert len(terms_with_a_leader) > 1
 
 
 def test_custom_scenario_plays_without_a_question(tmp_path, open_window, qtbot):
@@ -166,5 +184,6 @@ def test_custom_scenario_plays_without_a_question(tmp_path, open_window, qtbot):
     path.write_text("# Mine\n\nnodes 3\nelect 2\ncheck\n----\n")
     window = open_lesson(str(path), open_window)
     qtbot.waitUntil(lambda: window.model.leader() == 2)
+
     assert window.windowTitle() == "Mine"
     assert not window.lesson.buttons["&Yes"].isVisible()

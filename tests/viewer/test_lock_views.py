@@ -1,4 +1,4 @@
-"""Each view shows who holds a lock, and whose an ephemeral key is."""
+"""Each view shows who holds a lock, and who owns an ephemeral key."""
 
 from dataclasses import replace
 
@@ -42,6 +42,7 @@ def pumping(demo: DemoCluster) -> int:
 
 def test_status_names_the_holder_and_the_owners(demo):
     found = status.collect(demo.cluster)
+
     assert found["locks"] == {"pump": pumping(demo)}
     assert found["ephemeral_keys"] == {"up/house": 1, "up/shed": 2, "up/gate": 3}
     lines = list(status.lines(found))
@@ -56,13 +57,16 @@ def test_views_follow_a_lock_to_its_next_holder(demo):
         link.run(lambda: False, 2)
         first = pumping(demo)
         assert live.model.lock_holders() == {"pump": first}
+
         demo.kill(first)
         link.run(lambda: len(live.model.ephemeral_owners()) == 2, 15)
         holder = NAMES[pumping(demo) - 1]
         dead = NAMES[first - 1]
         assert f"{holder} holds pump" in terminal._state(live, link)
+
         link.run(lambda: False, 1)
         rows = {row.head: row.cells for row in store_table(live.model, link.now_ms())}
+
     assert f"up/{holder} (owner: {holder})" in rows
     expected = [dead + " (old)" if name == dead else holder for name in NAMES]
     assert [cell.text for cell in rows["lock pump"]] == expected
@@ -73,6 +77,7 @@ def test_views_show_the_ttl_of_a_key(demo):
     with Link.to(demo.cluster, lambda received: live.take((received,))) as link:
         assert run_cli("set", "guest", "1", "--ttl", "60", on=demo).exit_code == 0
         assert link.run(lambda: "guest" in live.model.keys(), 5)
+
     assert "guest (ttl: 60 s)" in [row.head for row in store_table(live.model, 0)]
 
 
@@ -87,5 +92,6 @@ def test_new_key_is_a_string_if_its_entity_needs_one(demo, tmp_path):
             assert run_cli("set", *words, "off", "--cluster", cluster.path).exit_code == 0
         Presenter(link, live).do_set("mode/c", "off")
         assert link.run(lambda: "mode/c" in live.model.keys(), 5)
+
     values = live.model.newest_store().values
     assert [values[key] for key in ("mode/a", "mode/b", "mode/c", "plain")] == ["off"] * 3 + [False]

@@ -38,6 +38,7 @@ def test_the_window_remembers_its_layout_and_settings(open_window, qtbot, cluste
     one = open_window(cluster, preferences=kept())
     qtbot.waitUntil(lambda: one.model.leader() == 1)
     assert open_panels(one) == AT_FIRST
+
     one.docks.buttons[1].click()
     one.docks.show("events")
     one.docks.docks["events"].setFloating(True)
@@ -50,6 +51,7 @@ def test_the_window_remembers_its_layout_and_settings(open_window, qtbot, cluste
     assert theme.look == theme.LIGHT
     assert again.appearance.percent == 110
     assert again.header.buttons["Details"].isChecked()
+
     again.commands.by_name["layout"].trigger()
     assert open_panels(again) == AT_FIRST
 
@@ -59,6 +61,7 @@ def test_corrupt_preferences_are_ignored(open_window, cluster, kept):
     with open(memory._settings.fileName(), "wb") as file:
         file.write(b"[General]\nlayout=\x00\xff[[[\ngeometry={{\nletters=x")
     window = open_window(cluster, preferences=kept())
+
     assert open_panels(window) == AT_FIRST
     assert window.appearance.percent == 100
 
@@ -70,10 +73,12 @@ def test_click_on_a_log_entry_shows_its_frame(window, qtbot):
     qtbot.waitUntil(lambda: window.panels.logs.columnCount() == last + 1)
     qtbot.waitUntil(lambda: window.panels.logs.item(4, last).text() == "[2] = 34")
     assert "set key 2 to 34\ncommitted" in window.panels.logs.item(4, last).toolTip()
+
     window.panels.logs.cellClicked.emit(4, last)
     message = window.panels.frames.received.message
     assert [entry[0] for entry in message.entries] == [1]
     assert message.prev_index == 4
+
     fields = window.panels.frames.fields.toPlainText().split("\n")
     assert fields[fields.index("entry 5") + 1] == "set key 2 to 34"
 
@@ -84,11 +89,17 @@ def test_frame_search_after_a_click_is_time_limited(qtbot, monkeypatch):
     now_s = count(0, 0.001)
     history.take(one for one in RandomRecording(3).items(900) if isinstance(one, ReceivedFrame))
     item = history.item
-    monkeypatch.setattr(history, "item", lambda number: read.append(number) or item(number))
+
+    def record_and_read(number):
+        read.append(number)
+        return item(number)
+
+    monkeypatch.setattr(history, "item", record_and_read)
     monkeypatch.setattr(events, "time", SimpleNamespace(perf_counter=lambda: next(now_s)))
     panel = events.Frames(history)
     qtbot.addWidget(panel)
     panel.show_only("src:99", 800)
+
     assert read[0] == 800
     assert 100 < len(read) < 300
 
@@ -102,6 +113,7 @@ def test_invalid_filter_shows_an_error_and_valid_filter_applies(window, qtbot):
         assert panel.wrong.isVisible()
         panel.line.clear()
         assert panel.wrong.isHidden()
+
     window.docks.show("events")
     window.panels.events.line.setText("node:3")
     rows = window.panels.events.model
@@ -116,9 +128,11 @@ def test_node_health_is_shown_and_recorded(window, qtbot, cluster, tmp_path):
     assert int(node_fact(window, 3, "signal, dBm")) < 0
     assert node_fact(window, 3, "lost, %") == "0"
     assert node_fact(window, 3, "free heap, KB") == "·", "a simulated node cannot tell"
+
     cluster.nodes[3].driver.transport._status._free_heap = lambda: (9000, 2100)
     qtbot.waitUntil(lambda: node_fact(window, 3, "lowest, KB") == "⚠ 2")
     assert node_fact(window, 3, "free heap, KB") == "8"
+
     RecordingWriter(tmp_path / "one.raftlog", window.history.written()).close()
     assert load_history(tmp_path / "one.raftlog").model.nodes[3].wear["years"] == 1
 
@@ -128,10 +142,13 @@ def test_a_click_on_a_mark_shows_its_frame(window, qtbot):
     window.commands.by_name["details"].trigger()
     qtbot.waitUntil(lambda: len(list(topology.marks_in_flight())) > 5)
     assert not any(topology.mark_at(at) for _, at, *_ in topology.marks_in_flight()), "too fast"
+
     window.player.toggle()
     qtbot.waitUntil(lambda: topology.are_marks_clickable)
-    settle(window, qtbot)  # the timeline has opened
-    point = next(topology.marks_in_flight())[1].toPoint()
+
+    # The pause has opened the timeline, which changes the layout.
+    settle(window, qtbot)
+    point = next(topology.marks_in_flight()).position.toPoint()
     mark = topology.mark_at(QPointF(point))
     qtbot.mouseClick(topology, LEFT, pos=point)
     message = window.panels.frames.received.message
@@ -142,16 +159,15 @@ def test_mouse_and_keyboard_select_nodes_and_keys(window, qtbot):
     qtbot.mouseClick(window.topology, LEFT, pos=window.topology.boxes[1].center().toPoint())
     assert window.topology.selected == 1
     assert "Node 1 is selected" in window.topology.accessibleDescription()
+
     window.panels.store.cellClicked.emit(4, 2)
     assert (window.topology.selected, window.panels.form.key.text()) == (3, "4")
+
     window.panels.store.setFocus()
     window.panels.store.setCurrentCell(1, 0)
     qtbot.keyClick(window.panels.store, Qt.Key.Key_Right)
     qtbot.keyClick(window.panels.store, Qt.Key.Key_Return)
-    assert (window.topology.selected, window.panels.form.key.text()) == (
-        2,
-        "1",
-    )
+    assert (window.topology.selected, window.panels.form.key.text()) == (2, "1")
     assert window.player.live
     assert window.panels.form.node.text() == "2"
 
@@ -163,7 +179,7 @@ def test_screen_readers_get_the_text_of_each_label(window):
 
 @pytest.mark.parametrize("look", [theme.DARK, theme.LIGHT])
 def test_text_has_enough_contrast(look):
-    """WCAG 2: 4.5 : 1 for text."""
+    """WCAG 2 requires a contrast ratio of 4.5 to 1 for text."""
     grounds = [look.window, look.panel, look.field, look.differs, look.fresh]
     grounds += [getattr(look, f"term_{term}_ground") for term in range(len(style.TERMS))]
     pairs = [(look.text, ground) for ground in grounds]
@@ -175,6 +191,7 @@ def test_text_has_enough_contrast(look):
 
 
 def luminance(colour):
+    """Return the relative luminance of a colour like "#rrggbb", as WCAG 2 defines it."""
     parts = [int(colour[at : at + 2], 16) / 255 for at in (1, 3, 5)]
     linear = [p / 12.92 if p <= 0.03928 else ((p + 0.055) / 1.055) ** 2.4 for p in parts]
     return sum(share * part for share, part in zip((0.2126, 0.7152, 0.0722), linear, strict=True))
@@ -191,17 +208,18 @@ def assert_nothing_is_cut_off(window):
             shown = one.visibleRegion().boundingRect()
             assert shown.width() >= wants.width() - 2, (one.text(), shown, wants)
             assert shown.height() >= wants.height() - 2, (one.text(), shown, wants)
+
     for table in (window.panels.store, window.panels.nodes, window.panels.logs):
         if table.isVisible():
             assert table.rowCount()
             assert table.verticalScrollBar().maximum() == 0
-            assert table is window.panels.logs or table.horizontalScrollBar().maximum() == 0
+            if table is not window.panels.logs:
+                assert table.horizontalScrollBar().maximum() == 0
+
     assert window.panels.events.view.minimumHeight() >= window.panels.events.view.sizeHintForRow(0)
     if window.panels.frames.isVisible():
-        assert (
-            window.panels.frames.list.view.sizeHintForColumn(0)
-            <= window.panels.frames.list.view.width()
-        )
+        view = window.panels.frames.list.view
+        assert view.sizeHintForColumn(0) <= view.width()
 
 
 def settle(window, qtbot):
@@ -217,6 +235,7 @@ def test_nothing_is_cut_off_on_a_small_laptop(open_window, cluster, qtbot):
     window.resize(1366, 768)
     qtbot.waitUntil(lambda: window.model.leader() == 1 and len(window.model.keys()) == 5)
     qtbot.waitUntil(lambda: len(window.model.nodes) == 5)
+
     do(window, qtbot, "set", 2, 34)
     window.commands.by_name["details"].trigger()
     for panel, _, _ in PANELS:
@@ -226,8 +245,10 @@ def test_nothing_is_cut_off_on_a_small_laptop(open_window, cluster, qtbot):
 
 
 def test_a_new_window_fits_on_the_screen_with_its_title_bar(window):
-    space, title_bar = window.screen().availableSize(), 40  # px, typical of desktops
-    assert window.height() + title_bar <= space.height()
+    space = window.screen().availableSize()
+
+    typical_title_bar_px = 40
+    assert window.height() + typical_title_bar_px <= space.height()
     assert window.width() < space.width()
 
 
@@ -236,8 +257,10 @@ def test_a_button_opens_its_panel_in_place_of_the_others_in_its_group(window, qt
     for name in ("nodes", "frames", "timeline", "plot"):
         buttons[name].click()
     assert open_panels(window) == {"store", "nodes", "plot", "timeline"}
+
     settle(window, qtbot)
     assert {name for name, button in buttons.items() if button.isChecked()} == open_panels(window)
+
     buttons["plot"].click()
     assert open_panels(window) == {"store", "nodes", "timeline"}
 
@@ -252,10 +275,13 @@ def test_plot_shows_the_values_of_the_clicked_key_over_a_time_axis(window, qtbot
     assert [value for _, _, value in curve.steps()] == [0, 34, -5]
     assert window.panels.plot.choice.currentText() == "2"
     qtbot.waitUntil(lambda: bool(curve.ticks()))
+
     x, text = curve.ticks()[0]
     assert events.clock_time(curve.ms_at(x) + window.history.wall_ms + 500).startswith(text)
+
     start_ms, _, _ = curve.steps()[-1]
     qtbot.waitUntil(lambda: curve.x_of(start_ms) < curve.x_of(window.player.at_ms) - 12)
+
     lowest = int(curve.bottom_px() - curve.fontMetrics().height() / 2)
     colour = curve.grab().toImage().pixelColor(round(curve.x_of(start_ms)) + 5, lowest)
     assert colour.blue() > 160, "the lowest value is drawn at the bottom, in the accent colour"
@@ -276,6 +302,7 @@ def test_theme_toggles_and_follows_the_system_unless_overridden(
         window.commands.by_name["theme"].trigger()
         seen.append(theme.look.name)
     assert seen == ["light", "dark", "light"]
+
     have(Qt.ColorScheme.Dark)
     window.appearance.follow_system()
     assert theme.look == theme.DARK, "the theme of the system is not saved as a choice"

@@ -28,14 +28,18 @@ async def main(cluster):
 def window(open_window, tmp_path, qtbot):
     with Demo(3, app={"app": ALL_PARTS}, file=tmp_path / "cluster.toml") as demo:
         window = open_window(demo)
-        window.resize(1920, 1080)  # so that seven parts are drawn large enough to aim at
+        # In a window of this size, seven parts are drawn large enough to aim at.
+        window.resize(1920, 1080)
         qtbot.waitUntil(lambda: len(areas(window)) == 21)
-        qtbot.wait(300)  # the nodes move to their positions
+        # Let the nodes move to their positions.
+        qtbot.wait(300)
         yield window
 
 
 def shown(window, node, kind, pin, what):
-    return areas(window)[node, kind, pin][1][what]
+    """Return the field `what` of a part that the window shows."""
+    _, part = areas(window)[node, kind, pin]
+    return part[what]
 
 
 @pytest.mark.costly
@@ -46,13 +50,17 @@ def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot):
     click(window, qtbot, 2, "button", 0)
     qtbot.waitUntil(lamp)
     qtbot.waitUntil(lambda: not lamp())
+
     click(window, qtbot, 2, "button", 0, modifier=SHIFT)
     qtbot.waitUntil(lamp)
+
     qtbot.wait(500)
     assert lamp()
     assert not shown(window, 1, "lamp", 2, "level")
+
     click(window, qtbot, 2, "button", 0)
     qtbot.waitUntil(lambda: not lamp())
+
     window.navigation.select(3)
     window.commands.by_name["press"].trigger()
     qtbot.waitUntil(lambda: shown(window, 3, "lamp", 2, "level"))
@@ -62,14 +70,16 @@ def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot):
 def test_display_shows_its_pixels_and_app_reads_the_value_of_a_slider(window, qtbot):
     def is_lit(across, down):
         picture = window.topology.grab().toImage()
-        box = areas(window)[1, "display", 21][0]
+        box, _ = areas(window)[1, "display", 21]
         x = box.left() + across * box.width()
         y = box.top() + down * box.height()
         return picture.pixelColor(round(x), round(y)).lightness() > 127
 
     qtbot.waitUntil(lambda: is_lit(0.25, 0.1) and not is_lit(0.75, 0.1) and not is_lit(0.25, 0.9))
+
     click(window, qtbot, 1, "slider", 34, share=0.25)
     qtbot.waitUntil(lambda: 0.1 < shown(window, 1, "lamp", 13, "level") < 0.4)
+
     click(window, qtbot, 1, "thermometer", 4, share=0.75)
     qtbot.waitUntil(lambda: 30 < shown(window, 1, "thermometer", 4, "value") < 40)
 
@@ -78,11 +88,14 @@ def test_display_shows_its_pixels_and_app_reads_the_value_of_a_slider(window, qt
 def test_killed_node_shows_no_peripherals_and_time_can_be_stopped_or_slowed(window, qtbot):
     window.faults.inject("kill 1")
     qtbot.waitUntil(lambda: len(areas(window)) == 14)
+
     window.commands.by_name["still"].trigger()
     qtbot.waitUntil(lambda: "time is stopped" in window.header.label.text())
+
     since_ms = window.now_ms()
     qtbot.wait(500)
     assert window.now_ms() - since_ms < 200
+
     window.commands.by_name["still"].trigger()
     window.commands.by_name["slow"].trigger()
     qtbot.waitUntil(lambda: "slow motion" in window.header.label.text())

@@ -21,7 +21,7 @@ def desk(tmp_path, qtbot):
 
 def row_of(window, key):
     cells = [window.panels.store.item(key, column) for column in range(3)]
-    return [cell and cell.text() for cell in cells]
+    return [cell.text() if cell else None for cell in cells]
 
 
 @pytest.mark.parametrize("via", ["on USB", "the collector at 127.0.0.1"])
@@ -36,13 +36,16 @@ def test_user_writes_through_node_2_and_sees_the_next_leader(desk, open_window, 
 
     window.panels.offer.buttons[ADD].click()
     qtbot.waitUntil(lambda: row_of(window, 4) == ["0"] * 3)
+
     window.panels.store.chosen.emit(1, 1)  # the cell of key 1 at node 2
     window.panels.form.value.setText("34")
     qtbot.keyClick(window.panels.form.value, Qt.Key.Key_Return)
     qtbot.waitUntil(lambda: row_of(window, 1) == ["34"] * 3)
+
     leader = window.model.leader()
     desk.boards.kill(str(leader))
     qtbot.waitUntil(lambda: window.model.leader() not in (None, leader))
+
     qtbot.wait(3000)
 
     assert via in window.header.via.text()
@@ -56,6 +59,7 @@ def test_viewer_without_a_link_says_what_to_do_and_recovers(desk, open_window, q
     window = open_window(desk)
 
     qtbot.waitUntil(lambda: "plug a node into the socket" in window.error_banner.label.text())
+
     desk.plug(2)
     qtbot.waitUntil(lambda: "node 2 on USB" in window.header.via.text())
 
@@ -66,6 +70,7 @@ def test_faults_are_greyed_out_but_restart_works(desk, open_window, qtbot, monke
     monkeypatch.setattr(QMessageBox, "question", lambda *_: QMessageBox.StandardButton.Yes)
     window = open_window(desk)
     qtbot.waitUntil(lambda: window.model.leader() and len(window.model.nodes) == 3)
+
     follower = window.model.leader() % 3 + 1
     window.navigation.select(follower)
     boots = desk.boards.boots(str(follower))

@@ -26,16 +26,19 @@ def recorded(window, qtbot):
 def test_space_pauses_and_end_returns_to_live(recorded, qtbot, cluster):
     qtbot.keyClick(recorded, Key.Key_Space)
     qtbot.waitUntil(lambda: recorded.topology.past is not None)
+
     at_ms = recorded.player.at_ms
     before = state(recorded.model)
     assert recorded.panels.timeline.isVisible()
     assert recorded.commands.by_name["pause"].text() == "&Play"
+
     cluster.kill(1)
     qtbot.waitUntil(lambda: recorded.history.model.leader() == 2)
     assert recorded.player.at_ms == at_ms
     assert state(recorded.model) == before
     assert "Node 1 leads" in recorded.header.label.text()
     assert not recorded.panels.form.isEnabled()
+
     qtbot.keyClick(recorded, Key.Key_End)
     qtbot.waitUntil(lambda: "Node 2 leads" in recorded.header.label.text())
     assert recorded.player.live
@@ -48,24 +51,30 @@ def test_space_pauses_and_end_returns_to_live(recorded, qtbot, cluster):
 def test_timeline_shows_leaders_and_click_seeks(recorded, qtbot, cluster):
     cluster.kill(1)
     qtbot.waitUntil(lambda: recorded.model.nodes[1].silent)
+
     cluster.revive(1)
     first = recorded.model.nodes[1]
     qtbot.waitUntil(lambda: (first.role, first.term) == (FOLLOWER, 2))
+
     recorded.docks.show("timeline")
     lanes = recorded.panels.timeline.lanes
     qtbot.waitUntil(lambda: not lanes.visibleRegion().isEmpty())
+
     recorded.player.toggle()
     qtbot.keyClick(lanes, Key.Key_Up)
     parts = list(lanes.segments(1))
-    roles = [part[2:] for part in parts]
+    roles = [(role, term) for _, _, role, term in parts]
     assert (LEADER, 1) in roles
     assert (lanes._roles.SILENT, None) in roles
     assert roles[-1] == (FOLLOWER, 2)
-    assert list(lanes.segments(2))[-1][2:] == (LEADER, 2)
+    _, _, role, term = list(lanes.segments(2))[-1]
+    assert (role, term) == (LEADER, 2)
+
     start_ms, end_ms, _, _ = parts[roles.index((LEADER, 1))]
     top, high = lanes._lane(0)
     point = QPointF((lanes.x_of(start_ms) + lanes.x_of(end_ms)) / 2, top + high / 2)
     assert "node 1: leader in term 1" in lanes.describe(point)
+
     qtbot.mouseClick(lanes, Qt.MouseButton.LeftButton, pos=point.toPoint())
     assert not recorded.player.live
     assert recorded.player.model.leader() == 1
@@ -75,6 +84,7 @@ def test_click_on_an_event_seeks_to_its_time(recorded, qtbot):
     recorded.commands.by_name["details"].trigger()
     rows = recorded.panels.events.model
     qtbot.waitUntil(lambda: len(rows.rows) > 3)
+
     row = next(at for at, event in enumerate(rows.rows) if "leads term 1" in event.text)
     recorded.panels.events.view.clicked.emit(rows.index(row))
     assert recorded.player.at_ms == rows.rows[row].at_ms
@@ -91,12 +101,16 @@ def test_saved_recording_replays_the_same_state(
         recorded.commands.by_name["save"].trigger()
     assert len(boxes(recorded)) == 1
     assert "exists already" in boxes(recorded)[0]
+
     one = open_window(replay=load_history(tmp_path / "one.raftlog"))
     qtbot.keyClick(one, Key.Key_End)
     qtbot.waitUntil(lambda: column(one, 0).get("2") == "34")
+
     one.player.go(one.history.first_ms)
     qtbot.waitUntil(lambda: "2" not in column(one, 0))
-    for key in (Key.Key_W, Key.Key_K, Key.Key_B, Key.Key_1):  # shortcuts that need a live cluster
+
+    # These shortcuts need a live cluster, and must do no harm in a replay.
+    for key in (Key.Key_W, Key.Key_K, Key.Key_B, Key.Key_1):
         qtbot.keyClick(one, key)
     one.player.playing = True
     one.player.change_speed(100)
@@ -112,25 +126,33 @@ def test_a_recording_is_opened_from_the_menu(recorded, qtbot, tmp_path, monkeypa
     (tmp_path / "two.raftlog").write_text("a shopping list")
     chosen = iter([path, tmp_path / "two.raftlog", ""])
     monkeypatch.setattr(QFileDialog, "getOpenFileName", lambda *_: (str(next(chosen)), ""))
+
     for _ in range(3):
         recorded.commands.by_name["open"].trigger()
+
     assert len(boxes(recorded)) == 1
     assert "not a recording" in boxes(recorded)[0]
     one = recorded.others[-1]
     assert one.isVisible()
     assert one.windowTitle() == "one.raftlog"
     qtbot.waitUntil(lambda: one._is_read)
+
     one.commands.by_name["live"].trigger()
     qtbot.waitUntil(lambda: column(one, 0).get("2") == "34")
     assert recorded.player.live
+
     recorded.close()
     assert not one.isVisible()
 
 
 def test_only_the_first_alarm_saves_a_recording(recorded, qtbot, tmp_path):
     recorded.history.model.alarms += 1
-    notes = lambda: [event.text for event in recorded.model.events if "recorded" in event.text]  # noqa: E731
+
+    def notes():
+        return [event.text for event in recorded.model.events if "recorded" in event.text]
+
     qtbot.waitUntil(lambda: bool(notes()))
+
     recorded.history.model.alarms += 1
     qtbot.wait(200)
     [path] = (tmp_path / "recordings").iterdir()
@@ -140,7 +162,9 @@ def test_only_the_first_alarm_saves_a_recording(recorded, qtbot, tmp_path):
 
 def test_replay_without_a_display_suggests_text_output(monkeypatch, tmp_path):
     monkeypatch.setattr(view, "has_screen", lambda: False)
+
     ended = run_cli("replay", tmp_path / "x")
+
     assert ended.exit_code == 1
     assert "--plain" in ended.stderr
 

@@ -18,6 +18,11 @@ from raftnow.tools.demo.demo import Demo
 from tests.viewer.user import written
 
 
+def overlap(start, length, other_start, other_length):
+    """Return the length that two intervals share, which is negative if they are apart."""
+    return min(start + length, other_start + other_length) - max(start, other_start)
+
+
 @pytest.mark.parametrize("percent", [100, 140])
 @pytest.mark.parametrize("nodes", [5, 20])
 @pytest.mark.slow
@@ -29,17 +34,23 @@ def test_texts_do_not_overlap_and_are_inside_the_topology_view(
         window.appearance.scale(percent)
         window.resize(1366, 768)
         qtbot.waitUntil(lambda: len(window.model.nodes) == nodes)
-        qtbot.wait(1000)  # the nodes move to their positions
+
+        # Let the nodes move to their positions.
+        qtbot.wait(1000)
         texts = written(window.topology)
         window.appearance.scale(100)
-        assert {"1", str(nodes), "♛"} <= {text[0].removeprefix("node ") for text in texts}
+        assert {"1", str(nodes), "♛"} <= {one.text.removeprefix("node ") for one in texts}
         for one, left, top, wide, high in texts:
-            assert left >= 0 and left + wide <= window.topology.width(), one
-            assert top >= -3 and top + high <= window.topology.height() + 3, one
-        for (one, x, y, w, h), (other, u, v, t, s) in combinations(texts, 2):
-            common = min(x + w, u + t) - max(x, u), min(y + h, v + s) - max(y, v)
+            assert left >= 0, one
+            assert left + wide <= window.topology.width(), one
+            assert top >= -3, one
+            assert top + high <= window.topology.height() + 3, one
+
+        for one, other in combinations(texts, 2):
+            across = overlap(one.left, one.width, other.left, other.width)
+            down = overlap(one.top, one.height, other.top, other.height)
             # A text's bounding box is taller than its glyphs.
-            assert common[0] <= 1 or common[1] <= 0.3 * min(h, s), (one, other)
+            assert across <= 1 or down <= 0.3 * min(one.height, other.height), (one, other)
 
 
 @pytest.mark.parametrize("size", [(900, 620), (600, 450)])
@@ -52,11 +63,16 @@ def test_cards_do_not_touch_and_no_frame_crosses_one(qtbot, nodes, size):
     topology = TopologyView(model)
     qtbot.addWidget(topology)
     topology.resize(*size)
-    topology.moving.motion = False  # the cards are in place at once
+
+    # Without motion, the cards are in place at once.
+    topology.moving.motion = False
     topology.show_moment(model, 0, {1: parts})
-    topology.moving.motion, boxes = True, list(topology.boxes.values())
+    topology.moving.motion = True
+    boxes = list(topology.boxes.values())
+
     assert not any(one.intersects(other) for one, other in combinations(boxes, 2))
     assert all(map(QRectF(topology.rect()).contains, boxes))
+
     marks = [Mark(0, ACK, one, other, 7, 1, True) for one in (1, 2) for other in model.nodes]
     topology.moving.start(marks, lambda node: ())
     flight = [topology.moving.at(ms, topology.boxes) for ms in range(0, HOP_MS, 30)]
@@ -83,6 +99,7 @@ def test_group_title_counts_live_voters(is_dead, title):
         model.nodes[node] = NodeState(node, 0, leader=leader, votes=node < 4, role=FOLLOWER)
     for now_ms in (0, 1500):
         scene = builder.show(model, now_ms, {3: None} if is_dead else {})
+
     assert scene.titles == ["1 of 3 votes: no majority", title + " majority"]
 
 
@@ -90,6 +107,7 @@ def test_headline_believes_a_majority_whose_leader_is_out_of_range():
     model = Model(nodes={n: NodeState(n, 0, role=FOLLOWER, leader=3) for n in (1, 2)})
     assert SceneBuilder().show(model, 0).headline == "Node 3 leads"
     assert SceneBuilder().show(model, 0, {3: None}).headline == "No leader", "it is switched off"
+
     model.nodes[2].leader = None
     assert SceneBuilder().show(model, 0).headline == "No leader"
 
@@ -104,16 +122,18 @@ def test_unicast_mark_arrives_and_broadcast_mark_fades():
         return list(moving.at(now_ms, boxes))
 
     one, all_2, all_3 = at(HOP_MS / 2)
-    assert (one[0].seq, all_2[0].seq, all_3[0].seq) == (7, 8, 8)
-    assert (one[1] - QPointF(100, -100)).manhattanLength() < 10
-    assert one[2] == 1
+    assert (one.mark.seq, all_2.mark.seq, all_3.mark.seq) == (7, 8, 8)
+    assert (one.position - QPointF(100, -100)).manhattanLength() < 10
+    assert one.opacity == 1
     assert all_3.direction == QPointF(0, 1)
-    (_, arrived, *_), (_, faded, left, _), _ = at(HOP_MS - 1)
-    arrived = arrived - boxes[1].center()
-    faded = faded - boxes[2].center()
+
+    unicast, broadcast, _ = at(HOP_MS - 1)
+    arrived = unicast.position - boxes[1].center()
+    faded = broadcast.position - boxes[2].center()
     assert arrived.manhattanLength() < 40 < faded.manhattanLength()
-    assert left < 0.1
+    assert broadcast.opacity < 0.1
     assert at(HOP_MS) == []
+
     flood = (Mark(0, ACK, 2, 1, seq, 1, True) for seq in range(9999))
     moving.start(flood, lambda node: boxes)
     assert len(at(1)) == MARKS_MAX

@@ -29,10 +29,12 @@ def test_write_from_the_form_appears_on_all_five_nodes(window, qtbot):
     qtbot.keyClick(window.panels.form.value, Qt.Key.Key_Return)
     assert window.panels.form.command.node == 1, "no node named: the leader"
     qtbot.waitUntil(lambda: "committed as entry 5" in window.panels.form.result.text())
+
+    values = ["0", "0", "34", "0", "0"]
     for node in range(5):
-        values = ["0", "0", "34", "0", "0"]
-        qtbot.waitUntil(lambda b=node, v=values: list(column(window, b).values()) == v)
+        qtbot.waitUntil(lambda node=node: list(column(window, node).values()) == values)
     qtbot.waitUntil(lambda: "applied by 5 of 5" in window.panels.form.result.text())
+
     do(window, qtbot, "set", 2, 35)
     said = "set key 2 to 35 (entry"
     qtbot.waitUntil(lambda: any(said in event.text for event in window.panels.events.model.rows))
@@ -61,6 +63,7 @@ def test_form_supports_add_and_compare_and_set(window, qtbot):
 def test_form_highlights_and_explains_an_invalid_field(window, node, index, value, field, words):
     fill(window, node, index, value)
     window.panels.form.submit()
+
     assert words in window.panels.form.result.text()
     assert window.panels.form.command is None
     assert getattr(window.panels.form, field).property("wrong")
@@ -74,12 +77,14 @@ def test_form_handles_named_keys_strings_and_a_full_store(open_window, qtbot):
         qtbot.waitUntil(lambda: one.model.leader() == 1 and 3 in one.model.nodes)
         assert do(one, qtbot, "set", "lamp", "on").startswith("✓")
         assert do(one, qtbot, "add", "guests", 2).startswith("✓")
+
         there = {"0": "0", "1": "0", "2": "0", "3": "0", "4": "0", "guests": "2", "lamp": "true"}
         for node in range(5):
-            qtbot.waitUntil(lambda b=node: column(one, b) == there)
+            qtbot.waitUntil(lambda node=node: column(one, node) == there)
         assert "does not hold an integer" in do(one, qtbot, "add", "lamp", 1)
         assert "the store is full" in do(one, qtbot, "set", "third", "x" * 90)
         assert "committed" in do(one, qtbot, "delete", "lamp")
+
         one.panels.form.what.setCurrentText("set")
         for key, value, wrong, words in (
             ("k" * 33, 1, one.panels.form.key, "must have 1 to 32 bytes"),
@@ -98,11 +103,13 @@ def test_form_handles_named_keys_strings_and_a_full_store(open_window, qtbot):
 
 @pytest.mark.costly
 def test_retry_of_an_indeterminate_write_is_applied_once(window, qtbot, cluster, monkeypatch):
-    do(window, qtbot, "set", 0, 1)  # it opens a session
+    # The first write opens a session.
+    do(window, qtbot, "set", 0, 1)
     cluster.network.loses = is_forward
     with monkeypatch.context() as patch:
         patch.setattr(client_module, "COMMAND_TIMEOUT_MS", 600)
         assert "indeterminate" in do(window, qtbot, "add", 2, 4)
+
     key = window.panels.form.command.session, window.panels.form.command.sequence
     cluster.network.loses = lambda datagram: False
     qtbot.mouseClick(window.panels.form.again, Qt.MouseButton.LeftButton)
@@ -118,11 +125,14 @@ def test_dead_node_is_shown_as_silent_with_stale_values(window, qtbot, cluster):
     qtbot.waitUntil(lambda: node_fact(window, 1, "role") == "✕ silent")
     assert node_fact(window, 2, "role") == "♛ leader"
     assert node_fact(window, 3, "term") == "2"
+
     do(window, qtbot, "set", 0, 9)
     qtbot.waitUntil(lambda: column(window, 0)["0"] == "0 (old)")
+
     cell = window.panels.store.item(0, 0)
     assert cell.background().color().name() == theme.DARK.differs
     assert "has 9" in cell.toolTip()
+
     cluster.revive(1)
     qtbot.waitUntil(lambda: "node 1 has restarted" in [event.text for event in window.model.events])
 
@@ -133,6 +143,7 @@ def test_write_after_leader_failure_goes_to_another_node(window, qtbot, cluster)
     QApplication.activePopupWidget().close()
     cluster.kill(1)
     qtbot.waitUntil(lambda: window.model.leader() == 2)
+
     fill(window, "", 2, 34)
     window.panels.form.submit()
     qtbot.waitUntil(lambda: window.panels.form.command.finished)
@@ -147,19 +158,23 @@ def test_error_banner_reports_app_errors_frame_loss_and_version_mismatch(window,
         return "Node 4: app.py line 6: OSError" in window.error_banner.label.text()
 
     qtbot.waitUntil(app_fails)
+
     window.model.nodes[4].app_error = ""
     qtbot.waitUntil(window.error_banner.isHidden)
 
     def lose_frames():
         for node in cluster.nodes.values():
-            node.driver.transport.codec.count += 1  # simulates a lost frame
+            # A gap in the frame counter looks like a lost frame.
+            node.driver.transport.codec.count += 1
         return "closer to the nodes" in window.error_banner.label.text()
 
     qtbot.waitUntil(lose_frames)
     assert window.error_banner.isVisible()
+
+    # Node 9 sends a frame whose first byte names version 2 of the protocol.
     batch = protocol.Batch()
-    of = cluster_hash(cluster.name).to_bytes(2, "little") + bytes([9])
-    batch.add(1, -40, bytes(6), b"\x20\1" + of + bytes(40), 45)
+    cluster_and_sender = cluster_hash(cluster.name).to_bytes(2, "little") + bytes([9])
+    batch.add(1, -40, bytes(6), b"\x20\1" + cluster_and_sender + bytes(40), 45)
     cluster.inject(bytes(batch.take()))
     qtbot.waitUntil(lambda: "node 9 uses version 2" in window.error_banner.label.text())
 
@@ -168,22 +183,21 @@ def simulated_status():
     """Return a StatusMonitor for simulated nodes, and its fake subscription."""
     subscription = SimpleNamespace(rejected=0, rejection="slow down", lost=0, dropped=0)
     client = SimpleNamespace(other_versions={}, names={}, subscription=subscription)
-    return StatusMonitor(
-        SimpleNamespace(diagnosis=str, client=client), simulated=True
-    ), subscription
+    link = SimpleNamespace(diagnosis=str, client=client)
+    return StatusMonitor(link, simulated=True), subscription
 
 
 def test_rejected_frames_are_reported_for_five_seconds():
     status, subscription = simulated_status()
     reported = []
     for second in range(12):
-        subscription.rejected += second == 3
+        if second == 3:
+            subscription.rejected += 1
         status.tick(SimpleNamespace(nodes={}), 1000 * second)
         reported.append(status.diagnosis())
-    assert (
-        reported
-        == [""] * 3 + ["The collector rejected frames from this host: slow down"] * 5 + [""] * 4
-    )
+
+    warning = "The collector rejected frames from this host: slow down"
+    assert reported == [""] * 3 + [warning] * 5 + [""] * 4
 
 
 @pytest.mark.parametrize(
@@ -198,9 +212,10 @@ def test_frame_loss_is_blamed_on_a_busy_host_or_a_serial_line(counter, cause):
     node = SimpleNamespace(node_id=1, frames=0, missed=0, app_error="")
     for second in range(10):
         status.tick(SimpleNamespace(nodes={1: node}), 1000 * second)
-        node.frames = node.frames + 1
-        node.missed = node.missed + 1
+        node.frames += 1
+        node.missed += 1
         setattr(subscription, counter, second)
+
     assert cause in status.diagnosis()
 
 
@@ -208,6 +223,7 @@ def test_collector_outage_and_recovery_are_reported(window, qtbot, cluster, monk
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 400)
     cluster.network.is_down = True
     qtbot.waitUntil(lambda: "No answer from the collector" in window.error_banner.label.text())
+
     cluster.network.is_down = False
     qtbot.waitUntil(window.error_banner.isHidden)
     assert any(e.text == "the link works again" for e in window.model.events)
@@ -217,9 +233,11 @@ def test_viewer_keeps_up_with_a_flood_of_frames(open_window, qtbot):
     with DemoCluster(nodes=7) as cluster:
         window = open_window(cluster)
         qtbot.waitUntil(lambda: window.model.leader() == 1)
+
         frame = bytes(range(200))
         received = []
-        cluster.world.add_listener(received.append)  # not the viewer's own frames
+        # The listener gets the frames of the nodes, but not those of the viewer.
+        cluster.world.add_listener(received.append)
         painted = window.topology.painted
         frames = window.link.client.frames
 
@@ -236,6 +254,7 @@ def test_stall_of_the_viewer_does_not_mark_nodes_silent(window, qtbot, cluster):
     count = window.history.count
     cluster.sleep(1.8)
     qtbot.waitUntil(lambda: window.history.count > count + 10)
+
     assert not [event for event in window.history.events if event.kind == "silent"]
 
 
@@ -255,14 +274,18 @@ def test_a_signal_closes_the_window_with_exit_code_0(tmp_path, how):
     collector.bind(("127.0.0.1", 0))
     collector.settimeout(REAL_WAIT_S)
     ClusterConfig.create("demo", [1], port=collector.getsockname()[1]).save(file)
+
     command = [sys.executable, "-c", RUN_VIEWER, file]
     child = subprocess.Popen(command, cwd=ROOT, stderr=subprocess.PIPE, text=True)
     try:
-        collector.recv(1)  # the window has begun to poll
+        # The first datagram shows that the window has begun to poll.
+        collector.recv(1)
         child.send_signal(how)
         _, err = child.communicate(timeout=REAL_WAIT_S)
     finally:
         collector.close()
         child.kill()
         child.wait()
-    assert child.returncode == 0 and "Traceback" not in err, err
+
+    assert child.returncode == 0, err
+    assert "Traceback" not in err, err

@@ -13,7 +13,7 @@ from tests.harness.waiting import REAL_WAIT_S
 pytestmark = [pytest.mark.slow, pytest.mark.needs("xvfb")]
 
 
-# Runs a command with its own X server.
+# This prefix runs Python with an X server of its own.
 SCREEN = ["xvfb-run", "--auto-servernum", "--server-args=-screen 0 1366x768x24", sys.executable]
 ENVIRONMENT = {key: value for key, value in os.environ.items() if key != "QT_QPA_PLATFORM"}
 
@@ -40,11 +40,13 @@ def test_write_typed_into_the_form_appears_on_all_nodes(tmp_path):
     image = QImage(str(path))
     assert image.width() >= 1100
     assert image.height() >= 700
+
     colours = {image.pixel(x, y) for x in range(0, 1100, 7) for y in range(0, 700, 7)}
     assert len(colours) > 20, "an empty window has few colours"
 
 
-# Runs the demo, then closes the window, or sends SIGINT while the window is being painted.
+# This script runs the demo. Then it closes the window, or sends SIGINT while the window is being
+# painted.
 USER = """
 import signal, sys
 from PyQt6.QtCore import QTimer
@@ -71,9 +73,11 @@ main.main()
 def test_demo_exits_when_its_window_closes(how):
     seconds = "0.1" if how == "--seconds" else "0"
     command = [*SCREEN, "-c", USER, "demo", "--port", "0", "--seconds", seconds, how]
+
     done = subprocess.run(
         command, cwd=ROOT, env=ENVIRONMENT, capture_output=True, text=True, timeout=REAL_WAIT_S
     )
+
     assert done.returncode == 0, done.stderr
     assert "Traceback" not in done.stderr
     assert "QBackingStore" not in done.stderr

@@ -1,5 +1,7 @@
 """What a user does in the viewer's window, and what a user reads there."""
 
+from typing import NamedTuple
+
 from PyQt6.QtCore import Qt
 from PyQt6.QtGui import QImage, QPainter
 from PyQt6.QtWidgets import QMessageBox
@@ -13,16 +15,21 @@ LEFT = Qt.MouseButton.LeftButton
 def column(window, column):
     """Return {key: value} for one column of the Store panel."""
     table = window.panels.store
-    heads = [table.verticalHeaderItem(row) for row in range(table.rowCount())]
-    cells = [table.item(row, column) for row in range(table.rowCount())]
-    return {h.text().strip(): c.text() for h, c in zip(heads, cells, strict=True) if h and c}
+    values = {}
+    for row in range(table.rowCount()):
+        head = table.verticalHeaderItem(row)
+        cell = table.item(row, column)
+        if head and cell:
+            values[head.text().strip()] = cell.text()
+    return values
 
 
 def node_fact(window, node, name):
     """Return the text in the row `name` of the Nodes panel for `node`."""
     window.docks.show("nodes")
-    item = window.panels.nodes.item([fact[0] for fact in FACTS].index(name), node - 1)
-    return item and item.text()
+    names = [fact_name for fact_name, *_ in FACTS]
+    item = window.panels.nodes.item(names.index(name), node - 1)
+    return item.text() if item else None
 
 
 def boxes(window):
@@ -31,10 +38,14 @@ def boxes(window):
 
 
 def fill(window, node, key, *values):
+    """Fill in the form. `values` are none, the new value, or the expected and the new value."""
     form = window.panels.form
-    fields = (form.expected, form.value)[-len(values) :] if values else ()
-    for field, text in zip((form.node, form.key, *fields), (node, key, *values), strict=True):
-        field.setText(str(text))
+    form.node.setText(str(node))
+    form.key.setText(str(key))
+    if len(values) == 2:
+        form.expected.setText(str(values[0]))
+    if values:
+        form.value.setText(str(values[-1]))
 
 
 def do(window, qtbot, what, key, *values):
@@ -61,9 +72,20 @@ def areas(window):
 
 
 def click(window, qtbot, *which, share=0.5, **how):
-    box = areas(window)[which][0]
+    """Click the part `which`, a key of `areas`, at `share` of the way along its diagonal."""
+    box, _ = areas(window)[which]
     at = box.topLeft() + (box.bottomRight() - box.topLeft()) * share
     qtbot.mouseClick(window.topology, LEFT, pos=at.toPoint(), **how)
+
+
+class DrawnText(NamedTuple):
+    """A text and its bounding box, in px."""
+
+    text: str
+    left: float
+    top: float
+    width: float
+    height: float
 
 
 class Reader(QPainter):
@@ -72,12 +94,12 @@ class Reader(QPainter):
     def drawText(self, *given):
         box, align, text = given
         drawn = self.transform().mapRect(self.boundingRect(box, align, text))
-        self.texts.append((text, *drawn.getRect()))
+        self.texts.append(DrawnText(text, *drawn.getRect()))
         super().drawText(*given)
 
 
 def written(topology):
-    """Return (text, left, top, width, height) for each text in the topology view."""
+    """Return a DrawnText for each text in the topology view."""
     image = QImage(topology.size(), QImage.Format.Format_RGB32)
     reader = Reader(image)
     reader.texts = []
