@@ -15,7 +15,7 @@ def boards(tmp_path):
 
 @pytest.fixture
 def link(demo):
-    """A link to the `demo` cluster of the test's module, once that has a leader."""
+    """A link to the `demo` cluster of the test's module, once the cluster has a leader."""
     with Link.to(demo.cluster) as link:
         link.wait_leader(WAIT_S)
         yield link

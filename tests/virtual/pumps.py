@@ -11,7 +11,8 @@ class Pumps(VirtualCluster):
     """Virtual boards that run `source`, one of which has switched its output on."""
 
     def __init__(self, source: str, nodes: int = 1):
-        worker = os.environ.get("PYTEST_XDIST_WORKER", "")  # other test files use this class too
+        # Several test files use this class in parallel, so each worker needs its own name.
+        worker = os.environ.get("PYTEST_XDIST_WORKER", "")
         super().__init__("test-leaving" + worker, nodes=nodes, app=source)
         try:
             wait_until(self.on)
@@ -20,6 +21,7 @@ class Pumps(VirtualCluster):
             raise
 
     def on(self) -> list[str]:
+        """Return the names of the boards whose output is on."""
         names = map(self.board, self.cluster.nodes)
         return [name for name in names if self.boards.level(name, OUTPUT)]
 

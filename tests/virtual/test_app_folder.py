@@ -19,13 +19,16 @@ def test_folder_is_flashed_and_then_replaced_by_radio(tmp_path):
         name = site.board(1)
         files = provision.compiled_app(write(tmp_path, FILES | PAGE, compiled="lib/drivers"))
         site.boards.wait_for(name, ", up")
+
         with SerialBoard(str(site.boards.directory / name / "port")) as board:
             provision.provision(board, files, provision.config_of(board))
             board.restart()
             board.wait_for(PRINTS.replace("lamp", "flashed"), WAIT_S)
         # Unless a soft reset unmounts the app, `raftnow flash` walks all folders like this.
-        walks = "import os\nfor path in os.ilistdir('/'):\n  if path[1] & 0x4000:\n"
-        walks += "    os.listdir(path[0])\n"
+        walks = (
+            "import os\nfor path in os.ilistdir('/'):\n  if path[1] & 0x4000:\n"
+            "    os.listdir(path[0])\n"
+        )
         write(
             tmp_path, {"lib/web/defaults.py": walks + "PORT = 8\n", "www/en/index.html": "pushed"}
         )

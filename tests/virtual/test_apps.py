@@ -27,7 +27,7 @@ class ClusterWithApp(VirtualCluster):
         super().__init__("test-apps", nodes=nodes, app=source, **options)
 
     def link(self):
-        """Return a new Link. One that is not polled continuously would lose frames."""
+        """Return a new Link, because a link that is not polled continuously would lose frames."""
         return Link.to(self.cluster)
 
     def leader(self):
@@ -54,9 +54,11 @@ def test_sleeping_node_sees_values_written_during_its_sleep():
         files = start_files() | {"/app.py": source}
         running.boards.add("node4", config, files=files, modules=modules())
         running.boards.start("node4")
+
         for value in (20, 21, 22):
             running.commits(1, "goal", value)
-            running.wait_for(4, "set-point %d" % value)
+            running.wait_for(4, f"set-point {value}")
+
         assert running.boards.boots("node4") >= 3
         assert "crash" not in running.console(4)
 
@@ -64,12 +66,15 @@ def test_sleeping_node_sees_values_written_during_its_sleep():
 def test_app_that_raises_is_restarted():
     """The traceback names files and lines, including those of the firmware."""
     with ClusterWithApp("async def main(cluster):\n    await cluster.set('', 1)\n") as running:
-        console = running.wait_for(1, "restarts in 4 s")  # by then, the crash log is written
+        # When the node prints this line, it has written its crash log.
+        console = running.wait_for(1, "restarts in 4 s")
         assert 'File "app.py", line 2, in main' in console
         assert "app.py line 2: ValueError: a key must have 1 to 32 bytes" in console
         assert re.search(r'File "raftnow/firmware/api/cluster.py", line \d+, in set', console)
+
         running.commits(1, 2, 34)
         assert running.boots() == [1]
+
         log = running.crash_log(1)
         assert "app.py: ValueError(" in log
         assert 'File "app.py", line 2, in main' in log
@@ -96,7 +101,9 @@ async def main(cluster):
         # After the first boot, the crash log waits while the node fills its reserve of flash.
         running.wait_for(1, "restarts in 4 s")
         with running.link() as link:
-            assert link.read(1, 10, STALE, WEAR).values  # this imports a module
+            # To answer this read, the node must import a module.
+            assert link.read(1, 10, STALE, WEAR).values
+
         assert running.boots()[0] == 1
         assert "lost" in running.crash_log(1)
 
@@ -110,7 +117,7 @@ EVADES_THE_GUARD = "from raftnow.firmware.board.espnow import network\n"
         ("async def main(cluster:\n", "SyntaxError"),
         # Three resets in a row must not lead to safe mode.
         ("import machine\nmachine.reset()\n", "app.py restarts in 4 s"),
-        # It switches off the radio, so the node restarts itself.
+        # This app switches off the radio, so the node restarts itself.
         (EVADES_THE_GUARD + "network.WLAN(0).active(False)\n", "app.py is disabled for 10 min"),
     ],
 )
@@ -186,6 +193,7 @@ def test_an_app_that_blocks_for_long_is_stopped():
             leader = link.wait_leader(WAIT_S)
             link.set(leader, 0, leader, WAIT_S)
             running.wait_for(leader, "BLOCKS")
+
             began_ms = clock_ms()
             running.wait_for(leader, SAID)
             assert BLOCKED_MS - 200 < clock_ms() - began_ms < BLOCKED_MS + 200
@@ -195,8 +203,9 @@ def test_an_app_that_blocks_for_long_is_stopped():
             )
             assert clock_ms() - began_ms < BLOCKED_MS + 1200
             assert link.set(leader, 1, 5, WAIT_S).state == "committed"
+
         problems = [problem["what"] for problem in collect(running.cluster)["problems"]]
-        assert problems == ["node %d: %s" % (leader, SAID)]
+        assert problems == [f"node {leader}: {SAID}"]
         assert running.boots()[leader - 1] == 1
 
 
@@ -284,6 +293,7 @@ def test_app_that_leaks_the_memory_of_wifi_restarts_its_node():
         link.set(leader, 0, leader, WAIT_S)
         running.wait_for(leader, "ran out of memory and could not be stopped")
         wait_until(lambda: running.boots()[leader - 1] == 2)
+
         link.set(None, 0, 0, WAIT_S)
         running.wait_for(leader, "app.py restarts in 1 s")
 
@@ -306,6 +316,7 @@ def test_apps_join_the_router_and_take_the_cluster_to_its_channel():
     with ClusterWithApp(JOINS, nodes=3, wifi=router, settings={"app_wifi": True}) as running:
         for node in 1, 2, 3:
             running.wait_for(node, "JOINED 3 0")
+
         assert running.boots() == [1, 1, 1]
         assert "blocked" not in running.console(1)
 
@@ -321,11 +332,12 @@ NAMES = "blink buzzer counter greenhouse house lamp pump rainbow standby thermos
 
 @pytest.mark.parametrize("name", NAMES.split())
 def test_examples_run_on_micropython(name):
-    """What they do is tested on simulated nodes."""
+    """What the examples do is tested on simulated nodes."""
     with ClusterWithApp(EXAMPLES / (name + ".py")) as running, running.link() as link:
         link.wait_leader(WAIT_S)
         link.run(lambda: False, 2.5)
         console = running.console(1)
+
     assert ", up" in console
     assert "Error" not in console
 
@@ -345,8 +357,13 @@ async def main(cluster):
 """
     with ClusterWithApp(source) as running, running.link() as link:
         admin.set_time(link, WAIT_S)
-        assert link.run(lambda: "error" in link.stores().get(1, (0, {}))[1], WAIT_S)
-        assert "use cluster.localtime" in link.stores()[1][1]["error"]
+
+        def store():
+            _, values = link.stores().get(1, (0, {}))
+            return values
+
+        assert link.run(lambda: "error" in store(), WAIT_S)
+        assert "use cluster.localtime" in store()["error"]
         assert "epochs 94668480" in running.console(1)
 
 

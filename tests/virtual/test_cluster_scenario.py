@@ -47,7 +47,7 @@ def wait_equal(link, demo, values):
 
 
 def test_node_that_was_down_for_long_receives_a_snapshot(demo, link):
-    """While it is down, the log is compacted past its last entry."""
+    """While the node is down, the log is compacted past the node's last entry."""
     leader = link.wait_leader(WAIT_S)
     sleeper = next(n for n in demo.cluster.nodes if n != leader)
     demo.boards.kill(demo.board(sleeper))
@@ -65,6 +65,7 @@ def test_node_that_was_down_for_long_receives_a_snapshot(demo, link):
     demo.boards.start(demo.board(sleeper))
     wait_equal(link, demo, values)
     assert sleeper in chunks
+
     demo.boards.restart(demo.board(sleeper))
     assert demo.boards.state(demo.board(sleeper)) == "on"
     wait_equal(link, demo, values)
@@ -84,30 +85,35 @@ def flip_a_bit_of_the_journal(path):
     with open(path, "r+b") as flash:
         flash.seek(address + storage._chain[0] * nor.SECTOR + 45)
         byte = flash.read(1)[0]
-        flash.seek(-1, 1)
+        flash.seek(-1, os.SEEK_CUR)
         flash.write(bytes([byte ^ 0x10]))
 
 
 def test_node_with_a_damaged_journal_rejoins_as_learner(demo, link):
-    """It may have forgotten a vote, so it is a learner until an admin request promotes it."""
+    """The node may have forgotten a vote, so it is a learner until an admin request promotes it."""
     values = dict.fromkeys("01234", 3)
     for key, value in values.items():
         committed(link, link.wait_leader(WAIT_S), key, value)
     wait_equal(link, demo, values)
+
     leader = link.wait_leader(WAIT_S)
     victim = next(n for n in demo.cluster.nodes if n != leader)
     board = demo.board(victim)
     assert members(link, victim)[victim] == (1, VOTER)
+
     demo.boards.kill(board)
     flip_a_bit_of_the_journal(demo.boards.image(board))
     begin = demo.boards.log(board).stat().st_size
     demo.boards.start(board)
     demo.boards.wait_for(board, "damaged", WAIT_S, begin)
     assert link.run(lambda: members(link, leader)[victim] == (2, LEARNER), WAIT_S)
+
     committed(link, leader, 0, 30)
     wait_equal(link, demo, values | {"0": 30})
+
     admin.request(link, ADMIN_PROMOTE, victim, WAIT_S)
     assert link.run(lambda: members(link, victim)[victim] == (2, VOTER), WAIT_S)
+
     demo.boards.restart(board)
     wait_equal(link, demo, values | {"0": 30})
     assert members(link, victim)[victim] == (2, VOTER), "the new incarnation is persisted"
@@ -120,16 +126,19 @@ def test_removed_node_becomes_a_learner_when_it_returns(demo, link):
     demo.boards.kill(demo.board(victim))
     admin.request(link, ADMIN_REMOVE, victim, WAIT_S)
     assert link.run(lambda: members(link, leader)[victim] == (incarnation, REMOVED), WAIT_S)
+
     demo.boards.start(demo.board(victim))
     assert link.run(lambda: members(link, leader)[victim] == (incarnation, LEARNER), WAIT_S)
     wait_equal(link, demo, link.read(leader, WAIT_S).values)
+
     admin.request(link, ADMIN_PROMOTE, victim, WAIT_S)
     assert link.run(lambda: members(link, leader)[victim] == (incarnation, VOTER), WAIT_S)
     with pytest.raises(LinkError, match="too few voters"):
         admin.request(link, ADMIN_PROMOTE, victim, 10)
 
 
-@pytest.mark.xdist_group("demo")  # one at a time: each demo replaces the previous one
+# The tests of the demo run one at a time, because each demo replaces the previous one.
+@pytest.mark.xdist_group("demo")
 def test_a_port_that_is_in_use_is_reported_in_one_line():
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as taken:
         taken.bind(("127.0.0.1", 0))
@@ -141,6 +150,7 @@ def test_a_port_that_is_in_use_is_reported_in_one_line():
             text=True,
             timeout=REAL_WAIT_S,
         )
+
     assert done.returncode == 1
     assert done.stderr == (
         f"raftnow: UDP port {port} is in use, perhaps by another demo: choose another port "
@@ -160,6 +170,8 @@ def test_the_demo_without_a_screen_prints_lines_until_ctrl_c():
         text=True,
     )
     assert any("leads term" in line for line in demo.stdout)
+
     demo.send_signal(signal.SIGINT)
     _, complaints = demo.communicate(timeout=REAL_WAIT_S)
-    assert demo.returncode == 0 and "Traceback" not in complaints, complaints
+    assert demo.returncode == 0, complaints
+    assert "Traceback" not in complaints, complaints

@@ -35,6 +35,7 @@ def test_queued_frames_time_out_and_are_settled_on_deactivation(boards):
     boards.ask("A", "exec('try: e.send(BC, b\\'x\\')\\nexcept OSError as error: x = error')")
     assert answer(boards, "A", "x.args == (errno.ETIMEDOUT,)") == "True"
     assert answer(boards, "A", "e.active(False); e.active(True); s=e.stats(); s[0]==s[1]") == "True"
+
     boards.air.call("calm")
     assert answer(boards, "A", "time.sleep_ms(400); e.stats() == s") == "True"
 
@@ -44,6 +45,7 @@ def test_send_completions_survive_serial_number_wraparound(boards):
     start(boards, "A")
     boards.ask("A", "e._serial = 0x7FFE")
     boards.ask("A", "exec('for _ in range(4): e.send(BC, b\\'x\\')')")
+
     assert answer(boards, "A", "s = e.stats(); s[:2]") == "(4, 4)"
 
 
@@ -60,10 +62,12 @@ def test_the_watchdog_restarts_a_board_unless_it_is_fed(boards):
 def test_nvs_survives_a_power_cut(boards):
     start(boards, "A")
     answer(boards, "A", "n=esp32.NVS('t'); n.set_i32('term', 7); machine.RTC().memory(b'gone')")
-    answer(boards, "A", "[n.set_i32('vote', i) for i in range(100)]")  # more than would fit at once
+    # These are more writes than would fit into NVS at once.
+    answer(boards, "A", "[n.set_i32('vote', i) for i in range(100)]")
     size = boards.log("A").stat().st_size
     boards.restart("A")
     boards.wait_for("A", ">>> ", start=size)
+
     boards.ask("A", "import esp32, machine; n=esp32.NVS('t')")
     assert answer(boards, "A", "n.get_i32('term'), n.get_i32('vote')") == "(7, 99)"
     assert answer(boards, "A", "machine.reset_cause(), machine.RTC().memory()") == "(1, b'')"
@@ -77,6 +81,7 @@ def test_a_frame_can_be_read_before_it_is_complete(boards):
     start(boards, "A", "B", torn_every=1)
     answer(boards, "A", "e.send(BC, b'first')")
     assert answer(boards, "B", "e.any(), e.stats()[3], e.recv(0)[1]") == "(True, 1, b'first')"
+
     answer(boards, "A", "e.send(BC, b'second')")
     for _ in range(2):
         assert answer(boards, "B", "e.recv(0)") == "ValueError: ESPNow.recv(): buffer error"
@@ -94,20 +99,25 @@ def test_peers_table_is_locked_by_a_flag_bit(boards):
     assert answer(boards, "B", "e.recv(99)[1], machine.mem32[w]") == "(b'x', 10)"
     assert answer(boards, "B", "t.clear()") == "TypeError:"
     assert answer(boards, "B", "machine.mem32[w] = 8; t.clear(); t") == "{}"
+
     boards.ask("A", "e.send(BC, b'x')")
     assert answer(boards, "B", "e.recv(99)[1], machine.mem32[w]") == "(b'x', 10)"
 
 
 def test_the_heap_takes_memory_from_wifi_in_large_steps(boards):
-    """Measured: 100 KB are left with up to 46 KB of heap in use, 41 with 56 to 107, 0.1 from 118.
+    """The figures were measured on the official image.
 
-    A 250-byte frame takes 436 bytes. If they are not available, send() raises after 2 s.
+    Wi-Fi is left with 100 KB while up to 46 KB of heap are in use, with 41 KB while 56 to 107 KB
+    are in use, and with 0.1 KB from 118 KB on.
+
+    A 250-byte frame takes 436 bytes. Without that much memory, send() raises after 2 s.
     """
     start(boards, "A")
     left = "esp32.idf_heap_info(esp32.HEAP_DATA)[0][1]"
     for in_use, expected in ((46, 98304), (56, 41000), (107, 41000), (118, 100)):
-        boards.ask("A", "L.clear(); L.append(bytearray(%d))" % (in_use * 1024 * HEAP_RATIO))
+        boards.ask("A", f"L.clear(); L.append(bytearray({in_use * 1024 * HEAP_RATIO}))")
         assert answer(boards, "A", left) == str(expected), in_use
+
     sending = "t=time.ticks_ms(); e.send(BC, bytes(250), False)"
     assert answer(boards, "A", sending) == "OSError: (-12391, 'ESP_ERR_ESPNOW_NO_MEM')"
     assert int(answer(boards, "A", "time.ticks_diff(time.ticks_ms(), t)")) >= 2000
@@ -120,8 +130,9 @@ def test_the_heap_takes_memory_from_wifi_in_large_steps(boards):
 
 
 def test_raft_partition_follows_the_application(boards):
-    """Measured: `vfs` comes after it."""
+    """As was measured, the partition `vfs` comes after the partition `raft`."""
     start(boards, "A")
+
     found = "[p.info()[2:5] for p in esp32.Partition.find(esp32.Partition.TYPE_DATA)][2:]"
     partitions = "[(2359296, 262144, 'raft'), (2621440, 1572864, 'vfs')]"
     assert answer(boards, "A", found) == partitions
@@ -129,6 +140,7 @@ def test_raft_partition_follows_the_application(boards):
 
 def test_ticks_wrap_at_2_to_the_30(boards):
     start(boards, "A", ticks_offset_ms=2**30 - 400)
+
     wrapped = "a=2**30 - 400; b=time.sleep_ms(600) or time.ticks_ms(); b < a"
     assert answer(boards, "A", wrapped) == "True"
     assert 600 <= int(answer(boards, "A", "time.ticks_diff(b, a)")) < 30000
@@ -145,6 +157,7 @@ def test_a_poll_sees_every_frame_in_the_receive_buffer(boards):
     start(boards, "A", "B")
     boards.ask("B", "import select; p=select.poll(); p.register(e, select.POLLIN); p.poll(0)")
     boards.ask("A", "[e.send(BC, b'%d' % i) for i in range(10)]")
+
     seen = "[int(e.recv(0)[1]) for i in range(10) if p.poll(5000)], p.poll(50)"
     assert answer(boards, "B", seen) == f"({list(range(10))}, [])"
 
@@ -152,6 +165,7 @@ def test_a_poll_sees_every_frame_in_the_receive_buffer(boards):
 def test_board_code_cannot_access_the_host(boards, tmp_path):
     start(boards, "A")
     boards.ask("A", "import os, sys")
+
     assert answer(boards, "A", "os.listdir('/'), sys.path") == (
         "(['boot.py'], ['', '.frozen', '/lib'])"
     )

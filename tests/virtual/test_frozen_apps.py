@@ -27,7 +27,7 @@ HEAVY_CODE = """
 from raftnow.firmware.apps import app_files
 app_files.loaded_bytes = lambda size: 200 * size
 """
-# Prints the versions that it was written for, and those that it finds.
+# This app prints the module versions that it was written for, and the versions that it finds.
 MAIN = "found = {}\nasync def main(cluster):\n    print('RUNS', %r, sorted(found.items()))\n"
 IMPORT = """
 try:
@@ -75,38 +75,53 @@ def test_no_node_ever_runs_a_mixture_of_apps(tmp_path):
         def runs(node):
             return re.findall(r"RUNS (\[.*?\]) (\[.*\])", site.console(node))
 
-        for node in nodes[:-1]:  # the last one is a replacement board without an app
+        def all_run(wanted):
+            return all(runs(node)[-1:] == [(wanted, wanted)] for node in nodes)
+
+        # The last node is a replacement board without an app.
+        for node in nodes[:-1]:
             site.flash(node, random.choice(folders))
+
         pushed = random.sample(range(len(folders)), 3)
-        for chosen in [*pushed, pushed[-2]]:  # the last step is a rollback
+        # The last step is a rollback.
+        for chosen in [*pushed, pushed[-2]]:
             app = packing.load(folders[chosen])
             absent = random.choice(nodes)
             site.kill(absent)
             send(link, app, {node: VOTER for node in nodes if node != absent})
             admin.request(link, ADMIN_RUN, app.number, WAIT_S)
+
             if random.random() < 0.5:
                 site.flash(absent, random.choice(folders))
             site.start(absent)
-            wanted = [(repr(sorted(versions[chosen].items())),) * 2]
-            wait_until(lambda w=wanted: all(runs(node)[-1:] == w for node in nodes), WAIT_S)
-        assert [run for node in nodes for run in runs(node) if run[0] != run[1]] == []
+
+            wanted = repr(sorted(versions[chosen].items()))
+            wait_until(lambda wanted=wanted: all_run(wanted), WAIT_S)
+
+        for node in nodes:
+            for written_for, found in runs(node):
+                assert found == written_for
 
 
 def test_node_that_cannot_hold_the_app_reports_that_it_needs_usb(tmp_path):
     main = "import font\nasync def main(cluster):\n    print('VERSION', %d, len(font.DATA))\n"
-    write(tmp_path, {"font.py": "DATA = b'%s'" % ("x" * 5000), "main.py": main % 1})
+    write(tmp_path, {"font.py": f"DATA = b'{'x' * 5000}'", "main.py": main % 1})
     with Site("test-frozen-usb", nodes=2, seed=1) as site:
         site.flash(1, tmp_path)
         site.kill(2)
         start = build.start_files()["/main.py"].read_text()
         site.boards.write_files(site.board(2), {"/main.py": HEAVY_CODE + start})
         site.start(2)
+
         write(tmp_path, {"main.py": main % 2})
         done = run_cli("app", "push", tmp_path, on=site)
-        assert done.exit_code == 1 and "the code of main.py takes about" in done.output, done.output
+
+        assert done.exit_code == 1, done.output
+        assert "the code of main.py takes about" in done.output, done.output
         assert re.search(r"node 2: .* main.py needs USB \('raftnow flash --app'\)", done.output)
         assert "VERSION 2 5000" in site.console(1)
         assert "VERSION" not in site.console(2)
+
         write(tmp_path, {"main.py": main % 1})
         site.flash(2, tmp_path)
         site.boards.wait_for(site.board(2), "VERSION 2 5000")

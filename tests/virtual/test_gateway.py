@@ -24,18 +24,19 @@ def test_writes_flow_both_ways_and_survive_gateway_and_broker_failures(broker):
     ):
         user.until(lambda: user.last("store/lamp") == "OFF")
         assert user.last("online") == "online"
+
         user.want("lamp", "ON")
         user.until(lambda: user.last("store/lamp") == "ON")
         assert link.set(None, 2, 34, REAL_WAIT_S).state == "committed"
         user.until(lambda: user.last("store/2") == "34")
 
-        active = link.read(
-            link.wait_leader(REAL_WAIT_S), REAL_WAIT_S, STALE, GATEWAY_STATUS
-        ).values[0]
+        leader = link.wait_leader(REAL_WAIT_S)
+        active, *_ = link.read(leader, REAL_WAIT_S, STALE, GATEWAY_STATUS).values
         running.kill(active)
         user.want("lamp", "OFF")
         user.until(lambda: user.last("store/lamp") == "OFF")
         assert "offline" not in user.told["online"]
+
         found = status.collect(running.cluster)
         assert found["gateway"]["active"] != active
         assert found["gateway"]["since_s"] < REAL_WAIT_S
@@ -43,6 +44,7 @@ def test_writes_flow_both_ways_and_survive_gateway_and_broker_failures(broker):
 
         broker.kill()
         until(lambda: "does not answer" in str(status.collect(running.cluster)["problems"]))
+
         broker.start()
         with closing(MqttUser(broker, "served")) as user:
             user.until(lambda: user.last("store/2") == "34")

@@ -12,7 +12,8 @@ from tests.virtual.pumps import Pumps
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
-TTL_S = 60  # so that no lock expires during a test
+# With this TTL, no lock expires during a test.
+TTL_S = 60
 LATE = "did not leave the lock 'pump' in time"
 STOPPED = "stopped from the keyboard"
 
@@ -57,6 +58,7 @@ def test_ctrl_c_switches_the_output_off(source):
     with Pumps(source) as pumps:
         press_ctrl_c(pumps, until=STOPPED)
         wait_until(lambda: not pumps.on())
+
         assert pumps.boards.boots("node1") == 1
 
 
@@ -66,6 +68,7 @@ def test_ctrl_c_runs_every_finally_wherever_it_arrives(statement):
     with VirtualCluster("test-leaving", nodes=1, app=source) as running:
         running.boards.wait_for("node1", "READY")
         console = press_ctrl_c(running, until=STOPPED)
+
         assert app_endings.cleaned_up(console.splitlines()) == app_endings.TASKS
 
 
@@ -79,6 +82,7 @@ def test_restart_by_radio_switches_the_output_off():
     with Pumps(with_work("await forever()")) as pumps:
         output_of("fault", "reboot", "1", on=pumps)
         console = pumps.console_after_restart()
+
         assert LATE not in console
         assert LEFT_ON not in console
 
@@ -98,6 +102,7 @@ def test_output_is_off_before_the_chip_is_reset(statement):
         wait_until(lambda: pumps.boards.boots("node1") > 1)
         pause = "restarts in 2 s" if "reset" in statement else "has crashed repeatedly"
         console = pumps.boards.wait_for("node1", pause)
+
         assert LATE not in console
         assert LEFT_ON not in console
         assert not pumps.on()
@@ -124,5 +129,6 @@ def test_body_that_stays_in_a_lost_lock_is_ended_by_force(body):
         holder = pumps.on()[0]
         pumps.boards.air.partition([[name for name in pumps.boards.names if name != holder]])
         pumps.boards.wait_for(holder, LATE)
+
         assert holder not in pumps.on()
         assert LEFT_ON not in pumps.boards.log(holder).read_text(errors="replace")

@@ -65,6 +65,10 @@ class Pumps(VirtualCluster):
     def on(self) -> list[int]:
         return [node for node in self.cluster.nodes if self.boards.level(self.board(node), OUTPUT)]
 
+    def blocked(self) -> list[int]:
+        """Return the nodes whose app has blocked while it held the lock."""
+        return [node for node in self.cluster.nodes if " blocks " in self.console(node)]
+
     def holder(self, other_than: int = 0, version: str = "first") -> int:
         """Wait until a node that runs `version` has its output on, and return its id."""
 
@@ -88,7 +92,8 @@ def test_never_two_outputs_on_when_the_holder_is_killed_cut_off_blocked_or_repla
         pumps.boards.air.heal()
 
         output_of("set", "block", "1", on=pumps)
-        wait_until(lambda: sum(" blocks " in pumps.console(n) for n in pumps.cluster.nodes) > 1)
+        wait_until(lambda: len(pumps.blocked()) > 1)
+
         output_of("set", "block", "0", on=pumps)
         pumps.holder()
 

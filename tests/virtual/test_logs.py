@@ -33,15 +33,18 @@ def test_owner_follows_the_output_sees_a_traceback_and_pushes_a_fix(tmp_path):
         assert "node 2: share 3\nnode 2: share 6\nnode 2: Traceback" in shown
         assert 'node 2:   File "app.py", line 7, in main\nnode 2: ZeroDivisionError' in shown
         assert "all nodes: app.py line 7: ZeroDivisionError" in raftnow("status", code=3)
+
         (tmp_path / "fixed.py").write_text(APP % "(left + 1)")
         raftnow("app", "push", str(tmp_path / "fixed.py"))
         shown = raftnow("logs")
         assert 'node 3: crash log:   File "app.py", line 7, in main' in shown
         assert [line for line in shown.splitlines() if "node 3" in line][-1] == "node 3: share 6"
+
         raftnow("app", "restart", "1")
         again = "".join(f"node 1: {text}\n" for text in ("share 6", "starts", "share 1"))
         assert again in raftnow("logs", "1")
         assert running.boots() == [1, 1, 1]
+
         raftnow("restart", "2")
         assert "restarts: requested by a client" in raftnow("logs", "2")
         assert running.boots() == [1, 2, 1]

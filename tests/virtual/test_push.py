@@ -93,26 +93,30 @@ def site(tmp_path):
 def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
     output = site.push(FIRST)
     assert len(re.findall(r"node \d  example\.py  for", output)) == 3
+
     for bad, error in (
         ("async def main(cluster):\n    await cluster.set('', 1)\n", "line 2: ValueError: a key"),
         (HOARDS, r"line \d ran out of memory and was stopped"),
     ):
         output = site.push(bad, code=1)
         assert "went back to the previous app" in output
-        # Once it has failed on two nodes, the third may roll back before it fails there too.
+        # Once the app has failed on two nodes, the third may roll back before the app fails there.
         failed = " ".join(re.findall(r"(.*nodes?.*): example\.py " + error, output))
         assert failed == "all nodes" or len(re.findall(r"\d", failed)) >= 2, output
-        why = r"the new app failed \(example\.py %s.*\), so the nodes went back to example.py"
-        wait_until(lambda why=why % error: re.search(why, run_cli("app", on=site).output))
+        why = rf"the new app failed \(example\.py {error}.*\), so the nodes went back to example.py"
+        wait_until(lambda why=why: re.search(why, run_cli("app", on=site).output))
     begun = ["BEGINS", "ENDS", "BEGINS", "ENDS", "BEGINS"]
     wait_until(lambda: [re.findall("BEGINS|ENDS", one) for one in site.consoles()] == [begun] * 3)
+
     output = output_of("app", "push", write(site.folder / "house", BLOCKS_ON_ONE), on=site, code=1)
     assert len(re.findall(r"node \d  house\.py  for", output)) == 3, output
     assert re.search(r"rooms\.py line \d blocked this node for too long and was stopped", output)
+
     site.boards.restart(site.board(3))
     wait_until(lambda: site.consoles()[2].count("WARM") == 2)
     assert output_of("app", "rollback", on=site).count("example.py  for") == 3
     assert site.boots() == [1, 1, 2]
+
     (site.folder / "main.py").write_text(FIRST)
     port = site.boards.directory / "node1" / "port"
     output = output_of("flash", "--port", port, "--app", site.folder / "main.py", on=site)
@@ -123,10 +127,12 @@ def test_an_app_that_fills_the_flash_and_nvs_can_be_replaced(site):
     run_cli("app", "push", write(site.folder / "fills", {"example.py": FILLS}), on=site)
     wait_until(lambda: all("FULL" in one for one in site.consoles()))
     assert all("NVS_NOT_ENOUGH_SPACE" in one for one in site.consoles())
+
     output = run_cli("app", on=site).output
     why = r"node 1: example\.py line \d+: OSError: the flash is full, so delete old files"
     assert re.search(why, output), output
-    output = site.push("TEXT = %r\n" % ("long" * 2000) + FIRST)
+
+    output = site.push(f"TEXT = {'long' * 2000!r}\n" + FIRST)
     assert len(re.findall(r"node \d  example\.py  for", output)) == 3
     wait_until(lambda: all("BEGINS" in one for one in site.consoles()))
 
@@ -141,8 +147,9 @@ def test_no_app_disables_a_node_permanently(site):
     """Covers an app that resets the board twice in a minute, and a damaged bundle."""
     site.push(FIRST)
     for attempt in (1, 2):
-        source = "import machine\nmachine.reset()\nATTEMPT = %d\n" % attempt + FIRST
+        source = f"import machine\nmachine.reset()\nATTEMPT = {attempt}\n" + FIRST
         assert "has called machine.reset" in site.push(source, code=1)
+
     with Link.to(site.cluster) as link:
         bundle = b"my lamp 12\n" + bytes(12)
         bad = PackedApp("my lamp.py", bundle, number_of(sha256(bundle).digest()))
@@ -152,9 +159,9 @@ def test_no_app_disables_a_node_permanently(site):
 
         def is_back():
             found = apps.read_running(link, list(members)).values()
-            return {
-                output and (output.name, output.desired_app == bad.number) for output in found
-            } == {("example.py", False)}
+            if not found or not all(found):
+                return False
+            return all(one.name == "example.py" and one.desired_app != bad.number for one in found)
 
         wait_until(is_back)
     assert site.boots() == [5, 5, 5]
@@ -162,7 +169,7 @@ def test_no_app_disables_a_node_permanently(site):
 
 @pytest.mark.parametrize("dies", ["client", "collector"])
 def test_push_succeeds_although_an_earlier_one_has_died(site, monkeypatch, dies):
-    """It dies in the middle of the transfer, and then when it activates the app."""
+    """One push dies in the middle of the transfer, and another when it activates the app."""
     monkeypatch.setattr(apps, "FAILS_S", 0.2)
     send = Client._send
     left = []
@@ -172,7 +179,8 @@ def test_push_succeeds_although_an_earlier_one_has_died(site, monkeypatch, dies)
         if message.type in left:
             left.pop()
             if not left and dies == "client":
-                patch.setattr(Link, "close", lambda link: link._socket.close())  # still subscribed
+                # A client that dies does not end its subscription.
+                patch.setattr(Link, "close", lambda link: link._socket.close())
                 raise SystemExit(9)
             if not left:
                 site.boards.kill(COLLECTOR)
@@ -183,7 +191,8 @@ def test_push_succeeds_although_an_earlier_one_has_died(site, monkeypatch, dies)
         left[:] = [kind] * count
         with monkeypatch.context() as patch:
             patch.setattr(Client, "_send", send_and_die)
-            source = "DATA = %r\n" % (bytes([65 + count]) * 1300) + FIRST
+            data = bytes([ord("A") + count]) * 1300
+            source = f"DATA = {data!r}\n" + FIRST
             site.push(source, code=9 if dies == "client" else 0)
         assert not left
-        assert site.push("NUMBER = %d\n" % count + FIRST).count("example.py  for") == 3
+        assert site.push(f"NUMBER = {count}\n" + FIRST).count("example.py  for") == 3

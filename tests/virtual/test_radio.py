@@ -42,6 +42,7 @@ def test_the_radio_uses_the_power_of_the_config(boards):
     start(boards, "A")
     power = "import network; network.WLAN(0).config('txpower')"
     assert answer(boards, "A", power) == "20.0"
+
     boards.ask("A", "r=EspNowRadio(6, txpower=8)")
     assert answer(boards, "A", power) == "7.0", "the chip rounds down"
 
@@ -54,6 +55,7 @@ def test_the_radio_uses_the_rate_of_the_config_if_the_chip_can(boards, rate, has
     start(boards, "A", has_eui64=bool(has_eui64))
     boards.ask("A", f"r=EspNowRadio(6, rate={rate!r}); r.send(f); time.sleep_ms(50)")
     (station,) = boards.air.call("stats")["stations"].values()
+
     assert station["airtime_us"] == airtime_us(40, sent_at)
 
 
@@ -61,8 +63,10 @@ def test_the_radio_notices_that_a_router_changes_the_channel(boards):
     start(boards, "A", wifi={"ssid": "home", "key": "eight letters", "channel": 4})
     tries = "r.tune(3), r.tune(4), r.channel"
     assert answer(boards, "A", tries) == "(True, True, 4)"
+
     boards.ask("A", "import network; w=network.WLAN(0); w.connect('another one')")
     assert answer(boards, "A", "r.tune(13)") == "False", "it is scanning for the router"
+
     boards.ask("A", "w.disconnect(); r.tune(3); w.connect('home', 'eight letters')")
     boards.ask("A", "exec('while not w.isconnected(): time.sleep_ms(100)')")
     assert answer(boards, "A", tries) == "(False, True, 4)"
@@ -76,6 +80,7 @@ def test_sending_a_burst_never_blocks(boards):
     taken, counts = eval(answer(boards, "A", burst))
     assert 24 <= taken < 200
     assert counts == (taken, 200 - taken, 0)
+
     answer(boards, "A", "time.sleep_ms(300)")
     assert answer(boards, "A", "r.send(f)") == "True"
 
@@ -86,11 +91,13 @@ def test_first_burst_on_a_busy_channel_is_not_taken_for_a_stall(boards):
     boards.air.call("jam", WAIT_S)
     boards.ask("A", "import raftnow.firmware.board.espnow as m")
     boards.ask("A", "m.time=type('T', (), dict(ticks_ms=lambda: 5000, ticks_diff=time.ticks_diff))")
+
     assert answer(boards, "A", "sum([r.send(f) for i in range(30)]), r.resets") == "(24, 0)"
 
 
 def test_stalled_transmitter_is_detected_after_one_frame(boards):
     start(boards, "A", leak_after=30)
+
     send = "exec('for i in range(%d): r.send(f); time.sleep_ms(3)'); r.sent, r.busy, r.failed"
     assert eval(answer(boards, "A", send % 30)) == (30, 0, 0)
     assert answer(boards, "A", "r.is_silent") == "False"
@@ -108,6 +115,7 @@ def test_oversized_frame_loses_at_most_the_receive_buffer(boards):
     receive = "[r.receive() for i in range(3)], r.resets"
     assert eval(answer(boards, "old", receive)) == ([44, 0, 0], 1), "300 modulo 256, then nonsense"
     assert eval(answer(boards, "new", receive)) == ([300, 40, 0], 0)
+
     boards.ask("other", "r.send(f); time.sleep_ms(20)")
     assert eval(answer(boards, "old", receive)) == ([40, 0, 0], 1), "recovered"
 
@@ -126,8 +134,10 @@ def test_node_with_a_stalled_transmitter_restarts():
         with Link.to(demo.cluster) as link:
             first = link.wait_leader(WAIT_S)
             board = demo.board(first)
+
             assert link.run(lambda: demo.boards.boots(board) > 1, WAIT_S)
             assert link.wait_leader(WAIT_S)
+
         demo.boards.kill(board)
         log = demo.boards.read_file(board, "/raftnow-logs/crash.log")
         assert b"restarts: its radio has stopped sending" in log
@@ -150,7 +160,8 @@ def foreign(boards, frames, pause_s=0.02):
                 air.send(airlink.pack_send(mac, 0, frame))
                 sent[frame] += 1
                 time.sleep(pause_s)
-                air.send(airlink.pack_state(mac, 1, 0))  # radio off, or it would receive
+                # Switch the foreign radio off again, or it would receive frames.
+                air.send(airlink.pack_state(mac, 1, 0))
                 if over.is_set():
                     return
 
@@ -171,22 +182,27 @@ def test_many_senders_do_not_fill_the_memory():
         with foreign(demo.boards, spam, 0.005) as sent:
             assert link.run(lambda: sent.total() > 300, WAIT_S)
             assert link.set(link.wait_leader(WAIT_S), 0, 7, WAIT_S).state == "committed"
+
         assert demo.boots() == [1, 1, 1]
 
 
 def test_a_foreign_board_at_full_rate_does_no_harm():
-    """It sends random bytes, frames with a wrong length or tag, and a replayed frame."""
+    """The board sends random bytes, frames with a wrong length or tag, and a replayed frame."""
     received = []
     with VirtualCluster("intruder", nodes=3) as demo:
         with Link.to(demo.cluster, lambda one: received.append(one.frame)) as link:
             link.wait_leader(WAIT_S)
             link.run(lambda: False, 1)
-            before = link.client.leader
-            real = [frame for frame in received if frame[5] == EVERYONE][-1]  # a broadcast
+            term, leader = link.client.leader
+
+            broadcasts = [frame for frame in received if frame[5] == EVERYONE]
+            real = broadcasts[-1]
             forged = real[:-8] + bytes(8)
             frames = 5 * [forged, os.urandom(100), real[:20], real] + [bytes(300)]
+
             with foreign(demo.boards, [(b"\x02ALIEN", f) for f in frames], 0.003):
-                written = [link.set(before[1], 0, value, WAIT_S).state for value in range(100)]
-            assert link.client.leader == before
+                written = [link.set(leader, 0, value, WAIT_S).state for value in range(100)]
+
+            assert link.client.leader == (term, leader)
             assert set(written) == {"committed"}
             assert link.client.wrong_secret_frames > 50, "the collector has received them too"

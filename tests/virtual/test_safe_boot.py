@@ -97,12 +97,13 @@ def test_broken_firmware_restarts_three_times_and_then_stays_at_the_prompt(board
     console = prompt(boards)
     assert boards.boots("board") == CRASHES_MAX + 1
     assert console.count(why) >= CRASHES_MAX
-    assert "safe mode: %d crashes in a row" % CRASHES_MAX in console
+    assert f"safe mode: {CRASHES_MAX} crashes in a row" in console
     assert "raftnow logs" in console
+
     entries = log(boards)
     assert entries.count(why) >= CRASHES_MAX
     for n, cause in enumerate(["power on"] + ["reset"] * (CRASHES_MAX - 1), 1):
-        assert "start %d, " % n in entries
+        assert f"start {n}, " in entries
         assert f"after {cause}: " in entries
     repair_and_restart(boards)
 
@@ -112,11 +113,18 @@ def test_broken_firmware_restarts_three_times_and_then_stays_at_the_prompt(board
     [("trial", -7, {}), ("settings", 0, {"/" + SETTINGS_FILE % 7: '{"revision": 1}'})],
 )
 def test_three_crashes_end_pushed_settings_instead_of_the_firmware(boards, name, given_up, files):
-    """That holds during their trial, and after it."""
-    text = "import esp32\nnvs = esp32.NVS('raftnow')\nif nvs.get_i32('starts') == 1:\n"
-    text += "    nvs.set_i32(%r, 7)\n    nvs.commit()\nassert nvs.get_i32(%r) == %d"
-    start(boards, raising(text % (name, name, given_up)), files)
+    """The settings end both during their trial and after their trial."""
+    text = (
+        "import esp32\n"
+        "nvs = esp32.NVS('raftnow')\n"
+        "if nvs.get_i32('starts') == 1:\n"
+        f"    nvs.set_i32({name!r}, 7)\n"
+        "    nvs.commit()\n"
+        f"assert nvs.get_i32({name!r}) == {given_up}"
+    )
+    start(boards, raising(text), files)
     boards.wait_for("board", "node 1, up", WAIT_S)
+
     assert boards.boots("board") == CRASHES_MAX + 1
     assert "without the last change" in log(boards)
 
@@ -127,6 +135,7 @@ def test_restarts_are_delayed_and_a_reset_leaves_safe_mode(boards):
     boards.start("board")
     begin = len(prompt(boards))
     assert time.monotonic() - began > CRASHES_MAX * 1.0
+
     boards.type("board", "import machine; machine.reset()\n")
     console = prompt(boards, begin + len(PROMPT))
     assert console.count("ZeroDivisionError") == CRASHES_MAX
@@ -143,7 +152,7 @@ def test_restarts_are_delayed_and_a_reset_leaves_safe_mode(boards):
 )
 def test_a_board_without_its_supervisor_stays_at_the_prompt(boards, broken, why):
     add(boards)
-    boards.flash("board", broken and frozen(broken))
+    boards.flash("board", frozen(broken) if broken else None)
     boards.start("board")
     console = prompt(boards)
     assert "safe mode" in console
@@ -151,6 +160,7 @@ def test_a_board_without_its_supervisor_stays_at_the_prompt(boards, broken, why)
     assert why in console
     assert boards.boots("board") == 1
     assert boards.ask("board", "safe_mode") == "True\n", "boot.py ran to completion"
+
     boards.kill("board")
     assert why in boards.read_file("board", "raftnow-boot.log").decode()
     repair_and_restart(boards)
@@ -182,10 +192,13 @@ def test_a_broken_config_stays_at_the_prompt(boards, config, says):
 @pytest.mark.parametrize("is_log_there", [True, False])
 def test_a_crash_is_reported_even_if_the_flash_is_full(boards, is_log_there):
     """Older entries are deleted. If there are none, the reason is only printed."""
-    files = {"/main.py": FILL} | ({"/" + OLD_LOG: "x" * 5000} if is_log_there else {})
+    files = {"/main.py": FILL}
+    if is_log_there:
+        files["/" + OLD_LOG] = "x" * 5000
     start(boards, raising("1/0"), files)
     begin = len(prompt(boards))
     assert "full 28" in boards.log("board").read_text()
+
     boards.kill("board")
     # Removing the file frees the space for its replacement.
     boards.write_files("board", start_files(), ["/main.py"])
@@ -203,11 +216,13 @@ def test_safe_mode_button_pin_is_configurable(boards):
     boards.hold("board", 0)
     boards.start("board")
     boards.wait_for("board", "node 1, up")
+
     boards.kill("board")
     boards.hold("board", 9)
     begin = boards.log("board").stat().st_size
     boards.start("board")
     assert "safe mode: the BOOT button is held" in prompt(boards, begin)
+
     names = {
         "Generic ESP32 module with ESP32": 0,
         "Generic ESP32S3 module with ESP32S3": 0,
@@ -221,7 +236,7 @@ def test_safe_mode_button_pin_is_configurable(boards):
             f"from raftnow.firmware.board.button import default_button; default_button({name!r})"
         )
         output = boards.ask("board", asked)
-        assert output == "%d\n" % pin, name
+        assert output == f"{pin}\n", name
 
 
 @pytest.mark.parametrize("pin", [-1, 48])
@@ -238,12 +253,15 @@ def test_ctrl_c_and_power_cuts_are_not_crashes(boards):
         begin = boards.log("board").stat().st_size if boards.boots("board") else 0
         boards.start("board")
         boards.wait_for("board", "node 1, up", WAIT_S, begin)
+
         boards.type("board", "\x03")
         assert "stopped from the keyboard" in prompt(boards, begin)
+
         begin = boards.log("board").stat().st_size
         boards.type("board", "import machine; machine.reset()\n")
         boards.wait_for("board", "node 1, up", WAIT_S, begin)
         boards.kill("board")
+
     with pytest.raises(VirtualBoardError, match="ENOENT"):
         boards.read_file("board", LOG)
 
@@ -255,14 +273,16 @@ def test_ctrl_c_and_power_cuts_are_not_crashes(boards):
     "text",
     [
         "while True: pass",
-        "return self._due_ms",  # loops without making progress
+        # The main loop keeps running, but makes no progress.
+        "return self._due_ms",
     ],
 )
 def test_a_driver_that_makes_no_progress_is_restarted(boards, text):
     start(boards, in_step(text), watchdog_s=2)
     console = prompt(boards)
-    assert console.count("watchdog got triggered") == CRASHES_MAX == boards.boots("board") - 1
-    assert "safe mode: %d crashes" % CRASHES_MAX in console
+    assert console.count("watchdog got triggered") == CRASHES_MAX
+    assert boards.boots("board") == CRASHES_MAX + 1
+    assert f"safe mode: {CRASHES_MAX} crashes" in console
     assert log(boards).count("after watchdog: the watchdog has restarted the board") == CRASHES_MAX
     repair_and_restart(boards)
 
@@ -270,6 +290,7 @@ def test_a_driver_that_makes_no_progress_is_restarted(boards, text):
 def test_the_watchdog_is_fed_and_does_not_disturb_the_prompt(boards):
     start(boards, watchdog_s=2)
     boards.wait_for("board", "node 1, up")
+
     time.sleep(2.5)
     boards.type("board", "\x03")
     prompt(boards)
@@ -283,16 +304,19 @@ def test_a_collector_has_a_watchdog_too(boards):
     head = "        self._poll_radio(now_ms)\n"
     hung = {"collector/bridge.py": source.replace(head, "        while True: pass\n")}
     assert source.count(head) == 1
+
     config = {"role": "collector", "udp_port": free_port(), "watchdog_s": 2}
     config |= {"cluster": "demo", "discovery_key": "00" * 32}
     boards.add("board", config, files=start_files(), modules=frozen(hung))
     boards.start("board")
     boards.wait_for("board", "watchdog got triggered")
+
     boards.kill("board")
     begin = boards.log("board").stat().st_size
     boards.flash("board", modules())
     boards.start("board")
     boards.wait_for("board", "collector, UDP port", WAIT_S, begin)
+
     boots = boards.boots("board")
     time.sleep(2.5)
     assert boards.boots("board") == boots
@@ -309,8 +333,9 @@ def test_a_crash_for_lack_of_memory_is_logged(boards):
                     size //= 2"""
     start(boards, in_step(grab), watchdog_s=10)
     console = prompt(boards)
-    assert "safe mode: %d crashes" % CRASHES_MAX in console
+    assert f"safe mode: {CRASHES_MAX} crashes" in console
     assert "triggered" not in console
+
     entries = log(boards)
     assert entries.count("MemoryError(") == CRASHES_MAX
     locations = re.findall(r'driver\.py", line \d+, in step\n', entries)
@@ -334,8 +359,10 @@ def levels(boards, seconds):
 def test_the_led_shows_the_leader_and_is_off_at_the_prompt(boards, led_low, shines):
     start(boards, led=2, led_low=led_low)
     boards.wait_for("board", "node 1, up")
-    wait_until(lambda: levels(boards, 1) == {shines})  # it has become the leader
+    # The LED shines steadily once the node has become the leader.
+    wait_until(lambda: levels(boards, 1) == {shines})
     assert levels(boards, 2.2) == {shines}
+
     boards.type("board", "\x03")
     prompt(boards)
     assert levels(boards, 0.3) == {1 - shines}
@@ -362,4 +389,5 @@ def test_node_runs_its_app_and_says_so_if_the_file_system_fails(boards):
     start(boards, {"firmware/board/files.py": failing}, {"app.py": app})
     boards.wait_for("board", "the file system fails", WAIT_S)
     boards.wait_for("board", "written", WAIT_S)
+
     assert boards.boots("board") == 1

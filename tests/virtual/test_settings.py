@@ -15,7 +15,7 @@ from tests.support.cli import output_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
-# Reports each node's name, and the modules of a change that still take up its heap.
+# This app reports its node's name, and any modules for changing settings that are still loaded.
 APP = """
 import asyncio, sys
 async def main(cluster):
@@ -53,8 +53,10 @@ def test_new_wifi_password_and_unit_take_effect(broker):
                 user.until(lambda: unit in units())
 
         until(lambda: "rejects the password" in str(status.collect(running.cluster)["problems"]))
+
         output = push(running, gateway["wifi_password"], router["key"])
         assert "is the gateway to 127.0.0.1" in output
+
         await_unit("°C")
         assert 't.unit_of_measurement: "°C" -> "°F"  (all nodes)' in push(running, "°C", "°F")
         await_unit("°F")
@@ -70,8 +72,10 @@ def test_names_change_and_an_led_that_the_chip_lacks_rolls_back():
         named = {"node/1": "shed", "node/2": "node2"}
         wait_until(lambda: names() == named)
         assert "failed on barn" in push(running, 'name = "shed"', 'name = "barn"\nled = 48', code=1)
+
         link.run(lambda: False, 2)
         assert names() == named
+
         running.kill(1)
         log = running.boards.read_file(running.board(1), "raftnow-logs/crash.log")
         assert b"the new settings cannot be used: led is 48" in log

@@ -22,11 +22,14 @@ def test_sleeping_apps_cause_no_election_and_keep_their_locks():
         names = [running.board(node) for node in running.cluster.nodes]
         for name in names:
             boards.wait_for(name, "enters")
+
         with Link.to(running.cluster) as link:
             link.wait_leader(WAIT_S)
             term_and_leader = link.client.leader
             link.run(lambda: False, 3)
+
             assert link.client.leader == term_and_leader
+
         console = "".join(boards.log(name).read_text() for name in names)
         slept_ms = [int(ms) for ms in re.findall(r"slept (\d+)\s", console)]
         assert 750 <= min(slept_ms) <= max(slept_ms) < 800
@@ -65,6 +68,7 @@ def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(bo
         [holder] = pumps.on()
         pumps.boards.air.partition([[name for name in pumps.boards.names if name != holder]])
         wait_until(lambda: holder not in pumps.on())
+
         left_ms = clock_ms()
         wait_until(pumps.on)
         assert clock_ms() - left_ms >= 300
@@ -77,6 +81,7 @@ def test_correct_holder_is_not_ended_by_force_because_another_task_sleeps():
         [holder] = pumps.on()
         pumps.boards.air.partition([[name for name in pumps.boards.names if name != holder]])
         wait_until(lambda: set(pumps.on()) - {holder})
+
         assert holder not in pumps.on()
         assert pumps.boards.boots(holder) == 1
 
@@ -86,8 +91,9 @@ def test_holder_that_blocks_runs_its_finally_before_it_is_ended_by_force():
     with Pumps(source) as pumps:
         console = pumps.boards.wait_for("node1", "app.py restarts in 1 s")
         line = lock_apps.line_of(lock_apps.BLOCK, "blocks")
+
         assert "FINALLY" in console
-        assert "app.py line %d did not leave" % line in console
+        assert f"app.py line {line} did not leave" in console
         assert not pumps.on()
 
 
@@ -106,7 +112,9 @@ def test_app_that_never_awaits_is_replaced_by_a_push(source, cleans_up, tmp_path
         running.boards.wait_for("node1", "BEGINS")
         output_of("app", "push", tmp_path / "next.py", on=running)
         lines = running.boards.wait_for("node1", "NEXT").splitlines()
-        assert not cleans_up or app_endings.cleaned_up(lines) == app_endings.TASKS
+
+        if cleans_up:
+            assert app_endings.cleaned_up(lines) == app_endings.TASKS
 
 
 @pytest.mark.parametrize("work", ["time.ticks_ms()", "time.sleep(1)"], ids=["computes", "sleeps"])
@@ -119,6 +127,7 @@ def test_holders_that_never_await_are_replaced_by_a_push(work, tmp_path):
         output_of("app", "push", tmp_path / "next.py", on=pumps)
         for node in pumps.cluster.nodes:
             pumps.boards.wait_for(pumps.board(node), "NEXT")
+
         assert not pumps.on()
 
 
@@ -136,6 +145,7 @@ async def main(cluster):
 """
     with VirtualCluster("sleeping", nodes=1, app=source) as running:
         console = running.boards.wait_for("node1", "has crashed repeatedly")
+
         assert "FINALLY" in console
         assert "CAUGHT" not in console
 
@@ -144,6 +154,7 @@ def test_holder_whose_handler_sleeps_is_ended_before_the_next_enters():
     with Pumps(sleeping_apps.HANDLER_SLEEPS, nodes=3) as pumps:
         [holder] = pumps.on()
         wait_until(lambda: set(pumps.on()) - {holder})
+
         assert holder not in pumps.on()
 
 
@@ -166,7 +177,7 @@ async def main(cluster):
 
 
 def test_memory_shortage_during_a_sleep_stops_only_the_app():
-    """Wi-Fi can still send here. If it cannot, the node is stuck in that call, and must restart."""
+    """Wi-Fi can still send in this test. Otherwise the node would hang in a send, and restart."""
     source = """
 import esp32, machine, time
 async def main(cluster):
@@ -182,4 +193,6 @@ async def main(cluster):
 """
     with VirtualCluster("sleeping", nodes=1, app=source) as running:
         console = running.boards.wait_for("node1", "restarts in")
-        assert "FINALLY" in console and running.boards.boots("node1") == 1, console
+
+        assert "FINALLY" in console, console
+        assert running.boards.boots("node1") == 1, console

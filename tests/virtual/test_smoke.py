@@ -9,7 +9,8 @@ from tests.harness.waiting import WAIT_S
 
 pytestmark = pytest.mark.needs("virtual boards")
 
-WRITES = 40  # each to its own key, so that a lost one is noticed
+# Each write has its own key, so that a lost write is noticed.
+WRITES = 40
 
 
 def test_acknowledged_writes_survive_failover_and_a_power_cut():
@@ -18,16 +19,20 @@ def test_acknowledged_writes_survive_failover_and_a_power_cut():
         with Link.to(running.cluster) as link:
             write(link, range(WRITES // 2))
             leader = link.wait_leader(WAIT_S)
+
             running.kill(leader)
             link.wait_leader(WAIT_S, other_than=leader)
             write(link, range(WRITES // 2, WRITES))
             running.start(leader)
+
             assert [missing(link, node) for node in nodes] == [0] * len(nodes)
+
         for node in nodes:
             running.kill(node)
         with Link.to(running.cluster) as link:
             for node in nodes:
                 running.start(node)
+
             assert [missing(link, node) for node in nodes] == [0] * len(nodes)
 
 
@@ -41,4 +46,5 @@ def missing(link: Link, node: int) -> int:
     link.wait_leader(WAIT_S)
     reading = link.read(node, WAIT_S)
     assert reading.values is not None, reading.reason
-    return sum(reading.values.get(str(key)) != 1000 + key for key in range(WRITES))
+    lost = [key for key in range(WRITES) if reading.values.get(str(key)) != 1000 + key]
+    return len(lost)

@@ -34,14 +34,20 @@ def test_short_soak_passes(monkeypatch):
     words = ["soak", "--minutes", "0.12", "--seed", "1", "--nodes", "3"]
     ended = CliRunner().invoke(rigs.group, words)
     result = json.loads(ended.stdout.strip().split("\n")[-1])
-    assert ended.exit_code == 0 and result["ok"], (result, ended.stderr)
+
+    assert ended.exit_code == 0, (result, ended.stderr)
+    assert result["ok"], (result, ended.stderr)
     assert result["changes_committed"] > 10
     assert result["leader_changes"] > 0
-    assert set(result["faults"]) >= set(FAULTS) - set(ADMIN_OPERATIONS), "which need a leader"
+    # Admin operations need a leader, so they may have been skipped.
+    assert set(result["faults"]) >= set(FAULTS) - set(ADMIN_OPERATIONS)
     lines = soak.HISTORY.read_text().splitlines()
-    assert sum(".." in line.split()[0] for line in lines) == result["operations"]
-    assert all(any(f" {level} read" in line for line in lines) for level in ("lease", "stale"))
-    assert sum(" final: " in line for line in lines) >= 10
+    operations = [line for line in lines if ".." in line.split()[0]]
+    final_reads = [line for line in lines if " final: " in line]
+    assert len(operations) == result["operations"]
+    assert any(" lease read" in line for line in lines)
+    assert any(" stale read" in line for line in lines)
+    assert len(final_reads) >= 10
 
 
 @pytest.mark.slow
@@ -49,10 +55,14 @@ def test_short_soak_passes(monkeypatch):
 def test_the_soak_finds_nodes_that_forget_their_log(tmp_path, monkeypatch):
     root = mutated_firmware("entries are not persisted", tmp_path)
     monkeypatch.setattr(soak, "schedule", lambda *_: [(0, "blackout"), (0, "heal")])
-    monkeypatch.setattr(soak, "CLIENTS_A_LINK", 0)  # so that no snapshot saves the only write
+    # Without clients, the log stays short, so no snapshot saves the only write.
+    monkeypatch.setattr(soak, "CLIENTS_A_LINK", 0)
     said = []
+
     result = soak.run(0, 1, said.append, 3, history=tmp_path / "history.txt", root=root)
-    assert not result["ok"] and not result["linearizable"], result
+
+    assert not result["ok"], result
+    assert not result["linearizable"], result
     assert any("matches none of the states" in line for line in said)
 
 
@@ -66,13 +76,16 @@ def test_history_records_boots_and_result_codes():
         (1, 1, 5),
         (1, 1, 6),
     ]
+
     command = Command(1, 2, 0, "")
-    for command.state, command.code in (
+    for state, code in (
         (DONE, 0),
         (STATE_INDETERMINATE, 0),
         (STATE_REJECTED, MISMATCH),
         (STATE_REJECTED, 0),
     ):
+        command.state = state
+        command.code = code
         notes.changed("a", 10, command)
     codes = [write.code for write in notes.history.writes]
     assert codes == [COMMITTED, INDETERMINATE, MISMATCH, REJECTED], "the last one was never sent"

@@ -114,6 +114,7 @@ class Network:
         return self.on()[0]
 
     def overlaps_after_cutting_off(self, holder: str) -> bool:
+        """Cut `holder` off, and return whether its output is still on when another goes on."""
         self.boards.air.partition([[name for name in self.boards.names if name != holder]])
         wait_until(lambda: set(self.on()) - {holder})
         return holder in self.on()
@@ -153,6 +154,7 @@ def test_holder_keeps_its_lock_through_a_minute_of_silence_and_leaves_if_cut_off
     holder = network.holder()
     time.sleep(60)
     console = network.boards.log(holder).read_text()
+
     assert "LEFT" not in console
     assert "blocked" not in console
     assert 6 <= console.count("FAILED") <= 8
@@ -185,6 +187,7 @@ def test_mutant_that_uses_the_resolver_of_the_chip_runs_two_pumps(network, tmp_p
     for file, text in mutant.texts().items():
         (tmp_path / file).write_text(text)
     network.start(keeps_calling(LOOKUP), nodes=3, root=tmp_path)
+
     assert network.overlaps_after_cutting_off(network.holder())
 
 
@@ -194,10 +197,13 @@ def test_request_survives_a_lost_query_and_a_response_in_pieces(network, name, w
     when_ready(lambda: network.dns.recv(512))
     query, asker = when_ready(lambda: network.dns.recvfrom(512))
     assert query[2] == wants_recursion
+
+    # This DNS record gives the queried name the address 127.0.0.1 for 60 s.
     answer = b"\xc0\x0c\0\1\0\1\0\0\0\x3c\0\4\x7f\0\0\1"
     network.dns.sendto(query[:2] + b"\x81\x80\0\1\0\1" + query[8:] + answer, asker)
     peer = network.accept()
     wait_until(lambda: when_ready(lambda: peer.recv(1000, socket.MSG_PEEK)).endswith(b"\r\nfull"))
+
     for piece in b"HTTP/1.0 2", b"00 OK\r\n\r", b"\nthank ", b"you":
         peer.send(piece)
         time.sleep(0.3)
@@ -234,6 +240,7 @@ def test_socket_is_still_a_stream(network):
             print(error)
     """)
     assert "REFUSED" in network.console("LISTENS")
+
     time.sleep(1)
     client = network.connect(network.free_port)
     for piece in b"123", b"45", b"6789!":
@@ -263,8 +270,10 @@ def test_tls_gets_the_socket_of_the_chip_and_its_settings(network):
         writer.write(b"secret")
     """)
     peer = network.accept()
+
     assert "CERT_REQUIRED requires server_hostname" in network.console()
-    assert when_ready(lambda: peer.recv(2)) == b"\x16\3"  # a record of the handshake
+    # These bytes begin a record of a TLS handshake.
+    assert when_ready(lambda: peer.recv(2)) == b"\x16\3"
 
 
 def test_error_in_a_handler_closes_only_its_connection(network):
@@ -281,6 +290,7 @@ def test_error_in_a_handler_closes_only_its_connection(network):
     empty = network.connect(network.free_port)
     empty.shutdown(socket.SHUT_WR)
     assert when_ready(lambda: empty.recv(1)) == b""
+
     time.sleep(0.5)
     assert "restarts" not in network.console("ValueError")
 

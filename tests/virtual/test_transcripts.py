@@ -24,8 +24,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 TRANSCRIPTS = sorted((ROOT / "tests" / "golden").glob("*.txt"))
 MAC = "100100c40a25"  # the MAC in most transcripts
-PAUSE_S = 0.04  # longer than a frame's airtime
-# Traceback frames, the driver's log, and the REPL banner.
+# This pause is longer than a frame's airtime.
+PAUSE_S = 0.04
+# Traceback frames, the driver's log and the REPL's banner are not compared.
 NOT_COMPARED = r"E \(|Traceback|  File |Warning: |Type \"help|MicroPython .* on |\[\.\.\. rst:"
 
 
@@ -58,15 +59,18 @@ def test_virtual_board_matches_the_transcript(path, tmp_path):
     remarks = re.findall(r"^# (before|mac|layout): (.*)", text, re.M)
     options = {"mac": MAC, "layout": "raft"} | dict(remarks)
     typed = list(exchanges(text))
+
     with VirtualBoards(tmp_path, seed=1) as boards:
         for number, name in enumerate(sorted({board for board, _, _ in typed})):
             mac = (int(options["mac"], 16) + number).to_bytes(6, "big")
             boards.boot_to_repl(name, mac=mac, layout=options["layout"])
             for line in [line for kind, line in remarks if kind == "before"]:
                 boards.ask(name, line)
+
         for board, line, expected in typed:
             if re.match("(for|def) ", line):
-                answer = boards.ask(board, f"exec({line!r})")  # or the REPL waits for more lines
+                # Without exec, the REPL would wait for more lines.
+                answer = boards.ask(board, f"exec({line!r})")
             else:
                 answer = boards.ask(board, line.replace("[Ctrl-D]", "\x04"))
             assert fits(expected, normal(answer.splitlines())), (board, line, expected, answer)

@@ -36,7 +36,7 @@ async def main(cluster):
             print(sys.stdin.buffer.read(1).hex(), end="")
         await asyncio.sleep(0.05)
 """
-# On request, it takes a little more memory than is free beside the open tap.
+# On request, this app takes a little more memory than is free beside the open tap.
 HOARDER = """\
 import asyncio, gc, sys
 async def main(cluster):
@@ -99,6 +99,7 @@ def test_commands_work_through_one_cable_beside_an_app_that_prints(desk, app_fil
     assert "7" in desk.run("get", "lamp")
     assert "chat" in desk.run("logs", "3")
     assert "seen through node 1 on USB" in desk.run("status")
+
     with desk.link() as link:
         timed_write(link, 1)
         assert link.client.subscription.channel == 13
@@ -110,14 +111,17 @@ def test_watching_restarts_no_board_and_causes_no_election(desk, random):
     links = []
 
     for value in range(20):
+        # One or two random boards are plugged in.
         desk.sockets = {board: f"1-{board}" for board in random.sample([1, 2, 3], 1 + value % 2)}
         links.append(desk.link())
-        idle(links[-1], random.uniform(0, 0.4))  # Some leave in the middle of the handshake.
+        # Some links close in the middle of their handshake.
+        idle(links[-1], random.uniform(0, 0.4))
         if random.random() < 0.6:
             timed_write(links[-1], value)
             leaders.add(links[-1].client.leader)
         while len(links) > random.randrange(3):
             links.pop(random.randrange(len(links))).close()
+
     for link in links:
         link.close()
 
@@ -141,7 +145,8 @@ def test_write_commits_soon_after_the_serving_command_has_ended(desk, monkeypatc
     timed_write(first, 1)
     with desk.link() as second:
         timed_write(second, 2)
-        if is_killed:  # The operating system closes its port, and the node gets no goodbye.
+        # The operating system closes a killed command's port, and the node gets no goodbye.
+        if is_killed:
             monkeypatch.setattr(cable.Cable, "close", lambda self: self._serial.close())
 
         first.close()
@@ -154,12 +159,15 @@ def test_write_commits_soon_after_the_links_board_is_lost(desk, random):
         for value in range(6):
             idle(link, random.uniform(2, 3))
             lost = linked_node(link)
+
             if value % 3 == 0:
                 desk.run("transfer", lost)
             if value % 2:
                 desk.unplug(lost)
             else:
-                desk.boards.kill(str(lost))  # Its adapter stays, so the host notices only silence.
+                # The board's adapter stays, so the host notices only silence.
+                desk.boards.kill(str(lost))
+
             assert timed_write(link, value) < FAILOVER_S
             desk.plug(lost)
 
@@ -210,6 +218,7 @@ def test_link_yields_its_memory_to_the_app_and_moves_to_another_node(desk, rando
         link.set(None, "grow", 1, WAIT_S)
         assert link.run(lambda: "too little memory for the link" in link.diagnosis(), 2 * WAIT_S)
         assert "ran out of memory" not in desk.console(1)
+
         desk.plug(2)
         timed_write(link, 1)
         assert linked_node(link) == 2
@@ -304,6 +313,7 @@ def test_node_that_may_sleep_is_the_last_choice(desk):
     with desk.link() as link:
         idle(link, 3)
         assert linked_node(link) == 1
+
         desk.unplug(1, keeps_power=True)
         timed_write(link, 1)
         assert linked_node(link) == sleeper
@@ -331,6 +341,6 @@ def test_command_with_an_old_secret_does_not_serve_the_others(desk):
 
 
 def test_usb_is_used_if_the_collectors_name_cannot_be_resolved(desk):
-    desk.edit(host="::1")  # This has no IPv4 address.
+    desk.edit(host="::1")  # This host has no IPv4 address.
 
     assert " on USB" in desk.run("status")

@@ -33,8 +33,11 @@ def alive(pid):
         os.kill(pid, 0)
     except ProcessLookupError:
         return False
-    status = Path("/proc/%d/stat" % pid)
-    return not status.exists() or status.read_text().rpartition(") ")[2][0] != "Z"
+    status = Path(f"/proc/{pid}/stat")
+    if not status.exists():
+        return True
+    _, _, state = status.read_text().rpartition(") ")
+    return not state.startswith("Z")
 
 
 # --- the flash image ---
@@ -57,6 +60,7 @@ def test_programming_clears_bits_and_erasing_sets_them_in_steps(tmp_path, monkey
     flash.program(at + 2, b"\xf3\xff")
     flash.read(at, sector)
     assert sector[:6] == b"\xff\xff\x03\xf0\xff\xff"
+
     flash.program(at, bytes(4096))
     flash.erase(at)
     assert seen == [256 * n for n in range(16)]
@@ -77,6 +81,7 @@ def test_boot_order(boards):
             "/lib/lib_of_mine.py": "print('lib', __name__)\n",
         },
     )
+
     assert console.splitlines()[:3] == ["boot {'id': 3}", "lib lib_of_mine", "main 5"]
     assert "ValueError: bad" in console
     assert boards.ask("board", "shared") == "5\n"
@@ -93,6 +98,7 @@ def test_main_is_skipped_when_boot_raises(boards):
     console = boards.boot_to_repl(
         "board", files={"boot.py": "1/0\n", "main.py": "print('never')\n"}
     )
+
     assert "ZeroDivisionError" in console
     assert "never" not in console
     assert 'File "boot.py", line 1' in console
@@ -104,13 +110,14 @@ def test_damaged_file_system_stops_the_board(boards):
     flash.program(JOURNAL.end, bytes(8192))
     flash.close()
     boards.start("board")
+
     assert "main" not in boards.wait_for("board", "appears to be corrupted")
 
 
 def test_the_heap_is_as_small_as_a_chips(boards):
     boards.boot_to_repl("board")
     for size_kib, fits in ((120, True), (153, False)):
-        output = boards.ask("board", "x = None; x = bytearray(%d)" % (size_kib * 1024 * HEAP_RATIO))
+        output = boards.ask("board", f"x = None; x = bytearray({size_kib * 1024 * HEAP_RATIO})")
         assert ("MemoryError" not in output) == fits, size_kib
 
 
@@ -136,6 +143,7 @@ while True:
 """
     run_main(boards, main)
     boards.wait_for("board", "ready")
+
     boards.kill("board")
     assert boards.state("board") == "off"
     assert boards.pid("board") is None
@@ -149,6 +157,7 @@ def test_a_board_that_starts_slowly_is_interrupted_when_it_sleeps(boards):
     main = "import time\nprint('begins')\nwhile time.ticks_ms() < 200: pass\ntime.sleep(99)\n"
     run_main(boards, main)
     boards.wait_for("board", "begins")
+
     boards.type("board", "\x03")
     assert '"main.py", line 4' in boards.wait_for("board", ">>> ")
 
@@ -167,15 +176,16 @@ asyncio.run(main())
 """
     run_main(boards, main)
     boards.wait_for("board", "begins")
+
     began_s = time.monotonic()
     os.kill(boards.pid("board"), signal.SIGSTOP)
-    with subprocess.Popen("sleep 0.3; kill -CONT %d" % boards.pid("board"), shell=True):
+    with subprocess.Popen(f"sleep 0.3; kill -CONT {boards.pid('board')}", shell=True):
         assert "watchdog" not in boards.wait_for("board", "ends")
     assert time.monotonic() - began_s == pytest.approx(1, abs=0.1)
 
 
 def test_timers_and_the_watchdog_reach_a_board_that_never_waits(boards):
-    """The watchdog does so even inside a timer's callback."""
+    """The watchdog fires even inside a timer's callback."""
     main = """
 import machine
 def spin(timer):
@@ -193,6 +203,7 @@ def test_an_interrupt_during_garbage_collection_leaves_the_heap_usable(boards):
     main = "import gc\nprint('begins')\nwhile True: gc.collect()\n"
     run_main(boards, main)
     boards.wait_for("board", "begins")
+
     boards.type("board", "\x03")
     assert "KeyboardInterrupt" in boards.wait_for("board", ">>> ")
     assert boards.ask("board", "len(bytearray(100))") == "100\n"
@@ -222,6 +233,7 @@ pin.on()
 """
     run_main(boards, main)
     console = boards.wait_for("board", "cause 4 level 0")
+
     assert "cause 2 level 1" in console
     assert "cause 5 level 1" in console
 
@@ -250,6 +262,7 @@ if %r:
         stderr=subprocess.DEVNULL,
     )
     pids = [int(pid) for pid in parent.stdout.readline().split()]
+
     try:
         assert len(pids) == 2
         if ending is not None:
@@ -266,4 +279,5 @@ if %r:
 def test_only_the_owner_can_read_the_files_of_virtual_boards(tmp_path):
     with VirtualBoards(tmp_path) as boards:
         boards.add("board", {"secret": "hidden"})
+
     assert (tmp_path / "board").stat().st_mode & 0o077 == 0

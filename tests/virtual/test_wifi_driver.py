@@ -54,4 +54,5 @@ def test_virtual_board(boards, case):
     router = {"ssid": NETWORK[0], "key": NETWORK[1], "channel": 6}
     boards.boot_to_repl("A", files={"cases.py": source}, wifi=router)
     output = boards.ask("A", f"import cases; cases.{case.__name__}(cases.Board()); 'pass' + 'ed'")
+
     assert "passed" in output
