@@ -31,7 +31,7 @@ def served(folder: Path) -> Iterator[str]:
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
         thread = threading.Thread(target=server.serve_forever)
         thread.start()
-        yield "http://127.0.0.1:%d/" % server.server_port
+        yield f"http://127.0.0.1:{server.server_port}/"
         server.shutdown()
         thread.join()
 
@@ -52,7 +52,7 @@ class DemoSite:
         self.is_serving = True
         self._file = file
         self._port = free_port()
-        self.address = "http://127.0.0.1:%d/" % self._port
+        self.address = f"http://127.0.0.1:{self._port}/"
         self._started: Future[None] = Future()
         self._ended = threading.Event()
         self._thread = ThreadPoolExecutor(1)
@@ -78,10 +78,12 @@ class DemoSite:
             await web.TCPSite(runner, "127.0.0.1", self._port).start()
             if not self._started.done():
                 self._started.set_result(None)
+
             await self._idle_while(is_serving=True)
             await runner.cleanup()
             await self._idle_while(is_serving=False)
 
     async def _idle_while(self, is_serving: bool) -> None:
-        while self.is_serving == is_serving and not self._ended.wait(_STEP_S):  # in real time
+        # Each step waits in real time first, and then equally long in simulated time.
+        while self.is_serving == is_serving and not self._ended.wait(_STEP_S):
             await asyncio.sleep(_STEP_S)

@@ -27,5 +27,6 @@ def page(chromium, chromium_log):
     try:
         with browsing.strict_page(chromium) as page:
             yield page
-    finally:  # pytest shows it if the test has failed
+    finally:
+        # pytest shows the browser's log if the test has failed.
         print(chromium_log.read_bytes()[start:].decode(errors="replace"))

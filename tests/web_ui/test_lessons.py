@@ -26,7 +26,9 @@ def printed_steps(name: str) -> Iterator[tuple[str, Picture]]:
             log = [Entry(int(one), True) for one in committed.split()]
             log += [Entry(int(one), False) for one in rest.split()]
             nodes[int(node_id)] = Node(role, int(term), None if vote == "-" else int(vote), log)
-        yield texts.get(command) or " ".join(comment.replace("#", "").split()), Picture(nodes)
+
+        explanation = " ".join(comment.replace("#", "").split())
+        yield texts.get(command) or explanation, Picture(nodes)
 
 
 def web_steps(name: str) -> Iterator[tuple[str, Picture]]:
@@ -34,12 +36,14 @@ def web_steps(name: str) -> Iterator[tuple[str, Picture]]:
     demo = BrowserDemo()
     for command in (["lesson", name], ["speed", 100]):
         demo.execute(json.dumps(command))
+
     while True:
         time.sleep(2 * REFRESH_S)
         state = json.loads(demo.step())
         lesson = state["lesson"]
         if state["time"]["playing"]:
             continue
+
         nodes = {}
         for node, (_, cells) in zip(state["nodes"], state["logs"]["rows"], strict=True):
             log = [Entry(one["term"], one["is_committed"], one["tip"]) for one in cells if one]
@@ -48,6 +52,7 @@ def web_steps(name: str) -> Iterator[tuple[str, Picture]]:
         stores = {head: [cell[0] for cell in cells] for head, _, cells in state["store"][1]}
         assert not state["marks"], "the page would animate these after the lesson has paused"
         yield lesson["text"], Picture(nodes, in_flight, state["groups"], stores, state["title"])
+
         if lesson["is_over"]:
             return
         demo.execute(json.dumps(["guess", "No"] if lesson["asks"] else ["continue"]))
@@ -56,6 +61,7 @@ def web_steps(name: str) -> Iterator[tuple[str, Picture]]:
 @pytest.mark.parametrize("name", LESSONS)
 def test_terminal_shows_what_each_step_says(name):
     steps = list(printed_steps(name))
+
     assert len(steps) >= 4
     for text, shown in steps:
         assert disagreements(text, shown) == [], text
@@ -65,11 +71,18 @@ def test_terminal_shows_what_each_step_says(name):
 @pytest.mark.costly(fast_cases=2)
 def test_web_ui_shows_what_each_step_says_and_agrees_with_the_simulator(name, simulated_time):
     def facts(picture):
-        count = 3 if "votes" in Scenario(found(name)).shows else 2
-        return [(*one[:count], [entry[:2] for entry in one.log]) for one in picture.nodes.values()]
+        """Return each node's role, term and log, and its vote if the lesson shows votes."""
+        shows_votes = "votes" in Scenario(found(name)).shows
+        rows = []
+        for node in picture.nodes.values():
+            log = [(entry.term, entry.is_committed) for entry in node.log]
+            vote = node.vote if shows_votes else None
+            rows.append((node.role, node.term, vote, log))
+        return rows
 
     for (text, shown), (printed, true) in zip(web_steps(name), printed_steps(name), strict=True):
-        assert text.endswith(printed) and disagreements(text, shown) == [], text
+        assert text.endswith(printed), text
+        assert disagreements(text, shown) == [], text
         assert facts(shown) == facts(true), text
         newest = max(true.having("leader"), key=lambda one: true.nodes[one].term, default=None)
         if newest is None:
@@ -91,7 +104,11 @@ def test_web_ui_shows_what_each_step_says_and_agrees_with_the_simulator(name, si
 def test_false_and_uncheckable_texts_are_rejected(text, wrong):
     shown = Picture({1: Node("crashed", 1, 1, []), 2: Node("follower", 1, 1, [])})
     said = disagreements(text, shown)
-    assert said[0].startswith(wrong) if wrong else not said
+
+    if wrong:
+        assert said[0].startswith(wrong)
+    else:
+        assert not said
 
 
 @pytest.mark.parametrize("name", LESSONS)

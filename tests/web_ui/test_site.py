@@ -12,7 +12,7 @@ pytestmark = pytest.mark.slow
 
 MB_MAX = 8
 EDITOR = ".cm-content"
-# In one step, because the app switches the lamps again and again while the button is held.
+# This script presses and releases at once, because a held button switches the lamps repeatedly.
 PRESS = "button => ['keydown', 'keyup'].forEach(type => button.dispatchEvent(new Event(type)))"
 
 
@@ -52,21 +52,26 @@ def test_lamps_stay_on_when_the_leader_dies(page, address, folder):
     size = json.loads((folder / "source.json").read_text())["bytes"]
     first = leader(page)
     assert size < MB_MAX * 1e6
-    assert "%.1f MB" % (size / 1e6) in page.text_content("#size")
+    assert f"{size / 1e6:.1f} MB" in page.text_content("#size")
+
     lit = page.get_by_role("button", name="lamp on")
     lit.nth(4).wait_for()
     page.locator("#log-table .committed", has_text="lamp = true").nth(4).wait_for()
     page.get_by_text("then switch a node off").wait_for()
     assert page.locator("figcaption:not(:empty)").count() == 2 * 5
-    page.get_by_role("switch", name="Power of node %d" % first).click()
+
+    page.get_by_role("switch", name=f"Power of node {first}").click()
     leader(page, first)
     assert lit.count() == 4
-    page.get_by_role("switch", name="Power of node %d" % first).click()
+
+    page.get_by_role("switch", name=f"Power of node {first}").click()
     lit.nth(4).wait_for()
     page.get_by_role("button", name="Button of node 3, pin 0").evaluate(PRESS)
     page.get_by_role("button", name="lamp off").nth(4).wait_for()
+
     choose(page, "Pump")
     page.get_by_role("rowheader", name="lock pump").wait_for()
+
     choose(page, "Five integers")
     page.get_by_role("button", name="4: 0. Change it").wait_for()
     page.locator(".lamp").first.wait_for(state="detached")
@@ -79,6 +84,7 @@ def test_nothing_is_cut_off_on_a_small_laptop(page, address):
     page.goto(address)
     page.locator("#log-table tr:has(.committed)").nth(4).wait_for()
     page.get_by_role("button", name="lamp: true").wait_for()
+
     for part in ("html", "#log-scroll", "#store", ".cm-scroller"):
         if part == ".cm-scroller":
             page.click("#edit")
@@ -87,7 +93,8 @@ def test_nothing_is_cut_off_on_a_small_laptop(page, address):
 
 def test_list_follows_its_end_after_it_has_shrunk_but_not_after_scrolling_up(page, address):
     page.goto(address)
-    leader(page)  # a download that is still running at the end would count as a leaked socket
+    # Wait for the demo to load, because an unfinished download would count as a leaked socket.
+    leader(page)
     distances = page.evaluate("""async () => {
       const { append, make } = await import("./dom.js");
       const list = document.body.appendChild(make("div"));
@@ -98,6 +105,7 @@ def test_list_follows_its_end_after_it_has_shrunk_but_not_after_scrolling_up(pag
         return list.scrollHeight - list.scrollTop - list.clientHeight;
       });
     }""")
+
     assert distances == [0, 0, 550]
 
 
@@ -107,6 +115,7 @@ def test_app_from_a_link_runs_only_after_a_click(page, address):
     page.fill(EDITOR, "async def main(cluster):\n    print('täglich', cluster.node.id)\n")
     page.click("#share")
     page.get_by_text("Copied").wait_for()
+
     link = page.evaluate("navigator.clipboard.readText()")
     page.goto("about:blank")
     page.goto(link)
@@ -114,8 +123,10 @@ def test_app_from_a_link_runs_only_after_a_click(page, address):
     assert "täglich" in page.inner_text(EDITOR)
     assert page.is_visible("#untrusted-app")
     assert page.text_content(".edited") == "Lamps", "the user's own text is still there"
-    page.get_by_role("button", name="lamp on").nth(4).wait_for()  # the first example runs instead
+    # The first example runs instead of the link's app.
+    page.get_by_role("button", name="lamp on").nth(4).wait_for()
     assert page.text_content("#printed") == ""
+
     page.click("#run")
     page.get_by_text("täglich 3").wait_for()
     assert not page.is_visible("#untrusted-app")
@@ -124,33 +135,38 @@ def test_app_from_a_link_runs_only_after_a_click(page, address):
 def test_lesson_waits_for_a_guess_and_history_can_be_replayed(page, address):
     page.goto(address + "#lesson=one_write")
     for number, button in enumerate(["continue", "continue", "no", "continue", "continue"], 1):
-        page.get_by_text("step %d of 6" % number).wait_for()
-        assert page.get_by_text("✓ Right.").count() == (number == 4)
+        page.get_by_text(f"step {number} of 6").wait_for()
+        verdicts = 1 if number == 4 else 0
+        assert page.get_by_text("✓ Right.").count() == verdicts
         page.click("#" + button)
     page.get_by_role("button", name="Next lesson").wait_for()
     assert page.locator("#keys tr").nth(2).inner_text().split() == ["1", *["34"] * 5]
     assert page.locator("#log-table .committed", has_text="[1] = 34").count() == 5
+
     page.get_by_role("button", name="Back", exact=True).click()
     page.get_by_text("step 5 of 6").wait_for()
     page.locator(".placed .arrow").first.wait_for()
+
     page.click("#leave")
     page.wait_for_selector("#lesson", state="hidden")
     first = leader(page)
-    page.get_by_role("switch", name="Power of node %d" % first).click()
+    page.get_by_role("switch", name=f"Power of node {first}").click()
     second = leader(page, first)
-    event = page.locator("#events li", has_text="node %d leads term 1" % first)
+    event = page.locator("#events li", has_text=f"node {first} leads term 1")
     event.get_by_role("button").click()
     assert leader(page, second) == first
     assert page.is_enabled("#live")
+
     page.click("#live")
     leader(page, first)
 
 
 def test_nodes_restart_when_an_app_blocks_the_worker(page, address):
     open_editor(page, address)
-    # Blocks within one line.
+    # This app blocks within a single line.
     write_and_run(page, "async def main(cluster):\n    sum(range(10**15))\n")
     page.get_by_text("The nodes are restarting").wait_for()
+
     page.wait_for_selector("body:not(.gone)")
     leader(page)
     assert "10**15" in page.inner_text(EDITOR)
@@ -159,20 +175,24 @@ def test_nodes_restart_when_an_app_blocks_the_worker(page, address):
 
 def test_failing_line_is_marked_and_edits_are_never_lost(page, address):
     open_editor(page, address)
-    # Only CPython compiles this.
+    # Only CPython compiles this app.
     write_and_run(page, "async def main(c):\n    print('ran', [await c.get(k) for k in 'ab'])\n")
     page.locator(".failing", has_text="c.get(k)").wait_for()
     assert page.text_content("#printed").startswith("app.py, line 2: SyntaxError")
+
     write_and_run(page, "async def main(c):\n    print('ran')\n    1 / 0\n")
     page.locator(".failing", has_text="1 / 0").wait_for()
     assert "all nodes: ran" in page.text_content("#printed")
     page.get_by_text("The app has failed on all nodes").wait_for()
+
     choose(page, "Pump")
     page.get_by_text("The holder of a lock runs the pump. Switch").wait_for()
     assert "1 / 0" not in page.inner_text(EDITOR)
+
     choose(page, "Lamps (edited)")
     page.click("#restore")
     assert "Pin" in page.inner_text(EDITOR)
+
     page.keyboard.press("ControlOrMeta+z")
     assert "1 / 0" in page.inner_text(EDITOR)
 
@@ -184,4 +204,5 @@ def test_a_frozen_tab_is_not_mistaken_for_a_blocking_app(page, address):
     leader(page)
     page.evaluate("() => { Worker.prototype.terminate = () => (self.terminated = true); }")
     page.clock.fast_forward("01:00:00")
+
     assert not page.evaluate("self.terminated")
