@@ -43,6 +43,7 @@ class Bootloader:
         self._thread = threading.Thread(target=server.handle_client, args=arguments, kwargs=options)
         self._thread.daemon = True
         self._thread.start()
+        # Wait until the mock asks for its first request.
         self._replies.get()
 
     def exchange(self, data: bytes) -> bytes:

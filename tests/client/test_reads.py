@@ -249,7 +249,7 @@ def test_backup_of_a_full_store_succeeds_while_three_apps_write():
         taken = backup.take(link, demo.cluster)
 
     values = taken["values"]
-    assert len(values) > 270, "the apps were writing"
+    assert len(values) > 270
     assert taken["applied_index"] > before + 10, "the apps were writing"
     assert all(values[f"a{node}"] == -values[f"z{node}"] for node in (1, 2, 3))
 

@@ -59,6 +59,7 @@ class DemoSite:
 
     def __enter__(self) -> "DemoSite":
         self._running = self._thread.submit(self._run)
+        # Wait until the server listens. If its thread fails first, raise the thread's error.
         next(as_completed([self._started, self._running])).result()
         return self
 
