@@ -9,7 +9,8 @@ import pytest
 from raftnow.firmware.apps.settings_files import SETTINGS_FILE
 from raftnow.firmware.board.crashes import CRASHES_MAX, LOG, OLD_LOG
 from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.tools.build import ROOT, compiled, modules, start_files
+from raftnow.raft.message import LEADER
+from raftnow.tools.build import compiled, inlined_sources, modules, start_files
 from rigs.virtual.boards import PROMPT, VirtualBoardError
 from rigs.virtual.cluster import free_port
 from tests.harness.waiting import WAIT_S, wait_until
@@ -67,19 +68,27 @@ def repair_and_restart(boards, files=None):
     boards.wait_for("board", "node 1, up", WAIT_S, begin)
 
 
+def built_source(path):
+    """Return a firmware module's source as it is built.
+
+    The source in the tree may import constants whose names the built firmware no longer has.
+    """
+    return inlined_sources()["/raftnow/" + path].decode()
+
+
 def in_step(text):
     """Return a driver that runs `text` at the start of each step while the node is leader."""
-    source = (ROOT / "firmware/node/driver.py").read_text()
+    source = built_source("firmware/node/driver.py")
     head = "        frames = self.transport.read_frames()\n"
     assert source.count(head) == 1
-    planted = f"        if self.raft.role == codes.LEADER:\n            {text}\n"
+    planted = f"        if self.raft.role == {LEADER}:\n            {text}\n"
     return {"firmware/node/driver.py": source.replace(head, planted + head)}
 
 
 def raising(text):
     """Return a module that runs `text` when it is imported."""
     path = "firmware/board/espnow.py"
-    return {path: (ROOT / path).read_text() + f"\n{text}\n"}
+    return {path: built_source(path) + f"\n{text}\n"}
 
 
 BROKEN = {
@@ -300,7 +309,7 @@ def test_the_watchdog_is_fed_and_does_not_disturb_the_prompt(boards):
 
 
 def test_a_collector_has_a_watchdog_too(boards):
-    source = (ROOT / "collector/bridge.py").read_text()
+    source = built_source("collector/bridge.py")
     head = "        self._poll_radio(now_ms)\n"
     hung = {"collector/bridge.py": source.replace(head, "        while True: pass\n")}
     assert source.count(head) == 1
@@ -383,8 +392,8 @@ async def main(cluster):
 
 
 def test_node_runs_its_app_and_says_so_if_the_file_system_fails(boards):
-    source = (ROOT / "firmware/board/files.py").read_text()
-    failing = "def open(*arguments):\n    raise OSError(5)\n" + source
+    source = built_source("firmware/board/files.py")
+    failing = source + "\ndef open(*arguments):\n    raise OSError(5)\n"
     app = b"async def main(cluster):\n    await cluster.set('k', 1)\n    print('written')\n"
     start(boards, {"firmware/board/files.py": failing}, {"app.py": app})
     boards.wait_for("board", "the file system fails", WAIT_S)
