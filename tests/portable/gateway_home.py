@@ -107,8 +107,9 @@ class Home:
             levels = topic.split("/")
             if levels[0] == "homeassistant" and levels[3].startswith("store_"):
                 config = json.loads(text)
-                entity = levels[1], config.get("stat_t", "")[len("~/") :]
-                found.setdefault(config["name"], []).append(entity)
+                component = levels[1]
+                state_topic = config.get("stat_t", "")[len("~/") :]
+                found.setdefault(config["name"], []).append((component, state_topic))
         return found
 
 

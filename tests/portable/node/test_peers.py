@@ -215,7 +215,9 @@ def of_client(number, kind=POLL, seq=100, **fields):
 
 
 def client_hello(number, received_ms):
-    return of_client(number, HELLO, data=echo(make_message(ACK, src=1, epoch=7, seq=received_ms)))
+    """Return a client's Hello that echoes the frame that node 1 sent at `received_ms`."""
+    received = make_message(ACK, src=1, epoch=7, seq=received_ms)
+    return of_client(number, HELLO, data=echo(received))
 
 
 def test_hello_for_the_leader_is_not_addressed_to_a_client_that_has_left():

@@ -164,7 +164,8 @@ def test_an_entry_of_an_older_term_is_not_counted():
     assert raft.ack_state.matched_index == 1
     assert raft.commit_index == 0
 
-    receive(network, append([(2, COMMAND, set_command(0, 1))], 1, 1, 2, durable_index=2, seq=10))
+    entry = (2, COMMAND, set_command(0, 1))
+    receive(network, append([entry], prev_index=1, prev_term=1, term=2, durable_index=2, seq=10))
     receive(network, ack(2, index=2, term=2))
     assert raft.commit_index == 2
 
@@ -217,6 +218,7 @@ def pass_ms(network, ms, node_id=5):
 
 
 def test_requested_acks_are_sent_in_consecutive_slots():
+    """Nodes 2 and 5 are asked to ack. Which of them goes first depends on the frame's `seq`."""
     for seq, turns in ((4, {5: 0, 2: 1}), (1, {2: 0, 5: 1})):
         for node_id, turn in turns.items():
             network = Network(5, scheduled_acks=True)
@@ -279,7 +281,9 @@ def idle(nodes=5):
 def beat(network):
     """Run one heartbeat interval, and return the AppendEntries sent to node 2."""
     appends = []
-    for ms in [SLOT_MS] * 8 + [50 - 8 * SLOT_MS]:
+    ack_slots_ms = [SLOT_MS] * 8
+    rest_ms = 50 - sum(ack_slots_ms)
+    for ms in ack_slots_ms + [rest_ms]:
         network.tick(ms)
         appends += sent_to(network, 2)
         network.settle()

@@ -311,7 +311,7 @@ def test_removed_leader_transfers_leadership_once_removal_is_committed():
     network = with_leader(3)
 
     network.cut = {(1, 2)}
-    # Node 3 now has the longer log.
+    # This write gives node 3 a longer log than node 2.
     network.write(1, set_command(0, 1))
     network.cut = {(2, 1)}
     index = change_role(network[1], 1, REMOVED)

@@ -45,13 +45,18 @@ def test_restart_keeps_term_and_vote():
     cluster = Cluster()
     cluster.run(500)
     leader_id = cluster.leader().status().leader
-    votes = {node_id: cluster.records[node_id][-1].hard_state[:2] for node_id in cluster.ids}
-    voter_id = [n for n in cluster.ids if n != leader_id and votes[n] == votes[leader_id]][0]
+
+    def term_and_vote(node_id):
+        return cluster.records[node_id][-1].hard_state[:2]
+
+    for_the_leader = term_and_vote(leader_id)
+    followers = [node_id for node_id in cluster.ids if node_id != leader_id]
+    voter_id = [node_id for node_id in followers if term_and_vote(node_id) == for_the_leader][0]
 
     cluster.start(voter_id)
     cluster.write(cluster.nodes[voter_id], b"command")
 
-    assert cluster.records[voter_id][-1].hard_state[:2] == votes[leader_id]
+    assert term_and_vote(voter_id) == for_the_leader
 
 
 def test_restarted_node_has_its_state_without_a_majority():

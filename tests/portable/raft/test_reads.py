@@ -112,6 +112,7 @@ def test_read_does_not_share_a_request_that_was_sent_before_it_began():
     network = written()
     first = network.start_read(3)
 
+    # Run until the leader's response is the next frame, and hold that response back.
     while not network.frames or network.frames[0].frame[TYPE_AT] != READ_INDEX:
         if network.frames:
             network.deliver_next()
@@ -167,7 +168,7 @@ def test_renewal_waits_for_an_expiry_but_not_for_the_writes_of_clients():
 
 def test_repeated_request_does_not_hold_up_the_next_one():
     network = written()
-    # The leader lease has expired.
+    # Let the leader lease expire.
     network.wait(LONG_MS)
     for request in (7, 7, 8):
         network.members[1].reads.on_read(make_message(RENEW, src=3, term=1, dst=1, request=request))

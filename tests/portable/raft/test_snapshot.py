@@ -270,6 +270,7 @@ def test_snapshot_that_always_fails_is_sent_with_a_backoff():
 
 
 def test_snapshot_transfer_survives_lost_and_duplicated_chunks():
+    """The first copy of each chunk and of its ack is lost. Every other frame arrives twice."""
     network = lagging(size=300)
     dropped = set()
 
@@ -277,8 +278,9 @@ def test_snapshot_transfer_survives_lost_and_duplicated_chunks():
         network.tick(30, only=[1])
         while network.frames:
             _, dst, frame = network.frames.pop(0)
-            end = len(frame) - TAG_SIZE
-            body = bytes(network.members[dst].codec.secrets.open(frame, end, 0)[HEADER_SIZE:end])
+            tag_at = len(frame) - TAG_SIZE
+            plaintext = network.members[dst].codec.secrets.open(frame, tag_at, 0)
+            body = bytes(plaintext[HEADER_SIZE:tag_at])
             if frame[TYPE_AT] in (SNAPSHOT, SNAPSHOT_ACK) and body not in dropped:
                 dropped.add(body)
                 continue

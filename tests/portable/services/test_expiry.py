@@ -53,7 +53,9 @@ def test_key_expires_after_its_ttl_and_the_drift_and_leaves_nothing_behind():
     for ttl in (1, 2.6, 100):
         write(testbed, set_command("k", 1), ttl)
 
-        assert testbed.until(lambda: is_gone(testbed), 1010 * ttl + 1000) >= 1010 * ttl
+        with_drift_ms = 1010 * ttl
+        elapsed_ms = testbed.until(lambda: is_gone(testbed), ms=with_drift_ms + 1000)
+        assert elapsed_ms >= with_drift_ms
         store = testbed[1].driver.state_machine
         assert not store.snapshot()
         assert not store.deadlines

@@ -27,6 +27,11 @@ def test_unrequested_restarts_are_reported_until_the_node_has_been_up_for_long()
 
     testbed[2].identity.numbers.set(nvs.RESTARTS, 300)
     testbed.introduce(2)
-    for request, up_ms, count in (9, STABLE_MS - 1, 255), (10, STABLE_MS, 0):
+
+    def reported_after(up_ms, request):
         replica.find(Restarts).tick(replica.started_ms + up_ms)
-        assert testbed.poll(2, request, part=RESTARTS)[0].data[0] == count
+        status = testbed.poll(2, request, part=RESTARTS)[0]
+        return status.data[0]
+
+    assert reported_after(STABLE_MS - 1, request=9) == 255, "the count is capped at one byte"
+    assert reported_after(STABLE_MS, request=10) == 0

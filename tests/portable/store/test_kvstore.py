@@ -122,20 +122,28 @@ def model_apply(model, bytes_max, changes, expect):
     return COMMITTED
 
 
+def model_add(model, bytes_max, key, delta):
+    """Apply an add to the dict `model`, and return the result code."""
+    present = model.get(key, 0)
+    if type(present) is not int:
+        return NOT_AN_INTEGER
+    if present + delta > HIGHEST:
+        return OVERFLOW
+    return model_apply(model, bytes_max, {key: present + delta}, {})
+
+
 def random_write(rng, keys, model, bytes_max):
     """Apply a random write to `model`. Return its command and result code."""
     values = (None, None, 0, 1, 1.0, True, 2.5, 300, HIGHEST, "", "é" * 9, b"\xff" * 12)
     key = rng.pick(keys)
     if rng.below(5) == 0:
         delta = rng.pick((1, -1, 200))
-        present = model.get(key, 0)
-        if type(present) is not int:
-            return add_command(key, delta), NOT_AN_INTEGER
-        if present + delta > HIGHEST:
-            return add_command(key, delta), OVERFLOW
-        return add_command(key, delta), model_apply(model, bytes_max, {key: present + delta}, {})
+        return add_command(key, delta), model_add(model, bytes_max, key, delta)
+
     changes = {rng.pick(keys): rng.pick(values) for _ in range(rng.below(3))}
     changes[key] = rng.pick(values)
+
+    # Most expectations hold, and many concern a key that the update also changes.
     expect = {}
     for _ in range(rng.below(3)):
         key = rng.pick((key, rng.pick(keys)))
@@ -358,10 +366,11 @@ def test_snapshot_and_digest_are_independent_of_insertion_order():
 def test_a_bad_snapshot_changes_nothing():
     store = holding({"k": 1})
     good = holding({"a": 1, "b": "on", "c": ""}).snapshot()
-    bad = [good[:size] for size in range(len(good)) if size not in (0, 3, 8)]
+    record_starts = (0, 3, 8)
+    truncated = [good[:size] for size in range(len(good)) if size not in record_starts]
+    malformed = [b"\xff\x01a", b"\x01a\xfd", b"\x01a\xfd\x01", good + b"\x00"]
 
-    bad += [b"\xff\x01a", b"\x01a\xfd", b"\x01a\xfd\x01", good + b"\x00"]
-    for snapshot_data in bad:
+    for snapshot_data in truncated + malformed:
         raises(ValueError, store.restore, [snapshot_data])
     assert list(store.items()) == [("k", 1)]
 

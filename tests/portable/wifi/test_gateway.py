@@ -408,16 +408,21 @@ def test_gateway_publishes_new_keys_that_take_the_space_of_deleted_ones():
     testbed = GatewayTestbed()
     count = testbed[testbed.gateway_id()].driver.state_machine.bytes_max // 140
 
-    # The new keys come first in a pass.
-    for prefix in ("old", "new"):
+    def published(prefix):
+        return [testbed.retained("store/%s%d" % (prefix, n)) for n in range(count)]
+
+    def replace_all_keys(prefix):
         values = {"%s%d" % (prefix, n): "x" * 128 for n in range(count)}
         for node in testbed.on():
             holding(values, node.driver.state_machine)
-        topics = ["store/" + key for key in values]
-        testbed.until(lambda topics=topics: all([testbed.retained(topic) for topic in topics]))
-    testbed.until(
-        lambda: not any([testbed.retained("store/old%d" % n) for n in range(count)]), 2000
-    )
+
+    replace_all_keys("old")
+    testbed.until(lambda: all(published("old")))
+
+    # The gateway goes through the keys in order, so it meets the new ones first.
+    replace_all_keys("new")
+    testbed.until(lambda: all(published("new")))
+    testbed.until(lambda: not any(published("old")), ms=2000)
 
 
 def test_stale_retained_topics_are_cleared():

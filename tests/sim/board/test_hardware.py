@@ -23,6 +23,8 @@ from raftnow.tools.sim.board.fakes._models import MODELS, TIMER_WAKE
 from tests.harness.waiting import wait_until
 
 _HEAD = "import asyncio, esp32, machine, time\nfrom machine import Pin\nasync def main(cluster):\n"
+# At each boot, a learner prints its reset cause, its wake reason and its RTC memory. The reset
+# causes are 1 for power-on, 2 for a reset and 4 for a deep sleep.
 _WOKEN = """
 if cluster.node.id == 1:
     return

@@ -16,6 +16,7 @@ from tests.support.cli import output_of
 from tests.support.demo_cluster import DemoCluster
 
 ADVICE = "look for a slow call, or a loop without await"
+# The parameters are the pause between calls (s), the condition for blocking, and its duration (ms).
 BLOCKS = """
 import asyncio, time
 async def main(cluster):
