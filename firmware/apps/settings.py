@@ -11,7 +11,7 @@ from struct import pack
 from raftnow.firmware import unload
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.node import admin
-from raftnow.firmware.node.metadata import SETTINGS, TURN
+from raftnow.firmware.node.metadata import ID_MASK, SERIAL_MASK, SERIAL_SHIFT, SETTINGS, TURN
 from raftnow.firmware.node.replica import IDLE_MS, LEADER_CHANGE, METADATA
 from raftnow.raft.message import LEADER, const
 
@@ -28,11 +28,6 @@ if TYPE_CHECKING:
 # it is, or 0; then the `stamp` of this node's config.
 STATUS = "<IIiBIII"
 _UNSETTLED = const(-1)
-
-# The metadata's TURN has a node id in its low byte, and a serial number above it.
-_ID_MASK = const(0xFF)
-_SERIAL_SHIFT = const(8)
-_SERIAL_MASK = const(0xFFFF)
 
 
 class SettingsManager:
@@ -74,7 +69,7 @@ class SettingsManager:
         """Begin or continue a change, and return the next deadline (ms)."""
         replica = self._replica
         if self._rollout is None:
-            must_watch = replica.metadata()[TURN] & _ID_MASK and replica.raft.role == LEADER
+            must_watch = replica.metadata()[TURN] & ID_MASK and replica.raft.role == LEADER
             if not (must_watch or self.is_outdated()):
                 return now_ms + IDLE_MS
             from raftnow.firmware.apps.settings_rollout import Rollout
@@ -93,7 +88,7 @@ class SettingsManager:
     def is_outdated(self) -> bool:
         """Return True while this node has work left in a change of the settings."""
         metadata = self._replica.metadata()
-        has_turn = metadata[TURN] & _ID_MASK == self._replica.raft.id
+        has_turn = metadata[TURN] & ID_MASK == self._replica.raft.id
         return metadata[SETTINGS] != self._settled or has_turn
 
     def is_trying(self) -> bool:
@@ -105,7 +100,7 @@ class SettingsManager:
         """Return the answer to a POLL for SETTINGS_STATUS."""
         metadata = self._replica.metadata()
         trial = self._numbers.get(nvs.TRIAL)
-        turn = metadata[TURN] & _ID_MASK
+        turn = metadata[TURN] & ID_MASK
         return pack(STATUS, self._number, metadata[SETTINGS], trial, turn, *self._stamp)
 
     def _report(self) -> bytes:
@@ -120,6 +115,6 @@ class SettingsManager:
 
     def _pass_turn(self, sender: int, turn: int) -> None:
         """As leader, accept `turn` if it has the next serial number. So only one rival succeeds."""
-        serial = self._replica.metadata()[TURN] >> _SERIAL_SHIFT
-        if turn >> _SERIAL_SHIFT == (serial + 1) & _SERIAL_MASK:
+        serial = self._replica.metadata()[TURN] >> SERIAL_SHIFT
+        if turn >> SERIAL_SHIFT == (serial + 1) & SERIAL_MASK:
             self._replica.set_metadata({TURN: turn})

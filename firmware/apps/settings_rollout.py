@@ -20,7 +20,15 @@ ones. This module is loaded only during a change.
 
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.node import admin
-from raftnow.firmware.node.metadata import ON_TRIAL, PREVIOUS_SETTINGS, SETTINGS, TURN
+from raftnow.firmware.node.metadata import (
+    ID_MASK,
+    ON_TRIAL,
+    PREVIOUS_SETTINGS,
+    SERIAL_MASK,
+    SERIAL_SHIFT,
+    SETTINGS,
+    TURN,
+)
 from raftnow.raft.message import COMMITTED, LEADER, NO_LEADER, NOBODY, const
 
 TYPE_CHECKING = False
@@ -39,11 +47,6 @@ _STEP_MS = const(100)
 _REPEAT_MS = const(300)  # interval between requests to the leader
 _LAST_MS = const(1500)  # the leader lets the others go first, so that leadership changes once
 _TRANSFER_MS = const(1000)
-
-# The metadata's TURN has a node id in its low byte, and a serial number above it.
-_ID_MASK = const(0xFF)
-_SERIAL_SHIFT = const(8)
-_SERIAL_MASK = const(0xFFFF)
 
 
 class Rollout:
@@ -138,7 +141,7 @@ class Rollout:
         raft = self._raft
         now_ms = self._replica.now_ms()
         wanted = metadata[SETTINGS]
-        holder = metadata[TURN] & _ID_MASK
+        holder = metadata[TURN] & ID_MASK
         waited_ms = now_ms - self._turn_ms
         has_failed = wanted > 0 and wanted == self._failed and wanted != self._number
         is_settled = (has_failed and not self._may_retry) or wanted == self._number
@@ -215,8 +218,8 @@ class Rollout:
             yield _STEP_MS
 
     def _pass_turn(self, metadata: tuple, node_id: int) -> None:
-        serial = ((metadata[TURN] >> _SERIAL_SHIFT) + 1) & _SERIAL_MASK
-        self._request(admin.ADMIN_TURN, serial << _SERIAL_SHIFT | node_id)
+        serial = ((metadata[TURN] >> SERIAL_SHIFT) + 1) & SERIAL_MASK
+        self._request(admin.ADMIN_TURN, serial << SERIAL_SHIFT | node_id)
 
     def _request(self, operation: int, argument: int) -> None:
         if self._replica.now_ms() >= self._request_ms:

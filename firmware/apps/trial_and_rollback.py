@@ -17,7 +17,15 @@ from raftnow.firmware import frame_types, unload
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.frame_types import STATUS_DATA_MAX
 from raftnow.firmware.node import admin
-from raftnow.firmware.node.metadata import APP, GATEWAY, ON_TRIAL, PREVIOUS_APP, SETTINGS, TURN
+from raftnow.firmware.node.metadata import (
+    APP,
+    GATEWAY,
+    ID_MASK,
+    ON_TRIAL,
+    PREVIOUS_APP,
+    SETTINGS,
+    TURN,
+)
 from raftnow.firmware.node.replica import FROM_CLIENTS, FROM_NODES, METADATA
 from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
@@ -38,7 +46,6 @@ if TYPE_CHECKING:
 # one being downloaded. Then: seconds since the last switch; free flash in KB if that is not enough,
 # else 0; length in bytes of the bitmap of missing chunks that follows.
 HEAD = "<IIIIIHB"
-_ID_MASK = const(0xFF)  # The metadata's GATEWAY and TURN have a node id in their low byte.
 _JOBS_MS = const(100)
 _RARELY_MS = const(5000)
 _REPORT_EVERY_MS = const(1000)
@@ -300,7 +307,7 @@ class AppManager:
         replica = self._replica
         raft = self._replica.raft
         # The gateway lacks the heap to lead.
-        is_gateway = replica.metadata()[GATEWAY] & _ID_MASK == raft.id
+        is_gateway = replica.metadata()[GATEWAY] & ID_MASK == raft.id
         if replica.now_ms() >= self._suited_ms and not is_gateway and raft.role != codes.LEADER:
             replica.send_admin(raft.leader, admin.ADMIN_TRANSFER, raft.id)
 
@@ -390,7 +397,7 @@ class AppManager:
         is_stable = self._numbers.get(nvs.GOOD_APP) == metadata[APP]
         app_ms = _APP_TRIAL_MS if is_stable else _APP_TRIAL_MAX_MS
         for field, trial_ms in (APP, app_ms), (SETTINGS, _SETTINGS_TRIAL_MS):
-            is_due = now_ms - self._trial_ms >= trial_ms and not metadata[TURN] & _ID_MASK
+            is_due = now_ms - self._trial_ms >= trial_ms and not metadata[TURN] & ID_MASK
             if is_due and metadata[field + 1] & ON_TRIAL:
                 try:
                     self._replica.set_metadata({field + 1: metadata[field + 1] % ON_TRIAL})

@@ -16,3 +16,8 @@ TURN = const(6)  # the node that may restart to change its settings: node id | s
 
 # This flag is set until a push has passed its trial. Only until then can nodes cause a rollback.
 ON_TRIAL = const(1 << 29)
+
+# GATEWAY and TURN have a node id in their low byte. TURN has a serial number above that id.
+ID_MASK = const(0xFF)
+SERIAL_SHIFT = const(8)
+SERIAL_MASK = const(0xFFFF)
