@@ -29,7 +29,7 @@ class AccessPoint:
         self.settle(radio.channel)
 
     def visit(self, channel: int) -> None:
-        """Tune to `channel` briefly. The access point is off, or a host would pin the channel."""
+        """Tune to `channel` briefly. Stop the access point, whose hosts would pin the channel."""
         if self._wlan.active():
             self._wlan.active(False)
         self._radio.tune(channel)

@@ -445,6 +445,7 @@ class Simulation:
         self._write(delete_command(key), timeout)
 
     def _write(self, command: bytes, timeout: float) -> None:
+        """Propose `command` until it is committed, for up to `timeout` simulated seconds."""
         world = self._world
         end = self.now + timeout
         while self._run(world.leader, end - self.now) and self.now < end:
@@ -606,6 +607,7 @@ class Simulation:
     # Running the world, and raising the failure that the watcher has recorded
 
     def _run(self, condition: Callable[[], object], seconds: float) -> bool:
+        """Run until `condition()` is true, for at most `seconds`. Return whether it is true."""
         world = self._world
         end_ms = world.now_ms + 1000 * max(0, seconds)
 
@@ -619,6 +621,7 @@ class Simulation:
         return bool(condition())
 
     def _do(self, action: Callable[..., Any], *arguments: object) -> Any:
+        """Return `action(*arguments)`, or raise the first failure that the watcher has recorded."""
         __tracebackhide__ = True  # pytest leaves this function out of its tracebacks.
         result = None
         try:
@@ -631,7 +634,7 @@ class Simulation:
 
 
 def _settings_of(what: str, nodes: int | Sequence[str], **settings: object) -> list[dict]:
-    """Return the settings of each of `nodes`. An error calls that argument `what`."""
+    """Return the settings of each of `nodes`. `what` names that argument in error messages."""
     if isinstance(nodes, str):
         raise ValueError(f"{what} must be a number or a list of names, like [{nodes!r}]")
     if isinstance(nodes, int):

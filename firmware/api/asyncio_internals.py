@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 
 
 def _require(owner: object, names: str) -> None:
+    """Raise ImportError unless `owner` has all attributes in the space-separated `names`."""
     for name in names.split():
         if not hasattr(owner, name):
             raise ImportError("asyncio lacks %r: flash the MicroPython that raftnow uses" % name)
@@ -84,7 +85,10 @@ def next_due_ticks() -> int | None:
 
 
 def replace_functions(create: "Callable | None" = None, run: "Callable | None" = None) -> None:
-    """Replace `create_task` and `run_until_complete`, also within asyncio. None: restore them."""
+    """Replace `create_task` and `run_until_complete`, also for asyncio's own calls.
+
+    An argument that is None restores the original function.
+    """
     _core.create_task = create or create_task
     asyncio.create_task = _core.create_task
     _core.run_until_complete = run or run_until_complete
@@ -104,7 +108,10 @@ def requeue_current_task() -> None:
 
 
 def reset_sleep() -> None:
-    """Undo a call of asyncio.sleep that an interrupt has cut short, or every later one fails."""
+    """Reset the object that all calls of asyncio.sleep share.
+
+    If an interrupt has cut one such call short, all later calls fail until this reset.
+    """
     _sleeper.state = None
 
 

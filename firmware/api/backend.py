@@ -48,7 +48,8 @@ class Backend:
     Attributes:
         replica: The node's replica.
         before_call: Raises if the app is out of memory. Call it before the node imports or
-            allocates anything for the app, which could otherwise hold on to the memory of Wi-Fi.
+            allocates anything for the app. The new objects could otherwise occupy memory that Wi-Fi
+            needs.
         calls: How many writes and reads await their result.
         leases: The lease service, once the app has used a lock or an ephemeral key.
         locks: The locks that the app awaits or holds.
@@ -98,6 +99,7 @@ class Backend:
         return call.result
 
     def _begin(self, command: bytes | None) -> _Call:
+        """Start a call, or queue it if the replica is busy or earlier calls are still queued."""
         call = _Call()
         deadline_ms = self.replica.now_ms() + self.replica.raft.settings.proposal_ms
         if self._backlog or not call.begin(self.replica, command, deadline_ms):
@@ -106,6 +108,7 @@ class Backend:
         return call
 
     def _cancel(self, call: _Call) -> None:
+        """Forget a call whose task was cancelled, so that its write is not sent again."""
         self.calls -= 1
         # The list is changed in place, because the heap may have no space for a copy.
         for position, waiting in enumerate(self._backlog):
@@ -116,7 +119,7 @@ class Backend:
             call.pending.cancel()
 
     async def follow(self, revision: int) -> "KeyValueStore":
-        """Wait until the store has left `revision`, and return the store."""
+        """Wait until the store's revision differs from `revision`, and return the store."""
         store = self.replica.state_machine
         if store.revision != revision:
             await asyncio.sleep(0)

@@ -64,7 +64,8 @@ class Node:
         A node is offline once the leader has had no answer from it for 1.5 s. The leader reports
         that every 1.5 s, so the value is right within 4 s of a change, also of a change of leader
         or of this node's boot. It takes longer if reports are lost. When this node has been without
-        a leader for 1.5 s, all others are offline. If `rate` is `farthest`, multiply by four.
+        a leader for 1.5 s, all others are offline. If `rate` is `farthest`, these times are four
+        times as long.
         """
         return self._replica.is_online(self._id)
 
@@ -112,8 +113,8 @@ class Cluster(StoreApi):
 
         It becomes False within 2 s of losing the leader or the majority, and within 4 s if the
         others no longer hear this node, or the leader cannot commit a write. While it is True,
-        stale reads and watches lack no write that was committed over 4 s ago. If `rate` is
-        `farthest`, multiply by four.
+        stale reads and watches reflect every write that was committed over 4 s ago. If `rate` is
+        `farthest`, these times are four times as long.
         """
         return self._replica.is_current()
 
@@ -130,6 +131,7 @@ class Cluster(StoreApi):
         measure durations with `time.ticks_ms()`.
         """
         now_ms = self._replica.cluster_clock.at(self._replica.now_ms())
+        # After a small step back, keep returning the last result until the clock catches up.
         if not -_JUMP_MS < difference(now_ms, self._clock_ms) <= 0:
             self._clock_ms = now_ms
         return self._clock_ms
@@ -282,8 +284,8 @@ class Cluster(StoreApi):
             changes: The new value of each key, or None to delete it.
             expect: The value that each of these keys must have, as for `cas`.
             ttl: The seconds after which the new values expire, one by one, or None for never.
-            lock: Commit only before any later holder has acquired this lock, however late the
-                write arrives.
+            lock: A lock that this app holds. However late the write arrives, it cannot take effect
+                after a later holder has acquired the lock.
 
         Returns:
             True if the keys were changed, False if an expectation did not hold.

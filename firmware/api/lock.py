@@ -47,8 +47,8 @@ def lock_key(name: str) -> bytes:
 def holder_of(leases: "Leases", key: bytes, ignored: "LockClaim | None" = None) -> int:
     """Return the id of the node that holds the lock with the encoded `key`, or 0. A stale read.
 
-    A lease of this node counts only while a claim other than `ignored` has it. Otherwise it is
-    about to be released.
+    A lease of this node counts only if it belongs to a claim other than `ignored`, because the node
+    is about to release any lease without a claim.
     """
     lease = leases.replica.state_machine.lease(key)
     if not lease:
@@ -170,7 +170,7 @@ class LockState:
             return True
         if not replica.is_current():
             return self._timeout > 0
-        # An attempt on a free lock goes on, or a short timeout could never succeed.
+        # The wait continues while the lock is free. Otherwise a short timeout could never succeed.
         return holder_of(self._leases, self._key, self._claim) != 0
 
     def is_lost(self, now_ms: int) -> bool:
@@ -182,12 +182,13 @@ class LockState:
             lost_ms = self._leases.valid_until_ms(self._claim)
             if now_ms < lost_ms:
                 return False
-            # After a pause of the node, the body still gets a turn: that is faster than force.
+            # Even if the node was paused beyond the deadline, the body gets one turn to leave,
+            # because leaving is faster than a forced restart.
             self._leave_ms = max(lost_ms + LEAVE_MS, now_ms) + CHECK_MS
         return True
 
     def is_overdue(self, now_ms: int) -> bool:
-        """Return True if only force can still end the body in time."""
+        """Return True if the lock is lost, and its body's time to leave has run out."""
         return self.is_lost(now_ms) and now_ms >= (self._leave_ms or 0)
 
     def check(self) -> None:

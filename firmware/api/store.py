@@ -155,10 +155,11 @@ class StoreApi:
                 lamp.value(value)
 
         It yields the current values first, and then each change. The value is None for a deleted
-        key, and at first if the one `key` does not exist. It follows the local copy, so it needs no
-        quorum, and it never yields an older value of a key after a newer one. On a node that is cut
-        off it just waits, so check `has_quorum` if an old value could do harm. After a power cut,
-        the first values may be 5 s older than the last ones before it, as for a stale `get`.
+        key. If you watch a single `key` that does not exist, its first value is None too. A watch
+        follows the local copy, so it needs no quorum, and it never yields an older value of a key
+        after a newer one. On a node that is cut off it just waits, so check `has_quorum` if an old
+        value could do harm. After a power cut, the first values may be 5 s older than the last ones
+        before it, as for a stale `get`.
 
         It reports state, not events: of several changes in quick succession, it may yield only the
         last. So count button presses, as in docs/how-to/count-events.md. The keys of an `update`
@@ -173,6 +174,7 @@ class StoreApi:
         return Watcher(self._follow, key, prefix)
 
     async def _write_if(self, command: bytes, ttl: float | None) -> bool:
+        """Write a conditional `command`. Return False if its condition did not hold."""
         code, _ = await self._write(command, ttl)
         if code == MISMATCH:
             return False

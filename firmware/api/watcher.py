@@ -48,7 +48,7 @@ class Watcher:
     async def __anext__(self) -> "tuple[str, Any]":
         while True:
             # Each turn of the event loop examines one key. While keys are left, `_follow` must not
-            # wait, so it gets 0, which is the revision of no store.
+            # wait. Passing 0 ensures that, because no store has the revision 0.
             store = await self._follow(self._revision if self._keys is None else 0)
             if self._keys is None:
                 self._keys = self._candidates(store, self._revision)
@@ -73,7 +73,9 @@ class Watcher:
                 if key.startswith(self._prefix):
                     yield key
             return
-        # Any key may have been deleted. Go backwards, because `_remember` moves later entries.
+        # The store cannot list its changes, so examine all keys. The keys that were yielded before
+        # come first, as any of them may have been deleted. Go through them backwards, because
+        # `_remember` moves the later entries.
         yielded = self._yielded
         at = len(yielded)
         while at:

@@ -38,7 +38,7 @@ class Download:
         self._file = files.open(_NEW, "wb")
 
     def wanted(self, start: int = 0) -> int:
-        """Return the offset of the first missing chunk from `start` on; it is negative if none."""
+        """Return the offset of the first missing chunk from `start` on, or a negative number."""
         number = bytes(self._slots).find(bytes([_MISSING]), start // APP_CHUNK_MAX)
         return number * APP_CHUNK_MAX
 
@@ -72,6 +72,7 @@ class Download:
         self._slots[offset // APP_CHUNK_MAX] = self.saved_chunks
         self.saved_chunks += 1
         if self.saved_chunks < len(self._slots):
+            # Pad a short chunk, so that the next chunk begins at a multiple of APP_CHUNK_MAX.
             self._write(bytes(APP_CHUNK_MAX - size))
             return False
         self._write(self._slots)

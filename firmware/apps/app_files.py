@@ -194,7 +194,7 @@ class AppFileSystem:
         self._app.close()
 
     def ilistdir(self, path: str) -> "Iterator[tuple]":
-        """List nothing: tools that walk all files, as `raftnow flash` does, find the bundle."""
+        """List no modules: a tool that walks all files already finds them in the bundle."""
         return iter(())
 
     def stat(self, path: str) -> tuple[int, ...]:

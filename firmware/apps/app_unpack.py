@@ -1,11 +1,13 @@
 """Writing the files of an app's bundle (app_files) to the file system. Only such apps load this.
 
-A file is written if it is missing, or differs from the one that this node wrote there last time.
-So what an app saves stays, until a push or a rollback changes that file. A file that came with an
-earlier app, and that this app lacks, is deleted unless an app has changed it.
+A file is written if it is missing, or if the bundle's version differs from the version that this
+node last unpacked. So an app's own changes to a file stay, until a push or a rollback changes that
+file. A file that came with an earlier app, and that this app lacks, is deleted unless an app has
+changed it.
 
 The record, UNPACKED_FILES, has a line "stamp path" for each file that was written. Invariant: such
-a file is missing, or began as that version. A power cut at any step therefore only repeats work.
+a file is either missing, or was unpacked from the version with that stamp. A power cut at any step
+therefore only repeats work.
 """
 
 from hashlib import sha256
@@ -26,7 +28,8 @@ _CHANGED = "+"
 # A file is written under this name in its own folder. If littlefs loses power while it moves a file
 # to another folder, it cannot find other files until its next write.
 _NEW = "raftnow-new"
-_BLOCK = const(4096)  # a file that grows into a block erases it
+# The size of a flash block. Whenever a file grows into a new block, that block must be erased.
+_BLOCK = const(4096)
 _CHECKS = const(4)  # files that are looked up in one step
 _READ_BYTES = const(256)
 _PUSHED_BYTES_MAX = const(0xFFFF)  # No bundle is larger.
@@ -107,13 +110,15 @@ def _delete_unchanged(files: "Files", paths: list[str], record: dict[str, str]) 
         yield from _write(files, PREFIX + _NEW, _record_lines(record))
         files.rename(PREFIX + _NEW, UNPACKED_FILES)
     except OSError as error:
-        # The old record is still true, and this app may be the one that frees the flash.
+        # A full flash must not keep the app from starting, because this app may free the space. The
+        # old record still satisfies the invariant.
         if error.args[0] != FULL:
             raise
     yield
 
 
 def _has_stamp(files: "Files", path: str, stamp: str) -> "Generator[None, None, bool]":
+    """Return True if the file's contents still match `stamp`. Yield after each block."""
     if files.size(path) > _PUSHED_BYTES_MAX:
         return False
     digest = sha256()
@@ -139,7 +144,10 @@ def _chunks(app: "app_files.AppFile", at: int, size: int) -> "Iterator[bytes]":
 def _replace(
     files: "Files", path: str, chunks: "Iterable[bytes]", record: dict[str, str]
 ) -> "Iterator[None]":
-    """Write a file and the record. What needs space comes first: a full flash changes nothing."""
+    """Write the file `path` and the record.
+
+    Both are first written under temporary names, so a full flash leaves the old versions intact.
+    """
     folder = ""
     for name in path.split("/")[:-1]:
         if files.make_folder(folder + name):
@@ -157,6 +165,7 @@ def _replace(
 
 
 def _write(files: "Files", path: str, chunks: "Iterable[bytes]") -> "Iterator[None]":
+    """Write a file, and yield at each new flash block. Delete the file if writing fails."""
     file = files.open(path, "wb")
     try:
         for data in chunks:

@@ -2,7 +2,7 @@
 
 A node that always sleeps before it learns of a newer app could never be fixed by radio. So it first
 catches up with the leader, through a linearizable read. A download does not survive the sleep, so
-the node stays awake for as long as one advances.
+the node stays awake for as long as a download makes progress.
 """
 
 from raftnow.firmware.apps.restart_policy import describe
@@ -58,7 +58,8 @@ class DeepSleep:
                 self._most_chunks = chunks
                 self._advanced_ms = now_ms
             return now_ms >= max(self._read_ms, self._advanced_ms) + _UPDATE_MS
-        # The time since the boot counts as waiting for a leader, or an app would wait twice.
+        # The read is still pending. The wait for a leader is counted from the boot, because the app
+        # may already have waited for a leader in a call of its own.
         raft = self._replica.raft
         has_waited = now_ms - self._replica.started_ms >= raft.settings.proposal_ms
         return has_waited and raft.leader == NOBODY

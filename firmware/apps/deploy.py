@@ -86,7 +86,8 @@ class Deployment:
         # This is True while `_save` is pending. Meanwhile, only that job may change `_wanted`.
         self._is_saving = False
         self._served_ms = -_PAUSE_MS  # when a request was last answered
-        self._free_kb = 0  # free KB if that was not enough for an app, else 0
+        # The free flash in KB if the last app did not fit, otherwise 0.
+        self._free_kb = 0
         self._pushed_ms = -2 * _RARELY_MS  # when a client last sent a chunk
         self._asked_ms = -2 * _RARELY_MS  # when a peer last asked for a chunk
         self._due_ms = 0  # when to request the next chunk
@@ -97,6 +98,7 @@ class Deployment:
         write_files(self._find_apps())
 
     def _find_apps(self) -> "Iterator[None]":
+        """List the apps in flash. This method is a generator, so that it can run as a job."""
         self._complete = app_files.numbers(self._files)
         yield from ()
 
@@ -105,8 +107,13 @@ class Deployment:
         return not number or number in self._complete
 
     def is_idle(self, now_ms: int) -> bool:
-        """Return True unless a push is unfinished or has lacked space, or a peer may ask again."""
-        # A new Deployment cannot answer its first request, so it must last until the second.
+        """Return True if the node can discard this Deployment.
+
+        The node must keep it while a push is unfinished, while a lack of space has to be reported,
+        and while a peer may request another chunk.
+        """
+        # A new Deployment has yet to list the apps in flash, so it cannot answer a peer's first
+        # request. It must therefore last until the peer asks again.
         is_used = now_ms - max(self._pushed_ms, self._asked_ms) < 2 * _RARELY_MS
         return self._wanted in (0, self._running()) and not (is_used or self._free_kb)
 
@@ -205,6 +212,7 @@ class Deployment:
         return self._download
 
     def _verify(self, download: Download) -> "Iterator[None]":
+        """Verify a complete download in steps. If it is damaged, delay the next attempt."""
         for count, is_valid in enumerate(download.check(), 1):
             if is_valid:
                 self._complete.append(self._wanted)
@@ -218,6 +226,7 @@ class Deployment:
         self._download = None
 
     def _want(self, number: int) -> None:
+        """Accept chunks of app `number` from now on, and discard any download in progress."""
         if self._download is not None:
             self._write_files(_discard(self._download))
             self._download = None
@@ -316,5 +325,6 @@ class Deployment:
 
 
 def _discard(download: Download) -> "Iterator[None]":
+    """Abort `download`. This function is a generator, so that it can run as a job."""
     download.close()
     yield from ()

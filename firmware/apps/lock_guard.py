@@ -25,7 +25,8 @@ LOCK_OVERDUE = (
 )
 # `watch` is called at this interval. Two intervals fit into half of a lock's margin.
 WATCH_MS = const(100)
-# While one task waits on a socket, no other can switch an output off. So a holder's wait must end.
+# While one task waits on a socket, no other task can switch an output off. So while the app holds a
+# lock, a socket without a timeout waits at most this long.
 SOCKET_WAIT_MS = const(10_000)
 NEEDS_TIMEOUT = const("ETIMEDOUT: inside a lock, a socket waits 10 s unless you call settimeout")
 
@@ -63,8 +64,8 @@ def check_in_sleep(run: "Run", policy: "RestartPolicy", now_ms: int) -> None:
 def watch(run: "Run", policy: "RestartPolicy", now_ms: int) -> bool:
     """Do the work of `check` from a timer. Return True if a blocking app must be interrupted.
 
-    The interrupt runs the app's `finally` blocks, and shows its line. The next call no longer waits
-    for `check`, and ends the app by force.
+    The interrupt runs the app's `finally` blocks, and its traceback shows the blocking line. The
+    next call no longer waits for `check`, and ends the app by force.
     """
     if run.interrupted is not None:
         _, _, interrupted_ms = run.interrupted
@@ -99,7 +100,7 @@ def _stuck_lock(run: "Run", now_ms: int) -> "LockState | None":
 
 
 def _overdue_lock(run: "Run", now_ms: int) -> "LockState | None":
-    """Return a lost lock whose body only force can still end in time. A timer may call this."""
+    """Return a lost lock whose body has not left in time, or None. A timer may call this."""
     for lock in run.backend.locks:
         if lock.is_overdue(now_ms):
             return lock

@@ -23,9 +23,9 @@ _BACKOFF_MAX_MS = const(60_000)
 # A forced restart has no time to write to flash, so it leaves a note in RTC memory: this prefix,
 # a byte for what the next boot does, one for the backoff in s, and the reason, which is logged.
 _NOTE = b"raftnow:"
-_LOG = const(0)
-_REPORT = const(1)
-_RETRY = const(2)
+_LOG = const(0)  # The next boot only logs and prints the reason.
+_REPORT = const(1)  # The next boot also shows the reason to clients.
+_RETRY = const(2)  # The next boot shows the reason, and delays the app by the backoff.
 
 
 class RestartPolicy:
@@ -120,7 +120,10 @@ class RestartPolicy:
         return delay_ms
 
     def raise_backoff(self, violation: str) -> None:
-        """After BLOCKED, pause the app for as long as it may block, so a new app can arrive."""
+        """If the app has blocked the node, raise the backoff to at least BLOCKED_MS.
+
+        The node then has time to receive a fixed app before it is blocked again.
+        """
         if violation == BLOCKED:
             self._backoff_ms = max(self._backoff_ms, BLOCKED_MS)
 

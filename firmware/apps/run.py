@@ -28,7 +28,9 @@ OUT_OF_MEMORY = "ran out of memory"
 
 BLOCKED_MS = const(8000)  # the longest time slice: a socket may have a timeout of 5 s
 SLOW_MS = const(100)  # two heartbeats: a time slice this long counts as blocking
-SERVING_MS = const(20)  # a shorter sleep usually does not step the node, so that it stays exact
+# A sleep of at least this length steps the node. A shorter sleep usually does not, so that its
+# duration stays exact.
+SERVING_MS = const(20)
 # A sleep steps the node only if the app has used no more stack than this, in bytes. An ESP32 has
 # 15,360, and a step needs up to 7,900 of them. The rest is for a handler that interrupts the step.
 STACK_BYTES = const(6000)
@@ -41,9 +43,12 @@ _CALL_BYTES = const(512)  # at most this much heap for a new task, or for a call
 _CANCEL_BYTES = const(224)
 _COVERED_TASKS = const(10)
 _STOPPING_MS = const(800)  # the longest time slice of an app that is being stopped
-_BLOCKED_RATIO = const(3)  # in the long run, an app may block this much longer than its node runs
-_OVERDUE_MS = const(30)  # once the node has waited this long, every sleep steps it
-# A task may sleep for this long before it is cancelled in its sleep, as it may soon reach an await.
+# In the long run, an app may block its node this many times as long as it lets the node run.
+_BLOCKED_RATIO = const(3)
+# Once a time slice has lasted this long, even a short sleep steps the node.
+_OVERDUE_MS = const(30)
+# A task that must be cancelled may stay in time.sleep for this long, because it may soon reach an
+# `await`. If it sleeps longer, the cancellation is raised inside the sleep.
 _PATIENCE_MS = const(50)
 _GRACE_MS = const(500)  # how long the `finally` blocks of a cancelled app may wait
 # After the grace period, an app gets this many time slices. Each cancels one more nested `await`.
@@ -100,7 +105,8 @@ class Run:
         self._deadline_ms: int | None = None  # end of the grace period; None: not cancelled yet
         self._forced_turns = 0
         self._was_interrupted = False
-        self._repaid_ms = 0  # when the node will have had its share of time for all blocking
+        # An app that blocks owes its node running time (see `charge`). The debt ends at this time.
+        self._repaid_ms = 0
 
     async def main(self, module: str) -> None:
         """Import the app and run its `main`. Its other tasks outlive this task."""
@@ -210,7 +216,8 @@ class Run:
     def allowed_ms(self, began_ms: int) -> int:
         """Return how long a time slice from `began_ms` may last before the app is BLOCKED.
 
-        Recent blocking counts too, or one step between two long calls would satisfy the limit.
+        Recent blocking shortens the limit. Otherwise an app could block almost all the time, by
+        letting the node take a single step between two long calls.
         """
         if self._was_interrupted or self._deadline_ms is not None:
             return _STOPPING_MS
@@ -218,7 +225,7 @@ class Run:
         return max(SLOW_MS, BLOCKED_MS - _BLOCKED_RATIO * owed_ms)
 
     def charge(self, began_ms: int, took_ms: int) -> None:
-        """Count a time slice that has blocked the node against the later ones."""
+        """Record a time slice that has blocked the node, which shortens `allowed_ms` for a time."""
         self._repaid_ms = max(self._repaid_ms, began_ms) + took_ms + took_ms // _BLOCKED_RATIO
 
     def is_late(self, now_ms: int) -> bool:
@@ -228,7 +235,8 @@ class Run:
     def cancel_if_late(self, now_ms: int) -> None:
         """Raise CancelledError in a task that sleeps although the app has had its time to stop.
 
-        Call this before the time slice ends: an app that keeps catching it is then BLOCKED.
+        Call this before the time slice ends: an app that keeps catching the exception then exceeds
+        its slice, and is stopped as BLOCKED.
         """
         if self.is_late(now_ms) and self.backend.held_lock() is None:
             raise asyncio.CancelledError
@@ -257,7 +265,8 @@ class Run:
             cancellations = [lock.cancel_in_sleep() for lock in own]
             raise cancellations[0]
         if not must_stop:
-            # The body cannot leave until this sleep ends, and a sleep must not return early.
+            # Another task has lost a lock, but cannot leave it until this sleep ends. A sleep must
+            # not return early, so the whole app fails.
             self.fail(LockLost("the lock %r was lost during time.sleep" % lost[0].name))
         self._stop_in_sleep(now_ms, sleeper)
 
@@ -299,6 +308,7 @@ class Run:
         return not all([task.done() for task in self._tasks])
 
     def _cancel(self, sleeper: "asyncio.Task | None" = None) -> None:
+        """Cancel all tasks, except `sleeper` and the tasks that await it."""
         for task in self._tasks:
             if not awaits(task, sleeper):
                 task.cancel()

@@ -190,6 +190,7 @@ class Runner:
         return self.run
 
     def _must_unpack(self) -> bool:
+        """Return True if this app has files to write, or an earlier app may have left some."""
         return self._has_files or self._apps.files.size(UNPACKED_FILES) > 0
 
     def _unpack(self) -> "Iterator[None]":
@@ -227,11 +228,13 @@ class Runner:
         return True
 
     def _must_stop(self) -> bool:
+        """Return True if the run must end. Enter STOPPING if a reason for that has arisen."""
         if self.run.error is not None or self.is_replaced() or self._replica.is_diverged:
             self._enter(_STOPPING)
         return self._state != _RUNNING and self._state != _STABLE
 
     def _note_progress(self, now_ms: int) -> None:
+        """Check for stray tasks, clear an old warning, and mark the app as stable when due."""
         if self.run.strays is not None:
             self.run.strays.check(now_ms)
         if self._warned_ms is not None and now_ms - self._warned_ms >= _STABLE_MS:
@@ -268,7 +271,10 @@ class Runner:
         return type(self.run.wlan)
 
     def note_blocking(self, began_ms: int, took_ms: int, frames: list[tuple[str, int]]) -> None:
-        """Account for a time slice of at least SLOW_MS, and warn of it, at `frames` if known."""
+        """Account for a time slice of at least SLOW_MS, and warn that the app has blocked.
+
+        The warning names the app's line if the traceback `frames` is not empty.
+        """
         self.run.charge(began_ms, took_ms)
         if self._must_stop():
             return

@@ -24,8 +24,9 @@ if TYPE_CHECKING:
     from raftnow.firmware.interfaces import Integers
     from raftnow.firmware.node.replica import Replica
 
-# The numbers of this node's settings and of the cluster's; nvs.TRIAL; the id of the node whose turn
-# it is, or 0; then the `stamp` of this node's config.
+# The fields of a status are: the number of this node's settings, the number of the cluster's
+# settings, nvs.TRIAL, the id of the node that has the turn (or 0), and the `stamp` of this node's
+# config.
 STATUS = "<IIiBIII"
 _UNSETTLED = const(-1)
 
@@ -69,6 +70,7 @@ class SettingsManager:
         """Begin or continue a change, and return the next deadline (ms)."""
         replica = self._replica
         if self._rollout is None:
+            # The leader watches the node that has the turn, in case that node never releases it.
             must_watch = replica.metadata()[TURN] & ID_MASK and replica.raft.role == LEADER
             if not (must_watch or self.is_outdated()):
                 return now_ms + IDLE_MS
@@ -114,7 +116,10 @@ class SettingsManager:
             return b""
 
     def _pass_turn(self, sender: int, turn: int) -> None:
-        """As leader, accept `turn` if it has the next serial number. So only one rival succeeds."""
+        """As leader, accept `turn` if it has the next serial number.
+
+        So if several nodes ask for the turn at once, only one of them gets it.
+        """
         serial = self._replica.metadata()[TURN] >> SERIAL_SHIFT
         if turn >> SERIAL_SHIFT == (serial + 1) & SERIAL_MASK:
             self._replica.set_metadata({TURN: turn})

@@ -70,7 +70,7 @@ def load_pushed(
     Args:
         files, numbers: The node's files and persistent integers.
         new_config: firmware.config.Config, which validates values. The flashed ones must be valid.
-        log: Is told why settings are not used.
+        log: `log(text)` records why pushed settings are not used.
     """
     flashed = _read(files, FLASHED)
     number = numbers.get(nvs.SETTINGS)
@@ -129,7 +129,10 @@ def give_up(files: "Files", numbers: "Integers") -> bool:
 
 
 def _count_boot(numbers: "Integers") -> None:
-    """End a trial that keeps resetting the board. A brownout does not count as a crash."""
+    """Use up one of the trial's boots. Raises ValueError if none is left.
+
+    This ends a trial whose settings cause brownouts, which do not count as crashes.
+    """
     boots = numbers.get(nvs.TRIAL_BOOTS)
     if not (boots and numbers.set(nvs.TRIAL_BOOTS, boots - 1)):
         raise ValueError("the board keeps restarting with them")
@@ -181,7 +184,7 @@ def _read(files: "Files", name: str) -> dict:
 
 
 def comparable(values: dict) -> dict:
-    """Return what a host compares of a config's `values`: no secret, and the zone only by name."""
+    """Return the config's `values` that a host compares. The secret is not among them."""
     names = [name for name in PUSHED + USB_ONLY if name not in ("zone_rules", "digest", "revision")]
     return {name: values[name] for name in names if name in values}
 

@@ -113,8 +113,9 @@ class Rollout:
     def _await_witness(self, end_ms: int) -> "Generator[int, None, bool]":
         """Return True once a learner acks or a client polls, or False at `end_ms`.
 
-        The only voter reads without its radio, so a read proves nothing. A poll does: a client's
-        frames are accepted only after the client has answered this node's challenge.
+        A cluster's only voter completes a read without its radio, so the read does not prove that
+        the radio works. A poll does prove it: a client's frames are accepted only after the client
+        has answered this node's challenge.
         """
         replica = self._replica
         raft = self._raft
@@ -137,7 +138,7 @@ class Rollout:
         return is_heard
 
     def _advance(self, metadata: tuple) -> "Generator[int, None, bool]":
-        """Take the next step towards `metadata`. Return True if there is none."""
+        """Take the next step towards the cluster's settings. Return True if no work is left."""
         raft = self._raft
         now_ms = self._replica.now_ms()
         wanted = metadata[SETTINGS]
@@ -155,6 +156,7 @@ class Rollout:
         elif is_settled and holder == raft.id:
             self._pass_turn(metadata, NOBODY)
         elif is_settled:
+            # A leader is not done while a node has the turn, as it may have to take the turn away.
             return not (is_leader and holder)
         elif not (self._is_known(wanted) or self._apps.deployment().holds(wanted)):
             if not self._apps.is_outdated():  # a node downloads one bundle at a time
@@ -218,10 +220,12 @@ class Rollout:
             yield _STEP_MS
 
     def _pass_turn(self, metadata: tuple, node_id: int) -> None:
+        """Ask the leader to give the turn to `node_id`. NOBODY releases the turn."""
         serial = ((metadata[TURN] >> SERIAL_SHIFT) + 1) & SERIAL_MASK
         self._request(admin.ADMIN_TURN, serial << SERIAL_SHIFT | node_id)
 
     def _request(self, operation: int, argument: int) -> None:
+        """Send an admin request to the leader, at most once per _REPEAT_MS."""
         if self._replica.now_ms() >= self._request_ms:
             self._request_ms = self._replica.now_ms() + _REPEAT_MS
             self._replica.send_admin(self._raft.leader, operation, argument)

@@ -105,7 +105,8 @@ class AppManager:
         self._error = b""  # its last error
         self.rollback_error = b""  # the error of the newer app that was rolled back
         self._report_ms: int | None = None  # when to report next that the app fails; None: never
-        # A voter prefetches the cluster's previous app, unless that app has this number.
+        # The previous app that this node has, or has given up fetching. If the cluster's previous
+        # app differs, a voter prefetches it.
         self._previous_app = replica.metadata()[PREVIOUS_APP] % ON_TRIAL
         if not (self._previous_app and self._is_voter() and self._is_intact(self._previous_app)):
             self._previous_app = 0
@@ -113,7 +114,8 @@ class AppManager:
         self._trial: tuple | None = None
         self._trial_ms = 0
         self._failed_nodes = []  # the nodes that have reported the app's failure in that time
-        self._suited_ms = 0  # from when this node offers to relieve a leader
+        # Until this time, the node does not take over from a leader, because its app has blocked.
+        self._suited_ms = 0
         self._asked = 0  # selects the voter that this node last asked to relieve it
         replica.route(frame_types.APP_CHUNK, FROM_NODES | FROM_CLIENTS, self.on_app_chunk)
         replica.route(frame_types.CHUNK_REQUEST, FROM_NODES, self._on_chunk_request)
@@ -169,7 +171,8 @@ class AppManager:
             if self.deployment().holds(app):
                 self._change(app, previous, now_ms)
         elif previous != self._previous_app and raft.is_current() and self._is_voter():
-            # A leader can go back only to an app that it has, however late it has joined.
+            # A leader can activate the previous app only if it has the file. So every voter fetches
+            # that app, even if it joined after the app was replaced.
             if self.deployment().prefetch(previous, now_ms):
                 return min(due_ms, now_ms + _JOBS_MS)
             self._previous_app = previous
@@ -209,6 +212,7 @@ class AppManager:
         self.rollback_error = b""
 
     def _change(self, app: int, before: int, now_ms: int) -> None:
+        """Switch this node to `app`. `before` is the cluster's previous app."""
         self._numbers.set(nvs.APP, app)
         # `app` equals `before` only after the leader has rolled back a newer app.
         self.rollback_error = self._error if app == before else b""
@@ -282,7 +286,7 @@ class AppManager:
         self._numbers.set(nvs.GOOD_APP, self.running_app)
 
     def give_up(self) -> None:
-        """Report that the app does not work here. If most nodes do so in its trial, all go back."""
+        """Vote for a rollback, which happens if most nodes vote for it during the app's trial."""
         if self.running_app and self._numbers.get(nvs.GOOD_APP) != self.running_app:
             self._report_ms = 0
             self._replica.schedule(self)
@@ -290,8 +294,8 @@ class AppManager:
     def note_blocking(self) -> bool:
         """Record that the app has blocked this node. Return True if it keeps doing so.
 
-        A leader then asks the next voter to take over. Only one whose own app does not block
-        accepts, so the leadership never bounces back.
+        A leader then asks the next voter to take over. A voter accepts only if its own app does not
+        block, so the leadership never bounces back.
         """
         raft = self._replica.raft
         now_ms = self._replica.now_ms()
@@ -304,6 +308,7 @@ class AppManager:
         return is_repeated
 
     def _on_relieve(self, sender: int, argument: int) -> None:
+        """Offer to take over from a leader whose app blocks, if this node is fit to lead."""
         replica = self._replica
         raft = self._replica.raft
         # The gateway lacks the heap to lead.
@@ -312,6 +317,7 @@ class AppManager:
             replica.send_admin(raft.leader, admin.ADMIN_TRANSFER, raft.id)
 
     def _report_failure(self, now_ms: int) -> int:
+        """Repeat a vote for a rollback while the trial lasts. Return the next deadline (ms)."""
         replica = self._replica
         if self._report_ms is None or not replica.metadata()[PREVIOUS_APP] & ON_TRIAL:
             return now_ms + _RARELY_MS
@@ -326,8 +332,9 @@ class AppManager:
     def activate(self, number: int, field: int = APP) -> None:
         """As leader, propose that all nodes switch to the app or the settings `number`.
 
-        Going back to the previous one begins no trial: nodes must not undo that decision. An app
-        that is failing here in its trial does not become the previous one.
+        A return to the previous app or settings begins no trial, so that no rollback can undo the
+        user's decision. If the current app is on trial and fails on this node, it does not replace
+        the previous app as the target of a rollback.
 
         Raises:
             Busy: The change cannot be proposed now, or this node does not have the file. In that

@@ -74,7 +74,8 @@ class GuardedWlan:
         self._ap = ap
         self._station = station
         self._sleep_ms = sleep_ms
-        # Beside a running station, the driver refuses the settings of an access point that is off.
+        # While the station runs, the driver rejects settings for an access point that is off. So
+        # these settings wait here until the app switches the access point on.
         self._deferred: dict[str, Any] = {}
         # The interface starts inactive, as after a boot, because some apps connect only then.
         self._is_active = False
@@ -112,7 +113,7 @@ class GuardedWlan:
         return self._is_active
 
     def connect(self, ssid: "Any" = None, key: "Any" = None, *, bssid: object = None) -> None:
-        """Return at once. The node tries to be in that network until `disconnect`."""
+        """Ask the node to join the network, and return at once. It retries until `disconnect`."""
         station = self._needed_station()
         if ssid is not None:
             if not isinstance(ssid, str):
@@ -137,7 +138,11 @@ class GuardedWlan:
         return self._wlan.isconnected() if self is self._ap else self.status() == _STAT_GOT_IP
 
     def status(self, *name: str) -> "Any":
-        """Step the node as a sleep does, because many apps wait for Wi-Fi in a busy loop."""
+        """Return the connection's status, or the chip's value for `name`.
+
+        Polling the station's status lets the node run, as a sleep does, because many apps wait for
+        Wi-Fi in a busy loop.
+        """
         station = self._station
         if name or self is self._ap:
             return self._wlan.status(*name)
@@ -160,7 +165,11 @@ class GuardedWlan:
         return _STAT_CONNECTING
 
     def config(self, *names: str, **values: "Any") -> "Any":
-        """Get a parameter, or set those that do not concern the cluster."""
+        """Get one parameter, or set parameters.
+
+        A change that would cut the node off from its cluster raises OSError. The parameters in
+        _SET_BY_THE_NODE are ignored.
+        """
         if names and names[0] in self._deferred:
             return self._deferred[names[0]]
         if names:

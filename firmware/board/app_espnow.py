@@ -1,6 +1,6 @@
 """The module `_espnow` as an app sees it: every use raises ImportError.
 
-So does importing `espnow` or `aioespnow`, because the former begins with `from _espnow import *`.
+Importing `espnow` or `aioespnow` fails too, because `espnow` begins with `from _espnow import *`.
 """
 
 # ruff: noqa: F822

@@ -12,9 +12,10 @@ if TYPE_CHECKING:
 
 
 def start_server(cb: "Callable", host: str, *arguments: "Any", **options: "Any") -> "Any":
-    """Start a server whose handler `cb` may fail without ending the app: any client can cause that.
+    """Start a server in which an error of the handler `cb` only closes that connection.
 
-    This is a generator, which MicroPython can await.
+    Any client could provoke such an error, so it must not end the app. This function is a
+    generator, which MicroPython can await.
     """
 
     async def handle(reader: "Any", writer: "Any") -> None:

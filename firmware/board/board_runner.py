@@ -50,7 +50,8 @@ _FIRMWARE_MODULES = ("asyncio", "raftnow")  # modules that stay loaded
 # The originals of the functions that are replaced while an app runs.
 _power_functions: dict = {name: getattr(machine, name, None) for name in POWER_FUNCTIONS}
 
-# These modules get other names in `sys.modules`. Freeing their slots keeps that table from growing.
+# These modules enter `sys.modules` under the names of the modules that they replace. Removing their
+# own names keeps that table from growing.
 unload("board.app_espnow")
 unload("board.app_socket")
 unload("board.app_tls")
@@ -192,7 +193,11 @@ class BoardPlatform:
             run.fail(KeyboardInterrupt(), violation)
 
     def _run_node(self, pause_ms: int) -> None:
-        """Step the node until the app may have work: a turn of asyncio costs as much as a frame."""
+        """Step the node until the app may have work, for at most about `pause_ms`.
+
+        The node does not return to asyncio after each step, because a turn of the event loop costs
+        as much time as handling a frame.
+        """
         raft = self._raft
         applied_index = raft.applied_index
         leader = raft.leader
@@ -256,7 +261,11 @@ class BoardPlatform:
             os.chdir(folder)
 
     def _step_in_sleep(self, run: "Run", wait_ms: int) -> None:
-        """Step the node. What it raises is not for the app, and ends the firmware afterwards."""
+        """Step the node once during a sleep of the app, or only wait if the node must not run.
+
+        The app must not see an exception of the node. So the exception is saved in `_ending`, and
+        ends the firmware after the time slice.
+        """
         try:
             if self._ending is not None or self._is_halting or run.is_out_of_memory:
                 time.sleep_ms(max(0, min(wait_ms, TICK_MS)))
@@ -343,7 +352,8 @@ class BoardPlatform:
         return asyncio_internals.create_task(coroutine)
 
     def origin_of(self, coroutine: "Any") -> str:
-        # Only an exception could tell the line, and that would end the task.
+        # Only the function's name is available. Finding the line would require throwing an
+        # exception into the task, which would end the task.
         words = repr(coroutine).split("'")  # as in <generator object 'heat' at 3ffe5a10>
         return words[1] + "()" if len(words) == 3 else words[0]
 
@@ -473,7 +483,7 @@ def _start_server(*arguments: "Any", **options: "Any") -> "Any":
 
 
 def _restore_networking() -> None:
-    """Undo `_replace_networking`. That frees the sockets' code, and suits the REPL."""
+    """Undo `_replace_networking`, which frees heap and gives the REPL the original modules."""
     for name in "_espnow", "usocket", "tls":
         sys.modules.pop(name, None)
     sys.modules["espnow"] = espnow

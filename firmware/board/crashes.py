@@ -113,7 +113,10 @@ class Crashes:
         return self.consecutive() >= CRASHES_MAX - 1 or (self._was_reset and not self._can_count)
 
     def limit_reached(self) -> bool:
-        """Return True after CRASHES_MAX consecutive crashes, but only once: next boot retries."""
+        """Return True after CRASHES_MAX consecutive crashes.
+
+        The count is then reset, so that the next boot tries to start the firmware again.
+        """
         if self.consecutive() < CRASHES_MAX:
             return False
         self.forget()

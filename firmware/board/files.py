@@ -21,7 +21,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from typing import Any
 
-_APPS = ("app.py", "raftnow-app.bundle")  # app_files.FLASHED would cost heap to import
+# The second name repeats app_files.FLASHED, because importing that module would cost heap.
+_APPS = ("app.py", "raftnow-app.bundle")
 _COUNT = const(16)  # blocks: the largest app, plus what firmware.apps.deploy keeps free
 _RESERVE = "raftnow-reserve"
 _BLOCK_KB = const(4)

@@ -79,14 +79,16 @@ def grow_heap(uses_router: bool) -> bytes:
     the heap so far. So one large allocation chooses the size, unless the heap has already grown.
 
     Returns:
-        An object in that area. It must be kept, or the area is freed whenever it is empty.
+        An object in that area. The caller must keep it. Otherwise the area is freed whenever it is
+        empty.
     """
     regions = esp32.idf_heap_info(esp32.HEAP_DATA)
     free_bytes = sum([region[_FREE_BYTES] for region in regions])
     largest_bytes = max([region[_LARGEST_FREE] for region in regions])
     kept_bytes = max(free_bytes // 3, _ROUTER_BYTES if uses_router else 0)
     size = min(free_bytes - kept_bytes, largest_bytes, _AREA_MAX)
-    # `read` allocates what is asked for, and keeps only what it gets. The area needs 4 % more.
+    # `read` allocates the requested size, which creates the area, and then shrinks its result to
+    # _ANCHOR_BYTES. The request is 4 % below `size`, to allow for the area's overhead.
     source = io.BytesIO(bytes(_ANCHOR_BYTES))
     return source.read(max(0, size - size // 25))  # type: ignore[unknown to the stubs]
 

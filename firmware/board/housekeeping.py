@@ -112,7 +112,7 @@ class IdleGc:
         anchor: The result of firmware.board.hardware.grow_heap, which must stay alive.
 
     Attributes:
-        lent_bytes: Heap that counts as free, because its user gives it up when the app needs it.
+        lent_bytes: The tap's heap. It counts as free, as the tap closes when the app needs it.
     """
 
     lent_bytes = 0

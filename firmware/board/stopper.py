@@ -28,7 +28,8 @@ if TYPE_CHECKING:
     from raftnow.firmware.apps.runner import Runner
 
 _ARRIVES_MS = const(400)  # longest delay until a Ctrl-C is delivered
-_WAITS_MAX = const(7)  # consecutive checks during which the node does not let the app run
+# After a violation, the node is restarted if it stays stuck for more than this many checks.
+_WAITS_MAX = const(7)
 # An allocation that does not fit into the heap makes MicroPython add an area, which takes almost
 # all that `hardware.grow_heap` has left. So the heap may have grown if ESP-IDF has fewer free bytes
 # than this. Queued frames need 10 KB, and an active gateway needs 13 KB.
@@ -37,6 +38,7 @@ _WIFI_NEEDS = const(12_000)
 _AREA_MIN = const(50_000)
 # `_heap_size` may be off by this many bytes, because measuring allocates.
 _SIZE_ERROR = const(2048)
+# MicroPython's scheduler queues at most this many functions.
 _SCHEDULER_DEPTH = const(8)
 # The heap cannot grow in a shorter time slice than this, because a collection comes first.
 _COLLECTS_MS = const(2)
@@ -189,7 +191,8 @@ class Stopper:
 
         took_ms = self.slice_ms()
         if took_ms >= SLOW_MS:
-            # The watchdog's timeout may be short, so the limit below applies instead.
+            # The hardware watchdog could fire before the app's time is up. So feed the watchdog,
+            # and let `allowed_ms` limit the time slice.
             self._feed()
         if took_ms >= self._runner.run.allowed_ms(now_ms - took_ms):
             if self._why is None:
@@ -198,7 +201,9 @@ class Stopper:
             if self._why is None:
                 self._why = LOCK_OVERDUE
         else:
-            return  # lack of memory can wait for `end_slice`: an interrupt could hit a lock
+            # An app that is only out of memory is left to `end_slice`, because an interrupt inside
+            # a lock would force a restart of the node.
+            return
 
         self._interrupts += 1
         if self._interrupts > INTERRUPTS_MAX:
@@ -218,7 +223,11 @@ class Stopper:
 
 
 def is_in_handler() -> bool:
-    """Return True inside a pin or timer handler, where no other scheduled function can run."""
+    """Return True if the caller runs inside a pin or timer handler.
+
+    MicroPython runs no other scheduled function during a handler. So this function schedules a
+    probe, and checks whether the probe runs.
+    """
     if not _probes:  # a handler that sleeps often must not fill the scheduler's queue
         # Binding the method allocates. It comes first, so that a MemoryError leaves no element.
         remove = _probes.remove
@@ -244,7 +253,7 @@ def has_heap_grown() -> bool:
         # This cheap check usually spares the 4 ms of `_heap_size`.
         if _idf_free() >= _IDF_LOW:
             return False
-        # If the heap has not grown, packets hold ESP-IDF's memory for a moment.
+        # ESP-IDF's memory may also be low because of queued packets, so measure the heap itself.
         return _heap_size() > _HEAP_MAX
     except MemoryError:
         return True
@@ -258,7 +267,10 @@ def _idf_free() -> int:
 
 
 def _heap_size() -> int:
-    """Return the bytes in all areas of the heap. A packet that arrives can inflate one reading."""
+    """Return the bytes in all areas of the heap.
+
+    An arriving packet can inflate a reading, so the result is the lower of two readings.
+    """
     return min(unused_heap() + gc.mem_alloc(), unused_heap() + gc.mem_alloc())
 
 

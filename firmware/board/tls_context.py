@@ -1,7 +1,7 @@
 """`tls.SSLContext` as an app and the module `ssl` see it: it encrypts the chip's own socket.
 
-So TLS blocks the node. A step would not fit on the stack below mbedTLS, and a cancellation must not
-unwind that library.
+The node does not run while that socket waits, so TLS blocks the node. The stack has no space for a
+step of the node inside a call of mbedTLS, and a cancellation must not unwind that library.
 """
 
 TYPE_CHECKING = False

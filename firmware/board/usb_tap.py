@@ -68,7 +68,9 @@ _ESCAPES = const(
 )
 _CRC_BYTES = const(4)
 
-_WRITE_MAX = const(120)  # The FIFO holds 128 bytes, but the clock tells its level only roughly.
+# The UART's FIFO holds 128 bytes. The tap leaves a margin, because it only estimates the FIFO's
+# level from the clock.
+_WRITE_MAX = const(120)
 _BYTES_PER_MS = const(11)  # the line's speed at 115200 baud
 _FRAMING_BYTES = const(3)  # CHUNK, the digit and the newline
 _CHUNK_MIN = const(64)  # Each write has a fixed cost, so the tap waits for this much room.
@@ -138,7 +140,8 @@ class Tap:
         self._knocks = 0  # KNOCKs that are not acknowledged yet
         self._credit = _CREDIT_BYTES
         self._dropped = 0
-        # This mask has a bit for each node from which a frame was urgent since the last STATE.
+        # The first frame of each sender after a STATE is urgent. This mask has a bit for each
+        # sender that has had such a frame.
         self._senders = 0
         now_ms = driver.replica.now_ms()
         self._knocked_ms = now_ms
@@ -181,7 +184,8 @@ class Tap:
                 self._queue(pack("b", rssi) + frame[:length])
             else:
                 self._dropped += 1
-            # A busy node's step lasts as long as several chunks, so the line would otherwise idle.
+            # Write now, without waiting for `serve`. A busy node's step takes as long as sending
+            # several chunks, and the serial line would be idle for that time.
             if len(self._backlog) >= _CHUNK_MIN:
                 self._flush()
         except Exception:
@@ -247,7 +251,10 @@ class Tap:
 
 
 def _read(stdin: "Any") -> bytes:
-    """Return the console's waiting input. A read of several bytes would block if one is lost."""
+    """Return the console's waiting input.
+
+    The input is read byte by byte, because a longer read would block if a byte has been lost.
+    """
     # An app's second console may claim to have input that a read would then wait for.
     second_console = os.dupterm(None)
     try:

@@ -34,7 +34,7 @@ _FAILED = const(16)
 
 _AI_NUMERICHOST = const(4)  # with this flag, lwIP does not ask DNS even about "10.0.0.256"
 _EAI_FAIL = const(-202)  # what an ESP32 raises for a name that it cannot resolve
-_ALL = const((1 << 30) - 1)
+_ALL = const((1 << 30) - 1)  # As a size, the largest small integer means "no limit".
 
 # firmware.board.app_socket sets these: the chip's own module `socket`, and the app's Backend.
 chip: "Any" = None
@@ -81,7 +81,7 @@ def _look_up(name: str) -> str:
 
 
 def _resolved(address: "Any") -> "Any":
-    """Return `address` without a name, which the chip's `connect` and `bind` would look up."""
+    """Resolve the host name in `address`, because the chip's own lookup would block the node."""
     if not isinstance(address, (tuple, list)):
         return address
     return getaddrinfo(*address)[0][-1] or address  # the chip returns None for IPv6

@@ -63,7 +63,7 @@ class Router:
         return was_away
 
     def make_room(self) -> None:
-        """Collect the garbage, or what is allocated next would split the free heap for good."""
+        """Collect the garbage, so that the next long-lived objects do not fragment the heap."""
         gc.collect()
 
     def dns_server(self) -> str:

@@ -55,6 +55,7 @@ _PAUSE_MS = const(10_000)
 _ANSWER_MS = const(20)  # followers reply within this time, unless another node has replied
 # Replies are at least this far apart, which limits the airtime that a replayed DISCOVER can cost.
 _ANSWER_GAP_MS = const(40)
+# Replay protection drops another node's ANNOUNCE if it is delayed by more than this.
 _LATE_MS = const(300)
 _LENT_MS = const(150)  # a visit is put off by this long while the radio is lent, and afterwards
 
@@ -165,6 +166,7 @@ class Channels:
             self._move_ms = now_ms + _MOVE_MS
 
     def _change_home(self, channel: int, now_ms: int) -> None:
+        """Tune to `channel`, and save it as the home channel. This ends any scan."""
         self.home = channel
         self._next = 0
         self._requested_channel = 0
@@ -306,6 +308,7 @@ class Channels:
             self._visit_ms = now_ms + _VISIT_LONG_MS
 
     def _on_discover(self, message: "Message", now_ms: int) -> None:
+        """Schedule a reply to a DISCOVER. The leader replies at once, other nodes after a delay."""
         if self._visits or self._asked is not None:
             return
         if now_ms < self._answer_ms + _ANSWER_GAP_MS:
@@ -317,6 +320,11 @@ class Channels:
             self._answer_ms += _ANSWER_MS // 4 + raft.random_below(_ANSWER_MS)
 
     def _on_announce(self, message: "Message", channel: int, now_ms: int) -> None:
+        """Handle an ANNOUNCE of `channel` that is not a replay.
+
+        If a collector is on another channel, ask the leader to move the cluster there. If another
+        node knows a newer home channel, switch to that channel.
+        """
         # Only a collector sends frames without a node id.
         if message.src == codes.NOBODY:
             if channel == self.home:

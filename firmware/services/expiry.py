@@ -7,8 +7,8 @@
 A node that boots or installs a snapshot must restart its timers. To limit the delay, the leader
 writes a *checkpoint* now and then: a compare-and-set that subtracts the elapsed time from the TTL.
 
-Invariant: no timer ends early. If any node waits for a timer's TTL from the moment that it applies
-the timer, the key may expire by then (docs/design/protocol.md, "Keys that expire").
+Invariant: no timer ends early. Once a timer's TTL has passed since any node applied that timer, it
+is safe to delete the key (docs/design/protocol.md, "Keys that expire").
 
 A timer is a stamp of 8 bytes that no other write has, and the TTL in quarters of a second as u32.
 """
@@ -30,7 +30,8 @@ _TTL_MAX_S = const(30 * 24 * 3600)
 UNITS_PER_S = const(4)
 _UNIT_MS = const(1000 // UNITS_PER_S)
 _CHECKPOINT = const(300 * UNITS_PER_S)  # the longest time between two checkpoints of a timer
-_RESTART_MS = const(10_000)  # a timer that starts this soon after a restart has probably run before
+# A timer that starts this soon after a boot or a snapshot has probably been restarted.
+_RESTART_MS = const(10_000)
 # After a restart, the first checkpoint waits this long, so that there is some time to subtract.
 _FIRST_VISIT_MS = const(3000)
 # A tick starts at most this many timers, because a snapshot restarts all of them at once.
@@ -77,9 +78,10 @@ class Expiry:
         self._unvisited = 0  # the number of timers that are yet to be examined in this term
 
     def expiring(self, command: bytes, ttl: float) -> bytes:
-        """Return `with_ttl` of `command`, with a new stamp of this node."""
+        """Return `command` with a header that makes its keys expire after `ttl` seconds."""
         raft = self._replica.raft
         self._serial += 1
+        # The stamp is the node's epoch as u24, its id as u8, and a serial number as u32.
         return with_ttl(command, ttl, pack(">IBI", raft.epoch, raft.id, self._serial)[1:])
 
     def tick(self, now_ms: int) -> int:
@@ -104,7 +106,7 @@ class Expiry:
         return due_ms
 
     def _wait(self, timer: bytes) -> int:
-        """Return the time from the start of `timer` to its deadline, on a clock that is fast."""
+        """Return the time from the start of `timer` to its deadline, with a margin for drift."""
         wait = min(ttl_of(timer), _CHECKPOINT)
         # `drift_percent` is the difference between a fast clock and a slow one, so a fast clock
         # gains half of it. The division rounds up.
@@ -143,13 +145,14 @@ class Expiry:
         deadline = self._deadlines[position]
         key, timer = replica.state_machine.timer(position)
         start = deadline - self._wait(timer)
+        # Assume that this node's clock is fast, so that the elapsed time is never overestimated.
         elapsed = (now_ms // _UNIT_MS - start) * 200 // (200 + replica.raft.settings.drift_percent)
         was_restarted = deadline and start * _UNIT_MS < self._restarted_ms + _RESTART_MS
         if 0 < deadline <= now_ms // _UNIT_MS or (was_restarted and elapsed >= UNITS_PER_S):
             left = ttl_of(timer) - elapsed
             shorter = timer[:_STAMP_SIZE] + pack(">I", left) if left > 0 else None
-            # The command is proposed, because lock renewals wait for entries from `append`. The
-            # timer's stamp makes a delayed proposal harmless.
+            # Use `propose` rather than `append`, because an appended entry would delay the renewals
+            # of locks. The timer's stamp makes a delayed proposal harmless.
             self._is_proposing = True
             replica.propose(kvstore.swap_command(key, timer, shorter), self._on_result)
 

@@ -127,6 +127,7 @@ class FaultyRadio:
                 return length
 
     def _is_received(self) -> bool:
+        """Return False if a DEAFEN fault drops the frame that has just arrived."""
         kind = self.frame[TYPE_AT]
         src = self.frame[SRC_AT]
         if src >= codes.FIRST_CLIENT_ID and kind in (frame_types.FAULT, frame_types.HELLO):

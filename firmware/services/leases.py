@@ -27,7 +27,8 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.node.replica import Replica
 
-MARGIN_MS = const(500)  # the longest pause of a holder that cannot cause an overlap
+# A holder can be paused for this long, and still leave its lock before another node enters.
+MARGIN_MS = const(500)
 CHECK_MS = const(60)  # a holder that is not paused calls `is_valid` at least this often
 _RENEWALS = const(8)  # renewals per TTL
 _TTL_UNIT_MS = const(100)
@@ -136,6 +137,7 @@ class Leases:
         return self._next_ms
 
     def _follow_store(self) -> None:
+        """Update `held` from the store, and forget the contact times of leases that have ended."""
         self._revision = self._store.revision
         records = self._store.lease_records()
         if records != self._records:
@@ -196,7 +198,8 @@ class Leases:
         """
         if not self.is_valid(claim):
             return False
-        # A recovery may shorten the log, but begins a new generation.
+        # A recovery may shorten the log, so the index alone could decrease. But each recovery
+        # begins a new generation, which keeps the tokens increasing.
         claim.token = (self.replica.generation - 1) * codes.COUNTER_LIMIT + claim.index
         return True
 
@@ -250,7 +253,7 @@ class Leases:
         self.replica.schedule(self)
 
     def _new_lease(self, ttl_ms: int) -> bytes:
-        # No lease is used twice, because a late release would end its successor.
+        # Each lease is unique. Otherwise a delayed release could delete a later lease of the key.
         self._serial += 1
         head = pack(">I", self._raft.identity)[1:] + pack(">I", self._raft.epoch)[1:]
         return head + pack(">IH", self._serial, ttl_ms // _TTL_UNIT_MS)
@@ -272,6 +275,7 @@ class Leases:
         return claim.try_ms
 
     def _propose(self, command: bytes, claim: LockClaim | None = None) -> None:
+        """Propose `command` unless a proposal is pending. `claim` is given for an acquisition."""
         if not self._is_proposing:
             self._is_proposing = True
             self._acquiring = claim
@@ -299,6 +303,7 @@ class Leases:
         self._count_renewal()
 
     def _count_renewal(self) -> None:
+        """Extend the claims whose leases the last renewal has found, once its result is safe."""
         raft = self._raft
         # An expiry from a deposed leader can still be committed, until an entry of the current term
         # is committed (Raft paper, Figure 8).

@@ -6,10 +6,11 @@ written to flash or to the log, or read from the RTC, because nobody could tell 
 node was off: the time is unknown rather than wrong. It needs no quorum, and Raft never uses it.
 
 What an app sets while its node lacks the time is a *fallback*: the node may just be out of range of
-those that know better. A fallback has the serial number 0, and yields to all but later fallbacks.
+the nodes that know the time. A fallback has the serial number 0. It yields to any regular setting,
+and to an earlier fallback.
 
 The leader broadcasts its setting. As in the Trickle algorithm (RFC 6206), another node sends its
-own only if it has not heard that one, or a newer one, for a while.
+own setting only if it has heard neither the same setting nor a newer one for a while.
 
     the status part TIME   setting, age in ms i64, and the sender's `seq` clock at that age u32
     a setting              serial number u32, source u8, seconds since FIRST_S u32
@@ -56,6 +57,7 @@ _FALLBACK = b"\0\0\0\0"  # the serial number 0, with which a fallback begins
 # A node passes news on within this time, which also limits the rate of its frames.
 _SOON_MS = const(100)
 _LEADER_MS = const(2000)  # interval between the leader's broadcasts
+# A follower sends its setting if it has not heard that setting for this long.
 _SILENCE_MS = const(5000)
 # Followers add a random delay of up to this long, so that the first to send suppresses the others.
 _STAGGER_MS = const(500)
@@ -167,7 +169,8 @@ class TimeOfDay:
             return now_ms + IDLE_MS
         if now_ms >= self._send_ms:
             raft = self._replica.raft
-            # A follower tells only its leader, or all other nodes would have to verify it.
+            # A follower sends only to its leader. After a broadcast, every other node would have to
+            # verify the follower with a handshake.
             dst = codes.EVERYONE if raft.leader in (raft.id, codes.NOBODY) else raft.leader
             self._status.send(dst, 0, admin.TIME, self._encode(), 0, now_ms)
             self._send_ms = now_ms + (_LEADER_MS if raft.role == codes.LEADER else _SILENCE_MS)
@@ -188,7 +191,9 @@ class TimeOfDay:
         if message.seq < encoded_ms or not 0 <= age_ms < 1000 * END_S:
             return  # the sender has begun a new epoch meanwhile, or is faulty
 
-        # A fresh frame has left at most `late_ms` ago, but may have been queued for longer.
+        # `latest_ms` is the latest time, on this node's clock, at which the setting can have been
+        # made. It allows for the frame's time in the sender's queue (`seq - encoded_ms`), but not
+        # for its time in transit, which is at most `late_ms`.
         latest_ms = raft.now_ms - age_ms - (message.seq - encoded_ms)
         late_ms = raft.settings.election_max_ms
         if setting == self._setting:
@@ -197,7 +202,7 @@ class TimeOfDay:
             if at_ms != self._set_at_ms and raft.leader in (message.src, codes.NOBODY):
                 self._adopt(setting, at_ms)
         else:
-            # If the ages are too close to tell, the serial numbers show which one followed.
+            # If the ages are too close to order the two settings, the higher serial number wins.
             if not self._setting or abs(latest_ms - self._set_at_ms) < 3 * late_ms:
                 wins = setting > self._setting
             elif setting.startswith(_FALLBACK):
@@ -207,6 +212,8 @@ class TimeOfDay:
             if wins:
                 self._adopt(setting, latest_ms)
 
+        # A leader answers soon, and so does a follower that must correct its leader. Any other node
+        # that hears its own setting postpones sending it.
         if raft.role == codes.LEADER or (setting != self._setting and message.src == raft.leader):
             self._send_ms = min(self._send_ms, raft.now_ms + _SOON_MS)
         elif setting == self._setting:
@@ -214,6 +221,7 @@ class TimeOfDay:
         self._replica.schedule(self, self._send_ms)
 
     def _adopt(self, setting: bytes, at_ms: int) -> None:
+        """Use `setting`, which was made at `at_ms` on this node's clock, and update the RTC."""
         self._setting = setting
         self._set_at_ms = at_ms
         unix_ms = self.unix_ms()

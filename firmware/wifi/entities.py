@@ -81,7 +81,8 @@ _RESHAPED_MAX = const(32)  # keys whose entity is yet to be changed; more cause 
 # other work than changed values.
 _TURNS = const(16)
 _BUSY_TURNS = const(4)  # While a write is in progress, a resync gets only every fourth turn.
-_EVENTS_MAX = const(100)  # a counter that is further ahead of its events was set, not incremented
+# A counter that jumps by more than this was probably set, not incremented, and causes no events.
+_EVENTS_MAX = const(100)
 _RESYNC_MS = const(30_000)  # minimum interval between resyncs that the broker causes
 _ARRIVAL_MS = const(3)  # the position of the arrival time in an item of `_commands`
 RETRYABLE = (codes.NO_LEADER, codes.BUSY, codes.INDETERMINATE)
@@ -121,7 +122,9 @@ class BrokerConnection:
         # The revision is 0 until the first resync.
         self._revision = 0
         self._dirty = []  # keys whose value may differ from what is published
-        self._reshaped = {}  # {key whose entity must change: its old topic level, None if new}
+        # A key is "reshaped" if its entity must change. This dict maps each such key to its old
+        # topic level, or to None if the key is new.
+        self._reshaped = {}
         self._cursor = None  # during a pass over the whole store: the last key that it visited
         self._is_resync = False  # that pass also creates the entities
         self._needs_pass = False  # changes were missed, so another pass must follow
@@ -171,7 +174,8 @@ class BrokerConnection:
             client.subscribe({self._base + "store/+/set": COMMAND_OPTIONS, _BIRTH: STATE_OPTIONS})
         elif self._needs_resync and now_ms >= self._resync_ms and self._is_background_idle():
             self._needs_resync = False
-            # Home Assistant may start just after the connection's first resync.
+            # The first resync does not delay the second, because Home Assistant may start just
+            # after the gateway has connected.
             self._resync_ms = now_ms + _RESYNC_MS if self._revision else 0
             self._publish_everything()
         elif now_ms >= self._poll_ms:
@@ -218,7 +222,10 @@ class BrokerConnection:
         return part, entry.get("component", _DEFAULTS[type(value)]), value
 
     def _is_meant(self, part: str, key: str, component: str) -> bool:
-        """Return True if `key` has this entity, or has left it behind as an ephemeral key."""
+        """Return True if `key` should have an entity with this topic level and component.
+
+        The entity of an ephemeral key should also exist after the key is gone.
+        """
         current_part, current_component, _ = self._entity(key)
         if current_part is None:
             return part == _EPHEMERAL and component in self._components(key)
@@ -227,7 +234,10 @@ class BrokerConnection:
     # Publishing to the broker.
 
     def _on_reshape(self, encoded_key: bytes | None) -> None:
-        """Note that a key's entity must change. The store calls this before it changes the key."""
+        """Note that a key's entity must change. The store calls this before it changes the key.
+
+        If `encoded_key` is None, or too many keys are noted already, a resync follows instead.
+        """
         if encoded_key is not None:
             key = self._key_behind(encoded_key)
             if key is None or key in self._reshaped:
@@ -274,6 +284,7 @@ class BrokerConnection:
         self._health = {}
 
     def _is_background_idle(self) -> bool:
+        """Return True if no pass over the store is running, and no stale topic is queued."""
         return self._cursor is None and not self._stale
 
     def _publish_next(self) -> None:
@@ -374,7 +385,11 @@ class BrokerConnection:
         self._client.publish(topic, _payload(value))
 
     def _announce(self, key: str, part: str, component: str, value: "Value | None") -> None:
-        """Create or update the entity of `key`, in the device of a node that the key names."""
+        """Create or update the entity of `key`.
+
+        If a part of the key is a node's name, as in "shed/lamp", the entity belongs to that node's
+        device.
+        """
         config: dict = {"cmd_t": "~/store/%s/set" % level(key), "qos": 1}
         if component == "number":
             config.update({"min": -(2**31), "max": 2**31 - 1, "mode": "box"})
@@ -404,6 +419,7 @@ class BrokerConnection:
         self._mark(key, component, "")
 
     def _mark(self, key: str, component: str, part: str) -> None:
+        """Publish the marker of an entity. An empty `part` clears the marker."""
         self._client.publish("%sentity/%s/%s" % (self._base, component, level(key)), part)
 
     def _publish_health(self) -> None:
@@ -446,6 +462,7 @@ class BrokerConnection:
         return self._settings.names.get(str(node)) or "node%d" % node
 
     def _publish_state(self, key: int, topic: str, text: str) -> None:
+        """Publish `text` if it has changed. `key` is a node id, or 0 for the leader's topic."""
         if self._health.get(key) != text:
             self._health[key] = text
             self._client.publish(self._base + topic, text)
@@ -575,6 +592,7 @@ class BrokerConnection:
             self._finish(RESULT_TEXTS[result])
 
     def _propose(self, name: str, text: str | None) -> None:
+        """Propose the value `text` for the key with the topic level `name`, or report an error."""
         try:
             if text is None:
                 template = "a key has at most %d bytes, and a value %d, in UTF-8"
@@ -600,6 +618,7 @@ class BrokerConnection:
         self._writer.write(command)
 
     def _finish(self, result: object) -> None:
+        """Dequeue the first command, publish its `result`, and acknowledge it to the broker."""
         name, text, number, _ = self._commands.pop(0)
         self._is_proposed = False
         echoed = "..." if text is None else text[:_ECHOED_MAX]

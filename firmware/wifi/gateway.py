@@ -32,7 +32,8 @@ if TYPE_CHECKING:
 _SOCKET_MS = const(10)
 _REPORT_MS = const(1000)
 _ACTIVE_MAX_S = const((1 << 22) - 1)  # a report has 30 bits, 8 of them for its kind
-_CUT_OFF_MS = const(1500)  # resign after this long behind the cluster; an election is shorter
+# The gateway resigns once its store has not been current for this long. An election takes less.
+_CUT_OFF_MS = const(1500)
 _CONNECT_MS = const(3000)
 # After an unexpected error, the gateway tries again this much later, if it is still appointed.
 _RETRY_MS = const(60_000)
@@ -148,7 +149,7 @@ class Gateway(Appointer):
             self._send_report(self.own_report, now_ms)
 
     def is_appointed(self) -> bool:
-        """Return True if this node is the appointed gateway, and has not been left behind."""
+        """Return True if this node is the appointed gateway, and its store was recently current."""
         is_recent = self.replica.now_ms() - self._current_ms < _CUT_OFF_MS
         return is_recent and self.appointed_id() == self.replica.raft.id
 

@@ -10,7 +10,8 @@ appointed, all nodes that may be the gateway look for the router, which needs no
                                        <-- ADMIN_GATEWAY_REPORT with its state, every second
 
 The leader dismisses a gateway that is silent or reports a failure. An ESP32's heap is too small for
-both jobs, so the leader prefers others to itself, and as the gateway yields its leadership.
+a node to be both leader and gateway. So the leader prefers to appoint another node, and yields its
+leadership if it is the gateway itself.
 
 Each appointment has a new number, which fences the gateway's writes (raft.sessions): they take
 effect only while that appointment is the latest one in the log.
@@ -153,7 +154,10 @@ class Appointer:
                 pass
 
     def _choose(self, candidates: list[int], now_ms: int) -> int:
-        """Return one of the `candidates` that has joined the Wi-Fi, or note why there is NOBODY."""
+        """Return one of the `candidates` that has joined the Wi-Fi, or NOBODY.
+
+        This also sets `_report`, which tells clients why there is no gateway yet.
+        """
         raft = self.replica.raft
         joined = []
         failure = 0
@@ -163,7 +167,8 @@ class Appointer:
             if report % STATES == JOINED:
                 joined.append(node_id)
             elif report // STATES and failure in (0, LOST, NOT_FOUND):
-                # Any other failure is kept: a node that the router has answered knows more.
+                # Only LOST and NOT_FOUND are overwritten. Any other failure comes from a node that
+                # has reached the router, and so tells the user more.
                 failure = report // STATES
 
         if not candidates:

@@ -115,6 +115,7 @@ class MqttClient:
         self._enqueue(_CONNECT, body)
 
     def _enqueue(self, kind: int, body: bytes, rest: bytes = b"") -> None:
+        """Queue a packet: the byte `kind`, the length of the content, and `body` plus `rest`."""
         total = len(body) + len(rest)
         head = bytearray([kind])
         size = total
@@ -206,7 +207,11 @@ class MqttClient:
             self._out.pop(0)
 
     def _ping_if_due(self, now_ms: int) -> None:
-        """Ping even while receiving: keep-alive counts only our packets (MQTT 5, 3.1.2.10)."""
+        """Queue a ping to end a batch, or to keep the connection alive.
+
+        Pings are needed even while messages arrive, because the broker's keep-alive counts only the
+        client's packets (MQTT 5, 3.1.2.10).
+        """
         idle_ms = now_ms - self._pinged_ms
         # A batch that is still growing stays open, or each message would take a round trip.
         closing_size = _BATCH_BYTES if self._is_growing or self._out else 1
@@ -280,6 +285,7 @@ class MqttClient:
 
 
 def _text(text: str) -> bytes:
+    """Encode an MQTT string: its length as u16, and its UTF-8 bytes."""
     data = text.encode()
     return pack(">H", len(data)) + data
 

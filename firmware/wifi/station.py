@@ -54,8 +54,8 @@ _REPORT_MS = const(1000)  # a report is repeated after one to two times this lon
 _HOME_PROBES = const(4)
 _SEARCH_PROBES = const(28)  # After this many probes, a follower has tried every channel.
 _PAUSE_MAX_MS = const(5000)  # the longest pause between two probes
-_ADDRESS_MS = const(30_000)
-_TRANSFER_MS = const(15_000)
+_ADDRESS_MS = const(30_000)  # how long a node waits for an address from DHCP
+_TRANSFER_MS = const(15_000)  # A leader that searches alone yields its leadership after this long.
 # The node stays in the network for this long after `disconnect`, which many apps call to retry.
 _STAY_MS = const(60_000)
 # A node without a leader alternates between looking for its cluster and using the router.
@@ -189,6 +189,7 @@ class Station:
         self._until_ms = from_ms + _SLOT_MS - self.replica.cluster_clock.at(from_ms) % _SLOT_MS
 
     def _begin_probe(self, now_ms: int) -> None:
+        """Probe for the router, unless the node needs its radio to find or follow the cluster."""
         replica = self.replica
         if replica.raft.leader == codes.NOBODY and now_ms - self._alone_ms < _ALONE_MS:
             return
@@ -215,7 +216,8 @@ class Station:
     def _may_go_away(self, now_ms: int) -> bool:
         """Return True if this node may probe another channel than the cluster's.
 
-        A leader may not. So if no other node searches, it transfers its leadership after a while.
+        A leader must stay on the cluster's channel, unless it is the only voter. So if no other
+        node searches, the leader transfers its leadership after a while.
         """
         raft = self.replica.raft
         leads_alone = raft.role == codes.LEADER and len(self._reports.fresh()) <= 1
@@ -235,11 +237,16 @@ class Station:
         return raft.leader == codes.NOBODY or silence_ms < raft.settings.response_ms
 
     def _check_probe(self, now_ms: int) -> None:
+        """Join a router that has answered, report one on another channel, or end a silent probe.
+
+        A node that has had no leader for _ALONE_MS joins the router on any channel.
+        """
         replica = self.replica
         home = self.channels.home
         channel = self.router.answering_channel()
         if channel or self._channel != home:
-            # The node is away, or the driver may have blocked it to derive the network's key.
+            # The node may have missed heartbeats: it is on another channel, or the driver may have
+            # blocked it to derive the network's key.
             replica.postpone_election(replica.now_ms())
         if channel and self.failure in (LOST, NOT_FOUND):
             self.failure = 0
@@ -269,6 +276,7 @@ class Station:
                 self._fail(NOT_FOUND)
 
     def _check_connection(self, now_ms: int) -> None:
+        """Wait for an address, and leave the network if it fails or the cluster needs the radio."""
         router = self.router
         raft = self.replica.raft
         has_leader = raft.leader != codes.NOBODY
@@ -281,7 +289,9 @@ class Station:
                 router.stay_awake()
                 self.state = JOINED
                 self.failure = 0
-                # The time is random, or two lone nodes might never look for each other at once.
+                # Without a leader, the node leaves the network at this time to look for its
+                # cluster. The time is random, so that two lone nodes eventually look at the same
+                # moment.
                 self._until_ms = now_ms + _ALONE_JOINED_MS - raft.random_below(_ALONE_MS)
             elif now_ms >= self._until_ms:
                 self._fail(NO_ADDRESS)
@@ -309,6 +319,7 @@ class Station:
         print("raftnow: the Wi-Fi", (self.gateway_network or self._network)[0], text)
 
     def _report(self, now_ms: int) -> None:
+        """Send the state to the leader if it has changed, or if a repetition is due."""
         raft = self.replica.raft
         report = self.state + STATES * self.failure
         is_due = raft.leader != self._leader or now_ms >= self._report_ms
@@ -322,5 +333,6 @@ class Station:
         self._leader = raft.leader
 
     def _on_found(self, sender: int, argument: int) -> None:
+        """Handle the leader's notice that another node has reached the router."""
         self._found_ms = self.replica.now_ms()
         self._report_ms = min(self._report_ms, self._found_ms + 2 * _REPORT_MS)

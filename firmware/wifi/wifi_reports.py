@@ -56,6 +56,7 @@ class WifiReports:
         return reports
 
     def _on_report(self, sender: int, report: int) -> None:
+        """Record a node's report, and react as the diagram at the top of this module shows."""
         replica = self._replica
         fresh_ms = SEARCH_FACTOR * FRESH_MS if report % STATES == SEARCHING else FRESH_MS
         self._reports[codes.id_of(sender)] = report, replica.now_ms() + fresh_ms
