@@ -147,6 +147,7 @@ class _Seal:
         return plain
 
     def _cipher(self, header: memoryview) -> aes:
+        """Return a CBC cipher for one frame. Its IV is the encrypted `header`."""
         self._iv_cipher.encrypt(header, self._iv)
         return aes(self._aes_key, _CBC, self._iv)
 

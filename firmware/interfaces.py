@@ -212,7 +212,11 @@ class JournalStorage(Protocol):
         ...
 
     def next_part(self) -> int | None:
-        """Begin the next part and return its first sequence number, or None after the last."""
+        """Advance to the next part of the journal, such as a sector.
+
+        Return the sequence number of the last record before that part, or None if there are no more
+        parts.
+        """
         ...
 
     def location(self, at: int, /) -> str:

@@ -114,6 +114,8 @@ def accept_append(raft: "Raft", message: "Message", index: int, is_new: bool) ->
         and raft.identity in raft.configuration.voters  # only voters' acks commit entries
     ):
         ack_state.pending_index = ack_state.matched_index
+        # We were not asked, but a requested ack may be lost. So schedule an unsolicited ack, which
+        # `reply_if_due` sends only if it has overheard too few others.
         _schedule_ack(raft, message, False)
 
 
@@ -142,6 +144,7 @@ def report_gap(raft: "Raft", message: "Message", index: int, term: int) -> None:
 
 
 def _is_requested(raft: "Raft", message: "Message") -> bool:
+    """Return True if the AppendEntries `message` requests an ack from this node."""
     slot = raft.configuration.slot(raft.identity)
     if slot is None:
         # We are not in our own newest configuration, so the mask has no bit for us. Reply to every
@@ -193,7 +196,7 @@ def _slots_before(raft: "Raft", message: "Message") -> int:
 def reply_if_due(raft: "Raft") -> None:
     """Send the pending ack or vote if it is due. Suppress an unsolicited ack that is redundant."""
     ack_state = raft.ack_state
-    # A delay starts only when our write has finished.
+    # The wait for our time slot starts only when our write to storage has finished.
     if ack_state.wait_ms is not None and (ack_state.wait_ms == 0 or not raft.unsaved):
         due_ms = raft.now_ms + ack_state.wait_ms
         if ack_state.due_ms is None or due_ms < ack_state.due_ms:
@@ -211,6 +214,8 @@ def reply_if_due(raft: "Raft") -> None:
         return
 
     if not ack_state.is_requested and ack_state.leader_knows(raft, ack_state.pending_index):
+        # The leader does not need our unsolicited ack for `pending_index`. If newer entries have
+        # arrived meanwhile, wait for the other voters to ack them, and then decide again.
         if ack_state.pending_index < ack_state.matched_index:
             ack_state.pending_index = ack_state.matched_index
             slots = _GUARD_SLOTS + raft.configuration.majority
@@ -249,6 +254,7 @@ def schedule_vote(raft: "Raft", request: "Message", flags: int) -> None:
     ack_state = raft.ack_state
     voters = raft.configuration.voters
     previous_leader = ack_state.last_leader if ack_state.leader == NOBODY else ack_state.leader
+    # Count the voters that reply before us. The frame's count selects the first of them.
     position = 0
     for slot in range(request.count, request.count + len(voters)):
         peer = voters[slot % len(voters)]
@@ -285,6 +291,8 @@ def advance_commit(raft: "Raft") -> None:
     limit = ack_state.matched_index
     if raft.role != FOLLOWER or limit <= raft.commit_index:
         return
+    # A configuration beyond the matching prefix may not be the leader's, so a majority of its
+    # voters would prove nothing.
     if raft.configuration_index > limit:
         return
     raft.commit_if_majority(lambda peer: ack_state.acks.get(peer, 0), limit)

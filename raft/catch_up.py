@@ -64,6 +64,7 @@ def on_catch_up(raft: "Raft", message: "Message") -> None:
         append_entries(raft, message.prev_index, message.entries)
         return
 
+    # The consistency check failed. Tell the sender up to which index the logs may match.
     agreed = log.find_conflict_by_term(message.prev_index, message.prev_term)
     agreed_term = log.term_at(agreed)
     if agreed_term is not None:  # None if the entry has been compacted

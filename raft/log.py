@@ -55,7 +55,10 @@ class Log:
         return self._terms[at], self._kinds[at], self._data[at]
 
     def is_exhausted(self) -> bool:
-        """Return True if all 2**30 indexes are used. Only a new cluster from a backup helps."""
+        """Return True if all 2**30 indexes are used.
+
+        The only remedy is to create a new cluster from a backup.
+        """
         return self.last_index + 1 >= COUNTER_LIMIT
 
     def append(self, entry: "Entry") -> int:
@@ -97,7 +100,7 @@ class Log:
         self.base_term = term
 
     def _keep(self, start: int, end: int) -> None:
-        """Keep only the entries at these positions."""
+        """Keep only the entries `[start:end]`. Both are list positions, not log indexes."""
         self._terms = self._terms[start:end]
         self._kinds = self._kinds[start:end]
         self._data = self._data[start:end]

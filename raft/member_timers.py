@@ -28,7 +28,7 @@ SILENT = const(0)
 CAUGHT_UP = const(1)
 RELAYED = const(2)  # the member's acks arrive only through a relay node
 _RECORD_SIZE = const(9)
-_REPORTS_MISSED_MAX = const(8)
+_REPORTS_MISSED_MAX = const(8)  # a report is outdated after this many report intervals
 
 
 class Report:
@@ -91,7 +91,11 @@ def is_reported_silent(raft: "Raft") -> bool:
 
 
 def _is_outdated(raft: "RaftState") -> bool:
-    """Return True if heartbeats have continued without reports, so all timers have stopped."""
+    """Return True if the last report is so old that all of its timers must have stopped.
+
+    A leader keeps sending reports while any timer runs. So if only its heartbeats have arrived for
+    a long time, no timer is running.
+    """
     age_ms = raft.leader_contact_ms - raft.timer_report.at_ms
     return age_ms > _REPORTS_MISSED_MAX * raft.settings.quorum_ms
 

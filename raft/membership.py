@@ -49,7 +49,7 @@ _ID = const(0)
 _INCARNATION = const(1)
 _ROLE = const(2)
 
-_SIZE = const(8)
+_SIZE = const(8)  # bytes per member in an encoded configuration
 _INCARNATION_MAX = const(0xFFFF)
 NODES_MAX = const(20)  # voters and learners; the largest cluster that the benchmarks cover
 MEMBERS_MAX = const(22)  # ids, including removed ones; more do not fit into one entry
@@ -119,7 +119,10 @@ class Configuration:
         return role
 
     def may_have_dropped(self, member: int) -> bool:
-        """Return True if the id `member` is not recorded, but may have been used."""
+        """Return True if the id `member` is not recorded, but may have been used before.
+
+        A full configuration drops the record of a removed member to make room for a new id.
+        """
         incarnation, _, _ = self.find(member)
         return len(self.members) >= MEMBERS_MAX and incarnation == 0
 
@@ -405,10 +408,12 @@ def _ready_learners(raft: "Raft") -> list[int]:
 
 
 def _is_near(raft: "Raft", peer: int) -> bool:
+    """Return True if an ack of identity `peer` has recently arrived without a relay node."""
     return raft.now_ms - raft.followers[peer].last_direct_ms <= raft.settings.quorum_ms
 
 
 def _is_ready(raft: "Raft", peer: int) -> bool:
+    """Return True if the learner with identity `peer` can be promoted (see `adjust_voters`)."""
     follower = raft.followers[peer]
     if not follower.may_vote or follower.caught_up_ms is None or follower.is_behind():
         return False

@@ -74,9 +74,10 @@ class Progress:
         self.caught_up_ms = since_ms
 
     def try_snapshot(self, raft: "Raft") -> bool:
-        """Count an attempt to send a new snapshot, or return False during the backoff.
+        """Return True if a new snapshot may be packed for this follower now, and note the attempt.
 
-        Each attempt writes to the flash of both nodes, and may fail for the same reason again.
+        Each attempt writes to the flash of both nodes, and may fail for the same reason again. So
+        the pause between attempts doubles, until the follower has installed a snapshot.
         """
         if raft.now_ms < self._snapshot_at_ms:
             return False
@@ -214,7 +215,7 @@ class AckSchedule:
             period = _BEATS if bit & self.voter_mask else 2 * _BEATS
             if turn % period == 0 or (bit & overdue and raft.configuration.is_learners_turn(turn)):
                 mask |= bit
-            turn -= 1
+            turn -= 1  # stagger the followers, so that they do not all ack the same heartbeat
         return mask
 
     def _complete_majority(self, raft: "Raft", mask: int, overdue: int) -> int:
@@ -254,7 +255,7 @@ def is_confirmed(raft: "Raft", seq: int) -> bool:
 
 
 def majority_is_in_sync(raft: "Raft") -> bool:
-    """Return True if a majority of the voters is not known to lack any broadcast entry."""
+    """Return True if the voters that are not known to be behind form a majority."""
     behind = 0
     for peer in raft.configuration.voters:
         if peer != raft.identity and raft.followers[peer].is_behind():
@@ -271,7 +272,8 @@ def majority_has(raft: "Raft", field: str, above: int) -> bool:
         above: The exclusive threshold.
     """
     count = 0
-    # With an iterator, MicroPython would put this call on the heap, which triples its time.
+    # A loop directly over the voters needs an iterator. MicroPython would then allocate this
+    # function's stack frame on the heap, which triples the time of a call.
     for position in range(len(raft.configuration.voters)):
         peer = raft.configuration.voters[position]
         if peer == raft.identity or getattr(raft.followers[peer], field) > above:

@@ -32,7 +32,9 @@ if TYPE_CHECKING:
 _INCARNATION = 1
 _RETRY_MS = 10  # pending proposals and reads are ticked at least this often
 _STATE_MAX = 60_000  # with the members and the sessions, a snapshot stays below 2**16 bytes
-_NONCE_BYTES = 7  # the random bytes of a start: the epoch, then the name of the session
+# Each start of a node draws this many random bytes. The first _EPOCH_BYTES of them are its epoch,
+# and the rest become part of its session's name.
+_NONCE_BYTES = 7
 _EPOCH_BYTES = 3
 _STATE_TOO_LARGE = (
     "snapshot() has returned %d bytes, but the limit is %d. To recover, start the nodes with"
@@ -166,8 +168,9 @@ class RawNode:
         initial = _first_configuration(node_id, set(voters))
         hard_state, snapshot, entries = _replay(node_id, restored or ())
         term, vote, commit_index, _ = hard_state or (0, codes.NOBODY, 0, node_id)
-        # A response or a cached result for an earlier start must not be taken for a new one. A
-        # stored counter would repeat on a node that returns with old records.
+        # A response or a cached result from before a restart must not be mistaken for a new one, so
+        # each start gets a random epoch and session name. A stored counter would not do: it would
+        # repeat on a node that is restored from old records.
         nonce = random_bytes(_NONCE_BYTES)
         epoch = int.from_bytes(nonce[:_EPOCH_BYTES], "little")
 
@@ -416,6 +419,7 @@ class RawNode:
             raise RuntimeError("the state machine has raised %r: create a new RawNode" % error)
 
     def _begin_input(self) -> None:
+        """Raise RuntimeError if the node cannot accept an input now. Otherwise make a tick due."""
         self._check_running()
         if self._is_persisting:
             # `advance` would wrongly treat the changes of this input as durable.
@@ -433,6 +437,7 @@ class RawNode:
         self._raft.set_time(now_ms - self._origin_ms)
 
     def _defer(self, done: "Callable[..., object] | None", code: int, *output: int) -> None:
+        """Queue the callback `done`, if there is one, for the end of `advance`."""
         if done is not None:
             self._callbacks.append(lambda: done(_RESULTS[code], *output))
 
@@ -509,6 +514,7 @@ class _StateMachineAdapter:
         self._guard(lambda: self._state_machine.restore(data))
 
     def _guard(self, call: "Callable[[], Any]") -> "Any":
+        """Return the result of `call`. If it raises, record the error, which stops the node."""
         try:
             return call()
         except Exception as error:

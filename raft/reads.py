@@ -206,7 +206,7 @@ class ReadQueue:
             # entries that it has not sent yet.
             read.noted_index = max(raft.sent_index, raft.commit_index)
             if read.level == codes.RENEWAL:
-                read.noted_index = min(read.noted_index, raft.own_index)
+                read.noted_index = min(read.noted_index, raft.own_index)  # skip clients' writes
             read.after_seq = raft.append_seq
             if read.level in _BY_LEASE and raft.has_lease():
                 read.index = read.noted_index
@@ -217,7 +217,10 @@ class ReadQueue:
             read.index = read.noted_index
 
     def _ask_leader(self, read: _Read) -> None:
-        """Request a read index if that is due, for `read` and those that can share the request."""
+        """Request a read index for `read` from the leader, or repeat the request if that is due.
+
+        All waiting reads of the same level share a new request.
+        """
         raft = self.raft
         # With its lease, the leader answers in one round trip instead of two.
         wait_ms = RESEND_MS // 2 if read.level in _BY_LEASE else RESEND_MS
@@ -244,9 +247,10 @@ class ReadQueue:
         message.level = read.level
 
     def _begin_request(self, level: int) -> bool:
-        """Give the waiting reads of `level` a new request number, unless a request is in flight.
+        """Give the waiting reads of `level` a new request number, and return True.
 
-        A read must not join a request that was already sent: its index may predate the read.
+        Return False instead while an earlier request is in flight. A read must not join that
+        request, because the leader may have chosen its read index before the read began.
         """
         leader = self.raft.leader
         waiting = [read for read in self._reads if read.level == level and read.index is None]

@@ -20,9 +20,9 @@ A fence makes the commands of its entry conditional: they are applied only if th
 cluster metadata has that value at this point of the log. Otherwise their result is FENCED.
 
 The session table is part of the replicated state, and of snapshots. When it is full, a new session
-evicts the least recently used one. So an evicted session applied no command after the index at
-which any open one was last used. If a command was first sent later than that, it was never applied,
-and can be sent again in a new session.
+evicts the least recently used one. So an evicted session was last used before all the open ones. If
+one of its commands was first sent after the last use of some open session, that command was never
+applied, and can be sent again in a new session.
 
 Both the table and the cluster metadata are determined by the log alone. The core does not interpret
 the metadata's fields.
@@ -51,12 +51,12 @@ if TYPE_CHECKING:
     from raftnow.raft.interfaces import Buffer, Readable, StateMachine
 
 SESSIONS_MAX = const(24)
-WINDOW = const(16)
-HEAD_SIZE = const(9)
-CLIENT_SIZE = const(11)
+WINDOW = const(16)  # the most commands that one client may have outstanding
+HEAD_SIZE = const(9)  # bytes of session, sequence and waiting in an entry of commands
+CLIENT_SIZE = const(11)  # bytes of a client name
 _HAS_FENCE = const(0x80)
 _FENCE_SIZE = const(5)
-_RESULT = const(9)
+_RESULT = const(9)  # bytes of one cached result
 _NOT_APPLIED = bytes(_RESULT)
 _METADATA_SIZE = const(28)
 # Offsets in a session.
@@ -131,6 +131,7 @@ def commands_entry(
 
 
 def _used(session: bytearray) -> int:
+    """Return the log index at which `session` was last used."""
     return unpack_from("<I", session, _USED_AT)[0]
 
 
@@ -140,6 +141,7 @@ def _result_at(session: bytearray, sequence: int) -> int:
 
 
 def _forget_below(session: bytearray, oldest: int) -> None:
+    """Discard the cached results whose sequence numbers are below `oldest`."""
     end = _result_at(session, oldest)
     if end > _RESULTS_AT:
         session[_RESULTS_AT : min(end, len(session))] = b""
@@ -154,6 +156,7 @@ def _result(session: bytearray, at: int) -> tuple[int, int, int]:
 
 
 def _remember(session: bytearray, at: int, code: int, index: int, output: int) -> None:
+    """Cache a result at offset `at`. Any gap before it is filled with "not applied yet"."""
     while len(session) <= at:
         session.extend(_NOT_APPLIED)
     pack_into("<BIi", session, at, code, index, output)
@@ -214,7 +217,7 @@ class Sessions:
             at = begin + data[at]
             result_at = _result_at(session, sequence)
             code, _, _ = _result(session, result_at)
-            if code == 0:
+            if code == 0:  # the command is not a duplicate
                 code = FENCED if is_fenced else self.state_machine.apply(data[begin:at])
                 output = self.state_machine.output if code == COMMITTED else 0
                 _remember(session, result_at, code, index, output)
@@ -252,6 +255,7 @@ class Sessions:
         return sorted(self._open)
 
     def _begin(self, index: int, client: bytes) -> int:
+        """Apply the OPEN_SESSION entry at `index`, and return its result code."""
         if len(client) != CLIENT_SIZE:
             return BAD_COMMAND
         number = self.session_of(client)

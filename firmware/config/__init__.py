@@ -137,7 +137,8 @@ class Config:
         elif self.rate == FAR:  # a frame takes 1 ms
             settings["slot_ms"] = 3
         if self.gateway or self.app_wifi:
-            # Such a node has less heap. Half the log frees up to 3 KB, for twice the snapshots.
+            # A node that uses Wi-Fi has less heap. Halving its log frees up to 3 KB, at the cost of
+            # twice as many snapshots.
             settings["log_bytes"] = 4096
             settings["snapshot_entries"] = 24
         # On a shared channel, more retransmissions would make further followers miss frames.

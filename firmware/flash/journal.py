@@ -218,6 +218,7 @@ class Journal:
         self._end = 0
 
     def _chunk(self, snapshot: "Snapshot", offset: int) -> None:
+        """Write the record with the chunk of `snapshot` that begins at `offset`."""
         self._close()
         pack_into(
             "<IIHH",
@@ -233,6 +234,7 @@ class Journal:
         self._append(SNAPSHOT, head_size + chunk_size)
 
     def _append(self, kind: int, length: int) -> None:
+        """Add header and CRC to the payload of `length` bytes in `_buf`, and append the record."""
         if self.keep_alive is not None:
             self.keep_alive()
         buf = self._buf
@@ -249,6 +251,7 @@ class Journal:
 
 
 def _counter(value: int) -> int:
+    """Return `value`, or raise ValueError if it does not fit into 30 bits."""
     if not 0 <= value < COUNTER_LIMIT:
         raise ValueError("%d does not fit into the journal: numbers end at 2**30" % value)
     return value

@@ -172,6 +172,7 @@ class Recovery:
                     % (self.storage.location(at), entry_kind)
                 )
 
+            # The record replaces all entries from its index on.
             while len(recovered.entries) >= position:
                 recovered.entries.pop()
             start = ENTRIES_HEAD

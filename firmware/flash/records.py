@@ -16,9 +16,9 @@ UNPACKED_FILES = "raftnow-pushed/files"  # the list of the files that came with 
 # The largest record in bytes, with header and checksum. Each record costs time, so records are
 # large: eight of this size fill a sector.
 RECORD_MAX = const(508)
-HEAD = const(9)
-FOOT = const(4)
-MARK = const(0)
+HEAD = const(9)  # bytes of a record before its payload
+FOOT = const(4)  # bytes after the payload: the CRC-32
+MARK = const(0)  # the first byte of a record, once the rest has been programmed
 PAYLOAD_MAX = RECORD_MAX - HEAD - FOOT
 
 # The record types, and their payloads.
@@ -32,8 +32,8 @@ GENERATION = const(6)
 # replace all entries from that index on.
 ENTRIES = const(7)
 APPLIED = const(8)  # applied index u32, if no record of entries has carried it
-ENTRIES_HEAD = const(13)
-CHUNK = PAYLOAD_MAX - 12
+ENTRIES_HEAD = const(13)  # bytes of an ENTRIES payload before its first entry
+CHUNK = PAYLOAD_MAX - 12  # the most snapshot data in one record, after its 12 bytes of fields
 
 _ENDURANCE = const(100_000)  # erase cycles of a NOR flash sector, according to data sheets
 _YEAR_S = const(31_536_000)

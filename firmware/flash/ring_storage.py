@@ -63,7 +63,8 @@ _AHEAD_AT_BOOT = const(2)  # sectors that are erased in advance at boot
 _RESERVE = const(3)  # erased sectors to keep ready: enough for one compaction
 _GROWS_MAX = const(6)  # sectors that a chain may grow before compaction; boot reads them all
 _RUN_MAX = const(512)  # bytes of records that are programmed together
-# A jump in sector numbers that is larger than consecutive incomplete chains can cause.
+# If a sector is unreadable at boot, the numbering skips this far ahead, to pass that sector's
+# unknown number. Consecutive incomplete chains cannot use up this many numbers.
 _NUMBERS_APART = const(1000)
 _ENOSPC = const(28)
 _EIO = const(5)
@@ -236,6 +237,7 @@ class RingStorage(WearCounters):
             self.invalidate_sector(sector)
 
     def _load(self, part: int) -> None:
+        """Read the sector at position `part` of the chain, and seek to its first record."""
         self._part = part
         try:
             self._flash.readblocks(self._chain[part], self._buffer, 0)
@@ -286,6 +288,7 @@ class RingStorage(WearCounters):
         `is_short` means that the part ends within the record.
         """
         at += _RECORDS
+        # A power cut tears only the last write, which has no marks and at most _RUN_MAX bytes.
         return not is_marked(self._buffer[at]) and self._end - at <= _RUN_MAX
 
     def mark(self, at: int) -> None:
@@ -427,7 +430,10 @@ class RingStorage(WearCounters):
         return self._next(_READY)
 
     def lend_sector(self) -> int | None:
-        """Return an erased sector that is no longer marked as such, or None if none is left."""
+        """Lend an erased sector to the spool, or return None if no sector is left.
+
+        The sector's "erased" header is invalidated first, so that it is dirty after a restart.
+        """
         while self.ready or self.dirty:
             if not self.ready:
                 self.forced += 1
@@ -479,6 +485,7 @@ class RingStorage(WearCounters):
         return sector
 
     def erase_sector(self, sector: int) -> None:
+        """Erase `sector` and write its "erased" header. If that fails, the sector counts as bad."""
         self.erases += 1
         try:
             # Invalidate first: the header of a partly erased sector must not look valid.

@@ -31,7 +31,7 @@ class Airtime:
 
     def __init__(self, percent: int, rate: str) -> None:
         self._rate = rate
-        self._us_per_ms = 10 * percent
+        self._us_per_ms = 10 * percent  # the airtime that is earned in each millisecond
         self._most_us = self._us_per_ms * _DEPTH_MS  # the bucket's capacity
         self._credit_us = self._most_us  # the airtime that is left; negative while in debt
         self._at_ms = 0

@@ -58,6 +58,7 @@ class ClusterClock:
         elif -_JUMP_MS < late_ms < _JUMP_MS:
             self._least_late_ms = min(self._least_late_ms, late_ms) if self._beats else late_ms
             self._beats += 1
+            # No heartbeat arrives early. If one seems to, our clock is behind: correct it at once.
             if late_ms <= 0 or self._beats == _BEATS:
                 self._set_back(self._least_late_ms)
         else:
@@ -65,7 +66,10 @@ class ClusterClock:
         return True
 
     def on_hello(self, time_ms: int, base_term: int, is_from_leader: bool, now_ms: int) -> None:
-        """Adopt the time in a HELLO if its base is older, or is ours and the leader sent it."""
+        """Adopt the time in a HELLO if we have no time base, or the HELLO's base is older.
+
+        If both have the same base, only the leader's time is adopted.
+        """
         is_first = not self.base_term
         if not base_term:
             return  # the sender knows no cluster time
@@ -81,5 +85,6 @@ class ClusterClock:
                 self._set_back(late_ms)
 
     def _set_back(self, time_ms: int) -> None:
+        """Set the clock back by `time_ms`, or forward if that is negative."""
         self._offset_ms -= time_ms
         self._beats = 0

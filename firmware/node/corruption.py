@@ -26,8 +26,9 @@ if TYPE_CHECKING:
     from raftnow.raft.message import Message
 
 CHECK_ENTRIES = const(32)  # at peak throughput, each node still acks once between two checkpoints
-_PAUSE_MS = const(250)
-_IDLE_MS = const(1000)  # a store can also be damaged while nothing is applied
+_PAUSE_MS = const(250)  # writes have paused if nothing is applied for this long
+# The interval between the checkpoints of an idle node, whose store can be damaged too.
+_IDLE_MS = const(1000)
 
 
 class CorruptionCheck:
@@ -100,6 +101,10 @@ class CorruptionCheck:
                 self._notify_outliers()
 
     def _notify_outliers(self) -> None:
+        """Send ADMIN_DIVERGED to each node whose digest differs from those of most witnesses.
+
+        The witnesses are normally the voters. A witness that has sent no digest counts as agreeing.
+        """
         raft = self._raft
         digests = self._digests
         witnesses = list(raft.configuration.voters)
@@ -140,6 +145,7 @@ class CorruptionCheck:
         """Restart for the repair, unless other voters might need this node for their majority."""
         raft = self._raft
         if raft.identity not in raft.configuration.voters:
+            # The negative number makes the next boot give up the journal (firmware.node.restore).
             self._numbers.set(nvs.DIVERGED, -codes.incarnation_of(raft.identity))
         elif raft.configuration.majority == 1:
             # The store of a sole voter is the cluster's store, so it counts as correct.

@@ -135,7 +135,8 @@ class Driver:
             if replica.has_pending():
                 self._retry_ms = now_ms + _RETRY_MS
                 replica.proposals.tick()
-            # One more variable would put this call on the heap, and add 2 % to a leader's work.
+            # Add no local variable here: MicroPython would then allocate this method's stack frame
+            # on the heap, which adds 2 % to a leader's work.
             if raft.role == codes.LEADER and raft.now_ms >= raft.heartbeat_at_ms:
                 if raft.ack_schedule.beat % _ADJUST_BEATS == 0:
                     adjust_voters(raft)
@@ -143,7 +144,11 @@ class Driver:
                 raft.tick(raft.now_ms)
 
     def _has_stalled(self, since_ms: int) -> bool:
-        """Return True if this node must read its frames before its election timer may run."""
+        """Return True if this node is not the leader, and has been busy for long since `since_ms`.
+
+        Heartbeats may be waiting in its receive buffer. The node must read them before it runs its
+        election timer, or it could campaign against a healthy leader.
+        """
         raft = self.raft
         if raft.role == codes.LEADER:
             return False
@@ -186,13 +191,17 @@ class Driver:
         self.replica.proposals.on_applied(index, entry, code)
 
     def _keep_alive(self) -> None:
+        """As leader, send a heartbeat if one is due, without running the other timers."""
         raft = self.raft
         raft.keep_alive(self._clock_ms())
         if raft.outbox.waiting and not raft.unsaved:
             raft.send(self.transport.send)
 
     def _run_job(self) -> None:
-        """Run one step of the oldest job. It needs no deadline, as each heartbeat wakes a node."""
+        """Run one step of the oldest job from `Replica.defer`.
+
+        Jobs need no deadline of their own, because each heartbeat wakes the node.
+        """
         self.send_heartbeat()
         try:
             next(self.replica.jobs[0])
@@ -202,7 +211,7 @@ class Driver:
         self._job_ms = self._clock_ms() + self.raft.settings.heartbeat_ms
 
     def send_heartbeat(self) -> None:
-        """As leader, send a heartbeat unless one has just left, because the node will block."""
+        """As leader, send a heartbeat before the node blocks, unless one has just been sent."""
         raft = self.raft
         sent_ms = raft.sent_at_ms(raft.append_seq) or 0
         if raft.role == codes.LEADER and self._clock_ms() - sent_ms > _FRESH_MS:
@@ -215,8 +224,9 @@ class Driver:
         if not ack_state.is_requested or ack_state.due_ms is None:
             return False
         now_ms = self._clock_ms()
+        # Assume that the next step takes as long as this one has since it polled the radio.
         if ack_state.due_ms - now_ms >= min(now_ms - self.transport.polled_ms, _SLEEP_MAX_MS):
-            return False  # this step has been quick enough
+            return False  # there is time for another step before the slot
         self.transport.radio.sleep_us(1000 * max(0, ack_state.due_ms - now_ms))
         return True
 
@@ -244,9 +254,9 @@ class Driver:
     def sleep_ms(self) -> int:
         """Return the timeout for a sleep until the next frame, or 0 if the node must stay awake.
 
-        A sleeping chip notices a frame or its timeout only at the next tick. So it oversleeps by
-        less than a tick, or wakes a little early and then stays awake. Only the core's timers need
-        to be that exact.
+        A sleeping chip notices a frame or its timeout only at the next tick of its operating
+        system, so it may wake late. The services' timers tolerate that. For the core's timers, the
+        chip wakes _AWAKE_MS early, and then stays awake.
         """
         idle_ms = self.idle_ms()
         if idle_ms <= 0 or self.expects_frames():

@@ -43,7 +43,7 @@ _TRIES_PER_DOUBLING = const(8)
 _TRIES_MAX = const(64)
 _RIVALS_MAX = const(12)
 _JITTER_MS = const(30)  # so that nodes that are powered on together do not send at the same time
-_ASK_MS = const(1000)
+_ASK_MS = const(1000)  # the shortest interval between two requests for an unknown peer's HELLO
 _ABSENT = const(4)  # a node that is silent for this many maximum election timeouts is gone
 
 
@@ -142,7 +142,10 @@ class Joining:
         return hello.bytes_max != 0 and theirs != self._settings
 
     def on_unverified(self, message: "Message") -> None:
-        """Count the HELLOs of other waiting nodes. A replay only delays our HELLOs and relaying."""
+        """Count the HELLOs of other nodes that wait to be admitted.
+
+        `message` may be a replay. That is harmless: it can only delay our HELLOs and our relaying.
+        """
         if message.type == frame_types.HELLO and message.state == frame_types.LOST:
             self._rivals = min(self._rivals + 1, _RIVALS_MAX)
             self.waiting_ids.add(message.src)
@@ -258,6 +261,7 @@ class Joining:
         self._check_bootstrap(now_ms)
 
     def _check_bootstrap(self, now_ms: int) -> None:
+        """Advance from NEW to READY, and from READY to JOINED, as far as the conditions are met."""
         raft = self.raft
         initial = raft.configuration
         if self.state == frame_types.NEW and len(self._initial_states) + 1 >= initial.majority:
@@ -302,7 +306,8 @@ class Joining:
         """Admit a node under the next incarnation, valid only for that node's current boot."""
         raft = self.raft
         member = message.src
-        # An identity that we assigned in an earlier term may now belong to another node.
+        # If we have already admitted this boot of the node, it only needs its WELCOME. That holds
+        # only within one term: an identity from an earlier term may now belong to another node.
         if self._admitted.get(member) == (incarnation, message.epoch, raft.term):
             self._welcome(message, incarnation)
             return
@@ -320,6 +325,7 @@ class Joining:
         self._admitted[member] = (incarnation, message.epoch, raft.term)
 
     def _welcome(self, message: "Message", incarnation: int) -> None:
+        """Send a node its new `incarnation`, but only once the configuration is committed."""
         raft = self.raft
         if raft.commit_index < raft.configuration_index:
             return

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 LINK = "<BbHH"
 _SIZE = const(6)
 _MAX = const(24)  # as many senders as fit in one Status frame
-_FULL = const(0xFFFF)
+_FULL = const(0xFFFF)  # the largest value of a 16-bit counter
 _SMOOTH = const(8)  # the RSSI is averaged over about this many frames
 
 # The fields of a sender's statistics, which are a list because that is smaller than an object.

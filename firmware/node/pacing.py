@@ -17,7 +17,8 @@ if TYPE_CHECKING:
 
 _PERIOD_MS = const(250)
 _VALID_MS = const(750)  # a follower applies a gap for this long
-# This many late requests in one period mean overload. With fewer, the leader has other work.
+# This many late requests in one period mean overload. Fewer only show that the leader was briefly
+# busy with other work.
 _LATE_MAX = const(3)
 _GAP_MIN_MS = const(50)
 # The longest gap leaves time for a write and a read to be retried before they time out.
@@ -47,7 +48,10 @@ class Pacing:
         replica.on_admin(ADMIN_PACE, self._on_pace)
 
     def note_late_request(self, now_ms: int, is_dropped: bool) -> None:
-        """Record that a request has waited too long in the leader's receive buffer."""
+        """Record that a request has waited too long in the leader's receive buffer.
+
+        If the request `is_dropped` for that reason, it alone counts as overload.
+        """
         self._late += _LATE_MAX if is_dropped else 1
         is_first_overload = self._late >= _LATE_MAX and not self._demanded_ms
         self._replica.schedule(self, now_ms if is_first_overload else now_ms + _PERIOD_MS)
@@ -81,6 +85,10 @@ class Pacing:
             self.next_ms = min(max(self.next_ms, now_ms), now_ms + _GAP_MAX_MS) + gap_ms
 
     def note_gap_report(self, now_ms: int) -> None:
-        """Record that this follower has reported a gap, which costs the leader a retransmission."""
+        """Record that this follower has reported missing log entries.
+
+        Each report costs the leader a retransmission. So while the leader is overloaded, the next
+        unsolicited report must wait.
+        """
         if now_ms < self._until_ms:
             self._raft.postpone_gap_reports(2 * self._gap_ms)

@@ -49,7 +49,8 @@ _ECHO_SIZE = const(9)
 _ECHOES_MAX = const(20)  # as many as fit in a HELLO, beside the longest name
 _CAPACITY = NODES_MAX + 8  # all nodes, and some clients
 _CLIENT_LATE_MS = const(2000)  # the network between a client and a node may be slow
-VERIFIED_MS = const(600_000)  # in this time, clocks that differ by 100 ppm drift 60 ms apart
+# A verification expires after this time, in which clocks that differ by 100 ppm drift 60 ms apart.
+VERIFIED_MS = const(600_000)
 _JITTER_MS = const(30)
 _PAUSE_MS = const(50)  # minimum interval between HELLOs
 _ANSWER_MS = const(200)  # a busy peer may take this long to respond to a challenge
@@ -197,6 +198,7 @@ class Peers:
         return seq <= peer[_NEWEST_SEQ]
 
     def _peer_of(self, message: "Message") -> "list | None":
+        """Return the record of the sender of `message`, or None unless its epoch is verified."""
         peer = self._verified.get(message.sender)
         return peer if peer is not None and peer[_EPOCH] == message.epoch else None
 
@@ -212,6 +214,7 @@ class Peers:
             self._verify(message, seq, self.codec.clock(now_ms))
         peer = self._peer_of(message)
         is_fresh = self._accept(message, peer, now_ms)
+        # If the peer echoes a frame from before our last HELLO, that HELLO may still reach it.
         is_answer_in_flight = 0 < seq < self._sent_seq
         if is_asked and not is_answer_in_flight:
             self._echo(message, now_ms, asks=False, is_exempt=is_fresh)
@@ -236,7 +239,8 @@ class Peers:
 
     def _forget(self, sender: int, clock_ms: int) -> None:
         """Forget a peer, ensuring that a replay of its accepted HELLOs cannot verify it again."""
-        # A HELLO echoes our `seq`, which runs ahead of the clock in a burst or a clock stop.
+        # Find the highest `seq` of ours that an accepted HELLO of this peer can have echoed. Our
+        # `seq` may be ahead of our clock, after a burst of frames or while the clock is stopped.
         sent_ms = max(clock_ms, self.codec.seq)
         accepted_ms = min(sent_ms, _newest_sent_ms(self._verified.pop(sender)) + _CLIENT_LATE_MS)
         self._forgotten_seq = max(self._forgotten_seq, accepted_ms)
@@ -272,6 +276,7 @@ class Peers:
             # This handshake was needed, so it does not count against the rate limit.
             self._refilled_ms -= _INTERVAL_MS
 
+        # The peer is verified, so cancel the challenges that are queued for it.
         self._echoes.pop((message.src, message.epoch), None)
         self._echoes.pop((message.src, 0), None)
         if not self._echoes and not self._is_hello_forced:
@@ -295,6 +300,10 @@ class Peers:
         self._schedule(now_ms, is_exempt=True)
 
     def _echo(self, message: "Message", now_ms: int, asks: bool, is_exempt: bool) -> None:
+        """Queue an echo of `message`, and schedule the HELLO that carries it.
+
+        With `asks`, the sender must respond. With `is_exempt`, the HELLO ignores the rate limit.
+        """
         self._add_echo(message.src, message.epoch, message.seq, asks, is_exempt)
         # Add jitter so that nodes do not all answer a broadcast at once. A unicast needs none.
         is_one_of_many = message.dst == codes.EVERYONE and self.codec.src < codes.FIRST_CLIENT_ID
@@ -324,6 +333,11 @@ class Peers:
         echoes[src, epoch] = [seq, asks]
 
     def _schedule(self, now_ms: int, is_exempt: bool, spread_ms: int = 0) -> None:
+        """Schedule our next HELLO for the earliest allowed time, unless it is already due sooner.
+
+        That time is `now_ms` or later, plus a random delay below `spread_ms`. With `is_exempt`, the
+        rate limit does not apply, but the minimum interval between HELLOs still does.
+        """
         at_ms = max(now_ms, self._next_ms)
         if is_exempt:
             self._is_exempt = True
@@ -343,9 +357,11 @@ class Peers:
         echoes = self._echoes
         self._echoes = {}
         if echoes and not self._is_exempt:
-            # A caller may send before `due_ms`. That must not delay later HELLOs without limit.
+            # Charge this HELLO to the rate limit. The total is capped at one burst, because a
+            # caller that sends before `due_ms` must not delay later HELLOs without limit.
             spent_ms = max(0, self._refilled_ms - now_ms) + _INTERVAL_MS
             self._refilled_ms = now_ms + min(spent_ms, _BURST * _INTERVAL_MS)
+        # A successful handshake refunds its charge, so a high charge means unanswered challenges.
         is_unanswered = self._refilled_ms - now_ms > (_TRIES - 1) * _INTERVAL_MS
 
         hello.data = b"".join(

@@ -93,7 +93,11 @@ class Persistence:
             self._replica.schedule(self, self._applied_ms)
 
     def tick(self, now_ms: int) -> int:
-        """Persist the applied index if that is due, and the snapshot at that index is saved."""
+        """Persist the applied index if that is due.
+
+        This waits while the core has unsaved changes, because the index may refer to a snapshot
+        that is not in the journal yet.
+        """
         if self._applied_ms is not None and now_ms >= self._applied_ms and not self._raft.unsaved:
             self._applied_ms = None
             self.journal.applied(self._raft.applied_index)

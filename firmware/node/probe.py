@@ -50,7 +50,8 @@ class Probe:
         if message.type == frame_types.HELLO and message.state != frame_types.JOINED:
             return NOTHING  # the sender may be probing, just as we are
 
-        is_led = message.type in (codes.APPEND, codes.ACK)  # a far node hears only the acks
+        # An ack also shows that there is a leader, which may be out of our range.
+        is_led = message.type in (codes.APPEND, codes.ACK)
         if self._peers.drop_reason(message, now_ms) is None and is_led:
             return HAS_LEADER
         if self._peers.due_ms is not None and now_ms >= self._peers.due_ms:

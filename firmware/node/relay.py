@@ -11,7 +11,7 @@ A copy is the original frame with the bit COPY set in its type. To Raft, it is a
 the tag and the age limit are checked end to end. A node relays only the frame that it has just
 accepted, and accepts a frame at most once (replay protection rule), so no frame can loop.
 
-A node can have several roles at once, and `Relay` shows each frame to all that it concerns:
+A node can have several roles at once, and `Relay` passes each frame to the roles that need it:
 
     Uplink          finds and keeps a relay node for this node (firmware.node.uplink)
     Repeater        repeats frames for other nodes
@@ -215,10 +215,10 @@ class Repeater:
 
 
 class StuckElection:
-    """The help for an election in which no voter has a majority in its own range.
+    """Unasked relaying for an election in which no voter has a majority in its own range.
 
-    Votes are not relayed on request, so that a well-placed voter wins. If there is no such voter,
-    the nodes that overhear the campaigns take turns to relay unasked.
+    Normally votes are not relayed, so that the winner reaches a majority directly. If no voter
+    does, the nodes that overhear the campaigns take turns to relay unasked.
     """
 
     def __init__(self, raft: "Raft", joining: "Joining", repeater: Repeater) -> None:
@@ -234,7 +234,10 @@ class StuckElection:
         return 0 < self._stuck_ms <= now_ms
 
     def wants_request(self, now_ms: int) -> bool:
-        """Note the header of a RequestVote, and return True if that frame must be verified."""
+        """Note that a RequestVote has arrived, and return True if that frame must be verified.
+
+        The first request starts the timer after which the election counts as stuck.
+        """
         if self._repeater.is_enabled and not self._stuck_ms:
             self._stuck_ms = now_ms + HOLD_BEATS * self._raft.settings.heartbeat_ms
         return self.is_stuck(now_ms)
@@ -265,7 +268,8 @@ class StuckElection:
                 if incarnation == 0:
                     nodes += 1
         else:
-            # Before a node has joined, it can only guess. The request lists the voters.
+            # A node that has not joined has no configuration. It estimates the cluster's size from
+            # the number of voters in the request, and from the highest id of a waiting node.
             nodes = max(len(request.data), *self._joining.waiting_ids)
         return nodes <= _SMALL or self._raft.random_below(1 + nodes - _SMALL) == 0
 
@@ -275,15 +279,17 @@ class StuckElection:
         # A far node picks its relay node from the acks that it overhears, so unasked relaying would
         # mislead it. But a node that has not joined goes on relaying: nobody can ask it to, and the
         # leader needs the far voters to admit it.
-        has_identity = raft.identity != raft.id
+        has_identity = raft.identity != raft.id  # both are equal with incarnation 0
         if self.is_stuck(now_ms) and has_identity:
             self._repeater.relays.pop(raft.id, None)
         self._stuck_ms = 0
 
     def review(self, now_ms: int) -> None:
-        """Note that there is a leader. If it is this node, wait for far voters to be relayed."""
+        """Note that there is a leader, so the election is no longer stuck."""
         raft = self._raft
         self._stuck_ms = 0
+        # If this node was elected with relayed votes, the far voters cannot ack until they have
+        # found relay nodes. It must not step down for lack of acks meanwhile.
         if now_ms < self._await_ms and raft.role == codes.LEADER and not is_settled(raft):
             raft.postpone_step_down(now_ms + raft.settings.quorum_ms)
 
@@ -306,7 +312,8 @@ class Census:
     def extend(self, beats: int, now_ms: int, is_far: bool = False) -> None:
         """Run for at least `beats` heartbeat periods from now.
 
-        If this node `is_far` itself, it counts as out of range until the round has ended.
+        `is_far` means that this node needs a relay node itself. It then reports OUT_OF_RANGE until
+        the current round of counting has ended.
         """
         until_ms = now_ms + beats * self._raft.settings.heartbeat_ms
         self.until_ms = max(self.until_ms, until_ms)
@@ -321,7 +328,7 @@ class Census:
         return (1 << voters.index(sender)) & ~self._in_range
 
     def on_frame(self, message: "Message", is_copy: bool, now_ms: int) -> None:
-        """Count the sender of an original, and note the signs of relaying."""
+        """Count a directly received sender, and extend the census if the frame shows relaying."""
         if not is_copy:
             self._in_range |= self.uncounted_bit(message.sender)
         if message.type == frame_types.RELAY_REQUEST:

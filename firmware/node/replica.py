@@ -1,8 +1,8 @@
 """The only access to the core for services and for the API.
 
-They read the core as `Replica.raft`, whose type hides all that would change it. For a change, they
-call a method of `Replica`. It wakes the driver, whose next step persists and sends the change. So
-a caller need not know whether it runs within a step or between two.
+Services and the API read the core as `Replica.raft`, whose type is read-only. To change the core,
+they call a method of `Replica`. That method wakes the driver, whose next step persists and sends
+the change. So a caller need not know whether it runs within a step or between two steps.
 """
 
 from raftnow.firmware import frame_types
@@ -77,8 +77,9 @@ class Replica:
     is_diverged = False
     in_sync_until_ms = 0
     logs_polled_ms = 0
-    # This node has committed all that its leader had appended by `_committed_ms`, and waits for the
-    # commit of `_awaited_index`, which was the leader's last index at `_awaited_ms`.
+    # These fields measure how stale the store may be. This node has committed everything that its
+    # leader had appended by `_committed_ms`. At `_awaited_ms`, the leader's log ended at
+    # `_awaited_index`. Once that index is committed, `_committed_ms` advances to `_awaited_ms`.
     _committed_ms = _NEVER_MS
     _awaited_ms = _NEVER_MS
     _awaited_index = 0
@@ -203,6 +204,7 @@ class Replica:
                     self.schedule(service)
 
     def _notice_applied(self) -> int:
+        """Add the services that the store now needs, and return the events that have occurred."""
         raft = self._core
         self._applied_index = raft.applied_index
         for add in self.on_demand:
@@ -407,7 +409,10 @@ class Replica:
         self._yields[reason] = (now_ms + pause_ms, attempts + 1)
 
     def postpone_election(self, until_ms: int) -> None:
-        """As follower, restart the election timer from `until_ms`: the leader may be unheard."""
+        """As follower, restart the election timer from `until_ms`.
+
+        Call this if the node may miss the frames of a healthy leader until then.
+        """
         if self.raft.role == codes.FOLLOWER:
             self._for_update().postpone_election(until_ms)
 
@@ -416,6 +421,7 @@ class Replica:
         self.is_dirty = True
 
     def _for_update(self) -> "Raft":
+        """Return the core in order to change it, and make the next step handle the change."""
         self.is_dirty = True
         return self._core
 

@@ -53,7 +53,7 @@ class Requests:
         self._accepted = None
 
         replica.route(codes.FORWARD, FROM_NODES | FROM_CLIENTS, self._on_forward)
-        on_read = self._on_read  # each lookup would allocate 16 bytes
+        on_read = self._on_read  # share one bound method: each would take 16 bytes of heap
         replica.route(codes.READ, FROM_NODES, on_read)
         replica.route(codes.RENEW, FROM_NODES, on_read)
         replica.route(codes.READ_INDEX, FROM_NODES, replica.reads.on_read_index)
@@ -142,6 +142,7 @@ class Requests:
         replica.reads.begin(done, level, requester)
 
     def _send_status(self, dst: int, request: int, part: int, offset: int, query: bytes) -> None:
+        """Answer a POLL with one Status frame or, for the store, with one frame per page."""
         store = self._replica.state_machine
         now_ms = self._raft.now_ms
         if part == admin.STORE and isinstance(store, KeyValueStore):

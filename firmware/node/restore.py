@@ -106,6 +106,7 @@ def _why_lost(
     if incarnation > 0 and incarnation == -identity.numbers.get(nvs.DIVERGED):
         return "its store is being repaired"
     if is_left_behind:
+        # The config of the node that continues the cluster lists that node as the only voter.
         is_chosen = initial.members == ((node_id, incarnation, codes.VOTER, chip),)
         is_diverged = incarnation == identity.numbers.get(nvs.DIVERGED)
         if is_diverged or not (is_chosen and stored.holds_a_log()):
@@ -118,13 +119,17 @@ def _is_left_behind(config: "Config", stored: "Recovered", generation: int) -> b
     if stored.identity is None:
         return False
     _, incarnation, _ = stored.identity
+    # A node that has heard a later generation's leader resets its journal with incarnation 0.
     return not incarnation or generation < config.generation
 
 
 def _keep_settings(
     config: "Config", journal: "Journal", store: "KeyValueStore", is_member: bool
 ) -> None:
-    """Let the journal overrule a config that has changed, where that would not be safe."""
+    """Keep the journal's settings where a changed config would be unsafe.
+
+    The recorded lease grant never shrinks, and a member keeps the capacity of its store.
+    """
     journal.lease_grant_ms = max(journal.lease_grant_ms, config.settings.lease_grant_ms)
     if not is_member or not journal.bytes_max:
         journal.bytes_max = config.bytes_max

@@ -48,8 +48,9 @@ HANDLED = const(2)
 
 _FRAMES_PER_STEP = const(32)  # this bounds how long incoming frames can delay a journal write
 _TRANSFER_MS = const(60_000)  # at the end of an epoch, a leader waits this long for a successor
-# An overloaded node drops these frames unread, because their senders repeat them. Each type is
-# dropped from this lag on, in half heartbeat periods (docs/design/protocol.md, "Priorities").
+# {frame type: the lag from which an overloaded node drops such frames unread}. Their senders repeat
+# them. The lag is the time since the receive queue was last empty, in half heartbeat periods
+# (docs/design/protocol.md, "Priorities").
 _LAG_MAX = {codes.VOTE_REQUEST: 1, frame_types.HELLO: 3, codes.FORWARD: 4, codes.READ: 4}
 _PACED = (codes.FORWARD, codes.READ)
 _LAG_PACED = const(2)  # from this lag on, a leader counts a paced request as late
@@ -124,18 +125,19 @@ class Transport:
         self._out = memoryview(bytearray(FRAME_MAX))
         self._frame = self._out  # reused while consecutive frames have the same length
         self._leader_rssi = 0
-        self._is_behind = False  # whether the last AppendEntries has committed entries that we lack
+        self._is_behind = False  # whether our commit index is below the leader's
         self._caught_up_ms = 0  # when the receive queue was last empty
         self._stall_ms = raft.settings.heartbeat_ms // 2  # a longer gap between polls is a stall
 
-        to_core = self._to_core  # each lookup would allocate 16 bytes
+        to_core = self._to_core  # share one bound method: each would take 16 bytes of heap
         for kind in _FOR_THE_CORE:
             replica.route(kind, FROM_NODES, to_core)
         for kind in _UNHANDLED:
             replica.route(kind, FROM_NODES, _ignore)
 
-    # Receiving. These methods have few variables, because MicroPython puts a call on the heap if it
-    # needs over 11 words. One such call per frame doubled an idle leader's garbage collections.
+    # Receiving. These methods have few variables, because MicroPython allocates a function's stack
+    # frame on the heap if it needs over 11 words. One such call for each received frame doubled an
+    # idle leader's garbage collections.
 
     def read_frames(self) -> int:
         """Handle the frames that have arrived.
@@ -183,21 +185,24 @@ class Transport:
             return False  # link statistics, relaying and a tight airtime budget need every frame
 
         if kind == codes.SNAPSHOT and frame[DST_AT] != raft.id:
+            # A chunk that is not addressed to this node is useful only while the node is behind.
             return not self._is_behind and cluster_of(frame) == self.codec.cluster
         if self.codec.is_relevant(frame):
             return kind == codes.VOTE and raft.role == codes.LEADER  # a leader needs no more votes
         if kind != codes.ACK or frame[DST_AT] != raft.leader:
             return True
-        # A voter's ack shows what is committed, and whether our own ack is still needed.
+        # The frame is another node's ack to our leader. It matters only if it is from a voter, and
+        # may commit an entry or make our own pending ack unnecessary.
         if raft.commit_index == raft.log.last_index and raft.ack_state.due_ms is None:
             return True
         return sender_of(frame) not in raft.configuration.voters
 
     def _sheds(self, kind: int, now_ms: int) -> bool:
-        """Return True if this node is too overloaded for a frame of a type in _LAG_MAX.
+        """Return True if this node is so overloaded that it must drop a frame of type `kind`.
 
-        Frames then arrive faster than it reads them. If it fell further behind, it would drop all
-        frames as too old.
+        `kind` is a key of _LAG_MAX. Frames arrive faster than an overloaded node reads them. If it
+        fell further behind, all frames would be too old to be accepted. On a leader, this method
+        also reports late requests to flow control (firmware.node.pacing).
         """
         lag = (now_ms - self._caught_up_ms) // self._stall_ms
         if lag and kind == frame_types.HELLO:
@@ -208,7 +213,11 @@ class Transport:
         return lag >= _LAG_MAX[kind]
 
     def _is_bystander(self, sender: int, now_ms: int) -> bool:
-        """Return True if replication does not wait for our handshake with identity `sender`."""
+        """Return True if replication works without a handshake with identity `sender`.
+
+        For a leader, that is a follower whose acks are arriving. For a follower that is in contact
+        with its leader, it is any sender but that leader.
+        """
         raft = self._raft
         if raft.role == codes.LEADER:
             follower = raft.followers.get(sender)
@@ -295,6 +304,7 @@ class Transport:
             self._neighbours.note(message, self.radio.rssi, self.relay.is_copy)
 
         if message.dst != self.codec.src and message.dst != codes.EVERYONE:
+            # Of the frames for other nodes, the core uses only acks and the chunks of a snapshot.
             if kind != codes.ACK and kind != codes.SNAPSHOT:
                 return False
         if (
@@ -312,7 +322,10 @@ class Transport:
         return False
 
     def _needs_tick(self, kind: int) -> bool:
-        """Return False if a frame of one of the frequent types has given the timers no work."""
+        """Return True if the timers must run after a frame of type `kind` has been handled.
+
+        To save time, the most frequent types run the timers only if there may be work to do.
+        """
         if kind == codes.ACK:
             return self._replica.reads.has_pending()  # the ack may confirm a read
         if kind == codes.APPEND:
@@ -393,7 +406,7 @@ class Transport:
             if codec.clock(now_ms) < EPOCH_MS + _TRANSFER_MS:
                 self._replica.yield_leadership("epoch")
                 return now_ms + raft.settings.heartbeat_ms
-            raft.withhold_votes(now_ms)
+            raft.withhold_votes(now_ms)  # no successor has taken over in time, so step down
 
         self._persistence.save_epoch(codec.epoch + 1)
         codec.begin_epoch(now_ms)

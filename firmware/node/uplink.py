@@ -36,15 +36,19 @@ _RELAYED = const(2)
 
 # Durations, in heartbeat periods.
 HOLD_BEATS = const(60)  # a request holds this long, so five in a row may be lost
-# A far node keeps asking for this long after a relay node last helped. That spans three reports.
+# A far node keeps asking for this long after a relay node last helped. In that time, the leader
+# sends three reports (raft.member_timers), which show whether the relay node is still needed.
 NEED_BEATS = const(100)
 _ASK_BEATS = const(10)  # the interval between two requests
-# A better candidate gets this head start per rank, because an idle voter acks every fourth beat.
+# A possible relay node is chosen this much later for each step of its rank (`Uplink._rank`). An
+# idle voter acks every fourth heartbeat, so a better one has time to be overheard.
 _RANK_BEATS = const(5)
-# A node that hears the leader waits this long for a crowd of handshakes to end.
+# While many nodes are in handshakes, a node that hears the leader does without a relay node for at
+# most this long (`Uplink._is_crowded`).
 _PATIENCE_BEATS = const(200)
 
-# This many reports must miss our acks before we ask for a relay: the first may predate our restart.
+# The leader must report this node as silent this many times in a row before the node asks for a
+# relay. One report is not enough, because it may describe the time before a restart.
 _REPORTS = const(2)
 _BACKOFF_MAX = const(6)  # doublings of the wait before another relay node is tried
 _WORST_RANK = const(3)
@@ -52,7 +56,8 @@ _WORST_RANK = const(3)
 # for each original. So it stays high while over a quarter of the originals are lost.
 _COPY_SCORE = const(3)
 _SCORE_MAX = const(15)
-# From this value on, `_hellos` means a crowd: about 40 per second, more than a few far nodes cause.
+# From this value of `_hellos` on, many nodes are in handshakes. It corresponds to about 40 HELLOs
+# per second, which is more than a few far nodes cause.
 _HELLOS_MAX = const(28)
 
 
@@ -80,7 +85,7 @@ class Uplink:
         self._census = census
 
         # Choosing a relay node.
-        self._choose_ms = 0  # when the search has lasted long enough
+        self._choose_ms = 0  # when the search has lasted long enough to choose a relay node
         self._is_leader_near = False  # whether `_choose_ms` was postponed as the leader is in range
         self._tries = 0  # relay nodes chosen in a row that did not help
         self._tried: tuple[int, ...] = ()  # the ids tried in this pass over the candidates
@@ -88,7 +93,7 @@ class Uplink:
 
         # Keeping the relay node.
         self._ask_ms = 0  # when to repeat the request
-        self._need_until_ms = 0
+        self._need_until_ms = 0  # when to stop asking, unless the relay node helps again
         self._score = 0
 
         # Whether the leader hears us.
@@ -100,7 +105,7 @@ class Uplink:
         # Whether the leader is only busy.
         self._hellos = 0  # HELLOs received directly, in about the last eight reviews
         self._near_ms = 0  # when the last original of an AppendEntries arrived
-        self._calm_ms = 0  # when there was last no crowd
+        self._calm_ms = 0  # when the leader last did not seem busy with handshakes
 
     def wants(self, frame: "Buffer", is_copy: bool, now_ms: int) -> bool:
         """Note the unverified header of `frame`, and return True if the frame must be verified."""
@@ -116,7 +121,8 @@ class Uplink:
             self._hellos += 1
         elif kind == codes.APPEND and not is_copy:
             self._near_ms = now_ms
-            # If this frame is not accepted, the handshake with the leader is probably under way.
+            # The leader is in range, and our handshake with it is probably under way. Allow extra
+            # time for that once per search, unless the leader reports that it does not hear us.
             if not self._is_leader_near and self._unheard < _REPORTS:
                 self._choose_ms += self._raft.settings.quorum_ms
             self._is_leader_near = True
@@ -137,10 +143,15 @@ class Uplink:
             self._need_until_ms = now_ms + NEED_BEATS * self._raft.settings.heartbeat_ms
 
     def on_ack(self, ack: "Message", now_ms: int) -> None:
-        """Choose the sender of the original `ack`, unless a better node may still turn up."""
+        """During a search, choose the sender of `ack` as our relay node, if it is time to.
+
+        `ack` was received directly, so its sender is in range. A less suitable sender is chosen
+        only after a delay, in which a better one may be overheard.
+        """
         if self._state != _SEARCHING or ack.dst == self._raft.id:
             return
         settings = self._raft.settings
+        # If the last attempt was long ago, this is a new search: reset the backoff.
         if now_ms - self._retry_ms > 4 * settings.quorum_ms:
             self._tries = 0
             self._tried = ()
@@ -212,6 +223,7 @@ class Uplink:
         return rank
 
     def _ask(self, now_ms: int) -> None:
+        """Broadcast a request that node `via` relay frames, and schedule the next request."""
         self._ask_ms = now_ms + _ASK_BEATS * self._raft.settings.heartbeat_ms
         self._replica.send(frame_types.RELAY_REQUEST, codes.EVERYONE).via = self.via
         self._repeater.on_request(self.via, now_ms)
@@ -228,7 +240,9 @@ class Uplink:
                 if peer == raft.identity:
                     self._need_until_ms = now_ms + NEED_BEATS * raft.settings.heartbeat_ms
                     if self.via == codes.NOBODY:
-                        unheard = _REPORTS  # do not rely on another node's request
+                        # Our acks are relayed only at another node's request, which may end. So
+                        # search for a relay node of our own.
+                        unheard = _REPORTS
             elif peer == raft.identity and kind != member_timers.CAUGHT_UP:
                 unheard = self._unheard + 1
         self._unheard = unheard
@@ -236,7 +250,8 @@ class Uplink:
     def _is_ignored(self, append: "Message", now_ms: int) -> bool:
         """Return True if the leader seems not to hear this node, which has no identity.
 
-        Reports list only members. A leader that is new, or is admitting other nodes, needs time.
+        The leader's reports list only members, so the only sign is that this node is not admitted
+        in time. A leader that is new, or is admitting other nodes, gets more time.
         """
         settings = self._raft.settings
         is_admitting = any(kind == codes.CONFIGURATION for _, kind, _ in append.entries)
@@ -251,7 +266,7 @@ class Uplink:
         The leader is then probably too busy to hear us, and copies would make that worse.
         """
         settings = self._raft.settings
-        self._hellos = self._hellos * 7 // 8
+        self._hellos = self._hellos * 7 // 8  # the count decays with each review
         if self._hellos < _HELLOS_MAX or now_ms - self._near_ms > settings.election_max_ms:
             self._calm_ms = now_ms
         return 0 < now_ms - self._calm_ms < _PATIENCE_BEATS * settings.heartbeat_ms

@@ -1,10 +1,10 @@
 """Validation and encoding of the store's keys and values.
 
 A key is 1 to 32 bytes of UTF-8. Keys that begin with a byte from `RESERVED` to 0xFE, which UTF-8
-never uses, are reserved for the firmware. No key contains 0xFF. Three kinds of them are in use, and
-their value is 12 bytes. `TTL_OF` followed by a key that expires has a timer
-(firmware/services/expiry.py). `LOCK` followed by the name of a lock, and `OWNER_OF` followed by an
-ephemeral key, have a key lease (firmware/services/leases.py).
+never uses, are reserved for the firmware. No key contains 0xFF. There are three kinds of reserved
+keys, each with a value of 12 bytes. Under `TTL_OF` + key is the timer of a key that expires
+(firmware/services/expiry.py). Under `LOCK` + name is the key lease of a lock, and under
+`OWNER_OF` + key that of an ephemeral key (firmware/services/leases.py).
 
 A value begins with a tag byte:
 
@@ -55,7 +55,8 @@ _FLOAT = const(252)
 _BYTES = const(253)
 _INTEGER = const(254)
 _ABSENT = const(255)
-_HAS_DOUBLES = unpack_from("<f", pack("<f", 0.1))[0] != 0.1  # False on a chip
+# True if this interpreter's floats have 64 bits. On a chip, they have 32.
+_HAS_DOUBLES = unpack_from("<f", pack("<f", 0.1))[0] != 0.1
 
 
 def encode_key(key: "Key") -> bytes:
@@ -90,7 +91,7 @@ def encode_value(value: "Value | None") -> bytes:
     if type(value) is int:
         if 0 <= value <= _SMALL_MAX:
             return pack("B", _ZERO + value)
-        # A signed 32-bit integer has only copies of its sign from bit 31 on.
+        # Shifting out 31 bits leaves 0 or -1 exactly if the value is a signed 32-bit integer.
         if not -1 <= value >> 31 <= 0:
             text = "%d does not fit into 32 bits (-2147483648..2147483647): store it as a string"
             raise ValueError(text % value)
@@ -172,7 +173,8 @@ def value_end(data: "Bytes", at: int) -> int:
             if at < size and data[at] <= VALUE_MAX_BYTES and at + data[at] < size:
                 return at + 1 + data[at]
         elif at + 4 <= size:
-            # A value has one encoding, so equal stores have equal snapshots.
+            # A small integer must use its one-byte form. Each value then has only one encoding, so
+            # equal stores have equal snapshots.
             if tag == _INTEGER and not 0 <= unpack_from("<i", data, at)[0] <= _SMALL_MAX:
                 return at + 4
             if tag == _FLOAT and _is_finite(data, at):
@@ -225,7 +227,7 @@ def record_sizes(parts: "Iterable[Bytes]", size_max: int) -> bytearray | None:
         at = 0
         size = len(data)
         while at < size:
-            end = at + 2 + data[at]
+            end = at + 2 + data[at]  # skip the key's length, the key, and the value's tag
             if end > size:
                 break
 
@@ -264,7 +266,8 @@ def decode_records(data: "Bytes") -> "Iterator[tuple[str, Value | None]]":
 def _as_integer(data: "Bytes") -> int | None:
     """Return the integer that an encoded value equals, if there is one.
 
-    To compare an integer with a float, a chip would round the integer, and a host would not.
+    `are_equal` compares these integers, so that all platforms agree. To compare an integer directly
+    with a float, a chip would round the integer, and a host would not.
     """
     if data[0] == _FLOAT:
         value = unpack_from("<f", data, 1)[0]

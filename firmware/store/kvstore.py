@@ -14,7 +14,7 @@ of the same key, which is a compare-and-set: its key is left out, and has the le
 
 The key of a lease is changed only by a compare-and-set that is a command of its own. An ephemeral
 key and its lease are deleted together. To change an ephemeral key, a command needs a header, which
-is an operation and a lease. That must be the key's lease, or a newer one of the same node id:
+is an operation and a lease. The lease must be the key's own, or a newer one of the same node id:
 
     4  AS_OWNER      the command may change the ephemeral keys of this lease
     5  AS_EPHEMERAL  likewise, and the keys that it sets become ephemeral, with this lease
@@ -136,7 +136,7 @@ def with_header(op: int, lease: bytes, command: bytes) -> bytes:
 
 
 def while_held(key: bytes, lease: bytes, command: bytes) -> bytes:
-    """Make an update depend on the lock with the encoded `key` having `lease`."""
+    """Add the condition to `command` that the lock with the encoded `key` still has `lease`."""
     return _checked(command + _clause(EXPECT, key, lease))
 
 
@@ -169,6 +169,7 @@ def update_command(
 
 
 def _by_key(values: "Mapping[Any, Value | None]") -> "dict[bytes, Value | None]":
+    """Return a copy of the dict `values` in which the keys are encoded."""
     if not isinstance(values, dict):
         raise TypeError("an update takes dicts of {key: value}, not %s" % type(values).__name__)
     encoded = {encode_key(key): value for key, value in values.items()}
@@ -182,6 +183,7 @@ def _clause(op: int, key: bytes, value: "Value | None") -> bytes:
 
 
 def _checked(command: bytes) -> bytes:
+    """Return `command`, or raise ValueError if it is too long."""
     if len(command) > COMMAND_MAX:
         text = "the command has %d bytes, but at most %d fit: use fewer or shorter keys and values"
         raise ValueError(text % (len(command), COMMAND_MAX))
@@ -267,7 +269,8 @@ class KeyValueStore:
         self.bytes_max = bytes_max
         self.keys_max = bytes_max // BYTES_PER_KEY
         size_max = bytes_max + LOCK_BYTES
-        # MicroPython keeps the memory of an array that shrinks, and grows it there again.
+        # Allocate the full size once, and then empty the arrays. MicroPython keeps the memory of an
+        # array that shrinks, so they can grow again without allocating.
         self.buffer = bytearray(size_max)
         self.buffer[:] = b""
         self._sizes = bytearray(size_max // BYTES_PER_KEY)
@@ -287,7 +290,7 @@ class KeyValueStore:
         """
         first = encode_prefix(prefix)
         _, begin = self._find(first)
-        _, end = self._find(first + RESERVED)
+        _, end = self._find(first + RESERVED)  # RESERVED sorts after every byte of UTF-8
         return decode_records(self.buffer[begin:end])
 
     def next_key(self, after: str = "", prefix: str = "") -> str | None:
@@ -296,6 +299,7 @@ class KeyValueStore:
         This walks the store one key at a time, without a copy, while the store may change.
         """
         first = encode_prefix(prefix)
+        # Appending a zero byte gives the smallest possible key above `after`.
         _, at = self._find(max(first, encode_prefix(after) + b"\0"))
         if at == len(self.buffer):
             return None
@@ -320,7 +324,10 @@ class KeyValueStore:
         return bytes(buffer[begin:at]), next_key
 
     def has_leases(self, kind: bytes = LOCK) -> bool:
-        """Return True if there is any lease, or with `OWNER_OF`, any ephemeral key."""
+        """Return True if the store has a lock or an ephemeral key.
+
+        If `kind` is OWNER_OF, only ephemeral keys count.
+        """
         if not self.buffer:
             return False
         # Leases sort last, so the first byte of the last key decides.
@@ -390,6 +397,7 @@ class KeyValueStore:
         self.output = 0
         is_for_lock = clauses[0][_KEY][0] == LOCK[0]
         size_max = self.bytes_max + (LOCK_BYTES if is_for_lock else 0)
+        # Extra clauses are needed only if ephemeral keys or timers exist, or are being created.
         if command[0] >= AS_EPHEMERAL or self.deadlines or self.has_leases(OWNER_OF):
             if not self._add_lease_clauses(command, clauses):
                 return NOT_OWNER
@@ -439,6 +447,7 @@ class KeyValueStore:
                 position, at = self._find(key)
             if self.on_reshape is not None and self._reshapes(at, replaced, record):
                 self.on_reshape(key)
+            # When a timer is created, changed or deleted, insert, reset or remove its deadline.
             if key[0] == TTL_OF[0]:
                 first_timer, _ = self._find(TTL_OF)
                 number = position - first_timer
@@ -449,7 +458,10 @@ class KeyValueStore:
         return COMMITTED
 
     def _reshapes(self, at: int, size: int, record: bytes) -> bool:
-        """Return True unless `record` and the one of `size` bytes at `at` have the same type."""
+        """Return True if a write creates or deletes a key, or changes the type of its value.
+
+        The write replaces the `size` bytes at offset `at` with `record`.
+        """
         if not size or not record:
             return True
         skip = 1 + record[0]
@@ -518,7 +530,10 @@ class KeyValueStore:
         return position, at, buffer[middle : at + self._sizes[position]]
 
     def _replace(self, position: int, at: int, size: int, record: bytes) -> None:
-        """Replace the record of `size` bytes at `position` and offset `at`. Either may be empty."""
+        """Replace the record of `size` bytes at `position` and offset `at`, and update the index.
+
+        If `size` is 0, `record` is inserted. If `record` is empty, the old record is deleted.
+        """
         self.buffer[at : at + size] = record
         growth = len(record) - size
         if not growth:
@@ -530,14 +545,14 @@ class KeyValueStore:
 
         # Correct the offsets of all later groups.
         for group in range(position // _GROUP + 1, len(sizes) // _GROUP + 1):
-            if not record:  # a record has moved into the previous group
+            if not record:  # a deletion has moved a record into the previous group
                 starts[group] += growth + sizes[group * _GROUP - 1]
             elif size:
                 starts[group] += growth
-            elif group * _GROUP < len(sizes):  # a record has moved into this group
+            elif group * _GROUP < len(sizes):  # an insertion has moved a record into this group
                 starts[group] += growth - sizes[group * _GROUP]
             else:
-                starts[group] = len(self.buffer)
+                starts[group] = len(self.buffer)  # the group is new, and still empty
 
     def snapshot(self) -> bytes:
         """Serialize the store. Equal states give equal bytes."""

@@ -53,6 +53,7 @@ def parse_text(text: str, current: "Value | None" = None) -> "Value":
         # An integer is converted from its text, because float(huge int) raises OverflowError.
         return float(word if type(value) is int else value)
     elif isinstance(value, float):
+        # The key holds an integer. It stays one if the text is a whole number, such as 21.0.
         digits, _, fraction = word.partition(".")
         if not fraction.strip("0") and _is_integer(digits):
             return int(digits)  # this is exact, whereas a chip's float has only 24 bits
