@@ -130,6 +130,7 @@ class Clock:
             task.run()
 
     def take_turn(self, waiter: _Waiter) -> None:
+        """Block the calling thread until `hand_over` gives the turn to `waiter`."""
         waiter.gate.acquire()
         self._thread_id = threading.get_ident()
 
@@ -184,6 +185,7 @@ class _RealTimeClock(Clock):
 
     def _advance(self, next_us: float, readers: Sequence, writers: Sequence) -> None:
         next_us = int(min(next_us, self.now_us + _IDLE_US))
+        # Any delay beyond _LAG_US is never made up: the clock stays behind by that much.
         self._behind_us += max(0, self._real_us() - self.now_us - _LAG_US)
         self.lock.release()
         # Another thread may close one of the files meanwhile.
@@ -305,6 +307,7 @@ def _clock_gettime_ns(which: int) -> int:
 
 
 def _after(clock: Clock, seconds: float | None) -> float:
+    """Return the deadline in us for a timeout of `seconds`, or NEVER for None."""
     return NEVER if seconds is None else clock.now_us + max(_POLL_US, math.ceil(1e6 * seconds))
 
 
@@ -318,6 +321,7 @@ def _sleep(seconds: float) -> None:
 def _select(
     readers: Sequence, writers: Sequence, errors: Sequence, timeout: float | None = None
 ) -> tuple:
+    """Replace `select.select`. A wait for a TCP socket takes real time, as its peer does."""
     clock = _my_clock()
     if not clock or any(map(_is_tcp, [*readers, *writers])):
         return _real_select(readers, writers, errors, timeout)
@@ -412,6 +416,8 @@ def run_python(module: str, *arguments: object, **options: Any) -> subprocess.Co
 
         with contextlib.suppress(ConnectionError):
             ours.send(_TIME.pack(clock.now_us))
+            # Whenever the child waits, it sends its deadline. This thread waits in its place, and
+            # then answers with the new time.
             while request := ours.recv(_TIME.size):
                 clock.wait(_TIME.unpack(request)[0], [epoll])
                 ours.send(_TIME.pack(clock.now_us))

@@ -12,6 +12,7 @@ from raftnow.tools.build import ROOT
 
 _PYTEST = sys.executable, "-m", "pytest", "-m", "not slow or costly"
 _ON_ALL_CORES = "-n", "auto", "--maxprocesses", "8", "--dist", "loadgroup"
+# This extracts a test's id from pytest's summary, without the "@group" suffix or the message.
 _FAILED = re.compile(r"^(?:FAILED|ERROR) (.+?)(?:@\w+)?(?: - .*)?$", re.MULTILINE)
 
 

@@ -43,10 +43,12 @@ _CHILD_SLEEPS = f"async def work():\n    {_SLEEPS}\nchild = asyncio.create_task(
 
 
 def _inside(work: str, cleanup: str = "pump.off()") -> str:
+    """Return code that enters the lock, starts the pump, runs `work`, and finally `cleanup`."""
     return _INSIDE % (indent(work, 8 * " "), indent(cleanup, 8 * " "))
 
 
 def _retries(work: str) -> str:
+    """Return code that repeats `work` forever, and swallows even a cancellation."""
     return f"while True:\n    try:\n        {work}\n    except:\n        pass"
 
 

@@ -197,6 +197,8 @@ class MemoryBroker(MemoryNetwork):
             number = unpack_from(">H", body)[0]
             self._unacked = [message for message in self._unacked if message[0] != number]
         elif kind & _TYPE_MASK == _PUBLISH:
+            # The body has the topic's length, the topic, one byte for "no properties", and the
+            # payload.
             size = unpack_from(">H", body)[0]
             topic = str(body[2 : 2 + size], "utf-8")
             text = str(body[3 + size :], "utf-8")
@@ -214,6 +216,8 @@ class MemoryBroker(MemoryNetwork):
     def _subscribe(self, stream: "_Stream", body: bytes) -> None:
         """Answer a SUBSCRIBE without properties, and resend the retained messages that match."""
         filters = {}
+        # The filters follow the packet id and the properties' length. Each filter has a length of
+        # two bytes, its text, and one byte of options.
         at = 3
         while at < len(body):
             end = at + 2 + unpack_from(">H", body, at)[0]

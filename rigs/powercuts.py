@@ -57,6 +57,8 @@ class DataLost(Exception):
 
 def damage(chip: MemoryFlash, rng: Rng) -> str:
     """Flip a bit or destroy a sector, and return a description of the corruption."""
+    # Byte 12 begins a sector's "opened" header (see ring_storage.py). It is 0xFF in an erased
+    # sector, and 0 in an invalidated one.
     used = [s for s in range(chip.sectors) if chip.image[s * SECTOR + 12] not in (0, 0xFF)]
     sector = rng.pick(used or [0])
     how = rng.below(6)
@@ -68,6 +70,7 @@ def damage(chip: MemoryFlash, rng: Rng) -> str:
         chip.image[sector * SECTOR : (sector + 1) * SECTOR] = bytes([what]) * SECTOR
         return f"sector {sector} holds nothing but {what}"
 
+    # Flip a bit in the 32 bytes of headers or in the records, but not in the erased rest.
     used_bytes = SECTOR
     while used_bytes > 32 and chip.image[sector * SECTOR + used_bytes - 1] == 0xFF:
         used_bytes -= 1
@@ -156,6 +159,7 @@ class JournalUser:
             self._vote()
             self._append()
         elif how == 6 and self._unapplied():
+            # A new leader replaces the last entries of the log.
             for _ in range(1 + rng.below(self._unapplied())):
                 entries.pop()
             self._append()
@@ -184,6 +188,7 @@ class JournalUser:
         return min(len(self.known.entries), self._last_index() - self.known.applied_index)
 
     def _apply(self) -> None:
+        """Advance the applied index by a random number of entries, possibly none."""
         self.known.applied_index = self._last_index() - self._rng.below(self._unapplied() + 1)
 
     def _sync(self) -> None:
@@ -256,6 +261,7 @@ class JournalUser:
         self._journal.snapshot(known.snapshot)
 
     def _rewrite(self) -> None:
+        """Compact the journal, by writing the whole known state anew."""
         known = self.known
         snapshot = known.snapshot or NO_SNAPSHOT
         log = Log()
@@ -354,6 +360,8 @@ class PowerCutChecker:
             follow(self._states, kind, value)
         else:
             if self._is_past_checkpoint:
+                # Cut the power twice: first just before this operation, and then in the middle of
+                # it.
                 self.operations += 1
                 self._trial[:] = self._image
                 self._restart(self._states, {}, 0)

@@ -32,6 +32,8 @@ _DICTIONARY_AT = 4
 _VALUE_AT = 4
 # The addresses of functions begin here.
 _CODE = 0x40000000
+# The frozen script _START executes the source code at this address, which follows its 4-byte
+# length.
 _SOURCE_AT = 0x20000000
 _START = b"""\
 import uctypes
@@ -131,6 +133,7 @@ class _Tables:
         return [at - offset for at in self._uses(pointer)]
 
     def _uses(self, word: int) -> Iterator[int]:
+        """Yield each address at which the image contains the 32-bit `word`."""
         return self._image.find(word.to_bytes(4, "little"))
 
     def _type_name(self, word: int) -> str:
@@ -145,6 +148,7 @@ class _Tables:
         return self._strings[name] if base == self._type else ""
 
     def _entries(self, dictionary: int) -> dict[str, int]:
+        """Return {name: the word of its value} for the dictionary at this address."""
         count, table = self._image.read(dictionary, "<8x2I")
         words = self._image.read(table, f"<{2 * count}I")
         pairs = zip(words[::2], words[1::2], strict=True)
@@ -154,6 +158,8 @@ class _Tables:
         """Return the attributes of a class, unless it computes or inherits some."""
         if self._type_name(word) != "type":
             return {}
+        # These bytes of a type are the numbers of its slots `attr`, `parent` and `locals_dict`.
+        # Slots are numbered from 1, and 0 means that the type lacks the slot.
         computes, parent, slot = self._image.read(word, "<13xB4x2B")
         if computes or parent or not slot:
             return {}
@@ -166,6 +172,7 @@ class _Tables:
         }
 
     def _is_positional(self, word: int) -> bool:
+        """Return True if the object `word` is a function that takes no keyword arguments."""
         kind = self._type_name(word)
         if kind not in ("function", "staticmethod", "classmethod"):
             return False
@@ -236,5 +243,6 @@ def _dir_of_module(emulator: Emulator, name: str, before: str = "") -> set[str]:
 
 
 def _listed(names: set[str]) -> list[str]:
+    """Return the public names, sorted. A name with the POSITIONAL mark replaces the plain name."""
     public = {name for name in names if not name.startswith("__") or name == "__getattr__"}
     return sorted(name for name in public if name + subset.POSITIONAL not in public)

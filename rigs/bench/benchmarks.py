@@ -25,6 +25,7 @@ def airtime(
 def _airtime(writes: int, nodes: int, loss: float) -> dict:
     cluster = BenchCluster(nodes, loss)
     cluster.warm_up()
+    # Dividing the airtime by the elapsed microseconds gives the share of time on the air.
     idle = cluster.cost_us(lambda: cluster.world.run(_IDLE_MS), 1000 * _IDLE_MS)
 
     # This write only records the frame lengths that `air_us` needs.
@@ -47,9 +48,10 @@ def failover(
 ) -> list[dict]:
     """How long a cluster takes to replace a leader that loses power.
 
+    `loss` is the share of frames that a receiver misses, and `deaths` is the number of power cuts.
     Times are in ms from the old leader's last frame. The `leader` columns give the time until there
-    is a new leader, and the `write` columns the time until the next write is committed. `split` is
-    the share of elections that took more than one term.
+    is a new leader, and the `write` columns give the time until the next write is committed.
+    `split` is the share of elections that took more than one term.
     """
     rows = []
     for loss in losses:
@@ -82,10 +84,10 @@ def failover(
 def hand_over(
     times: int = 200, nodes: int = 5, losses: Sequence[float] = (0.0, 0.05)
 ) -> list[dict]:
-    """How much a leadership transfer, as before a planned restart, delays a write at a follower.
+    """How much a leadership transfer delays a write at a follower.
 
-    The `stays` columns give the write's latency in ms without a transfer, and the `leaves` columns
-    its latency during one.
+    A leader transfers its leadership before a planned restart. The `stays` columns give the write's
+    latency in ms if the leader stays. The `leaves` columns give the latency during a transfer.
     """
     rows = []
     for loss in losses:

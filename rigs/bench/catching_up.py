@@ -37,6 +37,7 @@ def _mass_return(seed: int) -> dict:
     began_ms = world.now_ms
     writes = []
     seconds = None
+    # `seconds` is None until all ten nodes have caught up.
     while world.now_ms - began_ms < (_WATCH_MS if seconds else 1000 * _LIMIT_S):
         writes.append(cluster.propose(writer))
         next_ms = world.now_ms + _WRITE_MS
@@ -65,7 +66,8 @@ def _loaded_catch_up(seed: int, tasks: int) -> dict:
     _leave_behind(cluster)
     writers = [node.id for node in world.alive()]
 
-    # The return falls into another phase of the log's compaction for each seed.
+    # The delay depends on the seed, so that the follower returns at different points between two
+    # compactions of the log.
     began_ms = world.now_ms + 1000 + 400 * seed
     first = len(world.history.proposals)
     world.at(round(1000 * began_ms), world.restart, late)
@@ -98,6 +100,7 @@ def _have_caught_up(cluster: BenchCluster, node_ids: list[int]) -> bool:
 
 
 def _row(cluster: BenchCluster, writes: list, seconds: float | None) -> dict:
+    """Wait for all `writes` to return, and build the row. `seconds` is None after a timeout."""
     cluster.wait(lambda: all(write.took_ms is not None for write in writes))
     times_ms = [write.took_ms for write in writes]
     return {

@@ -51,10 +51,12 @@ def throughput(
     nodes: int = 5,
     flash_mhz: int = FLASH_MHZ,
 ) -> list[dict]:
-    """Committed writes per second, when `tasks` tasks on each node write without a pause.
-    `make ram` shows that eight such tasks fit into the heap of a node that is not the gateway.
+    """How many writes a cluster commits when every node writes without a pause.
 
-    `fairness` is the slowest node's writes divided by the fastest node's.
+    `tasks` is the number of writing tasks on each node. `make ram` shows that eight such tasks fit
+    into the heap of a node that is not the gateway. `committed` is the number of writes per second,
+    and `airtime_share` is the share of time for which the channel is busy. `fairness` is the
+    slowest node's number of writes divided by the fastest node's.
     """
     rows = []
     for count in tasks:
@@ -93,10 +95,11 @@ def flash_speed() -> list[dict]:
 
 
 def full_store(minutes: float = 10, nodes: int = 5) -> list[dict]:
-    """Whether heartbeats stay regular with a full store, a viewer, and three apps that write
-    without a pause.
+    """Whether heartbeats stay regular in a busy cluster.
 
-    `longest_gap` is the longest time in ms between two heartbeats, of any leader. `elections`
+    The store is full, a viewer is connected, and three apps write without a pause. `keys` is the
+    number of keys in the store, and `committed` is the total number of writes. `longest_gap` is the
+    longest time in ms between two heartbeats, even if they come from different leaders. `elections`
     includes leadership transfers.
     """
     cluster = BenchCluster(nodes)
@@ -125,7 +128,7 @@ def power_up(
     starts: int = 20, sizes: Sequence[tuple[int, int]] = ((7, 7), (NODES_MAX, 5), (NODES_MAX, 7))
 ) -> list[dict]:
     """How long a cluster takes to form when all nodes are switched on together, first as new nodes
-    and then after a power cut. Each time is the worst of all `starts`.
+    and then after a power cut. `starts` is the number of runs, and the times are the longest seen.
 
     `first_leader` is the time in ms until all voters follow one leader. `gathered` is the time in
     seconds until all nodes have joined and are up to date. `regathered` is the same time after the

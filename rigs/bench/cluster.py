@@ -85,6 +85,7 @@ class BenchCluster:
 
     def _power_up(self) -> None:
         world = self.world
+        # This count includes any leaders that were deposed before all voters followed them.
         self.first_leaders = self.elect()
         # All nodes were switched on at time 0.
         self.first_leader_ms = world.now_ms
@@ -196,7 +197,7 @@ class BenchCluster:
         seconds: float,
         until: Callable[[], bool] = lambda: False,
     ) -> list[int]:
-        """Run `tasks` on each of these nodes that write again as soon as a write has returned.
+        """Keep `tasks` writes pending on each of these nodes, by replacing each that returns.
 
         This ends after `seconds`, or as soon as `until()` is true.
 

@@ -42,11 +42,13 @@ class _Pusher:
         self._advance(self._push(Viewer(self._world)))
 
     def _advance(self, steps: Iterator[bool]) -> None:
+        """Run one step of the push, and schedule the next step unless the push has ended."""
         self.is_done = next(steps, True)
         if not self.is_done:
             self._world.after(POLL_US, self._advance, steps)
 
     def _push(self, viewer: Viewer) -> Iterator[bool]:
+        """Send a new app to all nodes, and make them run it. Yield False at each wait."""
         world = self._world
         client = viewer.client
         app = pack({"app": (b"#%d" % self._count).ljust(_APP_BYTES)})
@@ -69,9 +71,9 @@ def file_writes(times: int = 64, nodes: int = 5) -> list[dict]:
     """The longest time in ms between two heartbeats, while an app of 8 KB is pushed and while the
     leader logs an exception of its app. The store is full, and three apps write without a pause.
 
-    Each event is repeated `times` times, which is enough for the file system (littlefs) to compact
-    a folder in each kind of operation. `longest_gap` is the gap in the worst repetition, and
-    `median_gap` the gap in a typical one. Importing the app takes no time here.
+    `times` is the number of repetitions of each event. There are enough for the file system
+    (littlefs) to compact a folder in each kind of operation. `longest_gap` is the gap in the worst
+    repetition, and `median_gap` the gap in a typical one. Importing the app takes no time here.
     """
     cluster = BenchCluster(nodes)
     world = cluster.world
@@ -89,6 +91,7 @@ def file_writes(times: int = 64, nodes: int = 5) -> list[dict]:
         terms = len(world.checks.leaders)
         gaps_ms = []
         for _ in range(times):
+            # Keep only the latest heartbeat, at which the first gap of this repetition begins.
             del beats_us[:-1]
             begin()
             writers = [cluster.leader(), *cluster.followers()][:3]
@@ -124,6 +127,8 @@ def router_off(minutes: float = 10.0, nodes: int = 3) -> list[dict]:
         reads = 0
 
         def read(node: SimulatedNode) -> None:
+            """Act as one task of the app, which reads again as soon as a read has returned."""
+
             def done(code: int) -> None:
                 nonlocal reads
                 if code == COMMITTED:

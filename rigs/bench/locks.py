@@ -60,7 +60,7 @@ class Contest(BenchCluster):
         return self.world.now_ms - died_ms
 
     def kill_leader(self) -> int:
-        """Cut the power of a leader that is not the holder, for one TTL. Return the losses."""
+        """Switch off a leader that is not the holder for one TTL. Return the locks lost."""
         self.arrange(holder_leads=False)
         dead = self.leader()
         before = self.losses()
@@ -94,8 +94,9 @@ def lock_retention(
 ) -> list[dict]:
     """How often a running node loses a lock that it holds with the default TTL.
 
-    `lost_idle` counts the losses during `minutes` in which no node fails. `lost_in_deaths` counts
-    the losses during `deaths` power cuts of a leader that does not hold the lock.
+    First, no node fails for the given number of `minutes`, and `lost_idle` counts the locks lost in
+    that time. Then the leader repeatedly loses power while another node holds the lock. `deaths` is
+    the number of these power cuts, and `lost_in_deaths` counts the locks lost during them.
     """
     rows = []
     for loss in losses:

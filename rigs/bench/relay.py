@@ -96,9 +96,9 @@ class RowCluster(BenchCluster):
 def relaying(starts: int = 20, topologies: Sequence[str] = tuple(TOPOLOGIES)) -> list[dict]:
     """Whether nodes out of the leader's range can write, and how fast. The nodes stand in a row.
 
-    `served` counts the power-ups in which, after five seconds, a write from each node commits.
-    `unrelayed` is the same count with `relay = false`. `relayed` counts the power-ups in which some
-    node needed a relay node.
+    `starts` is the number of power-ups. `served` counts the power-ups in which, after five seconds,
+    a write from each node commits. `unrelayed` is the same count with `relay = false`. `relayed`
+    counts the power-ups in which some node needed a relay node.
 
     The other columns are median times in ms, from the `relayed` power-ups. `direct`, `one_relay`
     and `two_relays` give the latency of a follower's write through no, one or two relay nodes.

@@ -63,8 +63,10 @@ def router_outage(
     """What a router outage costs a cluster with an MQTT gateway, in which every node holds a lock
     with the default TTL.
 
-    `no_quorum` counts the steps of a node after which `has_quorum` is false. `log_entries` counts
-    the entries written during the outage: one is needed to dismiss the gateway.
+    `layout` gives the number of nodes. In "two of three", one node is off, and in "three in a row",
+    one node needs a relay node. `no_quorum` counts how often `has_quorum` is false after a step of
+    a node's main loop. `log_entries` counts the entries written during the outage: one is needed to
+    dismiss the gateway.
 
     The router then returns on its old channel, and `same_channel_s` is the time until a gateway is
     active again. After further outages, the router returns on channels 6, 11 and 13.
@@ -147,6 +149,7 @@ def _fail_over(home: Home) -> float:
     if len(others) > 1:
         world.crash(victim.id)
     else:
+        # The quorum needs the holder, so the holder keeps running and only stops renewing its lock.
         victim.leases.tick = lambda now_ms: now_ms + CHECK_MS
     home.wait(lambda: standby.token)
     took_ms = world.now_ms - began_ms

@@ -161,6 +161,8 @@ class OfficialInterpreter:
         """Call `on_collection(free bytes, bytes of the largest free block)` after every garbage
         collection. A script cannot find that out without changing its heap.
         """
+        # To notice the end of a collection, `on_begin` replaces the return address by _COLLECTED.
+        # There, `on_end` restores the real address.
         callers = []
 
         def on_begin(cpu: Uc, *_: object) -> None:
@@ -210,6 +212,7 @@ class OfficialInterpreter:
     def spare_stack_bytes(self) -> int:
         """Return how much of the stack has never been used, down to MicroPython's limit."""
         stack = bytes(self._cpu.mem_read(_STACK - _STACK_SIZE, _STACK_SIZE))
+        # The stack starts as zeros and grows downwards, so its leading zeros were never used.
         return len(stack) - len(stack.lstrip(b"\0")) - _STACK_RESERVE
 
     def _heap_map(self) -> str:
@@ -217,6 +220,8 @@ class OfficialInterpreter:
         blocks = ""
         area = functions.FIRST_AREA
         while area:
+            # An area begins with the address of the next area, followed by the address and the size
+            # of its allocation table.
             area, table, size = struct.unpack("<3I", self._cpu.mem_read(area, 12))
             states = [_BLOCK_STATES[byte] for byte in self._cpu.mem_read(table, size)]
             blocks += "".join(states) + "#"
@@ -242,6 +247,7 @@ class OfficialInterpreter:
         self._cpu.reg_write(riscv.UC_RISCV_REG_GP, functions.GLOBAL_POINTER)
         self._call(functions.START_THREADS, _STACK - _STACK_SIZE, _STACK_SIZE // 4)
         thread = self._call(functions.THIS_THREAD)
+        # A thread's state begins with the top of its stack and the stack's size limit.
         self.put(thread, struct.pack("<2I", _STACK, _STACK_SIZE - _STACK_RESERVE))
         self._call(functions.START_HEAP, _HEAP, _HEAP + heap_bytes)
         self._call(functions.START_PYTHON)
@@ -307,8 +313,10 @@ class OfficialInterpreter:
         self._replace(functions.CIPHER_CHAIN, "IIIIII>I", self._cipher_chain)
 
     def _replace(self, address: int, form: str, function: Callable) -> None:
-        """Hook the function at `address` with a Python function. `form` gives its argument and
-        result types as struct format characters.
+        """Replace the image's function at `address` with a Python function.
+
+        `form` gives the types as struct format characters. For example, "II>Q" stands for two
+        32-bit arguments and a 64-bit result.
         """
         arguments, answer = form.split(">")
         arguments = struct.Struct("<" + arguments)
@@ -351,6 +359,7 @@ class OfficialInterpreter:
         return self._pass(_TICK_US * ticks)
 
     def _pass(self, time_us: float) -> int:
+        """Advance the clock by `time_us`, and return the new time."""
         self._clock_us += time_us
         return round(self._clock_us)
 
@@ -410,8 +419,11 @@ def _jump(distance: int) -> bytes:
 
 
 def _stop_after(limit_s: float, cpu: Uc, returned: threading.Event) -> None:
-    """Stop an endless loop. The limit is CPU time, which a busy host does not use up; counting
-    instructions would slow the emulator down."""
+    """Stop the emulator after `limit_s` seconds, unless the call has `returned` by then.
+
+    The limit is in CPU time, so that a busy host does not cause a timeout. A limit on the number of
+    instructions would slow the emulator down.
+    """
     end_s = time.process_time() + limit_s
     while not returned.wait(0.2):
         if time.process_time() > end_s:

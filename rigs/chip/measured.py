@@ -121,8 +121,10 @@ class MeasuredChip(OfficialInterpreter):
         self._stack = [_Work(None)]
         # The totals of (instructions, misses, allocated bytes) that have been accounted for.
         self._counted = (0, 0, 0)
-        # The same for garbage collections: (collections, instructions, misses).
+        # The totals of (collections, instructions, misses) of the garbage collector that have been
+        # accounted for.
         self._collecting = (0, 0, 0)
+        # A mark is a call with which the chip reports that a kind of work begins or ends.
         self._marks = 0
         # Each mark itself takes this many instructions, which are subtracted from the work.
         self._mark_instructions: float | None = None
@@ -217,6 +219,7 @@ class MeasuredChip(OfficialInterpreter):
             self._account_collections()
 
     def _account_collections(self) -> None:
+        """Add the new garbage collections to the clock, and record their mean cost as a sample."""
         counter = self._counter
         totals = (counter.collections, *counter.collecting)
         count, instructions, misses = (
@@ -237,6 +240,7 @@ class MeasuredChip(OfficialInterpreter):
         return round(self._clock_us)
 
     def _sleep(self, argument: int) -> int:
+        """Handle `time.sleep_ms(argument)`: either a real sleep, or a call from on_chip.py."""
         if argument < _TRAP:
             self._begin_wait()
             self._pass(1000 * argument)
@@ -245,6 +249,7 @@ class MeasuredChip(OfficialInterpreter):
         return 0
 
     def _wait(self, ticks: int) -> int:
+        """Wait for `ticks` FreeRTOS ticks. The rest of the current tick counts as the first."""
         self._pass(ticks * model.TICK_US - self._clock_us % model.TICK_US)
         return self._now_us()
 
@@ -256,7 +261,7 @@ class MeasuredChip(OfficialInterpreter):
             self._wait(1)
 
     def _watch(self, _: int) -> None:
-        """The loop polls the radio while it stays awake."""
+        """Count a poll of the radio between two steps as a wait, and let the peers advance."""
         self._begin_wait()
         self._now_us()
 
@@ -268,6 +273,7 @@ class MeasuredChip(OfficialInterpreter):
         return model.cost_name(kind, frame_type, self._is_leader)
 
     def _mark(self, argument: int) -> None:
+        """Decode a mark (see on_chip.py), and update the stack of unfinished work."""
         self._account(is_mark=True)
         self._marks += 1
         if self._marks == 1:
@@ -294,6 +300,7 @@ class MeasuredChip(OfficialInterpreter):
             self._stack[-1].size = work.size
         else:
             self._finish(self._stack.pop())
+            # When the driver's step has ended, the following work belongs to the main loop.
             if len(self._stack) == 1 and self._cpu.mem_read(_IS_STEPPING, 1)[0]:
                 self.put(_IS_STEPPING, b"\0")
                 self._continue_loop("holding" if self._cpu.mem_read(_IS_INSIDE, 1)[0] else "loop")
@@ -307,7 +314,10 @@ class MeasuredChip(OfficialInterpreter):
             self.samples[work.name].append((work.size, *work.cost))
 
     def _continue_loop(self, kind: str | None) -> None:
-        """Begin work of this `kind` outside the driver, or "return" if the app has a result due."""
+        """Begin work of this `kind` outside the driver.
+
+        While a write's result is on its way to the app, all such work counts as "return" instead.
+        """
         if not self._results:
             self._switch(_Work(self._name(kind)))
         elif self._stack[0].name != "return":
@@ -326,10 +336,12 @@ class MeasuredChip(OfficialInterpreter):
             self._continue_loop("wake")
 
     def _answered(self, _: int) -> None:
+        """Note that a write has its result, although the app's `set` has not returned yet."""
         self._results += 1
         self._waits = 0
 
     def _returned(self, _: int) -> None:
+        """Note that the app's `set` has returned, which completes a sample of "return"."""
         self._account()
         self._results = max(0, self._results - 1)
         self._switch(_Work("return" if self._results else None, self._writers))
@@ -337,6 +349,7 @@ class MeasuredChip(OfficialInterpreter):
             self._return_waits.append(self._waits)
 
     def _calibrated(self, _: int) -> None:
+        """Compute the cost of one mark, from the empty marks that the chip has just made."""
         instructions = self._counted[0] - self._first_mark_instructions
         self._mark_instructions = instructions / (self._marks - 1)
 

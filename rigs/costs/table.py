@@ -20,6 +20,8 @@ def generate(mhz: int = model.MHZ, on_progress: Callable[[str], object] = print)
     """
     workload = Everyday(mhz, on_progress)
     samples = workload.chip.samples
+    # The other workloads add only the kinds of work that they are made for, and any kinds that have
+    # no samples yet.
     for name, more in Snapshots(mhz, on_progress).chip.samples.items():
         if name in model.SNAPSHOT_KINDS or name not in samples:
             samples[name] += more
@@ -47,7 +49,7 @@ def _as_json(head: dict[str, dict], samples: dict[str, list[tuple]]) -> str:
 
 
 def _points(samples: list[tuple]) -> list[list[int]]:
-    """Return the means of samples whose sizes have the same power of two, in order of size."""
+    """Group the samples by the bit length of their size, and return the mean of each group."""
     groups = defaultdict(list)
     for sample in samples:
         size, *_ = sample

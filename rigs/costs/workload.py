@@ -39,7 +39,7 @@ def peers(nodes: int, **options: Any) -> World:
 
 
 class Workload:
-    """A run of the script `_play` on a MeasuredChip, `chip`, with this `mhz`."""
+    """The base of all workloads. Creating one boots `chip` at `mhz`, and runs `_play`."""
 
     heap_bytes: int
 
@@ -71,6 +71,7 @@ class Workload:
             self._world.send_from_outside(frame)
 
     def _advance(self, now_us: int) -> None:
+        """Run the peers up to the chip's time, and resume the script if its condition holds."""
         self._world.run_until(max(now_us, self._world.now_us) / 1000)
         if now_us > self._limit_us:
             raise RuntimeError(self.chip.output() + "the measured node makes no progress")
@@ -101,6 +102,7 @@ class Workload:
         yield lambda: self._world.now_ms >= end_ms
 
     def _lead(self) -> Script:
+        """Transfer the leadership to the measured node."""
         for _ in range(20):
             if self._peer().raft.leader == CHIP:
                 return
@@ -118,7 +120,7 @@ class Workload:
         yield from self._pause(300)
 
     def _write(self, batches: int, batch: int, keys: int = 5) -> Script:
-        """Let a peer write to keys of ten letters."""
+        """Let a peer write in `batches` rounds, with `batch` concurrent writes in each."""
         for _ in range(batches):
             proposals = []
             for _ in range(batch):

@@ -18,6 +18,7 @@ def parts() -> dict[str, str]:
     # Most commands have the option --cluster, so it is described only once.
     cluster = next(row for row in _rows(root.get_command(None, "get")) if "--cluster" in row[0])
     blocks = []
+    # These are the commands that have no option --cluster.
     exceptions = []
     for heading, names in cli.SECTIONS.items():
         blocks.append(f"## {heading}\n")

@@ -140,7 +140,7 @@ def pause(ms: int) -> None:
 
 
 def wait_until_calm(window: Window) -> None:
-    """Let the viewer run until all marks have arrived."""
+    """Let the viewer run until the animated marks of all frames have reached their nodes."""
     pause(HOP_MS)
     wait(lambda: not any(window.topology.marks_in_flight()), "the last mark")
 

@@ -92,7 +92,7 @@ CRASH = KINDS.index("crash")
 
 
 class StateSpace:
-    """The transition system. `budget` is {one of KINDS: its most occurrences on a path}."""
+    """The transition system. `budget` limits how often each of KINDS may occur on one path."""
 
     def __init__(self, budget: dict[str, int]) -> None:
         self.budget = tuple(budget.get(kind, 0) for kind in KINDS)
@@ -129,6 +129,7 @@ class StateSpace:
         blank = [node_id for node_id in NODES if nodes[node_id - 1] == _BLANK_NODE]
 
         for at, frame in enumerate(frames):
+            # The frames are sorted, so equal frames are neighbours. One action covers them all.
             if at and frames[at - 1] == frame:
                 continue
             node_id, content = frame
@@ -141,6 +142,7 @@ class StateSpace:
                 found.append(("duplicate", frame))
 
         for node_id in NODES:
+            # Likewise, only the first of the new nodes needs to act.
             if node_id in blank[1:]:
                 continue
             packed, _ = nodes[node_id - 1]
@@ -198,7 +200,7 @@ class StateSpace:
         """Check that, without further frame loss, each leader brings every follower up to date.
 
         Raises:
-            Broken, AssertionError: It does not.
+            Broken, AssertionError: A follower does not catch up.
         """
         nodes, *_ = state
         for node_id, leader in enumerate(nodes, 1):
@@ -274,6 +276,7 @@ class StateSpace:
             raise Broken(f"node {core.id} rejects a frame of another node: {frame}")
 
     def _act(self, core: Raft, kind: str, action: Action, spent: tuple[int, ...]) -> None:
+        """Give `core` the input that `action` stands for. Setting a timer to 0 makes it due."""
         if kind in ("deliver", "duplicate"):
             _, (_, frame) = action
             self._receive(core, frame)
@@ -306,6 +309,8 @@ class StateSpace:
                 break
 
     def _send(self, core: Raft) -> Callable[[Message], None]:
+        """Return the callback that adds each message of `core` to `_sent`, once per receiver."""
+
         def send(message: Message) -> None:
             values = tuple(getattr(message, name) for name in _FIELDS[message.type])
             entries = tuple(message.entries) if message.type in _WITH_ENTRIES else ()
@@ -324,6 +329,7 @@ class StateSpace:
         return pack(core)
 
     def _spend(self, spent: tuple[int, ...], kind: str) -> tuple[int, ...]:
+        """Return the used budget `spent`, with one more action of this `kind`."""
         at = KINDS.index(kind)
         return spent[:at] + (spent[at] + 1,) + spent[at + 1 :]
 
@@ -466,6 +472,7 @@ class _StepChecker(SafetyChecks):
         raise Broken(f"{name}: {what % facts}")
 
     def holders(self, index: int, term: int) -> list[int]:
+        """Return the identities of the nodes on which this entry is durable."""
         found = []
         for node_id, (_, durable) in enumerate(self._nodes, 1):
             _, _, log = durable

@@ -94,12 +94,13 @@ def explore(
 
 
 def _key(state: bytes) -> int:
+    """Return a 64-bit hash of `state`, which the search stores instead of the state."""
     return int.from_bytes(blake2b(state, digest_size=8).digest(), "little")
 
 
 @functools.cache
 def _model_for(budget: tuple[tuple[str, int], ...]) -> StateSpace:
-    """Each worker builds its model once."""
+    """Return the model for `budget`. Each worker process builds it only once."""
     return StateSpace(dict(budget))
 
 

@@ -6,7 +6,8 @@ are checked, in addition to those of every run:
     api history     The calls are linearizable (tools.sim.checks). So `add` returns its own
                     sum, `items` never sees half an `update`, a write that raises Unavailable is
                     never applied, and a cancelled one at most once. Each pair that a watcher yields
-                    counts as a stale read, so it never goes back; after a restart, by 5 s at most.
+                    counts as a stale read, so a watcher never returns to an older state. Only a
+                    restart may take a node back, and by at most 5 s.
     api tickets     No two calls of `add(key)` return the same number.
     api watch       A watcher that has nothing to yield agrees with its node's store.
     api clock       `clock_ms` steps back and jumps only as documented, and all nodes agree on it
@@ -65,10 +66,11 @@ from rigs.fuzz.time_runs import TimeChecker
 # An app's event loop gets one turn this often, so the store can change at each await.
 _TURN_US = 5000
 _SAMPLE_US = 5 * _TURN_US  # the time between two readings of a clock
-# An entry survives a power cut if the node has applied it this long before.
+# An entry must survive a power cut if the node applied it at least this long before the cut.
 _FRESH_US = 5_000_000
 # The apps make calls in quick succession for this time, divided by the number of nodes.
 _CONTENTION_MS = 6000
+# A correction of the cluster clock by at least this much counts as a jump.
 _JUMP_MS = 1000
 _CLOCK_SETTLES_MS = 2000  # A clock may pause for a second.
 _CLOCK_ERROR_MS = 25  # the delay of a frame, and the drift during a few heartbeats
@@ -182,6 +184,7 @@ class _ApiApp:
                 await run.time_checker.set_time(self.cluster, random)
 
     async def _one_call(self) -> None:
+        """Make a random call of the store's API, and record it for the history check."""
         cluster = self.cluster
         random = self._random
         write = self._write
@@ -207,6 +210,7 @@ class _ApiApp:
             case "update":
                 seen = await self._read(None)
                 changes: dict = {_FIRST: value, _LAST: value}
+                # Add the filler keys a few at a time, unless this run has a small store.
                 if self._node.running.state_machine.bytes_max == kvstore.BYTES_MAX:
                     missing = sorted(_FILLERS.keys() - seen)
                     changes |= {filler: _FILLERS[filler] for filler in missing[:8]}
@@ -268,7 +272,11 @@ class _ApiApp:
         return values
 
     async def _watch(self, key: str | None, prefix: str, slowness_s: float) -> None:
-        """Follow a watcher. A slow one pauses, and cancels its wait now and then."""
+        """Consume the changes that a watcher yields.
+
+        If `slowness_s` is not 0, the task sometimes pauses for that long, and cancels any wait that
+        takes longer.
+        """
         watcher = self.cluster.watch(key, prefix=prefix)
         known = {}
         while True:
@@ -288,6 +296,7 @@ class _ApiApp:
                 await asyncio.sleep(slowness_s)
 
     def _check_watchers(self) -> None:
+        """Check that each waiting watcher has yielded the current values of its node's store."""
         store = self._node.running.state_machine
         for (key, prefix), known in self._waiting.items():
             if self._checked.get((key, prefix)) == store.revision:
@@ -366,13 +375,14 @@ class _ApiHolder:
             await asyncio.sleep(self._random.uniform(0.1, 0.3))
 
     def _check_entry(self, token: int) -> None:
+        """Check that `token` is the highest so far, and that no other running app is inside."""
         world = self._world
         checks = self._world.checks
         checks.counts["locks"] += 1
         highest = checks.token
         checks.token = max(checks.token, token)
         if world.now_us < checks.clocks_wrong_until_us + 2000 * max(TTLS_MS):
-            return  # A clock jump violates the bound on drift.
+            return  # Locks assume bounded drift, so skip the check for two TTLs after a clock jump.
         if token <= highest:
             raise world.violation("api lock", f"token {token} follows token {highest}")
 
@@ -471,7 +481,7 @@ class ApiNode(SimulatedNode):
         return self.app.start(caught())
 
     def check_leader(self) -> None:
-        """Check that the app's `leader` is a member that has led."""
+        """Check that the app's `leader` is a member that has really been a leader."""
         cluster = self.cluster
         leader = cluster.leader
         if leader and not (leader.id in self.run.leaders and leader in cluster.nodes):
@@ -567,7 +577,10 @@ class ApiRun(Observer[ApiNode]):
                     node.wake()
 
     def _check_fence(self) -> None:
-        """Check the writes since the last turn. No task has entered the lock meanwhile."""
+        """Check that no earlier holder of the lock has written to _FENCED since the last turn.
+
+        Tasks enter the lock only during a turn, so the highest token has not changed since then.
+        """
         before = self._fenced
         self._fenced = self.world.checks.store.get(_FENCED)
         if self._fenced != before and int(self._fenced or 0) < self.world.checks.token:
@@ -619,7 +632,10 @@ class ApiRun(Observer[ApiNode]):
         cut_off(alone, rest)
 
     def _cut_off_a_holder(self, alone: ApiNode, rest: list[ApiNode]) -> None:
-        """Bring a lock holder back just after the next has entered, with a write still pending."""
+        """Cut off a lock holder, and reconnect it as soon as another node has entered the lock.
+
+        The old holder then still has a write pending, which the fencing must reject.
+        """
         holders = [_ApiHolder(alone), _ApiHolder(rest[0])]
         tasks = []
         self.world.holders += holders
@@ -640,6 +656,7 @@ class ApiRun(Observer[ApiNode]):
         """Check what all apps see while a node with an ephemeral key is away, and afterwards."""
         has_key = self._result(alone, alone.cluster.set(_EPHEMERAL, 1, ephemeral=True)) is None
         if has_key:  # The write fails if the store is full.
+            # Wait for 1.2 TTLs, which the key survives only if its lease is renewed.
             self.world.run(1200 * _EPHEMERAL_S)
             if type(self._result(rest[0], rest[0].cluster.delete(_EPHEMERAL))) is not Rejected:
                 raise self.world.violation(
@@ -676,9 +693,10 @@ class ApiRun(Observer[ApiNode]):
         return task.result()
 
     def _await_view(self, alone: list[ApiNode], limit_ms: int) -> None:
-        """Run until all apps see the leader and who is online, except those cut off `alone`.
+        """Run until every app has the right `has_quorum`, `leader` and `online`.
 
-        Followers may take LIVENESS_MS longer, because the leader's reports can collide.
+        The nodes in `alone` are cut off, and must see only themselves. Followers may exceed
+        `limit_ms` by LIVENESS_MS, because the leader's reports can collide.
         """
         rest = {node.id for node in self.world.nodes.values() if node not in alone}
         end_ms = self.world.now_ms + limit_ms

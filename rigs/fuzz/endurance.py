@@ -83,6 +83,7 @@ class Endurance:
         recovery_ms = _RELAYED_RECOVERY_MS if self._one_way else _RECOVERY_MS
         while world.now_ms < end_ms:
             next_ms = world.now_ms + pause_ms
+            # This probability spreads an average of _FAULTS faults over the phase.
             if self._random.random() < _FAULTS * pause_ms / (1000 * self._seconds):
                 fault = self._random.choice((self._flood, self._jump_clock))
                 fault()
@@ -176,6 +177,7 @@ class Endurance:
         self.world.run(_RECOVERY_MS)
 
     def _flood(self) -> None:
+        """Replay old frames for a while, and check that the nodes answer with few Hellos."""
         world = self.world
         before = world.checks.counts["hellos"]
         flood(world, self._random, _FLOOD_MS, self._random.choice((10, 100)))
@@ -222,6 +224,7 @@ class Endurance:
                 )
 
     def _note_timers(self) -> None:
+        """Add to `expired` each of TIMERS whose expiry shows in the nodes' present state."""
         nodes = self.world.alive()
         ages_ms = [
             age_ms

@@ -53,6 +53,7 @@ class ExpiryRun(ApiRun):
         super().__init__(seed, **options)
 
     def _turn(self) -> None:
+        """Start the additional tasks in each app that has just booted, and then run the turn."""
         for node in self.world.nodes.values():
             if node.app is not None and node.is_free and self._boots.get(node.id) != node.boots:
                 self._boots[node.id] = node.boots
@@ -86,6 +87,7 @@ class ExpiryRun(ApiRun):
             await asyncio.sleep(self._draws.choice((0, ttl, ttl, ttl)) + self._draws.random())
 
     async def _read(self, cluster: Cluster) -> None:
+        """Keep reading, and check that no key disappears before its TTL has passed."""
         while self.are_apps_calling:
             written = dict(self._written)
             with contextlib.suppress(Error):
@@ -99,6 +101,7 @@ class ExpiryRun(ApiRun):
             await asyncio.sleep(self._draws.uniform(0, 0.1 * len(self.world.nodes)))
 
     async def _try_lock(self, cluster: Cluster) -> None:
+        """Keep trying a lock with random timeouts, and check that each wait ends on time."""
         node = self.world.nodes[cluster.node.id]
 
         async def attempt(timeout: float, entered: asyncio.Event) -> None:
@@ -130,6 +133,7 @@ class ExpiryRun(ApiRun):
             await asyncio.sleep(self._draws.uniform(0, len(self.world.nodes)))
 
     async def _count(self, cluster: Cluster) -> None:
+        """Keep counting events with the guide's recipe, and check that each counts once."""
         retry = self._recipe["retry"]
         count_event = self._recipe["count_event"]
         key = f"n{cluster.node.id}"
@@ -166,6 +170,8 @@ class ExpiryRun(ApiRun):
         return self._result(node, call(node.cluster))
 
     def _check_lock(self) -> None:
+        """Check that a timeout of 0 acquires a free lock, but not a lock that is held."""
+
         async def is_free(cluster: Cluster) -> bool:
             try:
                 async with cluster.lock(_LOCK, timeout=0):
@@ -192,6 +198,8 @@ class ExpiryRun(ApiRun):
         task.cancel()
 
     def _check_expiry(self) -> None:
+        """Check that keys expire on time, and that a write without a TTL makes a key permanent."""
+
         def is_gone(key: str) -> bool:
             return self._on_any_node(lambda cluster: cluster.get(key)) is None
 
@@ -205,6 +213,7 @@ class ExpiryRun(ApiRun):
         self._on_any_node(lambda cluster: cluster.set("t1", 1, ttl=1))
         is_permanent = self._on_any_node(lambda cluster: cluster.set("t1", 1)) is None
         self._on_any_node(lambda cluster: cluster.set("t2", 1, ttl=_LAST_TTL_S))
+        # A key may outlast its TTL by 3 % plus 1 s (docs/how-to/expiring-keys.md).
         self.world.run(1030 * _LAST_TTL_S + 1000)
         if not is_gone("t2") or (is_permanent and is_gone("t1")):
             raise self.world.violation(
@@ -212,6 +221,7 @@ class ExpiryRun(ApiRun):
             )
 
         self._on_any_node(lambda cluster: cluster.set("t2", 1, ttl=_LAST_TTL_S))
+        # Keep changing the leader for three TTLs. The key must expire all the same.
         for _ in range(3000 * _LAST_TTL_S // _ELECTION_MS):
             voters = [node.id for node in self.world.nodes[1].cluster.nodes if node.voter]
             followers = [voter for voter in voters if voter != self.world.leader()]
@@ -239,6 +249,7 @@ class ExpiryRun(ApiRun):
                         self.world.links.cut(other, node.id)
                     else:
                         self.world.links.cut_link(other, node.id)
+                # The outage lasts 1.2 times as long as a call waits for a quorum.
                 self.world.after(1_200_000 * _CALL_S, self.world.links.heal)
             calls.append(arguments)
             return await method(*arguments)

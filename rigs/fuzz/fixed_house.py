@@ -22,7 +22,8 @@ RANGE = "range"
 
 _SERVED_MS = 120_000  # A far node may try several relay nodes, and waits longer after each.
 _ROUNDS = 3  # All nodes must write in this many consecutive rounds.
-_ROUND_MS = 3000  # A round lasts as long as a request for relaying holds.
+# A round lasts as long as a far node's request for relaying stays valid.
+_ROUND_MS = 3000
 _CHANGE_MS = 100  # A membership change is committed within this time.
 _FIRST_VALUE = 1 << 26  # Values from here up are unused by the other phases.
 
@@ -105,6 +106,7 @@ class FixedHouse:
             settle(world)
 
     def _demand_writes(self, links: Links, event: str) -> None:
+        """Require _ROUNDS good rounds in a row. `links` and `event` are for the error message."""
         world = self._world
         until_ms = world.now_ms + _SERVED_MS
         good_rounds = 0

@@ -39,6 +39,7 @@ class HealthyRun:
             raise ValueError("unknown kind of fault; choose from: " + ",".join(known))
 
     def _later(self, ms: float, function: Callable[..., object], *arguments: object) -> None:
+        """Call `function` after `ms`, unless the faults have ended by then."""
         at_us = self._world.now_us + int(1000 * ms)
         if at_us < self._end_us:
             self._world.at(at_us, function, *arguments)

@@ -85,9 +85,10 @@ class OutputRun(Observer[AppNode]):
                 self.world.after(int(1e6 * self._draws.uniform(0, seconds)), action)
 
     def play(self) -> None:
-        """Trouble a few more holders, and require one once the app is careful. Raises Violation.
+        """Disturb a few more holders, then push the careful app and require an output to go on.
 
-        Without other faults, the next holder enters as early as it may.
+        There are no other faults now, so the next holder enters as early as the lock allows. Raises
+        Violation.
         """
         for _ in range(_CALM_APPS):
             self._push_random_app()

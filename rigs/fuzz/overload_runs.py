@@ -32,10 +32,8 @@ _TASKS_MAX = 8
 _EXCESS_TASKS_MAX = 40
 _LONG_KEYS = 30  # This many keys with the longest values nearly fill the store.
 _LOAD_S = (2, 10)  # the range of the time between two changes of the load
-_OUTAGE_S = (
-    1,
-    6,
-)  # the range of an outage's length, and of the pause after its nodes have caught up
+# This is the range of an outage's length, and of the pause after its nodes have caught up.
+_OUTAGE_S = (1, 6)
 _CONTENDERS = 3
 _POLL_MS = 50
 
@@ -71,6 +69,7 @@ class Overload(HealthyRun):
     # The load: tasks that repeat a call without a pause, as long as their node is healthy.
 
     def _change_load(self) -> None:
+        """Replace all writing and reading tasks with a new random set."""
         random = self._random
         self._load += 1
         tasks_max = _EXCESS_TASKS_MAX if "excess" in self.kinds else _TASKS_MAX
@@ -87,6 +86,7 @@ class Overload(HealthyRun):
         self._later(1000 * random.uniform(*_LOAD_S), self._change_load)
 
     def _repeat(self, call: _Call, node: SimulatedNode, load: int) -> None:
+        """Make a task's next call, unless its `load` has been replaced or its node is away."""
         if load != self._load or node.id in self._away:
             return
         self._later(_POLL_MS // 5, self._await, call(node), call, node, load, node.boots)
@@ -105,6 +105,7 @@ class Overload(HealthyRun):
     def _await(
         self, request: _Request, call: _Call, node: SimulatedNode, load: int, boots: int
     ) -> None:
+        """Poll `request` until it has a result, check the result, and repeat the `call`."""
         world = self._world
         if max(world.checks.leaders) != self._term:
             world.checks.broken(SERVICE, "the leader of term %d is replaced", self._term)
@@ -125,6 +126,7 @@ class Overload(HealthyRun):
     # Outages.
 
     def _begin_outage(self) -> None:
+        """Cut the power of random nodes, but keep the leader and a majority running."""
         world = self._world
         random = self._random
         leader = world.nodes[id_of(world.checks.leaders[self._term])]
@@ -146,6 +148,7 @@ class Overload(HealthyRun):
         self._await_return(leader, self._world.now_ms + LIVENESS_MS)
 
     def _await_return(self, leader: SimulatedNode, until_ms: float) -> None:
+        """Poll until each restarted node is within two entries of the leader's commit index."""
         world = self._world
         for node_id in sorted(self._away):
             node = world.nodes[node_id]

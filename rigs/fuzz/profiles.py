@@ -38,7 +38,7 @@ class Profile:
     """A kind of fuzz run.
 
     Attributes:
-        share: How many runs of a block have this profile. A block has the sum of all shares.
+        share: How many seeds in each block of seeds get this profile; see `profile_of`.
         summary: What it tries, for the documentation.
         setup: What all its runs have in common.
         choices: A run has one trait of each of these groups, drawn independently. A later
@@ -147,7 +147,8 @@ PROFILES = {
 def profile_of(seed: int) -> str:
     """Return the name of the profile of `seed`.
 
-    Each block of seeds has exactly the shares of PROFILES, so the cost of a campaign varies little.
+    The seeds are divided into blocks, whose length is the sum of all shares. Each profile gets
+    exactly its share of every block, so the cost of a campaign varies little.
     """
     names = [name for name, profile in PROFILES.items() for _ in range(profile.share)]
     block, position = divmod(seed, len(names))

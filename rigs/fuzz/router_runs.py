@@ -92,6 +92,7 @@ class RouterFaults(HealthyRun, Observer):
         return _TTL_PER_HOLDER_LARGE_MS if len(self._world.nodes) > _LARGE else _TTL_PER_HOLDER_MS
 
     def _ttls_ms(self, per_node_ms: int) -> tuple[int, ...]:
+        """Return TTLS_MS, each raised to at least `per_node_ms` times the number of nodes."""
         return tuple(max(ttl_ms, per_node_ms * len(self._world.nodes)) for ttl_ms in TTLS_MS)
 
     def _lock_all(self) -> list[Holder]:
@@ -131,6 +132,7 @@ class RouterFaults(HealthyRun, Observer):
         self._later(1000 * self._random.uniform(*_FAULT_S), self._begin_node_fault)
 
     def _check_housekeeping(self) -> None:
+        """Check every 100 ms that the leader has stayed, and that no ephemeral key has expired."""
         checks = self._world.checks
         if self._may_lose_leader():
             self._term = max(checks.leaders)
@@ -145,7 +147,10 @@ class RouterFaults(HealthyRun, Observer):
         self._later(100, self._check_housekeeping)
 
     def _may_lose_leader(self) -> bool:
-        """Return True if the router's first answer has just blocked the leader."""
+        """Return True if the router's first answer has just blocked the leader.
+
+        The Wi-Fi driver then derives the network's key, and the node sends no heartbeat meanwhile.
+        """
         router = self._world.nodes[self._leader].radio.router
         assert router is not None
         derived_ms = router.wlan.derived_ms

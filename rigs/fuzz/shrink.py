@@ -3,7 +3,7 @@
 The run is first transcribed as scenario commands (`Transcript`). Then ever smaller groups of
 commands are removed, as long as the same invariant is still violated (ddmin; Zeller and
 Hildebrandt, 2002). Timeouts, loss and delay depend on the seed and on all earlier frames, so each
-attempt tries several seeds. A household's run loses its steps and its features instead.
+attempt tries several seeds. A household's run is shrunk by removing steps and features instead.
 """
 
 import textwrap

@@ -4,7 +4,8 @@
                known, it stays so until the node restarts. A fallback never replaces another kind
                of setting. After the faults, all nodes have the best setting that any had kept.
 
-The settings are a day apart, so a node's time shows which one it follows.
+A *setting* is one call of `set_time`. It is a *fallback* if the calling node did not know the time.
+The settings are at least a day apart, so a node's time shows which setting the node follows.
 """
 
 from random import Random
@@ -18,9 +19,9 @@ from raftnow.tools.sim.world import World
 _DAY_S = 86_400
 _DAYS = 12_000
 # docs/how-to/time-of-day.md states the next three bounds.
-_HANDOVER_S = 0.3
-_CLOSE_S = 1
-_AGREE_S = 1
+_HANDOVER_S = 0.3  # the time that may be lost whenever a node passes the time on
+_CLOSE_S = 1  # Of two settings that are made this close together, either may win.
+_AGREE_S = 1  # the largest difference between nodes that are in contact with the leader
 _BURST_S = 0.05  # In a burst of frames, a node's `seq` runs ahead of its clock.
 
 
@@ -34,7 +35,10 @@ class _Setting(NamedTuple):
     is_fallback: bool
 
     def rank(self, bonus_s: float = 0) -> tuple[bool, float]:
-        """Return a key by which the setting that must win is the greatest."""
+        """Return a sort key: the setting with the greatest key must win.
+
+        `bonus_s` gives this setting an advantage of that many seconds.
+        """
         # The oldest fallback wins among fallbacks, and the newest setting among the others.
         precedence_s = -self.at_s if self.is_fallback else self.at_s
         return not self.is_fallback, precedence_s + bonus_s
@@ -82,6 +86,7 @@ class TimeChecker:
         self._followed[boot] = setting
 
         error_s = unix_s - setting.unix_s - (self._now_s() - setting.at_s)
+        # At worst, the time has been passed on to every other node, and again after each boot.
         handovers = len(self._world.nodes) - 1 + self._boots() - setting.boots
         drift_s = self._drift_s(setting) + _BURST_S
         # Drift goes either way. Each handover loses time, and `time()` rounds down by up to 1 s.
@@ -107,6 +112,7 @@ class TimeChecker:
         return setting.rank(close_s) >= self._kept.rank()
 
     def _drift_s(self, setting: _Setting) -> float:
+        """Return the largest error that clock drift and jumps can have caused since `setting`."""
         age_s = self._now_s() - setting.at_s
         return age_s * self._world.drift_ppm / 1e6 + self.jumped_s - setting.jumped_s
 

@@ -90,6 +90,7 @@ class EmulatedBoard(MeasuredChip):
         return with_firmware(self.sources(), self._frozen)
 
     def _largest_block(self) -> int:
+        """Return the largest block that ESP-IDF can give to MicroPython's heap now."""
         if self._lent_bytes:
             return IDF_BYTES - self._lent_bytes
         # The second area gets the size that it has on a board. MicroPython would otherwise make it
@@ -98,6 +99,7 @@ class EmulatedBoard(MeasuredChip):
         return self._second_bytes if self._cpu.mem_read(_HAS_RADIO_AT, 1)[0] else 0
 
     def _on_lent(self, size: int) -> None:
+        """Note that the heap has taken `size` bytes from ESP-IDF, or returned them if negative."""
         self._lent_bytes += size
         if size > 0 and self._lent_bytes > self._second_bytes:
             self.overflows += 1

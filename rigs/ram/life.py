@@ -228,6 +228,7 @@ class _Life(Workload):
     # Before the board boots.
 
     def _prepare(self, is_done: Callable[[], object]) -> None:
+        """Run the peers until they have a leader and `is_done()` is true."""
         world = self._world
         assert world.run_until_true(lambda: world.leader() and is_done(), 60_000)
 
@@ -247,6 +248,7 @@ class _Life(Workload):
         self._prepare(lambda: len(self._peer().raft.sessions.ids()) == SESSIONS_MAX)
 
     def _fill_store(self) -> None:
+        """Give each peer a lock, and fill the store except for the space of _SPARE_KEYS keys."""
         for node in self._world.alive():
             node.leases.claim(LOCK + b"pump %d" % node.id, _LOCK_MS)
         self._prepare(lambda: len(self._store.leases()) == len(self._world.alive()))
@@ -266,6 +268,7 @@ class _Life(Workload):
         return self._peer().running.state_machine
 
     def _advance(self, now_us: int) -> None:
+        # The chip's clock starts at 0, but the peers had already run until `_boot_us`.
         now_us += self._boot_us
         if now_us < self._due_us:
             return
@@ -321,6 +324,7 @@ class _Life(Workload):
             # The high byte of this field is one more than the lowest free memory in KB.
             self._lowest_kb = (message.heap >> 8) - 1
         if message is not None and message.type == frame_types.STATUS and message.part == LOGS:
+            # The app prints lines of dashes, so this frame carries the app's output.
             if b"---" in bytes(message.data):
                 self._has_sent_output = True
         super()._from_chip(frame)
@@ -361,6 +365,7 @@ class _Life(Workload):
         self._unheard = codes.NOBODY
 
     def _receive_snapshot(self) -> Script:
+        """Cut the board off until its peers have compacted their logs, and let it catch up."""
         self._on_progress("receives a snapshot")
         self._is_connected = False
         yield self._world.leader
@@ -383,6 +388,7 @@ class _Life(Workload):
         raise RuntimeError("the board does not lead for long enough to send a snapshot")
 
     def _lead_a_late_follower(self) -> Script:
+        """Keep a peer off until it needs a snapshot, and restart it once the board leads."""
         world = self._world
         late = world.nodes[max(world.nodes)]
         last_index = self._peer().raft.log.last_index

@@ -161,7 +161,11 @@ Bounds = RaftBounds | LeaderLeaseBounds | LockBounds
 
 
 class Search(NamedTuple):
-    """A search that must find no violation, but must find one without the guard `control`."""
+    """A search that must find no violation within `bounds`.
+
+    `control` names a guard of the specification. With that guard disabled, the search must find a
+    violation, which shows that the bounds are wide enough to reveal a bug.
+    """
 
     bounds: Bounds
     control: str
@@ -174,10 +178,12 @@ def _steps(text: str) -> list[tuple[str, tlc.Raw]]:
 
 
 def _model_values(names: list[str]) -> str:
+    """Return the TLC configuration that makes each name a value equal only to itself."""
     return "CONSTANTS " + " ".join(f"{name} = {name}" for name in names)
 
 
 def _elect(leader: int, voters: str) -> str:
+    """Return the steps in which `voters`, such as "2 3", elect `leader`."""
     return f"Campaign {leader}, UpdateTerm {voters}, GrantVote {voters}, BecomeLeader {leader},"
 
 
@@ -189,6 +195,7 @@ _DIVERGED = _elect(1, "2") + "UpdateTerm 3," + _elect(3, "2")
 _FIGURE_8 = _DIVERGED + "UpdateTerm 1," + _elect(1, "2") + "AcceptEntries 2,"
 # With slow writes: node 1 leads term 1, and has not written its first entry yet.
 _UNWRITTEN = "Campaign 1, Persist 1, UpdateTerm 2, GrantVote 2, Persist 2, BecomeLeader 1,"
+# With slow writes: node 3 campaigns, and gets the vote of the node that is filled in for {0}.
 _SLOW_ELECTION = "UpdateTerm 3, Campaign 3, Persist 3, UpdateTerm {0}, GrantVote {0}, Persist {0}"
 _RARE = "StepDown Restart"
 # Node 1 has won term 1 and committed its first entry, while node 2 is still a candidate.

@@ -88,6 +88,7 @@ class CoreTracer:
     def _note(
         self, raft: "Raft", action: str, after: _State | None = None, **details: object
     ) -> None:
+        """Record that the node has taken the specification's `action`, and its new state."""
         if after is None:
             after = self._state(raft)
         self._last[raft.identity] = after
@@ -109,6 +110,7 @@ class CoreTracer:
     def _start(self, raft: "Raft", *_: object) -> _Hook:
         if not self.voters:
             self.voters = list(raft.configuration.voters)
+        # A node that has a term at its first start was given a prepared journal.
         if raft.identity not in self._last and raft.term:
             terms = [raft.log.term_at(n + 1) for n in range(raft.log.last_index)]
             self._note(raft, "Preload", terms=terms)
@@ -158,6 +160,7 @@ class CoreTracer:
             self._matched[raft.identity] = 0
 
     def _install(self, raft: "Raft", snapshot: "Snapshot") -> _Hook:
+        """Record an installed snapshot as two actions: accepting its entries, and their commit."""
         commit_index = raft.commit_index
         yield
         after = self._state(raft)._replace(commit_index=commit_index)

@@ -27,6 +27,7 @@ WAIT = struct.Struct("d?")
 # argument, and whether to raise KeyboardInterrupt.
 WAKE = struct.Struct("qQq?")
 _STDIN = 0
+# A board that reads the clock this often without waiting is charged 1 ms.
 _READS_PER_MS = 200
 # After this long without a sleep, reading the clock is charged ten times as much.
 _LOOP_MS = 20

@@ -44,6 +44,7 @@ _INTERRUPT_US = 300_000
 # An interrupt that a scheduled callback requests is deferred for at most this long, by which time
 # the callback has returned.
 _SCHEDULED_US = 40_000
+# This value disables a special key of a terminal.
 _NO_KEY = bytes([os.pathconf("/", "PC_VDISABLE")])
 _CTRL_A = b"\x01"
 _CTRL_C = b"\x03"
@@ -289,6 +290,7 @@ class VirtualBoard:
             self._interrupts_at = min(self._interrupts_at, now_us + _INTERRUPT_US)
         is_interrupted = self._interrupts_at != NEVER
         if is_interrupted:
+            # Defer Ctrl-C until the board sleeps or the deadline passes; see _INTERRUPT_US.
             if self._is_computing and now_us < self._interrupts_at:
                 return False
             self._interrupts_at = NEVER
@@ -357,6 +359,7 @@ class VirtualBoard:
                 return
 
     def _feed(self) -> None:
+        """Restart the watchdog's timeout."""
         self._watchdog_due = self._clock.now_us + self._watchdog_us
 
     def _reset(self, cause: str, asleep_ms: int = 0) -> None:

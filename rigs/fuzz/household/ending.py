@@ -83,6 +83,7 @@ class Ending:
         demand(self._world, is_done, f"{what}, after {limit_ms // 1000} s", 0)
 
     def _finish_recipes(self) -> None:
+        """Let the owner complete every procedure that is still unfinished."""
         for _ in range(_CHORES_MAX):
             if not self._owner.next_chore():
                 self._demand_write()
@@ -99,6 +100,7 @@ class Ending:
         raise self._world.violation("liveness", "the owner cannot finish a recipe")
 
     def _is_settled(self) -> bool:
+        """Return True if no trial or restart is pending, and all nodes run what was committed."""
         metadata = self._world.checks.metadata
         members = self._world.checks.configuration
         is_on_trial = max(metadata[PREVIOUS_APP], metadata[PREVIOUS_SETTINGS]) >= ON_TRIAL
@@ -136,7 +138,10 @@ class Ending:
         self._demand(f"a write of node {node.id}", is_written)
 
     def _fail_what_is_proven(self) -> None:
-        """Let all nodes report that the app and the settings fail. The trial rule must hold."""
+        """Let all nodes report that the app and the settings fail.
+
+        Both have passed their trials, so a rollback would now violate the trial rule.
+        """
         metadata = self._world.checks.metadata
         for node in self._world.alive():
             for number in filter(None, (metadata[APP], metadata[SETTINGS])):
@@ -159,7 +164,10 @@ class Ending:
             self._demand("a holder of the " + lock, lambda k=lock: self._invariants.holders(k))
 
     def _hand_on_locks(self) -> None:
-        """Switch each holder off: for good if the others can do without it, else for a moment."""
+        """Cut the power of each lock's holder, and demand that the lock is taken again.
+
+        The node stays off until then, unless the other nodes cannot work without it.
+        """
         for lock in self._locks():
             self._demand_holders()
             for holder in self._invariants.holders(lock):
@@ -175,10 +183,12 @@ class Ending:
         """Return True if the other nodes are connected, and include a majority of the voters."""
         others = [node for node in self._house.nodes() if node is not holder]
         rooms = {node.board.room for node in others}
+        # Without a node in the middle room, the two outer rooms cannot reach each other.
         is_split = "row" in self._house.features and rooms == {0, 2}
         return self._invariants.checks.have_majority(others) and not is_split
 
     def _make_room(self) -> None:
+        """Stop the apps from filling the store, and delete the keys with which they filled it."""
         self._house.is_logging = False
         for node in self._house.nodes(with_battery=True):
             node.set_input(apps.IS_LOGGING, False)
@@ -192,7 +202,10 @@ class Ending:
         self._demand("room in the store", delete_log)
 
     def _demand_keys(self) -> None:
-        """Demand the ephemeral and expiring keys of the nodes that are awake, and of no others."""
+        """Demand the ephemeral and expiring keys of all nodes that do not sleep.
+
+        A node on a battery may have such keys too, but a node that is gone must have none.
+        """
         awake = {node.id for node in self._house.nodes()}
         present = {node.id for node in self._house.nodes(with_battery=True)}
         for feature, prefix in ("ephemeral", "here/"), ("expiring", "seen/"):
@@ -251,6 +264,7 @@ class Ending:
             self._demand("Wi-Fi for the apps", have_joined, _PATIENT_MS)
 
     def _check_status(self) -> None:
+        """Require that `raftnow status` reports no problem that a healthy house should not have."""
         problems: list[dict] = []
 
         def ask() -> None:

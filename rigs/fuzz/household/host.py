@@ -1,7 +1,8 @@
-"""The owner's host. Its commands are the real ones, but wait in the world's time.
+"""The owner's host. It runs the real commands, in simulated time.
 
-By radio, they reach the real collector code over an in-memory cable. By USB, they read and write
-the files of a simulated board, and their MicroPython snippets run with a fake `os` and `esp32`.
+By radio, the commands reach the real collector code over an in-memory cable. By USB, they read and
+write the files of a simulated board, and their MicroPython snippets run with a fake `os` and
+`esp32`.
 """
 
 import builtins
@@ -176,6 +177,7 @@ class Host:
         return ""
 
     def _replacements(self) -> list[tuple[object, dict[str, Any]]]:
+        """Return a list of (module or class, {attribute: its simulated replacement})."""
         world = self._world
         random_bytes = self._random.randbytes
         time = SimpleNamespace(monotonic=lambda: world.now_us / 1e6, time=self.unix_s)
@@ -223,6 +225,7 @@ class Host:
         return cast(socket.socket, host_end)
 
     def _wait(self, readers: list, writers: list, errors: list, timeout_s: float) -> None:
+        """Replace `select.select`: run the world and the collector for the whole timeout."""
         for _ in range(max(1, round(1000 * timeout_s / _POLL_MS))):
             self._collector.step(int(self._world.now_ms))
             self._world.run(_POLL_MS)

@@ -60,6 +60,8 @@ class BadSetting(NamedTuple):
     value: int
 
 
+# HouseNode simulates the effects: with CRASHING a node crashes at boot, and with UNHEARD no other
+# node receives its frames.
 CRASHING = BadSetting("led", 6)
 UNHEARD = BadSetting("txpower", 2)
 
@@ -263,7 +265,7 @@ class House(Observer[HouseNode]):
         return [board.node for board in boards if board.node]
 
     def close_gaps(self) -> None:
-        """Move the boards together until each is in range of one that does not sleep."""
+        """Move the boards together until each is in range of a board that does not sleep."""
         rooms = sorted({board.room for board in self.boards if not board.is_on_battery})
         for board in self.boards:
             is_far = board.room not in rooms or board.is_on_battery
@@ -273,6 +275,7 @@ class House(Observer[HouseNode]):
         return "row" not in self.features or abs(one.board.room - other.board.room) <= 1
 
     def _reach(self, frame: Frame, stations: list[Station]) -> list[Station]:
+        """Return the `stations` that receive `frame`, given the rooms and the present faults."""
         if frame.length > self._length_max:
             return []
         sender = self._nodes.get(frame.sender.mac)
@@ -296,6 +299,7 @@ class House(Observer[HouseNode]):
         self._nodes[node.mac] = node
 
     def booted(self, node: HouseNode) -> None:
+        """Create a decoder for each secret of `node`, for use by `_message_of`."""
         config = node.config
         cluster = node.running.transport.codec.cluster
         for at, secret in enumerate(filter(None, (config.secret, config.next_secret))):
@@ -329,7 +333,7 @@ class House(Observer[HouseNode]):
         for node in self.world.nodes.values():
             node.set_input(apps.IS_BROKEN, False)
 
-    # Faults. Each returns what it has done, or "" if the house lacks what it needs.
+    # Faults. Each `fault_` method returns a description, or "" if it does not apply to this house.
 
     def suffer(self, fault: Callable[[], object], delay_s: float, seconds: float) -> None:
         """Call `fault()` after `delay_s`, and end all faults `seconds` later."""
@@ -343,6 +347,7 @@ class House(Observer[HouseNode]):
         self.world.run_until(max(self._calm_ms, self.world.now_ms))
 
     def _victim(self, random: Random) -> HouseNode:
+        """Choose a node for a fault. Half of the time, choose the leader if there is one."""
         nodes = self.nodes(with_battery=True)
         leaders = [node for node in nodes if node.id == self.world.leader()]
         candidates = random.choice((nodes, leaders or nodes))

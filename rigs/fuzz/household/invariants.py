@@ -120,10 +120,10 @@ class Invariants(Observer[HouseNode]):
 
     Attributes:
         requests: (APP or SETTINGS, number) of each change that the host has asked for.
-        changes: The same for each change that was committed.
+        changes: (APP or SETTINGS, number) of each change that was committed.
         permitted: The requests that may still take effect.
         damaged: The ids of the nodes whose store was damaged, until they discard it.
-        repairing: The same for the nodes that the owner has told to discard it, rightly or not.
+        repairing: The ids of the nodes that were told to discard their store, damaged or not.
     """
 
     def __init__(self, house: House) -> None:
@@ -181,6 +181,7 @@ class Invariants(Observer[HouseNode]):
         self.repairing.discard(node.id)
 
     def accepted(self, node: HouseNode, frame: bytes, message: Message) -> None:
+        """Record the admin requests that permit a repair, or a change of the app or settings."""
         is_repair = message.type == ADMIN_REQUEST and message.operation == ADMIN_REPAIR
         if is_repair and message.argument == node.id:
             self.repairing.add(node.id)

@@ -1,7 +1,8 @@
 """The owner of a house, who follows docs/how-to/manage-a-cluster.md and the guides beside it.
 
 Each `do_` method is an action, and returns whether it has succeeded. Faults may make a command
-fail, so the owner leaves some recipes unfinished, and takes them up again in `next_chore`.
+fail, so a recipe (a procedure from a guide) can stay unfinished. The owner resumes it in
+`next_chore`.
 
 A careless owner sometimes names a wrong node, repeats a command, or swaps two steps of a recipe,
 but reads a question before answering it.
@@ -93,7 +94,7 @@ class Owner:
         return "careless" in self._house.features and self.random.random() < _SLIP_SHARE
 
     def _wrong_node(self, right: int) -> int:
-        """Return an unused id, or that of another node that the owner has."""
+        """Return an id that the owner might type instead of `right`: unused, or another node's."""
         others = [node.id for node in self._house.nodes(with_battery=True) if node.id != right]
         return self.random.choice([_UNKNOWN_NODE, *others])
 
@@ -107,7 +108,11 @@ class Owner:
         return all(results)
 
     def _run(self, text: str, function: Callable[[], object]) -> bool:
-        """Run a command once. It must lose no data unasked, and a rejected one has no effect."""
+        """Run a command once, and return whether it has succeeded.
+
+        Check that the command deletes no data without asking, and that it really has no effect if
+        its error message says that nothing was changed.
+        """
         invariants = self._invariants
         content = Path(self.file).read_bytes()
         if content not in self._copies:
@@ -179,7 +184,10 @@ class Owner:
         return self.command(f"app push '{name}' (app {app.number})", push)
 
     def _is_rolled_back(self, field: int, earlier_changes: int) -> bool:
-        """Return True if `field` has changed twice after that number of `earlier_changes`."""
+        """Return True if `field` has changed twice: by a push, and then by its rollback.
+
+        `earlier_changes` is the length that `Invariants.changes` had before the push.
+        """
         fields = [changed for changed, _ in self._invariants.changes[earlier_changes:]]
         return fields.count(field) == 2
 
@@ -253,7 +261,7 @@ class Owner:
         return self._house.has_space() and self._add(self.random.randrange(ROOMS), is_on_battery)
 
     def _spare(self, count: int = 1, voters: bool = False) -> list[HouseNode]:
-        """Choose `count` nodes to do without, or return [] if there are too few.
+        """Choose `count` nodes that the house can do without, or return [] if there are too few.
 
         One node that has healthy data and may vote is always kept. With `voters`, only voters are
         chosen.
@@ -299,6 +307,7 @@ class Owner:
 
     def _remove(self, node_id: int) -> bool:
         def confirm(question: str) -> None:
+            """Agree if the question names the intended node. Otherwise, let the host decide."""
             if not re.search(rf"(node|id) {node_id}\b", question):
                 self.host.confirm(question)
 
@@ -380,6 +389,7 @@ class Owner:
         return self.command("cluster recover", recover)
 
     def do_recover(self) -> bool:
+        """Break so many voters that no majority is left, and recover the cluster."""
         voters = self._world.checks.configuration.voters
         lost = self._spare(len(voters) - len(voters) // 2, voters=True)
         if not lost:
@@ -402,6 +412,8 @@ class Owner:
         return is_recovered
 
     def _rotate(self, boards: list[Board], is_theft: bool = False) -> bool:
+        """Rotate the secret with `boards` plugged in. After a theft, lock out missing boards."""
+
         def is_stolen(entry: BoardEntry) -> bool:
             return is_theft and all(board.mac != entry.chip for board in self._all_boards())
 
@@ -452,7 +464,10 @@ class Owner:
         return is_repaired
 
     def do_repair(self) -> bool:
-        """Damage a store, if the other nodes can tell. Repair it now, or leave that for later."""
+        """Damage one node's store, and either repair it now or leave the repair for later.
+
+        This needs at least three up-to-date nodes, including all voters, to detect the damage.
+        """
         self._house.await_calm()
         world = self._world
         damaged = self._invariants.damaged
@@ -532,6 +547,7 @@ class Owner:
 
         for board in self._house.boards:
             numbers = board.identity.numbers
+            # A node records a failed trial as the negated number of the settings.
             has_failed = settings > 0 and numbers.get(nvs.TRIAL) == -settings
             if has_failed and not numbers.get(nvs.TRIAL_BOOTS):
                 return True

@@ -31,7 +31,7 @@ SHORT_TIMERS: dict[object, dict] = {
     gateway: {"_RETRY_MS": 15_000},
     gateway_appointer: {"_BROKER_MS": 15_000},
 }
-_STEP_S = 6  # A run has one step for so many of its `seconds`.
+_STEP_S = 6  # The number of steps in a run is its `seconds` divided by this.
 _FAULT_SHARE = 0.4  # This share of the steps is a fault, and the rest are the owner's actions.
 
 

@@ -314,6 +314,7 @@ class _ESPNow(io.IOBase):
                 self._store(datagram)
 
     def _store(self, frame: bytes) -> None:
+        """Append a frame to the receive buffer, or count it as dropped if the buffer is full."""
         arrive_us, rssi, length, _ = airlink.unpack_frame(frame)
         if _PACKET + length >= self._buffer_bytes - 1 - len(self._buffer):
             self._dropped += 1
@@ -332,6 +333,7 @@ class _ESPNow(io.IOBase):
             self._finish(*partial_frame)
 
     def _finish(self, data: bytes, missing: int) -> None:
+        """Append the rest of a frame after its header, padded with `missing` zeros."""
         self._partial_frame = None
         self._buffer.extend(data)
         self._buffer.extend(bytes(max(0, missing)))
@@ -396,6 +398,7 @@ class _ESPNow(io.IOBase):
         _chip.in_frames += size
 
     def _settle(self) -> None:
+        """Wait until all queued frames have been sent. Raises OSError on a timeout."""
         if not self._wait_for_answers(0, _RESPONSE_TIMEOUT_MS):
             raise OSError(errno.ETIMEDOUT)
 

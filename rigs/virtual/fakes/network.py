@@ -48,6 +48,7 @@ class _Driver:
         return self.station.channel
 
     def publish(self) -> None:
+        """Tell the air this radio's channel and rate, and whether the radio is on."""
         flags = 0
         if any(map(self.is_active, (STA_IF, AP_IF))):
             flags = airlink.RADIO | self.rate << airlink.RATE_SHIFT

@@ -148,11 +148,13 @@ class _Soak:
             self._step_until(begin_s + next_s)
             if self.nemesis.is_healed:
                 self._count_series()
+                # Delay the rest of the schedule by the time that this write has taken.
                 begin_s = time.monotonic() - next_s
             self.nemesis.step()
         self._step_until(begin_s + seconds)
 
         self.nemesis.heal()
+        # Continue until each client has committed a write in the healed cluster.
         before = [(client, client.commits) for client in self._clients]
         end_s = time.monotonic() + SETTLE_S
         self._step_until(end_s, lambda: all(client.commits > count for client, count in before))
@@ -166,7 +168,10 @@ class _Soak:
             link.close()
 
     def _count_series(self) -> None:
-        """Commit a write that nothing overwrites, so that every later read shows if it is lost."""
+        """Increment the key "series" before a series of faults begins.
+
+        No client overwrites this key, so any later read reveals a lost increment.
+        """
         end_s = time.monotonic() + SETTLE_S
         while time.monotonic() < end_s:
             called_us = now_us()
