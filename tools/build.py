@@ -22,18 +22,23 @@ DATA = ROOT / "build" if IN_CLONE else platformdirs.user_data_path("raftnow")
 FOLDERS = ("raft", "firmware", "collector")  # folders with code for boards
 # The interfaces are for type checkers, and RawNode is for users of the core as a library.
 HOST_ONLY = ("interfaces.py", "raw_node.py")
-_LIBRARY = "/raftnow/raft/__init__.py"  # This file only exports RawNode, so a node's is empty.
+# This file only exports RawNode, which boards lack, so boards get an empty file instead.
+_LIBRARY = "/raftnow/raft/__init__.py"
 
 # Any higher level removes assertions. They are the core's safety checks: a node that finds an
 # invariant broken must restart, not carry on.
 _LEVEL = "-O0"
 _LITERALS = (int, str, bytes, tuple)  # the types of the constants that are inlined
-# MicroPython puts `__name__` and `__file__` into each module, and `__module__` and `__qualname__`
-# into each class. Only packages need them: tracebacks and `type(x).__name__` have other sources.
+# This statement replaces the docstring of a module or class, to save heap. It deletes the names
+# that MicroPython has defined by then: `__name__` and `__file__` in a module, or `__module__` and
+# `__qualname__` in a class. Only packages need these names; tracebacks and `type(x).__name__` work
+# without them.
 _FORGET_NAMES = "locals().clear()"
 # `raftnow measure` runs this script on a board that has been flashed before.
 _MEASURE_SCRIPT = pathlib.Path(__file__).parent / "boards" / "measure_on_board.py"
-_TABLE_MIN = 4  # Fewer constants take less heap than the function in _TABLE does.
+# A module that keeps at least this many constants serves them through the `__getattr__` in _TABLE.
+# Fewer constants take less heap as global names than that function would.
+_TABLE_MIN = 4
 _TABLE = """
 def __getattr__(name):
     for known, value in %r:
@@ -80,7 +85,7 @@ def inlined_sources(
     Each global name costs a node 9 bytes of heap, and MicroPython folds `const` only within one
     module. So a constant loses its name here, unless some code looks it up at run time. If a module
     keeps many constants, its `__getattr__` serves them from a tuple, which stays in flash.
-    Docstrings give way to _FORGET_NAMES. Line numbers do not change.
+    Docstrings of classes and plain modules become _FORGET_NAMES. Line numbers do not change.
 
     Args:
         root: The source tree.
@@ -99,6 +104,10 @@ def inlined_sources(
 
 @functools.cache
 def _inlined(sources: tuple[tuple[str, bytes], ...], mentioned: frozenset[str]) -> dict[str, bytes]:
+    """Implement `inlined_sources`. The constants in `mentioned` keep their names.
+
+    `sources` has (path, source) pairs instead of a dict, because the cache needs hashable keys.
+    """
     trees = {}
     for path, source in sources:
         with contextlib.suppress(SyntaxError, ValueError):  # the compiler will report it
@@ -106,7 +115,10 @@ def _inlined(sources: tuple[tuple[str, bytes], ...], mentioned: frozenset[str]) 
 
     @functools.cache
     def constants(path: str) -> dict:
-        """Return {name: value} of a module's constants. A module that it imports is a namespace."""
+        """Return {name: value} of the constants that the module at `path` defines or imports.
+
+        An imported firmware module appears as a namespace that holds its own constants.
+        """
         found: dict = {"const": lambda value: value}
         for node in trees[path].body if path in trees else ():
             if isinstance(node, ast.ImportFrom):
@@ -195,6 +207,7 @@ def _check_names(path: str, tree: ast.Module, constants: dict) -> None:
     modules = {name for name, value in constants.items() if isinstance(value, SimpleNamespace)}
     for module in modules:
         inlined |= {module + "." + name for name in vars(constants[module]) if name.isupper()}
+    # The first top-level binding of a constant is its definition. Any further binding is a clash.
     undefined = set(constants)
     for statement in tree.body:
         is_definition = isinstance(statement, ast.ImportFrom) or _defined_constant(statement)
@@ -223,6 +236,7 @@ def _inline(path: str, source: bytes, tree: ast.Module, constants: dict, kept: s
     used = set()
 
     def visit(node: ast.AST) -> None:
+        """Add an edit for each constant under `node`, and add all other names to `used`."""
         value = None
         match node:
             case ast.Name(id=name, ctx=ast.Load()):
@@ -238,6 +252,7 @@ def _inline(path: str, source: bytes, tree: ast.Module, constants: dict, kept: s
             for child in ast.iter_child_nodes(node):
                 visit(child)
 
+    # Remove the definitions of the constants, except for the kept ones, which `public` collects.
     public = {}
     for node in tree.body:
         name = _defined_constant(node)
@@ -250,6 +265,7 @@ def _inline(path: str, source: bytes, tree: ast.Module, constants: dict, kept: s
     has_table = len(public) >= _TABLE_MIN
     for name, node in public.items():
         edits.append((node, "" if has_table else f"{name} = {constants[name]!r}"))
+    # Remove the imports that inlining has made unnecessary.
     unused = constants.keys() - used
     for node in tree.body:
         if isinstance(node, ast.ImportFrom):
@@ -266,6 +282,7 @@ def _inline(path: str, source: bytes, tree: ast.Module, constants: dict, kept: s
 def _edited(source: bytes, edits: list) -> bytes:
     """Return `source` with each (node, text) of `edits` applied. No line changes its number."""
     lines = source.splitlines(keepends=True)
+    # Edit from the end, so that the positions of the remaining edits stay valid.
     for node, text in sorted(edits, key=lambda edit: (-edit[0].lineno, -edit[0].col_offset)):
         first = node.lineno - 1
         last = node.end_lineno - 1

@@ -95,6 +95,8 @@ class Footprint:
             or _first_https(found)
             or modules.first_call(found, r".*\bssl=True\b.*")
         )
+        # Importing `network` counts as using Wi-Fi only if the app also calls a `connect` method,
+        # or opens an access point.
         connects = modules.first_call(found, r".*\.connect\(.*|.*WLAN\(.*(AP_IF|IF_AP)\)")
         self.wifi_import = modules.first_import(found, ["network"]) if connects else None
         if self.wifi_import and (where := modules.first_call(found, _WLAN_SCAN)):
@@ -121,7 +123,7 @@ class Footprint:
         return sizes
 
     def describe_nodes(self, cluster: ClusterConfig, nodes: Collection[int]) -> Iterator[str]:
-        """Yield what the code takes on `nodes`, and warnings. Equal nodes share their lines."""
+        """Yield the lines of `describe` for `nodes`, grouping nodes whose lines are equal."""
         groups: dict[tuple[str, ...], list[int]] = {}
         for node in nodes:
             lines = tuple(self.describe(Target.of(cluster, node)))
@@ -141,7 +143,10 @@ class Footprint:
         yield from self._warnings(target, sizes)
 
     def forecast(self, may_be_gateway: bool = False) -> Iterator[str]:
-        """Yield what the code would take on a plain ESP32, and warnings if flashing cannot help."""
+        """Yield the heap that the code would take on a plain ESP32, flashed and pushed.
+
+        The warnings that follow assume a flashed app, which takes the least heap.
+        """
         app_wifi = bool(self.wifi_import)
         target = Target(chips.ESP32, may_be_gateway, self._digests.values(), app_wifi)
         yield (
@@ -203,6 +208,7 @@ def _first_https(found: list[modules.AppModule]) -> tuple[Path, int] | None:
 
 
 def _frozen_bytes(module: mpy.Module) -> int:
+    """Estimate the heap that `module` takes if it is frozen."""
     top_level_bytes = _TOP_LEVEL_FACTOR * len(module.code.bytecode)
     return top_level_bytes + _FUNCTION_BYTES * _count_functions(module.code)
 

@@ -1,7 +1,8 @@
 """The heap that an app may hold on each chip model. Tools, messages and docs all use this table.
 
-`make ram` checks the figures of the plain ESP32. The other chips give an app what their heap has
-beyond that of an ESP32. Their heaps are estimates from the memory map of each official image.
+`make ram` checks the figures of the plain ESP32. On another chip, an app's limit differs by as much
+as the chip's heap differs from an ESP32's. The sizes of these other heaps are estimates from the
+memory map of each official image.
 """
 
 from typing import NamedTuple

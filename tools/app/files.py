@@ -12,7 +12,7 @@ _DATA = "data/"
 _LIB = "lib/"
 # Code is never sent as a plain file, so an app cannot replace boot.py, main.py or app.py.
 _CODE = (".py", ".mpy", ".pyc")
-# This pattern finds the secret of a cluster file, which must not be sent under any name.
+# This pattern finds the secret in a cluster file, so that even a renamed copy is never sent.
 _SECRET = re.compile(rb"""(?m)^[ \t]*secret\s*=\s*["'][0-9a-fA-F]{32}""")
 # `raftnow flash` saves a board's old files in such a folder.
 _BOARD_COPY = re.compile(r"/saved/[0-9a-f]{12}$")
@@ -56,6 +56,8 @@ def find(path: Path, found: list[modules.AppModule]) -> AppFiles:
 
     files = AppFiles({}, [], [])
     for name in sorted(_walk(path, named)):
+        # Each path in `named` ends with a slash, so one prefix test finds both a named file and the
+        # files in a named folder.
         is_named = (name + "/").startswith((_DATA, *named)) and _may_send(name)
         if is_named and not _SECRET.search(data := source.read(path / name)):
             files.sent[name] = data
@@ -80,7 +82,7 @@ def _may_send(name: str) -> bool:
 
 
 def _may_enter(folder: Path) -> bool:
-    """Return False for a hidden folder, the copy of a board, and a link that leads back up."""
+    """Return False for a hidden folder, a board's backup, and a link to an enclosing folder."""
     if folder.name.startswith(".") or _BOARD_COPY.search(folder.absolute().as_posix()):
         return False
     return not folder.parent.resolve().is_relative_to(folder.resolve())

@@ -38,7 +38,7 @@ def warnings(found: list[modules.AppModule]) -> Iterator[str]:
 
 
 def _may_wait_in_c(call: ast.Call) -> bool:
-    """Return True if `call` allows a long wait in which the ESP32 port runs no handler."""
+    """Return True if `call` may block for long in C code, where no timer handler can run."""
     match ast.unparse(call.func).rpartition(".")[2]:
         case "I2S":
             return True  # A transfer lasts as long as its sound.
@@ -54,5 +54,6 @@ def _may_wait_in_c(call: ast.Call) -> bool:
 
 
 def _any_exceeds(values: list[ast.expr], limit: int) -> bool:
+    """Return True if one of `values` is an integer literal above `limit`."""
     numbers = [value.value for value in values if isinstance(value, ast.Constant)]
     return any(isinstance(number, int) and number > limit for number in numbers)

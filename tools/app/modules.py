@@ -33,6 +33,7 @@ _ARCHITECTURE_MASK = 0x0F
 _HAS_ARCHITECTURE_FLAGS = 0x40
 _ARCHITECTURES = {10: "xtensawin", 11: "rv32imc"}  # the processors of the ESP32 chips
 
+# These conditions are false when a board imports a module, so the code under them is skipped.
 _NEVER_TRUE = ("TYPE_CHECKING", "typing.TYPE_CHECKING", "__name__ == '__main__'")
 _FUNCTIONS = {ast.FunctionDef, ast.AsyncFunctionDef}
 _ADD_MODULE = "make the app a folder with that module in it or in its lib/, and name the folder"
@@ -80,7 +81,7 @@ def find(path: Path) -> list[AppModule]:
 
 
 def checked(path: Path) -> tuple[list[AppModule], list[str]]:
-    """Return what `find` does, and warnings about code that will probably fail on a board."""
+    """Return the modules as `find` does, and warnings about code that may fail on a board."""
     main = _main_module(path)
     folder = path if path.is_dir() else None
     found = {main: True}  # module -> whether it is required
@@ -127,7 +128,11 @@ def _why_missing(name: str, folder: Path | None) -> str | None:
 def _check_names(
     found: dict[AppModule, bool], failing: dict[tuple[Path, int, str], bool]
 ) -> list[str]:
-    """Raise UserError for an import or a name that must fail, and return the other problems."""
+    """Check the app's imports and the names that it uses, and return the warnings.
+
+    `found` and `failing` are the tables that `checked` has built. A problem that is certain to make
+    the app fail raises UserError instead.
+    """
     files = {}
     compiled_names = set()
     replaced_names = set()
@@ -153,7 +158,10 @@ def _check_names(
 
 
 def first_import(found: list[AppModule], names: Collection[str]) -> tuple[Path, int] | None:
-    """Return (file, line) of an import of one of `names`, unless a library can do without it."""
+    """Return (file, line) of the first import of one of `names`, or None.
+
+    A library's optional imports, such as those in a `try` block, do not count.
+    """
     for module in found:
         if module.is_compiled:
             continue
@@ -164,7 +172,7 @@ def first_import(found: list[AppModule], names: Collection[str]) -> tuple[Path, 
 
 
 def nodes_of(found: list[AppModule]) -> Iterator[tuple[AppModule, ast.AST]]:
-    """Yield each piece of source code that a board may run, with its module."""
+    """Yield (module, AST node) for all source code that a board may run."""
     for module in found:
         if module.is_compiled:
             continue
@@ -251,6 +259,7 @@ def _check_name(name: str, file: Path) -> None:
 
 
 def _is_on_board(name: str) -> bool:
+    """Return True if the firmware or the MicroPython image has the module `name`."""
     if name.split(".")[0] == "raftnow":
         path = "/" + name.replace(".", "/")
         firmware = build.firmware_files()
@@ -292,7 +301,7 @@ def _resolve(name: str, folder: Path | None) -> list[AppModule] | None:
 
 
 def _extends_the_image(package: Path) -> bool:
-    """Return True if `package` is a library of the image with more modules, like umqtt.simple2."""
+    """Return True if `package` adds modules to a library of the image, as umqtt.simple2 does."""
     if package.name not in subset.REPLACEABLE:
         return False
     names = {file.stem for file in package.glob("*py")} - {_INIT}
@@ -317,7 +326,10 @@ def _imports(module: AppModule, folder: Path | None) -> Iterator[_Import]:
 
 
 def _guessed_imports(module: AppModule, folder: Path | None) -> Iterator[_Import]:
-    """Yield each name in a compiled module as an import, because the bytecode is not decoded."""
+    """Yield what a compiled module may import.
+
+    The bytecode is not decoded, so every name in the module is tried as the name of a module.
+    """
     package = module.name.split("/")[:-1]
     names = _names_in_mpy(_checked_mpy(module.file))
 
@@ -330,6 +342,7 @@ def _guessed_imports(module: AppModule, folder: Path | None) -> Iterator[_Import
 
 
 def _imports_in_source(module: AppModule, folder: Path | None) -> Iterator[_Import]:
+    """Yield the imports in a module's source. An import under `try` or `if` is optional."""
     package = module.name.split("/")[:-1]
     optional: set[type] = {ast.Try, ast.If}
     if module.is_library:

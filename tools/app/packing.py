@@ -118,7 +118,10 @@ def digests(contents: dict[str, bytes]) -> dict[str, str]:
 
 
 def freezable(contents: dict[str, bytes]) -> dict[str, str]:
-    """Return the `digests` of those modules that can be frozen, with their whole package."""
+    """Return `digests(contents)` without the modules that cannot be frozen.
+
+    If one module of a package cannot be frozen, the whole package is left out.
+    """
     found = digests(contents)
     unfit = set()
     for name, data in contents.items():
@@ -130,4 +133,5 @@ def freezable(contents: dict[str, bytes]) -> dict[str, str]:
 
 
 def _top(name: str) -> str:
+    """Return the top-level package or module of the module path `name`."""
     return name.partition("/")[0]

@@ -15,12 +15,13 @@ from pathlib import Path
 from raftnow import Cluster
 from raftnow.tools.app import source, subset
 
+# This pattern matches a condition that tests on which platform the code runs.
 _TESTS_PLATFORM = re.compile(
     r"(?i)TYPE_CHECKING|__name__|(has|get)attr|platform|implementation|version|uname|python"
     # Libraries such as mqtt_as set flags with these names from `sys.platform`.
     r"|esp8266|esp32\b(?!\.)|pyboard|rp2"
 )
-# Code that catches one of these exceptions is trying whether a feature exists.
+# Code that catches one of these exceptions is testing whether a feature exists.
 _PROBES = {"AttributeError", "ImportError", "NameError", "TypeError"}
 _CATCH_ALL = {"BaseException", "Exception"}
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Lambda)
@@ -92,7 +93,10 @@ def _own_names(trees: Collection[ast.Module]) -> tuple[set[str], set[str]]:
 
 
 def _walk(node: ast.AST, reach: Reach, functions: Reach) -> Iterator[tuple[ast.AST, Reach]]:
-    """Yield `node` and what it contains, each with its Reach, except for what is GUARDED."""
+    """Yield `node` and its descendants, each with its Reach. GUARDED code is skipped.
+
+    `reach` is the Reach of `node`, and `functions` is the highest Reach of a function's body.
+    """
     if reach == Reach.GUARDED:
         return
     yield node, reach
@@ -162,7 +166,7 @@ class _Scope:
                 self._exempt.add(node.value)
 
     def problems(self, node: ast.AST) -> Iterator[tuple[str, Reach]]:
-        """Yield (what is wrong with `node`, how sure that is if it runs)."""
+        """Yield (problem with `node`, how certainly a board fails if it runs `node`)."""
         uses = [self._use(node)]
         if isinstance(node, ast.ImportFrom) and (module := _imported_from(node)):
             uses = [(module, alias.name) for alias in node.names if alias.name != "*"]
@@ -181,6 +185,7 @@ class _Scope:
                 yield from self._call_problems(node)
 
     def _call_problems(self, node: ast.Call) -> Iterator[tuple[str, Reach]]:
+        """Yield the problems of a call, such as arguments that MicroPython rejects."""
         keywords = [keyword.arg for keyword in node.keywords if keyword.arg]
         has_star = any(isinstance(argument, ast.Starred) for argument in node.args)
         count = None if has_star else len(node.args)
@@ -220,16 +225,21 @@ class _Scope:
             owners = subset.methods_of_hosts_only().get(method, ())
             reasons = {one: subset.why_missing(one, method) for one in owners}
 
-        # Warn only if the call fails on every type that has the method, and one is built in.
+        # Warn only if the call fails on every type that has the method, and at least one of these
+        # types is in HOST_TYPES.
         built_in = [owner for owner in subset.HOST_TYPES.values() if owner in reasons]
         if not (built_in and all(reasons.values())):
             return None
         return f"`.{method}()` will probably fail: {reasons[built_in[0]]}"
 
     def _use(self, node: ast.AST) -> tuple[str, str] | None:
-        """Return (module or class, name) if it is known what `node` looks up on a board."""
+        """Return the (module or class, name) that `node` refers to, or None if it is unknown.
+
+        For example, `time.sleep` gives ("time", "sleep"), and `print` gives ("builtins", "print").
+        """
         match node:
             case ast.Name(id=name, ctx=ast.Load()) if name not in self._meanings:
+                # After `from module import *`, the name may come from that module instead.
                 is_built_in = hasattr(builtins, name) and "*" not in self._meanings
                 return (subset.BUILTINS, name) if is_built_in else None
             case ast.Name(id=name, ctx=ast.Load()) if len(self._meanings[name]) == 1:

@@ -208,6 +208,7 @@ def _is_never_awaited(call: ast.Call, function: ast.AST, parents: dict) -> bool:
 
 
 def _is_plain_use(parent: ast.AST) -> bool:
+    """Return True if the AST node `parent` uses its child as a value, and never awaits it."""
     match parent:
         case ast.Call(func=ast.Name(id="print" | "str" | "int") | ast.Attribute(attr="value")):
             return True  # A method called `value` is probably `Pin.value`.

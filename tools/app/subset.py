@@ -22,7 +22,8 @@ TYPE = "type"
 ALIAS = "alias"
 VERSION = "version"
 POSITIONAL = "/"  # This mark follows a function that takes no keyword arguments.
-UNKNOWN = "*"  # This mark says that the table does not have all names of an owner.
+# This mark says that the table lacks some names of an owner. An owner is a module or a class.
+UNKNOWN = "*"
 
 BUILTINS = "builtins"
 RADIO_MODULES = ("espnow", "_espnow", "aioespnow")  # Only the firmware may use these modules.
@@ -60,7 +61,8 @@ HOST_TYPES: dict[type, str] = {
 DEQUE = "collections.deque"
 STRUCT_FUNCTIONS = ("calcsize", "pack", "pack_into", "unpack", "unpack_from")
 _STRUCT_FORMAT = re.compile(r"[@<>!]?[\dbBhHiIlLqQefdsxPOS]*")
-# An image shows whether a function takes keyword arguments, but not which ones.
+# These are the keyword arguments that some functions accept. They are listed by hand, because an
+# image shows only whether a function takes any.
 _KEYWORDS = {
     "print": ("sep", "end", "file"),
     "json.dump": ("separators",),
@@ -169,7 +171,7 @@ def methods_of_boards() -> dict[str, set[str]]:
 
 @cache
 def methods_of_hosts_only() -> dict[str, list[str]]:
-    """Return {name: those of HOST_TYPES that have it in CPython, but not on a board}."""
+    """Return {method name: the HOST_TYPES that have the method in CPython, but not on a board}."""
     owners = collections.defaultdict(list)
     for kind, owner in HOST_TYPES.items():
         for name in dir(kind):

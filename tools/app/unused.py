@@ -1,4 +1,4 @@
-"""Finds the functions of an app that never run, because no code that may run has their names."""
+"""Finds the functions of an app that never run, because no reachable code mentions them."""
 
 import ast
 from collections import defaultdict
@@ -28,6 +28,7 @@ def lines(trees: Mapping[Path, ast.Module], used: Collection[str]) -> set[tuple[
                 | ast.Constant(value=str(name))
             ):
                 names.add(name)
+                # The functions of this name may be called after all, so search their bodies too.
                 pending += unused.pop(name, [])
         pending += [(file, child) for child in ast.iter_child_nodes(node)]
 
@@ -40,5 +41,9 @@ def lines(trees: Mapping[Path, ast.Module], used: Collection[str]) -> set[tuple[
 
 
 def _needs_a_caller(function: _Function) -> bool:
+    """Return True if `function` can run only when some code refers to it by name.
+
+    Python calls special methods implicitly, and a decorator may call the function it decorates.
+    """
     decorators = set(map(ast.unparse, function.decorator_list))
     return decorators <= _PLAIN_DECORATORS and not function.name.endswith("__")

@@ -42,8 +42,8 @@ _LITTLEFS_MAGIC_OFFSET = 8  # littlefs SPEC.md, "LFS_TYPE_SUPERBLOCK"
 # This mark occupies the partition table's sector while everything else is written. The board cannot
 # boot in that state, and an interrupted run can resume without asking again.
 _MARK = b"raftnow writes this board, run it again "
-# This many bytes of each data partition are erased, which is more than MicroPython or raftnow
-# inspect.
+# Only this many bytes are erased at the start of each data partition. MicroPython and raftnow look
+# no further to decide that a partition is blank.
 _BLANK = 0x40000
 _PRESS_BOOT = (
     "does not enter its bootloader: hold the board's BOOT button, press RESET, and release BOOT,"
@@ -218,7 +218,10 @@ class Chip:
         return digest == hashlib.md5(data).hexdigest()
 
     def is_free(self) -> bool:
-        """Return whether the flash is blank, or a confirmed erase was interrupted."""
+        """Return True if the flash may be overwritten without asking the user.
+
+        Either the flash is blank, or it has the _MARK of an interrupted run.
+        """
         starts = (self.kind.offset, TABLE_ADDRESS)
         is_blank = all(self.read(at, 64) == b"\xff" * 64 for at in starts)
         return is_blank or self.read(TABLE_ADDRESS, len(_MARK)) == _MARK

@@ -2,8 +2,8 @@
 
 A thief can push an app that reads the new secret from a node that has both secrets. So the cluster
 file changes to the new secret at once. Each board loses its files, and gets only the new secret
-(tools.boards.flash). To Raft, that is a partition, which the nodes cross one by one. Only the last
-step needs a leader.
+(tools.boards.flash). Raft sees a partition between the nodes with the old secret and the nodes with
+the new secret. Only the last step needs a leader.
 
 A board is locked out by deleting it from the file, so that it never gets the new secret. Boards
 are told apart by their MAC addresses, because a replacement may have a stolen node's id and name.
@@ -81,6 +81,7 @@ def _without(cluster: ClusterConfig, stolen: list[BoardEntry]) -> ClusterConfig:
     if cluster.is_compromised and not is_leaked:
         return cluster  # An earlier run has made the new secret.
 
+    # A thief may also have the next secret of an unfinished rotation, so skip past that secret.
     if cluster.next_secret:
         cluster = cluster.with_next_secret()
     cluster.begin_secret_rotation()

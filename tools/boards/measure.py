@@ -81,6 +81,10 @@ def flash_mhz(header: bytes) -> int | None:
 
 
 def _compare_work(board: SerialBoard) -> dict:
+    """Return {kind of work: its processor time on the board and in the timing model}.
+
+    The result also has the board's processor clock and flash clock.
+    """
     board.run(pathlib.Path(probes.__file__).read_text("utf-8"))
     answer = _ask(board, "mhz(), image_header(), work_us(attach)")
     if isinstance(answer, str):
@@ -105,6 +109,7 @@ def _compare_work(board: SerialBoard) -> dict:
 
 
 def _compare_flash(board: SerialBoard) -> dict:
+    """Return {flash operation: its time on the board and in the timing model}."""
     answer = _ask(board, f"flash_us({_RECORD_BYTES})")
     if isinstance(answer, str):
         return {"flash": answer}

@@ -35,6 +35,7 @@ _UP_S = 10
 _DIGEST_BYTES = 32
 _BLOCK_BYTES = 4096
 
+# This script runs on a board, and prints the fields of BoardIdentity as a JSON list.
 _IDENTIFY = f"""
 import binascii, esp32, json, network, os
 raft = esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft")
@@ -66,12 +67,15 @@ print(json.dumps([
     number({nvs.APP!r}),
 ]))
 """
+# This script prints the 32 bytes at (block, offset) of the running application.
 _END = """
 import binascii, esp32
 end = bytearray(32)
 esp32.Partition(esp32.Partition.RUNNING).readblocks(%d, end, %d)
 print(binascii.hexlify(end).decode())
 """
+# This script deletes each top-level file or folder whose path meets a condition. The placeholder
+# takes the rest of that condition, such as "== '/app.py'".
 _DELETE = """
 import os
 def delete(folder, is_chosen):
@@ -83,6 +87,7 @@ def delete(folder, is_chosen):
             os.remove(path)
 delete("", lambda path: path %s)
 """
+# This script erases the used blocks of the journal. Ioctl 4 counts blocks, and 6 erases a block.
 _ERASE_JOURNAL = """
 import esp32
 block = bytearray(4096)
@@ -166,6 +171,7 @@ def pushed_revision(board: SerialBoard) -> int:
 
 
 def _table(board: SerialBoard, path: str) -> dict:
+    """Return the JSON object in the board's file `path`, or {} if the file holds none."""
     try:
         values = json.loads(board.read(path))
     except ValueError:

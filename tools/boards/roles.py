@@ -51,7 +51,9 @@ def port_for_collector(
 
 
 def release(cluster: ClusterConfig, node: int, reporter: Reporter) -> None:
-    """Make sure that the cluster can go on without `node`, and that the user wants that.
+    """Check that the cluster can do without `node`, and ask the user whether the node may leave.
+
+    One of only two voters is removed at once. Any other node is removed later, by `remove`.
 
     Raises:
         BoardError: The cluster needs the node, or the user has declined.

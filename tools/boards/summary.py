@@ -74,6 +74,7 @@ def _labels(cluster: ClusterConfig, nodes: Collection[int]) -> str:
 
 
 def _tolerance(cluster: ClusterConfig, found: dict) -> str:
+    """Return a sentence on how many voters may fail. `found` is a result of `status.collect`."""
     if found["may_fail"]:
         return f"{found['may_fail']} of the {found['voters']} voters may fail."
     if len(cluster.node_ids) - len(cluster.sleepers) < 3:

@@ -63,8 +63,10 @@ def rolling(link: Link, boards: Iterable[Target], on_progress: Callable[[str], o
     while waiting:
         _check(link, voters)
         leader = link.wait_leader(LEADER_S)
+        # Choose the leader's board only if no other board is left.
         board = next((board for board in waiting if board.node != leader), waiting[0])
 
+        # Prefer an updated voter as the next leader, because it need not restart again.
         successors = [node for node in done if node in voters]
         if board.node == leader:
             successors += [node for node in voters if node != leader]

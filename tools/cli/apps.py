@@ -37,7 +37,8 @@ ANSWER_S = 10
 DEPLOY_TRIES = 3
 # Most errors in a new app appear within this time.
 FAILS_S = 4
-# The number of waits of FAILS_S each. Together they give crashed nodes the time to restart.
+# After a switch of apps, the nodes are polled up to this many times, with a wait of FAILS_S before
+# each poll. The total time lets a crashed node restart.
 POLLS = 3
 
 

@@ -70,7 +70,7 @@ def fault(
 
 
 def _has_switched(simulated: SimulationControl, fault: Fault) -> bool:
-    """Return whether the demo reports the power that `fault`, a kill or a start, asks for."""
+    """Return whether the demo reports the nodes of `fault` off after a kill, or else on."""
     state = simulated.state
     if state is None:
         return False

@@ -85,6 +85,8 @@ def get(
     """Print the value of a key, or all keys and values."""
 
     def read(action: Callable[[Connection], Awaitable[T]]) -> T:
+        """Run `action`, and warn if a stale read was answered by a node without a quorum."""
+
         async def checked(store: Connection) -> T:
             result = await action(store)
             if stale and not await store.reaches_quorum():
@@ -114,7 +116,7 @@ def get(
 
 
 def _other_keys(missing: str, keys: list[str]) -> str:
-    """Return a hint at those `keys` that the user may have meant by `missing`."""
+    """Return a hint that names the `keys` which the user may have meant by `missing`."""
     keys = sorted((key for key in keys if key != missing), key=natural_order)
     if below := [printable(key) for key in keys if key.startswith(missing)]:
         listed = ", ".join(below[:SHOWN])
@@ -231,6 +233,7 @@ def print_changes(cluster: str, key: str | None, seconds: float, as_json: bool) 
         for task in pending:
             task.cancel()
         for task in done:
+            # Re-raise the task's exception, if it has one.
             task.result()
 
     run(cluster, None, follow_for_a_time)

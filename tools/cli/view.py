@@ -167,6 +167,7 @@ def demo(
     modules = sources(app) if app else {}
     viewer = None if plain or tour else _viewer_if_possible()
     is_unattended = viewer is None and not has_terminal()
+    # Without a screen or a terminal, play the tour, unless an option asks for something else.
     if tour or (is_unattended and given <= {"port", "seed"}):
         _play_tour(port if "port" in given else 0, seed, bug)
         return

@@ -38,6 +38,7 @@ READ_S = 10
 # A read fails if its node does, so it gets this many attempts.
 READS = 3
 WRITE_S = 10
+# A restore compares the store with the backup, and writes the differences, at most this often.
 ROUNDS = 5
 
 Values = dict[Key, Value]
@@ -119,6 +120,7 @@ def _read_store(link: Link) -> tuple[int, KeyValueStore]:
 
 
 def _durable_values(store: KeyValueStore) -> Values:
+    """Return the contents of `store` without its ephemeral and expiring keys."""
     transient = ephemeral_owners(store).keys() | expiring_keys(store).keys()
     return {key: value for key, value in store.items() if key not in transient}
 

@@ -68,6 +68,8 @@ def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
     links = [item for to in nodes for item in _links(to, first[to], second[to], nodes)]
     silent = [node for node in nodes if second[node] is None]
     heard = {sender for sender, _, _, loss in links if loss is not None}
+    # A node that has answered neither request, but that other nodes still receive, is working
+    # outside the host's range.
     distant = [node for node in silent if first[node] is None and node in heard]
     return {
         "channel": channel,
@@ -89,6 +91,7 @@ def _labeller(names: Names) -> Callable[[int], str]:
 
 
 def _table(link: Link, node: int) -> Neighbours | None:
+    """Return the neighbour table of `node`, or None if the node does not answer."""
     return link.read(node, READ_S, STALE, NEIGHBOURS).values_as(dict)
 
 
@@ -196,6 +199,7 @@ def lines(found: dict) -> Iterator[str]:
 
 
 def _cell(known: tuple[int, float | None] | None, is_itself: bool) -> str:
+    """Format a link's (RSSI, loss rate) for the table. `is_itself` is True on the diagonal."""
     if known is None:
         return "" if is_itself else "-"
     rssi, loss = known

@@ -102,6 +102,7 @@ def problems(cluster: ClusterConfig, reports: dict[int, SettingsStatus]) -> list
     if pushable:
         what = f"the settings of {labels(cluster, pushable)} differ from the cluster file"
         do = "'raftnow config push' shows the differences, and applies them"
+        # A negative `trial` means that pushed settings have failed on the node.
         if failed := [node for node in reports if reports[node].trial < 0]:
             what += ", and a push has failed on " + labels(cluster, failed)
             do = "'raftnow logs' says why; correct the file, then run 'raftnow config push'"
@@ -200,6 +201,7 @@ def _may_vote(cluster: ClusterConfig, nodes: Iterable[int]) -> list[int]:
 
 
 def _is_outdated(cluster: ClusterConfig, reports: dict[int, SettingsStatus]) -> bool:
+    """Return True if a node has a later revision of the settings than the cluster file."""
     return any(report.revision > cluster.revision for report in reports.values())
 
 
@@ -291,6 +293,7 @@ def _activate(link: Link, packed: packing.PackedApp, found: Plan) -> None:
 
 
 def _is_committed(link: Link, number: int, found: Plan) -> bool:
+    """Poll a few times, and return True once a node wants or has tried the settings `number`."""
     for _ in range(TRIES):
         reports = read_reports(link, found.reports, POLL_S).values()
         # A node negates `trial` if the settings have failed on it.
@@ -303,7 +306,12 @@ def _is_committed(link: Link, number: int, found: Plan) -> bool:
 def _follow(
     link: Link, cluster: ClusterConfig, found: Plan, number: int, on_progress: Callable
 ) -> Outcome:
-    """Wait until the nodes that can be reached have the cluster's settings, whichever they are."""
+    """Report the rollout of the settings `number` until it ends or stalls, and return the result.
+
+    The nodes restart one at a time, each in its turn. The rollout has ended when every node that
+    answers has the cluster's settings, or has failed with them. After a rollback, the cluster's
+    settings are the previous ones.
+    """
     # A voter that has answered must come back. A learner may have gone to sleep.
     voters = {node for node in found.reports if found.members[node] == VOTER}
     reports: dict[int, SettingsStatus] = {}
@@ -355,7 +363,7 @@ def _has_failed(report: SettingsStatus, number: int) -> bool:
 
 
 def _late(nodes: Iterable[int], reports: dict[int, SettingsStatus], desired: int) -> list[int]:
-    """Return those of `nodes` that are not known to have confirmed the settings `desired`."""
+    """Return the `nodes` that are not known to run the settings `desired` with no trial open."""
     done = [node for node, each in reports.items() if each.running == desired and each.trial <= 0]
     return [node for node in nodes if node not in done]
 
@@ -370,7 +378,8 @@ def await_gateway(link: Link, cluster: ClusterConfig) -> dict | None:
             reply = link.read(leader, POLL_S, STALE, GATEWAY_STATUS).values_as(tuple)
         if state := gateway_status.described(cluster, reply or None):
             has_problem = state["what"] or (last and last["what"])
-            # A report whose age stands still may be from before the gateway's restart.
+            # A single good report may date from before the gateway's restart. Trust the report only
+            # once its `since_s` has grown between two polls.
             if last and not has_problem and state["since_s"] > last["since_s"]:
                 return state
             last = state

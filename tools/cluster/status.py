@@ -45,6 +45,7 @@ from raftnow.tools.cluster.settings import read_reports
 LISTEN_S = 3  # Each node sends a status report within this time.
 COLLECTOR_S = 6  # timeout for the collector's response
 READ_S = 3
+# This is the timeout for reading one small report from a node, such as its flash wear.
 PART_S = 1
 RELAYS_S = 1.3  # Each far node sends two relay requests within this time.
 RESTARTS_HIGH = 5  # Fewer restarts in a row may have been caused by the owner.
@@ -63,7 +64,7 @@ Problem = tuple[str, str]  # what is wrong, and what to do
 
 
 class _Voters(NamedTuple):
-    """The voters of a cluster, each as a result of `_node`. Each list is part of the one before."""
+    """The voters of a cluster, as results of `_node`. Each list is a subset of the one above."""
 
     all: list[dict]
     reachable: list[dict]
@@ -258,7 +259,11 @@ def _waiting(link: Link, leader: int | None, hellos: dict[tuple[int, int], int])
 
 
 def _dropped_frames(link: Link, model: Model) -> int:
-    """Return how many frames the USB link has dropped. It reports that only once per second."""
+    """Return how many frames the USB link has dropped.
+
+    The link reports its count only once per second. If frames are missing although the count is
+    still 0, this function waits for the next report.
+    """
     subscription = link.client.subscription
     if not subscription.dropped and any(node.missed for node in model.nodes.values()):
         seen_ms = subscription.last_seen_ms
@@ -275,7 +280,10 @@ def _members(link: Link, leader: int | None) -> dict[int, int]:
 
 
 def _reaching(link: Link, leader: int, node_ids: list[int]) -> list[int]:
-    """Return those of `node_ids` whose frames reach the leader now."""
+    """Return the `node_ids` whose frames reach the leader now.
+
+    The leader's neighbour table counts frames, so such a node's row changes between two readings.
+    """
     before = link.read(leader, PART_S, STALE, NEIGHBOURS).values_as(dict)
     link.run(lambda: False, PART_S)
     after = link.read(leader, PART_S, STALE, NEIGHBOURS).values_as(dict)
@@ -397,6 +405,8 @@ def _explain_silence(nodes: list[dict], facts: dict) -> None:
 def _voters(
     model: Model, nodes: list[dict], leader: int | None, agreed: dict | None, facts: dict
 ) -> _Voters:
+    """Return the voters among `nodes`, and which of them are reachable and follow `leader`."""
+
     def follows(node: dict) -> bool:
         if node["id"] in facts.get("distant", ()):
             return True
@@ -481,6 +491,7 @@ def _store_and_app_problems(nodes: list[dict], facts: dict) -> Iterator[Problem]
 
 
 def _quorum_problems(nodes: list[dict], voters: _Voters, leader: int) -> Iterator[Problem]:
+    """Yield a problem if only one of several nodes votes, or only a bare majority follows."""
     count = len(voters.all)
     if count == 1 and len(nodes) > 1:
         what = f"only {_label(nodes, leader)} can vote, so everything depends on it"
@@ -525,6 +536,7 @@ def _general_problems(model: Model, facts: dict) -> Iterator[Problem]:
 
 
 def _node(model: Model, members: dict[int, int], node_id: int, now_ms: int) -> dict:
+    """Return the status of one node, as it appears under `nodes` in the result of `collect`."""
     node = model.nodes.get(node_id)
     role = members.get(node_id, REMOVED)
     member = MEMBER_NAMES[role] if members else None
@@ -577,7 +589,7 @@ def _agreed_settings(nodes: list[dict], leader: int | None) -> dict | None:
 
 
 def _other_settings(node: dict, agreed: dict) -> Problem:
-    """Describe a node that the others refuse (settings rule)."""
+    """Describe a node that the others reject, because its settings differ from theirs."""
     differences = [
         f"{name} = {value} instead of {agreed[name]}"
         for name, value in node["settings"].items()

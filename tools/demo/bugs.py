@@ -77,6 +77,7 @@ def _separate_imports(texts: dict[str, str]) -> Iterator[None]:
         sys.meta_path.remove(hook)
         _unload()
         sys.modules.update(originals)
+        # Importing the copies has also rebound attributes of parent packages. Restore those too.
         for name, module in originals.items():
             parent, _, child = name.rpartition(".")
             setattr(sys.modules[parent], child, module)
@@ -154,6 +155,7 @@ class BugControls:
 
 
 def _leader_dies(scene: BugControls) -> None:
+    """Cut the power of a leader for which the buggy node has voted, to force an election."""
     leader = scene.elected_leader()
     scene.pause(1)
     scene.simulated.kill(leader)
@@ -162,6 +164,7 @@ def _leader_dies(scene: BugControls) -> None:
 
 
 def _reboots(scene: BugControls) -> None:
+    """Restart the buggy node after it has voted."""
     scene.elected_leader()
     scene.pause(2.5)  # The viewer polls each node's state every two seconds.
     scene.restart()
@@ -293,6 +296,7 @@ class BrokenDemo(Demo):
         super().__exit__()
 
     def _show(self) -> None:
+        """Inject the faults that expose the bug again and again, until the demo ends."""
         with Link.to(self.cluster) as link:
             scene = BugControls(self.cluster, link, self._shown)
             while not self._shown.is_set():

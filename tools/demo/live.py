@@ -212,10 +212,14 @@ class LiveCluster(Observer[DemoNode]):
         is_edit = name == previous_name and is_changed
         self._example = name, self.world.own_app
         if not is_edit:
+            # Wait until the previous app has stopped, or it could write to the cleared store.
             self.world.after(1000 * _STOPS_MS, self._clear_store, name)
 
     def _clear_store(self, name: str) -> None:
-        """Delete what the previous app has left, if there is a leader, and write first values."""
+        """Delete the keys that the example `name` lacks, and then write its initial values.
+
+        Nothing is deleted if there is no leader.
+        """
         leader = self.world.leader()
         if leader is not None:
             for key in self.world.stores()[leader].keys() - EXAMPLES[name].values.keys():
@@ -223,10 +227,11 @@ class LiveCluster(Observer[DemoNode]):
         self._write_first_values(name)
 
     def _write_first_values(self, name: str, codes: Sequence[int] = ()) -> None:
-        """Write the example's values, unless a user has been quicker to set one of them.
+        """Write the example's initial values, unless one of their keys exists already.
 
         This method schedules itself again until the values are written. `codes` has the result of
-        the last attempt. The store alone cannot tell, because a user may have deleted the keys.
+        the last attempt. The store alone does not show whether that attempt has succeeded, because
+        a user may have deleted the keys since.
         """
         values = EXAMPLES[name].values
         leader = self.world.leader()

@@ -58,6 +58,7 @@ class DemoNode(AppNode):
 
         self._input_tokens[pin] = object()
         if self.circuit.controls.get(pin, {}).get("latching"):
+            # Each press toggles a latching button, and a release does nothing.
             if value:
                 self.set_input(pin, not self.circuit.user_inputs[pin])
         elif value or not self.circuit.user_inputs.get(pin):

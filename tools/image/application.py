@@ -41,6 +41,7 @@ class Application:
         self._image.segments = sorted(segments, key=lambda segment: segment.addr)
         # The RAM segments were split to fill the gaps between the flash-mapped segments.
         self._image.merge_adjacent_segments()
+        # Patching is safe only if packing the unchanged segments reproduces the original exactly.
         if self.pack() != data:
             raise ImageError(_DAMAGED)
 
@@ -89,6 +90,7 @@ class Application:
                 at = segment.data.find(data, at + 1)
 
     def _locate(self, address: int, size: int) -> tuple[bytearray, int]:
+        """Return (segment data, offset) of the `size` bytes at `address`."""
         for segment in self._image.segments:
             if 0 <= address - segment.addr <= len(segment.data) - size:
                 return segment.data, address - segment.addr

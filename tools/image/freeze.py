@@ -247,6 +247,7 @@ def _redirect(image: Application, old: int, new: int) -> None:
 
 def _loads(address: int, register: int) -> tuple[bytes, bytes]:
     """Encode the RISC-V `lui` (upper 20 bits) and `addi` (signed rest) that load `address`."""
+    # `addi` treats its 12 bits as signed. If they are negative, the upper part must be one higher.
     high = (address + 0x800) & 0xFFFFF000
     low = address & 0xFFF
     destination = register << 7
@@ -312,7 +313,10 @@ class Tables:
         return self.add(_words(strings, constants, self._code(*module.code)))
 
     def _code(self, bytecode: bytes, functions: list) -> int:
-        """Add a function, and return its address. One without children is just its bytecode."""
+        """Add a function and its nested `functions`, and return its address.
+
+        A function without nested functions needs no descriptor, and is stored as bare bytecode.
+        """
         address = self.add(bytecode, 1)
         if not functions:
             return address
@@ -354,12 +358,14 @@ class Tables:
 
 
 def _only(found: Collection[_Found], what: str) -> _Found:
+    """Return the single item of `found`, or raise an ImageError that names `what` was sought."""
     if len(found) != 1:
         raise ImageError(f"we do not know this version of MicroPython, as its {what} differ")
     return next(iter(found))
 
 
 def _words(*numbers: int) -> bytes:
+    """Encode `numbers` as little-endian 32-bit words."""
     return struct.pack(f"<{len(numbers)}I", *numbers)
 
 

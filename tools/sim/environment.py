@@ -24,6 +24,7 @@ from raftnow.tools.sim.medium.air import Air
 from raftnow.tools.sim.medium.memory_router import MemoryNetwork
 from raftnow.tools.sim.observer import Observer
 
+# This is the MAC address of the station that clients and the collector share. It is not a node.
 OUTSIDER = b"\x02client"[:6]
 _REMEMBERED = 100_000  # frames kept for replay attacks: about an hour's worth
 _NEW_YEAR_S = 1_767_225_600  # 2026-01-01
@@ -210,6 +211,7 @@ class Environment:
         self._await_air(self.air.next_us())
 
     def _await_air(self, due_us: int | None) -> None:
+        """Schedule the medium's next event at `due_us`, unless an earlier one is scheduled."""
         if due_us is not None and (self._air_us is None or due_us < self._air_us):
             self._air_us = due_us
             self.at(due_us, self._on_air_due, due_us)

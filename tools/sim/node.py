@@ -286,6 +286,7 @@ class SimulatedNode:
         journal = partial(WatchedJournal, durable=self.durable, on_write=self._on_write)
         driver = assemble(self.config, self, journal, self._watched_state_machine())
         self.boot_epoch = driver.transport.codec.epoch
+        # Backdate the epoch, so that it ends `epoch_left_ms` after this boot.
         driver.transport.codec.began_ms -= epoch_age_ms
         driver.transport.codec.decode = self._decode
         driver.transport.on_accepted = self._on_accepted
@@ -337,7 +338,11 @@ class SimulatedNode:
         self.wake()
 
     def stall(self, ms: float) -> None:
-        """Pause the processor of a running node, which outdates the time that it has read."""
+        """Pause the processor of a running node for `ms`.
+
+        The next step begins with the time from before the pause, as if the driver had been paused
+        just after it read its clock.
+        """
         if self.alive:
             self._paused_us = self.world.now_us
             end_us = self.world.now_us + round(ms * 1000)
@@ -379,6 +384,7 @@ class SimulatedNode:
         return deadline_ms
 
     def _run_step(self) -> None:
+        """Run one step and tell the observers. Handle a reset, a power cut or an exception."""
         try:
             deadline_ms = self.step()
         except MustRejoin as reason:
@@ -398,6 +404,7 @@ class SimulatedNode:
             self._finish_step(deadline_ms)
 
     def _finish_step(self, deadline_ms: int) -> None:
+        """Keep the node busy for as long as its step took, and schedule the next step."""
         now_us = self.world.now_us
         self.durable.fresh.clear()
         self.busy_until_us = now_us + self.clock.elapsed_us
@@ -407,13 +414,17 @@ class SimulatedNode:
         self._arm(max(due_us, self.busy_until_us, now_us + _AGAIN_US))
 
     def _arm(self, at_us: int) -> None:
-        """Schedule a step at `at_us`. An earlier timer stays, and re-arms on expiry."""
+        """Schedule a step at `at_us`.
+
+        If an earlier timer is pending, no timer is added: `_on_timer` then schedules the step.
+        """
         self._wake_us = at_us
         if self._timer_us is None or at_us < self._timer_us:
             self._timer_us = at_us
             self.world.at(at_us, self._on_timer, at_us)
 
     def _on_timer(self, now_us: int) -> None:
+        # The world's queue cannot cancel events, so a superseded timer still fires.
         if self._timer_us != now_us:
             return
         self._timer_us = None
@@ -440,7 +451,7 @@ class SimulatedNode:
         self.console.write((text + "\n").replace("\n", "\r\n").encode(errors="replace"))
 
     def _note_time(self) -> None:
-        """Do what a board's main loop would have done since the last `print`."""
+        """Tell the console in which second the last `print` was, as a board's main loop does."""
         if self.clock_ms() // 1000 > self._printed_s:
             self.console.note_time(self._printed_s)
 
@@ -500,6 +511,7 @@ class SimulatedNode:
         return state_machine
 
     def _decode(self, frame: Buffer, length: int, message: Message) -> str | None:
+        """Replace `Codec.decode`. To save time, all receivers share one decoding of a frame."""
         known = self.world.message_of(self.radio.original)
         if known is None:
             # The frame is invalid. The node's own codec returns the reason for dropping it.

@@ -23,7 +23,11 @@ class Actions:
 
 
 def action(*forms: str) -> Callable[[Command], Command]:
-    """Mark a function of a World or of its Actions as a command, whose calls the observers see."""
+    """Mark a function as a scenario command with the syntax `forms`, and report its calls.
+
+    The function's first argument is a World or an Actions. Before each call, the world's observers
+    get the event `acted`.
+    """
 
     def mark(function: Command) -> Command:
         @wraps(function)

@@ -50,6 +50,7 @@ class AdminActions(Actions):
     @action("app N")
     def app(self, number: int) -> None:
         """Deploy app N to all nodes."""
+        # This dummy bundle has one module, `app`, whose 500 bytes differ for each number.
         self.push(b"app 500\n" + b"%500d" % number)
 
     def push(self, bundle: bytes, operation: int = ADMIN_RUN) -> None:

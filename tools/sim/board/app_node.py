@@ -211,6 +211,7 @@ class AppNode(SimulatedNode):
         super().halt()
 
     def _stop(self, cause: int) -> None:
+        """Stop the firmware for a reset or a deep sleep, as `cause` says. The board keeps power."""
         self._return_us = None
         self.is_restarting = True
         self._reset_cause = cause
@@ -236,11 +237,12 @@ class AppNode(SimulatedNode):
         self._return_after(BOOT_MS)
 
     def _return_after(self, ms: float) -> None:
+        """Schedule the node to wake or start after `ms`, in place of any earlier schedule."""
         self._return_us = self.world.now_us + round(1000 * ms)
         self.world.at(self._return_us, self._return, self._return_us)
 
     def _return(self, now_us: int) -> None:
-        """Wake or start the node, unless this return has been cancelled or rescheduled."""
+        """Wake or start the node, unless the call for `now_us` was cancelled or rescheduled."""
         if self._return_us != now_us:
             return
         if self.is_asleep:

@@ -199,11 +199,13 @@ class SimulatedPlatform:
 
     @contextlib.contextmanager
     def _restarting_by_force(self) -> Iterator[None]:
+        """Catch the Reset that ends an app by force, report it, and reboot the node."""
         try:
             yield
         except Reset as error:
             self._report_failure(error)
             self.report("restarts by force")
+            # A deep sleep of no length reboots the node, and also switches its outputs off.
             self._sleep(0)
 
     def report(self, text: str) -> None:
@@ -247,7 +249,10 @@ class SimulatedPlatform:
         return self._runner
 
     def _run_tasks(self, runner: Runner) -> None:
-        """Run the due tasks, or resume the sleeping one. Raises Reset if force ends the app."""
+        """Run the due tasks, or resume the task that is in time.sleep.
+
+        Raises Reset if the app has to be ended by force.
+        """
         run = runner.run
         assert run is not None
         self._chip.begin_step(self._modules.names, self._node.clock_ms())
@@ -267,6 +272,7 @@ class SimulatedPlatform:
             runner.check_locks()
 
     def _resume_tasks(self) -> None:
+        """Run the app's thread, if there is one, until it sleeps or finishes its time slice."""
         is_sleeping = False
         try:
             is_sleeping = self._tasks is not None and self._tasks.resume()
@@ -289,7 +295,12 @@ class SimulatedPlatform:
             sys.settrace(before)
 
     def _sleep_ms(self, ms: int, library_calls: int = 0) -> None:
-        """Implement time.sleep_ms as a board does: the node runs meanwhile, if that is needed."""
+        """Implement time.sleep_ms as a board does.
+
+        If the node must run during the sleep, and can, the app's thread pauses from step to step
+        until less than one step remains. All other sleeping blocks the node. `library_calls` is as
+        in `stack.is_too_deep`.
+        """
         chip = self._chip
         runner = self._runner
         assert runner is not None
@@ -394,6 +405,7 @@ class SimulatedPlatform:
             return task
 
         def check_done(task: asyncio.Task, coroutine: _Coroutine) -> None:
+            """Fail the run if `task` has raised an exception that no other task has retrieved."""
             # Closing avoids a warning if the task was cancelled before it started.
             coroutine.close()
             is_unread = task._log_traceback  # noqa: SLF001  asyncio tells this in no other way
@@ -485,6 +497,10 @@ class SimulatedPlatform:
         return frames
 
     def suspended_at(self, task: asyncio.Task) -> list[tuple[str, int]]:
+        """Return (file, line) of the calls in which `task` waits, outermost first.
+
+        If `task` awaits another task, the result describes that other task.
+        """
         while isinstance(awaited := getattr(task, "_fut_waiter", None), asyncio.Task):
             task = awaited
         frames = []
@@ -499,6 +515,7 @@ class SimulatedPlatform:
         self.report(text)
 
     def rtc_memory(self, *data: bytes) -> bytes | None:
+        # `self.chip` is None between runs, so reach the circuit's RTC memory through a new chip.
         chip = FakeChip(self._node.mac, self._circuit, Surroundings())
         return Modules(chip, self.print_line).load("machine").RTC().memory(*data)
 

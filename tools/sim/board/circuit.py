@@ -65,7 +65,7 @@ class Circuit:
         return output
 
     def level(self, pin: int) -> int:
-        """Return the digital level at `pin`. A pressed button pulls it away from its resistor."""
+        """Return the digital level at `pin`. A pressed button inverts the pull resistor's level."""
         output, pull = self.pads.get(pin, _UNUSED)
         if output is not None:
             return int(output > 0)

@@ -153,6 +153,7 @@ class FakeChip:
         self.node.on_output(message)
 
     def _put(self, kind: str, pin: int, **how: object) -> None:
+        """Record the state `how` of the part at `pin`. A part is named when it first appears."""
         if pin in self.parts:
             name = self.parts[pin]["name"]
         elif kind == "display":
@@ -198,6 +199,7 @@ class FakeChip:
         """Start or restart the timer `number`, which calls `callback(timer)` when it expires."""
 
         def ring() -> None:
+            # Do nothing if the timer has been stopped or restarted since this call was scheduled.
             if self._timers.get(number) is ring:
                 if is_periodic:
                     self.node.later(period_ms, ring)
@@ -256,6 +258,7 @@ class FakeChip:
         sys._getframe(1).f_trace = self._on_line  # noqa: SLF001  documented, despite its name
 
     def _on_call(self, frame: FrameType, event: str, argument: object) -> Callable | None:
+        """Act as the `sys.settrace` function, which traces lines only in the app's own files."""
         return self._on_line if frame.f_code.co_filename in self._app_files else None
 
     def _on_line(self, frame: FrameType, event: str, argument: object) -> Callable:
@@ -275,6 +278,7 @@ class FakeChip:
         return [(file, line) for file, line in reversed(calls) if file in self._app_files]
 
     def _until_watch_us(self) -> int:
+        """Return the time until a board's timer would next check the app."""
         return 1000 * WATCH_MS - self.busy_us % (1000 * WATCH_MS)
 
     def _spend(self, us: int) -> None:
@@ -297,6 +301,7 @@ class FakeChip:
             self._interrupt(LOCK_OVERDUE)
 
     def _interrupt(self, violation: str) -> None:
+        """Raise Blocked in the app, or end the app by force after too many such interrupts."""
         assert self.runner is not None
         assert self.runner.run is not None
         self.begin_slice()
@@ -416,6 +421,7 @@ class Modules:
         return {child: fake for (parent, _, child), fake in paths.items() if parent == name}
 
     def _is_own(self, name: str) -> bool:
+        """Return True if `name` is a module or a package of the app."""
         path = name.replace(".", "/") + "/"
         return any((source + "/").startswith(path) for source in self._sources)
 
@@ -440,6 +446,7 @@ class Modules:
         return module
 
     def _run(self, module: ModuleType, code: CodeType) -> ModuleType:
+        """Execute `code` as the body of `module`, then add the user's fakes to the module."""
         vars(module)["__builtins__"] = self._builtins
         self._loaded[module.__name__] = module
         try:
@@ -458,6 +465,7 @@ class Modules:
         fromlist: Sequence[str] | bool | None = (),
         level: int = 0,
     ) -> ModuleType:
+        """Implement `__import__` for the app."""
         if level:
             caller = sys._getframe(1)  # noqa: SLF001  documented, despite its name
             package = (globals or caller.f_globals).get("__package__")

@@ -77,6 +77,7 @@ class FileSystem:
         self._cwd = "/"
 
     def _name(self, path: str | bytes) -> str:
+        """Return the key of `path` in MemoryFiles: its absolute path without the leading slash."""
         path = path.decode() if isinstance(path, bytes) else path
         return posixpath.normpath(posixpath.join(self._cwd, path)).lstrip("/")
 
@@ -88,15 +89,18 @@ class FileSystem:
         raise os_error(errno.ENOENT)
 
     def _folder(self, name: str) -> str:
+        """Return `name` if it is a folder, or else raise OSError."""
         if self._kind(name) != _IS_FOLDER:
             raise os_error(_NOT_FOLDER)
         return name
 
     def _is_new(self, name: str) -> bool:
+        """Return True if `name` does not exist yet. Raises OSError if its folder is missing."""
         self._folder(posixpath.dirname(name))
         return name != "" and name not in self._files.contents and name not in self._files.folders
 
     def _save(self, name: str, data: bytes, written: int) -> None:
+        """Store a file's `data`, and block while flash is erased for its `written` new bytes."""
         if self._has_power() and name in self._files.contents:
             self._files.put(name, data)
             if len(data) > _INLINE_MAX:

@@ -96,6 +96,7 @@ class _Canvas:
         # Apps often fill the whole buffer, so that case has a fast path.
         if len(columns) * len(rows) * self.bits == 8 * self.size:
             word = self._stored(colour)
+            # The multiplication repeats the pixel's bits until they fill 16 bits.
             pattern = (word * (0xFFFF // self.mask)).to_bytes(2, "little")
             self.data[: self.size] = (pattern * self.size)[: self.size]
             return
@@ -208,10 +209,12 @@ class FrameBuffer:
                 canvas.line(x + x1, y + y1, x + x2, y + y2, c)
             return
 
+        # Fill each row between pairs of the points at which the edges cross it.
         for row in range(-y, canvas.height - y):
             crossings = []
             for x1, y1, x2, y2 in edges:
                 if min(y1, y2) <= row < max(y1, y2):
+                    # Compute the crossing in 1/32 of a pixel, and then round it.
                     fine = 32 * x1 + _divide(32 * (x2 - x1) * (row - y1), y2 - y1)
                     crossings.append(_divide(fine + 16, 32))
                 elif row == y1 == y2:

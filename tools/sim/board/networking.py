@@ -75,7 +75,8 @@ class Networking:
         channel: Returns the channel of its radio.
         router: Its connection to the router, or None if it may not have one.
         block: `block(us)` blocks the node.
-        sleep_ms: `sleep_ms(ms, calls)` is the app's time.sleep_ms, that many calls below its code.
+        sleep_ms: `sleep_ms(ms, calls)` is the app's time.sleep_ms. `calls` is the number of
+            library calls that a board would have on its stack between the app and the sleep.
         holds_lock: Returns True while the app is inside a lock.
     """
 
@@ -142,7 +143,11 @@ class Networking:
         return not (network.has_internet or _is_local(host))
 
     def time_out(self, seconds: float | None, calls: int, is_limited: bool = True) -> NoReturn:
-        """Wait in vain on a socket with this timeout. Inside a lock, a wait may be limited."""
+        """Wait on a socket that gets no answer, and then raise OSError.
+
+        `seconds` is the socket's timeout. With None, the wait never ends, unless `is_limited` is
+        set and the app holds a lock. `calls` is passed on to `sleep_ms`.
+        """
         error = os_error(errno.EAGAIN if seconds == 0 else errno.ETIMEDOUT)
         if seconds is None and is_limited and self.holds_lock():
             error.strerror = NEEDS_TIMEOUT
@@ -171,7 +176,7 @@ class Networking:
         self.time_out(seconds, calls)
 
     def ask_time_server(self, host: str, seconds: float) -> None:
-        """Wait for the response of the only kind of server that works. Raises OSError."""
+        """Wait for an NTP server, the only kind of server that answers. Raises OSError."""
         if not self.is_connected():
             raise os_error(errno.EHOSTUNREACH if is_ip_address(host) else _NO_SUCH_HOST)
         if self.is_silent(host):
@@ -364,6 +369,8 @@ class MQTTClient:
 
 
 class _Server:
+    """The result of `asyncio.start_server`: a server to which no client ever connects."""
+
     def __init__(self) -> None:
         self._closed = asyncio.Event()
         self.close = self._closed.set

@@ -13,15 +13,16 @@ from raftnow.tools.app.source import parse
 
 
 def name_in_caller(sources: Mapping[str, bytes]) -> str:
-    """Return the name in the innermost running call of the app that has one, or "".
+    """Return the app's name for the part that it is creating or using now, or "".
 
-    Args:
-        sources: The app as {module path: source}.
+    The app's running calls are searched from the innermost one outwards. `sources` is the app, as
+    {module path: source}.
     """
     frame = inspect.currentframe()
     while frame := frame and frame.f_back:
         source = sources.get(frame.f_code.co_filename.removesuffix(".py"))
         if source is not None:
+            # Find where the running call ends. `f_lasti` counts bytes, and an instruction has two.
             _, line, _, column = list(frame.f_code.co_positions())[frame.f_lasti // 2]
             if name := _call_names(source).get((line, column)):
                 return name

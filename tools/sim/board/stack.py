@@ -1,7 +1,8 @@
 """How deep an app may be in an ESP32's stack for its node to run during a wait.
 
-The figures were measured on the official image in an emulated ESP32. `main` then began at 3,536
-bytes. Three calls above it have been removed since, and one of those is kept as a margin.
+The figures were measured on the official image in an emulated ESP32. At that time, 3,536 bytes of
+stack were in use when the app's `main` began. The firmware now reaches `main` with three calls
+fewer. MAIN_BYTES subtracts only two calls, to keep a margin.
 """
 
 import inspect

@@ -129,6 +129,7 @@ def explain(error: BaseException | None) -> None:
 
 
 def _classes(value: object) -> tuple[type, ...]:
+    """Return the class of `value` and its base classes. A class counts as its own class."""
     return (value if isinstance(value, type) else type(value)).__mro__
 
 
@@ -214,7 +215,7 @@ def contents(
 
 
 def offered(owner: str, names: Mapping[str, Any]) -> dict[str, Any]:
-    """Return those of `names` that the module `owner` has on a board."""
+    """Return `names` without the entries that the module `owner` lacks on a board."""
     return {name: names[name] for name in subset.names_in(owner) if name in names}
 
 
@@ -367,6 +368,7 @@ async def _wait_for(aw: Any, timeout: float | None) -> Any:
     try:
         await asyncio.wait([task], timeout=timeout)
     finally:
+        # `cancel` returns False if the task has already finished.
         is_late = task.cancel()
 
     if is_late:
@@ -422,12 +424,16 @@ class Checks(ast.NodeTransformer):
 
 
 def _tested(test: str, value: ast.expr, *details: str) -> ast.Call:
+    """Return the expression `test(value, *details)`, which takes the place of `value`."""
     arguments = [value, *map(ast.Constant, details)]
     return ast.copy_location(ast.Call(ast.Name(test, ast.Load()), arguments, []), value)
 
 
 def _check_attribute(value: object, name: str, *keywords: str) -> object:
-    """Return `value`, unless a board rejects its attribute `name`, or these keywords for it."""
+    """Return `value`, or raise the error with which a board rejects its attribute `name`.
+
+    If the attribute is being called, `keywords` names the keyword arguments, which are checked too.
+    """
     for kind in _classes(value):
         owner = subset.HOST_TYPES.get(kind)
         if owner is not None:

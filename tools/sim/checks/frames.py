@@ -20,7 +20,9 @@ _CLIENT_AGE_US = 2_000_000 + _ROUNDING_US  # the greatest age of an accepted cli
 _KNOWN_US = 600_000_000  # how long a node relies on its estimate of a peer's clock
 # A relay request holds for 60 heartbeats, and its expiry is noticed a little later.
 _RELAYS_BEATS = 70
-_STUCK_BEATS = 55  # A node waits 60 heartbeats for an election, from the first RequestVote.
+# A node considers an election stuck 60 heartbeats after the first RequestVote. The checker's limit
+# is a little lower, to leave a margin.
+_STUCK_BEATS = 55
 _FRAMES_KEPT = 5000  # Fewer frames than this are sent within _CLIENT_AGE_US.
 
 # A frame is a repetition if it equals an earlier one in these fields, so acks of different frames
@@ -34,7 +36,7 @@ _REPEAT_FIELDS = {
 
 
 def _has_long_had_no_leader(node: SimulatedNode) -> bool:
-    """Return True if `node` may relay unasked, and may relay votes."""
+    """Return True if the election is stuck for `node`, which may then relay votes unasked."""
     silence_ms = node.clock_ms() - node.raft.leader_contact_ms
     return silence_ms > _STUCK_BEATS * node.config.settings.heartbeat_ms
 
@@ -86,6 +88,7 @@ class FrameChecks(Observer[SimulatedNode]):
         sent_us, receivers = self._sent_at.get(frame, (-_CLIENT_AGE_US, set()))
         # The age counts until the frame is read: the work after that can take any time.
         age_us = self._world.real_us + node.radio.read_us - sent_us
+        # The sender's and the receiver's clocks may drift in opposite directions.
         drift_us = 2 * self._drift_ppm * min(self._world.now_us, _KNOWN_US) // 1_000_000
         if message.src >= FIRST_CLIENT_ID:
             limit_us = _CLIENT_AGE_US
@@ -125,6 +128,7 @@ class FrameChecks(Observer[SimulatedNode]):
             self._checks.broken("relaying", "node %d relays without a recent request", node.id)
 
     def _check_repeats(self, node: SimulatedNode, message: Message) -> None:
+        """Check that `node` does not send the same frame too often within one second."""
         second = self._world.now_us // 1_000_000
         kind = message.type
         if second != self._second:

@@ -34,8 +34,9 @@ It covers Figure 3 of the Raft paper, plus properties of the clients, the radio 
                            frame that contradicts its own state (frame validation rule)
     presence               a node accepts a frame at most once, and only shortly after it was sent
                            (replay protection rule)
-    relaying               a node relays only the frame that it has just accepted, once, and never a
-                           vote or vote request; it relays only for a short time after a request
+    relaying               a node relays only the frame that it has just accepted, once, and only
+                           for a short time after a request; it relays unasked, or relays votes and
+                           vote requests, only when it has long had no leader
     airtime                a node repeats a frame at most 40 times per second, and replayed frames
                            trigger few Hellos (rigs.fuzz.endurance)
     liveness               within a time limit after the last fault, there is a leader and all
@@ -169,6 +170,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
     def sending(self, node: SimulatedNode, frame: bytes) -> None:
         """Check that what `node` sends of its own state is durable."""
         message = self.world.message_of(frame)
+        # Only AppendEntries, Ack, RequestVote and Vote are checked, and no relayed copies.
         if message is None or message.type > VOTE or original_of(frame) != frame:
             return
         kind = message.type
@@ -236,6 +238,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         """Check `node` after a complete step, in which it could write to its flash."""
         self._check(node)
         seen = self._seen[node.id]
+        # A restart must preserve everything that the node applied more than _FORGETS_MS ago.
         before_ms = node.clock.local_ms(node.clock.began_us) - _FORGETS_MS
         while seen.recent and seen.recent[0][0] <= before_ms:
             _, seen.restart_index = seen.recent.popleft()
@@ -243,6 +246,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             self._check_freshness(node)
 
     def _check_freshness(self, node: SimulatedNode) -> None:
+        """Check that `node` does not consider itself current while it lacks an old commit."""
         index = node.raft.applied_index
         since_us = max(self._committed_us[index], self.clocks_wrong_until_us)
         lag_ms = (self.world.now_us - since_us) / 1000
@@ -322,9 +326,11 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
     # The properties.
 
     def _check_changes(self, node: SimulatedNode, raft: Raft, log: Log, seen: _SeenNode) -> None:
+        """Run the checks that are needed only after a change of state, or a new result."""
         if log.base_index > seen.commit_index:
             # A node may append or overwrite entries, commit them and compact them in a single step,
-            # if it is the only voter or has already overheard enough acks.
+            # if it is the only voter or has already overheard enough acks. Such entries are gone
+            # from its log, so take them from its journal writes.
             for index, entry in node.durable.fresh:
                 if seen.commit_index < index <= log.base_index:
                     if seen.entries[index - 1 : index] != [entry]:
@@ -364,7 +370,10 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             seen.entries[: min(base, known)] = self.committed[: min(base, known)]
 
     def _skips(self, applied: int, index: int) -> bool:
-        """Return True if the state machine skipped a command between `applied` and `index`."""
+        """Return True if the state machine skipped a command between `applied` and `index`.
+
+        The node must then have installed another node's snapshot, instead of taking its own.
+        """
         given = [at for at, _ in self._commands]
         executed = self._executions
         return any(at in executed and at not in given for at in range(applied + 1, index + 1))
@@ -390,6 +399,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         super().leads(term, node_id)
 
     def _check_vote(self, node: SimulatedNode, term: int, who: int, candidate: int) -> None:
+        """Check that the identity `who` votes for only one candidate in `term`, and durably."""
         first = self.votes.setdefault((term, who), candidate)
         if first != candidate:
             template = "node %d votes for %s and for %s in term %d"
@@ -410,6 +420,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
 
     def commits(self, node_id: int, raft: Raft, seen: Seen, index: int) -> None:
         super().commits(node_id, raft, seen, index)
+        # The reference store applies an entry only when the first node commits it.
         if index == len(self._digests):
             self._apply_committed(index)
 
@@ -470,6 +481,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         )
 
     def _check_applied(self, node: SimulatedNode, raft: Raft, seen: _SeenNode) -> None:
+        """Check the node's applied commands, snapshots, store and app against the committed log."""
         for index, command in self._commands:
             if command not in self._executions.get(index, ()):
                 entry = self.committed[index - 1] if index <= len(self.committed) else None
@@ -496,6 +508,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             self.broken("apps", template, node.id, node.apps.running_app)
 
     def _check_answer(self, proposal: Proposal) -> None:
+        """Check that the result which a proposer has received agrees with the committed log."""
         assert proposal.code is not None
         if proposal.code == COMMITTED:
             self._check_committed(proposal)

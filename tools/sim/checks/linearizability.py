@@ -219,12 +219,14 @@ def _may_change(store: Values, command: bytes, changes: Values) -> bool:
     lease = command[1 : 1 + LEASE_SIZE] if command[0] in (AS_OWNER, AS_EPHEMERAL) else b""
     for key in changes:
         held = store.get(_OWNER_OF + key)
+        # The command needs the key's lease, or a newer lease of the same node.
         if held and (lease < held or lease[OWNER_ID_AT] != held[OWNER_ID_AT]):
             return False
     return True
 
 
 def _size(store: Values) -> int:
+    """Return the encoded size of `store` in bytes. Each key has one more byte for its length."""
     return sum(
         1 + len(key.encode(errors="surrogateescape")) + len(encode_value(value))
         for key, value in store.items()
@@ -288,6 +290,7 @@ def _deadline_us(write: Write) -> float:
 
 
 def _may_cause(write: Write, applied: Applied) -> bool:
+    """Return True if the times, the result and the index of `write` fit the entry `applied`."""
     if not write.called_us <= applied.at_us <= _deadline_us(write):
         return False
     if write.code == INDETERMINATE:
@@ -296,11 +299,17 @@ def _may_cause(write: Write, applied: Applied) -> bool:
 
 
 def _check_reads(history: OperationHistory, states: list[Values]) -> None:
+    """Check that each read has returned one of the `states` that it was allowed to see.
+
+    `states[n]` is the store after n applied writes.
+    """
     moments = [applied.at_us for applied in history.applied]
-    # boot -> (return time, the oldest state that its node can still have) after each read
+    # A node's store never goes back within one boot. So for each boot, this table lists every read
+    # as (its return time, the index of the oldest state that later reads may see).
     floors = defaultdict(lambda: [(-inf, 0)])
     for read in sorted(history.reads, key=attrgetter("returned_us")):
         earlier = floors[read.boot]
+        # Only the reads that had returned when this read was called limit what it may see.
         _, first = earlier[bisect_right(earlier, (read.called_us, inf)) - 1]
         if read.level != STALE:
             first = max(first, bisect_left(moments, read.called_us))

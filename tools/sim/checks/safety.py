@@ -164,6 +164,7 @@ class SafetyChecks:
             self.counts["truncations"] += 1
 
     def _one_voter_changes(self, node_id: int, raft: Raft, index: int, entry: Entry) -> None:
+        """Check that the configuration in `entry` adds or removes at most one voter."""
         _, previous = membership.find_newest(raft, index - 1)
         _, _, data = entry
         before = previous.voters

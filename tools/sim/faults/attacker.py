@@ -40,7 +40,10 @@ class Attacker:
                 self._world.links.play_back(number, node_id)
 
     def hold_back(self, node_id: int) -> None:
-        """Intercept the node's frames for a moment, and deliver them up to 20 times as late."""
+        """Intercept the node's frames for a moment, and deliver them later.
+
+        The delivery comes after 1 to 20 times the length of the interception.
+        """
         held_ms = self._random.randrange(5, 300)
         self._world.links.hold_back(node_id, held_ms)
         later_us = int(1000 * held_ms * 20 ** self._random.random())

@@ -157,6 +157,7 @@ def _occurrences(code: str, function: str = "") -> Iterator[tuple[str, str, ast.
 
 
 def _matches(tree: ast.AST, wanted: str) -> Iterator[ast.expr | ast.stmt]:
+    """Yield each expression or simple statement in `tree` whose source code is `wanted`."""
     for node in ast.iter_child_nodes(tree):
         is_compound = isinstance(node, ast.stmt) and hasattr(node, "body")
         if isinstance(node, ast.expr | ast.stmt) and not is_compound:

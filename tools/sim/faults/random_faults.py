@@ -52,6 +52,7 @@ _ELECTION_US = 600_000  # An election takes less time than this.
 _ISOLATION_US = 3_000_000  # A holder may be cut off for longer than the TTL of its lock.
 _POLL_US = 2000
 _LEASE_US = 150_000  # approximate duration of a leader lease
+# `_test_old_leader` schedules this many reads, writes and late deliveries.
 _TESTS = 8
 _BURST_SIZES = (1, 1, 1, 2, 3, 20)  # burst sizes: writes that an app makes without waiting
 
@@ -214,6 +215,7 @@ class RandomFaults:
         self._every(100 - 90 * strength, self._attacker.send_bad_frame)
 
     def kind_radio(self, strength: float) -> None:
+        """Use the 802.11 model with random positions, and perhaps jamming and moving nodes."""
         self._side_m = 10 + 100 * strength
         world = self.world
         world.links.radio()
@@ -326,11 +328,15 @@ class RandomFaults:
             self.world.links.cut_link(a, b)
 
     def _replace_leader(self) -> None:
-        """Isolate the leader once its log is fully committed, so that it is replaced unawares."""
+        """Pause the writes so that the leader's log gets committed, and then isolate the leader.
+
+        The other nodes can then elect a new leader before the old leader notices.
+        """
         self._quiet_until_us = self.world.now_us + _LEASE_US + _ELECTION_US
         self._before_the_end(_LEASE_US, self._isolate)
 
     def _isolate(self) -> None:
+        """Cut the leader off for longer than an election takes."""
         leader = self.world.leader()
         if leader is not None:
             isolate(self.world, leader)
@@ -346,17 +352,20 @@ class RandomFaults:
                 self._before_the_end(self.random.randrange(_ISOLATION_US), self._heal)
 
     def _await_rival(self, leader: int, until_us: int) -> None:
+        """Poll until `leader` has been replaced, and then probe it for stale reads."""
         if self.world.leader() != leader:
             self._test_old_leader(leader, self.random.choice((_LEASE_US, _DEPOSED_US)))
         elif self.world.now_us < until_us:
             self._later(_POLL_US, self._await_rival, leader, until_us)
 
     def _split(self) -> None:
+        """Partition the nodes into random groups for a while."""
         count = self.random.choice((2, 2, 3))
         groups = [[] for _ in range(count)]
         for node_id in self._ids:
             self.random.choice(groups).append(node_id)
         if self.random.random() < 0.25:
+            # One node belongs to all groups, so the partition is only partial.
             bridge = self._any_node()
             for group in groups:
                 if bridge not in group:
@@ -397,6 +406,7 @@ class RandomFaults:
         self.world.links.place(self._any_node(), 2 * x, 2 * y)
 
     def _roll_out(self) -> None:
+        """Restart most nodes, one after another, with the same random edits to their configs."""
         random = self.random
         edits = random.sample(_EDITS, random.choice((0, 0, 1, 1, 3)))
         words = " ".join(edits).split()
@@ -420,6 +430,7 @@ class RandomFaults:
             self.world.crash(node_id)
 
     def _repair(self) -> None:
+        """Power on one of the nodes that are off."""
         dead = [node_id for node_id in self._ids if not self.world.nodes[node_id].alive]
         if dead:
             self.world.restart(self.random.choice(dead))
@@ -454,6 +465,7 @@ class RandomFaults:
         self._await_candidate(self.world.now_us + _DEPOSED_US)
 
     def _await_candidate(self, until_us: int) -> None:
+        """Poll until a node campaigns, then cut its outgoing links and schedule a transfer."""
         for node in self.world.alive():
             if node.raft.role == CANDIDATE:
                 self._silence(node.id)
@@ -484,6 +496,7 @@ class RandomFaults:
         self.world.read(node_id, LINEARIZABLE if is_unsafe else level)
 
     def _leave_bare_majority(self) -> None:
+        """Lose most frames, and erase as many nodes as leaves a majority of the voters intact."""
         self.world.links.lose(0.9)
         for node_id in self.random.sample(self._ids, len(self._ids)):
             self._wipe(node_id)

@@ -60,6 +60,10 @@ class SimulatedStorage(MemoryStorage):
         self._take_time()
 
     def _cut_if_due(self, torn_max: int) -> None:
+        """Count one sync, and raise PowerCut if the power is due to fail in this sync.
+
+        Up to `torn_max` of the pending bytes then still reach the flash.
+        """
         if self._faults.cut_at_sync:
             self._faults.cut_at_sync -= 1
             if not self._faults.cut_at_sync:
@@ -186,6 +190,7 @@ class WatchedJournal(Journal):
         self._now_durable()
 
     def _now_durable(self) -> None:
+        """Apply the changes noted since the last sync to the DurableView."""
         self._durable.writes += 1
         for change, *what in self._noted:
             change(*what)

@@ -110,6 +110,7 @@ class MemoryFlash:
         return 0
 
     def _range(self, sector: int, offset: int, size: int) -> int:
+        """Return the address of an access. Raises OSError if it does not lie within the flash."""
         begin = sector * SECTOR + offset
         if not 0 <= begin <= len(self.image) - size:
             raise OSError(-260, "ESP_ERR_INVALID_SIZE")
@@ -148,7 +149,7 @@ def do(image: bytearray, operation: "Operation", weak: "dict[int, int] | None" =
 
 
 def _number(data: "Buffer") -> int:
-    """Return `data` as one integer: bytewise operations would dominate a campaign's run time."""
+    """Return `data` as one integer, on which bit operations are far faster than byte by byte."""
     return int.from_bytes(data, "little")
 
 
@@ -189,6 +190,7 @@ def do_partly(image: bytearray, operation: "Operation", rng: "Rng", weak: "dict[
 
 
 def _erase_partly(image: bytearray, at: int, effect: int, rng: "Rng") -> None:
+    """Erase a random range of the sector at `at`, or random bits, as `effect` says."""
     if effect == _A_PART:
         first = at + rng.below(SECTOR)
         last = first + rng.below(at + SECTOR - first + 1)
@@ -202,6 +204,7 @@ def _erase_partly(image: bytearray, at: int, effect: int, rng: "Rng") -> None:
 def _do_nearly(
     image: bytearray, operation: "Operation", rng: "Rng", weak: "dict[int, int]"
 ) -> None:
+    """Apply an operation except to a few bytes, in which up to two bits each become `weak`."""
     at, data = operation
     size = SECTOR if data is None else len(data)
     old = bytes(image[at : at + size])

@@ -61,7 +61,7 @@ class SimulatedRadio:
         world.air.station(mac, on=False)
 
     def switch_on(self) -> None:
-        """Use the present channel and rate."""
+        """Switch the radio on, with its present channel and rate."""
         self._world.air.station(self._mac, self.channel, on=True, rate=MBITS[self.rate])
 
     def switch_off(self) -> None:
@@ -101,6 +101,7 @@ class SimulatedRadio:
         self._world.at(self._time_us(), self._arrive, self._power_cuts, channel)
 
     def _arrive(self, power_cuts: int, channel: int) -> None:
+        """Complete a channel change, unless the power was cut since it was scheduled."""
         if power_cuts == self._power_cuts:
             self._world.air.station(self._mac, channel)
 
@@ -143,6 +144,7 @@ class SimulatedRadio:
         return True
 
     def _leave(self, power_cuts: int, frame: bytes) -> None:
+        """Put `frame` on the air, unless the power was cut since it was scheduled."""
         if power_cuts == self._power_cuts:
             self._world.transmit(self._mac[-1], self._mac, frame)
 

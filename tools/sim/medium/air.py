@@ -261,6 +261,7 @@ class Air(Links):
                 return
             if self._level(frame.sender, station) < _SENSED_DBM:
                 return
+        # The backoff pauses during the frame. The slots that have already passed stay counted.
         if station.slots:
             counted_us = max(0, frame.begin_us - station.idle_us - self.profile.difs_us)
             station.slots -= min(station.slots, counted_us // SLOT_US)
@@ -268,6 +269,7 @@ class Air(Links):
         self._count_down(station)
 
     def _count_down(self, station: Station) -> None:
+        """Set when `station` may send: after DIFS and its backoff, and once its radio is ready."""
         start_us = station.idle_us + self.profile.difs_us + station.slots * SLOT_US
         station.start_us = max(start_us, station.ready_us)
 
@@ -279,6 +281,7 @@ class Air(Links):
             self._at(due_us, _BEGINS, self._begins, due_us)
 
     def _begins(self, due_us: int) -> None:
+        """Start the transmissions of all stations whose backoff ends at `due_us`."""
         if due_us != self._due_us:
             return  # An earlier event has superseded this one.
         self._due_us = None
@@ -320,6 +323,7 @@ class Air(Links):
     # --- reception ---
 
     def _ends(self, frame: Frame) -> None:
+        """End the transmission of `frame`, deliver it, and let its sender contend again."""
         received = []
         for station in frame.listeners:
             if not self._tuned(station, frame):
@@ -374,6 +378,7 @@ class Air(Links):
             return level, "weak"
         for other in frame.overlapping:
             if other is station:
+                # A radio cannot receive while it transmits.
                 return level, "deaf"
             if self._level(other, station) > level - _MARGIN_DB:
                 return level, "collision"

@@ -148,6 +148,7 @@ class WifiDriver:
         return None
 
     def _call(self, ms: int) -> None:
+        """Block the caller for `ms`, and for KEY_MS more if a network's key must be derived."""
         self.advance()
         if self._derived != self._answered:
             self._derived = self._answered
@@ -209,6 +210,7 @@ class WifiDriver:
         self._answering = None if found is None or found.misses_probe() else found
 
     def _visit_end_ms(self) -> float:
+        """Return when the scan of the current channel ends, with an answer or without one."""
         is_passive = self.channel >= _FIRST_PASSIVE
         if self._answering is None:
             return self._since_ms + (_PASSIVE_DWELL_MS if is_passive else _DWELL_MS)
@@ -223,6 +225,7 @@ class WifiDriver:
         return None
 
     def _follow_router(self, now_ms: float) -> None:
+        """Advance a connection: it gets an address, is rejected, or loses its router."""
         router = self._access_point()
         if self._silent_ms is not None:
             # Assumed: a router that comes back has forgotten its stations, and disconnects them.
@@ -238,6 +241,7 @@ class WifiDriver:
             self._status = STAT_GOT_IP
 
     def _fail(self, status: int, at_ms: float) -> None:
+        """Scan again if reconnecting is enabled, or else become idle with `status`."""
         if self._reconnects:
             self._status = STAT_CONNECTING
             self._scan(at_ms)

@@ -61,6 +61,7 @@ class SentFrame:
         self.text = frames.described(message)
 
     def fits(self, kind: str) -> bool:
+        """Return True if a scenario's frame name `kind` matches this frame."""
         return kind in ("*", self.kind) or (kind == "AppendEntries" and self.type == APPEND)
 
     def is_for(self, node_id: int) -> bool:
@@ -270,5 +271,6 @@ def _each(terms: Sequence[int | str]) -> str:
 
 
 def _runs(terms: Sequence[int | str]) -> str:
+    """Format `terms` with repetitions abbreviated: 1 1 1 2 becomes `1x3 2`."""
     runs = [(term, len(list(run))) for term, run in groupby(terms)]
     return " ".join(f"{term}x{count}" if count > 1 else str(term) for term, count in runs)

@@ -164,6 +164,7 @@ def _has_role(node: SimulatedNode, role: int) -> bool:
 
 
 def _all_equal(world: World) -> bool:
+    """Return True if there is a leader, and all running nodes have applied the same whole log."""
     rafts = [node.raft for node in world.alive()]
     ends = {(r.log.last_index, r.log.last_term, r.applied_index) for r in rafts}
     equal = len(ends) == 1 and rafts[0].applied_index == rafts[0].log.last_index
@@ -378,6 +379,7 @@ class ScenarioRunner(ScenarioOutput):
         self._rule(True, *frames)
 
     def _rule(self, keep: bool, *frames: Any) -> None:
+        """Add a _Rule. `frames` is (kind, src, dst), with an optional count in front."""
         *count, kind, src, dst = frames
         check_kind(kind)
         self._rules.append(_Rule(keep, kind, src, dst, *count))

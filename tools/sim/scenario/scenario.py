@@ -126,6 +126,7 @@ class Scenario:
         comment = []  # the words of the comment above the line
 
         def before_line(runner: ScenarioRunner, line: str) -> None:
+            """Record a line's events. Recording begins once the nodes are created and flashed."""
             nonlocal recorder
             if recorder is None and runner.given is not None and not line.startswith("flash"):
                 recorder = StateRecorder(runner.world)

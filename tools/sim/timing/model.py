@@ -43,6 +43,7 @@ INSTRUCTIONS_FACTOR = 0.8
 MISSES_FACTOR = 1.15
 
 SNAPSHOT_KINDS = ("pack", "save", "restore", "spool_read", "spool_write")
+# These kinds of work have separate costs for a leader and a follower.
 _BY_ROLE = ("in", "out", "core", "tick", "loop", "wake")
 _WATCH_US = 1000  # A loop that stays awake polls the radio this often.
 
@@ -188,7 +189,11 @@ class Processor:
         self.charge("collect")
 
     def resume_app(self, resume: Callable[[], object]) -> None:
-        """Call `resume()` when the app's call returns, whose result the driver has just found."""
+        """Schedule `resume()` for the moment at which the app's call would return on a board.
+
+        The driver has just found the call's result, but the main loop waits `return_waits` more
+        times before the app runs.
+        """
         self._results.append((self._waits + self._costs.return_waits, resume))
 
     def before_step(self) -> None:
@@ -215,6 +220,7 @@ class Processor:
         return self._driver.sleep_ms() > 0 and self._driver.is_quiet()
 
     def _return_results(self) -> None:
+        """Resume the app's calls that are due to return, and charge the time for each."""
         count = len(self._results)
         while self._results:
             due_waits, resume = self._results[0]
@@ -225,7 +231,7 @@ class Processor:
             resume()
 
     def wait(self, now_us: int, has_input: bool) -> int:
-        """Begin the wait that the firmware chooses, and return its end unless a frame arrives."""
+        """Begin the main loop's wait, and return when it will end if no frame arrives."""
         sleep_ms = 0 if has_input else self._driver.sleep_ms()
         self._poll_us = TICK_US if sleep_ms else _WATCH_US
         if sleep_ms:

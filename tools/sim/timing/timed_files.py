@@ -74,10 +74,12 @@ class TimedFiles(MemoryFiles):
         self._clock.elapsed_us += ERASE_US
 
     def _scan(self, folder: str, reads: float) -> None:
+        """Charge a pass over `folder`: for each file, `reads` per file and commit in its log."""
         files = sum(1 for name in self.contents if dirname(name) == folder)
         self.charge_read(reads * files * (files + self._commits[folder]))
 
     def charge_commit(self, name: str) -> None:
+        """Charge one change to the folder of the file `name`, and a compaction if one is due."""
         folder = dirname(name)
         self._commits[folder] += 1
         if self._commits[folder] == _COMMITS_MAX:

@@ -96,6 +96,7 @@ class SimulatedClient:
         return length
 
     def _advance(self) -> None:
+        """Run the client's timers, and begin the next write once the last one has finished."""
         self._handshake.tick(self._now_ms)
         self._commands.note_commit(len(self.world.checks.committed), self._now_ms)
         self._commands.tick(self._now_ms)
@@ -143,6 +144,7 @@ class SimulatedClient:
                 self._take_finished()
 
     def _take_finished(self) -> None:
+        """Record the results of finished commands, but retry most indeterminate commands."""
         for command in self._commands.finished():
             if command.state == STATE_INDETERMINATE and self.random.random() < 0.9:
                 try:

@@ -41,7 +41,7 @@ def _both(first: Callable, second: Callable) -> Callable:
 
 
 def recorded(world: World, node: SimulatedNode) -> Replica:
-    """Return the node's replica for its app or gateway, whose requests join the history."""
+    """Return the node's replica, wrapped so that the world's history records its requests."""
     replica = node.running.replica
     if not world.is_checked:
         return replica
@@ -76,6 +76,7 @@ def check_linearizability(world: World) -> None:
 
 
 def _write(proposal: Proposal) -> Write:
+    """Convert `proposal` to a Write, which is indeterminate unless committed or rejected."""
     client = f"node {proposal.node}"
     code = proposal.code
     if code is None or (code != COMMITTED and code < REJECTED):

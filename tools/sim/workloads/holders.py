@@ -24,6 +24,7 @@ MUTUAL_EXCLUSION = "mutual exclusion"
 LOCK_RETENTION = "lock retention"
 KEY = LOCK + b"pump"
 TTLS_MS = (1000, 2000)
+# A holder may stay inside a lock for this long after it last found its lease valid.
 _GRACE_US = 1000 * (CHECK_MS + MARGIN_MS)
 _RECOVERY_US = 1_000_000  # A node may need this long to serve again after a fault.
 
@@ -37,10 +38,13 @@ def start_holder(world: World, node_id: int) -> None:
 def require_lock_retention(world: World) -> None:
     """From now on, let a Holder that loses its lock without a cause raise a Violation.
 
-    There is no cause if the holder and a majority of the voters have had power and lossless links
-    among each other since shortly before its last renewal. Each leader of that time must be one of
-    them, unless it has lost power and the TTL is at least the default, which outlasts an election.
-    Nor does a shorter TTL outlast a router's first answer, which blocks a node for 235 ms.
+    A loss has no cause if the holder, a majority of the voters and all recent leaders have had
+    power and lossless links among each other since shortly before the holder's last renewal.
+
+    The default TTL outlasts an election. With at least that TTL, a leader's power cut is therefore
+    no cause by itself. With a shorter TTL it is a cause, and so is a router's first answer, which
+    blocks a node for 235 ms.
+
     Stalls, delays, jamming and clock jumps are not recognised as causes: do not inject them.
     """
     world.observers.append(_Retention(world))
@@ -62,6 +66,7 @@ class _Retention(Observer[SimulatedNode]):
         self._world.after(1000 * CHECK_MS, self._watch)
 
     def _look(self) -> None:
+        """Note which nodes are off, and which nodes lead, at this moment."""
         channel = self._world.checks.metadata[CHANNEL]
         for node in self._world.nodes.values():
             if not node.alive or node.boots != self._boots.get(node.id):
@@ -94,6 +99,8 @@ class _Retention(Observer[SimulatedNode]):
         since_us = node.clock.world_us(claim.renewed_ms) - _RECOVERY_US
         off = {node_id for node_id, at_us in self._off_us.items() if at_us >= since_us}
         leaders = {node_id for node_id, at_us in self._led_us.items() if at_us >= since_us}
+        # The default TTL outlasts an election, so a leader's power cut does not excuse the loss.
+        # With a shorter TTL, even a node that was blocked by its Wi-Fi driver counts as off.
         if claim.ttl_ms >= default_ttl_ms(node.raft.settings):
             leaders -= off
         else:
@@ -150,6 +157,7 @@ class Holder:
         self._world.at(self.node.clock.time_us, self._poll, False)
 
     def _poll(self, repeats: bool) -> None:
+        """Run the app once its node is free. With `repeats`, do so again every CHECK_MS."""
         world = self._world
         node = self.node
         if node.alive and node.busy_until_us > world.now_us:
@@ -159,11 +167,13 @@ class Holder:
             node.clock.begin_work(world.now_us)
             self._run(node.leases)
             if node.running.idle_ms() <= 0:
+                # The node has work to do now. An empty change makes it run a step.
                 world.admin.touch(node.id, lambda raft: None)
         if repeats and self.keeps_running:
             world.after(1000 * CHECK_MS, self._poll, True)
 
     def _run(self, leases: Leases) -> None:
+        """Take the app's next step: claim the lock, enter it, write under it, or leave it."""
         claim = self._claim
         now_us = self._world.real_us
         if not self.keeps_running:
@@ -211,6 +221,7 @@ class Holder:
         checks.counts["locks"] += 1
         highest = checks.token
         checks.token = max(checks.token, self.token)
+        # Skip the check for twice the longest TTL after a clock jump.
         if world.now_us < checks.clocks_wrong_until_us + 2000 * max(TTLS_MS):
             return  # A clock jump violates the bound on drift.
         if self.token <= highest:

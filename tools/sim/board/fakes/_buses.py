@@ -48,7 +48,7 @@ class SoftI2C:
         self._display = _displays.setdefault(pin, SSD1306(pin))
 
     def _transfer(self, address: int, count: int) -> object:
-        """Return the device at `address` after the time of `count` bytes, each with its ack."""
+        """Block while the address and `count` bytes are sent, and return the addressed device."""
         _block(_I2C_BYTE_BITS, self._hz)
         device = self._devices().get(address)
         if device is None:

@@ -68,6 +68,7 @@ class Pin:
         value: int | None = None,
         **strength: object,
     ) -> None:
+        # A `mode` or `pull` of -1 leaves that setting unchanged.
         mode = None if mode == -1 else mode
         if mode in _OUTPUTS and self._id in MODEL.input_only:
             raise ValueError("pin can only be input")
@@ -89,6 +90,7 @@ class Pin:
         self._set_pad()
 
     def _set_pad(self) -> None:
+        """Tell the chip which level this pin drives, if any, and to which level it is pulled."""
         # An open drain is assumed to have a pull-up resistor.
         is_open_drain = self._mode == Pin.OPEN_DRAIN
         drives = self._mode == Pin.OUT or (is_open_drain and not self._level)

@@ -59,6 +59,7 @@ class SSD1306:
         self._show()
 
     def _store(self, byte: int) -> None:
+        """Write `byte` to the display RAM, and advance the cursor as the addressing mode says."""
         self._ram[self._page * _WIDTH + self._column] = byte
 
         first_column, last_column = self._columns
@@ -71,12 +72,14 @@ class SSD1306:
             self._page = first_page if page_wraps else (self._page + 1) % _PAGES
 
     def _collect(self, byte: int) -> None:
+        """Add `byte` to the current command, and execute the command once it is complete."""
         self._command.append(byte)
         if len(self._command) > _ARGUMENTS.get(self._command[0], 0):
             self._execute(*self._command)
             self._command = []
 
     def _execute(self, command: int, first: int = 0, second: int = 0, *others: int) -> None:  # noqa: C901
+        """Execute a command of the datasheet's command table. Unknown commands are ignored."""
         if command < 0x10:
             self._column = self._column & 0x70 | command
         elif command < 0x20:

@@ -12,6 +12,7 @@ class DHTBase:
         self.pin = pin
         self._celsius = 0
         self._percent = 0
+        # The first reading registers the sensor as a part of the board.
         self._ambient_celsius()
 
     def _ambient_celsius(self) -> float:

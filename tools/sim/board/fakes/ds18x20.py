@@ -19,6 +19,7 @@ class DS18X20:
         self._next = _AT_POWER_ON  # the result of the conversion that has begun
         self._begun_ms = None
         self._settings = b"\x4b\x46\x7f"  # two alarm limits, and the resolution: 12 bits
+        # The first reading registers the sensor as a part of the board.
         self._ambient_celsius()
 
     def _ambient_celsius(self) -> float:

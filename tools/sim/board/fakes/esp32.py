@@ -13,6 +13,7 @@ _UNCHANGED = object()
 def _wake_on(
     source: str, pins: list[machine.Pin | int] | None, level: bool | None, valid: tuple[int, ...]
 ) -> None:
+    """Set the `pins` and the `level` of a wake-up source. None leaves either unchanged."""
     numbers, old_level = _chip.wake_sources.get(source, ((), False))
     if pins is not None:
         numbers = tuple([_pin.number_of(machine.Pin(pin)) for pin in pins])

@@ -178,6 +178,7 @@ class RTC:
         return "<RTC>"
 
     def memory(self, data: bytes | str | None = None) -> bytes | None:
+        # The memory holds a length of two bytes, and then the data.
         store = _chip.rtc
         if data is None:
             store.seek(0)
@@ -329,12 +330,14 @@ class ADC:
         if self._pin not in _pin.MODEL.analog:
             raise _pin.pin_error("invalid pin", self._pin, "has no ADC that works with the radio")
         self._bits = ADC.WIDTH_12BIT
+        # The first reading registers the slider as a part of the board.
         self._share()
 
     def __repr__(self) -> str:
         return "ADC(Pin(%d))" % self._pin
 
     def _share(self) -> float:
+        """Return the slider's position, from 0 to 1."""
         share = _chip.read_input(self._pin, "slider", 0.5)
         if not 0 <= share <= 1:
             raise ValueError("set the input of a simulated ADC from 0 to 1, not %g" % share)
