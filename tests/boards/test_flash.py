@@ -231,10 +231,10 @@ def test_wiped_board_rejoins_as_learner_and_destroy_wipes_all_boards(monkeypatch
             assert link.set(link.wait_leader(WAIT_S), 1, 7, WAIT_S).state == "committed"
 
             with serial.SerialBoard(connected_ports[2].name) as board:
+                nvs_names = nvs.GOOD_APP, nvs.SETTINGS, nvs.PREVIOUS_SETTINGS, nvs.TRIAL
                 integers = (
                     "from raftnow.firmware.board.nvs import NvsIntegers; n = NvsIntegers(); "
-                    "from raftnow.firmware.flash import nvs; "
-                    "names = nvs.GOOD_APP, nvs.SETTINGS, nvs.PREVIOUS_SETTINGS, nvs.TRIAL; "
+                    f"names = {nvs_names!r}; "
                 )
                 board.run(integers + "[n.set(name, 5) for name in names]")
                 files = "from raftnow.firmware.board.files import Files; "
