@@ -210,11 +210,12 @@ def test_an_app_that_blocks_for_long_is_stopped():
 
 
 HOARDS = """
-import asyncio, raftnow.raft.message
+import asyncio
+from raftnow.raft import message
 async def main(cluster):
     while await cluster.get(0, stale=True) != cluster.node.id:
         await asyncio.sleep(0.01)
-    raftnow.raft.message.hoard = hoard = []
+    message.hoard = hoard = []
     for _ in range(36):  # at once: an app that grows slowly is stopped before it gets that far
         hoard.append(bytes(5000))
 """
