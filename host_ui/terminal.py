@@ -30,11 +30,14 @@ from raftnow.host_ui.model.watch import POLL_S, Watch
 from raftnow.raft.message import NOBODY
 
 SHOW_S = 0.2
+# These are the headers and widths of the columns that come before the columns of the keys.
 FACTS = ("node", "role", "term", "vote", "last", "flash", "commit", "apply", "KB free/low")
 WIDTHS = (6, 10, 5, 5, 5, 6, 7, 6, 12)
 NARROW = 70  # A terminal with fewer characters per line, such as on a phone, hides DETAILS.
 DETAILS = range(2, 7)  # the indices of the columns from "term" to "commit"
-MEMORY = 8  # The memory column is also hidden while no node reports its memory, as in the demo.
+# This is the index of the memory column. The column is hidden in a narrow terminal, and while no
+# node reports its memory, as in the demo.
+MEMORY = 8
 VALUE_WIDTH = 5
 LETTERS_MAX = 12  # maximum displayed length of a key or value
 COLOURS = {

@@ -34,10 +34,11 @@ GUESS_S = 1  # After a wrong password, no password is checked for this long.
 
 
 class PasswordCheck:
-    """Checks passwords, with at most one wrong one per GUESS_S from all addresses together.
+    """Checks passwords, allowing one wrong guess per GUESS_S from all addresses together.
 
-    The right password waits like any other, or a guesser would not need to wait for the answer.
-    Addresses take turns, so a flood of guesses delays the owner by one guess per address.
+    The check of a correct password is delayed too. Otherwise, an attacker could take any delay as a
+    rejection, and guess again at once. Addresses take turns, so a flood of guesses delays the owner
+    by only one guess per address.
     """
 
     def __init__(self, password: str) -> None:
@@ -91,6 +92,8 @@ class Server:
         return app
 
     async def _listening(self, _app: web.Application) -> AsyncIterator[None]:
+        """Poll the cluster in the background for as long as the server runs."""
+
         async def listen() -> None:
             while True:
                 self._watch.poll()
@@ -173,6 +176,7 @@ class Server:
         return browser
 
     async def _draw(self, browser: web.WebSocketResponse, presenter: Presenter) -> None:
+        """Send the cluster's name to the page, and then a view state every REFRESH_S."""
         # Sending fails once the browser has disconnected.
         with contextlib.suppress(ConnectionError):
             await browser.send_json({"about": {"name": self._name}})

@@ -54,6 +54,7 @@ def request(link: Link, operation: int, target: int, timeout_s: float) -> None:
         LinkError: If the leader rejects the request or does not respond in time.
         ValueError: If the node id is invalid.
     """
+    # For all but these three operations, `target` is a node id.
     if operation not in (ADMIN_MOVE, ADMIN_RUN, ADMIN_CONFIGURE):
         _check_member(link, target)
 
@@ -116,7 +117,7 @@ def repair(link: Link, node: int, timeout_s: float) -> None:
     The only voter of a cluster has no node to copy from, so it keeps its data and trusts it again.
 
     Raises:
-        LinkError: If the node is not a member, another has diverged instead, the leader has
+        LinkError: If the node is not a member, another node has diverged instead, the leader has
             diverged too, or the node is not repaired within `timeout_s`.
     """
     _check_member(link, node)

@@ -23,7 +23,7 @@ def app_error_texts(app_errors: Mapping[int, str | None], names: Mapping[int, st
 
 
 def read_modules(app: AppFile) -> dict[str, bytes]:
-    """Return {name: contents} of the modules in an app's file, the one with `main` first.
+    """Return {name: contents} of the modules in an app's file. The main module comes first.
 
     Raises:
         ValueError, IndexError: The file is damaged.

@@ -70,7 +70,8 @@ COLLECTOR_SILENT_MS = 5000
 COMMAND_TIMEOUT_MS = 5000
 # A leader in range sends a frame within this time.
 LEADER_SPEAKS_MS = 250
-# This limit leaves half of the range for later request numbers.
+# Request numbers count up from a random start. This limit on the start leaves half of their range
+# free for counting.
 FIRST_REQUEST_MAX = 1 << 29
 # The secret number is stored in the low 4 bits of a frame's first byte (raft.wire).
 _SECRET_NUMBERS = 16
@@ -88,7 +89,7 @@ class ReceivedFrame:
             (firmware.node.peers).
         ours: True if this client sent it.
         store: The snapshot data of the sender's store if this frame completed it, otherwise None.
-        is_copy: True if a relay node sent it. `rssi` and `mac` are then those of that node.
+        is_copy: True if a relay node sent it. `rssi` and `mac` then belong to the relay node.
     """
 
     at_ms: int
@@ -147,8 +148,9 @@ class Client:
         cluster: The cluster's network name.
         secret: The cluster secret.
         random_bytes: A source of randomness, like `os.urandom`.
-        secret_number: How often the secret has been rotated. A node's frames overrule this number.
-        names: {node: its name}. The name that a node announces overrules its entry.
+        secret_number: How often the secret has been rotated. The client adopts the number that it
+            sees in the nodes' frames.
+        names: {node: its name}. A name that a node announces replaces the name given here.
 
     Raises:
         ValueError: If the secret is shorter than 16 or longer than 64 bytes.
@@ -416,6 +418,7 @@ class Client:
             self._commands.give_up(request, now_ms)
 
     def _start(self, node: int | None, now_ms: int, words: str, **fields: Any) -> Command:
+        """Create a Command with the description `words` and further `fields`, and submit it."""
         if node is not None:
             check_node(node)
         fields["result_timeout_ms"] = COMMAND_TIMEOUT_MS
@@ -435,6 +438,8 @@ class Client:
                 _, leader = self.leader
                 if now_ms - self.nodes[leader].last_seen_ms < REACHABLE_MS:
                     return leader
+            # A leader exists, but this client has not received it lately. Wait a moment for the
+            # leader before using another node.
             if now_ms - command.started_ms < LEADER_SPEAKS_MS:
                 return None
 
@@ -444,6 +449,7 @@ class Client:
         return max(received, key=lambda node: received[node], default=command.node)
 
     def _draw_id(self, taken: Sequence[int]) -> int:
+        """Return a random client id that is not in `taken`."""
         free = [i for i in range(FIRST_CLIENT_ID, LAST_CLIENT_ID + 1) if i not in taken]
         return free[int.from_bytes(self._random_bytes(2), "little") % len(free)]
 
@@ -467,10 +473,12 @@ class Client:
         return length
 
     def _introduced(self, node: int, epoch: int, now_ms: int) -> None:
+        """Retransmit the requests that `node` ignored before it had completed the handshake."""
         self._commands.introduced(node, epoch, now_ms)
         self._reads.again(node, now_ms)
 
     def _receive(self, record: tuple[int, int, bytes, bytes], now_ms: int) -> None:
+        """Decode one frame from the collector, and handle the frame if it is fresh."""
         ticks_ms, rssi, mac, frame = record
         self.frames += 1
         # A zero means that the collector does not know the value, as for a frame that it has sent.
@@ -507,12 +515,14 @@ class Client:
             self.names[message.src] = name_in(message)
         seen = self._reads.on_frame(message, now_ms)
         if sender == self._leads:
-            # Only the leader of a term sends AppendEntries (§5.2), even if that frame was dropped.
+            # Only the leader of a term sends AppendEntries (§5.2). So this sender is the leader,
+            # even if its AppendEntries arrived before the handshake and was dropped.
             self._note_leader(message, now_ms)
         self._dispatch(received, message, seen, now_ms)
 
     def _note_other_version(self, frame: bytes) -> None:
         """Record the protocol version of a frame's sender, if it belongs to this cluster."""
+        # The codec has rejected the frame, so the header is read here (raft.wire.HEADER_FIELDS).
         version = frame[0] >> 4
         cluster = int.from_bytes(frame[2:4], "little")
         if cluster == self.codec.cluster:

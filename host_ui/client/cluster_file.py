@@ -78,12 +78,16 @@ def text_of(values: dict, old_text: str = "") -> str:
     _update(document, edited)
     for chip, board in values["boards"].items():
         _label(document.get("boards", {})[chip], board["id"])
+    # Leave at most one blank line before each section header.
     users_part = re.sub(r"\n{3,}(?=\[)", "\n\n", tomlkit.dumps(document).rstrip())
     return f"{users_part}\n\n{_STATE_HEADING}{tomlkit.dumps({'state': state})}"
 
 
 def _select(values: dict, top: cluster_schema.Section, board: cluster_schema.Section) -> dict:
-    """Return those of `values` that belong to one of the file's two parts."""
+    """Return the values that belong to one part of the file: the user's part, or [state].
+
+    `top` is the schema of that part, and `board` is the schema of each board's table in it.
+    """
 
     def only(table: dict, section: cluster_schema.Section) -> dict:
         return {name: table[name] for name in section.settings if name in table}
@@ -105,7 +109,7 @@ def _without_state(text: str) -> str:
 
 
 def _label(section: object, node: int) -> None:
-    """Say in a board's header which node it is, unless the user has a comment there."""
+    """Add a comment like `# node 3` to a board's header, unless the user has a comment there."""
     if not isinstance(section, Table):
         return
     if re.fullmatch(r"|# node \d+|# the collector", section.trivia.comment):

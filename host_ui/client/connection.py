@@ -140,6 +140,7 @@ class Connection(StoreApi):
         return await self._member(node, (await self._roles(STALE)).get(node, REMOVED))
 
     async def _roles(self, level: int) -> dict[int, int]:
+        """Read {node id: VOTER, LEARNER or REMOVED} at the consistency `level`."""
         members = (await self._fetch(ALL_KEYS, level, MEMBERS)).values_as(tuple) or ()
         return {node: role for node, _, role, _ in members}
 
@@ -167,8 +168,9 @@ class Connection(StoreApi):
         await self._wait(lambda: False, 1000 * seconds)
 
     async def reaches_quorum(self) -> bool:
-        """Return whether the node of the last read can serve a linearizable one, within 1.5 s."""
+        """Return whether the node that was read last serves a linearizable read within 1.5 s."""
         assert self._read_node, "there has been no read"
+        # The key is arbitrary, because only the success of the read matters.
         reading = await self._read_once(self._read_node, key_range("0"), LINEARIZABLE)
         return reading.state == DONE
 
@@ -184,6 +186,7 @@ class Connection(StoreApi):
             await pause()
 
     def _unavailable(self, why: str) -> Unavailable:
+        """Return the error to raise. The link's diagnosis, if there is one, replaces `why`."""
         diagnosis = self._link.diagnosis()
         if diagnosis:
             return Unavailable(diagnosis)
@@ -197,6 +200,8 @@ class Connection(StoreApi):
             write = await self._write_once(command, end_ms)
             if write.state == STATE_INDETERMINATE:
                 raise Indeterminate(write.reason.removeprefix("indeterminate: "))
+            # The code is 0 if no node has answered. After these three codes, nothing was changed,
+            # so the write can be tried again.
             if write.code not in (0, BUSY, NO_LEADER):
                 self.last_write = write
                 return write.code, write.output
@@ -225,6 +230,8 @@ class Connection(StoreApi):
         failed: dict[int, int] = {}  # {node: when its last read began}
         while self._link.now_ms() < end_ms:
             node = self._node or self._best_node(failed)
+            # A node serves stale reads even if its store has diverged, so first ask a follower
+            # whether it has diverged.
             if level == STALE and node not in (self._node, self._link.leader(), *failed):
                 corruption = await self._read_once(node, ALL_KEYS, STALE, CORRUPTION)
                 if corruption.values:
@@ -244,6 +251,7 @@ class Connection(StoreApi):
         )
 
     async def _read_once(self, node: int, keys: KeyRange, level: int, part: int = STORE) -> Reading:
+        """Read from `node` without failover. Give up after PATIENCE_MS without progress."""
         now_ms = self._link.now_ms
         reading = self._client.read(node, now_ms(), level, part, keys=keys)
         try:
@@ -280,6 +288,10 @@ class Connection(StoreApi):
         return [node for node, seen in self._client.nodes.items() if seen.last_seen_ms > since_ms]
 
     async def _follow(self, revision: int) -> KeyValueStore:
+        """Wait until the copy of the store has a revision other than `revision`, and return it.
+
+        Raises Unavailable if no quorum has confirmed the copy within the timeout.
+        """
         if self._follower is None:
             self._confirmed_ms = self._link.now_ms()
             self._follower = asyncio.create_task(self._keep_copy())
@@ -290,7 +302,8 @@ class Connection(StoreApi):
             return self._copy_index >= 0 and self._copy.revision != revision
 
         def is_lost() -> bool:
-            # One failure is no proof: the script may have blocked the event loop during that read.
+            # A single failed read does not prove that the quorum is lost, because the script may
+            # have blocked the event loop during that read.
             since_ms = self._link.now_ms() - max(self._confirmed_ms, began_ms)
             return self._failures > 1 and since_ms >= self._timeout_ms
 
@@ -307,7 +320,8 @@ class Connection(StoreApi):
     async def _keep_copy(self) -> None:
         """Keep `_copy` up to date. After the first read, a node sends only the changes.
 
-        A node that was left behind answers stale reads for ever, so some reads are linearizable.
+        A node that is cut off from the leader keeps answering stale reads with old values. To
+        detect this, some of the reads are linearizable.
         """
         failed: dict[int, int] = {}  # {node: when its last failed read began}
         while True:
@@ -322,7 +336,8 @@ class Connection(StoreApi):
                 self._failures = 0
                 failed.clear()
 
-            # After a failover, the next node may be behind. A watcher must never go back.
+            # After a failover, the next node may be behind. A watcher must never see older values
+            # than it has seen before.
             if reading.state == DONE and reading.applied_index > self._copy_index:
                 self._copy_index = reading.applied_index
                 self._copy.restore([reading.mirror.snapshot()])
@@ -335,4 +350,5 @@ class Connection(StoreApi):
         return self._copy_index >= 0 and self._link.now_ms() - self._confirmed_ms >= every_ms
 
     def _is_copy_behind(self) -> bool:
+        """Return True if a reachable node has applied more entries than `_copy` reflects."""
         return self._copy_index < max(map(self._index, self._reachable()), default=0)

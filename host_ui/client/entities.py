@@ -18,7 +18,7 @@ from raftnow.firmware.wifi.mqtt import level
 
 
 class EntityError(ConfigError):
-    """A mistake in an entry. `path` is its name, followed by the option if one is at fault."""
+    """A mistake in an entry. `path` is the entry's name, then the faulty option, if any."""
 
     def __init__(self, problem: str, *path: str) -> None:
         where = " of ".join(map(repr, reversed(path)))
@@ -31,8 +31,8 @@ class Role(NamedTuple):
 
     Attributes:
         like: A value of the type that the entity gives a new key; None if it never sets the key.
-        state: The option for the topic on which the entity reads the key, if any.
-        commands: The options for the topic on which the entity sets the key.
+        state: The option that names the MQTT topic from which the entity reads the key, or "".
+        commands: The options that name the MQTT topic on which the entity sets the key.
         options: The other options that the role needs.
     """
 
@@ -58,6 +58,8 @@ class Component(NamedTuple):
     required: tuple[str, ...] = ()
 
 
+# These templates and options go into MQTT discovery messages. The options have Home Assistant's
+# abbreviated names: "pl" is payload, "stat" is state, "tpl" is template, and "t" is topic.
 _ON_OFF = "{{'ON' if value|bool(value|float(0)) else 'OFF'}}"
 _OR_UNKNOWN = "{{value or None}}"  # The topic of a missing key is empty.
 _OR_ZERO = "{{value or 0}}"
@@ -131,7 +133,8 @@ COMPONENTS = {
 }
 # A key whose entry names no component gets one of these, depending on its type.
 _DEFAULT_COMPONENTS = ("number", "switch", "text")
-# Abbreviations save a gateway's heap. An option that a gateway or a role also sets must be listed.
+# Abbreviations save a gateway's heap. If a gateway or a Role also sets an option, the option must
+# be listed here, so that the user's value has the same name and replaces the default.
 ABBREVIATIONS = {
     "command_template": "cmd_tpl",
     "device": "dev",
@@ -147,6 +150,7 @@ ABBREVIATIONS = {
     "unit_of_measurement": "unit_of_meas",
     "value_template": "val_tpl",
 }
+# A gateway may set these options itself, unless an entry lists them in "omit".
 _GATEWAY_DEFAULTS = ("name", "dev", "stat_t", "cmd_t", "min", "max", "step", "mode", "val_tpl")
 # {device class: its state class, if that is not "measurement"}
 _STATE_CLASSES = {
@@ -168,6 +172,7 @@ def expand(entities: dict[str, Any]) -> dict[str, dict]:
     entries = {name: _entry(name, given) for name, given in entities.items()}
 
     for name, given in entities.items():
+        # Each key that an entity names, such as a light's brightness, needs an entry too.
         for option, role in _roles(given).items():
             key = given[option]
             if key not in entries:
@@ -214,6 +219,7 @@ def _roles(given: dict[str, Any]) -> dict[str, Role]:
 
 
 def _entry(name: str, given: dict[str, Any]) -> dict:
+    """Convert the user's options, `given`, for the key or prefix `name` to a gateway's entry."""
     if given.get("exclude"):
         return {"exclude": True}
 
@@ -270,7 +276,10 @@ def _add_own_key(name: str, given: dict[str, Any], own: Role, entry: dict, optio
 
 
 def _like(words: list) -> bool | int | str:
-    """Return a value of the type as which a gateway publishes all `words` unchanged."""
+    """Return False, 0 or "", as a sample of the type for a key that holds one of `words`.
+
+    The type is chosen so that a gateway publishes the words unchanged.
+    """
     texts = {str(word) for word in words}
     if texts <= {"ON", "OFF", "PRESS"}:
         return False
@@ -286,9 +295,13 @@ def _inherited(key: str, entries: dict[str, dict]) -> dict:
 
 
 def _share(entry: dict, wanted: dict, name: str, option: str) -> None:
-    """Add `wanted` to the entry of a key that other entities may set too."""
+    """Add the fields `wanted` to the `entry` of a key that other entities may set too.
+
+    If a field already has another value, raise EntityError for the `option` of the entry `name`.
+    """
     for field, value in wanted.items():
         present = entry.setdefault(field, value)
+        # The types are compared too, because False == 0.
         if present != value or isinstance(present, bool) != isinstance(value, bool):
             what = "type" if field == "like" else field
             problem = f"names a key to which an entity gives another {what}: use another key"

@@ -33,6 +33,7 @@ from raftnow.host_ui.client.node_names import DEFAULT_NAME, or_one_of, read_node
 from raftnow.host_ui.client.requests import Command
 from raftnow.raft.message import FIRST_CLIENT_ID
 
+# These are the default durations of a network fault and of a pause.
 LASTS_S = 60
 PAUSE_MS = 2000
 PAUSE_MAX_MS = 10_000  # A longer pause would trigger the node's watchdog.
@@ -57,6 +58,7 @@ KINDS = {
 ADMIN_OPERATIONS = {"transfer": ADMIN_TRANSFER, "add": ADMIN_PROMOTE, "remove": ADMIN_REMOVE}
 POWER = ("kill", "start")
 ALWAYS_ALLOWED = (*ADMIN_OPERATIONS, "reboot")  # Boards accept these without `faults = true`.
+# These network faults last for some time. Their amount is the percentage of frames that are lost.
 LASTING = ("mute", "deafen", "cut", "partition")
 TIMED = ("pause", "time-out")  # The amount of these faults is in milliseconds.
 _TOKEN = re.compile(
@@ -115,6 +117,7 @@ class Fault:
         if len(set(nodes)) != len(nodes):
             return "name each node only once"
 
+        # This is the required number of groups. All other kinds need exactly one group.
         wanted = {"cut": 2, "heal": len(self.groups), "partition": max(2, len(self.groups))}
         if len(self.groups) != wanted.get(self.kind, 1) or not all(self.groups):
             return {
@@ -169,7 +172,7 @@ class Fault:
 
 
 def _with_ids(text: str, names: Mapping[int, str]) -> str:
-    """Replace the node names in `text` by ids. A name that is a word of the syntax stays."""
+    """Replace the node names in `text` by ids, except names that are keywords, such as "to"."""
     # Longer names go first, because one name may be the beginning of another.
     usable = sorted(set(names.values()) - {"", *_KEYWORDS}, key=len, reverse=True)
     any_name = "|".join([*map(re.escape, usable), DEFAULT_NAME])
@@ -257,7 +260,7 @@ class SimulatedRadio(Protocol):
     """A PowerSwitch of nodes whose links can also be cut without their knowledge."""
 
     def heal(self) -> None:
-        """Restore all those links."""
+        """Restore all simulated radio links that were cut."""
 
 
 class FaultInjector:

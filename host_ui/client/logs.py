@@ -26,7 +26,8 @@ SILENT_MS = 3000
 _CRASH_WAITS_MS = 500
 # A node is polled more often for this long after its boot.
 _YOUNG_S = 3
-# Until a node has been up for this long, only a restart changes its epoch.
+# A node begins a new epoch at each restart, but also every 12 days. If the node has been up for
+# less than this time, a new epoch is taken as a restart.
 _EPOCH_S = 86_400
 # A QUERY selects a log by one of these numbers.
 _OUTPUT = 0
@@ -34,6 +35,7 @@ _CRASH_LOG = 1
 _OLD_CRASH_LOG = 2
 # This marker gives the time of the output that precedes it (Console.note_time).
 _TIME = re.compile(b"\x1e([0-9a-f]{1,8})\x1f")
+# This matches the end of a time marker whose beginning was lost in a gap.
 _CUT_TIME = re.compile(b"^[0-9a-f]{0,8}\x1f")
 
 GAP = "[output is missing here]"
@@ -65,7 +67,7 @@ class _Reader:
         self.due_ms = now_ms
         self.reading: Reading | None = None
         self.boot: tuple | None = None  # the node's (incarnation, epoch)
-        self.is_complete = False  # True once all is read that the node had at the first poll
+        self.is_complete = False  # True once the log is read up to its end at the first poll
 
     def turn_ms(self) -> int:
         """Return the time that ranks the readers that are due. The earliest is served first."""
@@ -103,6 +105,7 @@ class _OutputReader(_Reader):
             yield from self._start_over(boot, now_ms)
 
     def _start_over(self, boot: tuple | None, now_ms: int) -> Iterator[Line]:
+        """Yield the remaining lines and RESTARTED, then read the new `boot` from position 0."""
         yield from self._lines(len(self._text), now_ms)
         yield self._line(RESTARTED, now_ms)
         self.skip_to(0)
@@ -123,6 +126,7 @@ class _OutputReader(_Reader):
         self._node_s = piece.now_s
         self.due_ms = now_ms
 
+        # If the piece begins after `position`, the node has overwritten the bytes in between.
         lost = (piece.end - piece.left - self.position) & POSITION_MASK
         self.position = (self.position + lost + len(piece.data)) & POSITION_MASK
         if lost:
@@ -134,6 +138,7 @@ class _OutputReader(_Reader):
             self._text += piece.data
         yield from self._timed_lines(piece.now_s, now_ms)
 
+        # Count down the bytes that the node had at the first poll, whether read or lost.
         left_before = piece.left if self._left is None else self._left - lost
         self._left = left_before - len(piece.data)
         is_at_end = piece.left == len(piece.data)
@@ -183,10 +188,12 @@ class _CrashLogReader(_Reader):
 
     def __init__(self, node: int, now_ms: int, reads_all: bool) -> None:
         super().__init__(node, _OLD_CRASH_LOG if reads_all else _CRASH_LOG, now_ms)
+        # POSITION_MASK is beyond the end of any file, so the first poll skips the old content.
         self.position = 0 if reads_all else POSITION_MASK
         self._text = b""
 
     def take(self, piece: LogPiece, boot: tuple | None, now_ms: int) -> Iterator[Line]:
+        """Add a `piece` of a crash log. Once the last piece has arrived, yield all the lines."""
         self.due_ms = now_ms
         # A crash log that has become shorter is a new file.
         if piece.end < self.position < POSITION_MASK:
@@ -217,7 +224,7 @@ class LogFollower:
 
     Args:
         client: The cluster's client.
-        nodes: The ids of the nodes; if empty, all that the client receives.
+        nodes: The ids of the nodes; if empty, all nodes that the client sees.
         with_old_crashes: Read the whole crash logs. Otherwise, only what is added from now on.
     """
 
@@ -263,6 +270,7 @@ class LogFollower:
         return lines
 
     def _poll(self, now_ms: int) -> None:
+        """Poll for the reader whose turn it is, at an average of at most one poll per POLL_MS."""
         if now_ms >= self._poll_ms and (due := self._due(now_ms)):
             self._poll_ms = max(self._poll_ms, now_ms - POLL_MS) + POLL_MS
             reader = min(due, key=_Reader.turn_ms)
@@ -270,7 +278,7 @@ class LogFollower:
             reader.reading = self._client.read(reader.node, now_ms, STALE, LOGS, query=query)
 
     def is_complete(self, node: int) -> bool:
-        """Return True once all has been read that `node` had when it was first polled."""
+        """Return True once the logs of `node` are read up to where they ended at the first poll."""
         return node in self._readers and all(one.is_complete for one in self._readers[node])
 
     def skip_to(self, positions: dict[int, int]) -> None:

@@ -17,7 +17,11 @@ KeyRange = tuple[bytes, bytes]
 
 
 def key_range(key: str | None, prefix: str = "") -> KeyRange:
-    """Return the range of one `key`, or if that is None, of the keys that begin with `prefix`."""
+    """Return the range of one `key`, or if `key` is None, of the keys that begin with `prefix`.
+
+    A key followed by a zero byte is the next possible key. The byte RESERVED sorts after every
+    character, so a prefix followed by RESERVED sorts after all keys with that prefix.
+    """
     if key is not None:
         return encode_key(key), encode_key(key) + b"\0"
     first = encode_prefix(prefix)

@@ -45,7 +45,8 @@ class SettingsStatus(NamedTuple):
 def json_for_board(value: object) -> bytes:
     """Encode `value` as JSON in UTF-8.
 
-    An escaped emoji is a surrogate pair, which MicroPython would decode as two characters.
+    Non-ASCII characters are not escaped, because an escaped emoji is a surrogate pair, which
+    MicroPython would decode as two characters.
     """
     return json.dumps(value, ensure_ascii=False).encode()
 
@@ -53,7 +54,8 @@ def json_for_board(value: object) -> bytes:
 def digests(config: dict) -> dict[str, int]:
     """Return the keys `digest` and `usb_digest` for a node's `config`. They are never 0.
 
-    They identify the settings that a push can change, and those that need USB.
+    `digest` covers the settings that a push can change. `usb_digest` covers the settings that can
+    only be changed over USB.
     """
 
     def digest(names: tuple[str, ...]) -> int:

@@ -12,7 +12,7 @@ from raftnow.host_ui.client.node_names import node_names
 from raftnow.host_ui.client.requests import Reading
 from raftnow.raft.message import STALE
 
-AIRTIME_SHARE = 0.1
+AIRTIME_SHARE = 0.1  # the share of the airtime that the chunks may take
 ASK_EVERY = 4  # chunks between two status reads, each from one node
 STEP_MS = 500  # back-off while another client is deploying an app
 ROUNDS_MAX = 200  # retransmission rounds; even a poor radio link needs far fewer
@@ -27,8 +27,9 @@ class Push:
         number: The number that identifies the app.
         bundle: The app's files, packed.
         nodes: The ids of the target nodes.
-        what: What messages call the bundle.
-        learners: Those of `nodes` that count only if they respond, because they may be asleep.
+        what: The name of the bundle in error messages.
+        learners: The learners among `nodes`. A learner may be asleep, so it counts towards the
+            majority only if it responds.
 
     Attributes:
         holds: The nodes that have the complete app.
@@ -89,6 +90,8 @@ class Push:
         """Collect the chunks that the nodes still need. Return True when the transfer is over."""
         needed_kb = len(self._bundle) // 1024 + SPARE_KB
         wanted = set()
+        # If no node is receiving this app after the first round, another client is probably
+        # deploying an app, and this transfer backs off.
         has_turn = not self._rounds
         self.holds = []
         for reading in self._readings:

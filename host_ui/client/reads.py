@@ -56,8 +56,8 @@ PAGES_MS = 500
 # Each node is polled at this interval, because its acks do not carry its role, vote and uptime.
 EVERY_MS = 2000
 AGAIN_MS = 300  # minimum poll interval for a node whose store has changed
-AIRTIME_SHARE = 0.02
-REACHABLE_MS = 1000
+AIRTIME_SHARE = 0.02  # the share of the airtime that background polls may take
+REACHABLE_MS = 1000  # A node counts as reachable for this long after its last frame.
 # These parts are polled in rotation while the copy of a node's store is up to date.
 TURNS = (APP_STATUS, MEMBERS, WEAR)
 
@@ -94,10 +94,10 @@ class KnownNode:
     store: tuple | None = None  # (applied index, {key: value})
     # The mirror holds the records of `store`. The next read of all keys continues from it.
     mirror: Mirror | None = None
-    answer_length: int = FRAME_MAX
+    answer_length: int = FRAME_MAX  # the expected bytes of a response, for the airtime budget
     poll: Reading | None = None  # the most recent poll
     polled_ms: int = -EVERY_MS
-    turns: int = 0
+    turns: int = 0  # the number of periodic polls so far, which selects the next of TURNS
 
     def urgency(self, now_ms: int, known: set) -> int | None:
         """Return the node's poll priority; a lower number goes first.
@@ -117,11 +117,13 @@ class KnownNode:
             if self._has_news() and waited_ms >= AGAIN_MS:
                 return _STORE_CHANGED_TO_KNOWN if self.reported in known else _STORE_CHANGED
 
+        # A new node is polled more often, until it has been asked for each part in TURNS.
         is_new = self.turns < len(TURNS)
         interval_ms = AGAIN_MS if is_new else EVERY_MS
         return _PERIODIC if waited_ms >= interval_ms else None
 
     def _has_news(self) -> bool:
+        """Return True if the node's store was never read, or may have changed since the read."""
         if self.known is None:
             return True
         if self.reported is None:
@@ -193,7 +195,7 @@ class ClientReads:
         self._pending.pop(reading.request, None)
 
     def _ask(self, reading: Reading, now_ms: int) -> None:
-        """Request what is missing."""
+        """Send a POLL for the data that `reading` still lacks, and schedule its retransmission."""
         message = Message()
         if reading.part == STORE:
             if reading.chunks.moment:
@@ -236,6 +238,7 @@ class ClientReads:
         for reading in list(self._pending.values()):
             if now_ms - reading.advanced_ms >= timeout_ms:
                 reading.reason = f"no answer from {self._label(reading.node)}, nothing was read"
+                # If the node has answered lately, the read failed because it could not keep up.
                 if reading.boot and reading.copies < PROMPT_COPIES:
                     reading.reason = (
                         f"the store changes faster than {self._label(reading.node)} can send it:"
@@ -321,6 +324,7 @@ class ClientReads:
         return None
 
     def _on_chunk(self, reading: Reading, message: Message, now_ms: int) -> None:
+        """Add a chunk of a part other than the store. Finish the read, or ask for more."""
         if message.offset != len(reading.chunks.data):
             return
         whole = reading.chunks.take(message, is_fixed=reading.part == SETTINGS_VALUES)
@@ -332,10 +336,12 @@ class ClientReads:
             self._finish(reading, _READ[reading.part](whole), message)
 
     def _on_page(self, reading: Reading, message: Message, now_ms: int) -> bytes | None:
+        """Add a page of the store to the read's mirror. The result is as for `answered`."""
         mirror = reading.mirror
         reply = reading.chunks
         boot = (message.incarnation, message.epoch)
         moment = (message.applied_index, message.digest)
+        # After a restart of the node, the mirror's revision is no longer valid.
         if mirror.boot not in (None, boot):
             self._start_over(reading, moment)
             self._ask(reading, now_ms)
@@ -356,11 +362,13 @@ class ClientReads:
                 return self._on_complete(reading, message)
             # Postpone the retransmission: on a slow link, a second reply would delay the first.
             reading.due_ms = now_ms + RESEND_MS
+        # If this is the reply's last page and the mirror is still incomplete, ask for the rest.
         if reply.moment and message.offset + len(message.data) == message.total:
             self._ask(reading, now_ms)
         return None
 
     def _on_complete(self, reading: Reading, message: Message) -> bytes | None:
+        """Finish a read whose mirror is complete. If it has all keys, return the snapshot data."""
         snapshot = reading.mirror.snapshot()
         moment = (message.applied_index, message.digest)
         store = store_of(snapshot)
@@ -383,6 +391,7 @@ class ClientReads:
         """Discard what was read. The next poll is a new request at the read's consistency level."""
         reading.mirror = Mirror(reading.mirror.keys)
         reading.boot = None
+        # Setting `moment` makes `_ask` use a new request number.
         reading.chunks.moment = moment
 
     def _finish(self, reading: Reading, values: object, message: Message) -> None:

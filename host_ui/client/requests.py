@@ -87,7 +87,7 @@ class Command:
 
     @property
     def label(self) -> str:
-        """How `node` is called in text."""
+        """The name by which messages refer to `node`."""
         node = 0 if self.node is None else self.node
         return node_label(node, self.names.get(node))
 
@@ -183,7 +183,7 @@ class Reading:
     due_ms: int = 0
     copies: int = 0  # transmissions of the current query
     advanced_ms: int = 0  # when the read started, or last received a key beyond `farthest`
-    farthest: bytes = b""
+    farthest: bytes = b""  # the highest `mirror.cursor` that this read has reached
     # In a read of the store, `chunks` has the pages of the current reply, and `mirror` the records.
     chunks: Chunks = field(default_factory=Chunks)
     mirror: Mirror = field(default_factory=Mirror)

@@ -64,7 +64,7 @@ class Route:
 
     @property
     def is_searching(self) -> bool:
-        """True if a collector board that answered now would be taken."""
+        """True while neither a collector board nor a node on USB is in use."""
         if self.address is None:
             return True
         has_usb_node = self.usb and self.usb.node
@@ -99,6 +99,7 @@ class Route:
             self.is_usb = True
             self._usb_ms = now_ms
         elif self.address and not self.is_usb and heard_ms > self._usb_ms:
+            # A collector board delivers frames, so the USB link is not needed.
             self.close()
         self._usb_ms = max(self._usb_ms, listening_ms)
 

@@ -196,6 +196,7 @@ def command_text(command: bytes, names: Mapping[int, str] | None = None) -> str:
 def _lease_text(key: bytes, value: bytes, names: Mapping[int, str]) -> str:
     """Describe the change of a lease or a timer to the encoded `value`."""
     name = key_text(key[1:].decode())
+    # Skip the tag and the length of the encoded bytes. Nothing is left if the key is deleted.
     lease = value[2:]
     if key[:1] == TTL_OF:
         return f"{name} expires in {_ttl_text(lease)}" if lease else f"{name} expires"
@@ -252,6 +253,7 @@ def read_values(what: str, present: Value, *texts: str, needs_string: bool = Fal
 
 
 def _read(what: str, present: Value, name: str, text: str, needs_string: bool) -> Value:
+    """Parse one operand for `read_values`. `name` is the operand's name in error messages."""
     if what == "add":
         with contextlib.suppress(ValueError):
             is_boolean = type(parse_text(text)) is bool

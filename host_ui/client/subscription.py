@@ -53,7 +53,7 @@ class Subscription:
         return [self.subscribe()]
 
     def has_expired(self, now_ms: int) -> bool:
-        """Return True if `due` has not been called for so long that the collector has given up."""
+        """Return True if the subscription has expired, because `due` was not called in time."""
         renewed_ms = self._due_ms - EVERY_MS
         return now_ms - renewed_ms >= protocol.SUBSCRIPTION_MS
 
@@ -112,6 +112,7 @@ class Subscription:
         self._ticks_ms = ticks_ms
 
     def _count_gap(self, sequence: int) -> None:
+        """Update `lost` from the `sequence` number of a FRAMES datagram."""
         last = sequence - 1 if self._sequence is None else self._sequence
         if sequence > last:
             self.lost += sequence - last - 1

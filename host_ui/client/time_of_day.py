@@ -106,6 +106,7 @@ def encode_zone(name: str) -> bytes:
     zone = zone_named(name)
 
     def offset_at(quarter: int) -> int:
+        """Return the offset from UTC at `quarter` after FIRST_S. Both are in quarter hours."""
         unix_s = FIRST_S + QUARTER_S * quarter
         if zone is None:
             return time.localtime(unix_s).tm_gmtoff // QUARTER_S
@@ -117,6 +118,7 @@ def encode_zone(name: str) -> bytes:
     began = 0
     for change in _changes(offset_at):
         while began < change:
+            # A period that is too long for the length field is split into several.
             length = min(change - began, _PERIOD_MAX)
             encoded += pack(PERIOD, length, offset_at(began))
             began += length

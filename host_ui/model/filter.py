@@ -73,6 +73,7 @@ def _test(word: str, names: Iterable[str]) -> _Test:
 
 
 def _holds(operator: str, present: object, wanted: str) -> bool:
+    """Compare a field's value, `present`, with `wanted`. `operator` is ":", "<" or ">"."""
     if operator == ":":
         if isinstance(present, str):
             return wanted in present.lower()

@@ -30,6 +30,7 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.wire import FIELDS, HEADER_FIELDS, WITH_BYTES, WITH_ENTRIES
 
+# The first three header fields are left out: the version, the type and the cluster's hash.
 _HEADER = [name for name, _, _ in HEADER_FIELDS[3:]]
 _BODIES = dict.fromkeys(name for fields in FIELDS.values() for name, _, _ in fields)
 _HELLO_STATES = dict(enumerate(("new", "ready", "joined", "lost")))

@@ -44,6 +44,8 @@ class Freshness:
         if self._current_ms is None:
             self._current_ms = now_ms
 
+        # The goal stays fixed until the store reaches it. Under constant writes, the store might
+        # never catch up with the newest commit index.
         if self._goal is None:
             self._goal = self._newest_commit(model)
         if self._goal is not None:
@@ -72,6 +74,7 @@ class Freshness:
         if not nodes or not is_due:
             return
 
+        # Prefer another node if the last read has failed. No node has the id 0.
         failed = 0
         if self._reading is not None and self._reading.state != DONE:
             link.client.cancel(self._reading, now_ms)

@@ -9,7 +9,8 @@ from raftnow.host_ui.model.events import Mark
 from raftnow.raft.message import RESULT
 
 HOP_MS = 550  # how long a mark travels; a real transmission takes about a millisecond
-# The result of a client's write through a follower waits for four marks; a relay node adds more.
+# A mark that would be delayed for longer is left out. When a client writes through a follower, the
+# result's mark waits for four earlier marks, or for more if there is a relay node.
 DELAY_MAX_MS = 5 * HOP_MS
 
 
@@ -23,8 +24,9 @@ class Journeys:
     def schedule(self, mark: Mark) -> int | None:
         """Return by how many ms to delay `mark`, or None to leave it out.
 
-        Call this once for each mark, in order. To keep the view calm, it leaves out heartbeats and
-        the like, and a mark that looks like one that is still under way.
+        Call this once for each mark, in order. To keep the view calm, routine frames such as
+        heartbeats are left out. So is a mark while another of the same type, sender and addressee
+        is still under way.
         """
         if not mark.loaded:
             return None

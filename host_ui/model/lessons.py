@@ -60,6 +60,7 @@ class Lesson:
         player.history.read()
         items = enumerate(player.history.items(), 1)
         notes = {number: item for number, item in items if isinstance(item, Note)}
+        # A lesson's first note is its title, and the second lists its topics.
         self.title, shows, *_ = (note.text for note in notes.values())
         self.shows = frozenset(shows.removeprefix(SHOWS).split())
 

@@ -94,6 +94,7 @@ def _observed(model: Model, node: NodeState, index: int) -> tuple[int, int, str]
     """Return (index, term, state) of the node's entry at `index`, or None if none is known."""
     if node.log is None or index < _first(model, node.log):
         return None
+    # An entry before the first observed entry is also of term 1 and committed (see `_first`).
     observed = max(index, node.log.first)
     term = node.log.term_at(observed)
     if term is None:
@@ -166,6 +167,7 @@ def _summary(clauses: list[tuple[int, bytes, bytes]]) -> str:
 
 
 def _clauses(kind: int, data: bytes) -> list[tuple[int, bytes, bytes]]:
+    """Return (operation, key, encoded value) for each clause of the commands in a log entry."""
     clauses = []
     for command in commands_of(kind, data):
         if parsed := parse(command):
@@ -199,6 +201,7 @@ def _key_name(key: bytes) -> str:
 
 
 def _members(data: bytes) -> str:
+    """Describe a configuration entry, like `voters 1 2 3, learner 4`."""
     members = decode(data).members
     words = []
     for word, wanted in (("voters", VOTER), ("learner", LEARNER)):

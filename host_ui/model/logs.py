@@ -10,7 +10,7 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-RUNS_MAX = 64
+RUNS_MAX = 64  # An ObservedLog keeps only this many of its newest terms.
 
 
 @dataclass(slots=True, frozen=True)

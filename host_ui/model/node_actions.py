@@ -18,7 +18,11 @@ NOTICED_MS = 3000  # Within this time, every voter's frames show the effect of a
 
 
 def is_news(command: Command) -> bool:
-    """Return False if the finished `command` has an effect that the user sees anyway."""
+    """Return True if the user should be told the result of the finished `command`.
+
+    A successful fault or admin request needs no message, because the user sees its effect. Setting
+    the time is the exception.
+    """
     is_time = command.fault is None and command.operation == ADMIN_SET_TIME
     return command.state != DONE or not command.is_admin_request or is_time
 
@@ -109,6 +113,7 @@ class NodeActions:
                 del self._begun[fault]
 
     def _note_healing(self, now_ms: int) -> None:
+        """Add the note "heal" if a network fault seems active, but another host has ended it."""
         state = self._simulated.state if self._simulated else None
         heals_before = self._heals
         self._heals = state.heals if state else None
@@ -122,7 +127,8 @@ class NodeActions:
     def _is_bridged(self, fault: Fault, age_ms: int) -> bool:
         """Return True if `fault` is a partition, but voters on two of its sides have one leader.
 
-        That is the only sign that another host has healed real boards.
+        With real boards, a common leader is the only sign that another host has ended the
+        partition.
         """
         if fault.kind != "partition" or fault.amount < 100 or age_ms < NOTICED_MS:
             return False

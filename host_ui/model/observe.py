@@ -244,6 +244,7 @@ def _reset_volatile(node: NodeState) -> None:
 
 
 def _present(model: Model, node: NodeState, received: ReceivedFrame) -> None:
+    """Record a frame from `node`, and add an event if the node was silent before."""
     if node.silent:
         away_s = (received.at_ms - node.last_seen_ms) / 1000
         text = f"{node.label} is back after {away_s:.1f} s"
@@ -257,6 +258,7 @@ def _present(model: Model, node: NodeState, received: ReceivedFrame) -> None:
 
 
 def _new_term(model: Model, node: NodeState, term: int) -> None:
+    """Record that `node` is in `term`, which may be the same term as before."""
     if node.term != term:
         node.term = term
         # Role, vote and leader are per term, so they are unknown again.
@@ -268,6 +270,7 @@ def _new_term(model: Model, node: NodeState, term: int) -> None:
 
 
 def _role(model: Model, node: NodeState, role: int, now_ms: int) -> None:
+    """Record the node's role, and add an event if the node is a new leader."""
     if node.role == role:
         return
     node.role = role
@@ -278,6 +281,7 @@ def _role(model: Model, node: NodeState, role: int, now_ms: int) -> None:
 
 
 def _append(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
+    """Record what an AppendEntries reveals: its sender leads the term, and has these entries."""
     term = message.term
     _role(model, node, LEADER, now_ms)
     if term not in model.leaders:
@@ -406,7 +410,11 @@ def _applied(
     now_ms: int,
     snapshot: bytes | None = None,
 ) -> None:
-    """Record the node's applied index, and its store if it has sent that or `digest` is known."""
+    """Record the node's applied index and, if possible, its store.
+
+    The store is known if the node has sent it as `snapshot`, or if a store with the same `index`
+    and `digest` was received before.
+    """
     node.applied_index = index
     node.commit_index = max(node.commit_index or 0, index)
     if snapshot is not None:
@@ -466,6 +474,7 @@ def _vote(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
 
 
 def _members(model: Model, members: Iterable[tuple]) -> None:
+    """Record which nodes are members and voters, from a configuration that a node has sent."""
     votes = {member: role == VOTER for member, _, role, _ in members if role != REMOVED}
     # A new node does not know the members yet, and reports none.
     if votes:
@@ -496,6 +505,7 @@ def _find_distant(model: Model, leader: NodeState, table: dict, now_ms: int) -> 
 
 
 def _running(model: Model, node: NodeState, running: AppStatus, now_ms: int) -> None:
+    """Record a node's app status: the app's name, its error, and the progress of a transfer."""
     node.app = running.name
     app_error = running.app_error
     share = running.share(model.app_size) if now_ms - model.app_ms < PUSH_MS else None

@@ -23,11 +23,11 @@ def with_time(text: str, at_ms: int, now_ms: int) -> str:
 
 
 class NodeOutput:
-    """The last LINES_MAX lines of all nodes, which are asked for only while `follow` is called.
+    """The last LINES_MAX lines of all nodes. The nodes are polled only while `follow` is called.
 
     Attributes:
         count: The number of lines so far, including evicted ones.
-        has_printed: Whether an app has printed one of them. The mark of a restart does not count.
+        has_printed: Whether an app has printed a line. The line RESTARTED does not count.
         clears: How often all lines were forgotten, because the demo's app was replaced.
     """
 
@@ -84,7 +84,7 @@ class NodeOutput:
         return list(self._lines)[-new:] if new else []
 
     def clear(self, positions: dict[int, int]) -> None:
-        """Forget all lines, and never show a node's output before {node id: position}."""
+        """Forget all lines. `positions` is {node id: where in its output to continue reading}."""
         self.clears += 1
         self.has_printed = False
         self._lines.clear()

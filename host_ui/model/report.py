@@ -25,7 +25,8 @@ class Report:
         first: The index of the first entry in `terms`.
         terms: The term of each entry. Entry 0, of term 0, precedes the first real entry.
         member: VOTER, LEARNER or REMOVED, in the newest configuration that any node has.
-        role: None if the node has no power, as are the fields after `applied_index`.
+        role: None if the node has no power. `store`, `leader` and `election_at_ms` are then None
+            too.
         store: A snapshot of its store after entry `applied_index`.
         election_at_ms: When its election timer expires.
 
@@ -54,6 +55,7 @@ class Report:
         is_role_valid = self.role is None or self.role in range(len(ROLE_NAMES))
         if not (is_natural and self.terms and is_role_valid):
             raise ValueError("not the state of a node")
+        # This call raises ValueError if the snapshot data is corrupt.
         _read_store(self.applied_index, self.store or b"")
 
     @property

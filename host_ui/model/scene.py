@@ -177,6 +177,7 @@ def _ring(count: int) -> list[tuple[float, float]]:
     turns = [2 * math.pi * at / count for at in range(count)]
 
     def stretched(values: list[float]) -> list[float]:
+        """Scale `values` to span 0 to 1. If they are all about equal, centre them at 0.5."""
         low = min(values)
         span = max(values) - min(values)
         return [round((value - low) / span, 3) if span > 0.01 else 0.5 for value in values]
@@ -187,6 +188,7 @@ def _ring(count: int) -> list[tuple[float, float]]:
 
 
 def _leads(model: Model, leader: int) -> str:
+    """Return a headline like `Node 3 leads`. A node's own name is not capitalized."""
     return f"{model.label(leader)} leads".replace(f"node {leader} ", f"Node {leader} ")
 
 
@@ -320,7 +322,7 @@ class SceneBuilder:
         self.groups = split
 
     def is_gone(self, node: NodeState) -> bool:
-        """Return True if `node` is known to be powered off, or is silent also to the leader."""
+        """Return True if `node` is powered off, or neither this host nor the leader receives it."""
         if node.is_off is not None:
             return node.is_off
 
@@ -337,6 +339,7 @@ class SceneBuilder:
     def _seen(
         self, model: Model, node: NodeState, simulated: dict, place: tuple[int, float, float]
     ) -> SceneNode:
+        """Build the card of `node`. `simulated` is {node id: its parts, or None if it is off}."""
         node_id = node.node_id
         parts = simulated.get(node.node_id) or []
         style = FOLLOWS

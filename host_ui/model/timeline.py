@@ -95,9 +95,11 @@ class History:
         return True
 
     def _append(self, line: bytes, item: Item) -> None:
+        """Store the recording `line` of `item`, and apply the item to the model."""
         if self.count - self.checkpoints[-1].number >= self._checkpoint_every:
             self.checkpoints.append(Checkpoint(self.model.copy(), self.count, self._last_ms))
             if len(self.checkpoints) > CHECKPOINTS_MAX:
+                # Drop every second checkpoint, but keep the first.
                 del self.checkpoints[1::2]
                 self._checkpoint_every *= 2
 
@@ -218,7 +220,7 @@ class Live(History):
                 nodes[node_id] = NodeState(node_id, now_ms, silent=True, votes=votes, name=name)
 
     def _ask_about_silent_nodes(self, link: Link, now_ms: int) -> None:
-        """Read the leader's neighbour table. The model finds `NodeState.is_distant` in it."""
+        """Ask the leader for its neighbour table, to learn if it receives the silent nodes."""
         leader = self.model.leader()
         is_needed = any(node.silent for node in self.model.nodes.values())
         if is_needed and leader is not None and now_ms >= self._neighbours_ms:
@@ -246,6 +248,7 @@ class Live(History):
         self._take_events()
 
     def _take(self, item: Item) -> None:
+        # Times in a history must never decrease, but the link may have backdated a frame.
         if item.at_ms < self.last_ms:
             item = replace(item, at_ms=self.last_ms)
         line = pack(item)

@@ -198,6 +198,7 @@ class TraceChecker:
             one = Claim(_vote_text(known.value, message.term), known.source)
             self._clash(VOTES, one, Claim(f"has not voted in term {message.term}", source))
 
+        # The answer to a read must include every entry that was confirmed before the read began.
         asked = self.reads.get((message.dst, message.request))
         if asked is not None and message.offset == 0:
             if message.applied_index < asked.value:
@@ -207,6 +208,7 @@ class TraceChecker:
             self._confirm(message.applied_index, source)
 
     def _result(self, message: Message, source: Source) -> None:
+        """Check that a write confirmed to a client is the entry committed at its index."""
         if message.code != COMMITTED or not message.entry_term or message.dst < FIRST_CLIENT_ID:
             return
         index = message.index
@@ -244,11 +246,13 @@ class TraceChecker:
         return known is None
 
     def _leads(self, term: int, source: Source) -> None:
+        """Record that the sender leads `term`, and check that no other node does."""
         text = f"leads term {term}"
         self._claim(ELECTION, self.leaders, term, source.who, source, lambda _: text)
         self._votes(term, source, source.who)  # A leader has voted for itself.
 
     def _votes(self, term: int, source: Source, candidate: int) -> None:
+        """Record the sender's vote for `candidate`, and check that it is its only one in `term`."""
         key = term, source.who
         known = self.votes.get(key)
         if known is not None:
@@ -262,6 +266,7 @@ class TraceChecker:
     def _entry(
         self, index: int, entry: tuple[int, int, bytes], prev_term: int, source: Source
     ) -> None:
+        """Check that entries of the same index and term have the same content and `prev_term`."""
         term, kind, data = entry
 
         def text(value: tuple[int, int, bytes]) -> str:
@@ -348,6 +353,7 @@ class TraceChecker:
                     self._lacks(index, self.committed[index], later, held.value, leader.source)
 
     def _applied(self, message: Message, source: Source) -> None:
+        """Check that all nodes report the same digest of the store at the same applied index."""
         index = message.applied_index
         digest = message.digest
 
@@ -357,12 +363,14 @@ class TraceChecker:
         self._claim(STATE_MACHINE_SAFETY, self.states, index, digest, source, text)
 
     def _confirm(self, index: int, source: Source) -> None:
+        """Record that a client has been told that the log is committed up to `index`."""
         if self.confirmed is None or index > self.confirmed.value:
             self.confirmed = Fact(index, source)
 
     # Alarms.
 
     def _clash(self, name: str, one: Claim, other: Claim) -> None:
+        """Add an alarm that two claims violate the invariant `name`, unless it is a duplicate."""
         if other.source.at_ms < one.source.at_ms:
             one, other = other, one
         text = f"node {one.node} {one.text}, and node {other.node} {other.text}"

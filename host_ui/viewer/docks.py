@@ -25,7 +25,7 @@ BOTTOM = Qt.DockWidgetArea.BottomDockWidgetArea
 RIGHT = Qt.DockWidgetArea.RightDockWidgetArea
 # The groups on the right, from the top. One panel of each is open at a time.
 GROUPS = (("store",), ("logs", "nodes"), ("events", "plot", "frames"))
-AT_FIRST = ("store", "logs", "events")
+AT_FIRST = ("store", "logs", "events")  # the panels that are open in the default layout
 WIDTH = 620  # the width of the panels on the right, in px
 LESSON_WIDTH = 740  # the same width in a lesson
 BELOW = {"timeline": 200, "output": 130}  # the panels below the nodes, and their heights in px
@@ -196,7 +196,10 @@ class Docks:
         self.docks[name].raise_()
 
     def offer(self, name: str, is_needed: bool) -> None:
-        """Open a panel of BELOW when it becomes needed. Close it afterwards, unless it was open."""
+        """Open a panel of BELOW when it becomes needed, and close it when the need ends.
+
+        A panel that the user had already opened stays open.
+        """
         dock = self.docks[name]
         if is_needed and name not in self._offered:
             self._offered[name] = dock.isHidden()
@@ -215,7 +218,8 @@ class Docks:
 def _share_height(docks: list[QDockWidget]) -> dict[QDockWidget, int]:
     """Return the height in px for each of a column of `docks`.
 
-    From the top, each gets what its rows need, up to MOST. The lowest gets the rest.
+    From the top down, each dock gets the height that its rows need, but at most the share MOST of
+    the column. The lowest dock gets the rest.
     """
     heights = {dock: dock.minimumSizeHint().height() for dock in docks}
     total = sum(dock.height() for dock in docks)

@@ -122,6 +122,7 @@ class FilteredList(QWidget):
             layout.addWidget(one)
 
     def _take(self, text: str) -> None:
+        """Use `text` as the filter. If it is invalid, show the error and keep the old filter."""
         wrong = ""
         try:
             self.filter = Filter(text, self._names)
@@ -138,6 +139,7 @@ class FilteredList(QWidget):
         if rows == before:
             return
 
+        # Remember the selected row and, if the user has scrolled up, the first visible row.
         bar = not_null(view.verticalScrollBar())
         row = view.currentIndex().row()
         above = bar.value()

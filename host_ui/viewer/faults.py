@@ -130,6 +130,7 @@ class FaultBanner(Banner):
         self.inject(f"cut {other} to {one}")
 
     def _offers(self) -> dict[str, tuple[str, str]]:
+        """Return `NodeActions.offers` for the target node, or {} in a replay."""
         if not (self._actions and self._link):
             return {}
         node = self._model.nodes.get(self.node or 0)

@@ -149,6 +149,7 @@ class Form(QWidget):
         self._do(self._submit)
 
     def _do(self, do: Callable[[], None]) -> None:
+        """Call `do`. If it raises ValueError, show the message and mark the invalid field."""
         self._mark(None)
         try:
             do()
@@ -220,8 +221,10 @@ class Form(QWidget):
         self._show_text(text, COLOURS.get(command.state, "text"))
 
     def _mark(self, wrong: QLineEdit | None) -> None:
+        """Highlight and focus the invalid field `wrong`. With None, remove the highlight."""
         for field in (self.node, self.key, self.expected, self.value):
             field.setProperty("wrong", field is wrong)
+            # Qt does not apply the style sheet again by itself when a property changes.
             style = not_null(field.style())
             style.unpolish(field)
             style.polish(field)
@@ -239,6 +242,7 @@ class Form(QWidget):
 
 
 def _given(field: QLineEdit, name: str) -> str:
+    """Return the text in `field`. Raises ValueError, which mentions `name`, if it is empty."""
     text = field.text().strip()
     if not text:
         raise ValueError(f"{name} is missing")

@@ -40,6 +40,7 @@ PANELS = (
     ("plot", "Plot", "G"),
     ("output", "Output", "A"),
 )
+# Each pair is a text in Qt's notation for shortcuts, and its replacement on the help sheet.
 SHOWN_KEYS = (("Left", "←"), ("Right", "→"), ("+-", "+−"), (";", " "))
 
 
@@ -64,6 +65,6 @@ def help_text(rows: Iterable[Row], panels: Container[str]) -> str:
     # The sheet has two columns, so that it fits on a small screen.
     half = math.ceil(len(cells) / 2)
     lines = "".join(f"<tr>{''.join(cells[at::half])}</tr>" for at in range(half))
-    # Keep the message box from breaking lines.
+    # Keep the message box from breaking lines. &#8288; is a word joiner, needed in "Ctrl++".
     lines = lines.replace(" ", "&nbsp;").replace("++", "+&#8288;+")
     return f"<table cellpadding='1'>{lines}</table>"

@@ -20,6 +20,7 @@ class Menu(QMenu):
             action.trigger()
 
     def _action_for(self, event: QKeyEvent) -> QAction | None:
+        """Return the enabled action that has this shortcut, unless the menu needs the key."""
         key = Qt.Key(event.key())
         held = event.modifiers() & ~Qt.KeyboardModifier.KeypadModifier
         if key in MOVE or (key == Qt.Key.Key_Space and self.activeAction()):

@@ -84,6 +84,7 @@ class Navigation:
         self._topology.setFocus()
 
     def _to_form(self) -> None:
+        """Open the form, and give it the focus."""
         form = self._panels.form
         if not self._player.live:
             self._show_error(IN_THE_PAST)
@@ -96,6 +97,7 @@ class Navigation:
             field.setFocus()
 
     def _to_cell(self, row: int, column: int) -> None:
+        """Handle a click in the Store panel: select the node, plot the key, and fill the form."""
         model = self._player.model
         node = model.nodes[model.node_ids()[column]]
         self.select(node.node_id)
@@ -112,6 +114,7 @@ class Navigation:
                 form.fill(keys[row], node.node_id if can_answer else None)
 
     def _to_entry(self, row: int, column: int) -> None:
+        """Handle a click in the Log panel: if Details is on, list the frames with that entry."""
         if row >= 0 and self._details.isChecked():
             index = not_null(self._panels.logs.horizontalHeaderItem(column)).text()
             self._show_frames(f"entry:{index}")

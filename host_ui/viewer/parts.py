@@ -11,15 +11,15 @@ from raftnow.host_ui.client.store_text import shortened
 from raftnow.host_ui.model.scene import RANGES, SceneNode, caption_of, label_of, range_of
 from raftnow.host_ui.viewer.theme import look
 
-HIGH = 28
+HIGH = 28  # px: the height of every part but a display
 GAP = 12
 LIGHT = 14  # px between adjacent LEDs of a strip
 LIGHTS_MAX = 12  # Further LEDs of a strip are not drawn.
-SLIDER = 64
+SLIDER = 64  # px: the width of a slider
 ROW_MAX = 8  # With more parts in one row, they would be too small to operate.
 DISPLAY_WIDTH = 128
 BEZEL = 3
-TOUCHED = ("button", *RANGES)
+TOUCHED = ("button", *RANGES)  # the kinds of parts that the user can operate
 WORDS = {
     "lamp": "an output",
     "lights": "coloured lights",
@@ -59,6 +59,7 @@ class Parts:
     def paint(self, painter: QPainter, seen: SceneNode, top: QPointF) -> None:
         """Draw the parts of a node in rows, centred below `top`."""
         measure = QFontMetricsF(painter.font())
+        # `m11` is the painter's scale factor.
         self._caption_px = measure.height() * painter.transform().m11()
         for row in _rows(seen.parts):
             left = top.x() - size_of(row, measure).width() / 2

@@ -233,6 +233,7 @@ def _loss(node: NodeState) -> str:
 
 
 def _flash(node: NodeState) -> str | None:
+    """Format the flash lifetime. A node reports 0 years if it is over 1000, or not known yet."""
     if not node.wear:
         return None
     years = node.wear["years"]
@@ -331,6 +332,7 @@ def of_nodes(model: Model) -> list[Line]:
 
 
 def _fact(model: Model, node: NodeState, tip: str, read: _Read) -> Cell:
+    """Return the cell for `read(node)`. If the text is shortened, the tooltip has all of it."""
     value = read(node)
     text = UNKNOWN if value is None else str(value)
     if read is _role and len(model.nodes) > WORDS_MAX:

@@ -54,7 +54,7 @@ class TimeChart(QWidget):
         kept_ms = max(1, history.last_ms - history.first_ms)
         span_ms = min(SPANS_S[self._span] * 1000, kept_ms)
 
-        # A third of the range follows the playback position, as far as the history allows.
+        # A third of the range lies after the playback position, as far as the history allows.
         last_ms = max(player.at_ms + span_ms // 3, history.first_ms + span_ms)
         last_ms = min(last_ms, history.last_ms)
         return last_ms - span_ms, last_ms
@@ -70,6 +70,7 @@ class TimeChart(QWidget):
         return int(first_ms + (x - self.left_px()) * (last_ms - first_ms) / self._space())
 
     def _space(self) -> float:
+        """Return the width of the plot area, in px."""
         return max(1.0, self.width() - self.left_px() - theme.MARGIN)
 
     def ticks(self) -> list[tuple[float, str]]:

@@ -82,7 +82,7 @@ class TopologyView(QWidget):
         self.boxes: dict[int, QRectF] = {}
         self.switches: dict[int, QRectF] = {}
         self.selected = None  # id of the selected node
-        # Nobody can aim at marks at full speed, so they would only catch stray clicks.
+        # Marks are not clickable at full speed, where a user could only hit them by accident.
         self.are_marks_clickable = False
         self.past: str | None = None  # the notice shown while the view is in the past
         self.painted = 0  # number of repaints
@@ -147,6 +147,7 @@ class TopologyView(QWidget):
         title = bold.horizontalAdvance(f"♛ {seen.title}")
         if seen.is_on is not None:
             title += SWITCH.width() + PAD
+        # Leave space for the longest role, so that the card keeps its width in an election.
         usual = ["pre-candidate, term 1"] if len(self.scene.nodes) <= CROWD else []
         line_widths = [letters.horizontalAdvance(line) for line in lines + usual]
         wide = max(title, parts.width(), *line_widths)
@@ -187,6 +188,7 @@ class TopologyView(QWidget):
                 middle += (self.boxes[node].center() - middle) * (1 - SETTLES)
             boxes[node] = _centred(middle, self._sizes[node] * zoom)
 
+        # The client is drawn near the centre of the view, unless it would overlap a card.
         middle = QPointF(self.width() / 2, top + 0.54 * down)
         client = _centred(middle, QSizeF(5 * line, 2 * line) * zoom)
         if self.scene.has_client and not any(map(client.intersects, boxes.values())):
@@ -201,7 +203,9 @@ class TopologyView(QWidget):
         places = [seen.place for seen in self.scene.nodes.values()]
         for (group, x, y), (other_group, other_x, other_y) in combinations(places, 2):
             if group == other_group:
-                # Two cards must be apart either horizontally or vertically.
+                # Two cards must be apart either horizontally or vertically. Their centres are dx *
+                # (across - zoom * wide) apart, and must be zoom * (wide + APART) apart. Solving for
+                # the zoom gives `side_by_side`, and likewise `stacked`.
                 dx = abs(x - other_x)
                 dy = abs(y - other_y)
                 side_by_side = dx * across / (wide * (1 + dx) + APART)

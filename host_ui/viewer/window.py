@@ -61,6 +61,7 @@ READ_S = 0.008  # time budget for loading a recording in each repaint
 SIZE = 1366, 820  # the window's size in px, if the screen is large enough
 FRAME = 4, 48  # px allowed for borders and title bar, whose real size is only known later
 FOLDER = "recordings"
+# While a widget of such a type has the focus, these keys go to the widget and not to a shortcut.
 OWN_KEYS = (
     (QAbstractButton | QComboBox, {Qt.Key.Key_Space}),
     (QAbstractItemView, {Qt.Key.Key_Left, Qt.Key.Key_Right, Qt.Key.Key_Home, Qt.Key.Key_End}),
@@ -221,6 +222,7 @@ class Window(QMainWindow):
     # Periodic work.
 
     def _frame(self) -> None:
+        """Process new input and redraw the view. The timer calls this every FRAME_MS."""
         now_ms = self.now_ms()
         if self._feed is not None:
             self._feed.tick(now_ms)
@@ -243,6 +245,7 @@ class Window(QMainWindow):
             self._show_texts()
 
     def _show_texts(self) -> None:
+        """Update the header, the banners and the panels."""
         player = self.player
         feed = self._feed
         ago_s = (self.history.last_ms - player.at_ms) / 1000
@@ -279,7 +282,7 @@ class Window(QMainWindow):
         self.topology.moving.motion = on
 
     def _show_details(self, on: bool) -> None:
-        """Show or hide what only an expert needs. Hiding it also restores the first panels."""
+        """Show or hide what only an expert needs. Hiding also restores the default layout."""
         if self.lesson is None:
             self.preferences.put("details", on)
         self._bar.setVisible(on)

@@ -70,6 +70,7 @@ class Presenter:
         self._watch(Player(live, live=True))
 
     def _watch(self, player: Player) -> None:
+        """Show the history of `player` from now on, and forget what the page has been sent."""
         self._player = player
         self._builder = LessonSceneBuilder(self._lesson.shows) if self._lesson else SceneBuilder()
         self._journeys = Journeys()
@@ -187,7 +188,7 @@ class Presenter:
         return {"indexes": list(indexes), "rows": rows}
 
     def _keys(self, model: Model) -> list[list]:
-        """Return [key, its newest value or None] for the store's first rows."""
+        """Return [key, its newest value as text or None] for each key in the store table."""
         newest = model.newest_store()
         values = newest.values if newest else {}
         return [
@@ -214,6 +215,7 @@ class Presenter:
         }
 
     def _asked(self, lesson: Lesson) -> dict:
+        """Return the part of the view state that describes `lesson`."""
         verdict, text = lesson.text
         return {
             "title": lesson.title,

@@ -11,7 +11,7 @@ from raftnow.host_ui.client.usb.line import SILENT_MS, Line, NodeState, Notice
 STEP_S = 0.005  # Ports are polled, because `select` cannot wait for them on Windows.
 _READ_BYTES = 4096
 _WRITE_S = 0.2
-_GOODBYE_MS = 300
+_GOODBYE_MS = 300  # how long `close` waits for the node to close its tap
 # This time is enough even for a board that restarts when its port is opened.
 _IDENTIFY_MS = 3000
 
@@ -58,7 +58,7 @@ class Cable:
         return node if node and node.cluster in cluster.hashes else None
 
     def refusal(self, cluster: ClusterConfig) -> str:
-        """Return why waiting for a node of `cluster` is of no use here, or ""."""
+        """Return why no node of `cluster` will answer at this port, or "" if one still may."""
         if self.is_broken:
             return f"the board at {self.port} is gone: plug it in again"
         if self.line.notice == Notice.NO_MEMORY:

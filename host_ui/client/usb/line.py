@@ -8,13 +8,16 @@ from typing import NamedTuple
 from raftnow.firmware.board import usb_tap
 
 SILENT_MS = 800  # A tap sends its state three times within this time.
+# A KNOCK is a byte that the tap acknowledges, for flow control. An idle host sends a KNOCK at this
+# interval.
 _KNOCK_MS = 100
 _UNACKNOWLEDGED_MS = 300  # After this long, the KNOCKs in flight count as lost.
 _SEGMENT_BYTES = 62  # At most this many bytes are sent before each KNOCK.
 _WINDOW = usb_tap.CONSOLE_BYTES // (_SEGMENT_BYTES + 1)  # the most KNOCKs in flight
-_UNSENT_MAX = 1024
-_TEXT_MAX = 4096
-# A REPL echoes this character and the backspace, and is then as it was. The firmware ignores both.
+_UNSENT_MAX = 1024  # With more bytes than this in the queue, further frames are rejected.
+_TEXT_MAX = 4096  # At most this many bytes of an incomplete line are kept.
+# This probe detects a board at the REPL, which echoes the "#". The backspace then erases the "#"
+# from the REPL's input. The firmware ignores both bytes.
 _ECHO_PROBE = b"#\b"
 _BOOT_MESSAGE = b"rst:0x"  # The chip's ROM prints this text after a reset.
 
@@ -122,6 +125,7 @@ class Line:
         self.notice = notice
 
     def _take_chunk(self, chunk: bytes, now_ms: int) -> None:
+        """Decode the records that `chunk` completes. Each holds a frame or the node's state."""
         data = self._partial[: usb_tap.RECORD_MAX] + chunk
         *records, self._partial = data.split(usb_tap.END)
         for encoded in records:
@@ -131,6 +135,7 @@ class Line:
 
             self.heard_ms = now_ms
             self._has_probed = False
+            # The first byte is STATE or, before a frame, its RSSI or OWN_FRAME.
             (kind,) = struct.unpack_from("b", record)
             if kind != usb_tap.STATE:
                 self.frames.append((kind, record[1:]))

@@ -4,8 +4,8 @@ A port's name says little. The port of a chip with native USB vanishes at each r
 and may then have the name that another board had. So a Port is a socket on the USB bus, whose name
 is looked up before each opening, and whose board is checked by its MAC address.
 
-Whoever opens a port holds its claim. The USB link gives its claim up when another command waits for
-the port, so `raftnow flash` works while the viewer is open.
+A command that opens a port holds the port's claim, which is a lock file. The USB link gives its
+claim up when another command waits for the port, so `raftnow flash` works while the viewer is open.
 """
 
 import contextlib
@@ -50,11 +50,11 @@ _MAKERS = {
 _MAKERS_PORTS = ("/dev/cu.wchusbserial", "/dev/cu.SLAB_USBtoUART")
 _SERIAL_NUMBER_MIN = 5  # A shorter serial number is not unique: every CP2102 has "0001".
 _MAC_DIGITS = 12
-_CLAIM_S = 3
-_RETRY_S = 0.02
+_CLAIM_S = 3  # how long to wait for another command to release a port
+_RETRY_S = 0.02  # the interval between attempts to claim a port
 _RETURN_S = 10  # A port is back within this time after a reset.
-_LOOK_S = 0.1
-_DRAIN_S = 0.05
+_LOOK_S = 0.1  # the interval between attempts to find and open a port
+_DRAIN_S = 0.05  # the time for unsent bytes to leave before a port is closed
 
 
 class BoardError(UserError):
@@ -99,6 +99,7 @@ class Port:
         return other.chip == self.chip
 
     def _is_on_usb(self) -> bool:
+        """Return True if the port can be identified on USB, by its socket or serial number."""
         return bool(self.location) or len(self.chip or "") >= _SERIAL_NUMBER_MIN
 
     @contextlib.contextmanager
@@ -166,6 +167,7 @@ def _adapters() -> list[ListPortInfo]:
     except (OSError, TypeError):  # A device has vanished while pyserial read its description.
         return []
 
+    # If an adapter has two ports, keep only the port from its maker's driver.
     doubled = {port.location for port in present if port.device.startswith(_MAKERS_PORTS)}
     return [
         port
@@ -205,6 +207,7 @@ def try_claim(name: str) -> BinaryIO | None:
 
 
 def _try_want(name: str) -> BinaryIO | None:
+    """Take the lock that signals a wait for the port `name`. Return None if it is taken."""
     return try_lock(shared_file(_device(name), "wanted"))
 
 

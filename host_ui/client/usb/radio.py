@@ -17,7 +17,7 @@ from raftnow.raft.message import NOBODY
 
 _CLAIMS_MS = 100  # the interval between checks whether another command wants a port
 _SEARCH_MS = 400  # A running node answers within this time, and then the next port is opened.
-_BOOT_MS = 3000
+_BOOT_MS = 3000  # the time to wait for a board that has restarted when its port was opened
 _RETRY_MS = 2000  # A port whose board has refused is opened again after this time.
 # These times apply while one node serves as the link, and a better node is sought.
 _BETTER_SEARCH_MS = 1000  # This is longer than an election takes.
@@ -41,9 +41,9 @@ class _Failure(NamedTuple):
     """The reason why a port was closed or did not open."""
 
     at_ms: int
-    text: str
-    was_open: bool  # Opening the port again costs its board some time.
-    was_reset: bool = False  # Opening the port again would restart its board again.
+    text: str  # empty if the port was closed only because it was not needed
+    was_open: bool  # If True, the next attempt is delayed, because each costs the board time.
+    was_reset: bool = False  # True if opening the port has restarted its board
 
 
 class UsbRadio:
@@ -199,6 +199,7 @@ class UsbRadio:
             self._unrecorded = [port.name for port in ports.find() if port.name not in present]
 
         for port in self._present:
+            # A node that may sleep would be no better than a node in use that has a leader.
             is_needless = present[port] not in awake and self._rank <= Rank.SLEEPER
             if is_needless or not self._may_open(port, now_ms):
                 continue
@@ -209,6 +210,7 @@ class UsbRadio:
                 self._failures[port] = _Failure(now_ms, str(error), was_open=False)
 
     def _may_open(self, port: str, now_ms: int) -> bool:
+        """Return True if `port` is closed, and its last failure allows another attempt now."""
         if any(cable.port == port for cable in self._open):
             return False
         failure = self._failures.get(port)

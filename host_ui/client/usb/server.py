@@ -81,10 +81,11 @@ class UsbServer:
             self.report = UsbReport(problem=f"this host cannot run the link: {error}")
 
     def _subject(self) -> str:
-        """Return what two commands must have in common for one to serve the other."""
+        """Return the string that selects the lock file. Commands with the same one share a link."""
         return f"{self.cluster.name} {self.cluster.secret.hex()}"
 
     def _stand_by(self, report_file: Path) -> None:
+        """Read the report of the command that serves the link, and wait a moment."""
         # The file may be missing or incomplete while the serving command writes it.
         with contextlib.suppress(FileNotFoundError, ValueError, TypeError):
             self.report = UsbReport(*json.loads(report_file.read_bytes()))
@@ -112,6 +113,7 @@ class UsbServer:
                 time.sleep(STEP_S)
 
     def _publish(self, report_file: Path, radio: UsbRadio, udp_port: int) -> None:
+        """Update `report`. If it has changed, write it to the file for the other commands."""
         if radio.cable and radio.node:
             report = UsbReport(udp_port, radio.node.id, radio.cable.port)
         else:
@@ -121,6 +123,7 @@ class UsbServer:
             report_file.write_text(json.dumps(report), "utf-8")
 
     def _reload(self) -> None:
+        """Reload the cluster file if it has changed, checking at most once per _RELOAD_MS."""
         path = self.cluster.path
         if path is None or now_ms() < self._reload_ms:
             return
