@@ -62,6 +62,7 @@ def test_boot_searches_no_files_for_modules_but_the_app_and_the_repl_do(tmp_path
     files = {name: path.read_text() for name, path in build.start_files().items()}
     files[provision.CONFIG] = json.dumps(ClusterConfig.create("alone", [1]).node_config(1))
     files["mine.py"] = "print('a module from a file')"
+
     for app, is_held, searched in (
         (flashed, False, []),
         ({"app.py": APP}, False, ["app.py"]),

@@ -19,10 +19,14 @@ from tests.portable.odd_arguments import (
 
 
 class Unhashable(str):
+    """A string that cannot be used as the key of a dict."""
+
     __hash__ = None
 
 
 class ShortBytes(bytes):
+    """Bytes whose `len` understates their size."""
+
     def __len__(self):
         return 1
 

@@ -48,6 +48,7 @@ def run_portable(folder, *names):
 def test_on_micropython(module, built):
     # The build leaves RawNode out, so its tests run on the source.
     folder = ROOT if module == "raft.test_raw_node" else built
+
     done = run_portable(folder, module)
 
     assert done.returncode == 0, done.stdout + done.stderr
@@ -85,6 +86,7 @@ def test_safety_checks_raise_in_the_bytecode_that_ships(tmp_path):
         path = (tmp_path / name).with_suffix(".mpy")
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(bytecode)
+
     command = micropython("-c", REPLACE_A_COMMITTED_ENTRY)
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
 

@@ -76,6 +76,7 @@ def some_frame(draw, **given):
     return FRAMES.made({"type": kind, **fields}, draw(st.binary(max_size=longest)))
 
 
+# Frames that are damaged before they are sealed, so that their tags are valid.
 resealed = damaged(some_frame().map(lambda frame: frame[: -wire.TAG_SIZE])).map(FRAMES.sealed)
 
 
@@ -190,7 +191,6 @@ def test_config_is_usable_or_rejected_with_a_one_line_message(changed, more):
 @SMALL
 def test_arbitrary_config_file_is_rejected(tmp_path_factory, data):
     path = tmp_path_factory.mktemp("config") / "config.json"
-
     path.write_bytes(data)
 
     with pytest.raises(ConfigError):
@@ -213,7 +213,6 @@ def test_a_deeply_nested_file_is_rejected(tmp_path):
 @SMALL
 def test_arbitrary_cluster_file_is_rejected(tmp_path_factory, data):
     path = tmp_path_factory.mktemp("cluster") / "cluster.toml"
-
     path.write_bytes(data)
 
     with pytest.raises(ClusterError):
@@ -236,7 +235,6 @@ def test_cluster_file_round_trips_every_encodable_name(tmp_path_factory, name, h
 
 def test_unencodable_name_leaves_the_cluster_file_unchanged(tmp_path):
     path = tmp_path / "cluster.toml"
-
     ClusterConfig("demo", bytes(32), [1]).save(path)
 
     with pytest.raises(ClusterError, match="cannot be written"):
@@ -325,8 +323,8 @@ class AnyRecord(Journal):
 def test_well_framed_but_invalid_record_is_damage(kind, payload, why):
     storage = MemoryStorage()
     notes = AnyRecord(storage)
-
     notes.recover()
+
     notes.record(kind, payload)
     notes.sync()
 
@@ -381,9 +379,9 @@ def test_a_configuration_is_decoded_or_rejected(data):
 @settings(max_examples=60, deadline=None)
 def test_a_node_survives_every_signed_frame(received):
     testbed = Testbed()
-
     testbed.boot(1)
     testbed.run(100)
+
     testbed.deliver_to(1, *received)
     testbed.boot(1)
 
@@ -408,7 +406,6 @@ def growth(turn, times):
 @pytest.mark.slow
 def test_node_memory_does_not_grow_with_received_frames():
     testbed = Testbed(log_bytes=1024, snapshot_entries=16, keep_entries=0)
-
     testbed.boot(1)
     frames = RandomFrames(Rng(2), cluster_hash(CLUSTER), SECRET)
     # Real flash would use no heap.

@@ -113,6 +113,7 @@ def free_ports(count):
 
 
 def answer(process, line):
+    """Type `line` into the process, and return the line that it prints in reply."""
     print(line, file=process.stdin, flush=True)
     return process.stdout.readline().strip()
 

@@ -31,6 +31,7 @@ class RingBackend:
         return self.storage
 
     def _locate(self, storage, size):
+        """Return the flash address of the record of `size` bytes that was just appended."""
         return storage._newest * SECTOR + storage._at - size
 
     def flip(self, at, bit):
@@ -54,7 +55,7 @@ class Memory:
     def open(self):
         self._medium = MemoryStorage(self._medium.image)
         self.storage = Watched(self._medium, lambda storage, size: len(storage.image) - size)
-        # A record is written only by `sync`.
+        # This storage buffers records until `sync`, so their offsets must allow for the buffer.
         self.storage.is_late = True
         return self.storage
 

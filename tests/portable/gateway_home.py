@@ -82,6 +82,7 @@ class Home:
         self.broker.handle_packet = handle_packet
 
     def write(self, command: bytes, header: int = AS_OWNER) -> None:
+        """Apply `command` directly to the store. A command without a header gets `header`."""
         has_header = command[0] >= AS_OWNER
         if not has_header:
             command = with_header(header, bytes(LEASE_SIZE), command)

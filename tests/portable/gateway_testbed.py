@@ -37,6 +37,7 @@ class GatewayTestbed(Testbed):
         self.until(lambda: self.is_online())
 
     def start(self, number):
+        """Boot node `number` with a new Wi-Fi driver. Its Appointer ticks only every `turn_ms`."""
         if number not in self.settings.get("gateway_nodes", [number]):
             # The host gives the gateway's settings only to the nodes that may be gateways.
             self[number].configure(gateway=None)
@@ -98,6 +99,7 @@ class GatewayTestbed(Testbed):
         self[number].off()
 
     def retained(self, topic):
+        """Return the text that the broker retains for this topic of the cluster, or None."""
         return self.broker.kept.get("raftnow/demo/" + topic)
 
     def results(self) -> list:

@@ -132,6 +132,7 @@ class Member:
         self.applied = []
 
     def save(self):
+        """Copy the core's term, vote, log and snapshot to `durable`, as a journal write would."""
         raft = self.raft
         ready = raft.ready()
         taken = self.durable["snapshot"]
@@ -226,6 +227,7 @@ class Network:
         member.raft.send_chunks(lambda m: self._put(node_id, m))
 
     def _put(self, src, message):
+        """Encode `message`, and put the frame in flight to each node that would receive it."""
         buf = bytearray(FRAME_MAX)
         if message.type == APPEND:
             self[src].note_append_sent(self.members[src].codec.seq + 1)

@@ -124,6 +124,7 @@ class RandomRun(Cluster):
         self.events = set()
 
     def play(self, seconds):
+        """Act at random for `seconds`, then end the faults and check the result. Return self."""
         for _ in range(50 * seconds):
             self.act(self.rng.pick(self.ids))
             self.run(20)
@@ -131,6 +132,7 @@ class RandomRun(Cluster):
         return self
 
     def act(self, node_id):
+        """Restart the node if it is down, or give it a random request. At times, repartition."""
         rng = self.rng
         if rng.one_in(60):
             self.isolated = [each for each in self.ids if rng.one_in(4)]
@@ -183,6 +185,7 @@ class RandomRun(Cluster):
         self.nodes[node_id].read(done)
 
     def administer(self, node, other):
+        """Ask `node` to give node `other` a random role, or to transfer the leadership to it."""
         role = self.rng.pick((LEARNER, LEARNER, VOTER, VOTER, VOTER, VOTER, REMOVED, None))
         if other == self.FORGETFUL:
             role = LEARNER
@@ -220,6 +223,7 @@ class RandomRun(Cluster):
                 self.in_flight.append(Delivery(self.now_ms + delay_ms, receiver, copy))
 
     def check(self, node_id):
+        """Assert that each term has one leader, and that the node's history agrees with others."""
         status = self.nodes[node_id].status()
         commands = self.histories[node_id].commands
         if status.leader is not None:

@@ -116,6 +116,7 @@ class DriverNode:
         self.rtc_offset_ms = ms - self.testbed.now_ms
 
     def random_below(self, n):
+        """Return a fixed number for each node, so that the election timeouts differ."""
         return self.number * 40 % n
 
     def free_heap(self):

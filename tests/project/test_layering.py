@@ -70,10 +70,10 @@ def test_board_code_imports_only_what_a_board_has(path):
 
 def test_board_modules_have_no_import_cycle():
     graph = {}
-
     for path in BOARD_FILES:
         module = ".".join(("raftnow", *path.relative_to(ROOT).with_suffix("").parts))
         graph[module] = runtime_imports(path.read_text())
+
     # If there is a cycle, this call raises a CycleError that lists it.
     graphlib.TopologicalSorter(graph).prepare()
 

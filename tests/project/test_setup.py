@@ -29,6 +29,7 @@ IMPORTS = {
     "bench": "rigs.bench.report",
     "ram": "rigs.ram.measure",
 }
+# This script imports its first argument, while the modules in the other arguments are blocked.
 IMPORT_WITHOUT = """
 import importlib, sys
 sys.modules.update(dict.fromkeys(sys.argv[2:]))
@@ -81,7 +82,6 @@ def test_make_target_installs_everything_that_its_command_imports(target):
     command = ["make", "--dry-run", "--always-make", target]
     recipe = subprocess.check_output(command, cwd=ROOT, text=True)
     installed = {"raftnow"}
-
     for name in re.findall(r"requirements/(\w+)\.txt", recipe):
         installed |= locked(name)
     missing = [
@@ -90,6 +90,7 @@ def test_make_target_installs_everything_that_its_command_imports(target):
         if installed.isdisjoint(map(canonicalize_name, packages))
     ]
 
+    # None of these targets installs the site generator, so this shows that `missing` is filled.
     assert "zensical" in missing
     python("-c", IMPORT_WITHOUT, IMPORTS[target], *missing)
 
@@ -117,7 +118,6 @@ def test_make_lists_the_targets_for_users_first():
 def test_root_installs_only_the_debian_packages_that_are_missing(missing, tmp_path, monkeypatch):
     needed = (ROOT / "host_ui" / "viewer" / "debian-packages.txt").read_text().split()
     rows = {name: f"installed {name} " for name in needed}
-
     # In Debian 13, a package with another name provides this library.
     rows["libglib2.0-0"] = "installed libglib2.0-0t64 libglib2.0-0 (= 2.84.4)"
     rows |= {name: f"config-files {name} " for name in missing}
@@ -125,6 +125,7 @@ def test_root_installs_only_the_debian_packages_that_are_missing(missing, tmp_pa
     write_program(tmp_path / "id", "echo 0")
     write_program(tmp_path / "apt-get", 'echo "$@"')
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+
     words = make("--old-file=build/venv/viewer.installed", "qt").split()
 
     assert [word for word in words if word in needed] == missing

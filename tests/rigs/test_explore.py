@@ -72,6 +72,7 @@ def test_a_forgotten_vote_is_found_with_its_path(monkeypatch):
             raft.vote = NOBODY
 
     monkeypatch.setattr(model, "unpack", forget)
+
     result = run({"timeout": 2, "crash": 1}, states=1_000_000)
 
     assert not result["ok"], result
@@ -100,6 +101,7 @@ def test_caught_voting_twice(monkeypatch):
 def test_caught_deleting_without_a_conflict(monkeypatch):
     inject("the log is truncated without a conflict", monkeypatch)
     budget = {"timeout": 1, "propose": 2, "duplicate": 1}
+
     result = run(budget, states=100_000)
 
     assert not result["ok"], result

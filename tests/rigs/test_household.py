@@ -16,6 +16,7 @@ from rigs.fuzz.shrink import shrink
 
 
 def played(only, seed=1, seconds=5):
+    """Play a household run that is limited to the names in `only`, and return its result."""
     return campaign.run(seed, 1, seconds, only=only, profile="household")
 
 
@@ -68,10 +69,10 @@ def test_node_that_never_tries_other_channels_is_detected(monkeypatch):
 def test_campaign_fails_if_an_action_never_succeeds(monkeypatch):
     actions = dict.fromkeys(run.ACTIONS, 1) | {"recover": 0}
     result = {"ok": True, "expired": [], "profile": "household", "nodes": 3, "actions": actions}
-
     result |= dict.fromkeys(["seconds", *campaign._SUMS], 1)
     monkeypatch.setattr(campaign, "run", lambda seed, **options: result)
     monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)
+
     report = campaign.fuzz(200, profile="household")
 
     assert not report["ok"]
@@ -91,6 +92,7 @@ def test_final_write_is_repeated_if_its_node_restarts():
         return proposal
 
     world.propose = propose_and_restart
+
     settle(world)
 
     assert world.propose == propose

@@ -54,8 +54,8 @@ def test_unknown_killer_is_an_error_and_no_kill(killer):
 @pytest.mark.costly
 def test_mutant_survives_unless_every_killer_detects_it(given):
     killers = "figure_8_not_committed, first_start"
-
     given(HEAD % ("counted", killers) + COUNTED + "\n" + HEAD % ("sorted", "first_start") + NEUTRAL)
+
     result, lines = run_mutants("counted")
 
     assert not result["ok"]
@@ -83,6 +83,7 @@ def test_failure_for_another_reason_is_no_kill(given, killer, change):
 def test_mutant_that_hangs_is_killed(given, monkeypatch):
     monkeypatch.setattr(campaign, "LIMIT_S", 3)
     given(HEAD % ("endless", "stale_tail") + ENDLESS)
+
     result, lines = run_mutants()
 
     assert result["ok"]
@@ -99,6 +100,7 @@ def test_killer_that_fails_on_the_unmodified_core_fails_the_campaign(given, monk
         return trial
 
     monkeypatch.setattr(campaign, "_tried", tried)
+
     result, lines = run_mutants()
 
     assert not result["ok"]

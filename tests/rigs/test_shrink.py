@@ -53,6 +53,7 @@ def test_failing_seed_shrinks_to_a_scenario_with_the_same_violation(
 ):
     progress = []
     seed, broken = first_broken()
+
     text = shrink(seed, NODES, SECONDS, LIMIT_S, progress.append)
     before = int(progress[0].split()[0])
     after = int(progress[-1].split()[0])
@@ -95,8 +96,8 @@ def test_a_transcript_can_be_played_as_a_scenario(seed):
     runner = ScenarioRunner()
     run_line(runner, nodes_line({"seed": seed, **plan.world_options()}))
     again = []
-
     Transcript(runner.world, again)
+
     for at_us, line in actions:
         runner.world.run_until(at_us / 1000)
         run_line(runner, line)

@@ -57,6 +57,7 @@ class FakeCollector:
         self.move(channel)
 
     def settle(self, channel):
+        """Return to the router on `channel`, and be connected again after JOIN_US."""
         self.move(channel)
         self.world.after(JOIN_US, lambda: setattr(self, "is_connected", True))
 
@@ -90,6 +91,7 @@ def all_on(world, channel, limit_ms):
 
 
 def move(world, channel):
+    """Make the leader propose that the cluster move to `channel`."""
     leader = world.nodes[world.leader()]
     world.admin.touch(leader.id, lambda raft: leader.channels.propose_move(channel))
 
@@ -112,11 +114,11 @@ def test_collector_with_the_next_secret_makes_a_recovered_cluster_switch(is_free
     """The collector cannot read the nodes yet, and they ignore frames of earlier generations."""
     world = World(1, 1, is_checked=False)
     node = world.nodes[world.run_until_true(world.leader, 5000)]
-
     node.power_off()
     node.flash(node.first_settings | {"generation": 2, "next_secret": "11" * 32})
     node.power_on()
     world.message_of = lambda frame: None
+
     FakeCollector(world, 1, b"\x11" * 32, is_free, secret_number=1)
 
     assert world.run_until_true(lambda: node.running.transport.codec.secrets.secret_number, 5000)
@@ -126,10 +128,10 @@ def test_collector_with_the_next_secret_makes_a_recovered_cluster_switch(is_free
 def test_a_node_that_was_off_finds_the_others():
     for seed in range(5):
         world = settled(seed)
-
         world.crash(3)
         move(world, 11)
         world.run(3000)
+
         world.restart(3)
 
         assert world.nodes[3].radio.channel == 1
@@ -139,9 +141,9 @@ def test_a_node_that_was_off_finds_the_others():
 
 def test_after_a_power_cut_nodes_start_on_the_same_channel():
     world = settled(1)
-
     move(world, 6)
     all_on(world, channel=6, limit_ms=1000)
+
     for node_id in world.nodes:
         world.crash(node_id)
     for node_id in world.nodes:
@@ -182,7 +184,6 @@ def test_a_router_moves_the_collector_and_the_nodes_follow():
         collector.move(2 + seed)
         times.append(all_on(world, 2 + seed, limit_ms=30000))
         assert write(world, 1, 0, 1) == COMMITTED
-
     times.sort()
 
     assert times[5] < 7000, times
@@ -198,7 +199,6 @@ def test_frames_on_other_channels_do_not_count_as_lost():
     world.run(4000)
     table = Neighbours()
     message = Message()
-
     codec = Codec(cluster_hash(CLUSTER), SecretRing(SECRET), 0xE0, 1)
 
     def overhear(frame):
@@ -207,6 +207,7 @@ def test_frames_on_other_channels_do_not_count_as_lost():
             table.note(message, -50)
 
     world.add_listener(overhear)
+
     world.run(10_000)
 
     overheard = decode(table.encode())
@@ -277,7 +278,6 @@ def test_discover_is_answered_immediately():
 
 def test_channel_dwell_time_is_extended_only_once():
     world = settled(1)
-
     for node_id in (2, 3, 4, 5):
         world.crash(node_id)
     node = world.nodes[1]
@@ -309,10 +309,10 @@ def test_collector_rate_limits_answers_to_a_replayed_discover():
 def test_move_causes_no_election_if_a_busy_leader_learns_of_its_commit_late():
     world = settled(1, nodes=3)
     leader = world.leader()
-
     for follower in sorted(set(world.nodes) - {leader}):
         # The followers still commit, because they overhear each other's acks.
         world.links.cut(follower, leader)
+
     move(world, 6)
     world.run(350)
     world.links.heal()

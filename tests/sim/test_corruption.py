@@ -36,7 +36,6 @@ def diverged(world: World[AppNode]) -> list[int]:
 def test_only_the_diverged_node_stops_until_it_is_repaired(seed):
     random = Random(seed)
     world = unchecked_world(seed, random.choice((3, 4, 6)), voters=5)
-
     world.own_app = {"pump": (ROOT / "examples" / "pump.py").read_bytes()}
     world.links.lose(random.choice((0, 0.1)))
     # The load ranges from 50 writes per second to one write in three seconds.
@@ -77,8 +76,8 @@ def test_only_the_diverged_node_stops_until_it_is_repaired(seed):
 def test_with_few_voters_a_damaged_leader_never_stops_a_healthy_node(nodes, voters):
     world = unchecked_world(1, nodes, voters=voters)
     victim = world.run_until_true(world.leader, FOUND_MS)
-
     world.run(4000)
+
     world.nodes[victim].running.state_machine.apply(set_command("damage", True))
     world.run(3000)
 

@@ -45,8 +45,8 @@ def test_readers_cost_no_lock_and_no_write(nodes, on_leader, on_followers):
     holder = Holder(world, world.nodes[node_id], (2000,))
     holder.hold_mean_s = 1e6
     holder.write_share = 0
-
     cluster.wait(lambda: holder.token)
+
     results = [keep_reading(cluster, cluster.leader(), on_leader)]
     results += [keep_reading(cluster, other, on_followers) for other in cluster.followers()]
     for _ in range(4):

@@ -89,9 +89,9 @@ def test_another_node_takes_over_from_a_dead_relay_node():
 
 def test_far_nodes_share_a_relay_node():
     world = led_by(leader=1, nodes=7)
-
     world.links.cut_link(1, 6)
     world.run(1000)
+
     world.links.cut_link(1, 7)
     world.run(6000)
     (only,) = relaying(world)
@@ -129,7 +129,7 @@ def test_short_outage_of_a_relay_node_causes_no_election():
 
     for _ in range(4):
         world.links.row()
-        # A silence extends the election timeout for about this long.
+        # After a silence, the election timeout stays extended for about this long, so wait it out.
         world.run(6010)
         world.links.cut(2, 3)
         world.run(200)
@@ -230,7 +230,6 @@ def test_node_that_no_relay_can_help_backs_off():
 @pytest.mark.costly
 def test_copies_count_against_the_airtime_share():
     world = led_by(leader=1, nodes=3, settings={"airtime_percent": 30, "rate": "far"})
-
     world.links.row()
     world.run(1500)
 
@@ -264,9 +263,9 @@ def test_leadership_is_not_transferred_to_a_node_that_cannot_win(target):
 def test_leader_that_needed_relayed_votes_keeps_the_leadership():
     """Regression: a gateway yielded at once, which left the row leaderless again and again."""
     world = in_a_row(leader=2, nodes=3)
-
     world.admin.change(LEARNER, 2)
     world.run(5000)
+
     for node in world.alive():
         world.reset(node.id)
     leader = world.run_until_true(world.leader, 10_000)
@@ -287,11 +286,11 @@ def voters_of(world):
 def test_far_learner_replaces_a_dead_voter_unless_a_near_one_is_ready(far, successor):
     settings = {"promote_ms": 1000, "replace_ms": 2000, "planned_voters": 3}
     world = led_by(leader=1, nodes=5, voters=3, settings=settings)
-
     for node_id in far:
         world.links.cut_link(1, node_id)
         world.links.cut_link(3, node_id)
     world.run(4000)
+
     world.crash(3)
     world.run(4000)
 
@@ -348,9 +347,9 @@ def replace_middle_node(world):
 @pytest.mark.costly(fast_cases=1)
 def test_row_elects_a_leader_although_its_middle_node_is_no_voter(change):
     world = in_a_row(leader=2, nodes=3)
-
     change(world)
     world.run(2000)
+
     for node in world.alive():
         world.reset(node.id)
     assert world.run_until_true(lambda: world.leader() and all_follow(world), 10_000)
@@ -365,12 +364,12 @@ def test_row_elects_a_leader_although_its_middle_node_is_no_voter(change):
 def test_row_elects_a_leader_whichever_nodes_vote(seed):
     random = Random(seed)
     world = in_a_row(leader=3, nodes=5)
-
     for node_id in random.sample(range(1, 6), random.randint(2, 3)):
         while not world.admin.change(LEARNER, node_id):
             assert world.now_ms < 60_000
             world.run(500)
     world.run(1000)
+
     for node in world.alive():
         world.reset(node.id)
 
@@ -401,15 +400,14 @@ def test_few_of_ten_nodes_relay_at_a_time_without_a_majority(members, voters, er
         turns.append(set(relaying(world)))
 
     mean_relay_nodes = sum(map(len, turns)) / len(turns)
-
     assert 0 < mean_relay_nodes < (4 if erased else 2)
     assert not set.intersection(*turns)
 
 
 def test_votes_are_not_relayed_on_request():
     world = in_a_row(leader=3, nodes=5)
-
     world.sent.clear()
+
     world.admin.touch(1, lambda raft: raft.set_election_timer(0))
     world.run(100)
 
@@ -468,9 +466,9 @@ def test_two_relay_nodes_that_cannot_sense_each_other():
     world = led_by(leader=1, nodes=7, timing=Timing())
     world.links.radio()
     positions = (0, 0), (-20, 0), (-20, 10), (200, -120), (200, 120), (300, -330), (300, 330)
-
     for node_id, position in enumerate(positions, 1):
         world.links.place(node_id, *position)
+
     world.run(3000)
 
     assert relaying(world) == [4, 5]

@@ -24,8 +24,8 @@ def test_new_board_with_an_old_id_does_not_repeat_its_boot_numbers():
 def test_lone_node_restarts_only_if_its_radio_fails():
     world = after_a_write(50_000)
     node = world.nodes[world.leader() % 3 + 1]
-
     node.time_of_day.set(SNTP, 0)
+
     for node_id in world.nodes.keys() - {node.id}:
         world.crash(node_id)
     world.run(70_000)

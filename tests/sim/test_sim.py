@@ -80,10 +80,10 @@ def test_an_event_that_is_too_rare_is_reported(monkeypatch):
 def test_a_campaign_fails_if_a_timer_never_expires(monkeypatch):
     *reached, missed = [name for profile in PROFILES.values() for name in profile.timers]
     result = {"ok": True, "expired": reached, "profile": "protocol", "nodes": 3}
-
     result |= dict.fromkeys(["seconds", *campaign._SUMS], 1)
     monkeypatch.setattr(campaign, "run", lambda seed, **options: result)
     monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)
+
     report = fuzz(1000)
 
     assert not report["ok"]
@@ -128,8 +128,8 @@ def test_leader_is_elected_within_two_timeouts_after_a_power_cycle(seed):
         world.crash(node_id)
     world.run(100)
     order = list(world.nodes)
-
     world.random.shuffle(order)
+
     for node_id in order[:3]:
         world.run(world.random.randrange(1000))
         world.restart(node_id)
@@ -154,11 +154,11 @@ def test_faults_that_have_ended_leave_the_links_alone():
     """The last phase of a fuzz run relies on whole links, or cuts off a node itself."""
     for seed in range(1, 6):
         world = World(seed, 3)
-
         RandomFaults(world, 2, "partitions,cuts,successions")
         world.run(2000)
         for method in ("heal", "partition", "cut", "mend"):
             setattr(world.links, method, lambda *_: pytest.fail("a fault has changed a link"))
+
         world.run(3000)
 
 
@@ -169,6 +169,7 @@ def test_a_full_receive_buffer_drops_the_newest():
     for number in range(100):
         node.radio.enqueue_frame(bytes([number]) * 250, -50)
 
+    # In the buffer, each frame takes 13 bytes besides its own 250.
     assert node.radio.rxbuf_drops == 100 - RXBUF_BYTES // 263
     radio = (ROOT / "firmware" / "board" / "espnow.py").read_text()
     assert f"\nRXBUF_BYTES = const({RXBUF_BYTES})" in radio

@@ -72,10 +72,10 @@ def test_quorum_is_lost_within_two_seconds_or_four_if_the_node_is_only_not_heard
 def test_ephemeral_keys_of_a_dead_learner_last_five_seconds_and_then_go_quickly(cluster):
     world = cluster.world
     count = 60
-
     for key in range(count):
         cluster.write(NODES_MAX, world.nodes[NODES_MAX].leases.as_ephemeral(set_command(key, 1)))
     world.run(1000)
+
     world.crash(NODES_MAX)
     world.run(4000)
 
@@ -112,8 +112,8 @@ def test_farthest_node_is_served_within_ten_seconds_of_a_power_cut(nodes, relays
     crowd = list(range(1, first_in_chain))
     chain = [[node_id] for node_id in range(first_in_chain, nodes + 1)]
     cells = [crowd, *chain]
-
     world.links.partition([near + far for near, far in pairwise(cells)])
+
     for node_id in world.nodes:
         world.reset(node_id)
     world.run(9000)

@@ -66,7 +66,6 @@ def test_cas_and_update_return_whether_their_expectations_held():
 
 def test_rejected_writes_raise_and_change_nothing():
     nodes = Nodes(bytes_max=100)
-
     nodes.do(nodes[1].update({"text": "a", "top": (1 << 31) - 1}))
 
     assert "integer" in str(raises(raftnow.Rejected, nodes.do, nodes[2].add("text")))
@@ -80,10 +79,10 @@ def test_write_that_was_sent_is_indeterminate_and_one_that_was_not_is_unavailabl
     nodes = Nodes()
     node_id = nodes.leader()
     cluster = nodes[node_id]
-
     nodes.do(cluster.set("sent", 1))
     # The others hear the leader, but the leader hears nobody.
     nodes.testbed.cut = {(other, node_id) for other in (1, 2, 3)}
+
     raises(raftnow.Indeterminate, nodes.do, cluster.set("sent", 2), 3100)
     raises(raftnow.Unavailable, nodes.do, cluster.set("unsent", 1), 3100)
     raises(raftnow.Unavailable, nodes.do, cluster.get("sent"), 3100)
@@ -96,7 +95,6 @@ def test_write_that_was_sent_is_indeterminate_and_one_that_was_not_is_unavailabl
 
 def test_call_waits_for_a_quorum_that_returns_in_time():
     nodes = Nodes()
-
     nodes.isolate(1, 2, 3)
     nodes.run(2000)
 
@@ -111,6 +109,7 @@ def test_more_calls_than_the_queues_hold_wait_for_their_turn():
     nodes = Nodes()
     cluster = nodes[nodes.follower()]
     count = 3 * CAPACITY
+
     sums = nodes.do(together(*[cluster.add("n") for _ in range(count)]), ms=3000)
 
     assert sums == list(range(1, count + 1))
@@ -120,7 +119,6 @@ def test_more_calls_than_the_queues_hold_wait_for_their_turn():
 def test_cancelled_writes_that_were_not_sent_are_never_committed():
     nodes = Nodes()
     node_id = nodes.follower()
-
     nodes.isolate(node_id)
     nodes.run(500)
 
@@ -297,7 +295,6 @@ def test_follower_of_a_leader_without_quorum_detects_the_loss_within_the_bound()
     leader = nodes.leader()
     gone = nodes.follower()
     other = nodes.testbed.other_than(gone)
-
     nodes.isolate(gone)
     nodes.run(500)
     assert nodes[other].has_quorum
@@ -314,10 +311,10 @@ def test_follower_that_is_not_heard_has_no_quorum():
         mute = nodes.follower()
         leader = nodes.leader()
         unheard = {(mute, other) for other in nodes.seen}
-
         nodes.testbed.cut = set(unheard)
         if has_gap:
             nodes.testbed.cut.add((leader, mute))
+
         nodes.do(nodes[leader].set("lamp", True))
         nodes.testbed.cut = unheard
         nodes.run(bound_ms)
@@ -348,6 +345,7 @@ def test_no_node_has_a_quorum_while_heartbeats_arrive_but_entries_do_not():
     for _ in range(20):
         nodes.run(200)
         assert not any([nodes[node_id].has_quorum for node_id in (1, 2, 3)])
+
     nodes.testbed.drop = None
     nodes.run(500)
     assert all([nodes[node_id].has_quorum for node_id in (1, 2, 3)])
@@ -365,6 +363,7 @@ def test_freshness_bound_counts_from_a_commit_that_the_leader_has_missed():
         return to == behind and message.type == APPEND and len(message.entries) > 0
 
     nodes.testbed.drop = is_dropped
+
     nodes.testbed[leader].driver.replica.append(set_command("lamp", True))
     nodes.run(2 * QUORUM_BOUND_MS)
 
@@ -377,10 +376,10 @@ def test_restarted_node_has_no_quorum_until_it_has_caught_up():
     nodes = Nodes(snapshot_entries=4, keep_entries=0)
     late = nodes.follower()
     leader = nodes.leader()
-
     nodes.testbed[late].off()
     for number in range(12):
         nodes.do(nodes[leader].set(number, 100 * "x"))
+
     nodes.restart(late)
     for _ in range(QUORUM_BOUND_MS):
         if not nodes[late].has_quorum:
@@ -403,11 +402,11 @@ def test_clock_goes_on_after_a_node_that_has_just_booted_becomes_leader():
     booted = nodes.follower()
     survivor = nodes[nodes.testbed.other_than(booted)]
     before_ms = survivor.clock_ms()
+
     nodes.testbed[leader].off()
     nodes.restart(booted)
     clock = nodes.testbed[booted].driver.replica.cluster_clock
-
-    # The testbed's own clock does not restart.
+    # The testbed's clock does not restart at a boot, so set the node's cluster time back by hand.
     clock._set_back(nodes.testbed.now_ms)
     nodes.run(1000)
 

@@ -44,10 +44,9 @@ def test_odd_values_in_any_argument_do_not_reach_the_node():
 
 def test_bad_arguments_raise_at_once_even_without_a_quorum():
     nodes = Nodes()
-
     nodes.isolate(1)
-
     cluster = nodes[1]
+
     for call, kind, text in (
         (cluster.set(2, 1 << 31), ValueError, "32 bits"),
         (cluster.set("key", None), TypeError, "delete it"),

@@ -99,7 +99,7 @@ def ending_of_a_holder(body, steps):
         holder = asyncio.create_task(hold())
         await nodes.sleep(400)
         nodes.isolate(cluster.node.id)
-        # The app is paused.
+        # Only the nodes run during this call, so the app is paused.
         nodes.testbed.run(600)
         for step in steps:
             if step == "cancel":
@@ -140,6 +140,7 @@ def test_update_with_a_lock_commits_only_while_it_is_held():
             assert await cluster.update({"a": 1}, lock=lock)
             assert not await cluster.update({"a": 2}, expect={"a": 0}, lock=lock)
             await nodes.sleep(200)
+            # Make the leader believe that the lock's TTL of two seconds has passed.
             nodes.testbed.leader().leases.tick(nodes.testbed.now_ms + 2001)
             # This update follows the lock's expiry in the log.
             await cluster.update({"a": 3}, expect=expect, lock=lock)
@@ -222,9 +223,9 @@ def test_ephemeral_key_of_an_unreachable_node_is_deleted_until_it_is_set_again()
     nodes = Nodes(ephemeral_s=1)
     node_id = nodes.follower()
     leader = nodes[nodes.leader()]
-
     nodes.do(nodes[node_id].set("a", 1, ephemeral=True))
     nodes.run(1500)
+
     nodes.isolate(node_id)
     nodes.run(800)
     assert nodes.do(leader.get("a")) == 1

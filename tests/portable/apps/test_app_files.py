@@ -57,6 +57,7 @@ class AppFolder(TemporaryFolder):
 
 def bundle_of(letter, size=_SIZE):
     """Return a bundle of `size` bytes, whose modules "lamp" and "rooms" are full of `letter`."""
+    # The header takes about 17 bytes and "rooms" takes 100, so "lamp" gets the rest.
     header = b"lamp %d rooms 100\n" % (size - 117)
     return (header + letter * size)[:size]
 
@@ -97,6 +98,7 @@ def test_chunks_may_arrive_in_any_order_with_little_flash_wear():
             if len(kept) > 2:
                 app_files.remove(FILES, kept[-3])
             kept.append(arrive(bundle, rng))
+
             if folder.disk:
                 app_blocks = (_SIZE + _BLOCK - 1) // _BLOCK
                 assert folder.disk.erases - erases <= app_blocks + 4
@@ -115,6 +117,7 @@ def test_the_modules_of_an_app_are_files_in_a_folder():
         folder = app_files.AppFileSystem(app_files.load(FILES, number))
         assert folder.names == ["lamp", "rooms"]
         raises(OSError, folder.stat, "/lamp.py")
+        # 0x8000 is the mode of a regular file.
         assert folder.stat("/rooms.mpy")[0] == 0x8000
 
         file = folder.open("/lamp.mpy", "rb")
@@ -275,14 +278,14 @@ def test_power_cut_at_any_flash_operation_leaves_the_old_files_or_the_new_ones()
 
 
 def test_file_that_the_next_app_lacks_is_deleted_unless_it_was_changed():
-    """The flash is full meanwhile."""
+    """The files are deleted while the flash is full."""
     with AppFolder("apps") as folder:
         number = with_files(OLD)
-
         unpacked(number, OLD)
         with open("goal", "wb") as file:
             file.write(b"19")
         use_all_space(folder)
+
         list(unpack(FILES, None))
         assert [path for path in OLD if FILES.size(path)] == ["goal"]
 
@@ -295,8 +298,8 @@ def test_file_that_does_not_fit_changes_nothing():
     with AppFolder("apps") as folder:
         old = with_files(OLD)
         new = with_files(OLD | {"goal": bytes(3 * _BLOCK)})
-
         unpacked(old, OLD)
+
         if folder.disk:
             use_all_space(folder)
             raises(OSError, list, unpack(FILES, new))

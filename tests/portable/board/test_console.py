@@ -13,7 +13,10 @@ def new_console():
 
 
 def ask(console, log, position, size=1000):
-    """Return (end, bytes left, seconds, data)."""
+    """Read from a log: 0 is the console's output, 1 the crash log, and 2 the old crash log.
+
+    Returns (the log's end position, the bytes left up to there, the uptime in seconds, data).
+    """
     answer = console.read_log(pack(QUERY, log, position), size)
     assert len(answer) <= size
     head_size = calcsize(HEAD)
@@ -27,6 +30,7 @@ def test_time_follows_new_output_at_most_once_a_second():
         assert console.write(bytearray(text)) == len(text)
         console.note_time(now_s)
 
+    # Each time is in hexadecimal, between the separators 0x1E and 0x1F.
     assert ask(console, log=0, position=0) == (10, 10, 26, b"a\x1e10\x1fb\x1e11\x1f")
     assert ask(console, log=0, position=4, size=calcsize(HEAD) + 2) == (10, 6, 26, b"\x1fb")
     assert ask(console, log=0, position=10) == (10, 0, 26, b"")
@@ -39,11 +43,12 @@ def test_only_the_newest_output_is_kept_also_when_the_position_wraps():
 
     for number, size in enumerate((1, 300, 146, 1, 2000, 446, 447, 448, 0, 5)):
         data = bytes([65 + (number + at) % 26 for at in range(size)])
-
         written += data
         console.write(bytearray(data))
+
         end, left, _, kept = ask(console, log=0, position=POSITION_MASK - 700)
 
+        # The console keeps 447 bytes.
         assert kept == written[-447:]
         assert left == len(kept)
         assert end == (POSITION_MASK - 700 + len(written)) & POSITION_MASK

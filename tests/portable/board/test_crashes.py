@@ -11,6 +11,7 @@ from raftnow.tools.sim.hardware.memory_storage import MemoryIntegers
 from tests.portable.folder import TemporaryFolder
 from tests.portable.network import raises
 
+# The values of machine.reset_cause().
 POWER_ON = 1
 RESET = 2
 WATCHDOG = 3

@@ -80,7 +80,6 @@ def test_silence_restarts_only_espnow_and_only_once_a_minute():
     for has_leader, restarts in (False, 3), (True, 0):
         radio = CountingRadio()
         check = RadioCheck(radio)
-
         radio.received = 1200
 
         for now_ms in range(0, 200_000, 1000):
@@ -124,8 +123,8 @@ def test_garbage_is_collected_in_quiet_moments_before_the_threshold_is_reached()
 def test_node_that_is_never_quiet_still_measures_its_heap():
     heap = Heap(120_000)
     garbage = IdleGc(heap.collect, heap.free)
-
     heap.size = 90_000
+
     for frames in range(1000):
         garbage.collect_if_quiet(frames, lambda: False)
 
@@ -136,8 +135,8 @@ def test_node_that_is_never_quiet_still_measures_its_heap():
 def test_free_heap_is_measured_rarely_and_only_after_a_collection():
     heap = Heap(120_000)
     garbage = IdleGc(heap.collect, heap.free)
-
     heap.size = 90_000
+
     for frames in range(1000):
         heap.left -= 1200
         garbage.collect_if_quiet(frames, lambda: True)
@@ -167,8 +166,8 @@ def test_no_garbage_is_collected_while_busy_or_if_there_is_little():
     # After 512 frames, a measurement would be due, and would cause a collection.
     for received in range(512):
         garbage.collect_if_quiet(received, lambda: False)
-    garbage = IdleGc(heap.collect, heap.free)
 
+    garbage = IdleGc(heap.collect, heap.free)
     for _ in range(1000):
         garbage.collect_if_quiet(0, lambda: True)
 

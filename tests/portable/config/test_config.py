@@ -33,6 +33,7 @@ def test_a_collector_has_only_the_discovery_key():
 
     raises(ConfigError, Config, values)
     config = Config(values | {"discovery_key": "00" * 32})
+
     assert (config.channel, config.collector.udp_port) == (6, 5999)
     assert config.collector.discovery_key == bytes(32)
     assert not hasattr(config, "secret")

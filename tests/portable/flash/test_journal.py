@@ -51,6 +51,7 @@ def recovered_from(image):
 
 
 def check_complete(found):
+    """Assert that the recovered state `found` has everything that `written` wrote."""
     assert (found.term, found.vote, found.epoch) == (4, 0, 1)
     assert found.entries == [(1, NOOP, b""), (3, COMMAND, bytes(COMMAND_MAX))]
 
@@ -73,9 +74,9 @@ def test_a_rewritten_journal_replaces_the_old_one():
         for term in range(1, 40):
             journal.hard_state(term, 1)
         log = Log()
-
         log.restart(7, 3)
         log.append((3, COMMAND, b"eight"))
+
         journal.rewrite(40, 2, Snapshot(7, 3, [bytes(500)]), log)
         journal.hard_state(41, 3)
         journal.sync()
@@ -92,8 +93,8 @@ def test_an_empty_log_is_rewritten_without_a_snapshot():
     for backend in backends():
         journal = begun(backend)
         log = Log()
-
         log.append((1, NOOP, b""))
+
         journal.rewrite(1, 2, Snapshot(0, 0), log)
 
         found = recovered(backend)
@@ -104,8 +105,8 @@ def test_an_empty_log_is_rewritten_without_a_snapshot():
 def test_a_damaged_journal_can_be_reset():
     for backend in backends():
         second_record_at, _ = written(backend)[1]
-
         backend.flip(second_record_at + 12, 0)
+
         journal = Journal(backend.open())
         raises(JournalDamaged, journal.recover)
 
@@ -209,9 +210,9 @@ def test_a_snapshot_discards_entries_of_another_leader():
     for term, left in ((3, 2), (4, 0)):
         storage = MemoryStorage()
         journal = opened(storage)
-
         for index in range(1, 10):
             journal.entry(index, (3, COMMAND, b"x"))
+
         journal.snapshot(Snapshot(7, term, [b"state"]))
         journal.snapshot(Snapshot(7, term, [b"state"]))
         journal.sync()
@@ -224,10 +225,10 @@ def test_a_snapshot_discards_entries_of_another_leader():
 def test_applied_index_beyond_the_log_is_damage():
     for backend in backends():
         journal = begun(backend)
-
         journal.entry(1, (1, COMMAND, b"x"))
         journal.applied(1)
         journal.sync()
+
         journal = Journal(backend.open())
         assert journal.recover().applied_index == 1
 

@@ -54,7 +54,7 @@ def begun():
 
 
 def fill(journal, terms, every=0):
-    """Write `terms`. After each multiple of `every`, compact and run a background erase."""
+    """Write `terms`. After each term that is a multiple of `every`, compact and erase."""
     for term in terms:
         journal.hard_state(term, 1)
         journal.sync()
@@ -84,8 +84,9 @@ def test_the_mark_of_a_record_is_programmed_last():
 def test_after_a_torn_record_the_next_sector_is_used():
     chip, journal = filled(4)
     first = journal.storage._newest
-
+    # A programmed byte after the last record looks like a torn write.
     chip.image[end_of(journal) + 30] = 0
+
     journal, found = opened(chip)
     assert found.term == 3
 
@@ -120,7 +121,6 @@ def test_one_flipped_bit_neither_sets_nor_clears_a_mark():
 
 def test_a_missing_sector_is_damage_not_an_older_state():
     chip, journal = begun()
-
     fill(journal, range(1, 400))
     journal.rewrite(400, 1, NO_SNAPSHOT, Log())
     fill(journal, range(401, 700))
@@ -210,8 +210,8 @@ def test_storage_requests_background_erase_before_a_write_would_block():
 def test_a_bad_sector_is_skipped():
     """A sector may be bad from the beginning, or fail later."""
     chip = blank_flash()
-
     chip.bad = {4, 5}
+
     for round_ in range(4):
         journal, found = opened(chip)
         journal.identity(3, 2, 77)
@@ -261,9 +261,9 @@ def test_a_full_storage_raises_an_error_and_loses_nothing():
 def test_random_bytes_on_the_flash_are_an_empty_journal():
     chip = blank_flash()
     rng = Rng(5)
-
     for at in range(len(chip.image)):
         chip.image[at] = rng.below(256)
+
     journal, found = opened(chip)
     assert found.term == 0
     assert found.identity is None
@@ -280,8 +280,8 @@ def test_a_failed_write_is_noticed():
     """The write fails because its bytes on the flash were not erased."""
     chip, journal = filled(4)
     at = end_of(journal)
-
     chip.image[at : at + RECORD_SIZE] = bytes(RECORD_SIZE)
+
     journal.hard_state(4, 1)
 
     assert raises(OSError, journal.sync).args[0] == EIO
@@ -332,8 +332,8 @@ class FailingErase(MemoryFlash):
 
 def test_a_failed_erase_is_noticed():
     chip = blank_flash(FailingErase)
-
     chip.rejections = 2
+
     journal, _ = opened(chip)
     assert journal.storage.bad == 2
 
@@ -353,13 +353,14 @@ class HalfErasing(MemoryFlash):
 
 def test_a_half_erased_sector_is_not_taken_for_an_erased_one():
     chip, journal = blank(HalfErasing)
-
     journal.identity(3, 2, 77)
     while journal.storage.dirty:
         journal.storage.background_erase()
     fill(journal, range(1, 400))
     journal.rewrite(400, 1, NO_SNAPSHOT, Log())
+    # For this flash, any value but 0 means that the next erase loses power.
     chip.cut_at = 1_000_000
+
     for _ in range(8):
         raises(FlashPowerCut, journal.storage.background_erase)
         chip.cut_at = 0

@@ -17,6 +17,7 @@ from tests.portable.testbed import CLIENT, bootstrapped
 
 
 def damage(node, value=-1):
+    """Change key 0 in the store of this node only, bypassing the log."""
     node.driver.state_machine.apply(set_command(0, value))
 
 
@@ -51,12 +52,12 @@ def test_damage_is_found_on_a_follower_and_on_the_leader():
 
 def test_learners_that_are_awake_decide_between_two_voters():
     testbed = bootstrapped(5)
-
     for number in (3, 4, 5):
         testbed[number].raft.renounce_vote()
     testbed.run(3000)
     testbed[4].off()
     testbed[5].off()
+
     damage(testbed[2])
     testbed.run(3000)
 
@@ -66,9 +67,9 @@ def test_learners_that_are_awake_decide_between_two_voters():
 def test_diverged_node_stays_out_after_a_restart_and_returns_after_a_repair():
     testbed = bootstrapped()
     number = testbed.other_than()
-
     damage(testbed[number])
     testbed.run(3000)
+
     testbed.boot(number)
     testbed.run(2000)
     assert diverged(testbed) == [number]
@@ -83,10 +84,10 @@ def test_diverged_node_stays_out_after_a_restart_and_returns_after_a_repair():
 def test_diverged_node_gives_a_client_neither_a_read_nor_a_result():
     testbed = bootstrapped()
     number = testbed.other_than()
-
     testbed.open_session(number)
     damage(testbed[number])
     testbed.run(3000)
+
     testbed.client_sends(FORWARD, number, 2, CLIENT, OPEN_SESSION)
     testbed.client_sends(POLL, number, 3, level=LINEARIZABLE)
     testbed.run(300)
@@ -98,9 +99,9 @@ def test_repair_waits_until_the_others_can_do_without_the_node():
     testbed = bootstrapped()
     number = testbed.other_than()
     dead = testbed.other_than(number)
-
     testbed[dead].off()
     testbed.run(500)
+
     repair(testbed, number)
     assert testbed.members()[number] == (1, VOTER)
 

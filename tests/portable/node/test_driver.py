@@ -73,13 +73,14 @@ def test_restarted_node_rejects_replayed_command():
 
 def test_a_poll_is_answered_with_state_and_store():
     testbed = running()
-
     testbed.write(7)
     testbed.run(100)
     testbed.introduce(2)
+
     recorded = testbed.client_sends(POLL, 2, 9)
     testbed.run(5)
     status = testbed.client_receives(STATUS)[0]
+
     assert (status.src, status.request, status.leader) == (2, 9, testbed.leader().number)
     assert status.data[PAGE_HEAD_SIZE:] == holding([7]).snapshot()
     assert status.total == len(status.data)
@@ -125,6 +126,7 @@ def test_a_vote_is_on_flash_before_it_is_sent():
         return False
 
     testbed.drop = watch
+
     testbed.start_all(ms=800)
 
     assert spoken
@@ -135,8 +137,8 @@ def test_if_the_journal_fails_nothing_is_sent():
     testbed = running()
     leader = testbed.leader()
     follower = testbed[testbed.other_than()]
-
     follower.storage.failing = True
+
     leader.propose(set_command(0, 1))
     testbed.now_ms += 1
     leader.driver.step()
@@ -206,8 +208,8 @@ def test_redundant_acks_and_votes_are_skipped():
     for number, kind in ((other, ACK), (leader, VOTE)):
         node = testbed[number]
         frame = testbed.made(kind, third, dst=leader)
-
         node.radio.frame[: len(frame)] = frame
+
         assert node.driver.transport.can_skip(len(frame), testbed.now_ms)
 
         node.raft.become_follower(1, leader)
@@ -223,6 +225,7 @@ def test_overloaded_leader_drops_proposals():
     write = commands_entry(session, 1, 1, set_command(0, 5))
     poll = testbed.client_sends(POLL, leader.number)
 
+    # Overload the leader with more frames per step than it can read.
     for _ in range(110):
         testbed.now_ms += 1
         leader.radio.inbox = [poll] * 40
@@ -331,14 +334,15 @@ def test_a_second_leader_in_a_term_is_counted_and_ignored():
 
 def test_nodes_stay_awake_while_the_leader_is_missing():
     testbed = running()
-
     testbed.run(300)
     follower = testbed[testbed.other_than()]
+
     assert not follower.driver.expects_frames()
 
     testbed.leader().off()
     testbed.run(120)
     assert follower.driver.expects_frames()
+    # The role 0 is FOLLOWER, so the node has not begun to campaign.
     assert not follower.raft.role
 
 
@@ -447,8 +451,8 @@ def test_busy_leader_erases_right_after_a_heartbeat_and_stays_leader():
 
 def test_app_error_is_broadcast_immediately_and_included_in_poll_responses():
     testbed = running()
-
     testbed.run(1200)
+
     testbed[2].apps.failed("app.py line 6: " + "long " * 99)
     testbed.run(5)
     message = testbed.client_receives(STATUS, EVERYONE)[0]
@@ -464,9 +468,9 @@ def test_app_error_is_broadcast_immediately_and_included_in_poll_responses():
 
 def test_a_poll_shows_the_wear_of_the_flash():
     testbed = running()
-
     testbed.run(1200)
     testbed.introduce(2)
+
     wear = decode_wear(testbed.poll(2, request=9, part=WEAR)[0].data)
 
     storage = testbed[2].storage
@@ -486,7 +490,6 @@ def test_lease_poll_after_a_stall_needs_a_new_lease():
     testbed = running()
     testbed.run(200)
     leader = testbed.leader()
-
     testbed.introduce(leader.number)
     assert leader.raft.has_lease()
 
@@ -497,9 +500,11 @@ def test_lease_poll_after_a_stall_needs_a_new_lease():
     leader.driver = stalled
     leader.radio.inbox = []
     testbed.frames = []
+
     testbed.client_sends(POLL, leader.number, 5, level=LEASE)
     leader.driver.step()
     stale = testbed.client_receives(STATUS)
+
     assert not stale, "a lease read returns a value that was overwritten 300 ms ago"
 
 

@@ -39,9 +39,9 @@ def test_a_lost_node_only_sends_hello_until_it_has_an_identity():
     number = testbed.other_than()
     node = testbed[number]
     early = []
-
     testbed.frames = []
     testbed.drop = lambda message, to: message.type == WELCOME
+
     testbed.lose_flash(number, ms=1500)
     assert node.state == LOST
     assert testbed.kinds(number) == {HELLO}
@@ -116,7 +116,6 @@ def test_a_node_that_lost_its_flash_gets_the_next_incarnation():
 def test_replayed_hello_admits_no_node():
     """The replayed Hello echoes an older boot of the leader."""
     testbed = bootstrapped()
-
     testbed.join(number=4, node_id=4)
     testbed.run(600)
     recorded = testbed.recorded(HELLO, 4)
@@ -127,6 +126,7 @@ def test_replayed_hello_admits_no_node():
     testbed.run(1000)
     leader = testbed.leader()
     before = leader.raft.configuration.members
+
     testbed.deliver_to(leader.number, *recorded, ms=30)
     testbed.run(300)
     assert testbed.leader() is leader
@@ -193,10 +193,10 @@ def test_two_nodes_do_not_exchange_hellos_for_ever():
     """Otherwise each would answer the other's Hello until a frame is lost."""
     testbed = bootstrapped()
     number = testbed.other_than()
-
     testbed[number].off()
     testbed.run(400)
     testbed.at_leader(change_role, number, REMOVED)
+
     testbed.boot(number)
     testbed.run(3000)
     assert testbed.role_of(number) != REMOVED, "the node is a member again"
@@ -260,6 +260,7 @@ def test_uncommitted_identity_is_not_assigned_again():
         joining.on_hello(make_message(HELLO, src=4, state=LOST, chip=77))
 
     network.isolate(1)
+
     greets()
     assert network[1].configuration.find(4) == (1, LEARNER, 77)
 
@@ -280,11 +281,11 @@ def test_idle_learner_can_be_promoted_at_any_moment_while_a_voter_is_dead():
     """An idle learner acks less often than once per election timeout."""
     for delay_ms in range(0, 400, 80):
         testbed = bootstrapped()
-
         testbed.join(number=4, node_id=4)
         testbed.run(3000)
         testbed[testbed.leader().number % 3 + 1].off()
         testbed.run(1000 + delay_ms)
+
         testbed.at_leader(change_role, 4, VOTER)
 
 
@@ -297,7 +298,6 @@ def test_stale_leader_does_not_assign_an_identity_twice():
     """
     testbed = bootstrapped()
     stale = testbed.leader()
-
     testbed.join(number=4, node_id=4)
     while testbed[4].state != JOINED:
         testbed.run(5)

@@ -50,9 +50,9 @@ def test_a_majority_waits_a_moment_for_the_other_nodes():
 def test_replayed_hello_does_not_count_as_a_new_node():
     """Replay protection rule: the Hello may date from before the cluster was bootstrapped."""
     testbed = Testbed(**QUICK)
-
     testbed.boot(1)
     testbed.run(200)
+
     testbed.deliver_to(1, testbed.hello(2, 1, NEW, 1), testbed.hello(3, 1, READY, 1), ms=100)
 
     assert testbed[1].state == NEW
@@ -84,9 +84,9 @@ def test_initial_voter_with_unknown_chip_is_admitted_promptly():
     `replace_ms`, which is ten minutes by default.
     """
     testbed = Testbed(3, False, **QUICK)
-
     testbed.boot(1, 2)
     testbed.run(2500)
+
     testbed.boot(3)
     testbed.run(QUICK["replace_ms"] - 2500)
 
@@ -96,8 +96,8 @@ def test_initial_voter_with_unknown_chip_is_admitted_promptly():
 def test_new_chip_gets_id_of_dead_node_although_leaders_keep_changing():
     testbed = Testbed(**QUICK).start_all(1500)
     dead = testbed.other_than()
-
     testbed[dead].wipe()
+
     testbed.join(number=4, node_id=dead)
     for _ in range(2 * QUICK["replace_ms"] // 2000):
         testbed.run(2000)

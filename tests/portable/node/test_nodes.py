@@ -18,7 +18,10 @@ NAMES = {1: "shed", 2: "K\u00fcche", 4: "x" * NAME_MAX_BYTES}
 
 
 def started(own, **settings):
-    """Return three voters and the learners 4 and 5. `own` is {node id: its own settings}."""
+    """Return a running testbed with the voters 1 to 3 and the learners 4 and 5.
+
+    `own` is {node id: the settings that only this node has}.
+    """
     testbed = testbeds.Testbed(3, step_ms=10, **settings)
     for node_id in (4, 5):
         testbed.nodes[node_id] = testbeds.DriverNode(testbed, node_id, node_id, [])
@@ -43,8 +46,8 @@ def names_at(node):
 
 def test_own_name_is_known_without_a_quorum():
     testbed = testbeds.Testbed(3)
-
     testbed[1].configure(name="shed")
+
     testbed.boot(1, 2)
 
     assert [cluster_of(node).node.name for node in testbed.on()] == ["shed", "node2"]
@@ -140,8 +143,8 @@ def test_learner_with_vote_false_is_no_spare():
 def test_request_to_promote_a_node_with_vote_false_gets_its_own_error():
     testbed = started({4: {"vote": False}})
     leader = testbed.leader().number
-
     testbed.introduce(leader)
+
     testbed.client_sends(ADMIN_REQUEST, leader, 1, operation=admin.ADMIN_PROMOTE, argument=4)
     testbed.run(20)
 
@@ -249,7 +252,6 @@ def test_returned_node_is_online_even_if_the_report_of_that_is_lost():
 
 def test_promotion_before_the_first_ack_is_to_be_retried():
     raft = testbeds.bootstrapped().leader().raft
-
     membership.change(raft, 4, 1, LEARNER, 4)
     raft.commit(raft.log.last_index)
 

@@ -33,6 +33,7 @@ class Pair:
         self.ahead = ahead
 
     def message_at(self, at_ms, kind=ACK, epoch=1, **fields):
+        """Return a message that node 2 sends when the clock of node 1 shows `at_ms`."""
         return make_message(kind, src=2, epoch=epoch, seq=at_ms + self.ahead, **fields)
 
     def hello(self, at_ms, received_ms, epoch=7, sender_epoch=1):
@@ -60,7 +61,6 @@ def test_a_delayed_frame_is_rejected_even_if_its_hello_was_delayed_too():
         assert pair.peers.drop_reason(pair.message_at(1001), 1001 + LATE_MS + 1) == "unverified"
 
     pair = Pair()
-
     assert pair.peers.drop_reason(pair.hello(100, 100), 100 + LATE_MS + 1) == "unverified"
 
 
@@ -75,7 +75,6 @@ def test_echo_is_valid_only_for_the_current_epochs():
 def test_an_echo_of_an_old_frame_does_no_harm():
     """A node has stalled for half a second, and answers an old frame from its buffer."""
     pair = Pair()
-
     pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=95), 100)
 
     assert pair.peers.drop_reason(pair.hello(at_ms=1000, received_ms=500), 1001) is None
@@ -134,6 +133,7 @@ def test_replayed_frames_cost_little_airtime():
             pair.peers.fill(make_message(HELLO, src=1), now_ms)
             hellos_sent += 1
 
+    # After an initial burst, a node sends at most one Hello every 400 ms.
     assert hellos_sent <= 6 + 10_000 // 400
 
 
@@ -154,12 +154,11 @@ def test_replays_do_not_prevent_peer_verification():
 def test_one_handshake_verifies_a_peer_again_after_a_clock_jump():
     for jump_ms in (-3_600_000, -400, 400, 3_600_000):
         pair = Pair(4_000_000)
-
         pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=100), 100)
         pair.ahead += jump_ms
-
-        # A clock falls behind by stopping.
+        # A clock can fall behind only by stopping, so at least that much time must have passed.
         now_ms = 1000 - min(jump_ms, 0)
+
         assert pair.peers.drop_reason(pair.message_at(now_ms), now_ms) == "unverified"
         assert pair.peers.drop_reason(pair.hello(now_ms + 5, now_ms + 1), now_ms + 6) is None
         assert pair.peers.drop_reason(pair.message_at(now_ms + 50), now_ms + 51) is None
@@ -168,7 +167,6 @@ def test_one_handshake_verifies_a_peer_again_after_a_clock_jump():
 def test_forgotten_hello_is_not_accepted_again_while_our_seq_is_ahead_of_our_clock():
     """Found by the fuzzer: `seq` increases with each frame, even while the clock is stopped."""
     pair = Pair()
-
     pair.peers.codec.seq = 103
     hello = pair.hello(at_ms=100, received_ms=103)
 
@@ -181,8 +179,8 @@ def test_clock_jump_does_not_make_old_frames_acceptable():
     for jump_ms in (LATE_MS - 50, 400, 5000):
         pair = Pair()
         hello = pair.hello(at_ms=100, received_ms=100)
-
         pair.peers.drop_reason(hello, 100)
+
         pair.ahead += jump_ms
         pair.peers.drop_reason(pair.message_at(110), 110)
 
@@ -223,8 +221,8 @@ def client_hello(number, received_ms):
 def test_hello_for_the_leader_is_not_addressed_to_a_client_that_has_left():
     peers = Pair().peers
     hello = make_message(HELLO, src=1, dst=EVERYONE)
-
     peers.drop_reason(of_client(0), 100)
+
     peers.schedule_hello(100)
     peers.fill(hello, 100)
 
@@ -263,7 +261,6 @@ def test_well_timed_replays_do_not_crowd_a_peer_out_of_our_hellos():
 
 def test_replayed_hellos_evict_no_verified_peer():
     pair = Pair()
-
     pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=100), 100)
 
     for number in range(100):
@@ -324,10 +321,9 @@ def test_replayed_heartbeat_neither_prevents_election_nor_sets_clock_back():
     testbed.run(2000)
     testbed[testbed.old].off()
     clock = testbed[testbed.others[0]].driver.replica.cluster_clock
-
     ahead_ms = clock.at(0)
-
     rejected = testbed.rejections()
+
     assert testbed.play([heartbeat] * 500, pause_ms=10, ms=5000) < ELECTED_MS
     assert abs(clock.at(0) - ahead_ms) < 10
     assert testbed.rejections() > rejected + 10
@@ -352,7 +348,6 @@ def test_replayed_vote_request_does_not_prevent_election():
 def test_replayed_heartbeats_are_rejected_by_a_node_that_missed_them():
     """The node has seen none of these heartbeats, so only their age gives them away."""
     testbed = Recorded()
-
     testbed.cut = {(testbed.old, testbed.others[0])}
     testbed.run(3000)
     testbed[testbed.old].off()
@@ -368,6 +363,7 @@ def test_increasingly_delayed_heartbeats_are_rejected():
     testbed.cut = {(testbed.old, deaf)}
     for beat in range(100):
         testbed.run(BEAT_MS)
+        # The attacker delivers the heartbeats at four fifths of their real pace.
         testbed[deaf].radio.inbox.append(testbed.recorded(APPEND, testbed.old)[beat * 4 // 5])
     assert testbed[deaf].raft.leader != testbed.old, "the heartbeats are now a second late"
 
@@ -382,9 +378,9 @@ def test_jammed_command_cannot_be_replayed_later():
     session = testbed.open_session(leader)
     command = commands_entry(session, 1, 0, set_command(0, 1))
     held = testbed.client_sends(FORWARD, leader, 2, command)
-
     testbed[leader].radio.inbox.clear()
     testbed.run(CLIENT_LATE_MS + 100)
+
     testbed.deliver_to(leader, held, ms=300)
     assert testbed[leader].values == {}
 
@@ -430,6 +426,7 @@ def test_replayed_hellos_trigger_few_hellos():
                 node.radio.inbox.append(recorded[number % len(recorded)])
             testbed.run(BEAT_MS)
 
+    # Each of the five nodes may send one Hello every 400 ms.
     assert len(testbed.recorded(HELLO)) <= 5 * (1 + 100 * BEAT_MS // 400)
 
     testbed.boot(testbed.other_than())

@@ -58,6 +58,7 @@ def majority_gone():
     """Return a testbed of five nodes, of which 1, 2 and 3 are switched off."""
     testbed = Generations(5).start_all(1500)
     testbed.write(7)
+    # The first field of the metadata is the channel.
     testbed.at_leader(lambda raft: raft.propose_metadata((6,) + (0,) * 6))
     for number in (1, 2, 3):
         testbed[number].off()
@@ -74,8 +75,8 @@ def power_cut(storage):
 def test_a_power_cut_during_the_recovery_does_no_harm():
     testbed = majority_gone()
     finish = MemoryStorage.finish
-
     MemoryStorage.finish = power_cut
+
     try:
         raises(OSError, testbed.recover, 4, 2)
     finally:
@@ -90,8 +91,8 @@ def test_a_power_cut_during_the_recovery_does_no_harm():
 
 def test_diverged_node_does_not_continue_the_cluster():
     testbed = majority_gone()
-
     testbed[4].driver.replica.find(CorruptionCheck).mark_diverged()
+
     testbed.recover(4, 2)
     testbed[4].driver.replica.find(CorruptionCheck).repair()
     testbed.boot(4)
@@ -130,9 +131,9 @@ def test_one_node_continues_and_the_other_joins_it():
 
 def test_node_out_of_range_of_the_recovered_one_joins_it():
     testbed = majority_gone()
-
     testbed.boot(3)
     testbed.cut = {(3, 5), (5, 3)}
+
     testbed.recover(5, 2)
     testbed.run(8000)
 
@@ -142,8 +143,8 @@ def test_node_out_of_range_of_the_recovered_one_joins_it():
 def test_lost_nodes_that_return_become_learners():
     """The lost nodes are a majority of the old generation, but elect no second leader."""
     testbed = recovered()
-
     testbed.write(8)
+
     testbed.boot(1, 2, 3)
     testbed.run(5000)
     assert sorted(testbed.rejoined) == [1, 2, 3, 5]
@@ -159,8 +160,8 @@ def test_lost_nodes_that_return_become_learners():
 def test_lost_nodes_discard_their_divergent_writes():
     """The lost nodes keep running as a cluster while they are partitioned from the others."""
     testbed = recovered()
-
     testbed.cut = {(a, b) for a in range(1, 6) for b in range(1, 6) if (a < 4) != (b < 4)}
+
     testbed.boot(1, 2, 3)
     testbed.run(1500)
     assert {generation for generation, _, _ in testbed.leaders} == {1, 2}
@@ -207,8 +208,8 @@ def recording():
 def test_replay_of_a_later_generation_does_no_harm():
     testbed, frames = recording()
     assert any(frame[TYPE_AT] == HELLO for frame in frames)
-
     leaders = set(testbed.leaders)
+
     for _ in range(3):
         for frame in frames:
             for node in testbed.nodes.values():

@@ -8,7 +8,7 @@ from tests.portable.testbed import bootstrapped, running
 
 
 def row(**settings):
-    """Return (testbed, leader, middle, far) for three nodes, of which two are out of range."""
+    """Return (testbed, leader, middle, far). The leader and the far node cannot hear each other."""
     testbed = running(**settings)
     leader = testbed.leader().number
     far = testbed.other_than()
@@ -19,8 +19,8 @@ def row(**settings):
 
 def test_far_node_receives_one_copy_of_each_frame_of_the_leader():
     testbed, leader, middle, far = row()
-
     testbed.frames = []
+
     testbed.write(7)
     assert testbed[far].raft.applied_index == testbed[leader].raft.applied_index
 
@@ -48,9 +48,9 @@ def test_vote_requests_are_not_relayed():
 def test_snapshot_ends_the_relaying_of_votes_as_a_heartbeat_does():
     testbed, leader, middle, _ = row()
     relay = testbed[middle].driver.transport.relay
-
     relay._election.wants_request(testbed[middle].raft.now_ms)
     later_ms = testbed[middle].raft.now_ms + 4000
+
     assert relay._election.is_stuck(later_ms)
 
     relay.on_frame(make_message(SNAPSHOT, leader), 0, later_ms)
@@ -60,8 +60,8 @@ def test_snapshot_ends_the_relaying_of_votes_as_a_heartbeat_does():
 def test_replayed_requests_neither_prolong_nor_restart_relaying():
     testbed, _, middle, far = row()
     request = testbed.recorded(RELAY_REQUEST, far)[-1]
-
     testbed[far].off()
+
     testbed.deliver_to(middle, *[request] * 33, ms=100)
     testbed.frames = []
     testbed.deliver_to(middle, request, ms=200)
@@ -77,8 +77,8 @@ def test_forged_headers_do_not_put_a_majority_in_range():
     others = [number for number in testbed.nodes if number not in (middle, far)]
     # Each forgery is a real Hello whose tag has been zeroed.
     forged = [testbed.recorded(HELLO, number)[-1][:-8] + bytes(8) for number in others]
-
     testbed.cut = set([(far, number) for number in others] + [(number, far) for number in others])
+
     testbed.deliver_to(far, *forged * 50)
 
     assert testbed[far].driver.transport.relay.census.ack_flags == OUT_OF_RANGE

@@ -76,11 +76,11 @@ def test_a_service_is_woken_by_its_events_and_no_others():
     testbed.write(1)
     replica = testbed[testbed.other_than()].driver.replica
     services = [Recorder(events) for events in (0, door.APPLIED, door.METADATA, door.LEADER_CHANGE)]
-
     for service in services:
         replica.add(service)
 
     def woken():
+        """Run for a second, and return for each service whether it ticked since the last call."""
         testbed.run(1000)
         found = [service.ticks > 0 for service in services]
         for service in services:
@@ -131,8 +131,8 @@ def test_watchdog_is_fed_while_a_slow_follower_keeps_waking_a_service():
     leader.propose(set_command(0, 1))
     leader.driver.step()
     feeds = []
-
     watchdog = Watchdog(lambda: feeds.append(1), lambda: None, testbed.now_ms)
+
     for _ in range(20):
         watchdog.check(follower.driver.step(), testbed.now_ms)
 
@@ -142,9 +142,10 @@ def test_watchdog_is_fed_while_a_slow_follower_keeps_waking_a_service():
 def test_follower_reads_its_frames_before_it_campaigns_after_a_service_has_stalled():
     testbed = running()
     follower = testbed[testbed.other_than()]
-
     testbed.write(1)
+    # Run until just before the follower persists its applied index, which needs a sync.
     testbed.run(follower.driver.persistence._applied_ms - testbed.now_ms - 1)
+
     stall_in_syncs(testbed, follower, 400)
     follower.driver.replica.read(lambda code: None)
     testbed.frames = []
@@ -155,10 +156,11 @@ def test_follower_reads_its_frames_before_it_campaigns_after_a_service_has_stall
 
 def test_node_that_has_just_stepped_down_does_not_act_as_leader_for_a_service():
     testbed = Testbed(1, step_ms=1).start_all(1500)
-
     # The leader steps down as it does at the end of an epoch.
     testbed[1].for_update().withhold_votes(testbed.now_ms + 100)
+    # Skip the minimum pause between two channel changes.
     testbed[1].channels._moved_ms -= 10_000
+
     testbed[1].driver.replica.send_admin(1, ADMIN_MOVE, 6)
     testbed.run(1500)
     assert testbed[1].channels.home == 1
@@ -183,6 +185,7 @@ def test_name_that_a_service_keeps_asking_for_arrives_soon_after_an_outage():
     testbed.run(3000)
     del replica.names[named]
     testbed.drop = lambda message, to: message.type == frame_types.HELLO and to == requester
+
     replica.add(service)
     testbed.run(1500)
     testbed.drop = None

@@ -42,8 +42,8 @@ def test_store_keeps_the_capacity_with_which_it_was_created():
 def test_node_with_another_capacity_does_not_join():
     testbed = full_store()
     new = testbed.other_than()
-
     testbed[new].wipe()
+
     restart(testbed, new, bytes_max=6000)
     testbed.run(3000)
     assert testbed[new].state == LOST
@@ -56,8 +56,8 @@ def test_node_with_another_capacity_does_not_join():
 
 def test_new_cluster_is_formed_only_by_nodes_with_the_same_capacity():
     testbed = Testbed(**QUICK)
-
     testbed[1].configure(bytes_max=6000)
+
     testbed.start_all(ms=3000)
 
     assert [node.state for node in testbed.on()] == [NEW, JOINED, JOINED]
@@ -81,8 +81,8 @@ def test_lease_grant_outlasts_restarts_with_a_shorter_election_timeout():
     testbed = Testbed(step_ms=1, **SLOW).start_all(4000)
     old = testbed.leader()
     assert old.raft.has_lease()
-
     testbed.frames = []
+
     for _ in range(2):
         for node in testbed.on():
             if node is not old:

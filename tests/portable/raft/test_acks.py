@@ -31,6 +31,7 @@ def append(entries, prev_index=0, prev_term=0, term=1, **fields):
 
 
 def ack(src, index, term=1, flags=SUCCESS, **fields):
+    """Return an ack from node `src` to leader 1, which other followers may overhear."""
     return make_message(ACK, src, term, dst=1, flags=flags, index=index, **fields)
 
 
@@ -136,10 +137,10 @@ def test_overheard_acks_of_another_term_are_ignored():
 
 def test_overheard_acks_are_discarded_on_term_change():
     network, raft = follower()
-
     for acker in (2, 3, 4):
         # These acks are for an entry that node 5 never received.
         raft.ack_state.acks[name(acker)] = 2
+
     raft.become_follower(2, NOBODY)
     receive(network, append([(2, COMMAND, b"x")], prev_index=1, prev_term=1, term=2))
 
@@ -173,10 +174,10 @@ def test_an_entry_of_an_older_term_is_not_counted():
 def test_overheard_commit_stops_at_matched_prefix():
     """The follower's stale entries at these indexes differ from the acknowledged ones."""
     network, raft = follower(entries=3, durable_index=0)
-
     raft.become_follower(2, NOBODY)
     raft.log._terms[2] = 2
     raft.log._data[2] = b"of nobody"
+
     receive(network, append([], prev_index=2, prev_term=1, term=2, durable_index=3, seq=9))
     for acker in (2, 3, 4):
         receive(network, ack(acker, index=3, term=2))
@@ -187,12 +188,12 @@ def test_overheard_commit_stops_at_matched_prefix():
 def test_replacing_entries_lowers_matched_index():
     network, raft = follower(entries=3, durable_index=0)
     assert raft.ack_state.matched_index == 3
-
     raft.leader = NOBODY
     raft.leader_contact_ms = -LONG_MS
     raft.log._terms[1:] = [0, 0]
     raft.log._data[1:] = [b"older", b"older"]
     lent = {"prev_index": 1, "prev_term": 1, "entries": [ENTRY], "last_index": 4, "last_term": 1}
+
     receive(network, make_message(CATCH_UP, src=2, term=1, dst=5, **lent))
     assert raft.log.last_index == 2
     assert raft.ack_state.matched_index == 1
@@ -200,8 +201,8 @@ def test_replacing_entries_lowers_matched_index():
 
 def test_overheard_commit_requires_configuration_within_matched_prefix():
     network, raft = follower()
-
     raft.configuration_index = 2
+
     receive(network, ack(2, index=1))
     receive(network, ack(3, index=1))
 
@@ -369,11 +370,11 @@ def gap_report(leader, node_id, index, acked_seq=None):
 
 def test_one_retransmission_serves_all_followers_with_the_same_gap():
     network = idle()
-
     network.cut = {(1, 4), (1, 5)}
     network[1].propose(set_command(0, 1))
     beat(network)
     network.cut = {(1, 4), (1, 5), (4, 1), (5, 1)}
+
     for node_id in (4, 5):
         network[1].step(gap_report(network[1], node_id, index=1), network.now_ms)
     network.heal()
@@ -425,8 +426,8 @@ def report_gap(network, node_id, index, acked_seq=None):
 def test_a_retransmission_carries_no_more_than_what_was_broadcast():
     """A read waits only for the highest index that was broadcast (read index rule)."""
     network = idle()
-
     mark_as_lagging(network, (2, 3, 4))
+
     network[1].propose(set_command(0, 1))
     network.tick(50, only=[1])
     assert network[1].sent_index == 1
@@ -440,11 +441,11 @@ def test_a_retransmission_carries_no_more_than_what_was_broadcast():
 def test_retransmission_is_repeated_only_for_a_newer_gap_report():
     """This holds even if the old report was queued for a long time at a busy leader."""
     network = idle()
-
     network.cut = {(1, 4)}
     network[1].propose(set_command(0, 1))
     beat(network)
     acked_seq = network[1].append_seq
+
     assert len(report_gap(network, 4, index=1)) == 1
 
     network.now_ms += 100
@@ -460,12 +461,12 @@ def test_deposed_leader_does_not_report_unwritten_entries_as_durable():
     for deposed in (False, True):
         network = idle()
         leader = network[1]
-
         network.cut = {(1, 4)}
         leader.propose(set_command(0, 1))
         beat(network)
         network.heal()
         leader.propose(set_command(0, 2))
+
         leader.step(gap_report(leader, 4, index=1), network.now_ms)
         if deposed:
             fields = {"prev_index": 1, "prev_term": 1, "entries": [(2, NOOP, b"")], "seq": 1}

@@ -7,7 +7,10 @@ from tests.portable.network import LONG_MS, make_message, raises, voters_of, wit
 
 
 def constrained():
-    """Return a long-leaderless network in which node 3 lacks an entry that 1 and 2 committed."""
+    """Return a network in which node 3 lacks an entry that nodes 1 and 2 have committed.
+
+    The network has had no leader for a long time, so voters may help a lagging candidate.
+    """
     network = with_leader()
     network.write(1, set_command(0, 1))
     network.cut = {(1, 3), (2, 3)}
@@ -43,8 +46,8 @@ def test_voter_sends_missing_entries_to_lagging_candidate():
     raft = network[3]
     before = (helper.vote, helper.term, helper.role)
     committed = raft.commit_index
-    (sent,) = request_pre_votes(network, 3, 2)
 
+    (sent,) = request_pre_votes(network, 3, 2)
     network.deliver(3, sent)
 
     assert (helper.vote, helper.term, helper.role) == before
@@ -57,7 +60,7 @@ def test_catch_up_is_accepted_only_from_a_more_up_to_date_log():
     """§5.4.1: a log with an older last term may lack committed entries, even if it is longer."""
     network = with_leader()
     network.write(1, set_command(0, 1))
-    # Only node 2 has its entries of term 2; then the others commit in term 3.
+    # Node 2 appends entries in term 2 that reach no other node. Then the others commit in term 3.
     network.cut = {(1, 2), (3, 2), (2, 1), (2, 3)}
     network[2].become_candidate()
     network[2].become_leader()
@@ -87,8 +90,8 @@ def test_catch_up_is_accepted_only_from_a_more_up_to_date_log():
 
 def test_no_catch_up_is_sent_during_or_soon_after_leader_contact():
     network = constrained()
-
     network[2].leader_contact_ms = network.now_ms - 2 * network[2].settings.election_max_ms + 1
+
     assert request_pre_votes(network, 3, 2) == []
 
     network = constrained()
@@ -113,8 +116,8 @@ def test_candidate_backtracks_if_logs_diverge_before_the_catch_up():
     network = constrained()
     (sent,) = request_pre_votes(network, 3, 2)
     message = network.read(sent)
-
     message.prev_index += 1
+
     network[3].step(message, network.now_ms)
     network.flush(3)
 
@@ -145,10 +148,11 @@ def test_catch_up_never_replaces_committed_entries():
     before = network.entries(3)
 
     (sent,) = request_pre_votes(network, 3, 2)
-
     message = network.read(sent)
+
     assert message.prev_index == 2
     assert [term for term, _, _ in message.entries] == [2]
+
     assert raft.step(message, network.now_ms) is True
     assert network.entries(3) == before
 

@@ -88,9 +88,9 @@ def test_a_vote_of_an_older_term_does_not_count():
 def test_timeout_now_is_valid_only_in_its_own_term():
     """Thesis 3.10. If the same node leads again, a replay of its old TimeoutNow would depose it."""
     network = with_leader()
-
     network[1].become_follower(1, NOBODY)
     network.elect(1)
+
     network[3].step(make_message(TIMEOUT_NOW, src=1, term=1, dst=3), network.now_ms)
     assert network[3].role == FOLLOWER
     assert network[3].term == 2
@@ -116,11 +116,11 @@ def test_votes_are_not_sent_before_they_are_durable():
 def test_candidate_that_lacks_committed_entries_is_not_elected():
     """§5.4.1: the later last term wins, then the longer log. A high term does not help."""
     network = with_leader()
-
     network.cut = {(1, 3), (2, 3)}
     network.write(1, set_command(0, 7))
     network.heal()
     network[3].term = 5
+
     campaign(network, 3)
     network.settle()
     assert network[3].role == CANDIDATE
@@ -133,8 +133,8 @@ def test_candidate_that_lacks_committed_entries_is_not_elected():
 def test_a_higher_term_makes_a_leader_step_down():
     """§5.1."""
     network = with_leader()
-
     network.cut = {(1, 2), (1, 3)}
+
     network.elect(2)
 
     assert network[1].role == FOLLOWER
@@ -144,8 +144,8 @@ def test_a_higher_term_makes_a_leader_step_down():
 def test_stale_leader_steps_down_on_higher_term_in_response():
     """§5.1: a stale AppendEntries is rejected with the newer term."""
     network = with_leader()
-
     network.cut = {(2, 1), (3, 1)}
+
     network.elect(2)
     assert network[1].role == LEADER
     assert network[1].term == 1
@@ -171,10 +171,10 @@ def test_isolated_candidate_does_not_flood_the_channel():
 
 
 def test_one_of_two_simultaneous_pre_candidates_defers():
-    """Otherwise the vote would be split."""
+    """If both went on to campaign, the vote would be split."""
     network = Network(5)
-
     network.cut = {(1, 4), (1, 5), (2, 3)}
+
     network.run(300, only=[1, 2])
 
     assert network[1].role == LEADER
@@ -240,8 +240,8 @@ def test_rejection_does_not_count_as_vote():
 def test_minority_elects_no_leader_and_keeps_its_term():
     """Thesis 9.6: without a majority of pre-votes there is no new term."""
     network = Network(5)
-
     network.isolate(1, 2)
+
     for _ in range(10):
         network.run(300, only=[1, 2])
 
@@ -286,8 +286,8 @@ def test_node_in_contact_with_leader_ignores_vote_requests():
 def test_leader_steps_down_without_acks_from_a_quorum():
     """Thesis 6.2: the leader can send but not receive; the others then elect a new one."""
     network = with_leader(5)
-
     network.cut = {(i, 1) for i in (2, 3, 4, 5)}
+
     network.tick(network.settings.quorum_ms - 1, only=[1])
     assert network[1].role == LEADER
 
@@ -300,7 +300,6 @@ def test_leader_steps_down_without_acks_from_a_quorum():
 
 def test_duplicated_acks_do_not_keep_an_isolated_leader_in_office():
     network = with_leader()
-
     network.tick(50, only=[1])
     network.deliver_round()
     acks = [delivery for delivery in network.frames if delivery.dst == 1]
@@ -315,11 +314,11 @@ def test_duplicated_acks_do_not_keep_an_isolated_leader_in_office():
 def test_lagging_transfer_target_is_caught_up_first():
     """hashicorp/raft #487: an entry that the target lacks would let the old leader win again."""
     network = with_leader()
-
     network.cut = {(1, 3)}
     for i in range(30):
         network.write(1, set_command(0, i))
     network.heal()
+
     network[1].transfer(3)
     network.run_heartbeats(1, rounds=6, ms=20)
 
@@ -341,9 +340,9 @@ def test_single_voter_leads_only_once_its_vote_is_durable():
     """
     network = Network(1)
     raft = network[1]
-
     network.now_ms = LONG_MS
     raft.election_at_ms = LONG_MS
+
     raft.tick(network.now_ms)
     assert raft.role == CANDIDATE
     assert raft.unsaved

@@ -78,8 +78,8 @@ def test_entries_with_decreasing_or_future_terms_are_rejected():
     raft = network[2]
     now_ms = network.now_ms
     falling = [(1, NOOP, b""), (3, NOOP, b""), (2, NOOP, b"")]
-
     raft.step(make_message(APPEND, src=3, term=4, prev_index=2, prev_term=1), now_ms)
+
     for entries in (falling, falling[:1] + [(5, NOOP, b"")]):
         message = make_message(APPEND, src=3, term=4, prev_index=2, prev_term=1, entries=entries)
         assert rejects(raft, message, now_ms)
@@ -100,7 +100,7 @@ def test_implausibly_high_term_is_ignored():
 
 
 def full(**settings):
-    """Fill the log of node 2 from a leader of term 2 that never commits."""
+    """Return (network, node 2), after a leader that never commits has filled that node's log."""
     network = Network(3, Settings(**settings))
     raft = network[2]
     index = 0
@@ -148,8 +148,8 @@ def test_full_follower_accepts_entries_again_after_a_commit():
 def test_log_of_a_correct_leader_always_fits_a_follower():
     """Worst case: the leader's log is full, and the follower knows of no commit."""
     network = with_leader(3, Settings(log_bytes=1024, window=1000))
-
     network.cut = {(2, 1), (3, 1), (1, 3)}
+
     while network[1].log.size <= 1024 - 16:
         network[1].propose(bytes(16))
     for _ in range(4):
@@ -172,6 +172,8 @@ def test_snapshot_with_a_malformed_lease_is_not_installed():
     lease = b"\xfd\x0c" + bytes(12)
     valid = b"\x02\xf8k" + lease
 
+    # The invalid records are a lock with a reserved tag, a lock whose value is an integer, and a
+    # lease under an unknown kind of reserved key.
     for record in (valid, b"\x02\xf8k\xe6", b"\x02\xf8k\x81", b"\x02\xfak" + lease):
         testbed = bootstrapped()
         leader = testbed.leader()
@@ -180,8 +182,8 @@ def test_snapshot_with_a_malformed_lease_is_not_installed():
         for value in range(20):
             testbed.write(value)
         store = leader.driver.state_machine
-
         store.snapshot_view = lambda store=store, record=record: store.buffer + record
+
         follower.boot()
         testbed.run(1000)
         is_installed = follower.values.get("0") == 19
@@ -193,13 +195,12 @@ def test_no_snapshot_that_a_store_accepts_makes_its_commands_or_leases_raise():
     rng = Rng(1)
     lease = bytes(12)
     good = holding({"a": "on", "b": 1.5, "c": b"x", "d": 1000})
-
     good.apply(with_header(AS_EPHEMERAL, lease, set_command("e", "é")))
     good.apply(swap_command(LOCK + b"k", None, lease))
+
     for _ in range(500):
         data = bytearray(good.snapshot())
         store = KeyValueStore(200)
-
         for _ in range(2):
             data[rng.below(len(data))] = rng.pick((0, 1, 2, 0xC3, 0xE6, 0xF8, 0xFD, 0xFF))
         try:

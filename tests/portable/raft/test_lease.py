@@ -53,6 +53,7 @@ def answers(network, frames, *nodes):
 
 
 def deliver(network, frames):
+    """Deliver `frames`, and discard the responses."""
     network.deliver_all(frames)
     network.frames.clear()
 
@@ -150,10 +151,10 @@ def test_follower_grants_no_lease_longer_than_its_restart_vote_delay():
     """
     network = lease_expired()
     short = Settings(election_min_ms=100, heartbeat_ms=50)
-
     network.members[2] = Member(2, network.voters, network.members[2].durable, short)
     network[2].start(network.now_ms - LONG_MS)
     network[2].now_ms = network.now_ms
+
     frames = heartbeat(network)
     acks = answers(network, frames, 2)
     assert not network.read(acks[0].frame).flags & LEASE_GRANTED
@@ -197,8 +198,8 @@ def test_lease_is_revoked_before_timeout_now_is_sent():
 def test_lease_stays_revoked_for_the_term_after_an_aborted_transfer():
     """The TimeoutNow may still be in flight, and is valid for the whole term."""
     network = lease_expired()
-
     network.cut = {(1, 3), (3, 1)}
+
     network[1].transfer(3)
     network.run_heartbeats(1, rounds=8)
     assert network[1].transfer_to == NOBODY
@@ -208,6 +209,7 @@ def test_lease_stays_revoked_for_the_term_after_an_aborted_transfer():
         network.now_ms += 50
         deliver(network, answers(network, heartbeat(network), 2))
         assert not network[1].has_lease()
+
     network.heal()
     for follower in network[1].followers.values():
         follower.last_contact_ms = 0
@@ -276,11 +278,11 @@ def test_restarted_voter_withholds_votes_for_the_longest_lease_grant():
     """Restart vote delay rule: grants are not durable. Covers pre-votes and transfers too."""
     for flags in (0, PRE_VOTE, TRANSFER):
         network = lease_expired()
-
         answers(network, heartbeat(network), 2)
-        network.crash(2)
 
+        network.crash(2)
         boot_ms = network.now_ms
+
         assert not grants(network, boot_ms + LEASE_GRANT_MS - 1, flags)
         assert network[2].term == 1
         assert grants(network, boot_ms + LEASE_GRANT_MS, flags)
@@ -318,7 +320,6 @@ def written():
 def test_lease_read_needs_no_round_trip():
     """Thesis 6.4.1."""
     network = written()
-
     deliver(network, answers(network, heartbeat(network), 2))
 
     assert network.start_read(1, LEASE) == [(COMMITTED, 5)]
@@ -330,9 +331,9 @@ def test_follower_lease_read_needs_no_extra_heartbeat():
     network = written()
     deliver(network, answers(network, heartbeat(network), 2))
     network.wait(10)
+
     answered = network.start_read(3, LEASE)
     sent = network[1].append_seq
-
     network.settle()
 
     assert answered == [(COMMITTED, 5)]

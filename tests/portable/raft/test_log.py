@@ -37,8 +37,8 @@ def test_find_conflict_by_term_returns_last_index_that_may_match():
 
 def test_truncation_lowers_the_durable_index():
     log = log_of(1, 1, 2, 2)
-
     log.saved()
+
     log.truncate(3)
     assert (log.last_index, log.durable_index) == (2, 2)
 

@@ -44,10 +44,10 @@ def voter_history(network):
 def test_first_log_entry_is_the_initial_configuration():
     """A node that joins later has only the log. The entry records the chip ids seen so far."""
     network = Network()
-
     for node_id in network.voters:
         network[node_id].configuration = Configuration([(m, 1, VOTER, 0) for m in network.voters])
     network[1].chips.update({1: 11, 3: 33})
+
     network.elect(1)
     term, kind, data = network.entries(3)[0]
     assert (term, kind) == (1, CONFIGURATION)
@@ -62,8 +62,8 @@ def test_first_log_entry_is_the_initial_configuration():
 def test_configuration_takes_effect_when_appended():
     """Thesis 4.1: 'a server always uses the latest configuration in its log', committed or not."""
     network = with_leader()
-
     network.join(leader=1, node_id=4)
+
     change_role(network[1], 4, VOTER)
     assert network[1].configuration.majority == 3
     assert network[1].configuration_index == network[1].log.last_index
@@ -84,8 +84,8 @@ def test_configuration_takes_effect_when_appended():
 def test_new_leader_changes_no_member_before_it_has_committed_in_its_term():
     """Ongaro 2015. A majority has answered the new leader, but lacks its first entry."""
     network = with_leader()
-
     network.run_heartbeats(1)
+
     network.win_election(2)
     network.tick(0, only=[2])
     raft = network[2]
@@ -105,8 +105,8 @@ def test_new_leader_changes_no_member_before_it_has_committed_in_its_term():
 def test_configuration_is_reverted_when_its_entry_is_truncated():
     """Thesis 4.1: the server falls back to the previous configuration in its log."""
     network = with_leader(5)
-
     network.isolate(1, 2)
+
     change_role(network[1], 5, REMOVED)
     network.flush(1)
     network.run(0, only=[1])
@@ -131,8 +131,8 @@ def test_two_leaders_cannot_change_from_the_same_configuration_to_disjoint_ones(
     removes 3. Nodes 1 and 3 must not be able to elect a leader.
     """
     network = with_leader(4)
-
     network.isolate(1)
+
     change_role(network[1], 4, REMOVED)
     network.flush(1)
     assert network[1].configuration.voters == (name(1), name(2), name(3))
@@ -178,6 +178,7 @@ def test_two_voters_at_once_are_rejected():
     """Thesis 4.1: old and new majorities must overlap. Replacing a voter is two changes."""
     network = with_leader()
     last = network[1].log.last_index
+
     error = raises(ValueError, change, network[1], 3, 2, VOTER, 33)
 
     assert "one voter at a time" in str(error)
@@ -204,7 +205,6 @@ def test_change_that_leaves_no_reachable_majority_is_rejected():
 def test_node_that_never_acked_this_leader_counts_as_unreachable():
     """The voters that elected a leader may have become unreachable since."""
     network = with_leader()
-
     network.win_election(2, 3)
     # Pretend that the new leader has committed its first entry.
     network[2].commit_index = network[2].log.last_index
@@ -222,12 +222,12 @@ def test_delayed_ack_does_not_count_as_recent_contact():
     it is read, the leader would demote another voter, leaving a quorum that needs node 3.
     """
     network = with_leader(3)
-
     network.run_heartbeats(1)
     network.tick(50, only=[1])
     network.deliver_round()
     acks = [delivery for delivery in network.take_for(1) if delivery.src == 3]
     network.now_ms += network[1].settings.election_max_ms + 1
+
     network.deliver_all(acks)
 
     assert acks
@@ -252,10 +252,10 @@ def test_invalid_or_redundant_role_change_is_rejected():
 def test_learners_never_count_for_a_commit():
     """Thesis 4.2.1; quorum counting rule."""
     network = with_leader()
-
     network.join(leader=1, node_id=4)
     network.join(leader=1, node_id=5)
     network.isolate(1, 4, 5)
+
     index = network[1].propose(set_command(0, 1))
     network.replicate(1)
     assert network[4].log.last_index == network[5].log.last_index == index
@@ -273,9 +273,9 @@ def test_learner_votes_since_it_may_have_been_promoted_without_knowing():
     majority.
     """
     network = with_leader()
-
     network.join(leader=1, node_id=4)
     network.isolate(4)
+
     network.change_role(1, 4, VOTER)
     assert network[4].configuration.learners == (name(4),)
     assert network[2].configuration.majority == 3
@@ -290,12 +290,12 @@ def test_learner_that_the_candidate_does_not_count_does_not_vote():
     """Not even a lagging learner votes: many such votes would keep all nodes too busy to win."""
     for is_behind in (False, True):
         network = with_leader()
-
         network.join(leader=1, node_id=4)
         if is_behind:
             network.isolate(4)
             network.write(1, set_command(0, 1))
         network.isolate(1)
+
         network.elect(2)
 
         assert network[3].vote == name(2)
@@ -309,11 +309,11 @@ def test_learner_that_the_candidate_does_not_count_does_not_vote():
 def test_removed_leader_transfers_leadership_once_removal_is_committed():
     """Thesis 4.2.2, and 3.10: the others need not wait for an election timeout."""
     network = with_leader(3)
-
     network.cut = {(1, 2)}
     # This write gives node 3 a longer log than node 2.
     network.write(1, set_command(0, 1))
     network.cut = {(2, 1)}
+
     index = change_role(network[1], 1, REMOVED)
     network.flush(1)
     network.heal()
@@ -352,9 +352,9 @@ def test_removed_leader_retries_timeout_now():
 def test_non_voter_candidate_does_not_count_itself():
     """Thesis 4.2.2: a node may campaign until its removal is committed."""
     network = with_leader(3)
-
     network.isolate(3)
     network.cut |= {(2, 1)}
+
     change_role(network[1], 1, REMOVED)
     network.flush(1)
     network.run(0, only=[1])
@@ -397,8 +397,8 @@ def test_a_node_whose_removal_is_committed_does_not_campaign():
 def test_responses_and_terms_of_non_members_are_ignored():
     """Quorum counting rule: a removed node is an unknown peer, and must not depose a leader."""
     network = with_leader()
-
     network.change_role(1, 3, REMOVED)
+
     for kind in (ACK, VOTE, SNAPSHOT_ACK):
         for src, incarnation in ((3, 1), (9, 1), (2, 2), (2, 0)):
             network[1].unknown_peer = NOBODY
@@ -424,8 +424,8 @@ def _request(src, incarnation, term):
 def test_two_incarnations_of_one_id_do_not_share_a_vote():
     """Node identity rule; logcabin #195, cockroach #29524."""
     network = Network()
-
     network.now_ms += LONG_MS
+
     network[3].step(_request(src=1, incarnation=1, term=1), network.now_ms)
     assert network[3].vote == identity(1, 1)
 
@@ -446,8 +446,8 @@ QUICK = Settings(promote_ms=500, replace_ms=2000, planned_voters=5)
 
 def test_core_changes_no_member_unasked():
     network = with_leader(2, QUICK)
-
     network.join(leader=1, node_id=3)
+
     for _ in range(30):
         network.run(50)
 
@@ -498,12 +498,12 @@ def test_a_learner_that_lags_is_not_promoted():
 
     for _ in range(30):
         ack = make_message(ACK, src=3, term=1, flags=SUCCESS, index=follower.match_index)
-
         ack.dst_epoch = 1
         ack.acked_seq = network[1].append_seq
         while network[1].log.last_index - follower.match_index < lag:
             network[1].append_as_leader(NOOP, b"")
         network.cut = {(3, 1), (1, 3)}
+
         network[1].step(ack, network.now_ms)
 
         assert follower.caught_up_ms is None
@@ -515,9 +515,9 @@ def test_a_learner_that_lags_is_not_promoted():
 def test_no_majority_is_made_to_rely_on_a_node_that_receives_no_entries():
     """Node 3 lacks only one entry, and acks each heartbeat."""
     network = with_leader(2, QUICK)
-
     network.join(leader=1, node_id=3)
     network.drop = lambda dst, frame: dst == 3 and len(frame) > 100
+
     network.write(1, set_command(0, 100 * "x"))
     network.run_heartbeats(1, rounds=30)
     assert name(3) in network[1].configuration.learners
@@ -533,10 +533,10 @@ def test_learner_counts_as_caught_up_only_while_reachable():
     off would be promoted on its first ack after that time.
     """
     network = with_leader(2, Settings(promote_ms=2000))
-
     network.join(leader=1, node_id=3)
     network.isolate(3)
     network.run_heartbeats(1, rounds=60)
+
     network.heal()
     # In this time the learner acks, and the leader considers its promotion again.
     network.run_heartbeats(1, rounds=16)
@@ -585,9 +585,9 @@ SLOW = Settings(promote_ms=5000, replace_ms=10_000)
 
 def test_a_dead_voter_is_replaced_although_leaders_keep_changing_and_restarting():
     network = with_leader(3, SLOW)
-
     network.join(leader=1, node_id=4)
     network.isolate(3)
+
     leader = rotate_leadership(network, (1, 2), SLOW.replace_ms - 2000, restart=True)
     assert name(3) in network[leader].configuration.voters, "not before replace_ms"
 
@@ -637,10 +637,10 @@ def test_a_new_leader_waits_for_answers_before_it_acts_on_inherited_timers():
 
 def test_a_learner_that_has_not_answered_the_new_leader_is_not_promoted():
     network = with_leader(3, SLOW)
-
     network.join(leader=1, node_id=4)
     network.run_heartbeats(1, 2 * SLOW.promote_ms // 50)
     network.isolate(4)
+
     network[1].transfer(2)
     network.run_heartbeats(1, rounds=1)
     network.run_heartbeats(2, rounds=1)
@@ -653,7 +653,6 @@ def test_a_learner_that_has_not_answered_the_new_leader_is_not_promoted():
 
 def test_timers_that_the_leader_no_longer_reports_are_not_inherited():
     network = with_leader(3, SLOW)
-
     network.isolate(3)
     network.run_heartbeats(1, 2 * SLOW.replace_ms // 50)
     network.heal()
@@ -661,6 +660,7 @@ def test_timers_that_the_leader_no_longer_reports_are_not_inherited():
     # The leader reports only once that no timer runs. Pretend that this report was lost.
     network[1].timer_report.data = b""
     network.run_heartbeats(1, rounds=400)
+
     network.isolate(3)
     network[1].transfer(2)
     network.run_heartbeats(1, rounds=1)
@@ -671,8 +671,8 @@ def test_timers_that_the_leader_no_longer_reports_are_not_inherited():
 
 def test_more_voters_than_planned_return_to_an_odd_number_after_a_death():
     network = with_leader(7, QUICK)
-
     network.join(leader=1, node_id=8)
+
     network.isolate(7)
     network.run_heartbeats(1, rounds=50)
 

@@ -54,9 +54,9 @@ def test_metadata_proposal_is_rejected_while_another_is_pending():
 
 def test_lagging_node_does_not_treat_old_metadata_as_current():
     network = with_leader()
-
     commit_metadata(network, 1, FIRST)
     network.isolate(3)
+
     commit_metadata(network, 1, SECOND)
     network.crash(1)
     network.elect(2)
@@ -74,11 +74,11 @@ def test_lagging_node_does_not_treat_old_metadata_as_current():
 def test_restarted_node_does_not_treat_snapshot_metadata_as_current():
     """The log after the snapshot has newer metadata that is not yet known to be committed."""
     network = with_leader(settings=Settings(snapshot_entries=4, keep_entries=0))
-
     commit_metadata(network, 1, FIRST)
     while not network[3].snapshot.index:
         network.write(1, set_command(0, 1))
     commit_metadata(network, 1, SECOND)
+
     network.crash(3)
     assert network[3].sessions.metadata == FIRST
     assert not network[3].is_current()
@@ -92,8 +92,8 @@ def test_metadata_that_does_not_fit_into_a_frame_is_ignored():
     """Otherwise a node would crash whenever it sends that number, even after a restart."""
     network = with_leader()
     too_large = (6, 0, 0, 0, 0, 0, COUNTER_LIMIT)
-
     commit_metadata(network, 1, FIRST)
+
     commit_metadata(network, 1, too_large)
 
     assert metadata_of(network) == [FIRST] * 3

@@ -33,8 +33,8 @@ def test_memory_error_replaces_the_last_message():
         raise MemoryError()
 
     usual = outbox.Message
-
     outbox.Message = none_left
+
     try:
         box.add(VOTE, 2, 1).flags = 1
         assert (sent(box), box.dropped) == ([2], 1)

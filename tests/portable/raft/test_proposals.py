@@ -58,7 +58,6 @@ def test_any_node_accepts_proposals():
     network = with_sessions()
     for node_id in (1, 3):
         answers = propose(network, node_id, set_command(2, 30 + node_id))
-
         network.settle()
         network.replicate(1)
 
@@ -87,8 +86,8 @@ def test_fence_counts_towards_the_size_of_a_command():
 
 def test_the_first_command_of_a_node_opens_its_session():
     network = with_leader()
-    answers = propose(network, 3, set_command(2, 34))
 
+    answers = propose(network, 3, set_command(2, 34))
     network.run_heartbeats(1, rounds=6)
     assert answers == [(COMMITTED, 3, 1, 0)]
     kinds = [kind for _, kind, _ in network.entries(1)]
@@ -102,8 +101,8 @@ def test_the_first_command_of_a_node_opens_its_session():
 def test_command_is_numbered_only_once_its_session_is_applied():
     """Until then, another leader may open another node's session at the same index."""
     network = with_leader()
-
     network.frames.clear()
+
     answers = propose(network, 1, set_command(2, 34))
     network.tick(network[1].settings.heartbeat_ms, only=[1])
     kinds = [kind for _, kind, _ in network.entries(1)]
@@ -120,9 +119,9 @@ def test_a_first_command_whose_leader_is_replaced_is_applied_once():
     """The new leader's log ends before the session's index, or opens another session there."""
     for is_busy in (False, True):
         network = with_leader()
-
         network.isolate(1)
         network[1].propose(set_command(1, 7))
+
         answers = propose(network, 1, add_command(0, 1))
         assert network[1].log.entry(3)[1] == OPEN_SESSION
 
@@ -142,9 +141,9 @@ def test_a_first_command_whose_leader_is_replaced_is_applied_once():
 def test_command_never_uses_the_session_of_another_node():
     """The proposer is re-elected before it notices that its opening entry was replaced."""
     network = with_leader(5)
-
     network.isolate(1)
     network[1].propose(set_command(1, 7))
+
     answers = propose(network, 1, add_command(0, 1))
     network.win_election(2)
     network.isolate(1, 2)
@@ -166,6 +165,7 @@ def test_proposal_without_a_leader_is_rejected():
     answers = propose(network, 2, set_command(0, 1))
     assert answers == []
 
+    # Keep node 2 from campaigning.
     network[2].election_at_ms = 1 << 29
     network.tick(network[2].settings.proposal_ms, only=[2])
     assert answers == [(NO_LEADER, 0, 0, 0)]
@@ -184,6 +184,7 @@ def test_command_is_forwarded_again_only_while_it_is_not_in_the_log():
         return count
 
     network.cut = {(1, 3), (1, 4), (1, 5)}
+
     propose(network, 2, add_command(0, 1))
     network.replicate(1)
     assert network[2].log.last_index > network[2].commit_index
@@ -198,10 +199,10 @@ def test_command_is_forwarded_again_only_while_it_is_not_in_the_log():
 
 def test_command_is_forwarded_again_past_a_truncated_entry_of_a_faulty_leader():
     network = with_sessions(5)
-
     network.cut = {(1, 3), (1, 4), (1, 5)}
     network[1].propose(b"short", SESSION_COMMAND)
     network.replicate(1)
+
     propose(network, 2, add_command(0, 1))
     network.frames.clear()
     network.tick(100, only=[2])
@@ -216,8 +217,8 @@ def test_proposal_is_retried_across_leaders_and_applied_once():
     finds the command in its log.
     """
     network = with_sessions()
-    answers = propose(network, 2, add_command(0, 1))
 
+    answers = propose(network, 2, add_command(0, 1))
     network.deliver(1, network.frames.pop(0).frame)
     network.tick(0, only=[1])
     # Only node 3 receives the entry, and its ack is lost.
@@ -235,8 +236,8 @@ def test_proposal_is_retried_across_leaders_and_applied_once():
 
 def test_output_is_delivered_by_a_snapshot_in_which_the_key_has_moved_on():
     network = with_sessions(3, Settings(snapshot_entries=8, keep_entries=0))
-    answers = propose(network, 3, add_command("ticket", -7))
 
+    answers = propose(network, 3, add_command("ticket", -7))
     network.deliver(1, network.frames.pop(0).frame)
     network.frames.clear()
     network.isolate(3)
@@ -270,8 +271,8 @@ def test_cancelled_command_that_was_not_sent_is_never_applied():
 
 def test_too_many_at_once_is_busy():
     network = with_sessions()
-
     network.cut = {(2, 1)}
+
     answers = [propose(network, 2, set_command(0, i)) for i in range(CAPACITY + 1)]
 
     assert answers[-1] == [(BUSY, 0, 0, 0)]
@@ -282,6 +283,7 @@ def test_too_many_at_once_is_busy():
 
 
 def forward(request, data, kind=SESSION_COMMAND, src=CLIENT_ID, incarnation=7):
+    """Return a Forward message, which by default comes from the client."""
     return make_message(
         FORWARD, src, incarnation=incarnation, request=request, data=data, kind=kind
     )
@@ -390,9 +392,9 @@ def test_commands_are_batched_while_a_forward_is_in_flight():
 def test_batched_commands_get_individual_results():
     """A failing command does not affect the others, and duplicates of the entry are harmless."""
     network = with_sessions()
-
     propose(network, 2, set_command(0, 1))
     network.frames.clear()
+
     answers = [
         propose(network, 2, command) for command in (set_command(1, 1), add_command(0, 0x7FFFFFFF))
     ]
@@ -487,11 +489,11 @@ def test_own_command_is_not_applied_twice_after_session_eviction():
 def test_own_command_is_sent_again_if_its_idle_session_was_evicted_before_it_arrived():
     network = with_sessions()
     first = propose(network, 2, add_command(0, 1))
-
     network.run_heartbeats(1, rounds=5)
     for number in range(SESSIONS_MAX - 1):
         network[1].propose(client_name(0xE9, number, 1), OPEN_SESSION)
     network.run_heartbeats(1, rounds=5)
+
     network[1].propose(client_name(0xE9, SESSIONS_MAX, 1), OPEN_SESSION)
     second = propose(network, 2, add_command(0, 1))
     network.run_heartbeats(1, rounds=10)
@@ -512,9 +514,9 @@ def test_forward_too_large_for_an_append_entries_is_rejected():
     network = with_sessions()
     session = opened(network)
     before = network[1].log.last_index
+
     network.members[1].proposals.on_forward(forward(77, bytes(210), OPEN_SESSION))
     long = commands_entry(session, 1, 0, bytes(COMMAND_MAX + 1))
-
     network.members[1].proposals.on_forward(forward(78, long))
 
     assert network[1].log.last_index == before

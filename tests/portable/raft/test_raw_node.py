@@ -78,7 +78,6 @@ def test_node_without_its_records_is_not_given_the_results_of_its_earlier_comman
     cluster.records[node_id] = []
     cluster.start(node_id)
     cluster.run(1000)
-
     results = []
 
     cluster.nodes[node_id].propose(b"today", lambda *result: results.append(result))
@@ -92,7 +91,6 @@ def test_node_without_its_records_is_not_given_the_results_of_its_earlier_comman
 
 def test_records_of_another_node_are_rejected():
     cluster = Cluster()
-
     cluster.run(500)
     cluster.records[2] = cluster.records[1]
 
@@ -121,7 +119,6 @@ def test_follower_catches_up_with_a_long_log_under_load():
     cluster = Cluster(settings=Settings(snapshot_entries=10_000, log_bytes=1 << 22))
     cluster.run(500)
     node_id = cluster.follower_id()
-
     del cluster.nodes[node_id]
 
     for number in range(100):
@@ -135,8 +132,8 @@ def test_follower_catches_up_with_a_long_log_under_load():
 
 def test_promotion_is_pending_until_the_new_node_has_answered():
     cluster = Cluster()
-
     cluster.run(500)
+
     cluster.leader().change_member(4, LEARNER)
     cluster.run(500)
 
@@ -147,8 +144,8 @@ def test_removed_node_can_neither_write_nor_return():
     cluster = Cluster(settings=Settings(proposal_ms=500))
     cluster.run(500)
     node_id = cluster.follower_id()
-
     cluster.write(cluster.nodes[node_id], b"before")
+
     cluster.leader().change_member(node_id, REMOVED)
     cluster.run(100)
 
@@ -173,7 +170,6 @@ def test_callback_that_raises_loses_no_other_callback():
 
 def test_error_in_restore_is_raised_and_stops_the_node():
     cluster = Cluster(settings=Settings(snapshot_entries=4, keep_entries=0))
-
     del cluster.nodes[3]
     for _ in range(30):
         cluster.write(cluster.nodes[1], b"command")
@@ -245,8 +241,8 @@ def test_new_node_joins_as_a_learner_and_can_then_vote_and_lead():
 
 def test_id_beyond_the_capacity_of_a_configuration_is_rejected():
     cluster = Cluster(ids=[1], voters=[1])
-
     cluster.run(500)
+
     for node_id in range(2, 23):
         for role in (LEARNER, REMOVED):
             cluster.leader().change_member(node_id, role)

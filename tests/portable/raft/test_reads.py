@@ -70,8 +70,8 @@ def test_throttled_leader_read_waits_for_the_next_heartbeat():
 
 def test_throttled_follower_delays_its_read_request():
     network = written()
-
     network[3].throttle(network.now_ms + 20)
+
     answers = network.start_read(3)
     network.tick(19, only=[3])
     assert network.frames == []
@@ -98,8 +98,8 @@ def test_overdue_reads_share_one_retry_rate():
     """At the lowest data rate, retries used to congest the channel and crowd out the answers."""
     network = written()
     received = []
-
     network.members[1].reads.on_read = received.append
+
     for _ in range(CAPACITY):
         network.start_read(3)
     for _ in range(0, 1000, 10):
@@ -197,9 +197,9 @@ def test_lease_read_is_repeated_sooner_than_a_linearizable_one():
 
 def test_single_voter_reads_without_sending():
     network = with_leader(1)
-
     network.write(1, set_command(0, 5))
     said = network.members[1].codec.seq
+
     assert network.start_read(1) == [(COMMITTED, 5)]
 
     network.tick(0, only=[1])
@@ -227,7 +227,6 @@ def test_read_waits_for_entries_that_a_single_voter_committed_but_has_not_sent()
 def test_stale_acks_do_not_confirm_a_read():
     """etcd #20418: acks of heartbeats sent before the read came in, duplicated and delayed."""
     network = written()
-
     network.tick(50, only=[1])
     network.deliver_round()
     old = [delivery for delivery in network.take_for(1) if delivery.frame[TYPE_AT] == ACK]
@@ -250,9 +249,9 @@ def test_read_waits_for_the_sent_index_not_the_commit_index():
     which lack it, confirm the leadership.
     """
     network = with_leader(5)
-
     network.write(1, set_command(0, 5))
     network.cut = {(1, 2), (1, 3), (4, 1), (5, 1)}
+
     network[1].propose(set_command(0, 7))
     network.run(0, only=[1])
     assert network[1].commit_index == 2
@@ -308,8 +307,8 @@ def test_learners_count_neither_for_reads_nor_for_check_quorum():
 def test_read_index_for_another_epoch_request_or_incarnation_is_ignored():
     network = written()
     answers = network.start_read(3)
-
     network.frames.clear()
+
     for incarnation, epoch, request in ((1, 0, 1), (1, 1, 2), (2, 1, 1)):
         message = make_message(READ_INDEX, src=1, dst_epoch=epoch, dst=3, request=request, index=1)
         message.dst_incarnation = incarnation
@@ -320,8 +319,8 @@ def test_read_index_for_another_epoch_request_or_incarnation_is_ignored():
 
 def test_too_many_at_once_is_busy():
     network = written()
-
     network.cut = {(3, 1)}
+
     answers = [network.start_read(3) for _ in range(CAPACITY + 1)]
 
     assert answers[-1] == [(BUSY, 5)]
@@ -334,6 +333,7 @@ def test_duplicate_read_request_takes_no_queue_slot():
     asked = []
 
     for _ in range(CAPACITY + 3):
+        # The last argument identifies a client's request, and is the same each time.
         network.members[3].reads.begin(asked.append, LINEARIZABLE, (0xE1, 7, 1, 99))
 
     assert asked == []

@@ -26,8 +26,8 @@ def values(network, node_id):
 
 def test_write_is_applied_on_all_nodes():
     network = Network(5)
-
     network.elect(3)
+
     index = network.write(3, set_command(2, 34))
 
     assert index == 2
@@ -59,8 +59,8 @@ def test_leader_counts_itself_only_once_entry_is_durable():
 def test_an_entry_of_an_older_term_is_not_committed_by_counting():
     """§5.4.2, Figure 8; logcabin #44."""
     network = with_leader(5)
-
     network.cut = {(1, 3), (1, 4), (1, 5)}
+
     network.write(1, set_command(0, 1))
     assert network[1].commit_index == 1, "two of five are no majority"
 
@@ -87,12 +87,12 @@ def test_an_entry_of_an_older_term_is_not_committed_by_counting():
 def test_conflicting_uncommitted_suffix_is_replaced_entirely():
     """§5.3, Figure 7; mofa #1150: a shorter batch over a longer old tail."""
     network = with_leader(5)
-
     network.isolate(1)
     for i in range(6):
         network[1].propose(set_command(0, 100 + i))
     network.tick(0, only=[1])
     network.frames.clear()
+
     network.elect(2)
     network.write(2, set_command(1, 5))
     assert network[1].log.last_index == 7
@@ -146,10 +146,10 @@ def test_ack_reports_the_match_index_not_the_last_log_index():
     """CCF #6016: the rest of the follower's log may diverge from the leader's."""
     network = with_leader()
     follower = network[2]
-
     for value in (66, 67):
         follower.log.append((1, COMMAND, set_command(0, value)))
     network.members[2].save()
+
     network.run(50, only=[1])
     assert follower.log.last_index == 3
     assert network[1].followers[name(2)].match_index == network[1].log.last_index == 1
@@ -164,10 +164,10 @@ def test_follower_commits_only_up_to_the_matched_index():
     """§5.3, Figure 2 rule 5; atomix #265: a high commit index over a divergent tail."""
     network = with_leader()
     follower = network[2]
-
     follower.log.append((1, COMMAND, set_command(0, 66)))
     follower.log.append((1, COMMAND, set_command(0, 67)))
     network.members[2].save()
+
     on_append(follower, make_message(APPEND, 1, 1, prev_index=1, prev_term=1, commit_index=3))
 
     assert follower.commit_index == 1
@@ -175,7 +175,6 @@ def test_follower_commits_only_up_to_the_matched_index():
 
 def test_acks_of_another_term_do_not_count():
     network = with_leader()
-
     network[1].propose(set_command(0, 1))
     network.tick(0, only=[1])
     network.deliver_round()
@@ -183,6 +182,7 @@ def test_acks_of_another_term_do_not_count():
     network.crash(1)
     network[1].become_candidate()
     network[1].become_leader()
+
     network.deliver_all(acks)
 
     assert all(f.match_index == 0 for f in network[1].followers.values())
@@ -190,8 +190,8 @@ def test_acks_of_another_term_do_not_count():
 
 def test_leader_is_busy_when_the_window_of_uncommitted_entries_is_full():
     network = with_leader()
-
     network.cut = {(1, 2), (1, 3)}
+
     for i in range(network[1].settings.window):
         network[1].propose(set_command(0, i))
 
@@ -202,8 +202,8 @@ def test_leader_is_busy_when_the_window_of_uncommitted_entries_is_full():
 def test_no_op_of_new_leader_commits_earlier_entries():
     """§5.4.2, §8."""
     network = with_leader()
-
     network.cut = {(2, 1), (3, 1)}
+
     network[1].propose(set_command(4, 44))
     network.run(0, only=[1])
     assert network[1].commit_index == 1
@@ -226,8 +226,8 @@ def skip_to(raft, index, term):
 def test_node_with_exhausted_term_or_index_does_not_campaign():
     network = Network(1)
     raft = network[1]
-
     raft.term = COUNTER_LIMIT - 1
+
     network.tick(LONG_MS)
     assert (raft.role, raft.term) == (FOLLOWER, COUNTER_LIMIT - 1)
 
@@ -240,9 +240,9 @@ def test_node_with_exhausted_term_or_index_does_not_campaign():
 def test_leader_appends_nothing_beyond_the_index_limit():
     network = Network(1)
     raft = network[1]
-
     skip_to(raft, COUNTER_LIMIT - 2, term=0)
     raft.configuration_index = COUNTER_LIMIT - 2
+
     network.elect(1)
 
     assert raft.log.last_index == raft.commit_index == COUNTER_LIMIT - 1
@@ -269,8 +269,8 @@ def test_stale_rejection_does_not_lower_the_match_index():
 
 def test_at_most_two_bursts_of_entries_are_uncommitted():
     network = with_leader()
-
     network.isolate(1)
+
     for value in range(4):
         network[1].propose(set_command(0, value))
         network.run_heartbeats(1, rounds=1)
@@ -286,7 +286,6 @@ def test_new_configuration_is_sent_even_if_two_bursts_are_uncommitted():
     network = Network(0)
     network.first = [5, 6, 7]
     network.voters = [5, 6, 7]
-
     for node_id in network.voters:
         network._start_member(node_id, None)
     network.elect(5)
@@ -321,10 +320,10 @@ def far_behind():
 
 def test_retransmissions_have_no_limit_if_the_other_follower_is_silent():
     network = far_behind()
-
     network.isolate(1)
     network.run_heartbeats(1, network.settings.absent_ms // 50)
     network.isolate(2)
+
     index = network[1].propose(set_command(0, 0))
     network.run_heartbeats(1, rounds=16)
 

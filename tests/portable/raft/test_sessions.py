@@ -60,7 +60,10 @@ def opened(*clients):
 
 
 def apply_command(sessions, index, session, sequence, waiting=0, command=b"c"):
-    """Apply command `sequence` of `session` at `index`, and return its result."""
+    """Apply command `sequence` of `session` at `index`, and return its result.
+
+    `waiting` says how many sequence numbers before `sequence` the client may still be waiting for.
+    """
     return sessions.apply(
         index, SESSION_COMMAND, commands_entry(session, sequence, waiting, command)
     )
@@ -106,8 +109,8 @@ def test_session_id_is_the_index_of_its_opening_entry():
 def test_duplicate_returns_the_first_result_and_is_not_applied():
     """Thesis 6.3; CockroachDB #10602."""
     sessions = opened(ALICE)
-
     sessions.state_machine.code = MISMATCH
+
     assert apply_command(sessions, index=2, session=1, sequence=1) == MISMATCH
 
     sessions.state_machine.code = COMMITTED
@@ -129,6 +132,7 @@ def test_output_of_the_first_copy_is_kept_and_survives_a_snapshot():
             apply_command(sessions, index, session=1, sequence=sequence, waiting=sequence - 1)
     sessions.state_machine.code = MISMATCH
     apply_command(sessions, index=4, session=1, sequence=4, waiting=3)
+
     for table in (sessions, restored(sessions)):
         results = [table.result(1, sequence) for sequence in (1, 2, 3, 4)]
         assert [output for _, _, output in results] == list(outputs) + [0]
@@ -136,10 +140,9 @@ def test_output_of_the_first_copy_is_kept_and_survives_a_snapshot():
 
 def test_batched_commands_are_applied_in_order_and_once_each():
     sessions = opened(ALICE)
-
     apply_command(sessions, index=2, session=1, sequence=2, waiting=1, command=b"two")
-
     several = commands_entry(1, 1, 0, b"one", b"two", b"", b"four")
+
     assert sessions.apply(3, SESSION_COMMAND, several) == COMMITTED
     assert sessions.state_machine.applied == [b"two", b"one", b"", b"four"]
     assert [sessions.result(1, n) for n in (1, 2, 3, 4, 5)] == [
@@ -225,7 +228,6 @@ def full():
 def test_least_recently_used_session_is_evicted():
     """Thesis 6.3: all nodes must evict the same session, so the log alone determines it."""
     sessions = full()
-
     apply_command(sessions, index=100, session=1, sequence=1)
 
     assert sessions.apply(101, OPEN_SESSION, ALICE) == COMMITTED
@@ -288,9 +290,9 @@ def drive(sessions, begin, steps):
 def test_restored_sessions_behave_like_the_originals():
     """redisraft #568: results and evictions must not depend on a restore from a snapshot."""
     sessions = full()
-
     drive(sessions, 100, 200)
     other = restored(sessions)
+
     for begin in range(300, 900, 50):
         assert drive(sessions, begin, 50) == drive(other, begin, 50)
         assert sessions.ids() == other.ids()

@@ -34,11 +34,15 @@ EMPTY = b"\0\0\x1c\0" + bytes(28)
 
 
 def small():
+    """Return settings with which the log is compacted after a few entries."""
     return Settings(snapshot_entries=8, keep_entries=2)
 
 
 def lagging(size=5, n=3, who=(3,), scheduled_acks=False):
-    """Return a network in which the nodes `who` lag behind the leader's compacted log."""
+    """Return a network in which the nodes `who` lag behind the leader's compacted log.
+
+    The network has `n` nodes, and each store has `size` keys.
+    """
     network = Network(n, small(), scheduled_acks)
     for node_id in network.voters:
         holding([0] * size, network[node_id].state_machine)
@@ -246,7 +250,6 @@ def test_transfer_ends_whenever_either_end_restarts_or_its_spool_fails():
 
 def test_snapshot_of_one_chunk_is_packed_again_if_the_leaders_spool_has_damaged_it():
     network = lagging()
-
     begin_transfer(network)
     network.frames.clear()
     assert network[1].spool.size <= SNAPSHOT_DATA_MAX
@@ -270,7 +273,7 @@ def test_snapshot_that_always_fails_is_sent_with_a_backoff():
 
 
 def test_snapshot_transfer_survives_lost_and_duplicated_chunks():
-    """The first copy of each chunk and of its ack is lost. Every other frame arrives twice."""
+    """The first copy of each chunk and of its ack is lost. All remaining frames arrive twice."""
     network = lagging(size=300)
     dropped = set()
 
@@ -316,6 +319,7 @@ def test_append_entries_that_overlaps_the_snapshot_truncates_nothing():
 
 
 def chunk(snapshot, offset, data, term=1, src=1, dst=2):
+    """Return a message that carries `data` as the chunk of `snapshot` at `offset`."""
     message = make_message(SNAPSHOT, src, term, dst=dst, offset=offset, data=data)
     message.last_index = snapshot.index
     message.last_term = snapshot.term
@@ -333,7 +337,6 @@ def test_out_of_order_chunk_is_answered_with_the_expected_offset():
     network = with_leader()
     raft = network[2]
     size = SNAPSHOT_DATA_MAX
-
     holding([1000] * 60, network[1].state_machine)
     snapshot = Snapshot(50, 1, network[1].pack_snapshot().parts)
     assert 2 * size < snapshot.size < 3 * size
@@ -421,7 +424,10 @@ def test_transfer_continues_unchanged_while_the_store_changes():
 
 
 def paused():
-    """Return a network whose leader pauses, because node 3 answers it, but receives no chunks."""
+    """Return a network whose leader rejects proposals while it waits for node 3 to catch up.
+
+    Node 3 answers the leader, but receives no snapshot chunks.
+    """
     network = lagging(size=300)
     network.drop = lambda dst, frame: frame[TYPE_AT] == SNAPSHOT
 
@@ -464,8 +470,8 @@ def test_follower_that_never_catches_up_pauses_the_leader_for_at_most_a_quarter_
 
 def test_overloaded_leader_ends_its_pause_sooner_so_that_no_write_times_out():
     network = paused()
-
     network[1].expect_late_acks(300)
+
     network.run_heartbeats(1, rounds=19)
     network.write(1, set_command(0, 0))
 
@@ -483,11 +489,11 @@ def test_snapshot_needs_no_large_block_and_is_not_kept():
     """The test uses the worst case: every session caches as many results as it can."""
     network = lagging(size=300)
     leader = network[1]
-
     for number in range(1, SESSIONS_MAX + 1):
         leader.sessions.apply(number, OPEN_SESSION, client_name(0xE0, number, 1))
         commands = commands_entry(number, 1, 0, *[set_command(0, number)] * WINDOW)
         leader.sessions.apply(number, SESSION_COMMAND, commands)
+
     packed = leader.pack_snapshot()
     assert packed.parts[-1] is leader.state_machine.buffer
     assert max(map(len, packed.parts[:-1])) < 512
@@ -517,7 +523,6 @@ def test_rejection_of_a_stale_frame_is_not_a_gap_report():
     The leader must not take that for an empty log, and send a snapshot to an up-to-date follower.
     """
     network = with_leader(3, Settings(snapshot_entries=4, keep_entries=0))
-
     for value in range(12):
         network.write(1, set_command(0, value))
     network.now_ms += 50
@@ -527,6 +532,7 @@ def test_rejection_of_a_stale_frame_is_not_a_gap_report():
     late = network.take_for(2)[0].frame
     network[1].become_follower(1, 0)
     network.win_election(1)
+
     network.deliver(2, late)
     answer = network.take_for(1)[0].frame
     network.deliver(1, answer)
@@ -538,9 +544,9 @@ def test_entries_after_an_installed_snapshot_are_retained():
     """Figure 13, 6: if the log has the snapshot's last entry, later ones stay, uncommitted."""
     network = with_leader()
     raft = network[2]
-
     for i in range(4):
         raft.log.append((1, COMMAND, set_command(0, i)))
+
     raft.step(chunk(Snapshot(3, 1, [EMPTY]), 0, EMPTY), network.now_ms)
     assert (raft.log.base_index, raft.log.last_index, raft.commit_index) == (3, 5, 3)
 

@@ -141,10 +141,9 @@ def test_every_truncation_and_every_flipped_bit_is_a_counted_drop():
             assert peer_codec.decode(frame[:length], length, Message()) is not None
         for i in range(len(frame)):
             bad = bytearray(frame)
-
             bad[i] ^= 1 << (i % 8)
-
             before = sum(peer_codec.drops.values())
+
             assert peer_codec.decode(bad, len(bad), Message()) is not None, (kind, i)
             assert sum(peer_codec.drops.values()) == before + 1
 
@@ -258,7 +257,6 @@ def test_ciphertext_is_the_same_on_all_interpreters():
     """Covers one encrypted block, a whole block of padding, and more."""
     for size in SEALED:
         message = Message()
-
         message.type = FORWARD
         message.dst = 4
         message.data = bytes(range(size))
@@ -290,8 +288,8 @@ def test_frames_are_numbered():
     for n in range(1, 4):
         encoded(message, peer_codec)
         assert (message.src, message.incarnation, message.epoch, message.seq) == (1, 3, 9, n)
-    peer_codec.seq = (1 << 30) - 1
 
+    peer_codec.seq = (1 << 30) - 1
     raises(wire.WireError, encoded, message, peer_codec)
 
 

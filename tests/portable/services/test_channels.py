@@ -148,10 +148,10 @@ def test_a_node_that_has_begun_a_new_epoch_finds_a_collector():
 
 def test_node_with_a_pending_proposal_does_not_scan():
     node = ChannelNode()
-
     node.raft.leader = 2
     node.raft.election_at_ms = 1_000_000
     node.proposals.propose(set_command(1, 2), None)
+
     assert DISCOVER not in [kind for kind, _, _ in node.run(15_000)]
 
     node.replica.proposals = Proposals(node.raft)
@@ -172,8 +172,8 @@ def test_no_visit_begins_while_the_radio_is_lent_or_just_afterwards():
 
 def test_node_connected_to_a_router_does_not_scan():
     node = ChannelNode()
-
     node.router = 1
+
     assert node.run(10_000) == []
 
     node.router = None
@@ -182,8 +182,8 @@ def test_node_connected_to_a_router_does_not_scan():
 
 def test_a_node_returns_to_the_cluster_when_its_app_leaves_the_router():
     node = ChannelNode()
-
     node.router = 4
+
     assert node.run(5000) == []
     assert node.channel == 4
 
@@ -223,10 +223,10 @@ def test_channel_in_the_metadata_is_ignored_if_it_does_not_exist():
     for channel, kept in ((200, []), (13, [13])):
         node = ChannelNode()
         raft = node.raft
-
         raft.leader = 2
         raft.is_current = lambda: True
         raft.sessions.metadata = (channel, 0, 0, 0, 0)
+
         node.run(1000)
 
         assert node.kept == kept

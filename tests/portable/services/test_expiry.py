@@ -52,9 +52,10 @@ def test_key_expires_after_its_ttl_and_the_drift_and_leaves_nothing_behind():
     testbed = started(n=1, step_ms=50)
     for ttl in (1, 2.6, 100):
         write(testbed, set_command("k", 1), ttl)
-
         with_drift_ms = 1010 * ttl
+
         elapsed_ms = testbed.until(lambda: is_gone(testbed), ms=with_drift_ms + 1000)
+
         assert elapsed_ms >= with_drift_ms
         store = testbed[1].driver.state_machine
         assert not store.snapshot()
@@ -65,7 +66,6 @@ def test_expiry_is_void_after_any_later_write_even_if_the_key_was_deleted_in_bet
     again = with_ttl(set_command("k", 1), 5, b"87654321")
     for later in ([again], [set_command("k", 1)], [delete_command("k"), again]):
         store = KeyValueStore()
-
         store.apply(with_ttl(set_command("k", 1), 5, STAMP))
         key, timer = store.timer(0)
 
@@ -86,6 +86,7 @@ def test_deadlines_stay_with_their_timers_and_a_snapshot_restarts_them():
 
     store.apply(update_command({1: None, 5: 0, 12: 0}))
     assert store.deadlines == [10, 11, 2, 3, 4, 6, 7, 8, 9]
+    # A timer counts its TTL in quarters of a second.
     assert [ttl_of(store.timer(n)[1]) // 4 for n in range(9)] == store.deadlines
     assert not store.has_leases()
     assert not store.leases()
@@ -101,8 +102,8 @@ def test_unsorted_snapshot_does_not_stop_the_leader():
     other.apply(with_ttl(set_command("k", 1), 1, STAMP))
     record = other.snapshot()[:3]
     timer = other.snapshot()[3:]
-
     write(testbed, set_command("k", 1), ttl=1)
+
     testbed[1].driver.state_machine.restore([timer, record, timer, record])
     testbed.write(1)
     testbed.run(2000)
@@ -110,13 +111,14 @@ def test_unsorted_snapshot_does_not_stop_the_leader():
 
 def test_elections_do_not_delay_the_expiry():
     testbed = started()
-
     # A node that has just booted writes checkpoints of its timers, so wait until that is over.
     testbed.run(10_000)
     write(testbed, set_command("k", 1), ttl=3)
+
     for _ in range(9):
         testbed.at_leader(Raft.transfer, testbed.other_than())
         assert not is_gone(testbed)
+
     testbed.until(lambda: is_gone(testbed), 1200)
 
 
@@ -159,9 +161,9 @@ def test_key_expires_although_each_leader_has_just_installed_a_snapshot():
 
 def test_power_cut_of_all_nodes_delays_a_long_ttl_by_five_minutes_at_most():
     testbed = started(n=1, step_ms=500)
-
     write(testbed, set_command("k", 1), ttl=700)
     testbed.run(650_000)
+
     testbed.boot(1)
 
     assert testbed.until(lambda: is_gone(testbed), 350_000) >= 50_000
@@ -215,9 +217,9 @@ def test_app_that_has_filled_the_heap_loads_no_service_into_it():
         raise MemoryError
 
     nodes = Nodes()
-
     replica = nodes.testbed[1].driver.replica
     cluster = raftnow.Cluster(Backend(replica, check_memory))
+
     raises(MemoryError, nodes.do, cluster.set("k", 1, ttl=5))
     assert replica.find(Expiry) is None
     raises(MemoryError, nodes.do, cluster.holder("k", stale=True))
@@ -225,10 +227,9 @@ def test_app_that_has_filled_the_heap_loads_no_service_into_it():
 
 def test_bad_ttl_raises_in_the_caller_even_without_a_quorum():
     nodes = Nodes()
-
     nodes.isolate(1)
-
     cluster = nodes[1]
+
     for kind, ttls in (
         (ValueError, (0, -1, 0.5, 30 * 86400 + 1, 1 << 70, float("nan"), float("inf"))),
         (TypeError, ("600", True, [1])),

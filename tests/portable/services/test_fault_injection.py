@@ -76,6 +76,7 @@ def test_a_node_can_be_deaf_to_some_nodes_only():
 
     testbed.run(1000)
     assert testbed.leader().number == leader
+
     before = testbed[one].raft.term
     assert testbed.inject(one, DEAFEN, amount=100, lasts_s=600, members=(leader,)) == ACCEPTED
 
@@ -131,8 +132,8 @@ def test_replayed_fault_is_ignored():
     testbed = FaultyTestbed()
     node_id = testbed.leader().number
     recorded = testbed.client_sends(FAULT, node_id, 1, body(100, 1), operation=MUTE)
-
     testbed.run(1500)
+
     testbed[node_id].radio.inbox.append(recorded)
 
     assert sent(testbed, node_id, ms=200) > 0

@@ -1,4 +1,4 @@
-"""Key leases: one directed test for each guard, as random faults rarely reach the subtle ones."""
+"""Key leases. Each safety check has its own test, as random faults rarely reach them all."""
 
 from raftnow.firmware import frame_types
 from raftnow.firmware.services.leases import CHECK_MS, MARGIN_MS
@@ -116,6 +116,7 @@ def test_no_read_is_granted_while_an_expiry_is_unsent():
     leases = held.leader.leases
     raft = held.leader.raft
 
+    # Make the leader believe that the lock's TTL has passed.
     leases.tick(held.testbed.now_ms + 2001)
     assert raft.log.last_index > raft.sent_index
     assert not leases.on_read(held.node.raft.identity)
@@ -176,7 +177,6 @@ def test_a_deposed_leader_does_not_forward_its_expiry():
 def test_a_late_release_does_not_end_the_next_lease_of_the_same_node():
     held = Held()
     late = swap_command(KEY, held.claim.lease, None)
-
     held.leases.release(held.claim)
     held.claim = held.leases.claim(KEY, 2000)
     held.testbed.run(300)
@@ -246,6 +246,7 @@ def test_tokens_of_a_recovered_cluster_exceed_every_log_index():
     for node in testbed.on():
         node.off()
     testbed.settings = {"generation": 2}
+    # Give node 1 the config of a recovered cluster in which it is the only voter.
     survivor.config = type(survivor)(testbed, 1, 1, [[1, 1, 1001]]).config
     survivor.boot()
     leases = survivor.leases

@@ -24,7 +24,6 @@ def test_repeated_request_restarts_a_node_once():
 def test_unrequested_restarts_are_reported_until_the_node_has_been_up_for_long():
     testbed = bootstrapped()
     replica = testbed[2].driver.replica
-
     testbed[2].identity.numbers.set(nvs.RESTARTS, 300)
     testbed.introduce(2)
 

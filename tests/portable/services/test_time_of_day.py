@@ -61,9 +61,9 @@ def test_time_that_a_follower_sets_reaches_all_nodes_and_their_rtc():
 
 def test_restarted_follower_has_the_time_before_the_next_periodic_broadcast():
     nodes = Clocks()
-
     nodes.set_time(nodes.leader(), NOON)
     nodes.run(200)
+
     nodes.restart(nodes.follower())
     assert None in nodes.times()
 
@@ -74,9 +74,9 @@ def test_restarted_follower_has_the_time_before_the_next_periodic_broadcast():
 def test_time_survives_on_one_node_without_a_quorum_but_not_a_power_cut_of_all():
     nodes = Clocks()
     survivor = nodes.follower()
-
     nodes.set_time(nodes.leader(), NOON)
     nodes.run(500)
+
     for node_id in {1, 2, 3} - {survivor}:
         nodes.testbed[node_id].off()
     nodes.run(3000)
@@ -94,7 +94,6 @@ def test_time_survives_on_one_node_without_a_quorum_but_not_a_power_cut_of_all()
 def test_most_recent_setting_wins_after_a_partition_even_if_it_is_earlier():
     nodes = Clocks()
     alone = nodes.follower()
-
     # The node now has a time, so its next setting does not count as a fallback.
     nodes.set_time(alone, NOON)
     nodes.isolate(alone)
@@ -102,6 +101,7 @@ def test_most_recent_setting_wins_after_a_partition_even_if_it_is_earlier():
     for _ in range(4):
         nodes.set_time(nodes.leader(), NOON)
     nodes.run(1500)
+
     nodes.set_time(alone, NOON - HOUR)
     nodes.testbed.heal()
     nodes.run(6500)
@@ -117,11 +117,11 @@ def test_setting_of_a_node_that_lacked_the_time_overrides_no_other():
     ):
         nodes = Clocks()
         alone = nodes.follower()
-
         set_first(nodes)
         nodes.isolate(alone)
         nodes.restart(alone)
         nodes.run(1500)
+
         nodes.set_time(alone, NOON - HOUR)
         nodes.testbed.heal()
         nodes.testbed.drop = lambda message, to, alone=alone: to == alone and is_time(message)
@@ -135,10 +135,10 @@ def test_setting_of_a_node_that_lacked_the_time_overrides_no_other():
 
 def test_follower_repeats_its_setting_when_the_leader_shows_that_it_has_missed_it():
     nodes = Clocks()
-
     nodes.set_time(nodes.leader(), NOON)
     nodes.run(1500)
     nodes.testbed.drop = lambda message, to: is_time(message)
+
     nodes.set_time(nodes.follower(), NOON + HOUR)
     nodes.run(200)
     nodes.testbed.drop = None
@@ -150,8 +150,8 @@ def test_follower_repeats_its_setting_when_the_leader_shows_that_it_has_missed_i
 def test_app_that_sets_the_time_in_a_loop_does_not_flood_the_radio():
     nodes = Clocks()
     follower = nodes.follower()
-
     nodes.testbed.frames = []
+
     for _ in range(50):
         nodes[follower]._time_of_day().set(follower, NOON - FIRST_S)
         nodes.testbed.run(10)
@@ -165,7 +165,7 @@ def test_second_of_two_quick_settings_wins():
     follower = nodes.follower()
 
     nodes.set_time(follower, NOON)
-    # The leader has not yet broadcast the first setting after this time.
+    # This time is too short for the leader to broadcast the first setting.
     nodes.run(20)
     nodes.set_time(follower, NOON - HOUR)
     nodes.run(500)
@@ -176,9 +176,9 @@ def test_second_of_two_quick_settings_wins():
 def test_follower_whose_clock_has_drifted_returns_to_the_time_of_the_leader():
     for drift_ms in 5000, -5000:
         nodes = Clocks()
-
         nodes.set_time(nodes.leader(), NOON)
         nodes.run(500)
+
         nodes.testbed[nodes.follower()].driver.replica.find(TimeOfDay)._set_at_ms += drift_ms
         nodes.run(2100)
 
@@ -189,11 +189,11 @@ def test_node_that_has_drifted_without_a_leader_does_not_move_the_time_of_a_foll
     nodes = Clocks()
     alone = nodes.follower()
     follower = nodes.testbed.other_than(alone)
-
     nodes.set_time(nodes.leader(), NOON)
     nodes.run(500)
     nodes.testbed.drop = lambda message, to: to == alone and message.type != HELLO
     nodes.testbed[alone].driver.replica.find(TimeOfDay)._set_at_ms -= 30_000
+
     for _ in range(700):
         nodes.run(10)
         assert abs(nodes[follower].time() - nodes[nodes.leader()].time()) <= 1
@@ -201,9 +201,9 @@ def test_node_that_has_drifted_without_a_leader_does_not_move_the_time_of_a_foll
 
 def test_time_goes_on_after_the_ticks_and_the_epoch_have_wrapped():
     nodes = Clocks()
-
     nodes.set_time(1, NOON)
     nodes.run(500)
+
     # Thirteen days are more than 2**30 ms.
     nodes.testbed.now_ms += 1000 * 13 * 24 * HOUR
     nodes.run(3000)
@@ -336,8 +336,8 @@ def test_forged_sntp_response_does_not_hide_the_real_one():
 
 def test_sntp_response_that_waits_while_the_node_stalls_is_rejected():
     testbed = Internet(lambda request: [(600, ntp_reply(request, NOON))])
-
     testbed.until(lambda: testbed.asked_ms)
+
     testbed.skip(1200)
 
     assert testbed.unix_ms() is None
@@ -357,8 +357,8 @@ def test_malformed_dns_response_does_not_disturb_the_gateway():
 
 def test_gateway_retries_sntp_with_backoff_and_closes_its_socket_when_it_resigns():
     testbed = Internet(lambda request: [])
-
     testbed.step_ms = 50
+
     testbed.until(lambda: len(testbed.asked_ms) == 3, 60_000)
     first, second, third = testbed.asked_ms
     assert (second - first) // 1000 == 17

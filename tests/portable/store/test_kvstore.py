@@ -115,6 +115,7 @@ def model_apply(model, bytes_max, changes, expect):
     after.update(changes)
     after = {key: value for key, value in after.items() if value is not None}
     size = sum([len(set_command(key, value)) - 1 for key, value in after.items()])
+    # A store allows one key for every nine bytes of its capacity.
     if size > bytes_max or len(after) > bytes_max // 9:
         return FULL
     model.clear()
@@ -152,7 +153,10 @@ def random_write(rng, keys, model, bytes_max):
 
 
 class Reader:
-    """A copy of a store, which is updated from the store's change log after one write in `rate`."""
+    """A copy of a store that is updated from the store's change log.
+
+    On average, the test updates the copy once every `rate` writes.
+    """
 
     def __init__(self, store, rate):
         self.store = store
@@ -216,6 +220,7 @@ def test_random_commands_agree_with_a_dict():
 def test_a_float_that_was_read_is_written_with_the_same_bits():
     rng = Rng(1)
     for _ in range(300):
+        # An upper half below 0x7F80 excludes infinity and NaN.
         bits = pack("<HH", rng.below(0x10000), rng.below(0x7F80))
         store = holding({"k": unpack("<f", bits)[0]})
         assert set_command("k", store.get("k"))[-4:] == bits

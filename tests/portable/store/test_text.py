@@ -7,7 +7,10 @@ from tests.portable.network import raises
 
 
 def check(current, *cases):
-    """Assert that each (text, expected value) parses so for a key whose value is `current`."""
+    """For each (text, expected) in `cases`, assert that the text is parsed as `expected`.
+
+    `current` is the key's present value, which determines the type of the result.
+    """
     for text, expected in cases:
         value = parse_text(text, current)
         assert value == expected, (text, current, value)

@@ -38,8 +38,8 @@ def test_entity_of_a_node_shows_whether_it_is_online():
     testbed = GatewayTestbed()
     number = testbed.other_than(testbed.gateway_id())
     config = "homeassistant/binary_sensor/raftnow_demo/node_%d/config" % number
-
     testbed.until(lambda: config in testbed.broker.kept)
+
     testbed.kill(number)
     testbed.until(lambda: not json.loads(testbed.retained("node/%d" % number))["reachable"], 5000)
     testbed.start(number)
@@ -104,8 +104,8 @@ def test_entity_of_an_ephemeral_key_is_unavailable_while_the_key_is_gone():
 def test_key_can_become_ephemeral_and_ordinary_again_without_losing_its_entity():
     testbed = GatewayTestbed()
     owner = testbed.other_than(testbed.gateway_id())
-
     testbed.write_by_mqtt("temp", "21")
+
     set_ephemeral(testbed, owner, 21)
     assert testbed.retained("store/temp") is None
     assert "ephemeral" in testbed.broker.kept[TEMP_CONFIG]
@@ -192,8 +192,8 @@ def test_gateway_keeps_the_leadership_if_no_other_voter_can_win():
 
 def test_gateway_uptime_may_exceed_the_range_of_its_status_field():
     testbed = GatewayTestbed()
-
     testbed[testbed.gateway_id()].driver.replica.find(Gateway)._since_ms -= 60 * 86_400_000
+
     testbed.run(2000)
 
     assert testbed.status().state == ACTIVE
@@ -201,7 +201,7 @@ def test_gateway_uptime_may_exceed_the_range_of_its_status_field():
 
 
 def test_partitioned_gateway_disconnects_and_stays_inactive():
-    """The old gateway still reaches the broker, where two would keep disconnecting each other."""
+    """The old gateway still reaches the broker. Two gateways would keep displacing each other."""
     testbed = GatewayTestbed()
     first = testbed.gateway_id()
 
@@ -220,10 +220,10 @@ def test_gateway_that_hears_but_is_not_heard_resigns():
     """The gateway cannot ask for an entry that it missed, so it never learns of its successor."""
     testbed = GatewayTestbed()
     first = testbed.gateway_id()
-
     testbed.isolate(first)
     testbed.write(7)
     testbed.run(100)
+
     testbed.cut = {(first, other) for other in testbed.nodes}
     testbed.until(lambda: not testbed.routers[first].has_address(), 6000)
     assert testbed[first].driver.state_machine.get(0) is None
@@ -257,6 +257,7 @@ def test_no_other_access_point_pulls_the_cluster_away_from_the_gateway():
     testbed = GatewayTestbed()
     finder = testbed[testbed.other_than(testbed.gateway_id())].driver.replica
 
+    # The node reports that it has found the Wi-Fi network on channel 6.
     finder.send_admin(finder.raft.leader, ADMIN_WIFI_REPORT, ELSEWHERE + STATES * 6)
     testbed.run(1000)
 
@@ -311,8 +312,8 @@ def test_answer_of_an_mqtt_3_broker_is_recognised():
 def test_gateway_that_the_broker_rejects_is_replaced_only_after_a_minute():
     testbed = GatewayTestbed()
     first = testbed.gateway_id()
-
     testbed.broker.reason = BAD_CREDENTIALS
+
     testbed.broker.connection.send_packet(DISCONNECT, bytes([SERVER_SHUTTING_DOWN]))
     testbed.until(lambda: testbed.has_status(REJECTED, BAD_CREDENTIALS))
     testbed.run(20_000)
@@ -345,9 +346,9 @@ def test_gateway_retries_busy_reads_without_blocking():
 
 def test_cluster_follows_the_router_to_another_channel():
     testbed = GatewayTestbed(5)
-
-    # The cluster does not switch channels again immediately.
+    # Wait out the minimum pause between two channel changes.
     testbed.run(10_000)
+
     testbed.broker.channel = 6
     testbed.kill(testbed.gateway_id())
     testbed.until(lambda: testbed.is_online() and testbed.status().channel == 6)
@@ -391,6 +392,7 @@ def test_gateway_looks_at_few_keys_per_poll_and_catches_up_after_a_burst():
         return get(key)
 
     store.get = note_and_get
+
     testbed.until(lambda: all([testbed.retained("store/" + key) for key in values]))
     testbed.until(lambda: testbed.retained("store/gone") is None)
     for key, value in values.items():
@@ -427,13 +429,13 @@ def test_gateway_publishes_new_keys_that_take_the_space_of_deleted_ones():
 
 def test_stale_retained_topics_are_cleared():
     testbed = GatewayTestbed()
-
     testbed.write_by_mqtt(2, "0")
     testbed.broker.kept["raftnow/demo/store/old"] = "3"
     testbed.broker.kept["raftnow/demo/entity/number/old"] = "store"
     testbed.broker.kept["raftnow/demo/store/2"] = "on"
     testbed.broker.kept["raftnow/demo/node/9"] = "{}"
     testbed.broker.said.clear()
+
     testbed.kill(testbed.gateway_id())
     testbed.until(
         lambda: testbed.retained("store/old") is None and testbed.retained("node/9") is None
@@ -449,10 +451,10 @@ def test_stale_retained_topics_are_cleared():
 def test_gateway_sends_in_small_bursts():
     """The Wi-Fi stack buffers sent data until it is acknowledged."""
     testbed = GatewayTestbed(7)
-
     for number in range(50):
         testbed.broker.kept["raftnow/demo/store/sensor %d" % number] = "told by another cluster"
         testbed.broker.kept["raftnow/demo/node/%d" % (number + 90)] = "{}"
+
     testbed.kill(testbed.gateway_id())
     testbed.run(60_000)
 
@@ -510,17 +512,17 @@ def test_queued_writes_are_received_gradually():
 
 def test_everything_is_republished_when_home_assistant_starts():
     testbed = GatewayTestbed()
-
     testbed.until(lambda: testbed.retained("store/lamp") == "OFF")
     testbed.broker.kept.clear()
+
     testbed.broker.publish_to_client("homeassistant/status", "online")
     testbed.until(lambda: testbed.retained("store/lamp") and testbed.retained("node/3"))
 
 
 def test_invalid_writes_are_rejected_without_effect():
     testbed = GatewayTestbed()
-
     testbed.broker.said.clear()
+
     for key, text in (("1", "0"), ("1", "warm"), ("1", ""), ("%zz", "1"), ("x" * 40, "1")):
         testbed.request_write(key, text)
     testbed.until(lambda: len(testbed.results()) == 5)

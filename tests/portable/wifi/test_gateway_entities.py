@@ -1,4 +1,4 @@
-"""The broker's retained topics follow what the store and the gateway's settings mean."""
+"""The broker's retained topics always end up matching the store and the gateway's settings."""
 
 import json
 
@@ -17,7 +17,10 @@ SENSORS = ("sensor", "binary_sensor")
 
 
 def entry(component: str) -> dict:
-    """Return an entry of the settings, as the host's code would if it ran on MicroPython."""
+    """Return an entity's entry in the gateway's settings.
+
+    The host normally builds these entries, but its code does not run on MicroPython.
+    """
     if component in ("switch", "light"):
         return {"component": component, "like": False}
     if component in SENSORS:
@@ -28,9 +31,9 @@ def entry(component: str) -> dict:
 def test_configured_sensor_stays_while_its_ephemeral_key_is_gone():
     entities = {"temp": entry("sensor")}
     home = Home(entities)
-
     home.set("temp", 21, AS_EPHEMERAL)
     home.run(500)
+
     home.set("temp", None)
     home.run(500)
     home.restart_home_assistant()
@@ -45,10 +48,10 @@ def test_configured_sensor_stays_while_its_ephemeral_key_is_gone():
 
 def test_entities_of_earlier_settings_are_removed_even_without_a_value():
     home = Home({"lamp": entry("light"), "temp": entry("sensor")})
-
     home.set("lamp", True)
     home.set("note", "")
     home.run(500)
+
     home.connect({"lamp": entry("binary_sensor"), "note": EXCLUDED})
     home.run(500)
 
@@ -73,9 +76,10 @@ def test_most_specific_entry_applies_to_a_key():
 
 def test_string_can_be_emptied_but_not_by_invalid_text():
     home = Home({})
-
     home.set("note", "hello")
     home.run(500)
+
+    # The payload of this PUBLISH packet is the byte 0xFF, which is not valid UTF-8.
     home.broker.connection.send_packet(0x30, b"\0\x1b" + BASE.encode() + b"store/note/set\0\xff")
     home.run(200)
 
@@ -253,6 +257,7 @@ def run_with_random_changes(seed: int) -> int:
                 must_stay.pop(key, None)
             event = rng.below(300)
             if event == 0:
+                # Install a snapshot that lacks the keys before "k3", and thus all ephemeral keys.
                 home.store.restore([home.store.records(b"k3", RESERVED, 1000)[0]])
             elif event < 3 and home.broker.connection is not None:
                 home.restart_home_assistant()
@@ -283,9 +288,9 @@ def test_broker_ends_with_what_the_store_and_the_settings_mean():
 def test_expired_sensor_is_unavailable_and_keeps_its_entity():
     for entities in ({"temp": entry("sensor")}, {"t*": entry("sensor")}):
         home = Home(entities)
-
         home.set("temp", 21)
         home.run(500)
+
         home.write(with_ttl(set_command("temp", 21), 60, bytes(8)))
         home.run(500)
         assert home.broker.kept[BASE + "ephemeral/temp"] == "21"
@@ -298,10 +303,11 @@ def test_expired_sensor_is_unavailable_and_keeps_its_entity():
 
 def test_switch_with_a_ttl_turns_off_and_can_be_switched_on_again():
     home = Home({"heat": entry("switch") | {"ttl": 600}})
-
     home.run(500)
+
     for _ in range(2):
         assert home.command("heat", "ON") == "heat to ON: committed"
+        # A timer counts its TTL in quarters of a second.
         assert ttl_of(home.store.timer(0)[1]) == 4 * 600
         assert home.broker.kept[BASE + "store/heat"] == "ON"
         expire(home)
@@ -345,16 +351,16 @@ def test_counter_that_is_reset_or_set_far_ahead_gives_no_events():
     for value in (1 << 30, 5, "text", 7, True, 2.5, None, 0):
         home.set("bell", value)
         assert events(home) == []
-    home.set("bell", 1)
 
+    home.set("bell", 1)
     assert events(home) == [1]
 
 
 def test_sensor_that_was_unavailable_does_not_depend_on_its_old_topic_once_it_is_permanent():
     """In the mode "latest", Home Assistant would keep the "offline" of the old topic."""
     home = Home({"temp": entry("sensor")})
-
     home.run(500)
+
     home.set("temp", 21)
     home.run(500)
 

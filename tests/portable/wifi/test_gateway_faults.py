@@ -43,9 +43,9 @@ def record_changes(testbed: GatewayTestbed, key: int, number: int = 0) -> list:
 def test_write_of_a_replaced_gateway_does_not_overwrite_newer_ones():
     # The write must outlast the failover.
     testbed = GatewayTestbed(5, proposal_ms=10_000)
-
     testbed.write_by_mqtt(1, "9")
     values = record_changes(testbed, key=1)
+
     testbed.isolate(testbed.gateway_id())
     testbed.request_write(1, "1")
     testbed.write_by_mqtt(1, "2")
@@ -100,9 +100,9 @@ def test_write_from_a_lost_connection_does_not_overwrite_newer_ones():
 def test_only_the_last_change_is_repeated_when_acknowledgements_are_lost():
     testbed = GatewayTestbed(5)
     values = record_changes(testbed, key=1)
-
     testbed.run(500)
     testbed.broker.connection.is_stalled = True
+
     for value in range(1, 4):
         testbed.request_write(1, str(value))
     testbed.run(1000)
@@ -187,7 +187,7 @@ def test_bare_majority_keeps_its_leader_while_there_is_no_router():
 
 def test_three_nodes_fail_over_to_a_router_on_channel_11():
     testbed = GatewayTestbed()
-    # The cluster does not switch channels again within ten seconds.
+    # Wait out the minimum pause between two channel changes.
     testbed.run(10_000)
     testbed.broker.channel = 11
     testbed.until(lambda: testbed.is_online() and testbed.status().channel == 11, 60_000)
@@ -343,10 +343,10 @@ def test_messages_on_unexpected_topics_are_ignored():
 def test_connection_is_closed_if_the_broker_sends_but_answers_no_ping():
     testbed = GatewayTestbed()
     connection = testbed.broker.connection
-
     # Each write of the gateway seems to succeed, but never reaches the broker.
     connection.write = len
     testbed.broker.check_keep_alive = lambda stream: None
+
     for _ in range(65):
         connection.deliver(0, 0, "homeassistant/status", "offline")
         testbed.run(1000)
@@ -356,11 +356,11 @@ def test_connection_is_closed_if_the_broker_sends_but_answers_no_ping():
 
 def test_repeated_birth_messages_do_not_starve_any_key():
     testbed = GatewayTestbed()
-
     for key in range(10, 40):
         testbed.at_leader(lambda raft: raft.propose(set_command(key, 1)))  # noqa: B023
     testbed.broker.kept.clear()
     testbed.broker.said.clear()
+
     for _ in range(250):
         testbed.broker.publish_to_client("homeassistant/status", "online")
         testbed.run(20)
@@ -371,11 +371,11 @@ def test_repeated_birth_messages_do_not_starve_any_key():
 
 def test_key_that_changes_all_the_time_does_not_starve_the_others():
     testbed = GatewayTestbed(turn_ms=20)
-
     testbed.run(2000)
     testbed.leader().raft.propose(set_command(0, 1))
     testbed.leader().raft.propose(set_command(1, 5))
     testbed.leader().raft.propose(set_command(4, 5))
+
     for value in range(2, 100):
         for key in (0, 2, 3):
             testbed.leader().propose(set_command(key, value))
@@ -386,9 +386,9 @@ def test_key_that_changes_all_the_time_does_not_starve_the_others():
 
 def test_3000_retained_values_are_cleared_in_batches():
     testbed = GatewayTestbed(5)
-
     for number in range(3000):
         testbed.broker.kept[BASE + "store/junk %d" % number] = "1"
+
     testbed.kill(testbed.gateway_id())
     testbed.write_by_mqtt(1, "7", 30_000)
     testbed.run(3000)
@@ -403,8 +403,8 @@ def test_3000_retained_values_are_cleared_in_batches():
 
 def test_next_gateway_reports_that_the_broker_has_dropped_commands():
     testbed = GatewayTestbed()
-
     testbed.broker.said.clear()
+
     testbed.broker.disconnect(SERVER_SHUTTING_DOWN)
     testbed.until(lambda: testbed.broker.connection)
     testbed.run(500)
@@ -422,8 +422,8 @@ def test_next_gateway_reports_that_the_broker_has_dropped_commands():
 
 def test_gateway_that_may_not_subscribe_to_commands_is_not_active():
     testbed = GatewayTestbed()
-
     testbed.broker.subscription_reason = NOT_AUTHORIZED
+
     testbed.broker.disconnect(SERVER_SHUTTING_DOWN)
     testbed.until(lambda: testbed.has_status(REJECTED, NOT_AUTHORIZED), 5000)
     testbed.broker.said.clear()
@@ -447,8 +447,8 @@ def test_result_fits_into_the_state_of_a_sensor():
 
 def test_every_key_has_a_legal_topic_of_its_own():
     codes = list(range(0x300)) + list(range(0xFDC0, 0xFE00)) + [0x663, 0x212A]
-
     codes += [plane << 16 | low for plane in range(17) for low in (0xFFFD, 0xFFFE, 0xFFFF)]
+
     for code in codes:
         for key in ("k%s41" % chr(code), chr(code)):
             is_digit = len(key) == 1 and "0" <= key <= "9"
@@ -482,8 +482,8 @@ def test_removed_node_loses_its_entity():
     testbed = GatewayTestbed(5)
     number = testbed.other_than(testbed.gateway_id())
     config = "homeassistant/binary_sensor/raftnow_demo/node_%d/config" % number
-
     testbed.until(lambda: config in testbed.broker.kept)
+
     testbed.kill(number)
     testbed.at_leader(membership.change_role, number, REMOVED)
     testbed.run(3000)

@@ -62,7 +62,7 @@ def with_two_apps(nodes=3, **options):
 
 
 def fail_everywhere(world):
-    """Return the apps that run after the present one has failed on all nodes that are up."""
+    """Make the current app fail on all powered nodes, and return the apps that run afterwards."""
     for node in world.alive():
         world.admin.touch(node.id, lambda _, node=node: node.apps.give_up())
     world.run(2000)
@@ -89,8 +89,8 @@ def test_app_that_fails_on_most_nodes_is_rolled_back_only_in_its_trial(nodes, se
 def test_app_is_proven_once_it_has_run_for_a_minute_on_the_leader():
     world, _, new = with_two_apps(nodes=1)
     apps = world.nodes[1].apps
-
     world.run(60_000)
+
     apps.mark_stable()
     world.run(2000)
     world.admin.touch(1, lambda raft: apps.note_failure(raft.identity, new))

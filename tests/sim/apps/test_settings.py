@@ -55,6 +55,8 @@ class Board(SimulatedNode):
             setattr(target, name, self._with_cut(getattr(target, name)))
 
     def _with_cut(self, operation):
+        """Wrap a file or NVS operation, so that each call but a read counts towards `cut_in`."""
+
         def call(*arguments):
             if "rb" in arguments:
                 return operation(*arguments)
@@ -124,7 +126,7 @@ class Site(Observer):
             self.world.at(self.world.now_us + 1000 * OFF_MS, self.world.restart, node_id)
 
     def begin(self, revision, own=None):
-        """Push settings, as often as it takes the leader to accept them."""
+        """Push settings again and again until the leader accepts them."""
         before = self.wanted()
         while not self.world.run_until_true(lambda: self.wanted() != before, 1):
             push_settings(self.world, revision, own)
@@ -136,6 +138,7 @@ class Site(Observer):
         return self.settled()
 
     def settled(self):
+        """Run until the rollout has ended, and return the revision of each node."""
         demand_one_settings(self.world)
         return [node.revisions[-1] for node in self.world.nodes.values()]
 
@@ -184,7 +187,6 @@ def test_cluster_that_can_spare_no_voter_changes_its_settings():
 def test_only_voter_keeps_new_settings_only_if_a_learner_answers():
     site = Site()
     learners = {2: {"vote": False}, 3: {"vote": False}}
-
     site.roll_out(1, learners)
 
     assert site.world.run_until_true(
@@ -227,8 +229,8 @@ def test_board_that_keeps_losing_power_with_the_new_settings_gives_them_up():
 def test_crashes_with_settings_that_were_given_up_do_not_disable_the_app(resets):
     site = Site()
     weak = site.followers()[0]
-
     site.begin(1, {weak.id: MUTE})
+
     for boots in range(1, resets + 1):
         assert site.world.run_until_true(lambda n=boots: weak.revisions.count(1) == n, 10_000)
         if not weak.crashes.is_last_try():
@@ -251,8 +253,8 @@ def test_node_that_was_off_during_two_pushes_and_an_app_tries_the_settings_alone
         site.world.run(6000)
         site.world.admin.app(revision)
         site.world.run(1000)
-
     site.world.run(PROVEN_MS)
+
     site.world.restart(late.id)
     expected = dict.fromkeys(site.world.nodes, 2)
     if own == INVALID:
@@ -284,6 +286,7 @@ def test_delayed_request_does_not_take_the_turn_from_another_node():
     site.world.crash(first.id)
     (second,) = [node for node in site.followers() if node is not first]
 
+    # The argument has a serial number in its upper bits, and the node's id in its low byte.
     second.running.replica.send_admin(site.world.leader(), ADMIN_TURN, 1 << 8 | second.id)
     site.world.run(2000)
 
@@ -373,7 +376,6 @@ def test_power_cut_in_any_write_leaves_old_or_new_settings(case, cuts_all):
         site.roll_out(1)
         leader = site.world.nodes[site.world.leader()]
         victim = leader if case in ("leader", "fails") else site.followers()[0]
-
         victim.cut_in = operation
         site.cuts_all = cuts_all
 
@@ -393,10 +395,10 @@ def test_power_cut_in_any_write_leaves_old_or_new_settings(case, cuts_all):
 def test_cluster_ends_with_one_revision_and_one_app_despite_random_faults(seed):
     site = Site(seed, nodes=5 if seed % 2 else 3)
     draws = Random(seed)
-
     # Faults may outlast a turn.
     site.checks_turns = False
     RandomFaults(site.world, 20)
+
     for revision in range(1, 5):
         node = draws.choice(list(site.world.nodes.values()))
         node.cut_in = draws.randrange(20)

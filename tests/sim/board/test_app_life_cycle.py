@@ -155,7 +155,11 @@ async def main(cluster):
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 @pytest.mark.parametrize("seed", range(6))
 def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
-    """The tasks overflow an imaginary heap: with even seeds at once, else by their calls."""
+    """The app overflows a simulated heap.
+
+    With an even seed, its tasks alone need too much memory. With an odd seed, the tasks fit, but
+    their calls to the cluster do not.
+    """
     random = Random(seed)
     room = random.randrange(8, 40)
     tasks = random.randrange(room * 3 // 4, room) if seed % 2 else random.randrange(2 * room, 200)
@@ -171,6 +175,7 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
         return free_bytes
 
     monkeypatch.setattr(SimulatedPlatform, "free_memory", free_memory)
+
     world, output = runs(CROWD % tasks)
 
     assert world.run_until_true(lambda: "restarts in 2 s" in str(texts(output)), 5000), output
@@ -268,6 +273,7 @@ def test_crashes_far_apart_do_not_disable_the_app():
 
     for _ in range(2):
         world.run(HEALTHY_MS + 1000)
+        # The firmware crashes when it next calls `step`.
         world.nodes[1].driver.step = None
     world.run(1000)
 
@@ -367,9 +373,9 @@ def test_each_wake_up_continues_the_search_for_the_channel():
 
 def test_node_that_may_not_vote_finds_any_channel_in_one_wake_up():
     world, sleeper = with_a_sleeper()
-
     world.configure(LEARNER, ["vote=false"])
     world.links.partition([[1, 2, 3], [LEARNER]])
+
     world.restart(LEARNER)
     visited = channels_visited(world, sleeper, lambda: not sleeper.alive, 10_000)
 
@@ -378,7 +384,6 @@ def test_node_that_may_not_vote_finds_any_channel_in_one_wake_up():
 
 def test_learner_that_is_out_of_range_waits_for_a_leader_only_once_before_it_sleeps():
     world, sleeper = with_a_sleeper()
-
     world.links.partition([[1, 2, 3], [LEARNER]])
 
     assert world.run_until_true(lambda: sleeper.alive, 5000)
@@ -388,8 +393,8 @@ def test_learner_that_is_out_of_range_waits_for_a_leader_only_once_before_it_sle
 @pytest.mark.slow
 def test_power_cut_while_a_sleeper_tries_proven_settings_only_delays_them():
     world, sleeper = with_a_sleeper()
-
     world.nodes[LEARNER].kill()
+
     push_settings(world, 1)
     world.run(15_000)
     world.nodes[LEARNER].start()
@@ -481,9 +486,9 @@ def test_starting_a_task_does_not_examine_all_others():
 def test_app_that_is_being_replaced_is_polled_although_it_has_not_failed():
     """Otherwise a board would wait a long pause before each of the cancellations that stop it."""
     testbed = Testbed()
-
     testbed.boot(1)
     run = Run(testbed[1].driver.replica, None)
+
     assert not run.needs_polling()
 
     run.wind_down(0)

@@ -112,8 +112,8 @@ async def main(cluster):
         air.measure()
         print(level.read_u16(), air.temperature(), water.read_temp(water.scan()[0]))
 """)
-
     world.run(100)
+
     for pin, value in ((34, 1), (4, 30.5), (15, -3), (0, 1), (0, 0)):
         world.nodes[1].operate(pin, value)
         world.run(20)

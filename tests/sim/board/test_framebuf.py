@@ -102,9 +102,9 @@ def test_framebuf_draws_the_same_bytes_as_micropython(tmp_path, drawings=10):
     (tmp_path / "lines.txt").write_text("\n".join(lines))
     program = "import framebuf\nfrom array import array\n" + PRELUDE
     program += "for line in open('lines.txt'): print(run(line))"
+
     output = subprocess.check_output(micropython("-c", program), cwd=tmp_path, text=True)
     ours = {"framebuf": framebuf, "array": array}
-
     exec(PRELUDE, ours)
 
     for line, expected in zip(lines, output.splitlines(), strict=True):

@@ -39,6 +39,8 @@ pins = [Pin(number, Pin.IN, Pin.%s) for number in (2, 4)]
 
 @pytest.fixture
 def simulate(tmp_path):
+    """Return a function that creates a Simulation of an app whose `main` has the given body."""
+
     def start(body, hardware=None, nodes=1, **options):
         (tmp_path / "app.py").write_text(_HEAD + textwrap.indent(textwrap.dedent(body), "    "))
         return Simulation(tmp_path / "app.py", nodes, hardware=hardware, **options)
@@ -48,6 +50,8 @@ def simulate(tmp_path):
 
 @pytest.fixture
 def output(simulate):
+    """Return a function that runs a body of `main` on one node, and returns its output."""
+
     def run(body, hardware=None):
         with simulate(body, hardware) as sim:
             sim.run(0.5)
@@ -126,6 +130,7 @@ def test_time_pulse_us_measures_an_echo(output):
         print(machine.time_pulse_us(echo, 1, timeout_us))
     print(machine.time_pulse_us(Pin(2, Pin.IN), 1, 1000))
     """
+
     length, too_long, missing = map(int, output(app, attach))
 
     assert (length, too_long, missing) == (pytest.approx(5800, rel=0.01), -1, -2)
@@ -162,6 +167,7 @@ def test_missing_i2c_device_raises_enodev_with_advice(output):
     except OSError as error:
         print(error.args[0] == errno.ENODEV, error)
     """
+
     [line] = output(app)
 
     assert line.startswith("True")
@@ -305,9 +311,9 @@ def test_demo_shows_a_sleeping_learner_and_its_controls():
     output = Output()
     cluster.boards.append(BoardEntry("02", "node", 2, vote=False))
     world = LiveCluster(cluster, 1, observers=[output]).world
-
     world.own_app = example_app("sleeper")
     door = Board(world.nodes[2]).button("door", latching=True)
+
     assert world.run_until_true(lambda: is_asleep(world.nodes[2].parts()), 5000)
 
     for is_open in 1, 0:

@@ -77,4 +77,5 @@ def test_app_that_wakes_once_a_second_is_stepped_only_a_few_times_a_second(app_f
         steps.clear()
         sim.run(seconds=2)
 
+    # Three nodes run for two seconds, with at most six steps per second each.
     assert len(steps) <= 3 * 2 * 6

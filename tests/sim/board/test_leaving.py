@@ -19,7 +19,9 @@ ENDINGS = {
     "restarted": lambda node: node.reset(),
     "crashed": lambda node: node.reset("after an error", is_crash=True),
 }
+# The bodies that enter their lock in the ordinary way.
 ENTERING = [name for name in BODIES if not name.startswith("enters")]
+# The bodies of ENTERING that keep waiting, instead of ending their app after two seconds.
 WAITING = [name for name in ENTERING if "asyncio.sleep(2)" not in BODIES[name]]
 
 
@@ -110,6 +112,7 @@ def test_output_is_off_even_without_memory_for_the_report(monkeypatch, body, end
 
     monkeypatch.setattr(RestartPolicy, "line_of", fail)
     pumps = Pumps(lock_apps.source(body, ttl=1))
+
     pumps.cut_off()
     ENDINGS[ending](pumps.world.nodes[pumps.first])
     pumps.await_next_holder()

@@ -36,7 +36,11 @@ def run_until(request, slow_chip):
 
 
 class Case(NamedTuple):
-    """An app, and its output: `prints` comes before `until`, and `never` does not."""
+    """An app, and what it must print.
+
+    The app runs until the text `until` appears. The output before that must contain `prints`, and
+    must not contain `never`. By then, the node must have booted `boots` times.
+    """
 
     source: str
     until: str

@@ -42,7 +42,6 @@ def test_rollback_deletes_the_file_that_the_push_has_added():
 @pytest.mark.parametrize("has_space", [True, False])
 def test_far_battery_node_stays_awake_only_while_its_download_advances(has_space):
     world = World(1, 3, kind=AppNode, timing=Timing())
-
     world.own_app = {"app": SLEEPS}
     world.run(3000)
     if world.leader() != 1:
@@ -60,6 +59,7 @@ def test_far_battery_node_stays_awake_only_while_its_download_advances(has_space
     world.admin.push(app.bundle)
     world.run(4000)
     world.links.lose(0.1)
+
     sleeper.start()
     world.run(25_000)
     assert world.run_until_true(lambda: sleeper.is_asleep, 120_000 if has_space else 20_000)

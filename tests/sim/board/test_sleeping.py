@@ -38,8 +38,8 @@ def test_sleeping_apps_cause_no_election_and_keep_their_locks(sleep_ms):
 @pytest.mark.parametrize("body", ["sleeps", "sleeps briefly", "another task sleeps"])
 def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(body):
     pumps = Pumps(lock_apps.source(body).replace("time.sleep(0.1)", "pass"))
-
     pumps.world.run(500)
+
     pumps.cut_off()
     assert pumps.world.run_until_true(lambda: not pumps.on(), 3000)
 
@@ -131,6 +131,7 @@ def test_finally_block_may_sleep_after_machine_reset():
 def test_without_threads_a_sleep_blocks_the_node(monkeypatch):
     monkeypatch.setattr(app_platform, "HAS_THREADS", False)
     world, output = runs("import time\nasync def main(cluster):\n    time.sleep_ms(750)")
+
     world.run(100)
 
     assert texts(output) == ["app.py line 3 blocked this node for 750 ms: " + ADVICE]

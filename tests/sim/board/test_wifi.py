@@ -155,12 +155,12 @@ def test_all_apps_are_connected_within_3_s_on_the_clusters_channel(layout):
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_holder_of_a_lock_finds_the_router_on_channel_11(layout, leads):
     world = Home(layout, seed=random.randrange(1000), kind=AppNode, app_wifi=True).world
-
     world.set_router(11)
     holder = random.choice([n for n in world.alive() if (n.id == world.leader()) == leads])
-    connect(world, {holder.id})
 
+    connect(world, {holder.id})
     (claim,) = holder.leases.claims
+
     assert world.run_until_true(lambda: connected(world), 30_000)
     assert holder.leases.is_valid(claim)
 
@@ -168,8 +168,8 @@ def test_holder_of_a_lock_finds_the_router_on_channel_11(layout, leads):
 @pytest.mark.costly
 def test_leader_that_searches_alone_transfers_its_leadership_once():
     world = idle_world(3)
-
     world.set_router(0)
+
     connect(world, {world.leader()})
     world.run(14_000)
     assert len(world.checks.leaders) == 1
@@ -182,9 +182,9 @@ def test_leader_that_searches_alone_transfers_its_leadership_once():
 def test_node_beyond_the_routers_range_delays_nobody_and_does_not_pull_the_cluster_away():
     world = idle_world(3)
     far = next(node for node in world.alive() if node.id != world.leader())
-
     world.network.out_of_range = {far.id}
     world.network.repeaters.append(AccessPoint(6))
+
     connect(world, set(world.nodes))
     assert world.run_until_true(lambda: len(connected(world)) == 2, 3000)
 
@@ -200,10 +200,10 @@ def test_node_beyond_the_routers_range_delays_nobody_and_does_not_pull_the_clust
 def test_leader_keeps_the_cluster_with_a_joined_node_even_if_its_answers_are_lost():
     world = idle_world(3)
     far = next(node for node in world.alive() if node.id != world.leader())
-
     world.network.out_of_range = {far.id}
     world.network.repeaters.append(AccessPoint(6))
     far.radio.misses = lambda frame: frame[TYPE_AT] == ADMIN_REQUEST
+
     connect(world, set(world.nodes))
 
     assert not world.run_until_true(lambda: far.channels.home != 1, 20_000)
@@ -213,10 +213,10 @@ def test_leader_keeps_the_cluster_with_a_joined_node_even_if_its_answers_are_los
 @pytest.mark.parametrize("channel", [1, 6, 13])
 def test_node_without_a_leader_joins_on_any_channel_and_finds_its_cluster_again(channel):
     world, wifi, _ = running("waits", 3, channel, random.randrange(1000), timing=Timing())
-
     wifi.broker.out_of_range = {2, 3}
     wifi.broker.repeaters.append(AccessPoint(3))
     wifi.broker.repeaters[0].out_of_range = {1}
+
     world.links.partition([[1], [2, 3]])
     world.run(1000)
     assert world.run_until_true(lambda: len(connected(world)) == 3, 30_000)
@@ -247,6 +247,7 @@ def test_app_that_has_disconnected_does_not_notice_that_its_node_still_searches(
     with Simulation(write(tmp_path, {"app.py": CONFIGURES}), nodes=1) as sim:
         sim.router_off()
         sim.run(16)
+    # These are the values of STAT_NO_AP_FOUND and STAT_CONNECTING.
     assert sim.nodes[0].output == ["201", "1001"]
 
 

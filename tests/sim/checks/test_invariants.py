@@ -46,6 +46,7 @@ def test_age_of_a_frame_counts_only_until_it_is_read(monkeypatch):
         return codec.decode(*arguments)
 
     monkeypatch.setattr(codec, "decode", decode_slowly)
+
     world.run(1000)
 
     assert codec.decode is not decode_slowly
@@ -101,6 +102,7 @@ def test_violation_includes_a_command_that_reproduces_it(monkeypatch, capsys):
     inject("no node campaigns", monkeypatch)
     # Unlike worker processes, threads see the injected bug.
     monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)
+
     fuzzed = fuzz(1, 0, 2, first_seed=7)
     assert not fuzzed["ok"]
     assert fuzzed["violation"]["seed"] == 7

@@ -41,6 +41,7 @@ def read(called, returned, values, **more):
 
 
 def stale(called, returned, values, boot=(1, 1)):
+    """Return the events of a stale read. `boot` identifies one boot of one node."""
     return read(called, returned, values, level=STALE, boot=boot)
 
 

@@ -142,8 +142,8 @@ def test_full_transmit_queue_drops_the_newest_frame(air):
 
 def test_an_interrupted_backoff_continues():
     air = stations("radio")
-
     air.rng.randrange = Mock(side_effect=[10, 2])  # the backoffs, in slots
+
     # A would begin after DIFS and 10 slots, but B begins when four of those slots are over.
     air.submit(0, A, 50)
     air.submit(2 * SLOT_US, B, 50)
@@ -158,8 +158,8 @@ def test_an_interrupted_backoff_continues():
 )
 def test_frames_that_begin_within_one_slot_collide(apart_us, collide):
     air = stations("radio")
-
     air.rng.randrange = Mock(side_effect=[3, 3])
+
     air.submit(0, A, 50)
     air.submit(apart_us, B, 50)
 
@@ -218,10 +218,10 @@ def test_hidden_terminals_collide_at_a_third_station():
 def test_much_stronger_frame_survives_a_collision(metres, received):
     """Path loss is 30 dB per tenfold distance, so 10 dB is a ratio of 10 ** (1/3) = 2.15."""
     air = stations("radio", positions={**HIDDEN, C: (metres, 0)})
+
     air.submit(0, A, 250)
     air.submit(900, B, 250)
     deliveries = {}
-
     for _, frame, arrivals, _ in events_of(air):
         deliveries[frame.sender.mac] = [mac for mac, _ in arrivals]
 
@@ -294,8 +294,10 @@ def test_a_node_can_be_in_two_groups_of_a_partition(air):
 def test_delayed_frames_may_be_reordered(air):
     air.set_delay(1, 20)
     arrivals = []
+
     for n in range(100):
         air.submit(n * 1000, A, 9, token=n)
+
     for at_us, frame, deliveries, done in events_of(air):
         assert done == (not deliveries)
         if deliveries:
@@ -328,13 +330,13 @@ def test_jamming_destroys_frames_and_defers_senders(profile):
 
 def test_calm_ends_all_faults_except_cuts():
     air = stations("radio", positions={A: (0, 0), B: (5000, 0), C: (9000, 0)})
-
     air.set_loss(0.5, A, B)
     air.set_delay(5, 9)
     air.set_duplicate(0.5)
     air.jam(0, 10**9)
     air.cut(C, A)
     air.submit(0, A, 50)
+
     air.calm(5000)
 
     (held,) = (frame for _, frame, _, _ in events_of(air))
@@ -374,10 +376,10 @@ def test_waiting_frames_follow_their_station_to_another_channel(air):
 @pytest.mark.parametrize("rate", MBITS)
 def test_nodes_elect_a_leader_with_a_realistic_radio(rate):
     world = World(seed=3, nodes=5, settings={"rate": rate})
-
     world.air.use("radio")
     for node_id, node in world.nodes.items():
         world.air.place(node.mac, (20 * node_id, 0))
+
     assert world.run_until_true(world.leader, 5000)
 
     proposal = world.propose(world.leader(), set_command(0, 1))

@@ -126,11 +126,11 @@ def test_sectors_are_erased_in_the_background_when_idle():
 def test_followers_stagger_their_acks():
     """Regression: all nodes finished writing the entry together, and acked simultaneously."""
     cluster = BenchCluster(5, mhz=None)
-
     cluster.warm_up()
     for node_id in cluster.world.nodes:
         cluster.world.hardware.slow(node_id, 3)
     acks_us = record_times_us(cluster.world, ACK)
+
     for _ in range(20):
         acks_us.clear()
         cluster.write(cluster.world.leader())

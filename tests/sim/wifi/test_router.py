@@ -80,8 +80,8 @@ def test_router_that_changes_its_channel_is_found_under_steady_writes(layout):
     home = Home(layout, seed=random.randrange(1000), **GATEWAY_SETTINGS)
 
     home.wifi.set_router(random.randint(2, 13))
-
     writers = [node.id for node in home.world.alive()]
+
     assert all(home.keep_writing(writers, 1, 30, until=home.wifi.has_gateway))
     assert home.wifi.has_gateway()
 
@@ -102,9 +102,9 @@ def test_slow_router_gets_a_gateway():
 def test_no_node_probes_elsewhere_just_after_a_move(channel):
     """Regression: a move and a probe right after it kept a node away until its lock expired."""
     world, wifi = with_a_gateway()
-
     wifi.set_router(0)
     world.run(LOSS_MS + 7000)
+
     world.nodes[world.leader()].call(lambda d: d.replica.find(Channels).propose_move(channel))
 
     assert world.run_until_true(
@@ -140,10 +140,10 @@ def test_gateway_follows_its_cluster_to_another_channel_at_once():
 def test_lock_fails_over_in_time_if_the_gateway_dies_with_it():
     world, _ = with_a_gateway()
     gateway = gateway_id(world)
-
     world.holders.append(Keeper(world, world.nodes[gateway], (2000,)))
     world.run(1000)
     world.holders.append(Keeper(world, world.nodes[world.leader()], (2000,)))
+
     world.crash(gateway)
 
     assert world.run_until_true(lambda: world.holders[1].token, 2200)
@@ -151,7 +151,6 @@ def test_lock_fails_over_in_time_if_the_gateway_dies_with_it():
 
 def test_node_that_stalls_during_a_probe_returns_from_wherever_the_driver_has_gone():
     world, wifi = with_a_gateway()
-
     wifi.set_router(0)
     world.run(LOSS_MS + 3000)
     node = next(node for node in world.alive() if node.id != world.leader())
@@ -177,8 +176,8 @@ def test_node_that_stalls_during_a_probe_returns_from_wherever_the_driver_has_go
 def test_console_says_once_why_there_is_no_wifi(capsys, fault, value, text):
     wifi = Wifi()
     world = World(1, 1, observers=[wifi], settings=GATEWAY_SETTINGS)
-
     setattr(wifi.broker, fault, value)
+
     world.run(70_000)
 
     assert capsys.readouterr().out == f"raftnow: the Wi-Fi home {text}\n"
@@ -190,11 +189,11 @@ def test_renewal_that_is_lost_on_a_visit_to_another_channel_is_repeated_at_once(
     holder = keep_own_lock(world, node.id, 1000)
     world.run(1000)
     token = holder.token
-
     # With this many renewing nodes, an ordinary retry waits for 500 ms.
     node.running.replica.reads.renewing_nodes = 20
     # A node that has lately heard a collector visits other channels often.
     node.running.replica.find(Channels).collector_ms = node.raft.now_ms
+
     world.run(12_000)
 
     assert holder.token == token

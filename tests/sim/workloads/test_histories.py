@@ -115,6 +115,7 @@ def test_wrong_read_result_is_detected_at_the_end_of_a_run(monkeypatch):
         reading.values["0"] = -77
 
     monkeypatch.setattr(runs, "settle", lie)
+
     result = campaign.run(3, 3, 3)
 
     assert not result["ok"]

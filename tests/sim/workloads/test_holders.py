@@ -29,8 +29,8 @@ def test_a_holder_that_is_paused_beyond_the_margin_is_excused_but_has_the_lower_
 
 def test_a_token_that_does_not_rise_is_caught():
     world, holder = with_a_holder()
-
     world.checks.token = 1 << 20
+
     world.crash(holder.node.id)
 
     with pytest.raises(Violation, match="after a holder with token"):
