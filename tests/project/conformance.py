@@ -1,7 +1,7 @@
 """Static checks that the real implementations conform to the interfaces of raft and firmware.
 
-This file is never run. The type checker reads it, in `make lint` and in test_types.py, and rejects
-a `return` whose value lacks a method of the protocol or has a different signature.
+This file is never run. The type checker reads it in `make lint`, and rejects a `return` whose value
+lacks a method of the protocol or has a different signature.
 """
 
 from raftnow.firmware import interfaces
