@@ -14,12 +14,13 @@ Every datagram starts with 4 bytes: `RN`, the version and the kind. All integers
 
 A signed datagram consists of the client's name (4 bytes, random at each start), the nonce
 (8 bytes), an increasing number u32, the content, and a tag: 8 bytes of an HMAC-SHA256 over all
-preceding bytes. A nonce is valid for one name and address, for 4 to 8 s. So the collector serves
-only clients that have the secret, and a replayed datagram has no effect. Until a client has proved
-its address, no response is longer than its request, which prevents amplification attacks.
+preceding bytes. A nonce is valid for one name and address, for 4 to 8 s. The tag proves that the
+client has the secret, and the nonce and the number make a replayed datagram useless. Until a client
+has proved its address, no response is longer than its request, which prevents amplification
+attacks.
 
-`cluster` is the hash in the frame header. A frame that one subscriber sends is also delivered to
-the others as a record, so that they see all of the traffic.
+The `cluster` of a FIND is the same hash as in a frame's header. The frame of a SEND is also
+delivered to the other subscribers as a record, so that they see all of the traffic.
 
 A record is: ticks u32 ms, RSSI i8 dBm, MAC 6 bytes, length u8, frame. A gap in the datagram
 sequence means loss between collector and host. The collector does not have the cluster secret, and

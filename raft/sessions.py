@@ -20,9 +20,10 @@ A fence makes the commands of its entry conditional: they are applied only if th
 cluster metadata has that value at this point of the log. Otherwise their result is FENCED.
 
 The session table is part of the replicated state, and of snapshots. When it is full, a new session
-evicts the least recently used one. So an evicted session was last used before all the open ones. If
-one of its commands was first sent after the last use of some open session, that command was never
-applied, and can be sent again in a new session.
+evicts the least recently used one. So an evicted session was last used before all the open ones.
+Suppose that its client first sent a command after the last use of a session that is still open.
+Then the command is also newer than the last use of the evicted session. So the command was never
+applied, and the client can send it again in a new session.
 
 Both the table and the cluster metadata are determined by the log alone. The core does not interpret
 the metadata's fields.

@@ -477,7 +477,8 @@ class Simulation:
 
         Args:
             when: A local time like `"2026-06-01 05:59"` or `"05:59"`, a `datetime`, or Unix
-                seconds. Without a date, it is on the day of the last call, at first 2026-01-01.
+                seconds. A time without a date takes the date of the previous call, or 2026-01-01 in
+                the first call.
 
         Raises:
             ValueError: `when` is malformed, or not in the years 2025 to 2058.
@@ -525,8 +526,9 @@ class Simulation:
         """Run for `seconds` under random faults, then heal all links and restart all dead nodes.
 
         The seed chooses among power cuts, partitions, cut links, leader changes, pauses, slow flash
-        writes, and lost, late, duplicated and corrupted frames. No node stalls for 0.5 s, and no
-        flash is erased. A node in deep sleep can lose its power too; otherwise it sleeps on.
+        writes, and lost, late, duplicated and corrupted frames. Every stall of a node is shorter
+        than 0.5 s, and no node's flash is wiped. A node in deep sleep stays asleep, unless a power
+        cut hits it.
         """
         self._chaos_calls += 1
         AssumedFaults(self._world, seconds, self._chaos_calls)
@@ -545,7 +547,10 @@ class Simulation:
         self._do(self._world.nodes[self.node(node).id].start)
 
     def partition(self, *groups: _Which | Iterable[_Which]) -> None:
-        """Split the network into `groups`, each a node or a list. All other nodes form one more."""
+        """Split the network into `groups`, each of which is a node or a list of nodes.
+
+        The nodes that you do not name form one more group.
+        """
         ids = []
         for group in groups:
             members = [group] if isinstance(group, _Which) else group
@@ -585,7 +590,10 @@ class Simulation:
         self._world.network.has_internet = False
 
     def internet_on(self) -> None:
-        """Undo `internet_off`. Servers refuse connections at once again, and `ntptime` works."""
+        """Undo `internet_off`, so that DNS and `ntptime` work again.
+
+        Connecting to a server then fails at once, because simulated servers refuse all connections.
+        """
         self._world.network.has_internet = True
 
     def server_off(self, host: str) -> None:
@@ -597,7 +605,7 @@ class Simulation:
         self._world.network.silent_servers.add(host)
 
     def server_on(self, host: str) -> None:
-        """Undo `server_off`. That server refuses new connections at once again."""
+        """Undo `server_off`. Like any simulated server, `host` then refuses connections at once."""
         self._world.network.silent_servers.discard(host)
 
     def heal(self) -> None:

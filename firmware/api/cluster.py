@@ -62,10 +62,10 @@ class Node:
         """True if the node answers the leader, as far as this node knows. Always True for itself.
 
         A node is offline once the leader has had no answer from it for 1.5 s. The leader reports
-        that every 1.5 s, so the value is right within 4 s of a change, also of a change of leader
-        or of this node's boot. It takes longer if reports are lost. When this node has been without
-        a leader for 1.5 s, all others are offline. If `rate` is `farthest`, these times are four
-        times as long.
+        who is offline every 1.5 s. So the value is right within 4 s after a node comes or goes, the
+        leader changes, or this node boots. It takes longer if reports are lost. When this node has
+        been without a leader for 1.5 s, it regards all others as offline. If `rate` is `farthest`,
+        these times are four times as long.
         """
         return self._replica.is_online(self._id)
 
@@ -124,11 +124,11 @@ class Cluster(StoreApi):
         Nodes that are in contact with the leader share its time, give or take the delay of a frame.
         It is not the time of day, and like `time.ticks_ms()` it wraps after 2**30 ms (12.4 days).
 
-        The cluster time keeps running for as long as one node does. It never steps back by less
-        than a second; it pauses instead. But it can jump, forwards or backwards: when this node
-        first hears another, when the only nodes that have kept the time were cut off and come back,
-        and when a node's own clock has gone wrong by a second, as after hours without contact. So
-        measure durations with `time.ticks_ms()`.
+        The cluster time keeps running for as long as one node does. If this node's time is ahead by
+        less than a second, it pauses instead of stepping back. But the time can jump, forwards or
+        backwards, in three cases: when this node first hears another; when the only nodes that have
+        kept the time were cut off and come back; and when a node's own clock has drifted by a
+        second, as after hours without contact. So measure durations with `time.ticks_ms()`.
         """
         now_ms = self._replica.cluster_clock.at(self._replica.now_ms())
         # After a small step back, keep returning the last result until the clock catches up.
@@ -196,9 +196,9 @@ class Cluster(StoreApi):
                     pump.off()
 
         If this node loses contact with the leader, the body is cancelled half a second before
-        another node can enter, and `async with` raises LockLost. If the body has not left a quarter
-        of a second later, the board restarts, to release its pins. The lock is neither fair nor
-        reentrant. docs/reference/locks.md says what is guaranteed.
+        another node can enter, and `async with` raises LockLost. If the body is still running a
+        quarter of a second after its cancellation, the board restarts, to release its pins. The
+        lock is neither fair nor reentrant. docs/reference/locks.md says what is guaranteed.
 
         Args:
             name: 1 to 32 bytes. Locks have their own namespace, so a key may have the same name.
@@ -223,8 +223,8 @@ class Cluster(StoreApi):
         """Return the node that holds the lock `name`, or None. See `get` for `stale`.
 
         Use the answer only for display: it may have changed by the time it arrives. To the other
-        nodes, a holder that has left still holds the lock until its release is committed. A holder
-        that has died holds the lock until its `ttl` has passed.
+        nodes, a holder whose `async with` has ended still holds the lock until the release is
+        committed. A holder that has died holds the lock until its `ttl` has passed.
 
         Raises:
             Unavailable: There is no quorum.
@@ -246,17 +246,17 @@ class Cluster(StoreApi):
             key: The key to change.
             value: Its new value.
             ttl: Delete the key this many seconds after this write, from 1 to 2,592,000 (30 days),
-                unless it is written again. With None, it does not expire, even if it did before.
+                unless it is written again. None means no expiry, and cancels an earlier `ttl`.
             ephemeral: Delete the key when this app is stopped, or this node has been out of contact
-                for 5 s (the setting `ephemeral_s`). Each new leader restarts that time. The key
-                then stays deleted until it is set again. While it exists, it stays ephemeral, and
-                only this app can change it. It cannot also have a `ttl`.
+                for 5 s (the setting `ephemeral_s`). Each new leader counts the 5 s anew. A deleted
+                key does not come back when the node does. While the key exists, it stays ephemeral,
+                and only this app can change it. An ephemeral key cannot also have a `ttl`.
 
         Raises:
             Unavailable: There is no quorum. Nothing was changed.
             Indeterminate: The write may or may not be committed.
             StoreFull: There is no space for the value.
-            Rejected: The key is an ephemeral key of another node, or of any node if `ttl` is given.
+            Rejected: The key is ephemeral, and either another node owns it or `ttl` is given.
         """
         command = kvstore.set_command(key, value)
         if not ephemeral:
@@ -283,7 +283,8 @@ class Cluster(StoreApi):
         Args:
             changes: The new value of each key, or None to delete it.
             expect: The value that each of these keys must have, as for `cas`.
-            ttl: The seconds after which the new values expire, one by one, or None for never.
+            ttl: The seconds after which the new values expire, or None for never. The keys are then
+                deleted one by one, not atomically.
             lock: A lock that this app holds. However late the write arrives, it cannot take effect
                 after a later holder has acquired the lock.
 

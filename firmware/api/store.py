@@ -31,8 +31,9 @@ class StoreApi:
     still be committed, at most once.
 
     A write with a `ttl`, from 1 second to 30 days, makes its keys expire: they are deleted no
-    sooner than `ttl` seconds later, unless they are written again. The last write decides, so one
-    without a `ttl` makes a key permanent. docs/how-to/expiring-keys.md says how late expiry can be.
+    sooner than `ttl` seconds later, unless they are written again. The last write decides, so a
+    write without a `ttl` makes a key permanent. docs/how-to/expiring-keys.md says how late a key
+    can be deleted.
     """
 
     async def get(self, key: "Key", default: "Any" = None, *, stale: bool = False) -> "Any":
@@ -42,8 +43,8 @@ class StoreApi:
             key: The key to read.
             default: What to return if the key does not exist.
             stale: Read the local copy instead. That needs no quorum, but may be out of date. On a
-                node, it is at most 4 s old while `has_quorum` is True. After a power
-                cut, it may return to a value that was replaced up to 5 s before the cut.
+                node, it is at most 4 s old while `has_quorum` is True. After a power cut, the local
+                copy may at first lack the writes of the last 5 s before the cut.
 
         Raises:
             Unavailable: There is no quorum. A stale read on a node never raises this.
@@ -137,7 +138,8 @@ class StoreApi:
         Args:
             changes: The new value of each key, or None to delete it.
             expect: The value that each of these keys must have, as for `cas`.
-            ttl: The seconds after which the new values expire, one by one, or None for never.
+            ttl: The seconds after which the new values expire, or None for never. The keys are then
+                deleted one by one, not atomically.
 
         Returns:
             True if the keys were changed, False if an expectation did not hold.
@@ -158,12 +160,13 @@ class StoreApi:
         key. If you watch a single `key` that does not exist, its first value is None too. A watch
         follows the local copy, so it needs no quorum, and it never yields an older value of a key
         after a newer one. On a node that is cut off it just waits, so check `has_quorum` if an old
-        value could do harm. After a power cut, the first values may be 5 s older than the last ones
-        before it, as for a stale `get`.
+        value could do harm. After a power cut, the first values may lack the writes of the last 5 s
+        before the cut, as for a stale `get`.
 
-        It reports state, not events: of several changes in quick succession, it may yield only the
-        last. So count button presses, as in docs/how-to/count-events.md. The keys of an `update`
-        arrive one by one; `items` reads them at one moment.
+        A watch reports state, not events: of several changes in quick succession, it may yield only
+        the last. To miss no button press, count the presses in a key, as in
+        docs/how-to/count-events.md. A watch yields the keys of an `update` one by one, so use
+        `items` if you need their values from the same moment.
         """
         encode_prefix(prefix)
         if key is not None:

@@ -19,8 +19,9 @@ is an operation and a lease. The lease must be the key's own, or a newer one of 
     4  AS_OWNER      the command may change the ephemeral keys of this lease
     5  AS_EPHEMERAL  likewise, and the keys that it sets become ephemeral, with this lease
 
-A timer is changed and deleted as a lease is. A command removes the timers of the keys that it
-changes, unless it has this header, with a timer in place of the lease:
+Like a lease, a timer is changed only by a compare-and-set of its own, and is deleted together with
+its key. A command removes the timers of the keys that it changes, unless it has this header, with a
+timer in place of the lease:
 
     6  WITH_TTL      the keys that it sets get this timer
 """

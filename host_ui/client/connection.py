@@ -50,7 +50,7 @@ async def pause() -> None:
 
 @dataclass(frozen=True)
 class Member:
-    """A node, as a host has found it. Two are equal if they have the same id.
+    """A node of the cluster, as seen from a host. Two members are equal if they have the same id.
 
     Attributes:
         id: The node's number, from 1 to 223.
