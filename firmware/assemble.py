@@ -82,7 +82,7 @@ def assemble(
     if config.faults:
         from raftnow.firmware.services.fault_injection import FaultyRadio
 
-        # An injected pause lasts at most half of the watchdog's timeout.
+        # An injected pause must not trip the watchdog, so it is limited to half of that timeout.
         radio = FaultyRadio(replica, hardware, pause_max_ms=config.watchdog_s * 1000 // 2)
         inject = radio.inject
     channels = Channels(replica, codec, hardware.radio, identity.keep_channel)
@@ -118,7 +118,7 @@ def assemble(
     for service in (transport, transport.pacing, persistence, joining, corruption):
         replica.add(service)
 
-    # Add the services. A service that is imported on demand uses no memory until then.
+    # Add the services. Some are imported only when they are needed, which saves memory.
     station, appointer = _new_wifi(config, hardware, replica, channels)
     apps = AppManager(replica, status, hardware.files, identity.numbers, station)
     replica.add(channels)

@@ -36,7 +36,9 @@ _INNER_PAD = const(0x36)  # "ipad" in RFC 2104
 _OUTER_PAD = const(0x5C)  # "opad" in RFC 2104
 _CMAC_POLYNOMIAL = const(0x87)  # "const_Rb" in RFC 4493
 _ZEROS = bytes(_BLOCK)
-_DISCOVERY = const(16)  # added to a secret number to index its seal for Discover and Announce
+# Each secret has a second seal, for Discover and Announce frames. Its key in `seals` is the
+# secret's number plus this offset.
+_DISCOVERY = const(16)
 
 
 def network_name(name: str, generation: int) -> str:

@@ -98,7 +98,8 @@ wire.add_frame_types(
         ),
     },
     with_bytes=(POLL, STATUS, FAULT, HELLO, DISCOVER, ANNOUNCE, APP_CHUNK),
-    counted_apart=(DISCOVER, ANNOUNCE),  # they are also sent on other channels
+    # These types have a frame counter of their own, because they are also sent on other channels.
+    counted_apart=(DISCOVER, ANNOUNCE),
 )
 
 STATUS_DATA_MAX = wire.BODY_MAX - wire.BODY_SIZES[STATUS]

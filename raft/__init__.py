@@ -80,7 +80,7 @@ def __getattr__(name: str) -> object:
     if name in __all__:
         return getattr(__import__("raftnow.raft.raw_node", None, None, [name]), name)
     try:
-        # After an AttributeError, MicroPython would not look for a submodule of this name.
+        # Import a submodule here, because MicroPython looks for none after an AttributeError.
         return __import__("raftnow.raft." + name, None, None, [name])
     except ImportError:
         raise AttributeError("module 'raftnow.raft' has no attribute '%s'" % name)

@@ -49,7 +49,7 @@ class AckState:
         # Epoch and sequence number of the newest AppendEntries. Our next ack echoes them.
         self.epoch = 0
         self.seq = 0
-        self.grants_lease = False  # whether we granted the lease that this frame requests
+        self.grants_lease = False  # whether we granted the lease that this AppendEntries asked for
         self.cancel_reply()
 
     def invalidate_from(self, index: int) -> None:
@@ -291,8 +291,8 @@ def advance_commit(raft: "Raft") -> None:
     limit = ack_state.matched_index
     if raft.role != FOLLOWER or limit <= raft.commit_index:
         return
-    # A configuration beyond the matching prefix may not be the leader's, so a majority of its
-    # voters would prove nothing.
+    # If our newest configuration lies beyond the entries known to match the leader's, the leader
+    # may have other voters. A majority of ours would prove nothing, so commit nothing.
     if raft.configuration_index > limit:
         return
     raft.commit_if_majority(lambda peer: ack_state.acks.get(peer, 0), limit)

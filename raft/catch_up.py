@@ -48,16 +48,16 @@ def on_catch_up(raft: "Raft", message: "Message") -> None:
     if message.dst != raft.id or message.term != raft.term or raft.leader != NOBODY:
         return
     if raft.role == CANDIDATE:
-        # The entries may change the set of voters, but our votes were granted to the log without
-        # them. Votes count only against the configuration that we campaigned with (thesis 4.1).
+        # A candidate ignores the entries, because they may change the set of voters. Its votes
+        # count only against the configuration that it campaigned with (thesis 4.1).
         return
 
     theirs = (message.last_term, message.last_index)
     if raft.role == LEADER or theirs <= (log.last_term, log.last_index):
         return
     if _contradicts(raft, message):
-        # The sender need not be faulty: it may lack entries that a leader has committed since.
-        # Every majority includes a node that has those entries (§5.4.2).
+        # Ignore the frame, but do not treat it as a fault: the sender may just lack entries that a
+        # leader has committed since. Every majority includes a node that has them (§5.4.2).
         return
 
     if log.term_at(message.prev_index) == message.prev_term:

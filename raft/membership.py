@@ -52,7 +52,7 @@ _ROLE = const(2)
 _SIZE = const(8)  # bytes per member in an encoded configuration
 _INCARNATION_MAX = const(0xFFFF)
 NODES_MAX = const(20)  # voters and learners; the largest cluster that the benchmarks cover
-MEMBERS_MAX = const(22)  # ids, including removed ones; more do not fit into one entry
+MEMBERS_MAX = const(22)  # the most ids that fit into one entry, including those of removed nodes
 VOTERS_MAX = const(7)  # seven tolerate three failures; each additional voter slows down writes
 _LEARNERS_AT_ONCE = const(3)  # about how many learners may send an extra ack for one frame
 
@@ -322,7 +322,7 @@ def _has_acked_recently(raft: "Raft", peer: int) -> bool:
     follower = raft.followers.get(peer)
     if follower is None or not follower.acked_seq:
         return False
-    # A learner is asked for an ack half as often as a voter.
+    # A learner is asked for an ack half as often as a voter, so it may be silent for longer.
     if peer in raft.configuration.learners:
         return raft.now_ms - follower.last_contact_ms < 2 * raft.settings.election_max_ms
     return raft.is_recently_active(peer)

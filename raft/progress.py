@@ -158,7 +158,7 @@ class AckSchedule:
         """
         now_ms = raft.now_ms
         heartbeat_ms = raft.settings.heartbeat_ms
-        # The request or the ack of these followers appears to be lost.
+        # `overdue` selects the followers whose ack, or our request for it, appears to be lost.
         overdue = self._pending_before(now_ms - raft.settings.response_ms - self.lag_ms)
         mask = 0
         if not is_new and raft.commit_index < raft.sent_index and not self.lag_ms:
@@ -170,7 +170,8 @@ class AckSchedule:
             self.beat += 1
             self.beat_at_ms = now_ms + heartbeat_ms
             mask |= self._in_turn(raft, overdue)
-            # The leader lease continues if a majority acks in any two consecutive periods.
+            # To keep its lease, the leader needs acks from a majority within every two consecutive
+            # periods. So ask enough voters to form a majority with those of the last period.
             mask |= self._complete_majority(raft, mask | recent, overdue) & ~recent
 
         if is_new or not is_confirmed(raft, self.confirm_seq):

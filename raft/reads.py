@@ -212,7 +212,8 @@ class ReadQueue:
                 read.index = read.noted_index
                 return
             if raft.now_ms >= raft.throttled_until_ms or read.level == codes.RENEWAL:
-                progress.request_confirmation(raft)  # if throttled, rely on heartbeat acks
+                # A throttled leader skips this request, and waits for the acks of its heartbeats.
+                progress.request_confirmation(raft)
         if progress.is_confirmed(raft, read.after_seq):
             read.index = read.noted_index
 
@@ -222,7 +223,7 @@ class ReadQueue:
         All waiting reads of the same level share a new request.
         """
         raft = self.raft
-        # With its lease, the leader answers in one round trip instead of two.
+        # Retry a lease read sooner, because the leader answers it in one round trip, not two.
         wait_ms = RESEND_MS // 2 if read.level in _BY_LEASE else RESEND_MS
         if raft.now_ms < raft.throttled_until_ms:  # the airtime budget is exhausted
             if read.level != codes.RENEWAL:

@@ -134,14 +134,15 @@ class Config:
         if self.rate == FARTHEST:  # a frame takes 4 ms of airtime
             settings = {"election_min_ms": 600, "election_max_ms": 1200, "heartbeat_ms": 200}
             settings["slot_ms"] = 8
-        elif self.rate == FAR:  # a frame takes 1 ms
+        elif self.rate == FAR:  # a frame takes 1 ms of airtime
             settings["slot_ms"] = 3
         if self.gateway or self.app_wifi:
             # A node that uses Wi-Fi has less heap. Halving its log frees up to 3 KB, at the cost of
             # twice as many snapshots.
             settings["log_bytes"] = 4096
             settings["snapshot_entries"] = 24
-        # On a shared channel, more retransmissions would make further followers miss frames.
+        # Retransmit less: on a channel shared with Wi-Fi, many retransmissions for one follower
+        # would make other followers miss frames.
         settings["retransmit_frames"] = 3
         settings["vote"] = pop_choice(values, "vote", (True, False))
 

@@ -75,8 +75,8 @@ class Journal:
         self._epoch = 0
         self._buf = bytearray(RECORD_MAX)
         self._view = memoryview(self._buf)
-        # `_buf` may hold an open record of entries that ends at `_end` (0 if there is none). The
-        # other three fields describe the entry that can be added to it.
+        # `_buf` may hold an unfinished ENTRIES record, which ends at `_end` (0 if there is none).
+        # An entry can join that record only if its index, term and kind match the fields below.
         self._end = 0
         self._next = 0
         self._term = 0

@@ -193,12 +193,13 @@ class Recovery:
             if offset == 0:
                 self._partial_index = index
                 self._partial_size = 0
-                self._partial_snapshot = bytearray(total)  # growing it would fragment the heap
+                # Allocate the full size at once, because a growing array would fragment the heap.
+                self._partial_snapshot = bytearray(total)
             partial = self._partial_snapshot
             if partial is None or self._partial_index != index or offset != self._partial_size:
                 raise JournalDamaged("the snapshot at %s has a gap" % self.storage.location(at))
 
-            chunk = payload[least:]  # the smallest payload has only the four fields
+            chunk = payload[least:]  # `least` is the size of the four fields before the chunk
             self._partial_size += len(chunk)
             partial[offset : self._partial_size] = chunk
             if self._partial_size >= total:

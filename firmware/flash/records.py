@@ -1,6 +1,7 @@
 """What the journal and its storage backends share: the record format, errors and wear counters.
 
-firmware.interfaces.JournalStorage is their interface. Nodes use `ring_storage.RingStorage`.
+The docstring of journal.py shows the byte layout of a record. The backends implement
+firmware.interfaces.JournalStorage, and nodes use `ring_storage.RingStorage`.
 """
 
 from raftnow.raft.message import const
@@ -23,13 +24,17 @@ PAYLOAD_MAX = RECORD_MAX - HEAD - FOOT
 
 # The record types, and their payloads.
 HARD_STATE = const(1)  # term u32, vote u32: one record, so that they change atomically
-EPOCH = const(3)  # epoch u32, then two lasting settings: bytes_max u16, lease_grant_ms u16
-SNAPSHOT = const(4)  # index u32, term u32, total u16, offset u16, chunk; valid once complete
+# The payload is epoch u32, then two settings that the next boot must know: bytes_max u16 and
+# lease_grant_ms u16.
+EPOCH = const(3)
+# One chunk of a snapshot: index u32, term u32, total u16, offset u16, data. The snapshot is valid
+# once all its chunks are written.
+SNAPSHOT = const(4)
 IDENTITY = const(5)  # id u8, incarnation u16, chip u32 of the journal's owner
 # The cluster's generation u16 (firmware.node.recovery). It is 1 if there is no such record.
 GENERATION = const(6)
-# Index u32, term u32, kind u8, applied index u32, then length u8 and data for each entry. They
-# replace all entries from that index on.
+# The payload is index u32, term u32, kind u8, applied index u32, then length u8 and data for each
+# entry. These entries replace the log from the record's first index on.
 ENTRIES = const(7)
 APPLIED = const(8)  # applied index u32, if no record of entries has carried it
 ENTRIES_HEAD = const(13)  # bytes of an ENTRIES payload before its first entry
@@ -37,7 +42,7 @@ CHUNK = PAYLOAD_MAX - 12  # the most snapshot data in one record, after its 12 b
 
 _ENDURANCE = const(100_000)  # erase cycles of a NOR flash sector, according to data sheets
 _YEAR_S = const(31_536_000)
-_ERASES_MIN = const(8)  # fewer erases are too few to estimate a rate
+_ERASES_MIN = const(8)  # the rate of wear is estimated only after this many erases
 
 
 class JournalDamaged(Exception):

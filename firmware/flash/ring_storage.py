@@ -100,9 +100,9 @@ class RingStorage(WearCounters):
         self._replaced = -1  # the newest sector of the chain that is being replaced
         self._length_at_rewrite = 1  # length of the chain after the last compaction
         self._newest = -1  # the sector that is being written
-        self._number = 0  # number of that sector
+        self._number = 0  # the serial number in the header of the sector `_newest`
         self._lent = -1  # the sector that was last lent to the spool
-        self._highest = 0  # the highest number that any sector has had
+        self._highest = 0  # the highest serial number that any sector has had
         self._opened = 0  # sectors opened since boot
         self._at = SECTOR  # offset of the next record
         self._run = bytearray(_RUN_MAX)  # buffered records, not yet programmed
@@ -217,7 +217,8 @@ class RingStorage(WearCounters):
             self._highest = max(opened)
             self._newest = opened[self._highest][_POSITION]
         if self.bad:
-            # A bad sector may become readable again. Its number must not be the highest then.
+            # A bad sector may become readable again, and must not look like the newest one then. So
+            # skip past any serial number that it can have.
             self._highest += _NUMBERS_APART
 
         most = max(self._erases)

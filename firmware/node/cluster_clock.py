@@ -12,7 +12,9 @@ from raftnow.raft.message import const
 
 _MASK = const(0x3FFFFFFF)  # cluster time wraps at 2**30 ms (12.4 days), like time.ticks_ms()
 _HALF = const(0x20000000)
-_JUMP_MS = const(1000)  # a larger difference means another time base, or a faulty clock
+# If two cluster times differ by more than this, they have different time bases or a clock is
+# faulty.
+_JUMP_MS = const(1000)
 _BEATS = const(4)  # number of heartbeats from which the least delayed one is chosen
 
 

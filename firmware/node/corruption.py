@@ -25,7 +25,9 @@ if TYPE_CHECKING:
     from raftnow.raft.core import Raft
     from raftnow.raft.message import Message
 
-CHECK_ENTRIES = const(32)  # at peak throughput, each node still acks once between two checkpoints
+# The number of entries between two checkpoints. It is large enough that each node acks once in
+# between, even at peak throughput.
+CHECK_ENTRIES = const(32)
 _PAUSE_MS = const(250)  # writes have paused if nothing is applied for this long
 # The interval between the checkpoints of an idle node, whose store can be damaged too.
 _IDLE_MS = const(1000)
@@ -119,7 +121,8 @@ class CorruptionCheck:
             differing = [witness for witness in witnesses if digests.get(witness, digest) != digest]
             if len(differing) <= len(witnesses) // 2 or peer in self._notified:
                 continue
-            self._notified.append(peer)  # if the frame is lost, the next checkpoint repeats it
+            # Notify each node once per checkpoint. A lost frame is repeated at the next checkpoint.
+            self._notified.append(peer)
             self._replica.send_admin(codes.id_of(peer), admin.ADMIN_DIVERGED, self.index)
 
     def mark_diverged(self) -> None:

@@ -27,9 +27,10 @@ if TYPE_CHECKING:
 _ROUNDS_PER_STEP = const(8)
 # `adjust_voters` takes milliseconds, so it runs only once in this many heartbeats.
 _ADJUST_BEATS = const(4)
-_AWAKE_MS = const(3)  # a sleep would miss a deadline this close
+_AWAKE_MS = const(3)  # a chip may wake late, so it wakes this long before the core's deadline
 _SLEEP_MAX_MS = const(5)  # the longest sleep within a step
-_FRESH_MS = const(5)  # before a job, a leader sends a heartbeat if its last is older than this
+# Before a deferred job runs, a leader sends a heartbeat if the last heartbeat is older than this.
+_FRESH_MS = const(5)
 _RETRY_MS = const(25)  # pending proposals and reads are ticked at least this often
 
 
@@ -62,14 +63,16 @@ class Driver:
         """Start the node. From now on, the caller must call `step`."""
         raft = self.raft
         lease_grant_ms = self.persistence.journal.lease_grant_ms
-        # Apps must not see values that this node had already replaced before it restarted.
+        # Apply the committed entries first, so that apps do not see values that this node had
+        # already replaced before it restarted.
         raft.apply(self._after_entry)
         now_ms = self._clock_ms()
         self.replica.started_ms = now_ms
         if self.joining.is_participating:
             raft.start(now_ms)
             if lease_grant_ms > raft.settings.lease_grant_ms:
-                # An earlier config allowed longer lease grants (restart vote delay).
+                # Before the restart, this node may have granted a longer lease than its config now
+                # allows. It must not vote until that lease has expired (restart vote delay).
                 raft.withhold_votes(now_ms + lease_grant_ms)
         self.joining.start(now_ms)
 

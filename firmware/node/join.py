@@ -103,10 +103,11 @@ class Joining:
         """Schedule the first HELLO, and bootstrap at once if this node is the only voter."""
         self._hello_at_ms = now_ms
         if self.state == frame_types.LOST:
-            self._hello_at_ms += _LAST_MS  # only a leader can admit a lost node
+            # Only a leader can admit a lost node, so allow time to hear one before sending a HELLO.
+            self._hello_at_ms += _LAST_MS
         elif self.state == frame_types.JOINED:
             self._peers.schedule_hello(now_ms)
-            # Ask all voters, so that they are verified before an election.
+            # Ask all voters for a HELLO now, so that they are verified before an election.
             for peer in self.raft.configuration.voters:
                 if peer != self.raft.identity:
                     self._peers.ask(codes.id_of(peer), now_ms)
@@ -208,7 +209,8 @@ class Joining:
         if raft.role == codes.LEADER:
             self._clock.on_elected(raft.term)
         if raft.unknown_peer != codes.NOBODY and now_ms >= self._ask_at_ms:
-            # A non-member has responded, a name is missing, or the leader has another time.
+            # The peer's HELLO is needed because the peer has responded without being a member, its
+            # name is unknown, or it is a leader whose cluster time differs from ours.
             self._ask_at_ms = now_ms + _ASK_MS
             self._peers.ask(raft.unknown_peer, now_ms)
             raft.note_unknown_peer(codes.NOBODY)
@@ -249,7 +251,8 @@ class Joining:
     def _on_bootstrap_hello(self, message: "Message", now_ms: int) -> None:
         """Count the other new nodes while this node is bootstrapping."""
         if message.state == frame_types.JOINED:
-            # The cluster already exists, and may rely on votes that we have forgotten.
+            # The cluster already exists, and may rely on votes that we have forgotten. So a NEW
+            # node must not bootstrap, and waits for a leader to admit it.
             if self.state == frame_types.NEW:
                 self.state = frame_types.LOST
             return
@@ -313,8 +316,8 @@ class Joining:
             return
         present = codes.identity(member, incarnation)
         if present in raft.followers and message.chip != chip:
-            # Another chip has this id, and keeps it while it is reachable. Chip 0 means unknown:
-            # that node was absent at bootstrap, so its timeout is shorter.
+            # Another chip has this id, and loses it only after being silent for a timeout. The
+            # timeout is shorter if that chip is unknown (0), because it was absent at bootstrap.
             timeout_ms = (
                 raft.settings.replace_ms if chip else _ABSENT * raft.settings.election_max_ms
             )

@@ -7,11 +7,11 @@ indexes into that tuple. In every field, 0 means none.
 from raftnow.raft.message import const
 
 CHANNEL = const(0)  # the radio channel (firmware.services.channels)
-APP = const(1)  # number of the app that all nodes run (firmware.apps.trial_and_rollback)
-PREVIOUS_APP = const(2)  # number of the previous app, with the flag ON_TRIAL
+APP = const(1)  # identifies the app that all nodes run (firmware.apps.trial_and_rollback)
+PREVIOUS_APP = const(2)  # identifies the previous app; may carry the flag ON_TRIAL
 GATEWAY = const(3)  # the active MQTT gateway: node id | appointment number << 8
-SETTINGS = const(4)  # number of the pushed settings of all nodes (firmware.apps.settings)
-PREVIOUS_SETTINGS = const(5)  # number of the previous settings, with the flag ON_TRIAL
+SETTINGS = const(4)  # identifies the pushed settings of all nodes (firmware.apps.settings)
+PREVIOUS_SETTINGS = const(5)  # identifies the previous settings; may carry the flag ON_TRIAL
 TURN = const(6)  # the node that may restart to change its settings: node id | serial number << 8
 
 # This flag is set until a push has passed its trial. Only until then can nodes cause a rollback.

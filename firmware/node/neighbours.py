@@ -43,7 +43,8 @@ class Neighbours:
         stats = self._senders.get(message.src)
         if stats is None:
             if len(self._senders) == _MAX:
-                self._senders.clear()  # A cluster has fewer nodes, so some of these are gone.
+                # No cluster has this many nodes, so some senders no longer exist. Start over.
+                self._senders.clear()
             stats = [-1, 0, 0, 0, 0]  # no frame has the epoch -1
             self._senders[message.src] = stats
 

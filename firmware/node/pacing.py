@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from raftnow.raft.core import Raft
 
 _PERIOD_MS = const(250)
-_VALID_MS = const(750)  # a follower applies a gap for this long
+_VALID_MS = const(750)  # the leader's demand for a gap between requests is valid this long
 # This many late requests in one period mean overload. Fewer only show that the leader was briefly
 # busy with other work.
 _LATE_MAX = const(3)

@@ -48,7 +48,8 @@ _ECHO = "<BHBBI"
 _ECHO_SIZE = const(9)
 _ECHOES_MAX = const(20)  # as many as fit in a HELLO, beside the longest name
 _CAPACITY = NODES_MAX + 8  # all nodes, and some clients
-_CLIENT_LATE_MS = const(2000)  # the network between a client and a node may be slow
+# A client's frame may arrive this late, because the network between it and a node may be slow.
+_CLIENT_LATE_MS = const(2000)
 # A verification expires after this time, in which clocks that differ by 100 ppm drift 60 ms apart.
 VERIFIED_MS = const(600_000)
 _JITTER_MS = const(30)
@@ -143,7 +144,8 @@ class Peers:
         self._random_below = random_below
         self._epoch = codec.epoch
         self._verified = {}  # sender -> peer, at most _CAPACITY; only `_verify` adds
-        # A HELLO that echoes this `seq` or an earlier one may be a replay from a forgotten peer.
+        # Echoes of our frames up to this `seq` verify no new peer, because they may be replays from
+        # a peer that we have forgotten.
         self._forgotten_seq = -1
         self._echoes = {}  # (id, epoch) -> echo, at most _ECHOES_MAX; only `_add_echo` adds
         self._offered = 0  # echoes offered for our next HELLO, for reservoir sampling
@@ -214,7 +216,8 @@ class Peers:
             self._verify(message, seq, self.codec.clock(now_ms))
         peer = self._peer_of(message)
         is_fresh = self._accept(message, peer, now_ms)
-        # If the peer echoes a frame from before our last HELLO, that HELLO may still reach it.
+        # If the peer echoes a frame from before our last HELLO, that HELLO may still be on its way
+        # to the peer, so we do not answer again.
         is_answer_in_flight = 0 < seq < self._sent_seq
         if is_asked and not is_answer_in_flight:
             self._echo(message, now_ms, asks=False, is_exempt=is_fresh)
@@ -269,7 +272,8 @@ class Peers:
                 return  # the frame may be from an earlier boot
 
         peer = self._peer_of(message)
-        # Keep the known offset if it is recent and tighter, and this frame does not refute it.
+        # Keep the known bound on the peer's clock (_AHEAD_MS) if it is recent, is at least as tight
+        # as the new bound, and agrees with this frame.
         is_tighter = peer is not None and message.seq - clock_ms <= peer[_AHEAD_MS] <= ahead_ms
         if not (is_tighter and _is_recent(peer, clock_ms)):
             verified[message.sender] = [message.epoch, message.seq - 1, ahead_ms, after_ms]

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from raftnow.raft.core import Raft
 
 # The applied index is persisted after this long, unless entries have carried it to the journal.
-# Apps are promised 5 s, which leaves time for a slow flash or a blocking app.
+# Apps are promised that it is durable within 5 s; the margin is for a slow flash or a blocking app.
 _APPLIED_MS = const(3000)
 
 

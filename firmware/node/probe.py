@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from raftnow.raft.core import Raft
 
 _LATE_MS = const(300)
-_HOLD_MS = const(1000)  # time for ten challenges and responses
+_HOLD_MS = const(1000)  # a probing node withholds its vote this long: enough for ten challenges
 
 # What a frame reveals about a later generation.
 NOTHING = const(0)

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from raftnow.raft.message import Message
 
 _REVIEW_BEATS = const(2)  # heartbeat periods between two runs of the timers
-_SMALL = const(5)  # this many nodes can all relay at once
+_SMALL = const(5)  # in a cluster of up to this many nodes, all may relay at once
 _VOTES = (codes.VOTE_REQUEST, codes.VOTE)
 
 
@@ -206,7 +206,7 @@ class Repeater:
         """Repeat the frame in the radio's buffer, which this node has just accepted."""
         radio = self._radio
         frame = radio.frame
-        # Two relay nodes that cannot sense each other would otherwise transmit at the same instant.
+        # Wait a random time, or two relay nodes that cannot sense each other would send together.
         radio.sleep_us(self._raft.random_below(1000 * self._raft.settings.slot_ms))
         frame[TYPE_AT] += COPY
         # On a board, the buffer has the frame's length, which saves an allocation.
@@ -262,7 +262,7 @@ class StuckElection:
         configuration = self._raft.configuration
         nodes = len(configuration.voters + configuration.learners)
         if nodes:
-            # New nodes are not in the configuration, but load the channel too.
+            # Count the new nodes too: they are not in the configuration, but load the channel.
             for node_id in self._joining.waiting_ids:
                 incarnation, _, _ = configuration.find(node_id)
                 if incarnation == 0:

@@ -43,8 +43,11 @@ IDLE_MS = const(60_000)  # a service without work returns `now_ms + IDLE_MS`
 # The pause after the first attempt to yield the leadership. A failed attempt can cost an election.
 _YIELD_PAUSE_MS = const(6000)
 _YIELD_DOUBLINGS_MAX = const(9)  # the pause grows to 51 minutes
-_YIELD_FORGOTTEN_MS = const(60_000)  # after a pause, this long without an attempt ends the back-off
-_NEVER_MS = const(-1_000_000)  # the clock starts at 0, so 0 would count as recent after a boot
+# The back-off starts over if the next attempt to yield comes more than this long after the end of
+# the pause.
+_YIELD_FORGOTTEN_MS = const(60_000)
+# The time of an event that never happened. The clock starts at 0, so 0 would look recent at boot.
+_NEVER_MS = const(-1_000_000)
 
 
 class Replica:
@@ -297,7 +300,8 @@ class Replica:
         # Until it has applied an entry of this term, a node does not know what is committed (§8).
         if raft.log.term_at(raft.applied_index) != raft.term:
             return False
-        # Contact is not enough: a weak link may pass heartbeats and acks, but no entries.
+        # Require recent commits, not only contact with the leader: a weak link may pass heartbeats
+        # and acks, but no entries.
         if now_ms - self._committed_ms > 2 * settings.quorum_ms:
             return False
         if raft.role == LEADER:
@@ -363,7 +367,7 @@ class Replica:
                 (raft.reads.ReadQueue.begin).
             level: The consistency level, LINEARIZABLE or LEASE. RENEWAL is only for key leases.
         """
-        # A lease may have expired since the last step.
+        # Update the core's clock, because the leader lease may have expired since the last step.
         self._for_update().set_time(self.now_ms())
         self.reads.begin(done, level)
 

@@ -62,13 +62,13 @@ class Requests:
         replica.route(frame_types.FAULT, FROM_CLIENTS, self._on_admin_request)
 
     def _on_forward(self, message: "Message") -> None:
-        # A diverged node would report wrong results. The client then tries another node.
+        # A diverged node would report wrong results, so it ignores clients. They try another node.
         if message.src < codes.FIRST_CLIENT_ID or not self._replica.is_diverged:
             self._replica.proposals.on_forward(message)
 
     def _on_read(self, message: "Message") -> None:
-        # A renewal needs an applied entry of the leader's term, so the follower must know that term
-        # (key lease rule). If its Read is dropped, it asks again.
+        # Drop a Read of another term; the follower will ask again. To renew a key lease, it must
+        # apply an entry of the leader's term, so it has to know that term (key lease rule).
         if message.term == self._raft.term:
             admits_read = self._replica.admits_read
             if admits_read is None or admits_read(message.sender):

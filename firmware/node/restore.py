@@ -134,7 +134,8 @@ def _keep_settings(
     if not is_member or not journal.bytes_max:
         journal.bytes_max = config.bytes_max
     elif journal.bytes_max != config.bytes_max:
-        # With another capacity, the same entries would give another store (settings rule).
+        # Keep the journal's capacity and ignore the config's. With another capacity, the same
+        # entries would give another store (settings rule).
         store.reserve(journal.bytes_max)
 
 

@@ -66,7 +66,8 @@ _FOR_THE_CORE = (
     codes.CATCH_UP,
     codes.MEMBER_TIMERS,
 )
-# These need no handler, but count towards airtime. The relay sees its requests before any handler.
+# These frame types are routed to an empty handler, so that they count towards airtime. The relay
+# has already seen a RELAY_REQUEST by then.
 _UNHANDLED = (codes.RESULT, frame_types.RELAY_REQUEST)
 
 
@@ -355,8 +356,9 @@ class Transport:
             if not self._is_behind:
                 self._replica.in_sync_until_ms = raft.now_ms + raft.settings.absent_ms
             if self.relay.is_copy:
-                # All far nodes miss what their relay node misses, so together they would elect a
-                # new leader after a few losses on a single link.
+                # Wait longer before campaigning. All far nodes miss what their relay node misses,
+                # so together they would otherwise elect a new leader after a few losses on one
+                # link.
                 raft.postpone_election(raft.now_ms + raft.settings.election_min_ms)
 
     # Sending.

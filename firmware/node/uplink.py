@@ -86,7 +86,7 @@ class Uplink:
 
         # Choosing a relay node.
         self._choose_ms = 0  # when the search has lasted long enough to choose a relay node
-        self._is_leader_near = False  # whether `_choose_ms` was postponed as the leader is in range
+        self._is_leader_near = False  # True once hearing the leader has postponed `_choose_ms`
         self._tries = 0  # relay nodes chosen in a row that did not help
         self._tried: tuple[int, ...] = ()  # the ids tried in this pass over the candidates
         self._retry_ms = 0  # earliest time of the next choice
@@ -112,7 +112,8 @@ class Uplink:
         kind = frame[TYPE_AT]
         if kind == codes.ACK and frame[DST_AT] != self._raft.id and self._repeater.is_enabled:
             if self._state != _SEARCHING:
-                # Time the silence from the first ack, so that a slow election starts no relay.
+                # Start the search at the first overheard ack, which shows that there is a leader.
+                # The silence of a slow election must not make this node ask for a relay.
                 self._state = _SEARCHING
                 self._choose_ms = now_ms + self._raft.settings.election_max_ms
                 self._is_leader_near = False

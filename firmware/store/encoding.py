@@ -280,7 +280,7 @@ def _encode_float(value: float) -> bytes | None:
     """Encode `value`, or return None if it is not finite once it is rounded to 32 bits."""
     try:
         data = pack("<Bf", _FLOAT, value)
-    except OverflowError:  # MicroPython rounds to infinity instead
+    except OverflowError:  # CPython raises this, whereas MicroPython rounds to infinity
         return None
     return data if _is_finite(data, 1) else None
 

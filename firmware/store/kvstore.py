@@ -80,11 +80,12 @@ WITH_TTL = const(6)
 OWNER_ID_AT = const(2)  # a lease begins with the incarnation (u16) and the id of its node
 
 BYTES_MAX = const(4500)  # enough for 281 keys of ten letters, each with any integer
-BYTES_PER_KEY = const(9)  # this limits the number of keys, and so the size of the index
+# A store holds at most one key per this many bytes of capacity, which limits the size of the index.
+BYTES_PER_KEY = const(9)
 # Locks may exceed the capacity by this much. Otherwise a write could take the space that a dead
 # holder's lock has freed. The reserve holds five locks with the longest names.
 LOCK_BYTES = const(240)
-_GROUP = const(8)  # records per offset in the index
+_GROUP = const(8)  # the index stores one offset for each group of this many records
 _KEY = 1  # the position of the key in a parsed clause
 _POSITION = const(0)  # the first field in a result of `_find`
 _VALUE_HEAD = const(2)  # the tag and the length before an encoded bytes value
@@ -331,7 +332,7 @@ class KeyValueStore:
         """
         if not self.buffer:
             return False
-        # Leases sort last, so the first byte of the last key decides.
+        # Leases sort last, so it is enough to look at the first byte of the last key.
         last_record_at = -self._sizes[-1]
         return self.buffer[last_record_at + 1] >= kind[0]
 
@@ -349,7 +350,7 @@ class KeyValueStore:
         for size in self._sizes[position:]:
             key = key_at(self.buffer, at)
             at += size
-            if key >= LOCK:  # a faulty snapshot may be unsorted
+            if key >= LOCK:  # an unsorted, faulty snapshot may have put other keys here
                 found[key] = bytes(self.buffer[at - LEASE_SIZE : at])
         return found
 
@@ -367,7 +368,8 @@ class KeyValueStore:
             end = at + self._sizes[position]
             if self.buffer[at + 1] == TTL_OF[0]:
                 return key_at(self.buffer, at), bytes(self.buffer[end - LEASE_SIZE : end])
-        return TTL_OF, bytes(LEASE_SIZE)  # a faulty snapshot may be unsorted
+        # The timer is missing, as can happen after an unsorted, faulty snapshot. Return a dummy.
+        return TTL_OF, bytes(LEASE_SIZE)
 
     @property
     def revision(self) -> int:

@@ -23,7 +23,9 @@ PAGES_MAX = const(4)
 PAGE_HEAD = "<IB"  # revision, flags
 PAGE_HEAD_SIZE = const(5)
 RESTART = const(1)  # flag: discard the copy before applying this page
-COMPLETE = const(2)  # flag: with this page, the copy is the range at the reported applied index
+# This flag means that the client's copy is complete with this page: it equals the requested range
+# at the reported applied index.
+COMPLETE = const(2)
 ALL_KEYS = (b"", b"\xff")  # (first, end), including the reserved keys
 
 _QUERY_HEAD = "<IBB"  # revision, length of `first`, length of `end`
