@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 try:
     from raftnow import raft  # noqa: F401
 except ImportError:
-    # Git for Windows checks out symbolic links as plain files.
+    # The subpackages are symbolic links, which Git for Windows checks out as plain files.
     import os
 
     __path__.append(os.path.dirname(__path__[0]))

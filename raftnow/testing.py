@@ -50,7 +50,8 @@ from raftnow.tools.sim.world import BOOT_SPREAD_MS, World
 __all__ = ["Board", "SimulationNode", "Simulation", "SimulationFailure"]
 
 _LINES_SHOWN = 10
-# Flash wear is not estimated from fewer log entries, which may all stem from the app's start.
+# Flash wear is estimated only from at least this many log entries, because the first entries may
+# all stem from the app's start.
 _ENTRIES_MIN = 50
 _FONT_HEIGHT = 8  # pixels
 _DAY_S = 86_400
@@ -193,7 +194,7 @@ def _drawn(text: str) -> list[str]:
 def _contains(rows: list[str], picture: list[str]) -> bool:
     """Return whether `rows` show `picture`, which is equally high, at some column."""
     pairs = list(zip(rows, picture, strict=True))
-    # This quick test spares most rows the search by column.
+    # Skip the slow search by column if a row does not contain its part of the picture at all.
     if not all(part in row for row, part in pairs):
         return False
     for column in range(len(rows[0])):
@@ -334,7 +335,8 @@ class Simulation:
         self._chaos_calls = 0
         self._own_writes = 0  # the number of writes by `set` and `delete`
         self._watcher = _Watcher(self, allow)
-        # Each write with a TTL needs a unique stamp. The nodes' own stamps are larger than these.
+        # Each write with a TTL needs a unique stamp. These stamps count up from 0, and so do not
+        # collide with the nodes' own stamps, which are larger.
         self._stamps = count()
         self._date = date(2026, 1, 1)  # the day of the last `set_time`
 

@@ -16,17 +16,18 @@ import raftnow
 
 # The folder that contains raft/, firmware/ and boot.py: a clone, or the installed package.
 ROOT = pathlib.Path(__file__).resolve().parent.parent
-# The folder for recordings, images and virtual boards' files. In a clone, `make clean` deletes it.
+# DATA holds recordings, images and virtual boards' files. In a clone, `make clean` deletes it.
 IN_CLONE = (ROOT / "Makefile").exists()
 DATA = ROOT / "build" if IN_CLONE else platformdirs.user_data_path("raftnow")
 FOLDERS = ("raft", "firmware", "collector")  # folders with code for boards
-# The interfaces are for type checkers, and RawNode is for users of the core as a library.
+# Boards do not get these files. Only type checkers need the interfaces, and only programs that use
+# the Raft core as a library need RawNode.
 HOST_ONLY = ("interfaces.py", "raw_node.py")
 # This file only exports RawNode, which boards lack, so boards get an empty file instead.
 _LIBRARY = "/raftnow/raft/__init__.py"
 
-# Any higher level removes assertions. They are the core's safety checks: a node that finds an
-# invariant broken must restart, not carry on.
+# This is the optimization level of mpy-cross. Any higher level removes assertions, which are the
+# core's safety checks: a node that finds an invariant broken must restart, not carry on.
 _LEVEL = "-O0"
 _LITERALS = (int, str, bytes, tuple)  # the types of the constants that are inlined
 # This statement replaces the docstring of a module or class, to save heap. It deletes the names
@@ -131,7 +132,7 @@ def _inlined(sources: tuple[tuple[str, bytes], ...], mentioned: frozenset[str]) 
                     elif alias.name in constants(package + ".py"):
                         found[name] = constants(package + ".py")[alias.name]
             elif name := _defined_constant(node):
-                # After these errors, the value is left for the board to compute.
+                # If the host cannot evaluate the value, the board computes it at run time.
                 with contextlib.suppress(NameError, AttributeError):
                     value = eval(ast.unparse(node).split(" = ", 1)[1], {"__builtins__": {}}, found)
                     if _is_literal(value):
@@ -215,7 +216,7 @@ def _check_names(path: str, tree: ast.Module, constants: dict) -> None:
             if is_definition and name in undefined:
                 undefined.remove(name)
                 continue
-            # A variable may have the name of a module, unless it is used like that module.
+            # A variable named like a module clashes only if `variable.NAME` would be inlined.
             uses = _attributes(statement, name) if name in modules else set()
             for clash in inlined & {name, *uses}:
                 raise ValueError(

@@ -16,7 +16,8 @@ from raftnow.tools.app import chips, files, hazards, modules, mpy, packing
 
 # This prefix starts each line about something that will probably not work.
 WARNING = "warning: "
-# Frozen code stays in flash. Its function objects, classes and global variables do not.
+# Frozen code stays in flash, but its function objects, classes and global variables take heap. Each
+# function takes about this many bytes.
 _FUNCTION_BYTES = 37
 _TOP_LEVEL_FACTOR = 2  # bytes of heap for each byte of bytecode that an import runs
 # A module that is not frozen also makes the pool of interned strings grow by about this much.

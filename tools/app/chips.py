@@ -27,7 +27,7 @@ class Heap(NamedTuple):
 APP_KB = Heap(24, 12)
 WIFI_APP_KB = Heap(17, 6)  # with the setting `app_wifi`
 GATEWAY_APP_KB = Heap(9, 2)  # on a node that may be the MQTT gateway
-# The worst case of a gateway has only this many tasks that write, because eight do not fit.
+# A gateway's worst case has this many writing tasks, because the usual eight do not fit its heap.
 GATEWAY_TASKS = 4
 LARGE_APP_KB = 8  # the worst case with 15 nodes instead of five
 
@@ -68,8 +68,8 @@ MODELS = {
     "ESP32-C5": Model(152),
     "ESP32-C6": Model(222, has_tls=True),
 }
-# PSRAM has megabytes, but collecting that much garbage takes long enough to disturb elections.
-# In an emulator, an app got at least 133 KB more with PSRAM than on a plain S3.
+# PSRAM has megabytes, but collecting that much garbage takes long enough to disturb elections. So
+# this model adds only the 133 KB that an app gained at least from PSRAM on an emulated S3.
 PSRAM = Model(MODELS["ESP32-S3"].heap_kb + 133, has_tls=True)
 
 

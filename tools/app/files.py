@@ -14,7 +14,7 @@ _LIB = "lib/"
 _CODE = (".py", ".mpy", ".pyc")
 # This pattern finds the secret in a cluster file, so that even a renamed copy is never sent.
 _SECRET = re.compile(rb"""(?m)^[ \t]*secret\s*=\s*["'][0-9a-fA-F]{32}""")
-# `raftnow flash` saves a board's old files in such a folder.
+# This pattern matches the folder in which `raftnow flash` saves a board's old files.
 _BOARD_COPY = re.compile(r"/saved/[0-9a-f]{12}$")
 _LISTED = 8  # A message lists at most this many files that are left out.
 _PATH_MAX = 255  # A longer string is not taken for a path.
@@ -70,7 +70,7 @@ def _path_in(text: str) -> str:
     """Return the file or folder that a string like "/www/%s.html" may name, with a final slash."""
     if len(text) > _PATH_MAX:
         return ""
-    # Only the folders before the first placeholder are known.
+    # The text may be a format string. Keep only the folders before its first placeholder.
     known = re.sub(r"[^/]*[%{].*", "", text, flags=re.DOTALL)
     return "".join(name + "/" for name in known.split("/") if name not in ("", "."))
 

@@ -41,9 +41,10 @@ def _may_wait_in_c(call: ast.Call) -> bool:
     """Return True if `call` may block for long in C code, where no timer handler can run."""
     match ast.unparse(call.func).rpartition(".")[2]:
         case "I2S":
-            return True  # A transfer lasts as long as its sound.
+            return True  # An audio transfer blocks for as long as its sound lasts.
         case "time_pulse_us":
-            # This function waits twice. Its third argument is the timeout, by default one second.
+            # `time_pulse_us` may wait for its timeout twice, so the limit is halved. The timeout is
+            # the third argument, and one second by default.
             has_default_timeout = len(call.args) == 2
             return has_default_timeout or _any_exceeds(call.args[2:], 1000 * LEAVE_MS // 2)
         case "UART" | "init" | "wait_done":

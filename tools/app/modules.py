@@ -26,7 +26,7 @@ _INIT = "__init__"
 _MPY_VERSION = 6
 _MPY_SUB_VERSION = 3
 _SMALL_INT_BITS = 31
-# The third byte of the header has the features.
+# These constants decode the feature flags, which are the third byte of the header.
 _SUB_VERSION_MASK = 0x03
 _ARCHITECTURE_SHIFT = 2
 _ARCHITECTURE_MASK = 0x0F
@@ -141,7 +141,7 @@ def _check_names(
             compiled_names |= _names_in_mpy(_checked_mpy(module.file))
             continue
         reach = Reach.CERTAIN if is_required else Reach.POSSIBLE
-        # A library often has functions for other platforms.
+        # A library often has functions for other platforms, so its functions may never run.
         reach_of_functions = Reach.POSSIBLE if module.is_library else reach
         files[module.file] = reach, reach_of_functions
         if module.name.partition("/")[0] in subset.REPLACEABLE:
@@ -217,7 +217,7 @@ def _mains(path: Path) -> dict[Path, ast.AsyncFunctionDef]:
 
     if errors and not mains:
         raise errors[0]
-    # A host script in the same folder may have a `main` too, without a parameter.
+    # Prefer a `main` that takes a parameter: one without may belong to a host script.
     with_parameter = {file: node for file, node in mains.items() if node.args.args}
     return with_parameter or mains
 

@@ -14,7 +14,7 @@ _INT = 7
 _FLOAT = 8
 _TUPLE = 10
 
-# The code of a function begins with a number that has these fields.
+# A function's code begins with an integer that holds its length and a flag for nested functions.
 _HAS_FUNCTIONS = 0x04
 _LENGTH_SHIFT = 3
 

@@ -120,7 +120,8 @@ def _limit(node: ast.AST, field: str, functions: Reach) -> Reach:
         return functions
     if isinstance(node, ast.BoolOp) or (isinstance(node, ast.If | ast.IfExp) and field != "test"):
         test = node if isinstance(node, ast.BoolOp) else node.test
-        # A branch is as likely to run as a function: certainly in an app, possibly in a library.
+        # A branch that tests the platform is guarded. Any other branch is assumed to run as surely
+        # as a function does: certainly in an app, and possibly in a library.
         return Reach.GUARDED if _TESTS_PLATFORM.search(ast.unparse(test)) else functions
     if isinstance(node, ast.Try) and field != "finalbody":
         caught = _caught(node)
@@ -162,7 +163,8 @@ class _Scope:
             for name, meaning in _bindings(node):
                 self._meanings[name].add(meaning)
             if isinstance(node, ast.Constant) and isinstance(node.value, str):
-                # The app may test for a name that it has in a string: `hasattr(time, "monotonic")`.
+                # Exempt each name that appears in a string, because the app may test whether the
+                # name exists, as in `hasattr(time, "monotonic")`.
                 self._exempt.add(node.value)
 
     def problems(self, node: ast.AST) -> Iterator[tuple[str, Reach]]:
@@ -247,7 +249,7 @@ class _Scope:
                 if not meaning:
                     return None
                 owner, _, name = meaning.rpartition(".")
-                # A missing name is reported where it is imported.
+                # A missing name is reported at its import, so do not report it again here.
                 return None if subset.lacks(owner, name) else (owner, name)
             case ast.Attribute(value=value, attr=name, ctx=ast.Load()):
                 owner = self._owner(value)

@@ -108,7 +108,7 @@ def parse(source: bytes, file: str = "<unknown>") -> ast.Module:
             if row in requoted or not 0 <= row < len(lines):
                 raise
             requoted.add(row)
-            # Give the line's f-strings triple quotes, inside which single ones are allowed.
+            # Give the line's f-strings triple quotes, so that they may contain their own quote.
             lines[row] = _F_STRING.sub(rb"\1\2\2\2\3\2\2\2", lines[row])
 
 

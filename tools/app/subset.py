@@ -22,7 +22,7 @@ TYPE = "type"
 ALIAS = "alias"
 VERSION = "version"
 POSITIONAL = "/"  # This mark follows a function that takes no keyword arguments.
-# This mark says that the table lacks some names of an owner. An owner is a module or a class.
+# This mark says that the table does not list all names of an owner (a module or a class).
 UNKNOWN = "*"
 
 BUILTINS = "builtins"

@@ -24,11 +24,12 @@ from raftnow.tools.boards.serial import NotRunning
 from raftnow.tools.image import images, partitions
 from raftnow.tools.image.partitions import TABLE_ADDRESS
 
-# esptool hex-dumps every packet, even when tracing is off.
+# Disable esptool's hex dump, which it computes for every packet even when tracing is off.
 loader.HexFormatter.__str__ = lambda self: ""
 
-# Each opening of the port makes one attempt: (esptool's connect mode, its number of tries).
-# After native USB has reconnected, or the user has pressed BOOT, the chip needs no further reset.
+# Each opening of the port uses one of these pairs of (esptool's connect mode, number of tries).
+# "no-reset" is for a chip that is in its bootloader already, because native USB has reconnected or
+# the user has pressed BOOT.
 _ATTEMPTS = (("default-reset", 4), ("no-reset", 1))
 # After this many attempts, the user is asked to press the buttons.
 _AUTOMATIC_ATTEMPTS = 4
@@ -172,7 +173,8 @@ class Chip:
         return self
 
     def __exit__(self, *_: object) -> None:
-        # The port may vanish in the middle of the reset. The caller sees whether the chip starts.
+        # Ignore errors, because the port may vanish in the middle of the reset. The caller finds
+        # out anyway whether the chip starts.
         with self._opened, contextlib.suppress(esptool.FatalError, *_LOST):
             self._reset()
 
@@ -189,7 +191,8 @@ class Chip:
             return
 
         if hasattr(esp, "RTC_CNTL_FORCE_DOWNLOAD_BOOT_MASK"):
-            # MicroPython enters the bootloader by this bit, which only "hard-reset" would clear.
+            # MicroPython sets this bit to enter the bootloader. Clear it here, because esptool
+            # clears it only in a "hard-reset".
             esp.write_reg(esp.RTC_CNTL_OPTION1_REG, 0, esp.RTC_CNTL_FORCE_DOWNLOAD_BOOT_MASK)
         esptool.reset_chip(esp, "watchdog-reset")
 

@@ -85,8 +85,8 @@ def _without(cluster: ClusterConfig, stolen: list[BoardEntry]) -> ClusterConfig:
     if cluster.next_secret:
         cluster = cluster.with_next_secret()
     cluster.begin_secret_rotation()
-    # A thief may have used up the revision numbers. They can restart at 0, because no board keeps
-    # its pushed settings.
+    # Restart the settings' revision at 0, because a thief may have raised it to its limit. This is
+    # safe because no board keeps its pushed settings.
     return replace(cluster.with_next_secret(), is_compromised=True, revision=0)
 
 

@@ -21,8 +21,8 @@ from raftnow.tools.image import images
 from raftnow.tools.sim.timing import model, probes
 
 CODE = pathlib.Path(__file__).with_name("measure_on_board.py")
-# The benchmarks enlarge the heap at the expense of Wi-Fi. So the memory is measured separately,
-# with the board's own node, which is started as at a boot but never runs.
+# This script sets up the board's own node as a boot does, but does not run it. Memory is measured
+# after this script, because the benchmarks enlarge the heap at the expense of Wi-Fi.
 _START_NODE = """
 import esp32, gc, machine
 from raftnow.firmware.board import start
@@ -72,7 +72,8 @@ def flash_mhz(header: bytes) -> int | None:
     if kind is None:
         return None
 
-    # esptool lists the fastest speed first. A C6 has one code for 80 and 40 MHz, and uses 80.
+    # A C6 has one code for 80 and 40 MHz, and runs at 80. The first match is the right one, because
+    # esptool lists the fastest speed first.
     speeds = CHIP_DEFS[kind.name.replace("-", "").lower()].FLASH_FREQUENCY
     for name, code in speeds.items():
         if code == header[_FLASH_SPEED_AT] & _FLASH_SPEED_MASK:

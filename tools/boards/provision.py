@@ -181,7 +181,7 @@ def _table(board: SerialBoard, path: str) -> dict:
 
 def forget(board: SerialBoard) -> None:
     """Wipe a board's cluster state: config, apps, pushed settings, journal and "joined" flag."""
-    # The config is deleted first: without it, the firmware does not start after an interruption.
+    # Delete the config first, so that the firmware does not start on a half-wiped board.
     board.run(_DELETE % f"== {CONFIG!r}")
     delete_apps = _DELETE % f"in {[_APP, _PUSHED]!r}"
     board.run(delete_apps + _ERASE_JOURNAL)

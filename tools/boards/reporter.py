@@ -81,5 +81,5 @@ class ConsoleReporter:
         with self._lock:
             self._bars.stop()
             if not typer.confirm(printable(question), err=True):
-                # A progress bar means that an image has been written.
+                # If there is a progress bar, an image has been written, so something has changed.
                 raise BoardError("cancelled" if self._tasks else "nothing was changed")

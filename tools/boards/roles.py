@@ -42,7 +42,8 @@ def port_for_collector(
                 nodes[port] = node_label(node, cluster.names.get(node))
 
     spare = [port for port in ports if port not in nodes]
-    # A silent board at a node's port may be a node that sleeps.
+    # Choose the only spare board without asking, unless its port is recorded for the cluster: a
+    # silent board at such a port may be a sleeping node.
     if len(spare) == 1 and spare[0].name not in recorded:
         return spare[0]
     options = {port.name: nodes.get(port, "unknown") for port in ports}
@@ -78,7 +79,7 @@ def release(cluster: ClusterConfig, node: int, reporter: Reporter) -> None:
     reporter.confirm(question)
 
     if node in voters and len(voters) == 2:
-        # The other voter alone is no majority, so it could not commit the removal afterwards.
+        # Remove the node while it still runs: the other voter alone could not commit the removal.
         try:
             _remove(cluster, node)
         except LinkError as error:

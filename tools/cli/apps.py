@@ -162,8 +162,8 @@ def await_switch(link: Link, members: dict[int, int], holders: list[int], number
     reports: dict[int, AppStatus | None] = {}
     for _ in range(POLLS):
         link.run(lambda: False, FAILS_S)
-        # A failed app may block its node again, so keep the last error of a node that is silent
-        # now.
+        # Keep the last error of a node that no longer answers, because its failed app may be
+        # blocking the node again.
         failed = {node: report for node, report in reports.items() if report and report.error}
         latest = read_running(link, list(members))
         reports = {node: report or failed.get(node) for node, report in latest.items()}

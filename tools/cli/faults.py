@@ -63,7 +63,8 @@ def fault(
         link.run(lambda: all(command.finished for command in commands), WAIT_S)
 
     for command in commands:
-        # The result of a fault already names its node. Other results need the command before them.
+        # With several commands, prefix each result with its command. The result of a fault needs no
+        # prefix, because it already names its node.
         is_one_of_several = len(commands) > 1 and command.fault is None
         echo(f"{command.words}: {command.text}" if is_one_of_several else command.text)
     raise typer.Exit(0 if all(command.state == "committed" for command in commands) else 1)

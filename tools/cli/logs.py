@@ -55,7 +55,7 @@ def logs(
         follower = LogFollower(link.client, named, with_old_crashes=True)
         expected = named or _awake_members(link, config)
 
-        # Crash logs are older than all other output. Sorting keeps each node's lines in order.
+        # Show crash logs first, as they are the oldest. The sort keeps each node's lines in order.
         lines = _read_kept(link, follower, expected, are_all=not named)
         _show(link, sorted(lines, key=lambda line: (not line.is_crash_log, line.at_ms)))
 

@@ -289,7 +289,7 @@ def _probe_screen() -> None:
     try:
         probe = subprocess.run(
             [sys.executable, "-c", "from PyQt6.QtGui import QGuiApplication; QGuiApplication([])"],
-            # Without this variable, Qt blames libxcb-cursor0 for every failure.
+            # Without QT_DEBUG_PLUGINS, Qt blames libxcb-cursor0 for every failure.
             env=os.environ | {"QT_DEBUG_PLUGINS": "1", "QT_FORCE_STDERR_LOGGING": "1"},
             capture_output=True,
             errors="replace",

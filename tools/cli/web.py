@@ -10,7 +10,8 @@ from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.tools.cli.common import ClusterFile, fail, import_extra, progress
 
 group = typer.Typer()
-# At one guess per second, a PIN of four digits would be found within three hours.
+# A password needs this many characters: at one guess per second, a PIN of four digits would be
+# found within three hours.
 PASSWORD_MIN = 8
 
 
@@ -56,8 +57,8 @@ def _address() -> str:
     """Return this host's address on its local network."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:
-            # Connecting a UDP socket sends nothing. RFC 5737 reserves this address for
-            # documentation.
+            # Connecting a UDP socket selects the local address, but sends nothing. The target is a
+            # dummy address that RFC 5737 reserves for documentation.
             probe.connect(("192.0.2.1", 9))
         except OSError:
             return socket.gethostname()

@@ -35,10 +35,10 @@ from raftnow.host_ui.client.store_text import (
 from raftnow.raft.message import COMMITTED
 
 READ_S = 10
-# A read fails if its node does, so it gets this many attempts.
+# A read gets this many attempts, because the node that serves it may fail.
 READS = 3
 WRITE_S = 10
-# A restore compares the store with the backup, and writes the differences, at most this often.
+# A restore takes at most this many rounds. Each round writes what still differs from the backup.
 ROUNDS = 5
 
 Values = dict[Key, Value]

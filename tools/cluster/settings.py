@@ -286,7 +286,7 @@ def _activate(link: Link, packed: packing.PackedApp, found: Plan) -> None:
         try:
             admin.request(link, ADMIN_CONFIGURE, packed.number, ANSWER_S)
         except LinkError:
-            continue  # The next leader may have missed the transfer.
+            continue  # Send the settings again, because a new leader may have missed the transfer.
         if _is_committed(link, packed.number, found):
             return
     raise UserError("no leader has confirmed the settings: see 'raftnow status', and try again")
@@ -312,10 +312,11 @@ def _follow(
     answers has the cluster's settings, or has failed with them. After a rollback, the cluster's
     settings are the previous ones.
     """
-    # A voter that has answered must come back. A learner may have gone to sleep.
+    # Wait for each voter that answered before the push, but not for learners, which may sleep.
     voters = {node for node in found.reports if found.members[node] == VOTER}
     reports: dict[int, SettingsStatus] = {}
-    # The nodes whose restart has been reported. A turn of 0 names no node, so 0 is never reported.
+    # This set holds the nodes whose restart has been announced. It starts with 0, the value of
+    # `turn` that means "no node", so that 0 is never announced.
     announced = {0}
     desired = number
     turn = 0
@@ -330,7 +331,8 @@ def _follow(
                 announced.discard(current.turn)
                 progress_ms = link.now_ms()
 
-            # A whole turn can pass between two polls, so also report the nodes that have finished.
+            # A node can restart entirely between two polls, so also announce those that have
+            # finished.
             restarted = [node for node, answer in answers.items() if answer.running == number]
             for node in (*restarted, current.turn):
                 if node not in announced:

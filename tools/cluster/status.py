@@ -48,7 +48,8 @@ READ_S = 3
 # This is the timeout for reading one small report from a node, such as its flash wear.
 PART_S = 1
 RELAYS_S = 1.3  # Each far node sends two relay requests within this time.
-RESTARTS_HIGH = 5  # Fewer restarts in a row may have been caused by the owner.
+# This many restarts in a row are reported as a problem. Fewer may be the user's own doing.
+RESTARTS_HIGH = 5
 WEAK_DBM = -85  # Slightly below this RSSI, most of the leader's frames are lost.
 LOSS_HIGH = 0.2  # Above this loss rate, a node starts spurious elections.
 LOSS_FRAMES = 40  # With fewer frames than this, the loss rate is not assessed.
@@ -183,7 +184,8 @@ def _general_facts(
 
 def _missing(members: dict[int, int], reachable: list[int], facts: dict) -> list[int]:
     """Return the members that are silent without a known reason."""
-    # A node that sleeps is left out. If it woke up briefly, it would seem to be out of range.
+    # A node that may sleep never counts as missing. Otherwise, it would be reported as out of range
+    # after a brief wake-up.
     explained = {*reachable, *facts.get("switched_off", ()), *facts["may_sleep"]}
     present = {node_id for node_id, role in members.items() if role != REMOVED}
     return sorted(present - explained)
@@ -370,7 +372,7 @@ def _all_nodes(
         node = _node(model, members, node_id, now_ms)
         seen = model.nodes.get(node_id)
         if seen and facts.get("dropped_frames"):
-            # Frames that the radio has lost cannot be told from frames that the link has dropped.
+            # The host's own link has dropped frames, so the radio's loss rate cannot be known.
             node["loss"] = None
         node["restarts"] = restarts.get(node_id)
         name = seen.name if seen else names.get(node_id)
@@ -515,7 +517,8 @@ def _general_problems(model: Model, facts: dict) -> Iterator[Problem]:
         alarms = [event.text for event in model.events if event.kind == "alarm"]
         advice = "this is a bug: please record it with 'raftnow watch --record', and report it"
         if alarms[-1].startswith(STATE_MACHINE_SAFETY):
-            # If no majority agrees on the data, no node is told that its store has diverged.
+            # If no majority agrees on the data, no node is told that its store has diverged, so the
+            # user must pick the node to repair.
             advice += "; then run 'raftnow cluster repair' for the node whose data are wrong"
         yield alarms[-1], advice
 

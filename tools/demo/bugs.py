@@ -205,7 +205,7 @@ def _inherits_much(scene: BugControls) -> None:
             for link in links:
                 link.client.set(leader, 0, "a long text" * 9, link.now_ms())
                 link.flush()
-        # After a longer pause, the leader would notice that it has lost its quorum.
+        # Keep the pause short, or the leader would notice that it has lost its quorum.
         scene.pause(0.15)
         scene.simulated.part([[leader], [NODE, *others[1:]]])
         scene.link.wait_leader(WAIT_S, other_than=leader)
@@ -256,7 +256,7 @@ BUGS = {
         "commit rule",
         ("an old term is committed by counting",),
         _inherits_much,
-        # The node may send only one frame at a time, or it would send all entries at once.
+        # A tiny airtime budget makes the node send its entries frame by frame, not all at once.
         SOON | {"airtime_percent": 1, "rate": "far"},
     ),
     "stale-read": Bug(

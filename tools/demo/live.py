@@ -31,8 +31,8 @@ from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.world import BOOT_SPREAD_MS, World
 
 SPEED_MAX = 10.0
-# One call of `advance` simulates at most this much real time. On a slower host, simulated time
-# lags.
+# One call of `advance` catches up with at most this much real time. On a host that is too slow,
+# simulated time therefore falls behind.
 STEP_MAX_MS = 50
 _RETRY_MS = 500
 # Within this time, an app stops and its last write is committed.
@@ -137,8 +137,8 @@ class LiveCluster(Observer[DemoNode]):
         node.announce(f"its simulated inputs are disconnected: one raised {error!r}")
 
     def transmitted(self, node_id: int, frame: bytes) -> None:
-        # A client polls the leader's store only after their handshake. From then on, the client
-        # accepts the leader's frames, and can see the first values being written.
+        # Stop waiting once a client polls the leader's store. The poll proves that their handshake
+        # is complete, so the client will see the first values being written.
         if self.awaits_client and frame[TYPE_AT] == POLL:
             poll = self.world.message_of(frame)
             if poll and poll.dst == self.world.leader() and poll.part == STORE:

@@ -12,7 +12,7 @@ class DemoNode(AppNode):
 
     def __init__(self, world: World, settings: dict, timing: Timing | None, drift_ppm: int) -> None:
         super().__init__(world, settings, timing, drift_ppm)
-        # A sleeping node cannot send output, so this line waits for the next boot.
+        # This message is printed at the next boot, because a sleeping node cannot send output.
         self._boot_message = ""
         # {pin: a token for its latest input}. A newer input cancels a delayed release.
         self._input_tokens: dict[int, object] = {}

@@ -35,7 +35,8 @@ def is_running(cluster_file: Path) -> bool:
     path = cluster_file.with_suffix(".lock")
     try:
         if sys.platform == "win32":
-            path.unlink()  # Windows refuses to delete a file that is open.
+            # This fails while the demo runs, because Windows cannot delete an open file.
+            path.unlink()
         else:
             import fcntl
 

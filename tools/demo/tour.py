@@ -42,7 +42,8 @@ def play(
     """
     traffic = _Traffic()
     with (
-        # Other commands must not find these nodes: their writes would change the result.
+        # A temporary cluster file hides these nodes from other commands, whose writes would change
+        # the tour's result.
         tempfile.TemporaryDirectory() as folder,
         Demo(len(NODES), port, seed=seed, file=Path(folder, "demo.toml"), special=special) as demo,
         Link.to(demo.cluster, traffic.count) as link,

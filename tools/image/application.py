@@ -39,7 +39,7 @@ class Application:
         # esptool writes the segment with this name first.
         self._constants.name = ".flash.appdesc"
         self._image.segments = sorted(segments, key=lambda segment: segment.addr)
-        # The RAM segments were split to fill the gaps between the flash-mapped segments.
+        # Rejoin the RAM segments, which were split to fill gaps between the flash-mapped segments.
         self._image.merge_adjacent_segments()
         # Patching is safe only if packing the unchanged segments reproduces the original exactly.
         if self.pack() != data:

@@ -90,7 +90,8 @@ def freeze(application: bytes, modules: dict[str, bytes]) -> bytes:
     _redirect(image, found.addresses, tables.add(_words(*frozen.values())))
     _redirect(image, found.names, tables.add(names))
 
-    # ESP-IDF treats the pages after the read-only data as free address space. Shrink that region.
+    # ESP-IDF treats the pages after the read-only data as free address space. Shrink that free
+    # region by the pages that the new tables take.
     taken = math.ceil(len(tables.data) / _PAGE) * _PAGE
     start, end, size = image.read(found.region, "<3I")
     image.write(found.region, _words(start + taken, end, size - taken))
@@ -177,7 +178,8 @@ class Interpreter:
             (address,) = self._read(at + 4, "<I")
             if application.start <= address < application.end:
                 its_type, its_name = self._read(address, "<I2xH")
-                # `type` is searched first, and is its own type.
+                # Every type object has the type `type`. That one is located first, and points to
+                # itself.
                 if its_type == self.types.get("type", address) and its_name == number:
                     found.add(address)
         return _only(found, "types")
@@ -190,7 +192,8 @@ class Interpreter:
         """
         found = []
         for match in re.finditer(rb"(?:[\w/]+\.py\0)+\0", self._application.constants):
-            # The names are 4-byte aligned: any earlier bytes belong to the last address.
+            # The list of names begins at a multiple of 4. Any matched bytes before that are the end
+            # of the preceding pointer.
             start = math.ceil(match.start() / 4) * 4
             names = match[0][start - match.start() : -2].decode().split("\0")
             names_at = self._application.start + start
@@ -298,7 +301,7 @@ class Tables:
         sizes = self.add(bytes(map(len, new)))
         pointers = [self.add(text + b"\0", 1) for text in new]
 
-        # MicroPython's search of an empty sorted pool would never end.
+        # An empty pool is not marked as sorted, because MicroPython would search it forever.
         flag = _SORTED if new else 0
         header = previous, before | flag, len(new), len(new), hashes, sizes
         return self.add(_words(*header, *pointers))

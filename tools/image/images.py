@@ -139,7 +139,7 @@ def psram_variant(kind: Kind, psram: str) -> str:
 
     `psram` is esptool's description of that memory.
     """
-    # A smaller PSRAM is connected by quad SPI, not by octal SPI.
+    # Only a PSRAM of 8 or 16 MB needs the octal SPI variant. Smaller ones use quad SPI.
     if kind.name == "ESP32-S3" and re.search(r"\b(8|16)MB", psram):
         return "SPIRAM_OCT"
     return "SPIRAM" if kind.name == "ESP32" else ""
@@ -181,7 +181,7 @@ def _official(kind: Kind) -> bytes:
             f" and put it in {CACHE}",
         )
 
-    # If the disk is full, the next run downloads the image again.
+    # Caching may fail, as on a full disk. The next run then downloads the image again.
     with contextlib.suppress(OSError):
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(data)

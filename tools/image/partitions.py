@@ -42,7 +42,8 @@ _SYSTEM = (
     PartitionEntry(TYPE_DATA, _SUBTYPE_PHY, 0xF000, 0x1000, "phy_init"),
 )
 STOCK_APPLICATION = PartitionEntry(TYPE_APP, _SUBTYPE_FACTORY, 0x10000, 0x1F0000, "factory")
-# The official ESP32-C6 application leaves only 160 KB of the stock partition for frozen modules.
+# The partition is enlarged, because on an ESP32-C6 the stock size leaves only 160 KB for frozen
+# modules.
 APPLICATION = STOCK_APPLICATION._replace(size=STOCK_APPLICATION.size + 256 * 1024)
 # The journal must follow the application directly, because MicroPython's file system begins after
 # the last entry.

@@ -218,7 +218,7 @@ class Environment:
 
     def _on_air_due(self, due_us: int) -> None:
         if due_us != self._air_us:
-            return  # An earlier event has superseded this one.
+            return  # This event is obsolete, because the air has been rescheduled since.
         self._air_us = None
         for _, sent, deliveries, _ in self.air.advance(due_us):
             if deliveries:

@@ -117,7 +117,7 @@ class SimulatedNode:
 
         self.driver: Driver | None = None
         self.processor: Processor | None = None
-        # Each boot sets `apps`. A property would be too slow, because every check reads it.
+        # Each boot sets `apps`. It is a plain attribute for speed, because every check reads it.
         self.apps: AppManager
         self.boots = 0
         self.busy_until_us = 0
@@ -270,7 +270,7 @@ class SimulatedNode:
         clock.restart(self.world.now_us - self.random.randrange(1_000_000))
         clock.begin_work(self.world.now_us)
         if self.epoch_left_ms is not None:
-            # Make the clock pass 2**30 just as the epoch ends.
+            # Shift the clock, so that it passes COUNTER_LIMIT just as the epoch ends.
             clock.shift(COUNTER_LIMIT - EPOCH_MS)
         if self.config.pushed or has_pushed_settings(numbers):
             self.config = settings_files.load_pushed(self.files, numbers, Config, lambda why: None)

@@ -39,8 +39,8 @@ CLUSTER = "simulated"
 SECRET_HEX = "5a" * 32
 BOOT_SPREAD_MS = 200  # The initial nodes boot within this time.
 
-# The default gives a plain `World` SimulatedNodes. Before Python 3.13, only typing_extensions
-# supports such a default.
+# The type variable's default makes a plain `World` mean `World[SimulatedNode]`. Before Python 3.13,
+# only typing_extensions supports such a default.
 if TYPE_CHECKING:
     from typing_extensions import TypeVar
 

@@ -13,8 +13,8 @@ from raftnow.raft.message import FIRST_CLIENT_ID, Message
 from raftnow.tools.sim.actions.action import Actions, action
 from raftnow.tools.sim.node import leader_of, running
 
-# The retry interval of the admin request that activates a push. With a multiple of the heartbeat
-# period, each retry could find the leader busy.
+# The admin request that activates a push is retried at this interval. It is not a multiple of the
+# heartbeat period, or every retry could find the leader busy.
 _AGAIN_US = 97_000
 # The activation request is retried for this long.
 _REQUEST_TIMEOUT_US = 5_000_000

@@ -31,7 +31,7 @@ STEP_MS = 10  # interval at which an app is scheduled, as in firmware.board.loop
 _ROUNDS = 8  # maximum number of asyncio loop iterations per step
 _Coroutine = Coroutine | Generator[Any, None, Any]
 _OUTPUT_KINDS = ("lamp", "lights", "display")
-# An app that has none of these names cannot sleep.
+# An app can block in a sleep only if its source contains one of these names.
 _MAY_SLEEP = re.compile(rb"\b(u?time|network|u?socket|ntptime|u?requests|umqtt|open_connection)\b")
 
 
@@ -102,14 +102,15 @@ class SimulatedPlatform:
         self._own: dict[str, bytes] = {}  # the node's built-in app when the runner was created
         self._sources: dict[str, bytes] = {}
         self._can_pause = False  # True if the app may sleep: its time slices then get a thread
-        # The thread of the current time slice outlasts a step only while the app sleeps.
+        # This thread runs the current time slice. Between steps, it exists only if the app sleeps.
         self._tasks: PausableCall | None = None
         # These pin and timer handlers are scheduled, and have not run yet.
         self._handlers: dict[Callable, asyncio.TimerHandle] = {}
         self._seen: tuple = ()  # the `_surroundings` that the app's tasks have seen
         self._idle_until_us = 0
         self._has_warned_of_stack = False  # Each run of an app gets one warning.
-        self._wake_buttons: dict[int, dict] = {}  # the parts that stay after the app has ended
+        # The parts at the wake-up pins are kept here, so that they remain after the app has ended.
+        self._wake_buttons: dict[int, dict] = {}
         # open() sets these two for each run of an app.
         self._loop: Loop
         self._modules: Modules
@@ -153,7 +154,7 @@ class SimulatedPlatform:
         Args:
             own: The built-in app, as in World.own_app.
         """
-        # While one task is in time.sleep, the other tasks do not run, and so see no change.
+        # While one task is in time.sleep, the other tasks cannot run, so nothing counts as seen.
         self._seen = () if self._tasks else self._surroundings(own)
         self._idle_until_us = self._node.clock.began_us + 1000 * IDLE_APP_MS
         runner = self._current_runner(own)
@@ -467,7 +468,8 @@ class SimulatedPlatform:
         self.chip = None
 
     def free_memory(self) -> int:
-        return sys.maxsize  # CPython's objects say nothing about a board's heap
+        # Report unlimited memory, because CPython's objects say nothing about a board's heap.
+        return sys.maxsize
 
     def is_heap_full(self) -> bool:
         return False

@@ -41,7 +41,8 @@ _APP_TIME = ROOT / "firmware" / "board" / "app_time.py"
 _NO_HINTS = __future__.annotations.compiler_flag  # MicroPython does not evaluate type hints
 _SCHEDULER_DEPTH = 8  # MicroPython drops an interrupt if this many handlers are waiting
 _LINE_US = 10  # A real chip executes about 100 lines per ms.
-# The first lines of a step take no simulated time, because they fit in the interval between steps.
+# In each step, this much of the app's execution costs no simulated time, because it fits in the
+# interval between steps.
 _FREE_US = 10_000
 OURS = ("raftnow.raft.", "raftnow.firmware.")  # the parts of raftnow that a board has
 _CHECKPOINT = "__checkpoint__"  # the name of FakeChip.checkpoint in an app
@@ -291,7 +292,8 @@ class FakeChip:
             raise self.halted
 
         self.busy_at = self.frames()
-        # A board's timer cannot interrupt a handler. The locks are then watched only in a sleep.
+        # A board's timer cannot interrupt a handler, so during a handler the locks are checked only
+        # while the handler sleeps.
         is_watched = not self.is_in_handler or self.is_sleeping_in_handler
         is_overdue = is_watched and self.runner.watch_locks(self.now_ms())
         assert self.runner.run is not None
@@ -502,7 +504,8 @@ def _compile_app(source: bytes, file: str) -> CodeType:
         if isinstance(node, ast.Try):
             blocks = [node.finalbody, *(handler.body for handler in node.handlers)]
         elif isinstance(node, ast.While) and node.lineno == node.end_lineno:
-            blocks = [node.body]  # `while True: pass` is one instruction, and is never traced.
+            # A one-line loop such as `while True: pass` is never traced, so it needs a checkpoint.
+            blocks = [node.body]
         for block in filter(None, blocks):
             call = ast.Expr(ast.Call(ast.Name(_CHECKPOINT, ast.Load()), [], []))
             block.insert(0, ast.copy_location(call, block[0]))

@@ -196,7 +196,8 @@ class File:
         self._mode = mode
         self._save = save
         self._data = io.BytesIO(b"" if "w" in mode else files.contents.get(name, b""))
-        # This counts the bytes since the last flush. Truncating counts as one, so that it is saved.
+        # This counts the bytes written since the last flush. Truncating the file counts as one
+        # byte, so that the next flush saves even an empty file.
         self._written = 1 if "w" in mode else 0
         self.seek = self._data.seek
         self.tell = self._data.tell

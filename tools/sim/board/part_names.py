@@ -33,7 +33,9 @@ def name_in_caller(sources: Mapping[str, bytes]) -> str:
 def _call_names(source: bytes) -> dict[tuple[int | None, int | None], str]:
     """Return {(line, column) at which a call ends: its name}."""
     names = {}
-    for node in ast.walk(parse(source)):  # An assignment comes before the calls in it.
+    # The walk visits an assignment before the calls in it, so a method call gets the name of its
+    # object rather than that of the assigned variable.
+    for node in ast.walk(parse(source)):
         if isinstance(node, ast.Assign):
             target = node.targets[0]
             value = node.value

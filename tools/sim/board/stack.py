@@ -16,7 +16,7 @@ from raftnow.firmware.apps.run import STACK_BYTES
 CALL_BYTES = 400
 MAIN_BYTES = 3536 - 2 * CALL_BYTES
 _IMPORT_CALLS = 3  # The top level of a module takes as much stack as this many calls.
-# A board makes the calls in these files too.
+# Calls in these files count towards the stack depth, because a board makes them too.
 _ALSO_ON_BOARDS = (wlan.__file__, str(Path(__file__).parent / "fakes" / "time.py"))
 TOO_DEEP = (
     "waits too deep in an ESP32's stack for its node to run:"
@@ -31,8 +31,8 @@ def is_too_deep(app_files: Collection[str], library_calls: int) -> bool:
         app_files: The files of the app's code.
         library_calls: The calls that only a board makes, because a fake replaces them here.
     """
-    # The loop counts `main`, which MAIN_BYTES already includes, but not `sleep_ms`. The two errors
-    # cancel out.
+    # The loop counts one call too many (`main`, which MAIN_BYTES already includes) and one too few
+    # (`sleep_ms`), so the total is right.
     calls = library_calls
     for frame, _ in walk_stack(inspect.currentframe()):
         code = frame.f_code

@@ -45,7 +45,7 @@ _SLEEP_MAX_MS = (1 << 29) - 1  # half the period of the ticks
 # MicroPython cannot slice these types with a step.
 _WITHOUT_STEPS = (str, bytes, bytearray, memoryview, tuple, array.array)
 _32_BITS = str.maketrans("lLP", "iII")  # formats of `struct` that have 64 bits on a host
-# An app calls the tests that `Checks` inserts by these names.
+# `Checks` inserts calls into an app's code. These are the names of the called functions.
 _ATTRIBUTE = "__attribute__"
 _SLICE = "__slice__"
 _ASYNC_FOR = "__async_for__"

@@ -18,16 +18,18 @@ _REPEATS_MAX = 40  # identical frames that a node may send per second: twice the
 _ROUNDING_US = 2000
 _CLIENT_AGE_US = 2_000_000 + _ROUNDING_US  # the greatest age of an accepted client frame
 _KNOWN_US = 600_000_000  # how long a node relies on its estimate of a peer's clock
-# A relay request holds for 60 heartbeats, and its expiry is noticed a little later.
+# A node may relay for this many heartbeats after a relay request. The request holds for 60, and the
+# node notices its expiry a little later.
 _RELAYS_BEATS = 70
 # A node considers an election stuck 60 heartbeats after the first RequestVote. The checker's limit
 # is a little lower, to leave a margin.
 _STUCK_BEATS = 55
-_FRAMES_KEPT = 5000  # Fewer frames than this are sent within _CLIENT_AGE_US.
+# The checker remembers this many frames, which is more than are sent within _CLIENT_AGE_US.
+_FRAMES_KEPT = 5000
 
-# A frame is a repetition if it equals an earlier one in these fields, so acks of different frames
-# are not. Unlisted types are responses: a node may send one per request, even if an attacker
-# replays the requests.
+# A frame counts as a repetition if it equals an earlier frame in the fields listed for its type.
+# Unlisted types are not limited, because they are responses: a node may send one per request, even
+# if an attacker replays the requests.
 _REPEAT_FIELDS = {
     APPEND: ("dst", "prev_index", "prev_term", "entries"),
     ACK: ("dst", "dst_epoch", "acked_seq", "flags", "index"),
@@ -66,7 +68,8 @@ class FrameChecks(Observer[SimulatedNode]):
         self._reads += 1
 
     def sending(self, node: SimulatedNode, frame: bytes) -> None:
-        # A frame's age follows from its `seq`. In a burst, `seq` grows although no time passes.
+        # Receivers derive a frame's age from its `seq`. In a burst, `seq` runs ahead of the clock,
+        # so frames look newer than they are. Record the largest lead as a tolerance.
         codec = node.running.transport.codec
         self._lead_us = max(self._lead_us, 1000 * (codec.seq - codec.clock(codec.now_ms)))
         if original_of(frame) != frame:
@@ -78,7 +81,8 @@ class FrameChecks(Observer[SimulatedNode]):
                 self._check_repeats(node, message)
 
     def transmitted(self, node_id: int, frame: bytes) -> None:
-        if original_of(frame) == frame:  # A copy is as old as its original.
+        # Record only original frames, because a relayed copy is as old as its original.
+        if original_of(frame) == frame:
             while len(self._sent_at) >= _FRAMES_KEPT:
                 del self._sent_at[next(iter(self._sent_at))]
             self._sent_at[frame] = self._world.real_us, set()

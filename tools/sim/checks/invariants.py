@@ -84,7 +84,8 @@ from raftnow.tools.sim.environment import Environment
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer, Proposal, SimulatedRead
 
-_FORGETS_MS = 5000  # A restart may undo what a node applied within this time.
+# A restart may undo only the entries that the node applied in its last _FORGETS_MS of running.
+_FORGETS_MS = 5000
 _FRESH_TIMEOUTS = 4000 / 300  # the 4 s of the freshness rule, in longest election timeouts
 
 
@@ -170,7 +171,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
     def sending(self, node: SimulatedNode, frame: bytes) -> None:
         """Check that what `node` sends of its own state is durable."""
         message = self.world.message_of(frame)
-        # Only AppendEntries, Ack, RequestVote and Vote are checked, and no relayed copies.
+        # Check only AppendEntries, Ack, RequestVote and Vote, and skip relayed copies.
         if message is None or message.type > VOTE or original_of(frame) != frame:
             return
         kind = message.type
@@ -365,7 +366,8 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             template = "node %d has a snapshot up to entry %d of term %d, but %d are committed"
             self.broken("state machine safety", template, node.id, base, log.base_term, known)
         if base != seen.base_index:
-            # Compacted entries are committed, or were in the log before this event.
+            # Fill in the compacted entries that are known to be committed. Any others were in the
+            # node's log before this event, so `seen` has them already.
             seen.base_index = base
             seen.entries[: min(base, known)] = self.committed[: min(base, known)]
 

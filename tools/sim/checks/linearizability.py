@@ -193,7 +193,7 @@ def execute(store: Values, command: bytes, bytes_max: int) -> tuple[Values, int,
         if not -(2**31) <= total < 2**31:
             return store, OVERFLOW, None
 
-    # A lock is the last expectation, but its failure takes priority over a mismatch.
+    # Check in reverse: a lock is the last expectation, but its failure outranks a mismatch.
     for key, value in reversed(expect.items()):
         if store.get(key) != value:
             expects_lock = key[0] == _LOCK and value is not None
@@ -237,7 +237,7 @@ def _side_effects(store: Values, command: bytes, key: str, value: Any) -> Values
     """Return what else changes when `command` sets `key` to `value`."""
     header = command[1 : 1 + LEASE_SIZE]
     if key.startswith(_LEASES):
-        # The end of an owner's lease or of a timer deletes the key to which it belongs.
+        # When a key's owner lease or timer ends, the key itself is deleted.
         has_ended = value is None and key in store
         return {key[1:]: None} if has_ended and key[0] != _LOCK else {}
     if value is None:

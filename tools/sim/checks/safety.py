@@ -146,8 +146,8 @@ class SafetyChecks:
             term, kind, _ = entry
             known = (entry, before)
             if term <= durable_term:
-                # An entry of a newer term is not durable yet: a power cut may remove it, and no
-                # other node has received it.
+                # Record only entries whose term is durable. A power cut may still remove an entry
+                # of a newer term, which no other node has received.
                 known = self.entries.setdefault((index, term), known)
             if known != (entry, before):
                 template = "node %d holds %s after term %d at index %d, elsewhere it is %s after %d"
@@ -198,7 +198,7 @@ class SafetyChecks:
         self.committed.append(entry)
         self.committed_in.append(raft.term)
         for number, other in self.others():
-            # There may be a leader of a later term already.
+            # A leader of a later term may exist already, and must hold this entry too.
             if other.role == LEADER and other.term > raft.term:
                 self._leader_completeness(number, other, index)
 

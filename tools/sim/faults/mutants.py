@@ -150,7 +150,7 @@ def _occurrences(code: str, function: str = "") -> Iterator[tuple[str, str, ast.
     definition = "def " + function.rpartition(".")[2]
     for file, text in _sources().items():
         if definition not in text:
-            continue  # Parsing is the slow part.
+            continue  # Skip the file without parsing it, which is slow.
         for name, tree in _functions(text):
             if not function or function in (name, name.rpartition(".")[2]):
                 yield from ((file, name, node) for node in _matches(tree, wanted))

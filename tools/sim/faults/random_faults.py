@@ -17,9 +17,11 @@ from raftnow.tools.sim.workloads.holders import start_holder
 from raftnow.tools.sim.workloads.writes import Workload
 from raftnow.tools.sim.world import World
 
-DRIFT_MAX_PPM = 9000  # Two clocks may differ in rate by `drift_percent`, 2 by default.
+# Each clock drifts by at most this much, so that the rates of two clocks differ by less than the
+# default `drift_percent` of 2.
+DRIFT_MAX_PPM = 9000
 _KIND = "kind_"  # prefix of the methods that define a kind of fault
-# This share of the runs has a given kind of fault, unless _SHARES makes that kind rarer.
+# A run includes each kind of fault with this probability, unless _SHARES gives a lower one.
 _SHARE = 0.5
 _SHARES = {
     "clock_jumps": 0.15,
@@ -46,10 +48,12 @@ _EDITS = (
 )
 _JUMP_MAX_MS = 1500
 _SILENT_US = 400_000  # After this time, a leader knows that a node is silent.
-_TEST_US = 500_000  # An old leader is probed for longer than a lease and an election take.
+# An old leader is probed for this long, which covers its lease and the following election.
+_TEST_US = 500_000
 _DEPOSED_US = 1_000_000  # how long an unreachable leader may stay in its role
 _ELECTION_US = 600_000  # An election takes less time than this.
-_ISOLATION_US = 3_000_000  # A holder may be cut off for longer than the TTL of its lock.
+# A lock holder is cut off for up to this long, which can exceed the TTL of its lock.
+_ISOLATION_US = 3_000_000
 _POLL_US = 2000
 _LEASE_US = 150_000  # approximate duration of a leader lease
 # `_test_old_leader` schedules this many reads, writes and late deliveries.
@@ -422,7 +426,8 @@ class RandomFaults:
         if words:
             self.world.configure(node_id, words)
         else:
-            self.world.configure(node_id)  # A transcript needs the form without WORDS.
+            # Omit the empty argument, so that a transcript uses the action's form without WORDS.
+            self.world.configure(node_id)
         self.world.restart(node_id)
 
     def _crash_all(self) -> None:

@@ -102,7 +102,7 @@ class MemoryFlash:
             return self.sectors
         if op == _BLOCK_SIZE:
             return SECTOR
-        if op != _ERASE_BLOCK:  # A file system is mounted, unmounted or synced.
+        if op != _ERASE_BLOCK:  # The other operations (mount, unmount and sync) need no action.
             return 0
         if arg in self.bad:
             raise OSError(5)
@@ -210,7 +210,7 @@ def _do_nearly(
     old = bytes(image[at : at + size])
     do(image, operation, weak)
     for _ in range(1 + rng.below(3)):
-        # Favour the first bytes, because the rest depends on them.
+        # Favour the first bytes, because they decide how the bytes after them are interpreted.
         i = rng.below(min(size, rng.pick((32, SECTOR))))
         changed = old[i] ^ image[at + i]
         image[at + i] |= changed

@@ -261,7 +261,7 @@ class Air(Links):
                 return
             if self._level(frame.sender, station) < _SENSED_DBM:
                 return
-        # The backoff pauses during the frame. The slots that have already passed stay counted.
+        # The backoff pauses during the frame, and then resumes with the slots that remain.
         if station.slots:
             counted_us = max(0, frame.begin_us - station.idle_us - self.profile.difs_us)
             station.slots -= min(station.slots, counted_us // SLOT_US)
@@ -283,7 +283,7 @@ class Air(Links):
     def _begins(self, due_us: int) -> None:
         """Start the transmissions of all stations whose backoff ends at `due_us`."""
         if due_us != self._due_us:
-            return  # An earlier event has superseded this one.
+            return  # This event is obsolete, because the next start time has changed since.
         self._due_us = None
         ready = [station for station in self._waiting if station.start_us == due_us]
         for station in sorted(ready, key=lambda station: station.queue[0].order):

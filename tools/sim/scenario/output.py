@@ -33,7 +33,8 @@ from raftnow.tools.sim.workloads.histories import check_linearizability
 from raftnow.tools.sim.world import World
 
 _GLYPHS = {FOLLOWER: ".", PRE_CANDIDATE: "~", CANDIDATE: "?", LEADER: "*"}
-_LONG_LOG = 24  # entries; longer logs are printed as 1x40
+# A log with more entries than this is abbreviated: "1x40" means 40 entries of term 1.
+_LONG_LOG = 24
 # Frame names. Some types have several: an Append without entries is a Heartbeat.
 _KINDS = [
     "AppendEntries",

@@ -15,7 +15,7 @@ from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.world import World
 
-# Actions that the viewer shows in its topology view, with its names for them.
+# {an action that the topology view shows: the viewer's name for that action}
 _FAULT_NAMES = {"crash": "kill", "restart": "start", "partition": "partition", "heal": "heal"}
 # Actions not listed as events: they are evident from the frames, or last for the entire run.
 _UNLISTED = ("propose", "read", "client", "hear", "play", "lose", "delay", "duplicate")

@@ -37,8 +37,8 @@ READ_US = 23  # the time that the file system takes to read 32 bytes
 TICK_US = 10_000  # A sleeping loop notices frames and timeouts only at a tick of FreeRTOS.
 SECTORS = 64  # size of the `raft` partition that `make flash` creates: 256 KB
 
-# An ESP32's counts relative to those in the table, which come from the ESP32-C3's image with fake
-# hardware. docs/reference/benchmarks.md derives them under "Calibration".
+# These factors convert the cost table's counts, which come from an ESP32-C3 image with fake
+# hardware, to an ESP32's. docs/reference/benchmarks.md derives them under "Calibration".
 INSTRUCTIONS_FACTOR = 0.8
 MISSES_FACTOR = 1.15
 
@@ -99,7 +99,8 @@ class Costs:
             return list(counts)
 
         if above == len(points):
-            # Snapshots take time in proportion to their size. Other sizes were all measured.
+            # The size exceeds all measured sizes. Scale up the cost of snapshot work in proportion,
+            # and use the largest measurement for any other work.
             largest_size, *counts = points[-1]
             factor = size / largest_size if kind in SNAPSHOT_KINDS else 1
             return [factor * count for count in counts]
@@ -162,8 +163,8 @@ class Processor:
         self._frames = 0
         self._garbage = IdleGc(self._collect, lambda: 0)
         self._poll_us = _WATCH_US
-        # Each result has the value of `_waits` at which its call returns, and the function that
-        # resumes the app.
+        # Each pending result is a pair: the value of `_waits` at which the app's call returns, and
+        # the function that resumes the app.
         self._results: list[tuple[int, Callable[[], object]]] = []
         self._waits = 0
         probes.attach(driver, self._mark)

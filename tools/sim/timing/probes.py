@@ -161,7 +161,7 @@ def _attach_proposals(replica: "Replica", mark: "Mark") -> None:
         pending = len(proposals.pending)
         mark(ENTER, None, 0, 0)
         collect()
-        # A result's callback may have proposed more commands.
+        # The difference can be negative, because a result's callback may propose more commands.
         mark(LABEL, "results", 0, max(0, pending - len(proposals.pending)))
         mark(LEAVE, None, 0, 0)
 
@@ -251,7 +251,8 @@ def _attach_relay(relay: "Relay", mark: "Mark") -> None:
 def _attach_frames(driver: "Driver", mark: "Mark") -> None:
     radio = driver.transport.radio
     codec = driver.transport.codec
-    # Use the class's methods: a simulated radio outlives its driver, and has the old wrappers.
+    # Take the methods from the class, because a simulated radio outlives its driver, and so the
+    # instance may still have the wrappers of an earlier boot.
     receive = type(radio).receive
     send = type(radio).send
     sleep_us = type(radio).sleep_us
@@ -274,7 +275,8 @@ def _attach_frames(driver: "Driver", mark: "Mark") -> None:
         mark(LEAVE, None, 0, 0)
 
     def marked_send(frame: "memoryview | bytearray") -> object:
-        if frame[1] <= _TYPE:  # A relayed copy has higher bits set too.
+        # Label only the node's own frames. In a relayed copy, this byte has higher bits set too.
+        if frame[1] <= _TYPE:
             mark(LABEL, "out", frame[1], len(frame))
         return send(radio, frame)
 

@@ -17,8 +17,9 @@ from raftnow.tools.sim.timing.model import ERASE_US, READ_US, program_us
 _BLOCK = 4096  # littlefs erases a block when a file first grows into it.
 # littlefs programs this many bytes at a time, and reads them back. A shorter file needs no block.
 _CACHE = 128
-_COMMITS_MAX = 61  # Each change of a folder is appended to its log, which is compacted when full.
-# These operations take so many reads for each file in a folder and each commit in its log.
+# littlefs appends each change of a folder to a log, and compacts the log after this many commits.
+_COMMITS_MAX = 61
+# These operations scan a folder. `_scan` scales their reads by its numbers of files and commits.
 _LIST_READS = 2.4
 _RENAME_READS = 3.6
 _COMPACT_READS = 10

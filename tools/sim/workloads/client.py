@@ -21,7 +21,9 @@ from raftnow.tools.sim.observer import Proposal
 from raftnow.tools.sim.workloads.writes import Workload
 from raftnow.tools.sim.world import World
 
-_OWN_VALUES = 12  # low bits for a per-client counter, so that values are unique across clients
+# A written value has a counter in this many low bits and the client's id above them, so that values
+# are unique across clients.
+_OWN_VALUES = 12
 _POLL_US = 20_000  # A client does its work this often.
 
 

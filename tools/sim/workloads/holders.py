@@ -99,8 +99,8 @@ class _Retention(Observer[SimulatedNode]):
         since_us = node.clock.world_us(claim.renewed_ms) - _RECOVERY_US
         off = {node_id for node_id, at_us in self._off_us.items() if at_us >= since_us}
         leaders = {node_id for node_id, at_us in self._led_us.items() if at_us >= since_us}
-        # The default TTL outlasts an election, so a leader's power cut does not excuse the loss.
-        # With a shorter TTL, even a node that was blocked by its Wi-Fi driver counts as off.
+        # The default TTL outlasts an election, so a leader's power cut does not excuse losing the
+        # lock. With a shorter TTL it does, and so does a node that its Wi-Fi driver has blocked.
         if claim.ttl_ms >= default_ttl_ms(node.raft.settings):
             leaders -= off
         else:
@@ -125,7 +125,7 @@ class Holder:
 
     key = KEY
     hold_mean_s = 4.0
-    # Inside the lock, the app writes at this share of its polls.
+    # While the app holds the lock, it writes at each poll with this probability.
     write_share = 0.03
 
     def __init__(
@@ -179,7 +179,7 @@ class Holder:
         if not self.keeps_running:
             leases.release_all()
         elif claim is None or claim not in leases.claims:
-            # A restart, or the end of an app, drops the node's claims.
+            # Claim the lock, also if a restart or the end of an app has dropped the earlier claim.
             self._claim = leases.claim(self.key, self._random.choice(self._ttls_ms), self._wake)
             self._boot = self.node.boots
             self._is_lost = False

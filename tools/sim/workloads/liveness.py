@@ -7,7 +7,8 @@ from raftnow.tools.sim.workloads.writes import unconditional_command
 from raftnow.tools.sim.world import World
 
 LIVENESS_MS = 10_000  # 33 times the longest election timeout
-_LAST_VALUES = 1 << 24  # Values from here up are unused by the fault phase.
+# The final writes use values from this one upwards, which no write during the faults has used.
+_LAST_VALUES = 1 << 24
 
 
 def settle(world: World) -> None:
@@ -45,7 +46,8 @@ def _committed_everywhere(world: World) -> Callable[[], bool]:
 
     def has_failed() -> bool:
         last = tries[-1]
-        if not last.code:  # An app may restart its node, which then never answers.
+        # An unanswered write has failed if its node has restarted since, which an app can cause.
+        if not last.code:
             return world.nodes[last.node].boots != boots[-1]
         return last.code != COMMITTED
 

@@ -50,7 +50,8 @@ class Peripherals:
 
 
 _RTC = "0 2 4 12-15 25-27 32-39"
-# MicroPython checks the ext1 pins of a C5 or C6 against the ESP32's, so only those in both work.
+# On a C5 or C6, MicroPython accepts an ext1 wake-up pin only if it is also an RTC pin of the plain
+# ESP32. These pins are RTC pins on both.
 _SHARED_RTC = "0 2 4"
 _BUS = (18, 19)
 _NEWER_BUS = (9, 8)

@@ -37,7 +37,8 @@ class SSD1306:
         self._has_pump = False
         self._is_inverse = False
         self._is_all_lit = False
-        # Modules are wired so that the picture is upright if both directions are reversed.
+        # Display modules are wired so that the picture is mirrored and upside down until the driver
+        # reverses both directions.
         self._is_mirrored = True
         self._is_upside_down = True
         self._shown = None

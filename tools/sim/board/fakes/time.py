@@ -59,8 +59,8 @@ def sleep_ms(ms: int) -> None:
 
 def sleep_us(us: int) -> None:
     end = _host.ticks_us() + us
-    # The host's sleep ends early when a function is scheduled. MicroPython runs that function when
-    # the loop jumps back.
+    # Sleep in a loop, because the host's sleep ends early when a function is scheduled. MicroPython
+    # runs the scheduled function between two iterations.
     while us > 0:
         _host.sleep_us(min(us, _HALF))
         us = end - _host.ticks_us()
