@@ -29,7 +29,7 @@ def quietly() -> Iterator[None]:
     except KeyboardInterrupt:
         pass
     except BrokenPipeError:
-        # Otherwise Python would report the broken pipe again at exit.
+        # Discard further output, or Python would report the broken pipe again at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 

@@ -80,7 +80,7 @@ class Server:
         Raises:
             OSError: If the port cannot be bound.
         """
-        # aiohttp prints its banner once it is listening.
+        # aiohttp calls `print` for its banner once it is listening, so that call signals `ready`.
         web.run_app(self.app(), host=host, port=port, print=lambda _: ready(), access_log=None)
 
     def app(self) -> web.Application:

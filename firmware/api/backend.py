@@ -68,10 +68,11 @@ class Backend:
         # The calls that wait for their turn, oldest first: (call, command, deadline in ms).
         self._backlog: list[tuple[_Call, bytes | None, int]] = []
         self._changed = asyncio.Event()
-        # A watcher waits for the store to leave this revision. It is 0 if no watcher waits.
+        # A watcher waits until the store's revision differs from this one. The value is 0 if no
+        # watcher waits.
         self._watched_revision = 0
 
-    # For the app's calls.
+    # The following methods serve the app's calls.
 
     def load_leases(self) -> "Leases":
         """Return the lease service, which is loaded on first use."""
@@ -89,7 +90,8 @@ class Backend:
             if call.result:
                 await asyncio.sleep(0)
             while not call.result:
-                # An attempt that was answered with BUSY has set the event.
+                # An attempt that was answered with BUSY has set the event without a result, so
+                # clear the event before waiting.
                 call.clear()
                 await call.wait()
         except asyncio.CancelledError:
@@ -129,7 +131,7 @@ class Backend:
             await self._changed.wait()
         return store
 
-    # For the code that runs the app.
+    # The following methods serve the code that runs the app.
 
     def needs_polling(self) -> bool:
         """Return True if `wake_tasks` may have work although no entry was applied."""

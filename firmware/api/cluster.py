@@ -25,7 +25,9 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.store.kvstore import KeyValueStore
 
-_JUMP_MS = const(1000)  # a larger step back means a new time base, not a synchronisation error
+# If the cluster's clock steps back by this much or more, the step is taken as a new time base
+# rather than as a synchronisation error.
+_JUMP_MS = const(1000)
 
 
 class Node:
@@ -332,8 +334,8 @@ class Cluster(StoreApi):
         else:
             self._backend.before_call()
             raise_unless_committed((await self._backend.call(None))[0])
-        # The store may have applied more since. Those writes were committed during the call, so
-        # the read is still linearizable.
+        # The store may have applied more writes since the read was confirmed. Those writes were
+        # committed during this call, so the read is still linearizable.
         return self._replica.state_machine
 
     def _follow(self, revision: int) -> "Coroutine[Any, Any, KeyValueStore]":

@@ -28,7 +28,8 @@ if TYPE_CHECKING:
 
     from raftnow.raft.settings import Settings
 
-# How long the body of a lost lock has to leave. The rest of the margin is for ending it by force.
+# Once a lock is lost, its task has this long to leave the `async with` block. The rest of MARGIN_MS
+# is for ending the task by force.
 LEAVE_MS = MARGIN_MS // 2
 
 
@@ -98,19 +99,22 @@ class LockState:
         self._claim: LockClaim | None = None
         self._acquired = asyncio.Event()
         self.task: Any = None
-        self._leave_ms: int | None = None  # when the body must have left, once the lock is lost
+        # Once the lock is lost, the task must leave its `async with` block by this time.
+        self._leave_ms: int | None = None
         self.is_cancelled = False
         self._cancelling = 0  # the task's count of cancellations when it entered (CPython)
 
     async def enter(self, task: "Any", lock: "Lock") -> "Lock":
         """Wait until `task` holds the lock, and return `lock` for its `async with`."""
-        # wait_for would enter the lock in a helper task, which then ends at once.
+        # This check rejects asyncio.wait_for, which would enter the lock in a helper task that ends
+        # at once.
         if task is not asyncio.current_task():
             raise RuntimeError("a lock must be entered by the task that uses it: use `async with`")
         if self._claim is not None:
             raise RuntimeError("this Lock is in use: call cluster.lock() once per `async with`")
         if self._backend.is_stopping:
-            await asyncio.sleep(0)  # the caller may retry in a loop
+            # Yield first, so that a caller that retries in a loop does not block the node.
+            await asyncio.sleep(0)
             raise RuntimeError("this app has been stopped, so it cannot enter a lock")
         claim = self._leases.claim(self._key, self._ttl_ms, self._acquired.set)
         self._claim = claim
@@ -143,7 +147,8 @@ class LockState:
         # Only the lock's own cancellation becomes LockLost. One from outside must propagate.
         is_ours = kind is _Lost
         self._release()
-        # CPython tells the two apart by counting cancellations, as asyncio.timeout does.
+        # On CPython, the task's count of cancellations shows whether there was also one from
+        # outside. asyncio.timeout uses the same method.
         if self.is_cancelled and hasattr(task, "uncancel"):
             task.uncancel()
             is_ours = is_ours or kind is asyncio.CancelledError
@@ -182,8 +187,8 @@ class LockState:
             lost_ms = self._leases.valid_until_ms(self._claim)
             if now_ms < lost_ms:
                 return False
-            # Even if the node was paused beyond the deadline, the body gets one turn to leave,
-            # because leaving is faster than a forced restart.
+            # Even if the node was paused beyond the deadline, the task gets one turn to leave its
+            # `async with` block, because that is faster than a forced restart.
             self._leave_ms = max(lost_ms + LEAVE_MS, now_ms) + CHECK_MS
         return True
 
@@ -195,7 +200,8 @@ class LockState:
         """End a wait that has timed out, or cancel the body if the lock is lost."""
         if self._has_timed_out():
             self._acquired.set()
-        # A second cancellation could cut `finally` short.
+        # The task is cancelled only once, because a second cancellation could cut its `finally`
+        # blocks short. An app that is being stopped counts as cancelled already.
         is_cancelled = self.is_cancelled or self._backend.is_stopping
         if self.is_lost(self._leases.replica.now_ms()) and not is_cancelled:
             self.is_cancelled = True

@@ -16,7 +16,9 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.interfaces import Key, Value
 
-_PAIRS_PER_TURN = const(16)  # decoding a full store at once would block the node
+# Only this many pairs are decoded in one turn of the event loop, because decoding a full store at
+# once would block the node.
+_PAIRS_PER_TURN = const(16)
 
 
 class StoreApi:

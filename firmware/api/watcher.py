@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.store.kvstore import KeyValueStore
 
-# These bytes occur neither in UTF-8 nor in Base64.
+# These bytes can serve as separators, because they occur neither in UTF-8 nor in Base64.
 _KEY = b"\xff"
 _VALUE = b"\xfe"
 
@@ -34,7 +34,8 @@ class Watcher:
         self._follow = follow
         self._key = key
         self._prefix = prefix
-        self._revision = 0  # keys that changed up to this revision are examined, or in `_keys`
+        # Each key that changed up to this revision has been examined, or waits in `_keys`.
+        self._revision = 0
         self._keys: Iterator[str] | None = None  # still to be examined
         # This buffer records what was yielded. Each entry is _KEY, the key, _VALUE, and the value
         # as a line of Base64. The buffer can be searched like a dict, but needs no object per key.

@@ -116,7 +116,8 @@ class Download:
         try:
             self._file.close()
         except OSError:
-            pass  # the flash may be full
+            # Closing may fail on a full flash. That is harmless, as the file is removed anyway.
+            pass
         self._files.remove(_NEW)
         if self._uses_reserve:
             for _ in self._files.keep_reserve():

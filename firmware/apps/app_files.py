@@ -42,7 +42,8 @@ FROZEN = "raftnow_app"  # the frozen package that has a folder for each digest i
 # The path of an app is this prefix, followed by the app's number.
 PREFIX = APP_FOLDER + "/"
 STAMP_DIGITS = const(16)
-_GET_BUFFER_SIZE = const(11)  # MP_STREAM_GET_BUFFER_SIZE (py/stream.h)
+# An app's file ends with the app's size, in a field of this many bytes.
+_GET_BUFFER_SIZE = const(11)
 _IS_FILE = const(0x8000)
 _IS_FOLDER = const(0x4000)
 _SEEK_END = const(2)

@@ -25,8 +25,9 @@ if TYPE_CHECKING:
 
 # In the record, this mark follows the stamp of a file that is kept because an app has changed it.
 _CHANGED = "+"
-# A file is written under this name in its own folder. If littlefs loses power while it moves a file
-# to another folder, it cannot find other files until its next write.
+# A file is first written under this temporary name, in its destination folder. A move between
+# folders is avoided, because after a power cut during such a move, littlefs cannot find other files
+# until its next write.
 _NEW = "raftnow-new"
 # The size of a flash block. Whenever a file grows into a new block, that block must be erased.
 _BLOCK = const(4096)

@@ -17,7 +17,8 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
 
 _UPDATE_MS = const(30_000)  # how long a node waits for the next chunk of a newer app or settings
-_FOLLOWED_MS = const(1000)  # a client that follows the logs polls more often than this
+# A client is taken to follow the logs if its last poll is less than this long ago.
+_FOLLOWED_MS = const(1000)
 
 
 class DeepSleep:
@@ -39,14 +40,16 @@ class DeepSleep:
         replica.read(self._on_read)
 
     def _on_read(self, code: int) -> None:
-        # A failed read counts too, because waiting for a leader would drain the battery.
+        # Even a failed read lets the node sleep: waiting for a leader would drain the battery.
         self._read_ms = self._replica.now_ms()
 
     def is_due(self, now_ms: int) -> bool:
         """Return True once the node has nothing left to do before it sleeps."""
         settings = self._replica.find(SettingsManager)
         if settings.is_trying():
-            return False  # each wake-up would use up one of the boots that new settings get
+            # Stay awake, because settings on trial get only a few boots, and each wake-up would use
+            # up one of them.
+            return False
         if self._read_ms is not None:
             polled_ms = self._replica.logs_polled_ms
             if max(0, now_ms - _FOLLOWED_MS) < polled_ms < self._read_ms:
@@ -69,7 +72,9 @@ class DeepSleep:
         raft = self._replica.raft
         if raft.identity in raft.configuration.voters:
             return "a voter must not deep-sleep, as the quorum needs it: use asyncio.sleep"
-        crashes.forget()  # a sleeping node is never up long enough to reset the count
+        # Reset the crash count now, because a node that sleeps is never up long enough for the
+        # usual reset.
+        crashes.forget()
         try:
             platform.deepsleep(*self.request.args)
         except Exception as error:  # invalid arguments or wake-up sources

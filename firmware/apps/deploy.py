@@ -39,7 +39,9 @@ if TYPE_CHECKING:
 SPARE_KB = 8  # flash kept free for the crash log
 _ALL_MISSING = b"\xff" * 32
 _FIRST_MISSING = b"\x01"
-_WAITING_MAX = const(6)  # chunks in memory: what a client sends between two steps of a job
+# At most this many chunks wait in memory. A client sends about as many between two steps of the job
+# that writes them.
+_WAITING_MAX = const(6)
 _CHECK_CHUNKS = const(16)  # chunks verified in one step
 _PAUSE_MS = const(25)  # pause after each chunk, to use only a tenth of the airtime
 _ANSWER_MS = const(100)
@@ -158,7 +160,8 @@ class Deployment:
         if self.holds(number) or message.offset in self._waiting:
             return
         if self._download is not None and not self._download.needs_chunk(message.offset):
-            return  # a duplicate may be a replay
+            # A duplicate chunk may be a replay, so it must not count as progress below.
+            return
         self._tries = 0
         # Add jitter, so that nodes that lack the same chunk do not all request it at once.
         self._due_ms = now_ms + _PAUSE_MS + self._raft.random_below(_PAUSE_MS)
@@ -173,7 +176,8 @@ class Deployment:
     def _save(self, total: int) -> "Iterator[None]":
         """Write the waiting chunks of the wanted app, which has `total` bytes. This is a job."""
         try:
-            # `_find_apps` may have found the app in flash only after its chunk arrived.
+            # The app may be in flash already, if its chunk arrived before `_find_apps` had listed
+            # the apps. Then there is nothing to write.
             if self.holds(self._wanted):
                 self._want(self._wanted)
                 return

@@ -41,7 +41,8 @@ def check(run: "Run", policy: "RestartPolicy", now_ms: int) -> None:
     if lock.task.done():
         text = "%s has a task that ended inside the lock %r: use `async with`"
         policy.force_restart(text, policy.file, lock.name)
-    # `suspended_at` may resume the task, which could then block.
+    # The violation is recorded first, because `suspended_at` may resume the task, which could then
+    # block.
     run.on_interrupt(LOCK_OVERDUE, now_ms)
     _end_by_force(run, policy, lock, run.platform.suspended_at(lock.task))
 

@@ -143,7 +143,9 @@ class RestartPolicy:
         self.raise_backoff(violation)
         try:
             self.force_restart("%s %s and could not be stopped", self.file, violation)
-        except MemoryError:  # even without a note, the pins must be released
+        except MemoryError:
+            # There is no memory for the note in RTC memory. Restart without it, because the pins
+            # must be released.
             self._platform.force_restart(violation)
 
     def force_restart(self, text: str, *details: str, backoff: bool = True) -> None:
@@ -189,8 +191,10 @@ def describe(error: BaseException) -> str:
     try:
         if isinstance(error, OSError) and error.errno == FULL:
             return name + ": the flash is full, so delete old files"
-        text = "%s: %s" % (name, getattr(error, "msg", error))  # `msg` lacks the file and line
-        text.encode()  # raises for lone surrogates
+        # A SyntaxError's `msg` is preferred, because it omits the file and the line.
+        text = "%s: %s" % (name, getattr(error, "msg", error))
+        # Encoding fails for a lone surrogate, and then only the name is returned.
+        text.encode()
         return text
     except Exception:
         return name

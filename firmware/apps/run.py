@@ -26,7 +26,8 @@ if TYPE_CHECKING:
 BLOCKED = "blocked this node for too long"
 OUT_OF_MEMORY = "ran out of memory"
 
-BLOCKED_MS = const(8000)  # the longest time slice: a socket may have a timeout of 5 s
+# This is the longest time slice that an app may take. It allows for a socket timeout of 5 s.
+BLOCKED_MS = const(8000)
 SLOW_MS = const(100)  # two heartbeats: a time slice this long counts as blocking
 # A sleep of at least this length steps the node. A shorter sleep usually does not, so that its
 # duration stays exact.
@@ -39,7 +40,8 @@ NO_ESPNOW = const("ESP-NOW belongs to the node: share data through the store ins
 POWER_FUNCTIONS = ("deepsleep", "reset", "lightsleep", "sleep", "bootloader")
 
 _CALL_BYTES = const(512)  # at most this much heap for a new task, or for a call that waits
-# Cancelling a task takes heap too. The node's reserve covers the first few, as `make ram` checks.
+# Cancelling a task takes this much heap. The node's reserve is enough to cancel _COVERED_TASKS
+# tasks, as `make ram` checks.
 _CANCEL_BYTES = const(224)
 _COVERED_TASKS = const(10)
 _STOPPING_MS = const(800)  # the longest time slice of an app that is being stopped
@@ -153,7 +155,8 @@ class Run:
         if load >= self._load_max or self.platform.is_heap_full():
             self.check_memory()
             if self.is_out_of_memory:
-                raise self._no_memory  # The traceback shows the app's line.
+                # Raising the error here puts the app's own line into the traceback.
+                raise self._no_memory
 
     def check_memory(self) -> None:
         """Fail the app if it has left the node too little memory. This collects the garbage."""
@@ -176,7 +179,9 @@ class Run:
         try:
             return await coroutine
         except BaseException as error:
-            coroutine = None  # on MicroPython, a finished task would keep all its variables alive
+            # Drop the reference, or on MicroPython the finished task would keep all its variables
+            # alive.
+            coroutine = None
             if isinstance(error, (Exception, asyncio.CancelledError, GeneratorExit)):
                 raise
             self.fail(error, self.platform.classify(error))
@@ -274,9 +279,12 @@ class Run:
         """Cancel the app from within its task `sleeper`, in which the cancellation is raised."""
         self.wind_down(now_ms, sleeper)
         if isinstance(self.error, (SleepRequest, ResetRequest)):
-            return  # this may be the sleep of a `finally` block that is already running
+            # Raise nothing, because the sleep may be in a `finally` block that this request has
+            # already triggered.
+            return
         if self.interrupt is not None and self.violation == OUT_OF_MEMORY:
-            raise self.interrupt  # The traceback shows the app's line.
+            # Raising the error here puts the app's own line into the traceback.
+            raise self.interrupt
         raise asyncio.CancelledError
 
     def needs_polling(self) -> bool:
@@ -295,7 +303,8 @@ class Run:
         if self._deadline_ms is None:
             if not self.backend.begin_stopping():
                 return True
-            # The node cannot send until a greedy app has freed its memory.
+            # An app that is out of memory gets no grace period, because the node cannot send until
+            # that app has freed its memory.
             self._deadline_ms = now_ms + (0 if self.is_out_of_memory else _GRACE_MS)
             self._cancel(sleeper)
         elif self.backend.held_lock() is not None:

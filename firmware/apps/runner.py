@@ -63,7 +63,8 @@ if TYPE_CHECKING:
 
 # An app that catches more interrupts than this in one time slice forces a restart of the node.
 INTERRUPTS_MAX = const(2)
-IDLE_APP_MS = const(250)  # an app none of whose tasks is due is supervised this often
+# While no task of the app is due, the app is supervised at this interval.
+IDLE_APP_MS = const(250)
 
 _STABLE_MS = const(60_000)  # an app that has run for this long without a failure is stable
 _PAUSE_MS = const(600_000)  # A disabled app is tried again after this long.

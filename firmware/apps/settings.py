@@ -24,9 +24,9 @@ if TYPE_CHECKING:
     from raftnow.firmware.interfaces import Integers
     from raftnow.firmware.node.replica import Replica
 
-# The fields of a status are: the number of this node's settings, the number of the cluster's
-# settings, nvs.TRIAL, the id of the node that has the turn (or 0), and the `stamp` of this node's
-# config.
+# The fields of a status are: the bundle number of this node's settings, the bundle number of the
+# cluster's settings, nvs.TRIAL, the id of the node that has the turn (or 0), and the `stamp` of
+# this node's config.
 STATUS = "<IIiBIII"
 _UNSETTLED = const(-1)
 
@@ -59,7 +59,7 @@ class SettingsManager:
         self._restart = restart
         self._number = config.pushed
         self._stamp = config.stamp
-        # The number of the cluster's settings for which this node has nothing left to do.
+        # This node has nothing left to do while the cluster's settings have this bundle number.
         self._settled = _UNSETTLED if numbers.get(nvs.TRIAL) > 0 else config.pushed
         self._rollout = None  # the generator of a change in progress
         replica.on_poll(admin.SETTINGS_STATUS, self.status)

@@ -31,8 +31,10 @@ if TYPE_CHECKING:
     from raftnow.firmware.interfaces import Files, Integers
 
 FLASHED = "raftnow-config.json"
-SETTINGS_FILE = APP_FOLDER + "/%d.json"  # by the number of its bundle
-# The keys of a config that a push replaces. Nodes may disagree about each of them.
+# The file is named after the number of the bundle that brought the settings.
+SETTINGS_FILE = APP_FOLDER + "/%d.json"
+# A push replaces these keys of a config. The cluster still works while nodes have different values
+# for them.
 PUSHED = (
     "name",
     "vote",
@@ -151,12 +153,14 @@ def _extract(flashed: dict, files: "Files", number: int, confirmed: int) -> None
     head, sealed = b"".join(chunks).split(b"\n", 1)
 
     own = {}
-    # A board that was flashed later needs nothing from the bundle, and may have a newer secret.
+    # The bundle is read only if it is newer than the flashed config. A board that was flashed later
+    # needs nothing from the bundle, and may have a newer secret.
     if int(head.split()[1]) > flashed.get("revision", 0):
         for node_ids, values in unseal(newest_secret(flashed), sealed):
             if flashed["id"] in node_ids:
                 own.update(values)
-        if confirmed and not own:  # the host's cluster file lacks this node
+        # If the host's cluster file lacks this node, the node keeps its confirmed settings.
+        if confirmed and not own:
             own = _read(files, SETTINGS_FILE % confirmed)
 
     file = files.open(SETTINGS_FILE % number, "wb")

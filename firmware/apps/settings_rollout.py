@@ -41,11 +41,13 @@ if TYPE_CHECKING:
 
 TRIAL_MS = const(30_000)
 TRIAL_BOOTS_MAX = const(3)
-# After this long, the leader takes the turn away from a node, which may be off.
+# After this long, the leader takes the turn away from a node, because that node may be off.
 TURN_MS = const(60_000)
 _STEP_MS = const(100)
 _REPEAT_MS = const(300)  # interval between requests to the leader
-_LAST_MS = const(1500)  # the leader lets the others go first, so that leadership changes once
+# The leader waits this long to let the other nodes take their turns first, so that leadership
+# changes only once.
+_LAST_MS = const(1500)
 _TRANSFER_MS = const(1000)
 
 
@@ -73,8 +75,8 @@ class Rollout:
         self._number = number
         trial = numbers.get(nvs.TRIAL)
         self._is_on_trial = trial > 0 and trial == number
-        # This is the number of the settings that have failed here, or 0. A failure negates
-        # nvs.TRIAL, unless NVS was full.
+        # `_failed` is the bundle number of settings that have failed on this node, or 0. After a
+        # failure, nvs.TRIAL holds that number negated, or unchanged if NVS was full.
         self._failed = 0 if self._is_on_trial else abs(trial)
         self._may_retry = trial < 0 and numbers.get(nvs.TRIAL_BOOTS) > 0
         self._turn = None  # the last value of the metadata's TURN
@@ -128,7 +130,8 @@ class Rollout:
             return status()
 
         replica.on_poll(admin.SETTINGS_STATUS, on_poll)
-        # A new leader counts all nodes as active for this long.
+        # A new leader counts all nodes as active for one election timeout, so `is_recently_active`
+        # proves contact only after that time.
         trusted_ms = replica.now_ms() + raft.settings.election_max_ms
         while not is_heard and replica.now_ms() < end_ms:
             yield _STEP_MS
@@ -151,7 +154,8 @@ class Rollout:
         if is_leader and holder and waited_ms >= TURN_MS:
             self._pass_turn(metadata, NOBODY)
         elif has_failed and metadata[PREVIOUS_SETTINGS] & ON_TRIAL:
-            # The failure is reported before the turn is released, to spare the next node.
+            # The failure is reported before the turn is released, so that the next node does not
+            # try the same settings.
             self._request(admin.ADMIN_FAILS, wanted)
         elif is_settled and holder == raft.id:
             self._pass_turn(metadata, NOBODY)
@@ -181,7 +185,8 @@ class Rollout:
             while self._raft.role == LEADER and replica.now_ms() < end_ms:
                 replica.yield_leadership("restart")
                 yield _STEP_MS
-        # After a restart or in a minority, a node's metadata may be old.
+        # After a restart or in a minority, a node's metadata may be old, so catch up and check
+        # again that this node has the turn.
         is_current = yield from self._catch_up(replica.now_ms() + self._raft.settings.proposal_ms)
         latest = replica.metadata()
         if not is_current or (latest[SETTINGS], latest[TURN]) != (wanted, metadata[TURN]):
@@ -216,7 +221,8 @@ class Rollout:
 
     def _reboot(self, reason: str) -> "Iterator[int]":
         self._restart(reason)
-        while True:  # a simulated node first finishes its step
+        # In the simulator, `_restart` returns, so wait here until the restart takes effect.
+        while True:
             yield _STEP_MS
 
     def _pass_turn(self, metadata: tuple, node_id: int) -> None:

@@ -16,7 +16,9 @@ if TYPE_CHECKING:
     from raftnow.firmware.api.backend import Backend
     from raftnow.firmware.apps.interfaces import Platform
 
-_GRACE_MS = const(1000)  # a task that the body has cancelled may still have to clean up
+# A task may outlive its lock by this long without a warning, because a cancelled task may still
+# have to clean up.
+_GRACE_MS = const(1000)
 _WARN_MS_AT = const(4)  # the position of `warn_ms` in an item of `_watched`
 
 

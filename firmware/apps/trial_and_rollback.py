@@ -51,7 +51,8 @@ _RARELY_MS = const(5000)
 _REPORT_EVERY_MS = const(1000)
 # An app's trial ends after this long if the app is stable on the leader.
 _APP_TRIAL_MS = const(60_000)
-# Otherwise the trial ends after this long. An app that never gets stable has failed twice by then.
+# If the app is not stable on the leader, its trial ends after this long. An app that never becomes
+# stable has failed twice by then.
 _APP_TRIAL_MAX_MS = const(125_000)
 # A trial of settings ends once no node has taken the turn for this long. By then, each node that is
 # awake has had its turn.
@@ -105,15 +106,16 @@ class AppManager:
         self._error = b""  # its last error
         self.rollback_error = b""  # the error of the newer app that was rolled back
         self._report_ms: int | None = None  # when to report next that the app fails; None: never
-        # The previous app that this node has, or has given up fetching. If the cluster's previous
-        # app differs, a voter prefetches it.
+        # This is the number of the previous app that this node holds, or has given up fetching. If
+        # the cluster names a different previous app, a voter prefetches that app.
         self._previous_app = replica.metadata()[PREVIOUS_APP] % ON_TRIAL
         if not (self._previous_app and self._is_voter() and self._is_intact(self._previous_app)):
             self._previous_app = 0
         # The leader times a trial from `_trial_ms`, when the values in `_trial` last changed.
         self._trial: tuple | None = None
         self._trial_ms = 0
-        self._failed_nodes = []  # the nodes that have reported the app's failure in that time
+        # These nodes have reported the app's failure since `_trial_ms`.
+        self._failed_nodes = []
         # Until this time, the node does not take over from a leader, because its app has blocked.
         self._suited_ms = 0
         self._asked = 0  # selects the voter that this node last asked to relieve it

@@ -77,7 +77,8 @@ class GuardedWlan:
         # While the station runs, the driver rejects settings for an access point that is off. So
         # these settings wait here until the app switches the access point on.
         self._deferred: dict[str, Any] = {}
-        # The interface starts inactive, as after a boot, because some apps connect only then.
+        # The interface starts inactive, as after a boot, because some apps connect only if they
+        # find it inactive.
         self._is_active = False
         self._network: Network | None = None  # the arguments of the last `connect`
         self._attempt_ms = 0  # when `connect` was last called
@@ -191,7 +192,8 @@ class GuardedWlan:
             # Without a channel, the driver would return to the channel that it has saved.
             values["channel"] = channel
         if values and station and station.state != JOINED:
-            station.leave()  # the driver refuses any setting while it connects
+            # The station stops first, because the driver refuses any setting while it connects.
+            station.leave()
         return self._wlan.config(**values) if values else None
 
     def scan(self) -> None:

@@ -14,7 +14,8 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-# MicroPython 1.27 does not ask `__getattr__` for `__all__`. A constant tuple stays in flash.
+# `__all__` is defined here, because MicroPython 1.27 does not ask `__getattr__` for it. The names
+# are spelled out, because a constant tuple stays in flash.
 __all__ = (
     "AF_INET",
     "AF_INET6",

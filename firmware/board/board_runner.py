@@ -82,7 +82,8 @@ class BoardPlatform:
         self._modules = _app_modules()
         self._path = sys.path[:]
         self._stopper: stopper.Stopper | None = None
-        # What ends the firmware, if it was raised inside the app: Ctrl-C, or an error of the node.
+        # This holds an exception that was raised inside the app but must end the firmware: Ctrl-C,
+        # or an error of the node.
         self._ending: BaseException | None = None
         self._is_halting = False
         self._measure_ms = time.ticks_ms()  # when the next measurement is due
@@ -108,7 +109,8 @@ class BoardPlatform:
     def finish_run(self) -> None:
         """Unload the app, which has terminated."""
         if not stopper.has_heap_grown():
-            # Unloading the app and logging its error will block the node.
+            # Unloading the app and logging its error will block the node, so the heartbeat goes out
+            # first.
             self._node.driver.send_heartbeat()
         self._runner.finish()
         self._return_memory_to_wifi()
@@ -129,7 +131,8 @@ class BoardPlatform:
                 self._recover(main_task, error)
                 self._run_loop(run, watch)
         except BaseException as error:
-            micropython.kbd_intr(-1)  # a second Ctrl-C would cut a `finally` block short
+            # Disable Ctrl-C, because a second one would cut a `finally` block short.
+            micropython.kbd_intr(-1)
             self._is_halting = True
             self._ending = None
             self._runner.halt(error if isinstance(error, Exception) else None)
@@ -172,7 +175,7 @@ class BoardPlatform:
             if self._ending is not None:
                 raise self._ending
             self._runner.check_locks()
-            # Sending needs the memory that a greedy app holds.
+            # The node does not run while the app is out of memory, because sending needs memory.
             if not self._is_halting and not run.is_out_of_memory:
                 is_behind = self._raft.applied_index != seen_index  # the node ran during a sleep
                 self._run_node(0 if is_behind else _longest_pause_ms(run))
@@ -212,7 +215,8 @@ class BoardPlatform:
     def _sleep_ms(self, ms: int) -> None:
         """Replace time.sleep_ms: step the node meanwhile, if that is needed and safe."""
         watch = self._stopper
-        # The TypeError for a float must reach the app, not the node.
+        # Only an integer is handled here. A float causes a TypeError, which must be raised in the
+        # app and not in the node.
         if isinstance(ms, int) and must_serve(ms, watch.slice_ms()):
             now_ms = supervisor.clock.now_ms()
             # The extra millisecond keeps the clock's resolution from shortening the sleep.
@@ -289,7 +293,7 @@ class BoardPlatform:
         if not stopper.has_heap_grown():
             return
         # The event loop and the record of the free heap were made while the heap was full, so they
-        # may be in the new area.
+        # may be in the new area. Discard both.
         asyncio.new_event_loop()
         self._node.garbage.forget_lowest()
         self._node.driver.replica.drop_cancelled()
@@ -329,11 +333,13 @@ class BoardPlatform:
         _replace_networking(run)
 
     def close(self) -> None:
-        asyncio.new_event_loop().set_exception_handler(None)  # the handler keeps the run alive
+        # The exception handler is removed, because it would keep the run in memory.
+        asyncio.new_event_loop().set_exception_handler(None)
         asyncio_internals.forget_last_error()
         for name in _app_modules() - self._modules:
             del sys.modules[name]
-        # The app may have replaced the console, or detached it by printing on a full stack.
+        # Attach the node's console again. The app may have replaced it, or detached it by printing
+        # on a full stack.
         os.dupterm(supervisor.console)
         gc.collect()
 
@@ -342,7 +348,8 @@ class BoardPlatform:
         pause_ms = _MEASURE_MS if free_bytes > RESERVE_BYTES else _MEASURE_LOW_MS
         self._measure_ms = time.ticks_add(time.ticks_ms(), pause_ms)
         if stopper.has_heap_grown():
-            return -1  # The space in a new area belongs to Wi-Fi.
+            # The heap has grown into memory that Wi-Fi needs, so the app counts as out of memory.
+            return -1
         return free_bytes
 
     def is_heap_full(self) -> bool:
@@ -392,7 +399,8 @@ class BoardPlatform:
         return frames
 
     def suspended_at(self, task: "asyncio.Task") -> list[tuple[str, int]]:
-        # A MicroPython coroutine does not show its line, but an exception records it.
+        # A MicroPython coroutine does not show its current line. So throw an exception into it, and
+        # read the line from the traceback.
         probe = asyncio.CancelledError()
         try:
             asyncio_internals.throw(task, probe)
@@ -407,7 +415,8 @@ class BoardPlatform:
         return machine.RTC().memory(*data)
 
     def force_restart(self, why: str) -> None:
-        # A reset leaves an ESP32's pins as they are. Deep sleep switches their drivers off.
+        # Restart through a deep sleep of 1 ms, which switches off the pins' drivers. A reset would
+        # leave an ESP32's pins as they are.
         try:
             _power_functions["deepsleep"](1)
         finally:  # Deep sleep fails if the app has configured an invalid wake-up source.
@@ -426,7 +435,8 @@ class BoardPlatform:
         supervisor.log(text)
 
     def on_stable(self) -> None:
-        self._keep_reserve()  # the app may have deleted files meanwhile
+        # Try again to reserve flash, because the app may have deleted files meanwhile.
+        self._keep_reserve()
 
 
 def _longest_pause_ms(run: "Run") -> int:

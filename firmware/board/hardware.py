@@ -31,7 +31,9 @@ if TYPE_CHECKING:
 _ROUTER_BYTES = const(40_500)
 # This limit matters with PSRAM, where collecting megabytes of garbage would disturb elections.
 _AREA_MAX = const(256_000)
-_ANCHOR_BYTES = const(32)  # MicroPython 1.27 frees an area in which only the first block is in use
+# An object of this size keeps the new heap area in use. It spans more than one block, because
+# MicroPython 1.27 frees an area in which only the first block is in use.
+_ANCHOR_BYTES = const(32)
 
 # These are positions in a region of esp32.idf_heap_info.
 _FREE_BYTES = const(1)
@@ -51,7 +53,8 @@ class Board:
         self.radio = EspNowRadio(channel, txpower=config.txpower, rate=config.rate)
         anchor = grow_heap(config.app_wifi or config.gateway is not None)
         self.files = Files()
-        # The first measurement comes before the journal leaves its garbage.
+        # IdleGc is created early, so that it first measures the heap before loading the journal has
+        # left garbage there.
         self.garbage = IdleGc(gc.collect, free_for_app, anchor)
         self.clock_ms = supervisor.clock.now_ms
         self.set_rtc = set_rtc

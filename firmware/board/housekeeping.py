@@ -29,7 +29,8 @@ RESERVE_BYTES = 6144
 # A collection is due after this many frames. Their garbage plus one write's is below GARBAGE_MAX.
 _GARBAGE_FRAMES = 16
 _MEASURE_FRAMES = 512  # frames between two measurements of the heap
-_OVERDUE_FRAMES = 64  # a measurement waits this long for a quiet moment
+# A measurement that is due waits for a quiet moment for at most this many frames.
+_OVERDUE_FRAMES = 64
 
 
 class Watchdog:

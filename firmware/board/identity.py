@@ -23,7 +23,8 @@ class ChipIdentity:
     """
 
     def __init__(self) -> None:
-        # machine.unique_id() would not do: a batch of ESP32-C6 or C5 shares one (esp-idf #18062).
+        # The MAC address is used, because all ESP32-C6 or C5 chips of a batch have the same
+        # machine.unique_id() (esp-idf #18062).
         mac = network.WLAN(network.STA_IF).config("mac")
         self.chip = crc32(mac) & 0x3FFFFFFF
         self.numbers = NvsIntegers()

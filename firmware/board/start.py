@@ -83,6 +83,7 @@ def start(collect: "Callable[[Config], object]") -> "Started":
     except ConfigError as error:
         trial = numbers.get(nvs.TRIAL)
         # Settings on trial may be the cause, for example with an LED at a GPIO that the chip lacks.
+        # So mark those settings as failed, and restart without them.
         if trial > 0 and numbers.set(nvs.TRIAL, -trial):
             supervisor.restart("the new settings cannot be used: %s" % error)
         return None, "config: %s" % error

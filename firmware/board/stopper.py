@@ -40,7 +40,8 @@ _AREA_MIN = const(50_000)
 _SIZE_ERROR = const(2048)
 # MicroPython's scheduler queues at most this many functions.
 _SCHEDULER_DEPTH = const(8)
-# The heap cannot grow in a shorter time slice than this, because a collection comes first.
+# The heap is checked for growth only after a time slice of at least this length. The heap grows
+# only after a garbage collection, which takes longer.
 _COLLECTS_MS = const(2)
 # An app cannot fill the heap in less time than this, because doing so causes a collection.
 _FILLS_MS = const(5)
@@ -135,7 +136,7 @@ class Stopper:
         took_ms = self.slice_ms()
         self.is_running = False
         if self._why is None and took_ms >= _COLLECTS_MS:
-            # The node is about to send, which needs memory.
+            # Check the memory now, because the node is about to send, and sending needs memory.
             self._check_memory()
             if self._why is None and took_ms >= SLOW_MS:
                 # The warning names no line: finding it takes an exception, which would end the app.
@@ -215,9 +216,11 @@ class Stopper:
         send_ctrl_c()
 
     def _check_memory(self) -> None:
-        # Memory is freed only after the app terminates, so an app being stopped may still hold it.
+        # An app that is already being stopped is not checked, because it may hold its memory until
+        # it terminates.
         if self._earlier_why is None and has_heap_grown():
-            gc.collect()  # the new area may have been needed for a moment only
+            # Collect and check again, as the new area may have been needed for a moment only.
+            gc.collect()
             if has_heap_grown():
                 self._why = OUT_OF_MEMORY
 
@@ -228,8 +231,10 @@ def is_in_handler() -> bool:
     MicroPython runs no other scheduled function during a handler. So this function schedules a
     probe, and checks whether the probe runs.
     """
-    if not _probes:  # a handler that sleeps often must not fill the scheduler's queue
-        # Binding the method allocates. It comes first, so that a MemoryError leaves no element.
+    # At most one probe is queued, or a handler that sleeps often would fill the scheduler's queue.
+    if not _probes:
+        # Binding the method allocates. That is done before the append, so that a MemoryError leaves
+        # `_probes` empty.
         remove = _probes.remove
         _probes.append(None)
         try:

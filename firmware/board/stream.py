@@ -14,7 +14,8 @@ if TYPE_CHECKING:
 
 _READ = const(512)
 
-# While an app runs, the import finds a stand-in (firmware.board.app_socket).
+# While an app runs, the import finds a stand-in (firmware.board.app_socket), so take the chip's own
+# module from it.
 socket = getattr(socket, "original", socket)
 
 
@@ -29,7 +30,8 @@ class Stream:
         self._socket.setblocking(False)
         try:
             address = socket.getaddrinfo(host, port)[0][-1]
-            # In a multicast group, a connected socket would drop the members' responses.
+            # The socket is not connected to a multicast group, because it would then drop the
+            # responses, which come from the members' own addresses.
             if host.startswith("224."):
                 self._group = address
             else:

@@ -81,8 +81,9 @@ def run(start: "Callable") -> None:
     get_crashes().record_start()
     path = sys.path[:]
     try:
-        # Every import of a module like `struct` searches these folders first, which would take
-        # almost half of the boot. An app gets them back: see BoardPlatform.load.
+        # Remove "" and "/lib" from the path. Every import of a module like `struct` would search
+        # them first, which takes almost half of the boot. BoardPlatform.load restores them for an
+        # app.
         sys.path[:] = [folder for folder in path if folder not in ("", "/lib")]
         run, why = start()
         if run is not None:

@@ -74,10 +74,13 @@ _WRITE_MAX = const(120)
 _BYTES_PER_MS = const(11)  # the line's speed at 115200 baud
 _FRAMING_BYTES = const(3)  # CHUNK, the digit and the newline
 _CHUNK_MIN = const(64)  # Each write has a fixed cost, so the tap waits for this much room.
-_CREDIT_BYTES = const(2048)  # A host's driver buffers more than this.
+# Once the tap has written this many bytes, it waits for the next KNOCK. A host's serial driver can
+# buffer more, so the output cannot overflow there.
+_CREDIT_BYTES = const(2048)
 # The backlog has space for the four pages of a reply behind the overheard frames.
 _BACKLOG_MAX = const(1500)
-_OVERHEARD_MAX = const(320)  # Behind a longer backlog, only urgent frames are copied.
+# While the backlog has more bytes than this, only urgent frames are added to it.
+_OVERHEARD_MAX = const(320)
 _SENDER_BITS = const(30)  # the bits of a small integer
 _KNOCKS_MAX = const(9)  # A line acknowledges KNOCKs with a single digit.
 
@@ -136,7 +139,8 @@ class Tap:
         self._stdin = stdin
         self._partial = b""  # the beginning of the host's next record
         self._backlog = bytearray(_BACKLOG_MAX)  # the encoded records that are not written yet
-        self._backlog[:] = END  # A bytearray keeps its memory when it shrinks.
+        # The backlog shrinks to one byte but keeps its memory, so it never has to grow.
+        self._backlog[:] = END
         self._knocks = 0  # KNOCKs that are not acknowledged yet
         self._credit = _CREDIT_BYTES
         self._dropped = 0
@@ -221,7 +225,8 @@ class Tap:
         """Return True if a client waits for `frame`, or its sender would look silent without it."""
         if FIRST_CLIENT_ID <= frame[DST_AT] < EVERYONE:
             return True
-        # A response to a handshake, and the report of a failed app, are addressed to everyone.
+        # A client also waits for the response to a handshake and for the report of a failed app,
+        # although both are addressed to everyone.
         if frame[TYPE_AT] & ~COPY in (HELLO, STATUS):
             return True
         bit = 1 << (frame[SRC_AT] % _SENDER_BITS)
@@ -255,13 +260,15 @@ def _read(stdin: "Any") -> bytes:
 
     The input is read byte by byte, because a longer read would block if a byte has been lost.
     """
-    # An app's second console may claim to have input that a read would then wait for.
+    # Detach any second console during the read. An app's console may wrongly claim to have input,
+    # and the read would then block.
     second_console = os.dupterm(None)
     try:
         data = b""
         byte = b""
         while len(data) < CONSOLE_BYTES and any(stdin.ipoll(0)):
-            if not data:  # Most calls find no input, and allocate nothing.
+            # The buffers are allocated only now, because most calls find no input.
+            if not data:
                 data = bytearray()
                 byte = bytearray(1)
             sys.stdin.buffer.readinto(byte)  # type: ignore[unknown to the stubs]

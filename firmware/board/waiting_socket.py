@@ -182,7 +182,8 @@ class socket(io.IOBase):
         size = min(size, item_bytes * len(buffer))
         count = self._wait(called_ms, _READABLE, self._raw.readinto, buffer, size)
         while 0 < count < size:
-            # Unlike a memoryview, this can begin in the middle of an array's item.
+            # `rest` is the unfilled part of `buffer`. Unlike a memoryview, it can begin in the
+            # middle of an array's item.
             rest = uctypes.bytearray_at(uctypes.addressof(buffer) + count, size - count)
             more = self._wait(called_ms, _READABLE, self._raw.readinto, rest)
             if not more:
@@ -226,7 +227,8 @@ class socket(io.IOBase):
         """
         if self._timeout_s == 0:
             return attempt(*arguments)
-        app_time.sleep_ms(0)  # a peer that is always ready must not starve the node either
+        # This sleep gives the node a chance to run even if the socket never has to wait.
+        app_time.sleep_ms(0)
         began_ms = clock.now_ms()
         is_ready = True
         while True:

@@ -41,12 +41,15 @@ _MOVE_MS = const(500)  # delay before switching, so that all nodes learn the new
 # Under load, nodes may learn the new channel, and switch to it, this far apart.
 _SKEW_MS = const(400)
 _LOST_MS = const(2000)  # start scanning after this long without a leader
-_VISIT_MS = const(40)  # long enough for a busy node to reply
-_VISIT_LONG_MS = const(100)  # long enough for a node that lets others reply first
+# A visit to another channel lasts this long, which is enough for a busy node to reply.
+_VISIT_MS = const(40)
+# A long visit also leaves time for a node that lets others reply first.
+_VISIT_LONG_MS = const(100)
 _VISITS = const(3)  # consecutive visits in one scan
 _SCAN_MS = const(10_000)  # interval between a follower's visits
 _SCAN_OFTEN_MS = const(500)  # interval between visits while a collector is missing
-_MISSED_MS = const(3000)  # a collector announces itself every second
+# A collector, which announces itself every second, counts as missing after this long.
+_MISSED_MS = const(3000)
 FORGOTTEN_MS = const(600_000)  # stop looking for a missing collector after this long
 _REPORT_EVERY_MS = const(200)
 _REPORT_MS = const(5000)  # stop repeating a move request: the leader may have changed by then
@@ -209,7 +212,8 @@ class Channels:
             self._visits -= 1
             if not self._visits:
                 self._radio.tune(self.home)
-                # A lock's renewal may have been lost meanwhile, and cannot wait for a timeout.
+                # Resend the pending reads at once. A lock's renewal may have been lost during the
+                # scan, and cannot wait for a timeout.
                 self._replica.reads.resend()
                 wait_ms = 2 * settings.election_max_ms + raft.random_below(settings.election_max_ms)
                 if raft.leader != codes.NOBODY:
@@ -281,8 +285,9 @@ class Channels:
         elif 1 <= message.channel <= CHANNELS:
             is_of_node = message.src != codes.NOBODY
             if is_of_node and message.data == self._asked and message.index >= self._index:
-                # This reply makes ours redundant. The reply echoes the DISCOVER, so it can be a
-                # replay only if the DISCOVER was replayed too.
+                # Another node has answered the DISCOVER, so this node need not. No replay check is
+                # needed: the reply echoes the DISCOVER, so it can be a replay only if the DISCOVER
+                # was replayed too.
                 self._asked = None
             # A challenge makes other nodes respond, so send one only if the result matters.
             matters = not is_of_node or message.channel != self.home

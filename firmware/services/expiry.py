@@ -97,7 +97,8 @@ class Expiry:
                 break
             position = store.deadlines.index(0)
             _, timer = store.timer(position)
-            # `now_ms` could be too early: the write may have been committed later in this step.
+            # The clock is read again, because the write may have been committed after `now_ms`,
+            # later in this step.
             store.deadlines[position] = self._replica.now_ms() // _UNIT_MS + 1 + self._wait(timer)
         else:
             due_ms = now_ms + _RETRY_MS
@@ -128,7 +129,8 @@ class Expiry:
         if now_ms >= first * _UNIT_MS:
             self._count_down(deadlines.index(first), now_ms)
         elif self._unvisited and now_ms >= self._restarted_ms + _FIRST_VISIT_MS:
-            # Each term begins at another timer, in case no term lasts long enough to visit all.
+            # Each term begins at a different timer, so that all timers are visited even if every
+            # term is short.
             self._unvisited -= 1
             self._count_down((self._unvisited + term * term) % len(deadlines), now_ms)
         elif not self._unvisited:

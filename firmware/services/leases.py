@@ -32,7 +32,9 @@ MARGIN_MS = const(500)
 CHECK_MS = const(60)  # a holder that is not paused calls `is_valid` at least this often
 _RENEWALS = const(8)  # renewals per TTL
 _TTL_UNIT_MS = const(100)
-_SPREAD_MS = const(50)  # waiters try at random times, so that the fastest does not always win
+# Each waiter delays its attempt by a random time of up to this long, so that the fastest node does
+# not always get the lock.
+_SPREAD_MS = const(50)
 # At most this many expiries are in flight, because all renewals wait until they are applied.
 _EXPIRIES_MAX = const(4)
 _RETRY_MS = const(20)  # interval between ticks while something is overdue
@@ -127,7 +129,8 @@ class Leases:
             if self._read_code:
                 self._count_renewal()
             due_ms = now_ms + IDLE_MS
-            # Until an expiry is applied, its lease is still in `held`.
+            # No lease is expired while an earlier expiry is still unapplied. That expiry's lease is
+            # still in `held`, and would be expired twice.
             self._expiries_left = _EXPIRIES_MAX if raft.applied_index >= self._expiry_index else 0
             for key in sorted(self.held):  # The keys of locks sort first.
                 due_ms = min(due_ms, self._maintain(key, self.held[key], now_ms))
@@ -213,8 +216,8 @@ class Leases:
             return 0
         until_ms = claim.renewed_ms
         if claim.index:
-            # This is the least time on this node's clock that the TTL takes on the leader's. Both
-            # have a resolution of 1 ms, so subtract 1 ms for rounding.
+            # Compute the least time that passes on this node's clock while the TTL passes on the
+            # leader's clock. Both clocks have a resolution of 1 ms, so subtract 1 ms for rounding.
             drift_percent = self._raft.settings.drift_percent
             until_ms += (ttl_ms_of(claim.lease) - 1) * (100 - drift_percent) // 100
         return until_ms - MARGIN_MS - CHECK_MS
@@ -305,8 +308,9 @@ class Leases:
     def _count_renewal(self) -> None:
         """Extend the claims whose leases the last renewal has found, once its result is safe."""
         raft = self._raft
-        # An expiry from a deposed leader can still be committed, until an entry of the current term
-        # is committed (Raft paper, Figure 8).
+        # A renewal counts only once an entry of the current term is applied. Before such an entry
+        # is committed, an expiry from a deposed leader can still be committed (Raft paper, Figure
+        # 8).
         is_current = raft.log.term_at(raft.applied_index) == raft.term
         if self._read_code == codes.COMMITTED and is_current:
             self._is_reading = False

@@ -159,7 +159,8 @@ class BrokerConnection:
         """
         client = self._client
         for _ in range(_MESSAGES_PER_POLL):
-            # After a reconnect, Mosquitto 2.0 exceeds our Receive Maximum.
+            # Stop receiving while the command queue is full. The Receive Maximum alone is not
+            # enough, because Mosquitto 2.0 exceeds it after a reconnect.
             message = client.poll(now_ms, len(self._commands) < _QUEUE_MAX)
             if message is None:
                 break
@@ -482,8 +483,8 @@ class BrokerConnection:
         config["uniq_id"] = "%s_%s" % (self._id, name)
 
         config["avty"] = [{"t": "~/online"}]
-        # Even a single topic needs this mode. By default, an entity keeps the "offline" of a topic
-        # that it no longer uses.
+        # The mode "all" is needed even with a single availability topic. In the default mode, an
+        # entity keeps the state "offline" from a topic that it no longer uses.
         config["avty_mode"] = "all"
         if state.startswith(_EPHEMERAL):
             has_value = "{{'online' if value else 'offline'}}"
@@ -576,7 +577,8 @@ class BrokerConnection:
     def _change(self, now_ms: int) -> None:
         """Propose, retry or finish the first queued command."""
         result = self._writer.result
-        if result is None:  # the write in flight may be from an earlier connection
+        # Wait for the write in flight, even if an earlier connection has proposed it.
+        if result is None:
             return
         if not self._is_proposed:
             # The next gateway re-executes every command whose ack the broker has not received. To

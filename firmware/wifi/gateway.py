@@ -195,7 +195,8 @@ class Gateway(Appointer):
         try:
             self._start_sntp()
             while True:
-                # A node that was offline may wrongly believe that it is still appointed.
+                # A node that was offline may wrongly believe that it is still appointed, so it
+                # catches up with the log first.
                 yield from self._catch_up()
                 if not self.is_appointed():
                     return
@@ -227,7 +228,8 @@ class Gateway(Appointer):
     def _start_sntp(self) -> None:
         server = self._settings.ntp_server
         if server:
-            # The imported module stays loaded, so it must not split the free heap.
+            # Make room first, because the imported module stays loaded, and must not end up in the
+            # middle of the free heap.
             self._station.router.make_room()
             from raftnow.firmware.wifi.sntp import synchronise
 
@@ -235,7 +237,8 @@ class Gateway(Appointer):
 
     def run_connection(self) -> "Iterator[None]":
         """Connect to the broker, and serve the connection until it ends."""
-        # The imported modules stay loaded, so they must not split the free heap.
+        # Make room first, because the imported modules stay loaded, and must not end up in the
+        # middle of the free heap.
         self._station.router.make_room()
         from raftnow.firmware.wifi.entities import BrokerConnection
         from raftnow.firmware.wifi.mqtt import BrokerRejected

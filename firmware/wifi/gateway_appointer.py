@@ -48,7 +48,9 @@ CONNECTING = const(5)  # no gateway is active yet
 NO_NODE = const(6)  # no node that may be the gateway is reachable
 
 _STATUS = "<BBI"
-# A report is its kind + number * NUMBER, and an appointment is a node id + number * NUMBER.
+# Reports and appointments each pack two fields into an integer, as `low + high * NUMBER`. In a
+# report, `low` is the kind, and `high` is the value described above. In an appointment, `low` is
+# the node's id, and `high` is a serial number.
 NUMBER = const(256)
 # Appointment numbers wrap here, so that an appointment fits in 30 bits.
 _APPOINTMENTS = const(1 << 22)
@@ -57,7 +59,8 @@ SILENT_MS = const(1000)  # replace a gateway that is unreachable for this long
 _MUTE_MS = const(4000)  # replace a gateway that is reachable, but has not reported for this long
 # An unexpected error ends an appointment only once the appointment is this old.
 _FAILED_MS = const(10_000)
-_OTHERS_FIRST_MS = const(15_000)  # a gateway that has failed waits this long for others to join
+# Before a failed gateway is appointed again, other nodes get this long to join the Wi-Fi.
+_OTHERS_FIRST_MS = const(15_000)
 # A leader that has joined the Wi-Fi waits this long for a follower to join.
 _FOLLOWERS_FIRST_MS = const(2500)
 _BROKER_MS = const(60_000)  # replace a gateway that cannot connect to the broker for this long

@@ -66,7 +66,8 @@ def _ask_time(
     stream = router.connect(address, _NTP_PORT, is_udp=True)
     reply = yield from exchange(replica, stream, request, nonce, _ORIGINATE_AT, tries=1)
     took_ms = replica.now_ms() - sent_ms
-    # If the node has stalled, the time may be wrong by half of the stall.
+    # A late response is rejected: the node may have stalled, and the time could then be wrong by
+    # half of the stall.
     if took_ms > TRY_MS:
         raise OSError("no answer in time")
 

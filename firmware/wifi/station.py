@@ -44,7 +44,9 @@ if TYPE_CHECKING:
     from raftnow.firmware.wifi.wifi_reports import WifiReports
 
 _SLOT_MS = const(400)
-_PROBE_MS = const(80)  # after 120 ms, the Wi-Fi driver would move on to the next channel
+# A probe lasts this long. It must end before 120 ms, when the Wi-Fi driver would move on to the
+# next channel.
+_PROBE_MS = const(80)
 _FIRST_PASSIVE = const(12)  # from this channel on, the driver sends nothing, and awaits a beacon
 _BEACON_MS = const(105)  # A router sends a beacon every 102.4 ms.
 _PROBE_POLL_MS = const(20)
@@ -108,8 +110,9 @@ class Station:
         # The next probe away from the cluster uses this channel. Each node begins at another one.
         self._other_channel = 5 * replica.raft.id % CHANNELS + 1
         self._misses = 0  # probes in a row without an answer
-        self._found_ms = -FRESH_MS  # when the leader last said that another node has the router
-        # The pause between two probes grows while another node has the router.
+        # This is when the leader last said that another node has found the router.
+        self._found_ms = -FRESH_MS
+        # This pause between two probes grows once another node has found the router.
         self._pause_ms = 0
         self._alone_ms = replica.now_ms()  # since when this node has looked for its cluster
         self._transfer_ms = 0  # when a leader that searches alone transfers its leadership
@@ -142,7 +145,8 @@ class Station:
         self.state = SEARCHING
         if self.router.leave(self.channels.home):
             replica.postpone_election(replica.now_ms())
-            # A lock's renewal may have been lost meanwhile, and cannot wait for a timeout.
+            # Resend the pending reads at once. A lock's renewal may have been lost while the radio
+            # was away, and cannot wait for a timeout.
             replica.reads.resend()
         self.channels.return_radio()
         self._await_slot(0)
@@ -197,7 +201,8 @@ class Station:
             return
 
         channel = self.channels.home
-        if channel != self._home:  # the cluster has probably moved to the router
+        # If the cluster has moved, probably to the router's channel, the search starts over.
+        if channel != self._home:
             self._home = channel
             self._misses = 0
         slot = (replica.cluster_clock.at(now_ms) + _SLOT_MS // 2) // _SLOT_MS
@@ -226,13 +231,14 @@ class Station:
         elif now_ms >= self._transfer_ms:
             self.replica.yield_leadership("search")
 
-        # The cluster's channel comes first, and is the right one if another node has the router.
+        # Stay on the cluster's channel for the first probes, and also if another node has lately
+        # found the router there.
         if self._misses < _HOME_PROBES or now_ms - self._found_ms < FRESH_MS:
             return False
         if raft.role == codes.LEADER:
             return leads_alone and raft.configuration.majority == 1
 
-        # A follower leaves only if it has just heard its leader, or has none.
+        # A follower leaves the channel only if it has just heard its leader, or has no leader.
         silence_ms = now_ms - raft.leader_contact_ms
         return raft.leader == codes.NOBODY or silence_ms < raft.settings.response_ms
 

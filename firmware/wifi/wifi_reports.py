@@ -16,7 +16,8 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
 
-# The states of firmware.wifi.station. A report is a state + STATES * the station's failure.
+# These are the states of firmware.wifi.station. A report packs the station's state and its failure
+# code into one integer, as `state + STATES * failure`.
 IDLE = const(0)
 SEARCHING = const(1)
 PROBING = const(2)
@@ -26,7 +27,8 @@ JOINED = const(4)
 ELSEWHERE = const(5)
 STATES = const(8)
 
-# A failure is one of MicroPython's WLAN statuses. Any but these is a rejection by the router.
+# A failure code is one of MicroPython's WLAN statuses. Any code that is not listed here means that
+# the router has rejected the node.
 LOST = const(200)
 NOT_FOUND = const(201)
 NO_ADDRESS = const(1001)

@@ -101,7 +101,7 @@ def restart(link: Link, node: int, timeout_s: float) -> None:
     boot = reading.boot
     _, epoch = boot
     request = link.client.admin_request(node, ADMIN_RESTART, epoch, link.now_ms())
-    # The reply may be lost, but a new boot is proof enough.
+    # The reply may be lost, so a change of the node's `boot` also counts as success.
     link.run(lambda: nodes[node].boot != boot or request.state == STATE_REJECTED, timeout_s)
     link.client.cancel(request, link.now_ms())
     link.client.finished()

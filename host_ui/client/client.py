@@ -494,7 +494,7 @@ class Client:
         if message.src == self.id and message.incarnation != self.codec.incarnation:
             self._change_id(now_ms)
         if message.src == NOBODY or message.type in (DISCOVER, ANNOUNCE):
-            # Discovery frames may be authenticated with an old secret.
+            # Discovery frames are not trusted, because an old secret may have authenticated them.
             return
         if message.src < FIRST_CLIENT_ID:
             # A node only accepts frames with a secret number that it has, so use the sender's.
@@ -563,8 +563,8 @@ class Client:
                     self._commands.result(message, now_ms)
 
     def _note_commit(self, index: int, now_ms: int) -> None:
-        # If the subscription expired while this host paused, the frames that waited in the socket
-        # report an outdated commit index.
+        # The index is ignored if the subscription expired while this host paused, because the
+        # frames that waited in the socket report an outdated commit index.
         if not self.subscription.has_expired(now_ms):
             self._commands.note_commit(index, now_ms)
 

@@ -98,7 +98,8 @@ class _OutputReader(_Reader):
     def note_boot(self, boot: tuple, now_ms: int) -> Iterator[Line]:
         """If the node has restarted, poll it at once, because it may soon sleep again."""
         incarnation, _ = boot
-        # A node without an incarnation changes its `boot` when it joins, without restarting.
+        # The first `boot` is recorded only once the node has an incarnation. Joining changes
+        # `boot`, which would otherwise look like a restart.
         if self.boot is None and incarnation:
             self.boot = boot
         if self.boot not in (None, boot) and self._node_s < _EPOCH_S:

@@ -47,7 +47,8 @@ from raftnow.raft.message import STALE, Message
 from raftnow.raft.wire import FRAME_MAX
 
 RESEND_MS = 250
-# From this many copies of a poll on, the interval doubles, so that a slow node can catch up.
+# Once a poll has been sent this many times, the retransmission interval doubles, so that a slow
+# node can catch up.
 PROMPT_COPIES = 4
 # A node responds to a request for the next chunk within this time.
 CHUNK_MS = 150

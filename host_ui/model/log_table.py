@@ -94,7 +94,8 @@ def _observed(model: Model, node: NodeState, index: int) -> tuple[int, int, str]
     """Return (index, term, state) of the node's entry at `index`, or None if none is known."""
     if node.log is None or index < _first(model, node.log):
         return None
-    # An entry before the first observed entry is also of term 1 and committed (see `_first`).
+    # `_first` admits entries before the first observed entry only if all are of term 1 and
+    # committed. So the first observed entry can stand for them.
     observed = max(index, node.log.first)
     term = node.log.term_at(observed)
     if term is None:

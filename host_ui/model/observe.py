@@ -109,7 +109,8 @@ def _sender(model: Model, message: Message, now_ms: int) -> NodeState:
         node = NodeState(message.src, now_ms)
         model.nodes[message.src] = node
 
-    # Because of the handshake, a HELLO is the first frame accepted after a node's boot.
+    # The name is read first, so that the events below can use it. Because of the handshake, a HELLO
+    # is the first frame accepted after a node's boot.
     if message.type == HELLO:
         node.name = name_in(message)
         if message.bytes_max:
@@ -202,7 +203,8 @@ def _in_order(model: Model, node: NodeState, message: Message, now_ms: int) -> b
         # Incarnations only increase. A lower one is a replay, unless the node was silent.
         if message.incarnation < node.incarnation and not node.silent:
             return False
-        # A node with incarnation 0 was only waiting to join.
+        # A node with incarnation 0 was only waiting to join, so its new incarnation does not mean
+        # an erased flash.
         if node.incarnation:
             text = f"{node.label} is back with an erased flash"
             model.add_event(now_ms, REBOOT, node.node_id, text)

@@ -38,9 +38,11 @@ from raftnow.raft.message import STALE
 
 KEEP_MS = 600_000
 NEIGHBOURS_MS = 2000  # how often to ask the leader whether it receives the silent nodes
-LINES_MAX = 250_000  # A line takes about 200 bytes.
+# This limit bounds the memory, as each line takes about 200 bytes.
+LINES_MAX = 250_000
 CHECKPOINT_EVERY = 1000  # items per checkpoint; doubles when there are too many checkpoints
-CHECKPOINTS_MAX = 250  # A checkpoint takes about 200 KB.
+# This limit bounds the memory, as each checkpoint takes about 200 KB.
+CHECKPOINTS_MAX = 250
 EVENTS_MAX = 100_000
 
 

@@ -118,7 +118,8 @@ class TraceChecker:
         before = self.alarm_count
         if message.src >= FIRST_CLIENT_ID:
             if message.type == POLL and message.level != STALE and message.part == STORE:
-                # A retransmitted read keeps its number, and its first transmission counts.
+                # A retransmitted read keeps its request number, so `setdefault` records only what
+                # was confirmed at its first transmission.
                 confirmed = self.confirmed if self.confirmed else Fact(0, source)
                 self.reads.setdefault((message.src, message.request), confirmed)
                 _bound(self.reads)

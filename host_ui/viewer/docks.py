@@ -27,7 +27,8 @@ RIGHT = Qt.DockWidgetArea.RightDockWidgetArea
 GROUPS = (("store",), ("logs", "nodes"), ("events", "plot", "frames"))
 AT_FIRST = ("store", "logs", "events")  # the panels that are open in the default layout
 WIDTH = 620  # the width of the panels on the right, in px
-LESSON_WIDTH = 740  # the same width in a lesson
+# In a lesson, the panels on the right have this width instead.
+LESSON_WIDTH = 740
 BELOW = {"timeline": 200, "output": 130}  # the panels below the nodes, and their heights in px
 MOST = 0.55  # A panel that has others below it takes at most this share of the height.
 

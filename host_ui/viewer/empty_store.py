@@ -27,7 +27,8 @@ class EmptyStoreOffer(Banner):
         self.buttons[ADD].setEnabled(self._command is None or self._command.finished)
 
     def _add(self) -> None:
-        # The keys must still be missing, because an app may have written one just now.
+        # The update succeeds only if the keys are still missing, so that it cannot overwrite a
+        # value that an app has just written.
         command = update_command(dict.fromkeys(_KEYS, 0), expect=dict.fromkeys(_KEYS))
         self._command = self._link.client.change(None, command, self._link.now_ms())
         self._link.flush()

@@ -92,7 +92,7 @@ class FaultBanner(Banner):
         for fault, at_ms in active_faults(self._model, now_ms).items():
             if fault.kind in LASTING:
                 left_s = math.ceil((at_ms + fault.lasts_ms - now_ms) / 1000)
-                # With the default duration, a fault's text does not mention a duration.
+                # The default duration is substituted, so that the fault's text omits its duration.
                 texts.append(f"{replace(fault, lasts_s=LASTS_S)}: {left_s} s left")
         if not texts and self._topology.scene.groups:
             texts = ["The network is partitioned."]

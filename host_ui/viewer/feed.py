@@ -41,7 +41,7 @@ class Feed:
         history.output.follow(self.link)
 
         for command in self.link.client.finished():
-            # A committed write has its event already, from the leader's log.
+            # A committed write needs no note, because the leader's log has given it an event.
             is_logged = command.state == DONE and not command.is_admin_request
             if is_news(command) and not is_logged:
                 history.note(now_ms, command.node, f"{command.words}: {command.text}")

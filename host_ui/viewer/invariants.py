@@ -40,7 +40,7 @@ class InvariantBanner(Banner):
         self.summary.setText(text)
 
         new = min(checker.alarm_count - self._seen, len(checker.alarms))
-        # The first alarm is usually the cause of the others.
+        # The oldest new alarm is shown, because it is usually the cause of the others.
         self._alarm = checker.alarms[-new] if new > 0 else None
         self.show_text(self._text(self._alarm) if self._alarm else "")
 

@@ -27,7 +27,8 @@ class Menu(QMenu):
             return None
 
         pressed = [QKeySequence(QKeyCombination(held, key))]
-        # Many keyboard layouts need Shift for symbols such as "?".
+        # Many keyboard layouts need Shift for symbols such as "?", so a symbol also matches its
+        # shortcut without Shift.
         if key < Qt.Key.Key_AsciiTilde and not chr(key).isalnum():
             held &= ~Qt.KeyboardModifier.ShiftModifier
             pressed.append(QKeySequence(QKeyCombination(held, key)))

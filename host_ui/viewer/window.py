@@ -125,7 +125,7 @@ class Window(QMainWindow):
         self.setWindowTitle(self.lesson.lesson.title if self.lesson else title)
         self.setAcceptDrops(self._drop is not None)
         for field in self.findChildren(QLineEdit):
-            # A text field would paste the path of a dropped app.
+            # Text fields must leave drops to the window, or they would paste the app's path.
             field.setAcceptDrops(False)
 
         self._show_texts()

@@ -7,7 +7,8 @@ from typing import NamedTuple
 
 from raftnow.firmware.board import usb_tap
 
-SILENT_MS = 800  # A tap sends its state three times within this time.
+# A tap counts as silent after this long, in which it should have sent its state three times.
+SILENT_MS = 800
 # A KNOCK is a byte that the tap acknowledges, for flow control. An idle host sends a KNOCK at this
 # interval.
 _KNOCK_MS = 100

@@ -142,7 +142,8 @@ def _port_of(adapter: ListPortInfo) -> Port:
     location = adapter.location
     serial_number = (adapter.serial_number or "").replace(":", "").lower()
     if adapter.vid == _ESPRESSIF:
-        # The bootloader and MicroPython are different devices, with different interfaces.
+        # The interface is cut from the location, because the bootloader and MicroPython appear as
+        # USB devices with different interfaces.
         if location:
             location, _, _ = location.partition(":")
         # MicroPython 1.27 appends two uninitialized bytes to the MAC address.
@@ -289,7 +290,8 @@ def close_port(transport: SerialTransport) -> None:
     # The type is Any because pyserial declares the members used below only in its subclasses.
     port: Any = serial_of(transport)
     with contextlib.suppress(*PORT_ERRORS):
-        # Linux would wait for 30 s if the board does not read its input.
+        # Discard the unsent bytes. Otherwise, if the board does not read its input, closing the
+        # port takes 30 s on Linux.
         if port.is_open and getattr(port, "out_waiting", 0):
             time.sleep(_DRAIN_S)
             port.reset_output_buffer()

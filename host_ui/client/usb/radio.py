@@ -29,7 +29,7 @@ _TICKS_MAX = 0x3FFFFFFF  # A collector's clock wraps to 0 after this value.
 class Rank(enum.IntEnum):
     """How well a board serves as the link. The lowest is best."""
 
-    # A follower has time to spare, and keeps reporting when the leader dies.
+    # A follower is the best link: it has time to spare, and keeps reporting when the leader dies.
     FOLLOWER = enum.auto()
     LEADER = enum.auto()
     SLEEPER = enum.auto()  # A node without a vote may go into deep sleep at any time.
@@ -199,7 +199,7 @@ class UsbRadio:
             self._unrecorded = [port.name for port in ports.find() if port.name not in present]
 
         for port in self._present:
-            # A node that may sleep would be no better than a node in use that has a leader.
+            # If the node in use has a leader, there is no gain in trying a node that may sleep.
             is_needless = present[port] not in awake and self._rank <= Rank.SLEEPER
             if is_needless or not self._may_open(port, now_ms):
                 continue
