@@ -39,7 +39,7 @@ _POLL_US = 10
 _JOIN_S = 0.005
 # The real-time clock asks its tasks at least this often what they wait for.
 _IDLE_US = 10_000
-# The real-time clock makes up for a delay of at most this length.
+# If the real-time clock falls behind the host's clock, it catches up by at most this much.
 _LAG_US = 50_000
 # A clock starts between day 13 and day 51, a span in which a 30-bit count of ms wraps.
 _STARTS_US = range(1 << 40, 1 << 42)

@@ -37,7 +37,7 @@ def _mass_return(seed: int) -> dict:
     began_ms = world.now_ms
     writes = []
     seconds = None
-    # `seconds` is None until all ten nodes have caught up.
+    # `seconds` is None until all ten nodes have caught up, so the longer limit applies until then.
     while world.now_ms - began_ms < (_WATCH_MS if seconds else 1000 * _LIMIT_S):
         writes.append(cluster.propose(writer))
         next_ms = world.now_ms + _WRITE_MS

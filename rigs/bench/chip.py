@@ -36,7 +36,8 @@ def latency(
             where = "leader" if node_id == world.leader() else "follower"
             at[where].append(cluster.write(node_id).took_ms)
             world.run(100 + world.random.randrange(100))
-            # The load depends on how heartbeats and ticks are aligned, which each write changes.
+            # Each write shifts the heartbeats against the ticks, which changes the idle load. The
+            # load is therefore measured again after each write.
             idle[where].append(cluster.load(node_id, _IDLE_MS))
 
         row = {"nodes": count} | spread("leader", at["leader"]) | spread("follower", at["follower"])
@@ -166,5 +167,5 @@ def _power_up(nodes: int, voters: int, seed: int) -> dict[str, float]:
     cluster.settled()
     row["regathered"] = round((world.now_ms - began_ms) / 1000, 1)
     world.run(_WATCH_MS)
-    # Each of the two power-ups ends with one leader that was not deposed.
+    # All of these leaders were deposed, except for the last leader of each of the two power-ups.
     return row | {"deposed": leaders - 2, "elections": len(world.checks.leaders) - leaders}

@@ -87,7 +87,7 @@ class BenchCluster:
         world = self.world
         # This count includes any leaders that were deposed before all voters followed them.
         self.first_leaders = self.elect()
-        # All nodes were switched on at time 0.
+        # All nodes were switched on at time 0, so the current time is how long the election took.
         self.first_leader_ms = world.now_ms
         self.wait(lambda: len(self._members()) == len(world.nodes))
         self.settled()

@@ -113,5 +113,6 @@ def draw(plot: Plot, rows: list[dict]) -> str:
         own = [row for row in rows if row.get(plot.split, 0) == group]
         for column, legend in plot.columns.items():
             chart.add(legend.format(group), [(scale * row[plot.x], row[column]) for row in own])
-    # The comments contain today's date, and the script serves only tooltips.
+    # Strip the SVG's comments, which contain today's date, and its script, which serves only
+    # tooltips.
     return re.sub(r"<!--.*?-->|<script.*?</script>", "", chart.render(is_unicode=True)) + "\n"

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from raftnow.raft.message import COMMITTED
 from rigs.bench.cluster import BenchCluster
 
-# Every node must be able to write this long after power-up.
+# When this time has passed since power-up, every node must be able to write.
 _START_MS = 5000
 # After each power-up, this many writes of each follower are timed.
 _WRITES = 3

@@ -49,7 +49,8 @@ BENCHMARKS: dict[str, Callable[..., list[dict]]] = {
     )
 }
 FOLDER = pathlib.Path("build/bench")
-# These columns count failures. The docs say that no benchmark has any.
+# These columns count failures. They must be 0, because the docs say that no benchmark has a
+# failure.
 _MUST_BE_ZERO = (
     "elections",
     "failed",

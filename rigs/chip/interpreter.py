@@ -48,7 +48,8 @@ _COLLECTED = 0x40080100  # A garbage collection that we watch returns to this ad
 _WRITTEN = 0x40080200  # A write to the console that we watch returns to this address.
 _PERIPHERALS = 0x60000000  # The peripherals' registers are ordinary memory here.
 _BLOCK = 0x100000  # Memory is mapped in blocks of this size.
-# Code lies above this address. The emulator writes much faster to the memory below it.
+# Only memory from this address up is executable, because the emulator writes much faster to memory
+# that is not.
 _CODE = 0x40000000
 
 _READ_WRITE = unicorn.UC_PROT_READ | unicorn.UC_PROT_WRITE
@@ -191,7 +192,8 @@ class OfficialInterpreter:
         def on_end(cpu: Uc, *_: object) -> None:
             caller, size = calls.pop()
             cpu.reg_write(riscv.UC_RISCV_REG_RA, caller)
-            cpu.reg_write(riscv.UC_RISCV_REG_A0, size)  # A UART takes all bytes.
+            # Report all bytes as written, as a UART would.
+            cpu.reg_write(riscv.UC_RISCV_REG_A0, size)
 
         self.put(_WRITTEN, _RET)
         for address, hook in ((functions.WRITE, on_begin), (_WRITTEN, on_end)):

@@ -117,14 +117,16 @@ class MeasuredChip(OfficialInterpreter):
         self._on_time = on_time
         self._on_send = on_send
         self._frames: deque[bytes] = deque()
-        # Work can be nested. The first item is outside the driver, and the last is the innermost.
+        # Kinds of work can be nested, so they form a stack. Its first item is the work outside the
+        # driver, and its last item is the innermost work.
         self._stack = [_Work(None)]
         # The totals of (instructions, misses, allocated bytes) that have been accounted for.
         self._counted = (0, 0, 0)
         # The totals of (collections, instructions, misses) of the garbage collector that have been
         # accounted for.
         self._collecting = (0, 0, 0)
-        # A mark is a call with which the chip reports that a kind of work begins or ends.
+        # This counts the marks: the calls with which the chip reports that a kind of work begins or
+        # ends.
         self._marks = 0
         # Each mark itself takes this many instructions, which are subtracted from the work.
         self._mark_instructions: float | None = None
@@ -135,9 +137,11 @@ class MeasuredChip(OfficialInterpreter):
         self._waits = 0
         self._return_waits = []
         self._is_leader = False
-        # The interpreter may read the clock while it starts, before the real counter exists.
+        # This placeholder is needed because the interpreter may read the clock while it starts,
+        # before the real counter exists.
         self._counter = _Counter()
-        # The position of a handler is the number of its operation. `probes` has the first four.
+        # The chip requests an operation by its index in this tuple. The first four operations are
+        # the marks that `probes` sends.
         self._operations = (
             *[self._mark] * 4,
             self._receive,

@@ -179,7 +179,8 @@ def attach(driver: object) -> None:
             trap(_ANSWERED)
             answer(*result)
 
-        # While the app holds the lock, the writes are those of its lease, for which no `set` waits.
+        # While the app holds the lock, all writes belong to the lock's lease. No `set` waits for
+        # their answers, so those answers are not noted.
         return propose(command, answer if locking[0] else noted, fence)
 
     driver.replica.propose = propose_and_note

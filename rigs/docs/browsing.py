@@ -37,7 +37,7 @@ def chromium(log: pathlib.Path | None = None) -> Iterator["Browser"]:
     """Start headless Chromium, which writes its output to `log`. Raises UserError."""
     if CHROMIUM is None:
         raise UserError("cannot find Chromium: install it, or set CHROMIUM to its path")
-    # Playwright is imported late, because the fast tests must be collected without it.
+    # This import is local, so that pytest can collect the tests without Playwright installed.
     from playwright.sync_api import sync_playwright
 
     with sync_playwright() as playwright:

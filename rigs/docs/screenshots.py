@@ -135,7 +135,8 @@ def pause(ms: int) -> None:
     """Let the viewer run for `ms`."""
     for _ in range(ms // STEP_MS):
         time.sleep(STEP_MS / 1000)
-        # The viewer's timer keeps real time. PyQt's stubs declare QTest's functions as methods.
+        # The viewer's timer runs in real time, so wait in real time too. The type error is false:
+        # PyQt's stubs declare QTest's functions as methods.
         QTest.qWait(FRAME_MS + 5)  # pyright: ignore[reportCallIssue]
 
 

@@ -142,7 +142,7 @@ class StateSpace:
                 found.append(("duplicate", frame))
 
         for node_id in NODES:
-            # Likewise, only the first of the new nodes needs to act.
+            # New nodes are interchangeable, so only the first of them needs to act.
             if node_id in blank[1:]:
                 continue
             packed, _ = nodes[node_id - 1]
@@ -266,7 +266,8 @@ class StateSpace:
         for name, value in zip(_FIELDS[message.type], values, strict=True):
             setattr(message, name, value)
         message.lease_grant_ms = 0
-        # All nodes are asked to ack. A node that is not asked looks the same as a lost ack.
+        # All nodes are asked to ack. That hides no behaviour, because not asking a node has the
+        # same effect as losing its ack.
         message.ack_mask = _ALL
         message.entries = list(entries)
 
@@ -295,7 +296,8 @@ class StateSpace:
         outbox = core.outbox
         for _ in range(_ROUNDS):
             if core.ack_state.wait_ms or core.ack_state.due_ms is not None:
-                # The ack needs no delay, because the search also delivers its frame late.
+                # Send the ack at once. Delayed acks are still covered, because the search also
+                # tries delivering each frame late.
                 core.ack_state.wait_ms = 0
             core.tick(0)
             if core.unsaved:

@@ -72,7 +72,8 @@ _FRESH_US = 5_000_000
 _CONTENTION_MS = 6000
 # A correction of the cluster clock by at least this much counts as a jump.
 _JUMP_MS = 1000
-_CLOCK_SETTLES_MS = 2000  # A clock may pause for a second.
+# The cluster clock gets this long to settle, because a correction may pause it for a second.
+_CLOCK_SETTLES_MS = 2000
 _CLOCK_ERROR_MS = 25  # the delay of a frame, and the drift during a few heartbeats
 _SET_TIME_S = 5  # the mean time between two calls of `set_time` in the cluster
 _EPHEMERAL_S = 2
@@ -80,8 +81,8 @@ _EPHEMERAL_S = 2
 _QUORUM_MS = 2000
 _ONLINE_MS = 4000
 _ELECTION_MS = 3000
-# The time of day spreads after a follower's pause and the leader's. This limit allows for two
-# attempts, because frames can collide.
+# A new time of day must reach all nodes within this limit. A follower and then the leader each wait
+# before they send it. The limit allows for two attempts, because frames can collide.
 _SPREAD_MS = 15_000
 
 _LOCK = "pump"
@@ -509,7 +510,8 @@ class ApiNode(SimulatedNode):
         """Return True if the cluster clock may jump between readings with these time bases."""
         if not old_base_term or self.run.clocks_differ:
             return True
-        # A leader with a newer base moves this clock too, until the leader adopts the older base.
+        # The clock may jump only from a newer time base to an older one. The newer base may be that
+        # of the last reading, or that of a recent leader which the clock followed meanwhile.
         since_us = self.world.now_us - 1000 * _CLOCK_SETTLES_MS
         recent_terms = [term for term, led_us in self.run.led_us.items() if led_us > since_us]
         return base_term < max([old_base_term, *recent_terms])
@@ -589,7 +591,8 @@ class ApiRun(Observer[ApiNode]):
 
     def play(self) -> None:
         """Let the apps finish in a repaired cluster, and check what they saw. Raises Violation."""
-        # During the faults few calls have succeeded, and fewer have overlapped. Make up for that.
+        # During the faults, few calls have succeeded and even fewer have overlapped. So let the
+        # apps make calls in quick succession now.
         self.pause_s = 0.01
         self.world.run(_CONTENTION_MS // len(self.world.nodes))
         self.are_apps_calling = False
@@ -614,7 +617,8 @@ class ApiRun(Observer[ApiNode]):
     def _cut_off_a_node(self) -> None:
         """Cut off one node, often the leader, in one of two situations that faults rarely reach."""
         holders = [node.holder for node in self.world.nodes.values() if node.holder]
-        # A holder that ends releases all leases of its app, including any that are taken below.
+        # Wait for the holders to end first. A holder that ends releases all leases of its app,
+        # which would include the leases that are taken below.
         demand(self.world, lambda: not any(h.is_running for h in holders), "the end of the holders")
         self._await_view([], LIVENESS_MS)
         voters = [node.id for node in self.world.nodes[1].cluster.nodes if node.voter]
@@ -622,7 +626,8 @@ class ApiRun(Observer[ApiNode]):
             node for node in self.world.nodes.values() if len(voters) > 2 or node.id not in voters
         ]
         if not spare:
-            return  # The others would lose their quorum too.
+            # No node can be cut off without costing the other nodes their quorum.
+            return
 
         leaders = [node for node in spare if node.id == self.world.leader()]
         candidates = self.world.random.choice((spare, leaders or spare))
@@ -672,7 +677,7 @@ class ApiRun(Observer[ApiNode]):
             raise self.world.violation("api nodes", f"node {alone.id} is alone, but has a quorum")
 
         self._await_view([alone], _ONLINE_MS - _QUORUM_MS)
-        # A new leader restarts the TTL.
+        # A new leader restarts the TTL, so the key may last for an election plus a whole TTL.
         left_ms = cut_ms + _ELECTION_MS + 1000 * _EPHEMERAL_S - self.world.now_ms
         if not self.world.run_until_true(
             lambda: self.world.checks.store.get(_EPHEMERAL) is None, left_ms

@@ -29,7 +29,8 @@ LONG_S = 680  # The longest timers last 600 s, and some start only after the fir
 _FAULTS = 4  # clock jumps and floods in a phase, on average
 _PAUSE_MAX_MS = 10_000  # the longest time between two rounds
 _RECOVERY_MS = 3000
-# A node that the leader cannot hear may have to find a relay node for a new epoch's handshake.
+# This limit is longer, because a node that the leader cannot hear may first have to find a relay
+# node for the handshake of a new epoch.
 _RELAYED_RECOVERY_MS = 6000
 _FLOOD_MS = 3000
 # During a flood, a node may send this many Hellos per second. That allows for the rate limit, its
@@ -187,7 +188,8 @@ class Endurance:
             node.running.transport.codec.clock(node.clock_ms()) for node in world.alive()
         ]
         if min(epoch_ages_ms) < _FLOOD_MS + _HANDSHAKES_MS:
-            return  # A new epoch needs a handshake with every peer.
+            # Skip the check, because a new epoch rightly causes a handshake with every peer.
+            return
         if hellos > _HELLOS_MAX * len(world.nodes) * _FLOOD_MS / 1000:
             facts = f"replayed frames triggered {hellos} Hellos within {_FLOOD_MS} ms"
             raise world.violation("airtime", facts)
@@ -233,7 +235,8 @@ class Endurance:
         ]
         before = self._voters
         self._voters = set(self._configuration().voters)
-        is_long = self._seconds >= LONG_S  # Short runs have short membership timers.
+        # Short runs shorten the membership timers, so those timers count only in long runs.
+        is_long = self._seconds >= LONG_S
         seen = {
             "epoch": any(node.running.transport.codec.epoch > node.boot_epoch for node in nodes),
             "reverification": any(age_ms >= peers.VERIFIED_MS // 2 for age_ms in ages_ms),

@@ -83,7 +83,7 @@ class ExpiryRun(ApiRun):
                         result = await cluster.update({key: value}, ttl=ttl)
                 if result is not False:
                     self._written[key] = max(called, self._written.get(key, called))
-            # Mostly aim at the moment at which the leader deletes the key.
+            # Usually sleep for about the TTL, so that the next write races with the key's expiry.
             await asyncio.sleep(self._draws.choice((0, ttl, ttl, ttl)) + self._draws.random())
 
     async def _read(self, cluster: Cluster) -> None:
@@ -137,7 +137,9 @@ class ExpiryRun(ApiRun):
         retry = self._recipe["retry"]
         count_event = self._recipe["count_event"]
         key = f"n{cluster.node.id}"
-        allowed = (1, 2)  # The last event before a power cut may still be committed.
+        # The first event may raise the count by 2, because the last event before a power cut may be
+        # committed late.
+        allowed = (1, 2)
         count = await retry(cluster.get, key, 0)
         while self.are_apps_calling:
             with contextlib.suppress(StoreFull):

@@ -51,7 +51,9 @@ class Overload(HealthyRun):
     def __init__(self, world: World, seconds: float, only: str = "") -> None:
         random = Random(f"{world.seed}/overload")
         super().__init__(world, seconds, random)
-        self._load = 0  # the number of the present load: the tasks of earlier ones end
+        # This serial number identifies the present load. A task ends when its own load has been
+        # replaced.
+        self._load = 0
         self._writes = 0
         self._away: set[int] = set()  # the nodes that are off, or have yet to catch up
         self.kinds = [kind for kind in _KINDS if random.random() < 0.7]

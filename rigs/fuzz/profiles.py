@@ -21,7 +21,8 @@ from rigs.fuzz.runs import FaultRun, Plan, Run, Setup
 
 FAULTS_S = 30
 _LARGE = (12, 16, 20)
-_CHEAP = (3, 5, 3)  # The cost of a run is quadratic in its size.
+# These clusters are small, because the cost of a run is quadratic in the number of nodes.
+_CHEAP = (3, 5, 3)
 
 
 class Trait:
@@ -61,7 +62,8 @@ def _world_of(run: Callable[..., Any]) -> Callable[..., World]:
 
 
 def _new_household(plan: Plan) -> Run:
-    from rigs.fuzz.household.run import HouseholdRun  # It loads esptool, which takes a while.
+    # This import is local, because it loads esptool, which takes a while.
+    from rigs.fuzz.household.run import HouseholdRun
 
     return HouseholdRun(plan)
 
@@ -97,7 +99,8 @@ _LOADS = [
         new_world=router_runs.new_world,
         new_faults=router_runs.RouterFaults,
         sizes=router_runs.SIZES,
-        # In a larger cluster, the handshakes that the greatest safe drift causes can cost a lock.
+        # Larger clusters get no extreme clock drift, because it causes so many handshakes that a
+        # holder can lose its lock.
         drifting_nodes_max=5,
         last_phase=router_runs.last_phase,
     ),

@@ -28,7 +28,8 @@ from rigs.fuzz.healthy_runs import HealthyRun
 from rigs.wifi import GATEWAY_SETTINGS, Wifi, keep_own_lock
 
 HOUSEKEEPING = "housekeeping"
-SIZES = (3, 5, 3, 4, 3, 7, 3, 12, 3, 5, 3, 4, 3, 5, 3, 20, 3)  # The cost is quadratic in the size.
+# Most clusters are small, because the cost of a run is quadratic in the number of nodes.
+SIZES = (3, 5, 3, 4, 3, 7, 3, 12, 3, 5, 3, 4, 3, 5, 3, 20, 3)
 
 _LOADS = ("own_locks", "writes")
 _NODE_FAULTS = ("crashes", "isolation")
@@ -40,7 +41,9 @@ _CONTENDERS = 3
 # The shortest TTLs that docs/reference/locks.md advises.
 _TTL_PER_MEMBER_MS = 80  # A leader of 20 nodes can take 250 ms to answer.
 _TTL_PER_HOLDER_MS = 300  # A leader cannot serve 50 renewals per second.
-_LARGE = 12  # In a larger cluster, the leader needs spare time while all nodes join the router.
+# A cluster with more nodes than this gets a longer TTL, because its leader needs spare time while
+# all nodes join the router.
+_LARGE = 12
 _TTL_PER_HOLDER_LARGE_MS = 600
 _ELECTION_MS = 1000
 _SEARCH_MS = 30_000  # docs/how-to/use-wifi.md promises that the router is found in this time.

@@ -73,7 +73,9 @@ class _Failure:
                 self.actions = done
                 self.violation = violation
                 if len(done) < len(actions):
-                    self.settles = False  # The violation now comes before the end.
+                    # The violation now occurs before the last action, so the cluster need not
+                    # settle afterwards.
+                    self.settles = False
                 return True
         return False
 
@@ -214,7 +216,8 @@ def _transcribe(plan: Plan) -> _Failure:
     if violation is not None:
         return _Failure(options, actions, settles=False, violation=violation)
 
-    before_settling = list(actions)  # Settling appends actions of its own.
+    # Copy the list, because settling appends actions of its own.
+    before_settling = list(actions)
     for phase in (settle, check_linearizability):
         violation = campaign.catch_violation(world, partial(phase, world))
         if violation is not None:

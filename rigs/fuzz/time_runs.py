@@ -20,9 +20,11 @@ _DAY_S = 86_400
 _DAYS = 12_000
 # docs/how-to/time-of-day.md states the next three bounds.
 _HANDOVER_S = 0.3  # the time that may be lost whenever a node passes the time on
-_CLOSE_S = 1  # Of two settings that are made this close together, either may win.
+# If the time is set twice within this interval, either value may win.
+_CLOSE_S = 1
 _AGREE_S = 1  # the largest difference between nodes that are in contact with the leader
-_BURST_S = 0.05  # In a burst of frames, a node's `seq` runs ahead of its clock.
+# This extra error is allowed, because in a burst of frames a node's `seq` runs ahead of its clock.
+_BURST_S = 0.05
 
 
 class _Setting(NamedTuple):

@@ -17,7 +17,7 @@ from raftnow.tools.sim.faults.mutants import CatalogueError, Mutant, read_catalo
 from rigs.mutants.killers import Killer
 
 CATALOGUES = (bugs.MUTANTS, pathlib.Path(__file__).with_name("catalogue.txt"))
-# A mutant that needs more CPU time than this hangs, which counts as detected.
+# A mutant that exceeds this CPU time is assumed to hang, and counts as detected.
 LIMIT_S = 300
 
 
@@ -72,7 +72,8 @@ def mutants(only: str = "", on_progress: Callable[[str], object] = print) -> dic
     began_s = time.perf_counter()
     chosen = [mutant for mutant in catalogue() if only in mutant.name]
     killers = {killer for mutant in chosen for killer in mutant.killers}
-    # The fuzz killers would take too long on the unmodified firmware, which `make fuzz` covers.
+    # First check that the killers pass on the unmodified firmware. The fuzz killers are left out,
+    # because they would take too long and `make fuzz` covers them.
     sound = _tried((None, sorted(one for one in killers if not Killer.parse(one).is_fuzz)))
     for killer, seen in sound.noticed.items():
         on_progress(f"the real core: {killer}: {seen}")
@@ -99,7 +100,8 @@ def _tried(work: tuple[Mutant | None, Sequence[str]]) -> Trial:
     mutant, killers = work
     trial = Trial(mutant)
     texts = json.dumps(mutant.texts() if mutant else {}).encode()
-    # The limit grows with the killers, because the unmodified firmware runs nearly all of them.
+    # The limit grows with the number of killers, because the trial of the unmodified firmware runs
+    # nearly all killers in one process.
     limit_s = LIMIT_S * (1 + len(killers) // 40)
     command = [sys.executable, "-m", "rigs.mutants", str(limit_s), *killers]
     done = subprocess.run(command, input=texts, cwd=ROOT, capture_output=True)

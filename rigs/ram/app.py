@@ -35,7 +35,8 @@ async def keep_lock(cluster: raftnow.Cluster) -> None:
 def hold(size: int) -> None:
     global held
     for _ in range(0, size, OBJECT_BYTES):
-        held = held, bytearray(OBJECT_BYTES - 32)  # Both headers have 16 bytes.
+        # Subtract the headers of the tuple and the bytearray, which take 16 bytes each.
+        held = held, bytearray(OBJECT_BYTES - 32)
 
 
 async def main(cluster: raftnow.Cluster) -> None:

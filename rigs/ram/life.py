@@ -59,7 +59,8 @@ _KEYS = 300
 ORDINARY_KEYS = 20
 # In an ordinary cluster, a peer pauses this long between single writes.
 _ORDINARY_PAUSE_MS = 500
-# This many keys are deleted from the full store, for the board's lock and the keys of its app.
+# This many keys are deleted from the full store, to make room for the board's lock and its app's
+# keys.
 _SPARE_KEYS = 8
 _LOCK_MS = 60_000
 _LOAD_MS = 1500
@@ -379,7 +380,8 @@ class _Life(Workload):
     def _send_snapshot(self) -> Script:
         self._on_progress("leads, and sends a snapshot")
         self._sent_types.clear()
-        # An overloaded leader may be replaced before it has sent the snapshot.
+        # An overloaded leader may be replaced before it has sent the snapshot, so try several
+        # times.
         for _ in range(_TRIES):
             yield from self._lead_a_late_follower()
             if codes.SNAPSHOT in self._sent_types:

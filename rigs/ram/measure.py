@@ -151,10 +151,11 @@ def _missed(name: str, figures: dict) -> dict:
     elif name == "sleep":
         distances = {"spare_stack_bytes": _SPARE_STACK_BYTES - figures["spare_stack_bytes"]}
     elif name in CASES:
-        # A node that may use a router has no room for a large buffer while its app is under load.
+        # A node must have room for a large buffer. A node that may use a router lacks that room
+        # under load, so it only needs room for its own largest allocation.
         block = figures["largest_allocation_bytes"] if CASES[name].uses_router else _LARGE_BLOCK
         distances = {"largest_block_bytes": block - figures["largest_block_bytes"]}
-        # With nothing to spare, it depends on the timing whether the app fits.
+        # Demand at least 1 KB to spare, because otherwise the timing decides whether the app fits.
         distances["spare_kb"] = 1 - figures["spare_kb"]
     return {what: round(distance, 1) for what, distance in distances.items() if distance > 0}
 

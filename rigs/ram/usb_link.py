@@ -145,7 +145,8 @@ class LinkCosts(WatchedLife):
             yield from self._pause(_WRITE_MS)
 
         frames = [frame for frame in self.frames if frame[SRC_AT] < FIRST_CLIENT_ID]
-        yield from self._pause(_WRITE_MS)  # The last frames are still on the line.
+        # Wait for the last frames, which are still on the serial line.
+        yield from self._pause(_WRITE_MS)
         missed = [frame for frame in frames if frame not in self.viewer.seen]
         self.figures[f"{role}_missed_percent"] = round(100 * len(missed) / len(frames), 1)
         self._count_elections(term)

@@ -54,7 +54,8 @@ async def main() -> None:
     idle = used()
     start.set()
     await asyncio.sleep(0)
-    # This sends the commands, because a command that was sent has more attributes.
+    # Send the commands before measuring, because a sent command has more attributes and so takes
+    # more heap.
     replica.proposals.tick()
     assert raft.outbox.waiting
     raft.outbox.forget(FORWARD)

@@ -132,7 +132,8 @@ def _traces(names: list[str], seed: int, failed: list[str]) -> dict:
 def _mutants(progress: Progress) -> dict:
     """Validate, for each mutant of the core, the scenarios that kill it and one fuzz run."""
     mutants = [m for m in catalogue() if any(file.startswith("raft/") for file in m.texts())]
-    # The key of a trace is its events. Many mutants give equal traces, which are validated once.
+    # Many mutants give equal traces. The traces are keyed by their events, so that each is
+    # validated only once.
     traces: dict[str, dict] = {}
     keys = {}
     for mutant in mutants:

@@ -149,8 +149,8 @@ class LockBounds:
         definitions = f"CONSTANTS {', '.join(contenders)}\n"
         definitions += f"Symmetry == Permutations({tlc.literal(set(contenders))})"
         config = "INIT Init NEXT Next VIEW View SYMMETRY Symmetry INVARIANTS MutualExclusion "
-        # With a guard disabled, this stronger invariant would end the counterexample before the
-        # second holder enters.
+        # Check this stronger invariant only if all guards are enabled. With a guard disabled, it
+        # would end the counterexample before the second holder enters the lock.
         if not disabled:
             config += "LeaseOutlivesBody "
         config += _model_values([*contenders, "Nobody"])
@@ -191,7 +191,7 @@ def _elect(leader: int, voters: str) -> str:
 _COMMITTED = _elect(1, "2") + "AcceptEntries 2, LeaderCommit 1,"
 # Nodes 1 and 3 have led terms 1 and 2. Each has only its own entry.
 _DIVERGED = _elect(1, "2") + "UpdateTerm 3," + _elect(3, "2")
-# Then node 1 leads term 3, and node 2 receives its entry of term 1.
+# After _DIVERGED, node 1 leads term 3, and sends its entry of term 1 to node 2.
 _FIGURE_8 = _DIVERGED + "UpdateTerm 1," + _elect(1, "2") + "AcceptEntries 2,"
 # With slow writes: node 1 leads term 1, and has not written its first entry yet.
 _UNWRITTEN = "Campaign 1, Persist 1, UpdateTerm 2, GrantVote 2, Persist 2, BecomeLeader 1,"

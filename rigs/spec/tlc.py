@@ -88,7 +88,8 @@ def run(
         (folder / "Model.cfg").write_text(config)
 
         limits = ["-Xmx4g", "-Xss64m", "-XX:+UseParallelGC", "-XX:ParallelGCThreads=1"]
-        # With its own home, TLC finds no consent to send usage statistics.
+        # TLC gets a temporary home folder, so that it cannot find a user's consent to send usage
+        # statistics.
         folders = [f"-Duser.home={name}", f"-Djava.io.tmpdir={name}"]
         java = ["java", *limits, *folders, "-cp", str(jar())]
         usual = ["-workers", "1", "-fpmem", "0.05", "-deadlock", "-checkpoint", "0"]

@@ -177,7 +177,8 @@ class BoardClock:
         while True:
             signal.sigwait([signal.SIGPROF])
             with self._waiting:
-                # If the timer runs again, the board has slept since the signal, and owes nothing.
+                # If the timer has been restarted, the board has slept since the signal, so it is
+                # not charged for computing.
                 left_s, _ = signal.getitimer(signal.ITIMER_PROF)
                 if not left_s:
                     self._wait(self._now_us + self._slice_us, is_computing=True)

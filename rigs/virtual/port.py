@@ -38,7 +38,8 @@ class SerialPort:
         return self._master
 
     def close(self) -> None:
-        self._link.unlink(missing_ok=True)  # Another terminal may get the same device next.
+        # Remove the link, because the kernel may give its target to another terminal next.
+        self._link.unlink(missing_ok=True)
         os.close(self._master)
 
     def is_open(self) -> bool:

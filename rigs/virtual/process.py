@@ -244,7 +244,8 @@ class VirtualBoard:
             self.port.write(b"")
         if self.process is not None:
             self._take_turn()
-        # Loading the interpreter and the fakes is not charged, as a chip does neither.
+        # Loading the interpreter and the fakes takes no simulated time, because a chip loads
+        # neither.
         while self.process is not None and self._is_booting and self._is_computing:
             self._take_turn()
 

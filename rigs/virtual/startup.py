@@ -28,7 +28,8 @@ _BLOCK = 4096
 # begin this much deeper in the stack here.
 _HOST_STACK = 5808 - 3536
 _BALLAST_PIECE = 1024
-# Interning this many names opens a pool with room for over 4,000 more. A node has about 1,900.
+# Interning this many names makes MicroPython allocate a string pool with room for over 4,000 more.
+# That is enough for a node, which has about 1,900 names.
 _NAMES = 5120
 _BOOT = """\
 # This file is executed on every boot (including wake-boot from deepsleep)

@@ -18,7 +18,8 @@ from tests.support.cli import run_cli
 
 SECTIONS = snippets.load()
 ALL = [*sum(SECTIONS.values(), []), *(each.snippet for each in snippets.DIFFERENCES)]
-# The check only warns of a module that is imported like this, so all its snippets get to run.
+# An import like this causes only a warning in the app check, so no snippet is rejected before it
+# runs.
 OPTIONAL = """\
 try:
     import cases

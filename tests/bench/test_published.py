@@ -18,9 +18,11 @@ pytestmark = pytest.mark.slow
 
 HEAP = json.loads(measure.RESULTS.read_text())
 HEAP_SLACK_BYTES = 256
-# Moving code changes which functions share a line of the emulated flash cache.
+# Times may differ by this share, because moving code changes which functions share a line of the
+# emulated flash cache.
 TIME_SLACK = 0.05
-# The load differed by over 5 % between five orderings of the same modules.
+# The load gets more slack, because it differed by over 5 % between five orderings of the same
+# modules.
 LOAD_SLACK = 0.08
 
 

@@ -94,7 +94,8 @@ class Bench(contextlib.ExitStack):
         patch.setattr("raftnow.tools.boards.flash._parallel_map", parallel_map)
         patch.setattr("raftnow.host_ui.client.link.NEAR", ("127.0.0.1",))
         patch.setattr(ImageWriter, "firmware", lambda _: firmware(self._versions[-1]))
-        # All mock bootloaders have the same MAC address.
+        # All mock bootloaders have the same MAC address, so report the virtual board's address
+        # instead.
         patch.setattr(Chip, "mac", lambda chip: chip._esp._port.device.board.virtual.mac.hex())
 
         before(ConsoleReporter, "info", lambda _, port, text: self._read(port, text))

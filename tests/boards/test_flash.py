@@ -215,7 +215,7 @@ def test_official_micropython_is_restored_if_the_board_crashes(bench, file):
     assert board.flash.data[start : start + len(application)] == application
 
     (console_log,) = Path(re.search(r"Its console output is in (\S+):", error)[1]).iterdir()
-    # On Windows 10, COM3.txt names the port, not a file.
+    # The name needs its prefix, because on Windows 10 COM3.txt would name the port, not a file.
     assert console_log.name == "port-ttyBENCH0.txt"
     assert "Guru Meditation" in console_log.read_text()
     assert not file.exists()
@@ -488,7 +488,8 @@ def test_port_is_found_by_its_socket_and_not_by_its_old_name(bench):
     first = bench.add()
     (port,) = ports.find()
     first.unplug()
-    bench.add()  # This board gets the name of the first.
+    # The new board gets the port name of the unplugged board.
+    bench.add()
 
     assert not port.find_again()
 

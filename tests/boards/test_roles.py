@@ -153,7 +153,8 @@ def test_station_fetches_the_cluster_and_does_not_move_it_by_restarting(desk, ch
 
     with desk.link() as link:
         assert link.wait_leader(15)
-        idle(link, 11)  # The cluster moves at most every 10 s.
+        # Wait out the minimum pause of 10 s between two channel changes.
+        idle(link, 11)
         index = link.read(link.leader(), WAIT_S).applied_index
         desk.boards.restart(str(collector))
         idle(link, 8)

@@ -66,7 +66,7 @@ def test_name_that_a_node_tells_overrules_an_outdated_cluster_file():
 @pytest.mark.costly(fast_cases=1)
 def test_commands_take_a_name_wherever_they_take_an_id(tmp_path, is_in_file):
     with DemoCluster(3, names=["house", "to-do", "2 gates"]) as demo:
-        # The install page writes a cluster file that lists no boards.
+        # Imitate the cluster file from the install page, which lists no boards.
         if not is_in_file:
             demo.cluster.boards = []
         demo.cluster.save(tmp_path / "cluster.toml")

@@ -40,7 +40,8 @@ def test_sealed_frame_matches_the_protocol_specification(end):
     frame = bytearray(itertools.islice(itertools.cycle(range(7, 250)), end)) + bytes(8)
     frame[1] = FORWARD
     text = bytes(frame)
-    # Each case has another secret, because a carry bit decides how CMAC derives its subkey.
+    # Each case has a different secret, to cover both values of the carry bit with which CMAC
+    # derives its subkey.
     secret = KEY + bytes([end])
     ring = SecretRing(secret)
     ring.seal(frame, end)

@@ -75,7 +75,8 @@ async def main():
             message = json.loads(text)
             discovery._replace_all_abbreviations(message)
             discovery._replace_topic_base(message)
-            # The schema raises for an invalid value, but it ignores unknown options.
+            # The schema raises for an invalid value, but it ignores unknown options, so those are
+            # checked separately.
             module.DISCOVERY_SCHEMA(message)
             offered = entities.COMMON_OPTIONS + " " + entities.COMPONENTS[component].options
             unknown = {*message, *offered.split()} - options_of(module)

@@ -393,7 +393,8 @@ def growth(turn, times):
     for _ in range(2):
         for _ in range(times):
             turn()
-        # These caches are bounded, but their size varies by 8 KB with the lengths of the frames.
+        # Clear these caches before measuring. They are bounded, but their size varies by 8 KB with
+        # the lengths of the frames.
         _cryptolib._encrypted.cache_clear()
         _cryptolib._decrypted.cache_clear()
         gc.collect()
@@ -408,7 +409,7 @@ def test_node_memory_does_not_grow_with_received_frames():
     testbed = Testbed(log_bytes=1024, snapshot_entries=16, keep_entries=0)
     testbed.boot(1)
     frames = RandomFrames(Rng(2), cluster_hash(CLUSTER), SECRET)
-    # Real flash would use no heap.
+    # Discard the journal's records, because on real flash they would use no heap.
     testbed[1].storage.append = lambda record, sequence: None
 
     def turn():

@@ -132,7 +132,8 @@ def test_example_of_the_guide_keeps_a_write_when_all_its_processes_are_killed(tm
             finally:
                 process.kill()
 
-    # On a busy host, a request may time out before the other processes have started.
+    # On a busy host, a request may time out before the other processes have started, so the request
+    # is repeated.
     with running(1) as first, running(2), running(3):
         wait_until(lambda: answer(first, "2 42").startswith("was"), REAL_WAIT_S)
     with running(2), running(3) as third:

@@ -50,7 +50,8 @@ def pytest_configure():
     os.environ.pop(seeding.SEED_FILE, None)
     seeding.use_seed(_seed_of("collection"))
     # By default, Hypothesis fails a test by the wall clock, tries the failures of earlier runs
-    # first, and draws the constants of all modules that any test has imported.
+    # first, and draws the constants of all modules that any test has imported. Each of these would
+    # make a test unrepeatable.
     hypothesis.settings.register_profile(
         "repeatable",
         hypothesis.settings.get_profile("default"),
@@ -106,9 +107,10 @@ def isolated_test(request):
     with _closing_nodes(), time_source:
         yield
 
-    # The values of the test's fixtures are garbage too.
+    # Drop the values of the test's fixtures, so that they are collected too.
     test.funcargs.clear()
-    # An unclosed object warns when it is collected, and pyproject.toml makes warnings errors.
+    # This collection fails the test if it finds an unclosed object: the object warns, and
+    # pyproject.toml turns warnings into errors.
     gc.collect()
     leaks = [one for one in gc.get_objects() if _is_open(one)]
     for thread in set(threading.enumerate()) - set(threads):

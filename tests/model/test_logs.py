@@ -66,7 +66,8 @@ def test_a_gap_within_a_term_is_filled():
     log = ObservedLog.segment(3, 1, [1, 2]).with_segment(ObservedLog.segment(9, 2))
 
     assert terms(log) == [None, None, 1, 1, 2, 2, 2, 2, 2]
-    # The entries in between may be of term 2 or 3.
+    # The entries between the log and the segment may be of term 2 or 3, so only the segment is
+    # kept.
     assert log.with_segment(ObservedLog.segment(12, 3)).first == 12
 
 
@@ -97,7 +98,8 @@ def test_logs_of_figure_6_are_inferred_from_frames():
     source.says(3, ACK, 2, flags=SUCCESS, index=4)
     nodes = source.model.nodes
     assert [terms(nodes[n].log, 4) for n in (1, 2, 3)] == [[1] * 4, [1, 1, 1, 2], [1, 1, 1, 2]]
-    # The leader is no holder yet, because only its next frame reports its durable index.
+    # The leader does not count as having the entry yet, because only its next frame reports its
+    # durable index.
     assert source.model.holders(4, 2) == [3]
     assert source.model.entry(4, 2) == (0, b"")
     assert source.model.entry(4, 1) == (1, b"lost")

@@ -10,7 +10,8 @@ class TemporaryFolder:
     """A context manager that changes the working directory to an empty folder in build/."""
 
     def __init__(self, name):
-        # Both interpreters may run at once.
+        # The name includes the interpreter, because CPython and MicroPython may run the same test
+        # at once.
         self._name = name + "." + sys.implementation.name
 
     def __enter__(self):

@@ -68,7 +68,8 @@ class GatewayTestbed(Testbed):
 
     def run(self, ms):
         for _ in range(0, ms, 1000):
-            # Hours of frames would not fit into MicroPython's heap.
+            # Discard the recorded frames, because hours of them would not fit into MicroPython's
+            # heap.
             self.frames = []
             super().run(min(ms, 1000))
 

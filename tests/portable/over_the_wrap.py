@@ -16,7 +16,7 @@ first = time.ticks_ms()
 network = Network()
 network.elect(1)
 clock = MonotonicClock()
-# The election advanced network time beyond the clock.
+# The election has advanced the network's time but not the clock, so remember the difference.
 ahead_ms = network.now_ms
 writes = 0
 # Run until the ticks have wrapped and then passed LONG_MS.

@@ -203,7 +203,8 @@ class RandomRun(Cluster):
     def finish_step(self, node_id):
         if self.is_faulty and self.rng.one_in(300):
             if self.rng.one_in(2):
-                # The crash comes after the write, but before the frames.
+                # The node crashes after it has stored its records, but before it has sent its
+                # frames.
                 self.persist(node_id)
             del self.nodes[node_id]
             self.events.add("crash")

@@ -211,7 +211,8 @@ def test_frames_on_other_channels_do_not_count_as_lost():
     world.run(10_000)
 
     overheard = decode(table.encode())
-    # A last ack may be in flight when a node leaves the channel.
+    # One missed frame is allowed, because a last ack may be in flight when a node leaves the
+    # channel.
     assert len(overheard) == 5, overheard
     assert max(missed for _, _, missed in overheard.values()) <= 1, overheard
 

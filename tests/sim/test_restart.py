@@ -39,7 +39,7 @@ def test_lone_node_restarts_only_if_its_radio_fails():
 
 def test_node_restarts_to_join_a_cluster_that_was_recovered_without_it():
     world = after_a_write(100)
-    # The checks know only one generation.
+    # Switch off the invariant checks, because they cannot follow a cluster into a new generation.
     world.observers.clear()
     for node_id in world.nodes:
         world.crash(node_id)

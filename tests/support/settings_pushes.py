@@ -59,7 +59,8 @@ def demand_one_settings(world: World) -> None:
         trial = numbers.get(nvs.TRIAL)
         may_change = metadata[PREVIOUS_SETTINGS] & ON_TRIAL or numbers.get(nvs.TRIAL_BOOTS)
 
-        # A negative trial names the settings that have failed on this node.
+        # A negative `trial` means that the settings identified by `-trial` have failed on this
+        # node.
         has_failed = trial != 0 and metadata[SETTINGS] == -trial
         is_excused = has_failed and not may_change
 

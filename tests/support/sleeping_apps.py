@@ -66,7 +66,7 @@ async def main(cluster):
     await asyncio.sleep(10)
 """
 
-# No timer can interrupt a handler.
+# This app sleeps inside a timer's handler, where no other timer can interrupt it.
 HANDLER_SLEEPS = lock_apps.source("careful").replace(
     "pump.on()",
     "pump.on(); machine.Timer(0).init(period=1500, callback=lambda timer: time.sleep(10))",

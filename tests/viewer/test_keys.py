@@ -83,7 +83,7 @@ def test_every_shortcut_triggers_its_action(open_window, cluster, simulated, qtb
     for name, key in sorted(rows, key=lambda row: order.get(row[0], 0)):
         prepare(window, name)
         qtbot.waitUntil(window.isActiveWindow)
-        # The previous shortcut may have stopped the leader.
+        # The previous shortcut may have stopped the leader, so wait until there is a leader again.
         qtbot.waitUntil(lambda: window.history.model.leader() is not None)
 
         before = CHANGES[name](window)

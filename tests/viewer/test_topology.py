@@ -49,7 +49,8 @@ def test_texts_do_not_overlap_and_are_inside_the_topology_view(
         for one, other in combinations(texts, 2):
             across = overlap(one.left, one.width, other.left, other.width)
             down = overlap(one.top, one.height, other.top, other.height)
-            # A text's bounding box is taller than its glyphs.
+            # A text's bounding box is taller than its glyphs, so boxes may overlap a little
+            # vertically.
             assert across <= 1 or down <= 0.3 * min(one.height, other.height), (one, other)
 
 

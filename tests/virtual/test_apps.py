@@ -98,7 +98,8 @@ async def main(cluster):
     raise ValueError("lost")
 """
     with ClusterWithApp(source) as running:
-        # After the first boot, the crash log waits while the node fills its reserve of flash.
+        # Wait for several failures of the app, because after its first boot the node writes the
+        # crash log only once it has erased its reserve of flash.
         running.wait_for(1, "restarts in 4 s")
         with running.link() as link:
             # To answer this read, the node must import a module.

@@ -64,7 +64,8 @@ class Network:
         self.dns = self._bound(socket.SOCK_DGRAM)
         self.server = self._bound()
         self.server.listen(100)
-        # Linux ignores attempts to connect to a server whose backlog is full.
+        # This server seems dead, because Linux ignores attempts to connect once a server's backlog
+        # is full.
         self._dead = self._bound()
         self._dead.listen(0)
         self.connect(self._dead.getsockname()[1])

@@ -36,7 +36,7 @@ async def main(cluster):
             print(sys.stdin.buffer.read(1).hex(), end="")
         await asyncio.sleep(0.05)
 """
-# On request, this app takes a little more memory than is free beside the open tap.
+# On request, this app takes a little more memory than is free while the USB tap is open.
 HOARDER = """\
 import asyncio, gc, sys
 async def main(cluster):
@@ -53,7 +53,8 @@ async def main(cluster):
     held = held, [bytes(200) for _ in range((free_bytes + 700) // 150)]
     await asyncio.Event().wait()
 """
-# The tap calls os.dupterm for each read and write.
+# This app makes os.dupterm fail at random. That disturbs the USB tap, which calls os.dupterm for
+# each read and write.
 SABOTEUR = """\
 import asyncio, os, random
 def dupterm(stream, real=os.dupterm):
@@ -165,7 +166,7 @@ def test_write_commits_soon_after_the_links_board_is_lost(desk, random):
             if value % 2:
                 desk.unplug(lost)
             else:
-                # The board's adapter stays, so the host notices only silence.
+                # The board's USB adapter stays connected, so the host notices only silence.
                 desk.boards.kill(str(lost))
 
             assert timed_write(link, value) < FAILOVER_S
@@ -341,6 +342,7 @@ def test_command_with_an_old_secret_does_not_serve_the_others(desk):
 
 
 def test_usb_is_used_if_the_collectors_name_cannot_be_resolved(desk):
-    desk.edit(host="::1")  # This host has no IPv4 address.
+    # The name "::1" cannot be resolved to an IPv4 address.
+    desk.edit(host="::1")
 
     assert " on USB" in desk.run("status")

@@ -35,7 +35,8 @@ _PATIENT_MS = 200_000  # the limit for anything that depends on the firmware's l
 _POLL_MS = 100
 _TURN_NODE_MASK = 0xFF  # the bits of metadata[TURN] that hold a node id
 _CHORES_MAX = 12
-_STATUS_TRIES = 3  # On weak links, `raftnow status` may happen to see an election.
+# `raftnow status` gets several tries, because on weak links it may happen to see an election.
+_STATUS_TRIES = 3
 _TIME_ERROR_S = 2
 _WEAK_LINK = "has a weak signal", "do not reach the collector"
 
@@ -173,7 +174,9 @@ class Ending:
             for holder in self._invariants.holders(lock):
                 self._note(f"node {holder.id}, which holds the {lock}, loses power")
                 holder.kill()
-                self._world.run(3000)  # The leader may still promote the holder to a voter.
+                # Wait before counting the voters, because the leader may still promote the dead
+                # holder.
+                self._world.run(3000)
                 if not self._can_spare(holder):
                     holder.start()
                 self._demand_holders()
@@ -295,7 +298,8 @@ class Ending:
             could_promote = is_planned and is_near and len(able) > 1
             return not could_promote or "real_timers" in house.features
 
-        # This warning stays for minutes after a bad push has crashed a node.
+        # This warning stays for minutes after a bad push has crashed a node, so every node that has
+        # crashed is excused.
         if "restarts often" in what:
             excused = [node for node in house.nodes(with_battery=True) if node.has_crashed]
         names = tuple(node_label(node.id, node.config.name) + " " for node in excused)

@@ -389,7 +389,7 @@ class House(Observer[HouseNode]):
         self.wifi.set_router(channel)
         if channel and random.random() < 0.3:
             broker.reason = 0x88  # The server is unavailable.
-        # Afterwards either DNS is silent, or the server that the apps call.
+        # In addition, either DNS or the server that the apps call stops answering.
         if channel % 2:
             broker.has_internet = False
         else:

@@ -166,7 +166,8 @@ class Invariants(Observer[HouseNode]):
             self.world.history.forget_results()
             self.checks = _Generation(self, generation)
             self.checks.continue_from(older, node.raft)
-            # The recovered log may hold earlier requests that were not committed then.
+            # The recovered log may hold earlier requests that are committed only now, so all
+            # earlier requests are permitted again.
             self.permitted.update(self.requests)
         if gateway := node.running.replica.find(Gateway):
             gateway.replica = recorded(self.world, node)

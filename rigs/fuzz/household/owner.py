@@ -51,7 +51,8 @@ _KEEPSAKE = "meter.csv"  # a file that is on each board when a command begins
 _DELETES_FILES = "all other files"
 _ELECTION_MS = 3000
 _STEP_DOWN_MS = 10_000
-# At about one write a second, the nodes may share only the checkpoints at fixed indexes.
+# A damaged store must be detected within this time. The nodes might compare their stores only every
+# CHECK_ENTRIES entries, so allow for two such intervals at one write per second.
 _DETECTION_MS = 2 * CHECK_ENTRIES * 1000
 
 
@@ -80,7 +81,8 @@ class Owner:
         self._backup = folder / "backup.json"
         self._versions = 0
         self._bad_apps: set[int] = set()
-        self._settings: int | None = 0  # the number of the file's settings; None: not pushed yet
+        # This number identifies the cluster file's settings. It is None until they are pushed.
+        self._settings: int | None = 0
 
     def command(self, text: str, function: Callable[[], object]) -> bool:
         """Run the command `text`, maybe twice, and return whether it has succeeded."""
@@ -397,7 +399,8 @@ class Owner:
 
         self._lose(lost)
         is_recovered = self._recover()
-        # At most one lost node comes back. With more, the old generation could go on.
+        # At most one lost node comes back, because several could form a majority of the old
+        # generation.
         if self.random.random() < 0.5:
             node = lost.pop()
             self._note(f"node {node.id} comes back")
@@ -406,7 +409,8 @@ class Owner:
             node.start()
 
         self._house.close_gaps()
-        # A former single voter is a cluster of its own until it learns of the recovery.
+        # A former single voter is a cluster of its own until it learns of the recovery, so give it
+        # time to learn.
         if len(voters) == 1:
             self._world.run(_SILENT_MS)
         return is_recovered
@@ -478,7 +482,8 @@ class Owner:
         if damaged or not can_tell or not world.checks.store.get(SERIAL):
             return False
 
-        # A damaged leader could send its snapshot to another node before the damage is found.
+        # Damage only a follower, because a leader could spread the damage in a snapshot before the
+        # damage is detected.
         node = self.random.choice([node for node in nodes if node.id != world.leader()])
         self._note(f"the store of node {node.id} is damaged")
         damaged.add(node.id)
@@ -547,7 +552,8 @@ class Owner:
 
         for board in self._house.boards:
             numbers = board.identity.numbers
-            # A node records a failed trial as the negated number of the settings.
+            # When settings fail their trial, a node stores their identifying number with a minus
+            # sign.
             has_failed = settings > 0 and numbers.get(nvs.TRIAL) == -settings
             if has_failed and not numbers.get(nvs.TRIAL_BOOTS):
                 return True

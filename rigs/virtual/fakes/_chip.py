@@ -42,7 +42,8 @@ i2c = {}  # address -> a further I2C device
 pads = {}  # pin -> (the level that the chip drives or None, the level of its pull)
 # The wake sources are ignored: only the timer ends a virtual board's deep sleep.
 wake_sources = {}
-_most_in_use = 0  # the limit of the heap's present step
+# The heap has to grow again when more than this many bytes are in use.
+_most_in_use = 0
 words = {}  # address -> an object with read() and write(word), for machine.mem32
 
 
@@ -60,7 +61,7 @@ def tell(message: dict) -> None:
 
 def end(reason: str, **details: object) -> None:
     """Reset the chip. This never returns, and no except or finally block runs."""
-    # Wi-Fi stays on through a soft reset.
+    # Wi-Fi stays on through a soft reset, so its state is passed on to the next boot.
     if reason == "soft":
         import network
 

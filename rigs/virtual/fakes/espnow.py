@@ -241,17 +241,26 @@ class _ESPNow(io.IOBase):
         return (None, None) if mac is None else [mac, bytes(message)]
 
     def recvinto(self, items: list, timeout_ms: int = _FOR_EVER_MS) -> int:
+        """Move the next frame into `items`, and return its length, or 0 after `timeout_ms`.
+
+        `items` is [sender's MAC, message buffer], optionally followed by the RSSI and the time of
+        arrival in ms. Raises ValueError if `items` is invalid or the frame cannot be read whole.
+        """
         self._check_active()
         if not isinstance(items, list) or len(items) < 2:
             raise ValueError("ESPNow.recvinto(): Invalid argument")
+
+        # If an earlier call has shortened the caller's buffer, restore its full length.
         message = items[1]
         if any(known is message for known in self._shortened):
             message[len(message) :] = bytes(MAX_DATA_LEN - len(message))
         if not _V2 and len(memoryview(message)) != MAX_DATA_LEN:
             raise ValueError("invalid buffer length")
+
         if not self._wait(timeout_ms):
             return 0
 
+        # In the receive buffer, each frame consists of a header, the sender's MAC and the body.
         magic, length, ms, rssi = struct.unpack(_LAYOUT, self._take(_HEADER))
         mac = None
         body = None
@@ -260,15 +269,21 @@ class _ESPNow(io.IOBase):
             if mac is not None:
                 body = self._take(length)
         if body is None:
+            # The frame is corrupt, too long or only partly written. The v2 driver recovers by
+            # emptying its buffer, whereas the v1 driver misreads the rest as the next header.
             if _V2:
                 self._buffer = bytearray()
             self._stay_readable()
             raise ValueError("ESPNow.recv(): buffer error")
 
+        # Hand the frame to the caller, and record its sender in the peers table.
         message[:length] = body
         items[0] = self.peers_table.note(mac, rssi, ms)
         if len(items) >= 4:
             items[2:4] = rssi, ms
+
+        # Shorten a bytearray to the frame's length, as the real driver does. Remember the
+        # bytearray, so that the next call can restore its length.
         if isinstance(message, bytearray):
             if not any(known is message for known in self._shortened):
                 self._shortened.append(message)

@@ -122,7 +122,8 @@ class Nemesis:
         """Switch all boards on. Removed nodes rejoin by themselves, and other faults expire."""
         self.is_healed = True
         for node in self._nodes:
-            # A board whose process exited by itself is "dead", so its next boot counts as a reset.
+            # Count only boards that were switched off. A board whose process exited by itself is
+            # "dead" instead, so `resets` counts its next boot.
             if self._demo.boards.state(self._demo.board(node)) == "off":
                 self._switched_on += 1
             self._demo.start(node)

@@ -421,7 +421,7 @@ def test_clock_pauses_instead_of_stepping_back_a_little():
     nodes.isolate(node_id)
     before_ms = nodes[node_id].clock_ms()
 
-    # The clock accepts an earlier time only from several heartbeats.
+    # The clock goes back only after several heartbeats have carried an earlier time.
     for _ in range(8):
         clock = nodes.testbed[node_id].driver.replica.cluster_clock
         clock.on_heartbeat(before_ms - 100, 1, nodes.testbed.now_ms)

@@ -400,7 +400,7 @@ def test_replayed_frames_do_not_count_as_cluster_airtime():
     testbed.deliver_to(leader.number, *recorded, ms=2)
     assert transport.airtime.has_headroom()
 
-    # The clock stands still from here on, so the credit does not grow either.
+    # The clock stands still from here on, so the node earns no further airtime credit.
     leader.driver.step()
     credit_us = transport.airtime._credit_us
     replays = transport.drops["replay"]

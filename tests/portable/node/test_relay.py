@@ -25,7 +25,7 @@ def test_far_node_receives_one_copy_of_each_frame_of_the_leader():
     assert testbed[far].raft.applied_index == testbed[leader].raft.applied_index
 
     testbed.run(250)
-    # If the newest frame is an original, its copy is still to come.
+    # If the newest frame is an original, run on until its relayed copy has been sent too.
     _, newest = testbed.frames[-1]
     while newest[TYPE_AT] == APPEND:
         testbed.run(1)

@@ -45,7 +45,7 @@ def follower(entries=1, durable_index=1, ack_mask=0):
 def receive(network, message, node_id=5):
     network[node_id].step(message, network.now_ms)
     network.flush(node_id)
-    # Ack slots are counted from the end of the write.
+    # Ack slots are counted from the end of the flash write, and this tick marks that end.
     network.tick(0, only=[node_id])
 
 

@@ -141,7 +141,7 @@ def test_two_leaders_cannot_change_from_the_same_configuration_to_disjoint_ones(
     network.change_role(2, 3, REMOVED)
     assert network[2].commit_index == network[2].configuration_index
 
-    # Nodes 1 and 3 are a majority of the configuration that node 1 has.
+    # Nodes 1 and 3 are a majority of node 1's outdated configuration, but must not elect a leader.
     network.isolate(1, 3)
     network.tick(LONG_MS, only=[1])
     for _ in range(30):
@@ -644,7 +644,8 @@ def test_a_learner_that_has_not_answered_the_new_leader_is_not_promoted():
     network[1].transfer(2)
     network.run_heartbeats(1, rounds=1)
     network.run_heartbeats(2, rounds=1)
-    # With an even number of voters, a ready learner would be promoted.
+    # Make the number of voters even, so that the leader would promote node 4 if it regarded that
+    # node as ready.
     network.change_role(2, 3, LEARNER)
     network.run_heartbeats(2, rounds=4)
 

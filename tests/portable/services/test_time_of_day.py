@@ -94,10 +94,11 @@ def test_time_survives_on_one_node_without_a_quorum_but_not_a_power_cut_of_all()
 def test_most_recent_setting_wins_after_a_partition_even_if_it_is_earlier():
     nodes = Clocks()
     alone = nodes.follower()
-    # The node now has a time, so its next setting does not count as a fallback.
+    # Give the node a time first, so that its next `set_time` does not count as a fallback.
     nodes.set_time(alone, NOON)
     nodes.isolate(alone)
-    # Several settings give the leader's side the higher serial number.
+    # Set the time repeatedly, so that the leader's side of the partition has the higher serial
+    # number.
     for _ in range(4):
         nodes.set_time(nodes.leader(), NOON)
     nodes.run(1500)
@@ -165,7 +166,7 @@ def test_second_of_two_quick_settings_wins():
     follower = nodes.follower()
 
     nodes.set_time(follower, NOON)
-    # This time is too short for the leader to broadcast the first setting.
+    # This pause is too short for the leader to broadcast the first time of day.
     nodes.run(20)
     nodes.set_time(follower, NOON - HOUR)
     nodes.run(500)

@@ -312,7 +312,8 @@ def test_a_bad_command_changes_nothing():
         b"\x01\x01k\xfd\x81" + bytes(129),
         set_command("k", 1) + set_command("k", 2),
         set_command("k", 1) + set_command("a", 2),
-        # An empty key stands for the previous one only directly after an expectation.
+        # These commands misuse the empty key, which means "the previous key" only directly after an
+        # expectation.
         set_command("k", 1) + b"\x01\x00\x82",
         cas_command("k", 1, 2) + b"\x01\x00\x82",
         set_command("a", 1) + add_command("k", 2),

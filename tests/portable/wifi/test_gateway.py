@@ -62,7 +62,7 @@ def test_only_the_named_nodes_become_the_gateway():
 
 
 def test_leader_that_is_the_only_possible_gateway_transfers_its_leadership():
-    # One of these nodes wins the first election.
+    # Try each node as the gateway, so that in one case the gateway wins the first election.
     for number in (1, 2, 3):
         testbed = GatewayTestbed(gateway_nodes=[number])
         assert testbed.gateway_id() == number
@@ -166,7 +166,8 @@ def test_election_does_not_disturb_the_active_gateway():
     testbed.leader().off()
     testbed.until(lambda: testbed.leader() is not None)
     testbed.run(1000)
-    # If the gateway has won that election, it has yielded, and pauses before it yields again.
+    # If the gateway won that election, it has transferred its leadership. Wait out the pause before
+    # it may do so again.
     testbed.run(6000)
     term = testbed.leader().raft.term
 

@@ -395,7 +395,7 @@ def test_power_cut_in_any_write_leaves_old_or_new_settings(case, cuts_all):
 def test_cluster_ends_with_one_revision_and_one_app_despite_random_faults(seed):
     site = Site(seed, nodes=5 if seed % 2 else 3)
     draws = Random(seed)
-    # Faults may outlast a turn.
+    # A fault may last longer than a node's turn to try the settings, so the turns are not checked.
     site.checks_turns = False
     RandomFaults(site.world, 20)
 

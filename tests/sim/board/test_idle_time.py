@@ -6,7 +6,7 @@ from raftnow.testing import Simulation
 from raftnow.tools.sim.board.app_node import AppNode
 from raftnow.tools.sim.board.app_platform import SimulatedPlatform
 
-# Each task waits in another way, and prints when it wakes.
+# Each task waits in a different way, and prints when it wakes.
 APP = """
 import asyncio, random, time
 from machine import Pin, Timer

@@ -31,7 +31,7 @@ WAITING = [name for name in ENTERING if "asyncio.sleep(2)" not in BODIES[name]]
 def test_output_is_off_before_the_next_holder_enters(body, ending):
     pumps = Pumps(lock_apps.source(body, ttl=1))
 
-    # Without the partition, the first holder would also be the next one.
+    # Cut off the holder, or it would take the lock again itself.
     pumps.cut_off()
     ENDINGS[ending](pumps.world.nodes[pumps.first])
     pumps.await_next_holder()
