@@ -153,9 +153,9 @@ class Fault:
         """Return True if injecting this fault ends `other`."""
         if self.kind == "partition":
             return other.kind == "partition"
-        is_about_all = not self.nodes or set(other.nodes) <= set(self.nodes)
+        covers_its_nodes = not self.nodes or set(other.nodes) <= set(self.nodes)
         enders = ("start",) if other.kind == "kill" else ("heal", "reboot")
-        return self.kind in enders and is_about_all
+        return self.kind in enders and covers_its_nodes
 
     def __str__(self) -> str:
         between = " to " if self.kind == "cut" else " / "
