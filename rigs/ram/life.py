@@ -16,7 +16,7 @@ from statistics import median_low
 from typing import Any, NamedTuple
 
 from raftnow.firmware import frame_types
-from raftnow.firmware.apps.run import OUT_OF_MEMORY
+from raftnow.firmware.apps.run import OUT_OF_MEMORY, STACK_BYTES
 from raftnow.firmware.board.console import QUERY
 from raftnow.firmware.node.admin import LOGS
 from raftnow.firmware.node.relay import COPY
@@ -118,7 +118,12 @@ def _build(case: Case) -> tuple[bytes, dict[str, bytes]]:
         folder = libraries.install(pathlib.Path(name))
         (folder / "both.py").write_text(_BOTH)
         for module, path in ("load", APP), ("other", case.also_runs):
-            (folder / (module + ".py")).write_text(path.read_text().replace("def main", "def run"))
+            source = path.read_text().replace("def main", "def run")
+            # The build has inlined this constant, so an app on the chip cannot import it.
+            source = source.replace(
+                "from raftnow.firmware.apps.run import STACK_BYTES", f"STACK_BYTES = {STACK_BYTES}"
+            )
+            (folder / (module + ".py")).write_text(source)
         frozen = firmware.app_modules(provision.modules_of(provision.compiled_app(folder)))
         return packing.load(folder).bundle, frozen
 
