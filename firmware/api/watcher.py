@@ -48,8 +48,8 @@ class Watcher:
 
     async def __anext__(self) -> "tuple[str, Any]":
         while True:
-            # Each turn of the event loop examines one key. While keys are left, `_follow` must not
-            # wait. Passing 0 ensures that, because no store has the revision 0.
+            # Each turn of the event loop examines one key. `_follow` waits while the store has the
+            # given revision. While keys are left, we pass 0, which no store has.
             store = await self._follow(self._revision if self._keys is None else 0)
             if self._keys is None:
                 self._keys = self._candidates(store, self._revision)

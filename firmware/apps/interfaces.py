@@ -23,11 +23,11 @@ class Platform(Protocol):
         ...
 
     def open(self, run: Any) -> None:
-        """Create an empty event loop for `run`.
+        """Create an empty event loop for `run`, a firmware.apps.run.Run.
 
-        From now on, asyncio.create_task and POWER_FUNCTIONS are redirected to `run`, and unhandled
-        task exceptions to `run.fail`. The node runs during sleeps and waits on sockets, and
-        `network.WLAN` comes from `Runner.guard_wlan`.
+        From now on, `run` handles the app's calls of asyncio.create_task, machine.deepsleep and the
+        like, and `run.fail` gets the exceptions that no task handles. While the app sleeps or waits
+        on a socket, the node runs. `network.WLAN` comes from `Runner.guard_wlan`.
         """
         ...
 

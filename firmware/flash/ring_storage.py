@@ -289,7 +289,8 @@ class RingStorage(WearCounters):
         `is_short` means that the part ends within the record.
         """
         at += _RECORDS
-        # A power cut tears only the last write, which has no marks and at most _RUN_MAX bytes.
+        # A power cut tears only the last write, of at most _RUN_MAX bytes. A record gets its mark
+        # byte after that write, so a torn record is never marked.
         return not is_marked(self._buffer[at]) and self._end - at <= _RUN_MAX
 
     def mark(self, at: int) -> None:

@@ -205,7 +205,7 @@ class Peers:
         return peer if peer is not None and peer[_EPOCH] == message.epoch else None
 
     def _late(self, message: "Message") -> int:
-        """Return the maximum age of `message`, in ms."""
+        """Return the age in ms beyond which `message` is too late. Clients are allowed more."""
         is_far = message.src >= codes.FIRST_CLIENT_ID or self.codec.src >= codes.FIRST_CLIENT_ID
         return _CLIENT_LATE_MS if is_far else self._late_ms
 

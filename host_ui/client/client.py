@@ -186,7 +186,7 @@ class Client:
         self.frames = 0  # number of frames that the collector has delivered
         self.other_versions: dict[int, int] = {}  # {node: its protocol version, if that differs}
         self.names = dict(names or {})  # {node: its name, or "" if it has none}
-        self.leader: tuple[int, int] | None = None  # (term, node) of the newest AppendEntries
+        self.leader: tuple[int, int] | None = None  # (term, node) of the current leader
         self._leads: tuple | None = None  # (sender, epoch, term) of the last AppendEntries
         self._led_ms = -REACHABLE_MS  # last contact with a leader, or with one of its followers
 

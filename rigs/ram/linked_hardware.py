@@ -6,7 +6,7 @@ import on_chip  # This is rigs/chip/on_chip.py.
 import uctypes
 from stub_hardware import Fake, StubPoller, nothing, put_files, put_modules
 
-# board.py shares these two fields: ESP-IDF's free bytes, and whether the radio has started.
+# The host (rigs.ram.board) writes ESP-IDF's free bytes here, and reads whether the radio is on.
 memory = uctypes.struct(
     on_chip.SHARED_AT + 16, {"free": uctypes.UINT32, "has_radio": 4 | uctypes.UINT32}
 )

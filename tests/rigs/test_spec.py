@@ -43,7 +43,7 @@ def test_make_spec_proposes_a_client_write():
     assert any(_is_taken("Propose", bounds) and bounds.index > 1 for bounds in quick)
 
 
-def test_make_spec_changes_the_voters_beside_overheard_commit_and_catch_up():
+def test_one_search_combines_membership_changes_with_overheard_commit_and_catch_up():
     actions = ("ChangeVoters", "OverheardCommit", "AcceptCatchUp")
     quick = [each.bounds for each in searches.QUICK.values()]
     changing = [bounds for bounds in quick if all(_is_taken(action, bounds) for action in actions)]

@@ -67,7 +67,7 @@ def test_holding_a_lock_writes_nothing():
     assert [bytes(node.storage.image) for node in held.testbed.on()] == images
 
 
-def test_holder_gives_up_a_margin_and_the_drift_before_the_expiry_despite_a_late_response():
+def test_holder_leaves_well_before_the_expiry_despite_a_late_response():
     held = Held(ttl_ms=4000)
     testbed = held.testbed
     driver = held.node.driver
