@@ -108,15 +108,19 @@ def test_write_makes_one_event_and_escape_leaves_the_form(window, qtbot):
 def journey(window, qtbot):
     """Return the captions of the marks in the order of their appearance, until all have arrived."""
     stages = []
+    painted = set()
 
     def has_ended():
         captions = {word_of(flight.mark) for flight in window.topology.marks_in_flight()}
         if new := captions.difference(*stages):
             stages.append(new)
-            assert new <= {text for text, *_ in written(window.topology)}
+        # A caption is left out while it would overlap a node's card, as it can at the start.
+        if captions - painted:
+            painted.update(text for text, *_ in written(window.topology))
         return {"ack"} in stages and not captions
 
     qtbot.waitUntil(has_ended)
+    assert set().union(*stages) <= painted
     return stages
 
 
