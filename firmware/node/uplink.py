@@ -23,12 +23,25 @@ from raftnow.raft.wire import DST_AT, TYPE_AT
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from typing import Protocol
+
     from raftnow.firmware.frame_types import Codec
-    from raftnow.firmware.node.relay import Census, Repeater
     from raftnow.firmware.node.replica import Replica
     from raftnow.raft.core import Raft
     from raftnow.raft.interfaces import Buffer
     from raftnow.raft.message import Message
+
+    # These describe what an uplink uses of two classes in relay.py, which imports this module.
+
+    class _Repeater(Protocol):
+        relays: dict[int, int]
+        is_enabled: bool
+
+        def on_request(self, via: int, now_ms: int) -> None: ...
+
+    class _Census(Protocol):
+        def extend(self, beats: int, now_ms: int, is_far: bool = False) -> None: ...
+
 
 _DIRECT = const(0)
 _SEARCHING = const(1)
@@ -75,7 +88,7 @@ class Uplink:
     """
 
     def __init__(
-        self, replica: "Replica", raft: "Raft", repeater: "Repeater", census: "Census"
+        self, replica: "Replica", raft: "Raft", repeater: "_Repeater", census: "_Census"
     ) -> None:
         self.via = codes.NOBODY
         self._state = _DIRECT
