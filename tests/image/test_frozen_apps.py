@@ -166,4 +166,5 @@ def test_only_the_edited_module_of_the_weather_station_is_loaded_into_the_heap(t
 
     estimate = Footprint(tmp_path).module_bytes(packing.digests(flashed).values())
     assert 0 < after - before < estimate["station"]
-    assert sum(estimate.values()) == pytest.approx(after, rel=0.25)
+    # The estimate is high for an edited module, because the module's names are already frozen.
+    assert after <= sum(estimate.values()) <= 1.3 * after
