@@ -12,21 +12,30 @@ Every datagram starts with 4 bytes: `RN`, the version and the kind. All integers
     SEND       client -> collector  signed: one frame of 28..250 bytes to transmit
     REJECTED   collector -> client  reason u8 why a SEND or SUBSCRIBE was rejected
 
-A signed datagram consists of the client's name (4 bytes, random at each start), the nonce
-(8 bytes), an increasing number u32, the content, and a tag: 8 bytes of an HMAC-SHA256 over all
-preceding bytes. A nonce is valid for one name and address, for 4 to 8 s. The tag proves that the
-client has the secret, and the nonce and the number make a replayed datagram useless. Until a client
-has proved its address, no response is longer than its request, which prevents amplification
-attacks.
+A client signs a datagram to prove that it has the secret. A signed datagram has these fields:
 
-The `cluster` of a FIND is the same hash as in a frame's header. The frame of a SEND is also
-delivered to the other subscribers as a record, so that they see all of the traffic.
+- the client's name: 4 bytes, chosen at random when the client starts;
+- a nonce of 8 bytes from the collector, which is valid for this name and address for 4 to 8 s;
+- an increasing number u32, which together with the nonce makes a replayed datagram useless;
+- the content;
+- a tag: 8 bytes of an HMAC-SHA256 over all preceding bytes.
 
-A record is: ticks u32 ms, RSSI i8 dBm, MAC 6 bytes, length u8, frame. A gap in the datagram
-sequence means loss between collector and host. The collector does not have the cluster secret, and
-cannot decrypt the frames. `dropped` counts, since the collector started, the overheard frames for
-which the USB link had no room; it is 0 on a collector board. An RSSI or a MAC of zeros is unknown.
-`channel` is where the collector has found the cluster, or wants it to be.
+An attacker could forge a victim's address, to flood the victim with the collector's responses. So
+until a client has proved its address by returning a nonce, no response is longer than its request.
+
+In a FIND, `cluster` is the same hash of the network name as in a frame's header.
+
+In a WELCOME, `channel` is the radio channel on which the collector has found the cluster, or to
+which it wants to move the cluster. `dropped` counts the overheard frames for which the USB link has
+had no room since it started. A collector board always reports 0.
+
+In FRAMES, each record holds one radio frame: ticks u32 ms, RSSI i8 dBm, MAC 6 bytes, length u8,
+frame. An unknown RSSI or MAC is all zeros. The frames are still encrypted, because the collector
+does not have the cluster secret. A gap in the datagram sequence shows that a datagram was lost
+between collector and host.
+
+The collector transmits the frame of a SEND by radio. It also delivers that frame to its other
+subscribers, so that they see all of the traffic.
 """
 
 from struct import pack, pack_into, unpack_from

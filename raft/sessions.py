@@ -9,21 +9,28 @@
                `oldest` on
     result     code u8 (0: not applied yet), index u32, output i32
 
-A log entry opens a session, and that entry's index is the session id. So ids are never reused, and
-a command of an evicted session cannot be mistaken for one of a newer session. A client numbers its
-commands from 1, and has at most WINDOW of them outstanding. Commands with consecutive sequence
-numbers can share an entry. The client still awaits the results from number `sequence - waiting` on.
-The session table caches those results, and answers a duplicate from the cache without applying it
-again.
+A session lets a client repeat a command without the risk that it is applied twice. The client
+numbers its commands from 1, and has at most WINDOW of them outstanding. Commands with consecutive
+sequence numbers can share a log entry.
 
-A fence makes the commands of its entry conditional: they are applied only if that field of the
-cluster metadata has that value at this point of the log. Otherwise their result is FENCED.
+Each entry also says which results the client still awaits: those from number `sequence - waiting`
+on. Every node caches these results in its session table. If a command appears in the log again, the
+node returns the cached result instead of applying the command.
 
-The session table is part of the replicated state, and of snapshots. When it is full, a new session
-evicts the least recently used one. So an evicted session was last used before all the open ones.
-Suppose that its client first sent a command after the last use of a session that is still open.
-Then the command is also newer than the last use of the evicted session. So the command was never
-applied, and the client can send it again in a new session.
+A session's id is the index of the log entry that opened it. So ids are never reused, and a command
+of an old session cannot be mistaken for a command of a newer one.
+
+A fence makes the commands of its entry conditional. It names a field of the cluster metadata, and a
+value. The commands are applied only if the field has that value at this point of the log. Otherwise
+their result is FENCED. For example, a fence stops the writes of a gateway that has been replaced.
+
+The session table is part of the replicated state, and of snapshots. When the table is full, a new
+session evicts the least recently used one.
+
+The client of an evicted session may repeat a command in a new session only if that command was
+never applied. The order of eviction can prove this. For example, suppose that a session is still
+open although it was last used at index 50. The evicted session must have been idle for even longer.
+So a command that its client first sent after index 50 was never applied.
 
 Both the table and the cluster metadata are determined by the log alone. The core does not interpret
 the metadata's fields.

@@ -146,8 +146,8 @@ class SimulationNode:
     def press(self, pin: int | str) -> None:
         """Hold the button at `pin` down. That inverts the input: with a pull-up, it reads 0.
 
-        Here and in the next three methods, `pin` may also be the name of one of the board's own
-        controls (`Board.button`, `Board.slider`).
+        Instead of a pin number, you can pass the name of a control that you have added with
+        `Board.button` or `Board.slider`. The same goes for `release`, `click` and `set_sensor`.
         """
         self.set_sensor(pin, 1)
 
@@ -280,16 +280,23 @@ class _Watcher(Observer[AppNode]):
 class Simulation:
     """A cluster of simulated nodes that all run one app.
 
-    Time passes only in `run`, `run_until`, `chaos`, `set`, `delete` and a node's `click`. They
-    raise `SimulationFailure` if the app raises an exception, blocks its node or does not leave a
-    lock in time, if a condition of `always` is false, or if one of Raft's invariants is violated.
-    Leaving the `with` block checks that all reads and writes were linearizable, and issues a
-    `UserWarning` if the app writes so often that a board's flash would wear out. Where a method
-    takes a node, its id or name works too.
+    Where a method takes a node, you can also pass the node's id or name.
 
-    The constructor prints about how much heap the app's code takes on an ESP32. It issues a
-    `UserWarning` if that is too much even for a flashed app, or if the app needs TLS. The nodes
-    have the setting `app_wifi` if the app joins a Wi-Fi network.
+    Simulated time passes only in `run`, `run_until`, `chaos`, `set`, `delete` and a node's `click`.
+    These methods raise `SimulationFailure` in the following cases:
+
+    - The app raises an exception, blocks its node, or does not leave a lock in time.
+    - A condition that you have passed to `always` is false.
+    - The nodes violate one of Raft's safety rules.
+
+    Use a simulation in a `with` block. At the end of the block, the simulation checks that all
+    reads and writes were linearizable: they behaved as if there were only one copy of the store. It
+    also issues a `UserWarning` if the app writes so often that a board's flash would wear out.
+
+    The constructor prints an estimate of the heap that the app's code takes on an ESP32. It issues
+    a `UserWarning` if the code would not fit even when flashed by USB, or if the app needs TLS.
+
+    If the app joins a Wi-Fi network, the simulated nodes get the setting `app_wifi` automatically.
 
     Args:
         app: The path of the app: a Python file, or a folder, which may have a `lib`.
@@ -474,8 +481,9 @@ class Simulation:
     def set_time(self, when: str | datetime | int) -> None:
         """Set the time of day of all running nodes. Until then, it is unknown.
 
-        Only `cluster.time()` and the RTC jump: `now` and the apps' sleeps are not affected. At the
-        very start, this first runs until the nodes have booted.
+        Only `cluster.time()` and the boards' real-time clocks jump. `Simulation.now` and the apps'
+        sleeps are not affected. If the simulation has only just been created, this method first
+        runs it until the nodes have booted.
 
         Args:
             when: A local time like `"2026-06-01 05:59"` or `"05:59"`, a `datetime`, or Unix

@@ -63,10 +63,10 @@ class Node:
     def online(self) -> bool:
         """True if the node answers the leader, as far as this node knows. Always True for itself.
 
-        A node is offline once the leader has had no answer from it for 1.5 s. The leader reports
-        who is offline every 1.5 s. So the value is right within 4 s after a node comes or goes, the
-        leader changes, or this node boots. It takes longer if reports are lost. When this node has
-        been without a leader for 1.5 s, it regards all others as offline. If `rate` is `farthest`,
+        The leader regards a node as offline after 1.5 s without an answer, and tells the other
+        nodes every 1.5 s. So the value can be out of date for up to 4 s, or longer if those reports
+        are lost. The same delay follows an election, and a boot of this node. A node that has had
+        no leader for 1.5 s regards all others as offline. If the setting `rate` is `farthest`, all
         these times are four times as long.
         """
         return self._replica.is_online(self._id)
@@ -75,8 +75,8 @@ class Node:
 class Cluster(StoreApi):
     """The cluster as seen from one node: its members, its clock and its store.
 
-    An app receives it as the argument of `main`. Up to 32 writes and 8 reads of a node are in
-    progress at a time. Further calls first wait for their turn, for up to 3 s.
+    An app receives this object as the argument of `main`. Several tasks may use it at once: a node
+    handles up to 32 writes and 8 reads at a time. A further call waits up to 3 s for its turn.
     """
 
     def __init__(self, backend: "Backend") -> None:
@@ -113,10 +113,10 @@ class Cluster(StoreApi):
     def has_quorum(self) -> bool:
         """True while this node is in contact with a majority, and its copy of the store keeps up.
 
-        It becomes False within 2 s of losing the leader or the majority, and within 4 s if the
-        others no longer hear this node, or the leader cannot commit a write. While it is True,
-        stale reads and watches reflect every write that was committed over 4 s ago. If `rate` is
-        `farthest`, these times are four times as long.
+        While it is True, stale reads and watches reflect every write that was committed over 4 s
+        ago. It becomes False within 2 s if this node loses the leader or the majority. Two failures
+        take up to 4 s to notice: the others no longer hear this node, or the leader cannot commit a
+        write. If the setting `rate` is `farthest`, all these times are four times as long.
         """
         return self._replica.is_current()
 
@@ -126,11 +126,15 @@ class Cluster(StoreApi):
         Nodes that are in contact with the leader share its time, give or take the delay of a frame.
         It is not the time of day, and like `time.ticks_ms()` it wraps after 2**30 ms (12.4 days).
 
-        The cluster time keeps running for as long as one node does. If this node's time is ahead by
-        less than a second, it pauses instead of stepping back. But the time can jump, forwards or
-        backwards, in three cases: when this node first hears another; when the only nodes that have
-        kept the time were cut off and come back; and when a node's own clock has drifted by a
-        second, as after hours without contact. So measure durations with `time.ticks_ms()`.
+        The cluster time keeps running for as long as one node does. A node that is less than a
+        second ahead of the leader pauses its time instead of setting it back.
+
+        Measure durations with `time.ticks_ms()`, because the cluster time can jump forwards or
+        backwards in three cases:
+
+        - This node hears another node for the first time.
+        - The only nodes that have kept the time were cut off, and now come back.
+        - A node's own clock has drifted by a second, for example after hours without contact.
         """
         now_ms = self._replica.cluster_clock.at(self._replica.now_ms())
         # After a small step back, keep returning the last result until the clock catches up.
@@ -172,9 +176,12 @@ class Cluster(StoreApi):
     async def set_time(self, seconds: int) -> None:
         """Set the time of day, for example from a clock chip or a GPS receiver.
 
-        This node has the new time at once, and passes it on. The most recent setting wins, whatever
-        its source. But while `time` is None, this call only sets a fallback, which yields to any
-        time that another node already has. The call needs no quorum.
+        This node has the new time at once, and passes it on to the others, even without a quorum.
+        The new time replaces the one that was set before, whatever its source.
+
+        There is one exception. If this node does not know the time yet, it may just be out of range
+        of a node that does. The new time is then only a fallback: if another node already has a
+        time, that time wins.
 
         Args:
             seconds: The Unix time. On a board, that is `time.mktime(utc) + 946_684_800`.
@@ -204,17 +211,19 @@ class Cluster(StoreApi):
 
         Args:
             name: 1 to 32 bytes. Locks have their own namespace, so a key may have the same name.
-            ttl: How long the others wait for a holder that has died, from 1 to 3600 seconds. Each
-                new leader restarts that wait. The default of 2 outlasts an election; it is 6.5 if
-                `rate` is `farthest`.
+            ttl: How long the other nodes wait for a holder that has died, from 1 to 3600 seconds.
+                Each new leader restarts that wait. The default is long enough for a holder to keep
+                its lock through an election: 2 s, or 6.5 s if the setting `rate` is `farthest`.
             timeout: How many seconds to wait for the lock, or None for no limit. It does not limit
-                the body. A free lock is always tried, so 0 tries once; like any call, that waits up
-                to 3 s for a quorum.
+                how long the lock is held. With 0, the node makes one attempt if the lock is free.
+                That attempt can still wait up to 3 s for a quorum.
 
         Raises:
             asyncio.TimeoutError: From `async with`: the lock was not acquired within `timeout`.
-            StoreFull: From `async with`: the store is full, and so are its 240 bytes for locks.
-            RuntimeError: A helper task enters the lock, as in `wait_for(lock.__aenter__(), 5)`.
+            StoreFull: From `async with`: the store is full, including the extra 240 bytes that it
+                reserves for locks.
+            RuntimeError: One task tries to enter the lock on behalf of another, as in
+                `wait_for(lock.__aenter__(), 5)`. Use `timeout` instead.
         """
         self._backend.before_call()
         from raftnow.firmware.api.lock import Lock, LockState
@@ -224,9 +233,9 @@ class Cluster(StoreApi):
     async def holder(self, name: str, *, stale: bool = False) -> Node | None:
         """Return the node that holds the lock `name`, or None. See `get` for `stale`.
 
-        Use the answer only for display: it may have changed by the time it arrives. To the other
-        nodes, a holder whose `async with` has ended still holds the lock until the release is
-        committed. A holder that has died holds the lock until its `ttl` has passed.
+        Use the answer only for display, because it can be out of date. A node that has just left
+        the lock is still reported as the holder until its release is committed. A node that has
+        died is reported until the lock's `ttl` has passed.
 
         Raises:
             Unavailable: There is no quorum.
@@ -249,10 +258,11 @@ class Cluster(StoreApi):
             value: Its new value.
             ttl: Delete the key this many seconds after this write, from 1 to 2,592,000 (30 days),
                 unless it is written again. None means no expiry, and cancels an earlier `ttl`.
-            ephemeral: Delete the key when this app is stopped, or this node has been out of contact
-                for 5 s (the setting `ephemeral_s`). Each new leader counts the 5 s anew. A deleted
-                key does not come back when the node does. While the key exists, it stays ephemeral,
-                and only this app can change it. An ephemeral key cannot also have a `ttl`.
+            ephemeral: Tie the key to this app on this node. The key is deleted when the app is
+                stopped, or when the leader has not heard the node for 5 s (the setting
+                `ephemeral_s`). An election restarts those 5 s. The key stays deleted when the node
+                returns. While the key exists, it stays ephemeral, and only this app can change it.
+                An ephemeral key cannot also have a `ttl`.
 
         Raises:
             Unavailable: There is no quorum. Nothing was changed.

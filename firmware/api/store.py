@@ -28,9 +28,11 @@ class StoreApi:
     `int` (32 bits, signed), a `float` (32 bits, finite), a `bool`, or a `str` or `bytes` of at most
     128 bytes. Anything else raises TypeError or ValueError, before anything is sent.
 
-    A call waits up to 3 s for a quorum, and retries while the leader is busy. Every call lets other
-    tasks run. A write that is cancelled, also by `asyncio.wait_for`, is not sent again, but may
-    still be committed, at most once.
+    A call waits up to 3 s for a quorum, which is a majority of the voting nodes. If the leader is
+    busy, the call retries by itself. Every call lets the app's other tasks run.
+
+    Cancelling a write, for example with `asyncio.wait_for`, does not undo it. The node stops
+    resending the write, but the write may still be committed, at most once.
 
     A write with a `ttl`, from 1 second to 30 days, makes its keys expire: they are deleted no
     sooner than `ttl` seconds later, unless they are written again. The last write decides, so a
@@ -158,12 +160,14 @@ class StoreApi:
             async for key, value in cluster.watch("lamp"):
                 lamp.value(value)
 
-        It yields the current values first, and then each change. The value is None for a deleted
-        key. If you watch a single `key` that does not exist, its first value is None too. A watch
-        follows the local copy, so it needs no quorum, and it never yields an older value of a key
-        after a newer one. On a node that is cut off it just waits, so check `has_quorum` if an old
-        value could do harm. After a power cut, the first values may lack the writes of the last 5 s
-        before the cut, as for a stale `get`.
+        A watch yields the current values first, and then each change. The value is None for a
+        deleted key. If you watch a single `key` that does not exist, its first value is None too. A
+        watch never yields an older value of a key after a newer one.
+
+        A watch follows this node's own copy of the store, so it needs no quorum, but can be out of
+        date. While the node is cut off, the watch just waits, so check `has_quorum` if an old value
+        could do harm. After a power cut, the first values may lack the writes of the last 5 s
+        before the cut.
 
         A watch reports state, not events: of several changes in quick succession, it may yield only
         the last. To miss no button press, count the presses in a key, as in

@@ -1,10 +1,13 @@
 """Validation and encoding of the store's keys and values.
 
-A key is 1 to 32 bytes of UTF-8. Keys that begin with a byte from `RESERVED` to 0xFE, which UTF-8
-never uses, are reserved for the firmware. No key contains 0xFF. There are three kinds of reserved
-keys, each with a value of 12 bytes. Under `TTL_OF` + key is the timer of a key that expires
-(firmware/services/expiry.py). Under `LOCK` + name is the key lease of a lock, and under
-`OWNER_OF` + key that of an ephemeral key (firmware/services/leases.py).
+A user's key is 1 to 32 bytes of UTF-8. The firmware keeps its own data in reserved keys. These
+begin with a byte from `RESERVED` to 0xFE, which UTF-8 never uses. No key contains 0xFF.
+
+There are three kinds of reserved keys, each with a value of 12 bytes:
+
+- `TTL_OF` + key holds the timer of a key that expires (firmware/services/expiry.py).
+- `LOCK` + name holds the lease of a lock, which names its owner (firmware/services/leases.py).
+- `OWNER_OF` + key holds the lease of an ephemeral key.
 
 A value begins with a tag byte:
 

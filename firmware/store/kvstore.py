@@ -9,19 +9,23 @@ operation as u8, and a record:
     2  ADD     add the value, an integer, to the key; it is the only clause of its command
     3  EXPECT  reject the command unless the key has the value
 
-Clauses are in ascending key order, and a key occurs once. The exception is a SET after the EXPECT
-of the same key, which is a compare-and-set: its key is left out, and has the length 0.
+Clauses are in ascending key order, and each key occurs only once, except in a compare-and-set. A
+compare-and-set is an EXPECT followed by a SET of the same key. That SET does not repeat the key,
+but has a key of length 0.
 
-The key of a lease is changed only by a compare-and-set that is a command of its own. An ephemeral
-key and its lease are deleted together. To change an ephemeral key, a command needs a header, which
-is an operation and a lease. The lease must be the key's own, or a newer one of the same node id:
+Two kinds of values are stored under reserved keys. A lease names the owner of a lock or of an
+ephemeral key, and a timer says when a key expires. A command that changes a reserved key directly
+must be a single compare-and-set. A key is always deleted together with its lease or timer.
+
+Only the owner may change an ephemeral key. So such a command begins with a header, which is one of
+the operations below followed by the writer's lease. That lease must be the key's current lease, or
+a newer lease of the same node id:
 
     4  AS_OWNER      the command may change the ephemeral keys of this lease
     5  AS_EPHEMERAL  likewise, and the keys that it sets become ephemeral, with this lease
 
-Like a lease, a timer is changed only by a compare-and-set of its own, and is deleted together with
-its key. A command removes the timers of the keys that it changes, unless it has this header, with a
-timer in place of the lease:
+A command normally makes the keys that it changes permanent, by removing their timers. To make the
+keys expire instead, it begins with this operation, followed by a timer:
 
     6  WITH_TTL      the keys that it sets get this timer
 """

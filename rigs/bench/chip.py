@@ -54,10 +54,11 @@ def throughput(
 ) -> list[dict]:
     """How many writes a cluster commits when every node writes without a pause.
 
-    `tasks` is the number of writing tasks on each node. `make ram` shows that eight such tasks fit
-    into the heap of a node that is not the gateway. `committed` is the number of writes per second,
-    and `airtime_share` is the share of time for which the channel is busy. `fairness` is the
-    slowest node's number of writes divided by the fastest node's.
+    - `tasks` is the number of writing tasks on each node. Eight such tasks fit into the heap of a
+      node that is not the gateway.
+    - `committed` is the number of writes per second.
+    - `airtime_share` is the share of time for which the radio channel is busy.
+    - `fairness` is the slowest node's number of writes divided by the fastest node's.
     """
     rows = []
     for count in tasks:
@@ -136,8 +137,8 @@ def power_up(
     power cut.
 
     `deposed` counts the leaders that were replaced before all voters followed them. That can happen
-    after a split vote, if the loser wins a pre-vote before the winner's first heartbeat arrives.
-    `elections` counts all later elections, until two seconds after the nodes have gathered.
+    when two nodes campaign at once, and the loser campaigns again before it hears from the winner.
+    `elections` counts all later elections, until two seconds after all nodes have joined.
     """
     rows = []
     for nodes, voters in sizes:

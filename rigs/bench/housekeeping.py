@@ -71,9 +71,12 @@ def file_writes(times: int = 64, nodes: int = 5) -> list[dict]:
     """The longest time in ms between two heartbeats, while an app of 8 KB is pushed and while the
     leader logs an exception of its app. The store is full, and three apps write without a pause.
 
-    `times` is the number of repetitions of each event. There are enough for the file system
-    (littlefs) to compact a folder in each kind of operation. `longest_gap` is the gap in the worst
-    repetition, and `median_gap` the gap in a typical one. Importing the app takes no time here.
+    Both events write files. Now and then a file operation is slow, because the file system
+    (littlefs) compacts a folder. So each event is repeated so often that all operations meet
+    that slow case, and `times` is the number of repetitions.
+
+    `longest_gap` is the gap between heartbeats in the worst repetition, and `median_gap` is the gap
+    in a typical one. The time to import the app is not included.
     """
     cluster = BenchCluster(nodes)
     world = cluster.world

@@ -96,14 +96,17 @@ class RowCluster(BenchCluster):
 def relaying(starts: int = 20, topologies: Sequence[str] = tuple(TOPOLOGIES)) -> list[dict]:
     """Whether nodes out of the leader's range can write, and how fast. The nodes stand in a row.
 
-    `starts` is the number of power-ups. `served` counts the power-ups in which, after five seconds,
-    a write from each node commits. `unrelayed` is the same count with `relay = false`. `relayed`
-    counts the power-ups in which some node needed a relay node.
+    Each layout is powered up `starts` times. Three columns count how these power-ups went:
 
-    The other columns are median times in ms, from the `relayed` power-ups. `direct`, `one_relay`
-    and `two_relays` give the latency of a follower's write through no, one or two relay nodes.
-    `relay_dies` is the time from the death of a relay node until the nodes that it served have
-    written again. It is measured only where another node can take over the relaying.
+    - `served`: after five seconds, every node could commit a write.
+    - `unrelayed`: the same, but with relaying switched off.
+    - `relayed`: some node needed a neighbour, its relay node, to repeat its frames.
+
+    The other columns are median times in ms, from the power-ups that needed a relay node:
+
+    - `direct`, `one_relay`, `two_relays`: a follower's write through zero, one or two relay nodes.
+    - `relay_dies`: from the death of a relay node until the nodes that it served have written
+      again. This is measured only where another node can take over the relaying.
     """
     return [_measure(name, range(1, starts + 1)) for name in topologies]
 

@@ -63,14 +63,15 @@ def router_outage(
     """What a router outage costs a cluster with an MQTT gateway, in which every node holds a lock
     with the default TTL.
 
-    `layout` gives the number of nodes. In "two of three", one node is off, and in "three in a row",
-    one node needs a relay node. `no_quorum` counts how often `has_quorum` is false after a step of
-    a node's main loop. `log_entries` counts the entries written during the outage: one is needed to
-    dismiss the gateway.
+    - `layout` gives the number of nodes. In "two of three", one node is off. In "three in a row",
+      one node reaches the leader only through a relay node.
+    - `no_quorum` counts how often `has_quorum` is false after a step of a node's main loop.
+    - `log_entries` counts the entries written during the outage. One entry is expected, with which
+      the leader dismisses the gateway.
 
-    The router then returns on its old channel, and `same_channel_s` is the time until a gateway is
-    active again. After further outages, the router returns on channels 6, 11 and 13.
-    `other_channel_s` is the longest of these three waits for a gateway.
+    The last two columns give the seconds from the router's return until a gateway is active again.
+    For `same_channel_s`, the router returns on its old channel. For `other_channel_s`, it returns
+    on channels 6, 11 and 13 in turn, and the longest of the three times is shown.
     """
     # The nodes print the state of their Wi-Fi, which would clutter the report.
     with contextlib.redirect_stdout(io.StringIO()):
@@ -115,9 +116,11 @@ def router_lock_failover(
     """The time in ms from the death of a lock's holder until another node holds the lock.
 
     The `no_wifi` columns are for a cluster without Wi-Fi. In the `router_off` columns, all nodes
-    search for a router that is off. The holder is a follower that relays for no other node. In the
-    layout "two of three", the quorum needs both running nodes, so the holder does not die but only
-    stops renewing its lock.
+    search for a router that is off.
+
+    The holder is a follower that relays for no other node. In the layout "two of three", one node
+    is already off, and a second death would stop the cluster. So there the holder keeps running,
+    and only stops renewing its lock.
     """
     rows = []
     with contextlib.redirect_stdout(io.StringIO()):

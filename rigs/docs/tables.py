@@ -256,7 +256,7 @@ def home_assistant_parts() -> dict[str, str]:
     each_size = ", ".join(f"`{name}` ({size} bytes)" for name, size in sizes.items())
     costs = (
         f"On an ESP32 that runs the gateway, an app gets {chips.GATEWAY_APP_KB}.\n"
-        f"These figures allow for five entries: {each_size}.\n"
+        f"That is what remains with five entries under `entities`: {each_size}.\n"
         "Each further entry takes a similar amount of heap from the app.\n"
     )
 

@@ -138,8 +138,9 @@ def demo(
 ) -> None:
     """Run a cluster of simulated nodes, in the viewer or the terminal.
 
-    With neither a screen nor a terminal, the demo behaves as with --tour, unless another option
-    asks for something else. The tour's exit code is 0 if all copies of the store agree.
+    If there is neither a screen nor a terminal, as in a pipe, the demo prints a short tour and
+    exits, as with --tour. Any option other than --port and --seed turns this automatic tour off.
+    The tour's exit code is 0 if all copies of the store agree.
     """
     from raftnow.tools.app.budget import Footprint
     from raftnow.tools.app.packing import sources

@@ -62,7 +62,8 @@ class Board:
     def output(self, pin: int) -> float | None:
         """Return what the chip drives at `pin`: 0, 1, or the duty cycle of a PWM from 0 to 1.
 
-        It is None for an input, for an open drain that is high, in deep sleep and without power.
+        The result is None if the chip does not drive the pin: the pin is an input, or an open-drain
+        output that is high, or the board is asleep or off.
         """
         return self._circuit.output(pin)
 
@@ -90,7 +91,8 @@ class Board:
     def button(self, name: str, latching: bool = False) -> Callable[[], float]:
         """Add a button, and return a function that returns 1 while it is pressed, and else 0.
 
-        The demo shows it below the node. A test passes `name` to `press`, `release` or `click`.
+        The demo shows the button below the node. To operate it in a test, pass `name` to the node's
+        `press`, `release` or `click`.
 
         Args:
             name: Its caption, which no other control of this board may have.
@@ -101,8 +103,8 @@ class Board:
     def slider(self, name: str, value: float, low: float, high: float) -> Callable[[], float]:
         """Add a slider from `low` to `high`, and return a function that returns its value.
 
-        It starts at `value`. The demo shows it below the node. A test passes `name` to
-        `set_sensor`.
+        The slider starts at `value`. The demo shows it below the node. To move it in a test, pass
+        `name` to the node's `set_sensor`.
         """
         if not low <= value <= high or low == high:
             raise ValueError(f"the slider {name!r} needs low <= value <= high, and low < high")
