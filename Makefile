@@ -127,7 +127,7 @@ bench: $(VENV)/test.installed images ## measure airtime, latency and failover in
 costs: $(VENV)/test.installed images ## measure the simulator's cost table on the official MicroPython
 	@$(RIGS) costs $(ARGS)
 
-ram: $(VENV)/test.installed images libraries ## measure how much of a board's memory is left for an app; NAME=one case
+ram: $(VENV)/test.installed images libraries ## measure how much of a board's memory is left for an app; NAME="some cases"
 	@$(RIGS) ram $(NAME:%=--name %) $(ARGS)
 
 platforms: $(VENV)/test.installed ## test the wheel on emulated Windows and Raspberry Pi

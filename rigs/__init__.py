@@ -16,6 +16,7 @@ bench/, ram/         measure time and airtime in the simulator, and memory on th
 docs/                generates tables, screenshots and the website's pages
 memory_broker.py     an in-memory Wi-Fi router and MQTT broker; it runs on MicroPython too
 rng.py               random numbers that are identical on CPython and MicroPython
+ports.py             finds free TCP and UDP ports
 workers.py           worker processes for campaigns
 clock.py             simulated time, shared by the host's code, virtual boards and the demo
 demo_clock.py        runs the demo's threads in simulated time

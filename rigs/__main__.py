@@ -196,14 +196,14 @@ def costs(
 @group.command()
 def ram(
     name: Annotated[
-        str,
-        typer.Option(help="Only this measurement, like 'gateway', 'overload' or 'basics'."),
-    ] = "",
+        list[str] | None,
+        typer.Option(help="Only this measurement, like 'gateway' or 'basics'. Repeat it for more."),
+    ] = None,
 ) -> None:
     """Measure how much of a board's memory is left for an app, with the official MicroPython."""
     from rigs.ram import measure
 
-    report(measure.measure(progress, [name] if name else measure.NAMES))
+    report(measure.measure(progress, name or measure.NAMES))
 
 
 @group.command()

@@ -100,6 +100,10 @@ def _have_caught_up(cluster: BenchCluster, node_ids: list[int]) -> bool:
 
 
 def _row(cluster: BenchCluster, writes: list, seconds: float | None) -> dict:
+    """Return the row of one run. `seconds` is the time to catch up, or None after a timeout."""
+    if seconds is None:
+        raise RuntimeError(f"a node has not caught up within {_LIMIT_S} s of its return")
+
     """Wait for all `writes` to return, and build the row. `seconds` is None after a timeout."""
     cluster.wait(lambda: all(write.took_ms is not None for write in writes))
     times_ms = [write.took_ms for write in writes]
@@ -108,5 +112,5 @@ def _row(cluster: BenchCluster, writes: list, seconds: float | None) -> dict:
         "writes": len(writes),
         "failed": len([write for write in writes if write.code != COMMITTED]),
         "write_p99": round(quantiles(times_ms, n=100, method="inclusive")[98]),
-        "seconds": round(seconds or _LIMIT_S, 1),
+        "seconds": round(seconds, 1),
     }

@@ -5,7 +5,6 @@ import os
 import pathlib
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -15,6 +14,7 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.link import Link
 from raftnow.tools.build import DATA, ROOT
 from raftnow.tools.demo.demo import Demo
+from rigs.ports import free_tcp_port
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, Page
@@ -73,11 +73,6 @@ def strict_page(browser: "Browser") -> Iterator["Page"]:
         assert not errors, "\n".join(errors)
 
 
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        return free.getsockname()[1]
-
-
 @contextlib.contextmanager
 def serving(cluster_file: pathlib.Path, port: int) -> Iterator[str]:
     """Run `raftnow web` for a `with` block, and yield its URL."""
@@ -110,7 +105,7 @@ def take(folder: pathlib.Path) -> None:
     modules = {APP.stem: APP.read_bytes()}
     file = DATA / "screenshots" / "cluster.toml"
     with chromium() as browser, Demo(app=modules, file=file) as demo:
-        with Link.to(demo.cluster) as link, serving(file, free_port()) as address:
+        with Link.to(demo.cluster) as link, serving(file, free_tcp_port()) as address:
             page = browser.new_page(color_scheme="light")
             page.goto(address)
             first = leader(page)

@@ -74,9 +74,13 @@ def mutants(only: str = "", on_progress: Callable[[str], object] = print) -> dic
     killers = {killer for mutant in chosen for killer in mutant.killers}
     # First check that the killers pass on the unmodified firmware. The fuzz killers are left out,
     # because they would take too long and `make fuzz` covers them.
-    sound = _tried((None, sorted(one for one in killers if not Killer.parse(one).is_fuzz)))
-    for killer, seen in sound.noticed.items():
+    quick_killers = sorted(killer for killer in killers if not Killer.parse(killer).is_fuzz)
+    baseline = _tried((None, quick_killers))
+    for killer, seen in baseline.noticed.items():
         on_progress(f"the real core: {killer}: {seen}")
+    if baseline.hangs:
+        on_progress("the real core: hangs")
+    baseline_passes = not baseline.noticed and not baseline.hangs
 
     work = [(mutant, mutant.killers) for mutant in chosen]
     trials = []
@@ -87,7 +91,7 @@ def mutants(only: str = "", on_progress: Callable[[str], object] = print) -> dic
 
     survivors = [trial.mutant.name for trial in trials if not trial.killed]
     return {
-        "ok": not survivors and not sound.noticed,
+        "ok": baseline_passes and not survivors,
         "mutants": len(trials),
         "killed": len(trials) - len(survivors),
         "survivors": survivors,

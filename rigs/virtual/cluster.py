@@ -1,25 +1,18 @@
 """A complete cluster of virtual boards on this host, with a collector and the real firmware."""
 
 import shutil
-import socket
 from pathlib import Path
 from typing import Any, Self
 
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.tools.build import DATA, ROOT, modules, start_files
 from raftnow.tools.demo.running_demo import is_running, mark_running
+from rigs.ports import free_udp_port
 from rigs.virtual.boards import VirtualBoards
 from rigs.virtual.image import VirtualBoardError
 
 BUILD = DATA / "virtual"
 COLLECTOR = "collector"
-
-
-def free_port() -> int:
-    """Return a free UDP port."""
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
 
 
 class VirtualCluster:
@@ -64,7 +57,7 @@ class VirtualCluster:
         directory.mkdir(parents=True)
 
         self.cluster = ClusterConfig.create(
-            name, range(1, nodes + 1), port=free_port(), faults=True, gateway=gateway or {}
+            name, range(1, nodes + 1), port=free_udp_port(), faults=True, gateway=gateway or {}
         )
         if voters is not None:
             self.cluster.settings["planned_voters"] = voters

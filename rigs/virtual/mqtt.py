@@ -10,7 +10,7 @@ from pathlib import Path
 from raftnow.firmware.board.stream import Stream
 from raftnow.firmware.wifi.mqtt import STATE_OPTIONS, MqttClient
 from raftnow.tools.demo.gateway import gateway_settings
-from rigs.virtual.cluster import free_port
+from rigs.ports import free_tcp_port
 from rigs.virtual.image import VirtualBoardError
 
 WAIT_S = 60
@@ -29,7 +29,7 @@ class Mosquitto:
         program = shutil.which("mosquitto") or shutil.which("mosquitto", path="/usr/sbin")
         if program is None:
             raise VirtualBoardError("mosquitto is missing: run 'apt install mosquitto'")
-        self.port = free_port()
+        self.port = free_tcp_port()
         folder.mkdir(parents=True, exist_ok=True)
         config = folder / "mosquitto.conf"
         config.write_text(_CONFIG % self.port)

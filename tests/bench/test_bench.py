@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from typer.testing import CliRunner
 
 from raftnow.firmware.config.values import FAR, FARTHEST
 from raftnow.firmware.store.encoding import VALUE_MAX_BYTES
@@ -16,9 +17,11 @@ from raftnow.raft.membership import NODES_MAX, VOTERS_MAX
 from raftnow.raft.message import APPEND, SNAPSHOT
 from raftnow.raft.snapshot import BURST
 from raftnow.raft.wire import SNAPSHOT_DATA_MAX, TYPE_AT
-from rigs.bench import benchmarks, chip, housekeeping, locks, plots, relay, report
+from rigs import __main__ as rigs
+from rigs.bench import benchmarks, catching_up, chip, housekeeping, locks, plots, relay, report
 from rigs.bench.cluster import BenchCluster
 from rigs.docs import tables
+from rigs.ram import measure
 from tests.portable.testbed import Testbed
 
 # The smallest runs of the benchmarks that no test below uses.
@@ -286,3 +289,22 @@ def test_reads_stay_within_the_airtime_limit():
 def test_lost_write_fails_the_benchmarks(tmp_path, monkeypatch, lost, not_zero):
     monkeypatch.setitem(report.BENCHMARKS, "jam", lambda: [{"committed": 9, "lost": lost}])
     assert report.bench(["jam"], tmp_path) == {"ok": not lost, "not_zero": not_zero}
+
+
+@pytest.mark.costly
+def test_node_that_does_not_catch_up_in_time_fails_the_benchmark(monkeypatch):
+    monkeypatch.setattr(catching_up, "_LIMIT_S", 0.3)
+    with pytest.raises(RuntimeError, match="has not caught up"):
+        catching_up.loaded_catch_up(repeats=1, tasks=1)
+
+
+@pytest.mark.parametrize(
+    "options, names",
+    [([], measure.NAMES), (["--name", "node", "--name", "wifi"], ("node", "wifi"))],
+)
+def test_ram_command_runs_each_named_measurement_or_else_all(monkeypatch, options, names):
+    monkeypatch.setattr(measure, "measure", lambda _, chosen: {"ok": True, "names": chosen})
+
+    result = CliRunner().invoke(rigs.group, ["ram", *options])
+
+    assert json.loads(result.stdout)["names"] == list(names)

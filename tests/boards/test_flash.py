@@ -32,9 +32,10 @@ from raftnow.tools.boards.ports import choose
 from raftnow.tools.boards.writer import ImageWriter
 from raftnow.tools.build import ROOT, modules
 from raftnow.tools.image import images, partitions
+from rigs.ports import free_udp_port
 from rigs.virtual import image as virtual_image
 from rigs.virtual.boards import VirtualBoards
-from rigs.virtual.cluster import VirtualCluster, free_port
+from rigs.virtual.cluster import VirtualCluster
 from tests.boards import flash_bench
 from tests.boards.flash_bench import KILLED, Bench
 from tests.boards.usb_boards import UsbBoard, WithoutAutoReset
@@ -136,7 +137,7 @@ def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_upda
     logs = [boards.log(name).read_text(errors="replace") for name in first]
     assert not [text for text in (output, *logs) if cluster.secret.hex() in text]
 
-    cluster = replace(cluster, host="127.0.0.1", port=free_port())
+    cluster = replace(cluster, host="127.0.0.1", port=free_udp_port())
     cluster.save(file)
     port = plug_in(boards, "collector").name
     output = bench.run("flash", "--port", port, "--role", "collector", *words)

@@ -13,7 +13,7 @@ from raftnow.host_ui.client import admin, requests
 from raftnow.host_ui.client import link as link_module
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.link import Link, LinkError
-from rigs.virtual.cluster import free_port
+from rigs.ports import free_udp_port
 from tests.harness.waiting import WAIT_S
 from tests.support.demo_cluster import is_forward
 
@@ -109,7 +109,7 @@ def test_a_node_that_does_not_exist_is_named(link):
 
 def test_closed_port_is_reported(monkeypatch, simulated_time):
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 300)
-    with Link("127.0.0.1", free_port(), "test", b"x" * 32) as link:
+    with Link("127.0.0.1", free_udp_port(), "test", b"x" * 32) as link:
         with pytest.raises(LinkError, match="nothing is listening"):
             link.wait_leader(WAIT_S)
 

@@ -108,6 +108,18 @@ def test_killer_that_fails_on_the_unmodified_core_fails_the_campaign(given, monk
     assert lines[0] == "the real core: stale_tail: prints something else"
 
 
+@pytest.mark.real_time
+def test_hang_of_the_unmodified_core_fails_the_campaign(given, monkeypatch):
+    """Such a hang would make each mutant hang too, and so look killed."""
+    given(HEAD % ("counted", "stale_tail") + COUNTED)
+    monkeypatch.setattr(campaign, "_tried", lambda work: campaign.Trial(work[0], hangs=True))
+
+    result, lines = run_mutants()
+
+    assert not result["ok"]
+    assert lines[0] == "the real core: hangs"
+
+
 MOVED = """
 class Log:
     def cut(self, index):

@@ -12,8 +12,8 @@ from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.requests import DONE
 from raftnow.tools.build import modules
+from rigs.ports import free_udp_port
 from rigs.virtual.boards import VirtualBoards
-from rigs.virtual.cluster import free_port
 from tests.boards.flash_bench import parallel_map
 from tests.harness.waiting import WAIT_S
 from tests.support.cli import output_of
@@ -92,7 +92,7 @@ def desk_with(count: int, folder: Path, **settings: object) -> Iterator[Desk]:
     """Provide a Desk with `count` boards, and a cluster file without boards but with `settings`."""
     with VirtualBoards(folder / "boards") as boards, pytest.MonkeyPatch.context() as patch:
         desk = Desk(boards, folder / "cluster.toml")
-        ClusterConfig.create("desk", [], host="", port=free_port(), **settings).save(desk.file)
+        ClusterConfig.create("desk", [], host="", port=free_udp_port(), **settings).save(desk.file)
 
         patch.setattr("serial.tools.list_ports.comports", desk.comports)
         patch.setattr("raftnow.tools.boards.flash._parallel_map", parallel_map)

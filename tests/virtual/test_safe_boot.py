@@ -11,8 +11,8 @@ from raftnow.firmware.board.crashes import CRASHES_MAX, LOG, OLD_LOG
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.raft.message import LEADER
 from raftnow.tools.build import compiled, inlined_sources, modules, start_files
+from rigs.ports import free_udp_port
 from rigs.virtual.boards import PROMPT, VirtualBoardError
-from rigs.virtual.cluster import free_port
 from tests.harness.waiting import WAIT_S, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
@@ -314,7 +314,7 @@ def test_a_collector_has_a_watchdog_too(boards):
     hung = {"collector/bridge.py": source.replace(head, "        while True: pass\n")}
     assert source.count(head) == 1
 
-    config = {"role": "collector", "udp_port": free_port(), "watchdog_s": 2}
+    config = {"role": "collector", "udp_port": free_udp_port(), "watchdog_s": 2}
     config |= {"cluster": "demo", "discovery_key": "00" * 32}
     boards.add("board", config, files=start_files(), modules=frozen(hung))
     boards.start("board")

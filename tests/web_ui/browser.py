@@ -14,7 +14,7 @@ from aiohttp import web
 from raftnow.host_ui.web_server import Server
 from raftnow.tools.demo.demo import Demo
 from rigs.demo_clock import demos_in_simulated_time
-from rigs.docs.browsing import free_port
+from rigs.ports import free_tcp_port
 
 _STEP_S = 0.02
 
@@ -51,7 +51,7 @@ class DemoSite:
     def __init__(self, file: Path):
         self.is_serving = True
         self._file = file
-        self._port = free_port()
+        self._port = free_tcp_port()
         self.address = f"http://127.0.0.1:{self._port}/"
         self._started: Future[None] = Future()
         self._ended = threading.Event()
