@@ -73,3 +73,12 @@ def test_tracer_observes_every_action_that_a_trace_can_contain():
     traces = validation.record(campaign.SCENARIOS)
     assert [trace["error"] for trace in traces] == [None] * len(traces)
     assert {event["action"] for t in traces for event in t["events"]} == _actions("Traced")
+
+
+@pytest.mark.slow
+def test_tracer_observes_a_heartbeat_that_proves_a_match():
+    """Without that event, the specification would reject the commit that follows."""
+    (trace,) = validation.record(["stale_tail"])
+
+    accepted = [event for event in trace["events"] if event["action"] == "AcceptEntries"]
+    assert any(event["prev"] == event["last"] for event in accepted)
