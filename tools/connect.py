@@ -54,9 +54,9 @@ async def connect(
         cluster_file: The cluster file. By default cluster.toml in the current folder or its
             nearest ancestor, also while a demo is running.
         demo: Connect to the running demo instead.
-        timeout: How many seconds connecting, and then each call, waits for the cluster.
-        node: The id or name of the only node to use. By default calls go to the leader, and
-            fail over.
+        timeout: How many seconds to wait for the cluster, when connecting and in each later call.
+        node: The id or name of the only node to use. By default, calls go to the leader, and to
+            another node if the leader fails.
 
     Raises:
         Unavailable: There is no cluster file, or no node answers. The message says what to check.

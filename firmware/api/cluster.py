@@ -188,7 +188,8 @@ class Cluster(StoreApi):
 
         Raises:
             TypeError: `seconds` is not an int.
-            ValueError: `seconds` is not in the years 2025 to 2058, as when it is counted from 2000.
+            ValueError: `seconds` is not in the years 2025 to 2058. That happens if you pass a
+                board's `time.time()`, which counts from 2000.
         """
         time_of_day.check_unix_time(seconds)
         self._time_of_day().set(self._raft.id, seconds - time_of_day.FIRST_S)
@@ -207,7 +208,8 @@ class Cluster(StoreApi):
         If this node loses contact with the leader, the body is cancelled half a second before
         another node can enter, and `async with` raises LockLost. If the body is still running a
         quarter of a second after its cancellation, the board restarts, to release its pins. The
-        lock is neither fair nor reentrant. docs/reference/locks.md says what is guaranteed.
+        lock is not fair: waiting tasks enter in any order. Nor is it reentrant: its holder cannot
+        enter it a second time. docs/reference/locks.md says what is guaranteed.
 
         Args:
             name: 1 to 32 bytes. Locks have their own namespace, so a key may have the same name.

@@ -171,7 +171,9 @@ class StoreApi:
 
         A watch reports state, not events: of several changes in quick succession, it may yield only
         the last. To miss no button press, count the presses in a key, as in
-        docs/how-to/count-events.md. A watch yields the keys of an `update` one by one, so use
+        docs/how-to/count-events.md.
+
+        If an `update` changes several keys at once, a watch still yields them one by one. Use
         `items` if you need their values from the same moment.
         """
         encode_prefix(prefix)

@@ -179,9 +179,10 @@ def differences_parts() -> dict[str, str]:
     ]
     count = sum(map(len, snippets.load().values()))
     text = (
-        f"A test runs {count} snippets of Python on the official MicroPython image."
-        " Each snippet either behaves the same on a simulated node, or is rejected before it runs."
-        "\nThe following differences are known and remain:\n\n"
+        "Simulated nodes run your app on CPython, so a test compares them with the official"
+        f" MicroPython image, using {count} snippets of code."
+        " Each snippet must behave the same on both, or be rejected before it runs."
+        "\nThe following differences remain:\n\n"
     )
     heads = "on a board", "example", "board", "simulated node"
     return {"differences": text + table(heads, rows)}

@@ -26,8 +26,8 @@ class Board:
         name: The node's name, by default `node1`, `node2` and so on.
         i2c: Your I2C devices, by address. A device has `write(data: bytes)` and
             `read(count: int) -> bytes`, which are called once for each transfer.
-        modules: Your fakes, by name: any object for a module such as `"hx711"`, or for one name in
-            a module, such as `"machine.TouchPad"`. The app imports them instead of the originals.
+        modules: Your fakes, which the app imports instead of the originals. Each key names a
+            module, such as `"hx711"`, or one name in a module, such as `"machine.TouchPad"`.
     """
 
     def __init__(self, node: AppNode) -> None:
