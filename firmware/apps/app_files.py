@@ -100,11 +100,13 @@ def verify(files: "Files", name: str, number: int) -> "Iterator[bool | None]":
     """
     try:
         app = AppFile(files, name)
-        digest = sha256()
-        for at in range(0, app.total, APP_CHUNK_MAX):
-            digest.update(app.read(at))
-            yield None
-        app.close()
+        try:
+            digest = sha256()
+            for at in range(0, app.total, APP_CHUNK_MAX):
+                digest.update(app.read(at))
+                yield None
+        finally:
+            app.close()
         yield number_of(digest.digest()) == number
     except READ_ERRORS:
         yield False
@@ -115,14 +117,20 @@ class AppFile:
 
     def __init__(self, files: "Files", name: str) -> None:
         self._file = files.open(name, "rb")
-        end = self._file.seek(0, _SEEK_END) - _TOTAL_SIZE
-        self._file.seek(max(0, end))
-        self.total = int.from_bytes(self._file.read(_TOTAL_SIZE), "little")
-        if end < count_chunks(self.total):
+        try:
+            size_at = self._file.seek(0, _SEEK_END) - _TOTAL_SIZE
+            self._file.seek(max(0, size_at))
+            self.total = int.from_bytes(self._file.read(_TOTAL_SIZE), "little")
+
+            # The positions of the chunks, one byte each, come just before the size.
+            chunk_count = count_chunks(self.total)
+            if size_at < chunk_count:
+                raise ValueError("the app is not complete")
+            self._file.seek(size_at - chunk_count)
+            self._slots = self._file.read(chunk_count)
+        except READ_ERRORS:
             self.close()
-            raise ValueError("the app is not complete")
-        self._file.seek(end - count_chunks(self.total))
-        self._slots = self._file.read(count_chunks(self.total))
+            raise
 
     def read(self, at: int) -> bytes:
         """Return the bytes from offset `at` to the end of its chunk."""

@@ -297,7 +297,10 @@ class Deployment:
             return
         try:
             app = app_files.load(self._files, number)
-            data = app.read(message.offset)
+            try:
+                data = app.read(message.offset)
+            finally:
+                app.close()
         except app_files.READ_ERRORS:  # also raised if there is no such chunk
             return
         self._served_ms = now_ms
@@ -306,7 +309,6 @@ class Deployment:
         chunk.total = app.total
         chunk.offset = message.offset
         chunk.data = data
-        app.close()
 
     def saved_chunks(self) -> int:
         """Return how many chunks the current download has saved, or 0 if there is none."""

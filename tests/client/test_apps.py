@@ -1,5 +1,8 @@
 """App deployment from a client to all nodes, with real drivers and a simulated radio."""
 
+import errno
+import io
+
 import pytest
 
 from raftnow.collector import protocol
@@ -495,6 +498,52 @@ def test_corrupt_app_file_does_not_crash_a_node(testbed):
         for offset in (0, 1 << 15):
             asked = make_message(CHUNK_REQUEST, 1, digest=number, offset=offset)
             testbed[2].apps.deployment().on_chunk_request(asked)
+
+
+class FailingFile(io.BytesIO):
+    """A file with `data`, of which only the first `good_reads` reads succeed."""
+
+    def __init__(self, data, good_reads):
+        super().__init__(data)
+        self.good_reads = good_reads
+
+    def read(self, size=-1):
+        if not self.good_reads:
+            raise OSError(errno.EIO)
+        self.good_reads -= 1
+        return super().read(size)
+
+
+# An app's file is read in this order: the app's size, the positions of its chunks, a chunk.
+EACH_FAILING_READ = pytest.mark.parametrize(
+    "good_reads", [0, 1, 2], ids=["size", "positions", "chunk"]
+)
+
+
+@EACH_FAILING_READ
+def test_chunk_request_closes_the_app_file_after_a_read_error(testbed, monkeypatch, good_reads):
+    bundle = bundle_of(b"a", 500)
+    testbed.deploy(bundle)
+    file = FailingFile(app_files.file_data(bundle), good_reads)
+    monkeypatch.setattr(testbed[2].files, "open", lambda name, mode: file)
+
+    request = make_message(CHUNK_REQUEST, 1, digest=number_of(bundle), offset=0)
+    testbed[2].apps.deployment().on_chunk_request(request)
+
+    assert file.closed
+
+
+@EACH_FAILING_READ
+def test_verification_closes_the_app_file_after_a_read_error(monkeypatch, good_reads):
+    bundle = bundle_of(b"a", 500)
+    files = MemoryFiles()
+    file = FailingFile(app_files.file_data(bundle), good_reads)
+    monkeypatch.setattr(files, "open", lambda name, mode: file)
+
+    is_valid = next(app_files.verify(files, "app", number_of(bundle)))
+
+    assert is_valid is False
+    assert file.closed
 
 
 @pytest.mark.parametrize("operation", ["names", "open", "rename", "remove", "free_kb"])
