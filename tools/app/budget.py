@@ -78,30 +78,30 @@ class Footprint:
     """
 
     def __init__(self, path: Path) -> None:
-        found, self._suspicions = modules.checked(path)
-        self._name = found[0].file.name
-        self._compiled = {module.name: module.compiled() for module in found}
+        app_modules, self._suspicions = modules.checked(path)
+        self._name = app_modules[0].file.name
+        self._compiled = {module.name: module.compiled() for module in app_modules}
         self._digests = packing.freezable(self._compiled)
-        self._files = files.find(path, found)
+        self._files = files.find(path, app_modules)
 
         if self._files.missed:
             missed = ", ".join(self._files.missed)
             self._suspicions.append(
                 f"a single file is sent without {missed}: make the app a folder, and name that"
             )
-        self._suspicions += hazards.warnings(found)
+        self._suspicions += hazards.warnings(app_modules)
 
         self._tls_use = (
-            modules.first_import(found, _TLS)
-            or _first_https(found)
-            or modules.first_call(found, r".*\bssl=True\b.*")
+            modules.first_import(app_modules, _TLS)
+            or _first_https(app_modules)
+            or modules.first_call(app_modules, r".*\bssl=True\b.*")
         )
         # Importing `network` counts as using Wi-Fi only if the app also calls a `connect` method,
         # or opens an access point.
-        connects = modules.first_call(found, r".*\.connect\(.*|.*WLAN\(.*(AP_IF|IF_AP)\)")
-        self.wifi_import = modules.first_import(found, ["network"]) if connects else None
-        if self.wifi_import and (where := modules.first_call(found, _WLAN_SCAN)):
-            self._suspicions.append(_located(where, NO_SCAN))
+        connects = modules.first_call(app_modules, r".*\.connect\(.*|.*WLAN\(.*(AP_IF|IF_AP)\)")
+        self.wifi_import = modules.first_import(app_modules, ["network"]) if connects else None
+        if self.wifi_import and (where := modules.first_call(app_modules, _WLAN_SCAN)):
+            self._suspicions.append(_with_location(where, NO_SCAN))
 
     @property
     def flashed_bytes(self) -> int:
@@ -167,11 +167,11 @@ class Footprint:
         yield from self._size_warnings(target, sizes)
 
         if self.wifi_import and not (target.app_wifi or target.may_be_gateway):
-            yield WARNING + _located(self.wifi_import, NEEDS_APP_WIFI)
+            yield WARNING + _with_location(self.wifi_import, NEEDS_APP_WIFI)
         if self._tls_use and not chips.model(target.model).has_tls:
-            able = " or ".join(name for name, model in chips.MODELS.items() if model.has_tls)
-            problem = f"an {target.model} has too little memory for TLS: use an {able}"
-            yield WARNING + _located(self._tls_use, problem)
+            tls_models = " or ".join(name for name, model in chips.MODELS.items() if model.has_tls)
+            problem = f"an {target.model} has too little memory for TLS: use an {tls_models}"
+            yield WARNING + _with_location(self._tls_use, problem)
 
     def _size_warnings(self, target: Target, sizes: dict[str, int]) -> Iterator[str]:
         size_kb = sum(sizes.values()) / 1024
@@ -193,16 +193,16 @@ class Footprint:
             )
 
 
-def _located(where: tuple[Path, int], text: str) -> str:
+def _with_location(where: tuple[Path, int], text: str) -> str:
     file, line = where
     return f"{file}, line {line}: {text}"
 
 
-def _first_https(found: list[modules.AppModule]) -> tuple[Path, int] | None:
+def _first_https(app_modules: list[modules.AppModule]) -> tuple[Path, int] | None:
     """Return (file, line) of a URL that needs TLS, if the app sends requests."""
-    if not modules.first_import(found, _HTTP):
+    if not modules.first_import(app_modules, _HTTP):
         return None
-    for module, line, text in modules.strings(found):
+    for module, line, text in modules.strings(app_modules):
         if text.startswith("https://") and not module.is_library:
             return module.file, line
     return None

@@ -46,20 +46,21 @@ class AppFiles(NamedTuple):
             yield f"left out: {listed}. To send a file, name it in a string, or put it in data/"
 
 
-def find(path: Path, found: list[modules.AppModule]) -> AppFiles:
-    """Return the files of the app in the file or folder `path`, whose modules are `found`."""
-    named = {_path_in(text) for _, _, text in modules.strings(found)} - {"", _LIB}
+def find(path: Path, app_modules: list[modules.AppModule]) -> AppFiles:
+    """Return the files of the app in the file or folder `path`, whose modules are `app_modules`."""
+    named_paths = {_path_in(text) for _, _, text in modules.strings(app_modules)} - {"", _LIB}
     if not path.is_dir():
-        names = [name.removesuffix("/") for name in named]
+        names = [name.removesuffix("/") for name in named_paths]
         missed = [name for name in names if _may_send(name) and os.path.isfile(path.parent / name)]
         return AppFiles({}, [], sorted(missed))
 
     files = AppFiles({}, [], [])
-    for name in sorted(_walk(path, named)):
-        # Each path in `named` ends with a slash, so one prefix test finds both a named file and the
-        # files in a named folder.
-        is_named = (name + "/").startswith((_DATA, *named)) and _may_send(name)
-        if is_named and not _SECRET.search(data := source.read(path / name)):
+    for name in sorted(_walk(path, named_paths)):
+        # Each path in `named_paths` ends with a slash, so one prefix test finds both a named file
+        # and the files in a named folder.
+        is_named = (name + "/").startswith((_DATA, *named_paths)) and _may_send(name)
+        data = source.read(path / name) if is_named else None
+        if data is not None and not _SECRET.search(data):
             files.sent[name] = data
         elif not name.startswith(_LIB):
             files.left_out.append(name)
@@ -88,8 +89,8 @@ def _may_enter(folder: Path) -> bool:
     return not folder.parent.resolve().is_relative_to(folder.resolve())
 
 
-def _walk(folder: Path, named: Collection[str]) -> Iterator[str]:
-    """Yield the file paths in `folder`. Skip code, and hidden files that are not `named`."""
+def _walk(folder: Path, named_paths: Collection[str]) -> Iterator[str]:
+    """Yield the file paths in `folder`. Skip code, and hidden files that are not `named_paths`."""
     for root, folders, names in os.walk(folder, followlinks=True):
         prefix = "".join(name + "/" for name in Path(root).relative_to(folder).parts)
         if "pyvenv.cfg" in names:
@@ -99,6 +100,6 @@ def _walk(folder: Path, named: Collection[str]) -> Iterator[str]:
 
         folders[:] = [name for name in folders if _may_enter(Path(root, name))]
         for name in names:
-            is_hidden = name.startswith(".") and f"{prefix}{name}/" not in named
+            is_hidden = name.startswith(".") and f"{prefix}{name}/" not in named_paths
             if not is_hidden and not name.endswith(_CODE):
                 yield prefix + name

@@ -23,15 +23,15 @@ _NO_TIMER_RUNS = (
 )
 
 
-def warnings(found: list[modules.AppModule]) -> Iterator[str]:
-    """Yield the warnings about the app whose modules are `found`, with their files and lines."""
+def warnings(app_modules: list[modules.AppModule]) -> Iterator[str]:
+    """Yield the warnings about `app_modules`, with their files and lines."""
     for pattern, text in _CALLS.items():
-        if where := modules.first_call(found, pattern):
+        if where := modules.first_call(app_modules, pattern):
             file, line = where
             yield f"{file}, line {line}: {text}"
 
-    if modules.first_call(found, r".*\.lock\(.+"):
-        for module, node in modules.nodes_of(found):
+    if modules.first_call(app_modules, r".*\.lock\(.+"):
+        for module, node in modules.nodes_of(app_modules):
             if isinstance(node, ast.Call) and _may_wait_in_c(node):
                 name = ast.unparse(node.func)
                 yield f"{module.file}, line {node.lineno}: `{name}` {_NO_TIMER_RUNS}"

@@ -84,32 +84,45 @@ def checked(path: Path) -> tuple[list[AppModule], list[str]]:
     """Return the modules as `find` does, and warnings about code that may fail on a board."""
     main = _main_module(path)
     folder = path if path.is_dir() else None
-    found = {main: True}  # module -> whether it is required
+    app_modules, failing = _follow_imports(main, folder)
+    for module in app_modules:
+        if not (module.is_library or module.is_compiled):
+            source.check_api_use(module.file)
+    warnings = _check_names(app_modules, failing)
+    main_first = sorted(app_modules, key=lambda module: (module != main, module.name))
+    return main_first, warnings
+
+
+def _follow_imports(
+    main: AppModule, folder: Path | None
+) -> tuple[dict[AppModule, bool], dict[tuple[Path, int, str], bool]]:
+    """Find all that `main` imports from `folder`, directly or indirectly.
+
+    Returns:
+        The modules, and the (file, line, reason) of each import that fails on a board. Both are
+        dicts whose values say whether the app requires that module or import.
+    """
+    app_modules = {main: True}
     pending = [main]
-    # The imports that fail on a board, as {(file, line, why): whether the import is required}.
     failing: dict[tuple[Path, int, str], bool] = {}
     while pending:
         module = pending.pop()
         for name, line, is_required in _imports(module, folder):
-            is_required = is_required and found[module]
+            is_required = is_required and app_modules[module]
             files = _resolve(name, folder)
             if name in subset.RADIO_MODULES:
                 failing[module.file, line, NO_ESPNOW] = is_required
             elif is_required and files is None and (why := _why_missing(name, folder)):
                 failing[module.file, line, why] = True
+
             if name in _IMPORTED_BY_THE_IMAGE:
                 files = _resolve(_IMPORTED_BY_THE_IMAGE[name], folder)
-            for other in files or ():
+            for imported in files or ():
                 # If an optional module turns out to be required, check its imports again.
-                if other not in found or (is_required and not found[other]):
-                    found[other] = is_required
-                    pending.append(other)
-
-    for module in found:
-        if not (module.is_library or module.is_compiled):
-            source.check_api_use(module.file)
-    warnings = _check_names(found, failing)
-    return sorted(found, key=lambda module: (module != main, module.name)), warnings
+                if imported not in app_modules or (is_required and not app_modules[imported]):
+                    app_modules[imported] = is_required
+                    pending.append(imported)
+    return app_modules, failing
 
 
 def _why_missing(name: str, folder: Path | None) -> str | None:
@@ -126,43 +139,47 @@ def _why_missing(name: str, folder: Path | None) -> str | None:
 
 
 def _check_names(
-    found: dict[AppModule, bool], failing: dict[tuple[Path, int, str], bool]
+    app_modules: dict[AppModule, bool], failing: dict[tuple[Path, int, str], bool]
 ) -> list[str]:
     """Check the app's imports and the names that it uses, and return the warnings.
 
-    `found` and `failing` are the tables that `checked` has built. A problem that is certain to make
-    the app fail raises UserError instead.
+    `app_modules` and `failing` are the results of `_follow_imports`. A problem that is certain to
+    make the app fail raises UserError instead.
     """
-    files = {}
+    reach_by_file = {}
     compiled_names = set()
     replaced_names = set()
-    for module, is_required in found.items():
+    for module, is_required in app_modules.items():
         if module.is_compiled:
             compiled_names |= _names_in_mpy(_checked_mpy(module.file))
             continue
         reach = Reach.CERTAIN if is_required else Reach.POSSIBLE
         # A library often has functions for other platforms, so its functions may never run.
         reach_of_functions = Reach.POSSIBLE if module.is_library else reach
-        files[module.file] = reach, reach_of_functions
+        reach_by_file[module.file] = reach, reach_of_functions
         if module.name.partition("/")[0] in subset.REPLACEABLE:
             replaced_names |= {module.file.stem, *_names_in_mpy(module.compiled())}
 
-    unused_lines = unused.lines({file: source.parsed(file) for file in files}, compiled_names)
+    unused_lines = unused.lines(
+        {file: source.parsed(file) for file in reach_by_file}, compiled_names
+    )
     warnings = []
     for (file, line, why), is_required in failing.items():
         error = source.error_at(file, line, why)
         if is_required and (file, line) not in unused_lines:
             raise error
         warnings.append(str(error))
-    return warnings + portability.check(files, compiled_names | replaced_names, unused_lines)
+    return warnings + portability.check(
+        reach_by_file, compiled_names | replaced_names, unused_lines
+    )
 
 
-def first_import(found: list[AppModule], names: Collection[str]) -> tuple[Path, int] | None:
+def first_import(app_modules: list[AppModule], names: Collection[str]) -> tuple[Path, int] | None:
     """Return (file, line) of the first import of one of `names`, or None.
 
     A library's optional imports, such as those in a `try` block, do not count.
     """
-    for module in found:
+    for module in app_modules:
         if module.is_compiled:
             continue
         for name, line, is_required in _imports(module, None):
@@ -171,31 +188,31 @@ def first_import(found: list[AppModule], names: Collection[str]) -> tuple[Path, 
     return None
 
 
-def nodes_of(found: list[AppModule]) -> Iterator[tuple[AppModule, ast.AST]]:
+def nodes_of(app_modules: list[AppModule]) -> Iterator[tuple[AppModule, ast.AST]]:
     """Yield (module, AST node) for all source code that a board may run."""
-    for module in found:
+    for module in app_modules:
         if module.is_compiled:
             continue
         for node, _ in _walk(source.parsed(module.file)):
             yield module, node
 
 
-def first_call(found: list[AppModule], pattern: str) -> tuple[Path, int] | None:
+def first_call(app_modules: list[AppModule], pattern: str) -> tuple[Path, int] | None:
     """Return (file, line) of a call whose source code matches `pattern`."""
-    for module, node in nodes_of(found):
+    for module, node in nodes_of(app_modules):
         if isinstance(node, ast.Call) and re.fullmatch(pattern, ast.unparse(node)):
             return module.file, node.lineno
     return None
 
 
-def strings(found: list[AppModule]) -> Iterator[tuple[AppModule, int, str]]:
+def strings(app_modules: list[AppModule]) -> Iterator[tuple[AppModule, int, str]]:
     """Yield (module, line, text) of each literal string, and of each fixed part of an f-string."""
-    for module, node in nodes_of(found):
+    for module, node in nodes_of(app_modules):
         if isinstance(node, ast.Constant) and isinstance(node.value, str):
             yield module, node.lineno, node.value
 
 
-def _mains(path: Path) -> dict[Path, ast.AsyncFunctionDef]:
+def _find_mains(path: Path) -> dict[Path, ast.AsyncFunctionDef]:
     """Return {file: its `async def main`} for the candidates for the app's main module.
 
     A file with a syntax error is reported only if it may be the main module.
@@ -223,7 +240,8 @@ def _mains(path: Path) -> dict[Path, ast.AsyncFunctionDef]:
 
 
 def _main_module(path: Path) -> AppModule:
-    mains = _mains(path)
+    """Return the one module that has `main`. Raises UserError if a node could not start it."""
+    mains = _find_mains(path)
     if len(mains) != 1:
         what = "more than one" if mains else "no"
         raise UserError(f"{path} has {what} 'async def main(cluster)'")
@@ -231,12 +249,13 @@ def _main_module(path: Path) -> AppModule:
     file, function = mains.popitem()
     if not re.fullmatch(r"[\w-]+\.py", file.name):
         raise UserError(f"{file}: rename it: use letters and digits, and .py at the end")
-    _check_name(file.stem, file)
+    _reject_board_name(file.stem, file)
     if path.is_dir() and _locate(path / file.stem) != file:
         raise UserError(f"{file}: the package of the same name would hide it: rename one")
 
-    for node, context in _walk(source.parsed(file)):
-        if isinstance(node, ast.Call) and _starts_event_loop(node) and not context & _FUNCTIONS:
+    for node, ancestor_types in _walk(source.parsed(file)):
+        runs_on_import = not ancestor_types & _FUNCTIONS
+        if isinstance(node, ast.Call) and _starts_event_loop(node) and runs_on_import:
             raise source.error_at(
                 file,
                 node.lineno,
@@ -253,7 +272,7 @@ def _starts_event_loop(call: ast.Call) -> bool:
     return re.fullmatch(pattern, ast.unparse(call.func)) is not None
 
 
-def _check_name(name: str, file: Path) -> None:
+def _reject_board_name(name: str, file: Path) -> None:
     if _is_on_board(name):
         raise UserError(f"{file}: boards already have a module of this name: rename yours")
 
@@ -277,15 +296,17 @@ def _resolve(name: str, folder: Path | None) -> list[AppModule] | None:
     if folder is None or not all(part.isidentifier() for part in parts):
         return None
 
+    # Look in the app's folder, then on the board, and then in `lib`.
     root = folder
     if own := _locate(folder / parts[0]):
         if parts[0] not in subset.REPLACEABLE:
-            _check_name(parts[0], own)
+            _reject_board_name(parts[0], own)
     elif _is_on_board(parts[0]) and not _extends_the_image(folder / _LIB / parts[0]):
         return None
     else:
         root = folder / _LIB
 
+    # Importing "a.b" runs "a" first. A package without an `__init__` has no file to run.
     modules = []
     for count in range(1, len(parts) + 1):
         module = "/".join(parts[:count])
@@ -344,15 +365,15 @@ def _guessed_imports(module: AppModule, folder: Path | None) -> Iterator[_Import
 def _imports_in_source(module: AppModule, folder: Path | None) -> Iterator[_Import]:
     """Yield the imports in a module's source. An import under `try` or `if` is optional."""
     package = module.name.split("/")[:-1]
-    optional: set[type] = {ast.Try, ast.If}
+    optional_under: set[type] = {ast.Try, ast.If}
     if module.is_library:
         # A library often has functions for other platforms, which are never called on a board.
-        optional.update(_FUNCTIONS)
+        optional_under.update(_FUNCTIONS)
 
     nodes = list(_walk(source.parsed(module.file)))
     attributes = {node.attr for node, _ in nodes if isinstance(node, ast.Attribute)}
-    for node, context in nodes:
-        is_required = not context & optional
+    for node, ancestor_types in nodes:
+        is_required = not ancestor_types & optional_under
         if isinstance(node, ast.Import):
             for alias in node.names:
                 yield _Import(alias.name, node.lineno, is_required)
@@ -361,6 +382,7 @@ def _imports_in_source(module: AppModule, folder: Path | None) -> Iterator[_Impo
             if node.level > len(package) and is_required:
                 text = "a relative import works only inside a package: use the module's name"
                 raise source.error_at(module.file, node.lineno, text)
+            # One leading dot means the module's own package, and each further dot goes up a level.
             parents = package[: len(package) + 1 - node.level] if node.level else []
             name = _join(*parents, node.module or "")
             yield _Import(name, node.lineno, is_required)
@@ -395,14 +417,16 @@ def _join(*names: str) -> str:
     return ".".join(filter(None, names))
 
 
-def _walk(node: ast.AST, context: frozenset = frozenset()) -> Iterator[tuple[ast.AST, frozenset]]:
+def _walk(
+    node: ast.AST, ancestor_types: frozenset = frozenset()
+) -> Iterator[tuple[ast.AST, frozenset]]:
     """Yield (node, the types of its ancestors) for all code that an import may run or define."""
-    yield node, context
+    yield node, ancestor_types
     children = ast.iter_child_nodes(node)
     if isinstance(node, ast.If) and ast.unparse(node.test) in _NEVER_TRUE:
         children = node.orelse
     for child in children:
-        yield from _walk(child, context | {type(node)})
+        yield from _walk(child, ancestor_types | {type(node)})
 
 
 def _checked_mpy(file: Path) -> bytes:

@@ -62,13 +62,13 @@ class Module:
 
         # An import interns the path, for `__file__`.
         self.texts = {path}
-        strings = read_number(self._file)
-        constants = read_number(self._file)
-        self.strings = [self._string() for _ in range(strings)]
-        self.constants = [self._constant() for _ in range(constants)]
-        self.code = self._code()
+        string_count = read_number(self._file)
+        constant_count = read_number(self._file)
+        self.strings = [self._read_string() for _ in range(string_count)]
+        self.constants = [self._read_constant() for _ in range(constant_count)]
+        self.code = self._read_code()
 
-    def _string(self) -> int | str:
+    def _read_string(self) -> int | str:
         # The lowest bit says whether the rest is the number of a static qstr, or a length.
         number, is_static = divmod(read_number(self._file), 2)
         if is_static:
@@ -77,7 +77,7 @@ class Module:
         self.texts.add(text)
         return text
 
-    def _constant(self) -> Constant:
+    def _read_constant(self) -> Constant:
         (kind,) = self._file.read(1)
         if kind in _SINGLETONS:
             return _SINGLETONS[kind]
@@ -86,7 +86,7 @@ class Module:
 
         size = read_number(self._file)
         if kind == _TUPLE:
-            return tuple([self._constant() for _ in range(size)])
+            return tuple([self._read_constant() for _ in range(size)])
         data = self._file.read(size)
         if kind == _INT:
             return int(data)
@@ -101,8 +101,8 @@ class Module:
             self.texts.add(text)
         return text
 
-    def _code(self) -> Code:
+    def _read_code(self) -> Code:
         head = read_number(self._file)
         bytecode = self._file.read(head >> _LENGTH_SHIFT)
         count = read_number(self._file) if head & _HAS_FUNCTIONS else 0
-        return Code(bytecode, [self._code() for _ in range(count)])
+        return Code(bytecode, [self._read_code() for _ in range(count)])

@@ -40,8 +40,8 @@ def load(path: Path, is_source: bool = False) -> PackedApp:
         UserError: The nodes could not run the app. The message names the file and line.
     """
     if not is_source:
-        found = modules.find(path)
-        return _compile(found, _files(path, found))
+        app_modules = modules.find(path)
+        return _compile(app_modules, _files_to_send(path, app_modules))
 
     app = pack(sources(path))
     if len(app.bundle) > SIZE_MAX:
@@ -54,32 +54,34 @@ def load(path: Path, is_source: bool = False) -> PackedApp:
 
 def sources(path: Path) -> dict[str, bytes]:
     """Check an app as `load` does, and return its sources and files, as `pack` takes them."""
-    found = modules.find(path)
-    for module in found:
+    app_modules = modules.find(path)
+    for module in app_modules:
         if module.is_compiled:
             raise UserError(
                 f"{module.file}: simulated nodes cannot run .mpy files: install it with"
                 " 'mip install --no-mpy', or put its .py file next to it"
             )
 
-    sent = _files(path, found)
-    _compile(found, sent)
-    return {module.name: source.read(module.file) for module in found} | sent
+    sent = _files_to_send(path, app_modules)
+    # The result is not needed, but compiling rejects an app that boards could not run.
+    _compile(app_modules, sent)
+    return {module.name: source.read(module.file) for module in app_modules} | sent
 
 
-def _files(path: Path, found: list[modules.AppModule]) -> dict[str, bytes]:
-    return {"/" + name: data for name, data in files.find(path, found).sent.items()}
+def _files_to_send(path: Path, app_modules: list[modules.AppModule]) -> dict[str, bytes]:
+    return {"/" + name: data for name, data in files.find(path, app_modules).sent.items()}
 
 
-def _compile(found: list[modules.AppModule], sent: dict[str, bytes]) -> PackedApp:
-    compiled = {module.name: module.compiled() for module in found}
+def _compile(app_modules: list[modules.AppModule], sent: dict[str, bytes]) -> PackedApp:
+    """Bundle the compiled modules and the files `sent`. Raises UserError if that is too large."""
+    compiled = {module.name: module.compiled() for module in app_modules}
     app = pack(compiled | sent)
     if len(app.bundle) <= SIZE_MAX:
         return app
 
     advice = "shorten its strings and tables, or remove some code"
-    if len(found) > 1:
-        sizes = {str(module.file): len(compiled[module.name]) for module in found}
+    if len(app_modules) > 1:
+        sizes = {str(module.file): len(compiled[module.name]) for module in app_modules}
         advice += f". Its largest modules are {_three_largest(sizes)}"
     if sent:
         sizes = {name.removeprefix("/"): len(data) for name, data in sent.items()}
@@ -111,10 +113,10 @@ def digests(contents: dict[str, bytes]) -> dict[str, str]:
 
     The modules of a package share one digest, because MicroPython looks for them in one folder.
     """
-    hashes = {_top(name): hashlib.sha256() for name in contents}
+    hashes = {_top_level_name(name): hashlib.sha256() for name in contents}
     for name, data in sorted(contents.items()):
-        hashes[_top(name)].update(b"%s %d\n%s" % (name.encode(), len(data), data))
-    return {name: hashes[_top(name)].hexdigest()[:_DIGEST_DIGITS] for name in contents}
+        hashes[_top_level_name(name)].update(b"%s %d\n%s" % (name.encode(), len(data), data))
+    return {name: hashes[_top_level_name(name)].hexdigest()[:_DIGEST_DIGITS] for name in contents}
 
 
 def freezable(contents: dict[str, bytes]) -> dict[str, str]:
@@ -122,16 +124,16 @@ def freezable(contents: dict[str, bytes]) -> dict[str, str]:
 
     If one module of a package cannot be frozen, the whole package is left out.
     """
-    found = digests(contents)
-    unfit = set()
+    all_digests = digests(contents)
+    unfreezable = set()
     for name, data in contents.items():
         try:
             mpy.Module(name, data)
         except (ValueError, IndexError):
-            unfit.add(found[name])
-    return {name: digest for name, digest in found.items() if digest not in unfit}
+            unfreezable.add(all_digests[name])
+    return {name: digest for name, digest in all_digests.items() if digest not in unfreezable}
 
 
-def _top(name: str) -> str:
+def _top_level_name(name: str) -> str:
     """Return the top-level package or module of the module path `name`."""
     return name.partition("/")[0]

@@ -64,13 +64,13 @@ def check(
 
     # Each warning is given once per file, for its first occurrence.
     warnings: dict[tuple[Path, str], str] = {}
-    for file, (top_level, functions) in files.items():
+    for file, (top_level, function_reach) in files.items():
         scope = _Scope(trees[file], assigned, defined)
-        for node, reach in _walk(trees[file], top_level, functions):
-            for text, sureness in scope.problems(node):
+        for node, reach in _walk(trees[file], top_level, function_reach):
+            for text, certainty in scope.problems(node):
                 line = getattr(node, "lineno", None)
                 error = source.error_at(file, line, text)
-                if min(reach, sureness) == Reach.CERTAIN and (file, line) not in unused:
+                if min(reach, certainty) == Reach.CERTAIN and (file, line) not in unused:
                     raise error
                 warnings.setdefault((file, text), str(error))
     return list(warnings.values())
@@ -92,37 +92,37 @@ def _own_names(trees: Collection[ast.Module]) -> tuple[set[str], set[str]]:
     return assigned, defined
 
 
-def _walk(node: ast.AST, reach: Reach, functions: Reach) -> Iterator[tuple[ast.AST, Reach]]:
+def _walk(node: ast.AST, reach: Reach, function_reach: Reach) -> Iterator[tuple[ast.AST, Reach]]:
     """Yield `node` and its descendants, each with its Reach. GUARDED code is skipped.
 
-    `reach` is the Reach of `node`, and `functions` is the highest Reach of a function's body.
+    `reach` is the Reach of `node`, and `function_reach` is the highest Reach of a function's body.
     """
     if reach == Reach.GUARDED:
         return
     yield node, reach
     for field, value in ast.iter_fields(node):
-        inner = min(reach, _limit(node, field, functions))
+        child_reach = min(reach, _max_reach(node, field, function_reach))
         children = value if isinstance(value, list) else [value]
         for child in children:
             if isinstance(child, ast.AST):
-                yield from _walk(child, inner, functions)
+                yield from _walk(child, child_reach, function_reach)
             # A statement that may leave the block also guards the statements after it.
             if isinstance(child, ast.If | ast.Try) and _may_leave(child):
-                inner = min(inner, _limit(child, "body", functions))
+                child_reach = min(child_reach, _max_reach(child, "body", function_reach))
 
 
-def _limit(node: ast.AST, field: str, functions: Reach) -> Reach:
+def _max_reach(node: ast.AST, field: str, function_reach: Reach) -> Reach:
     """Return the highest Reach that the code in a field of `node` can have."""
     # Decorators are not checked, because MicroPython's compiler handles some of them itself.
     if field in _NEVER_EVALUATED or field == "decorator_list":
         return Reach.GUARDED
     if isinstance(node, _FUNCTIONS) and field == "body":
-        return functions
+        return function_reach
     if isinstance(node, ast.BoolOp) or (isinstance(node, ast.If | ast.IfExp) and field != "test"):
         test = node if isinstance(node, ast.BoolOp) else node.test
-        # A branch that tests the platform is guarded. Any other branch is assumed to run as surely
-        # as a function does: certainly in an app, and possibly in a library.
-        return Reach.GUARDED if _TESTS_PLATFORM.search(ast.unparse(test)) else functions
+        # A branch that tests the platform is guarded. Any other branch has the same Reach as a
+        # function's body: CERTAIN in an app, and POSSIBLE in a library.
+        return Reach.GUARDED if _TESTS_PLATFORM.search(ast.unparse(test)) else function_reach
     if isinstance(node, ast.Try) and field != "finalbody":
         caught = _caught(node)
         if caught & _PROBES:
@@ -169,17 +169,17 @@ class _Scope:
 
     def problems(self, node: ast.AST) -> Iterator[tuple[str, Reach]]:
         """Yield (problem with `node`, how certainly a board fails if it runs `node`)."""
-        uses = [self._use(node)]
+        references = [self._resolve(node)]
         if isinstance(node, ast.ImportFrom) and (module := _imported_from(node)):
-            uses = [(module, alias.name) for alias in node.names if alias.name != "*"]
-        for owner, name in filter(None, uses):
+            references = [(module, alias.name) for alias in node.names if alias.name != "*"]
+        for owner, name in filter(None, references):
             if subset.lacks(owner, name) and name not in self._exempt:
                 yield subset.why_missing(owner, name), Reach.CERTAIN
 
         match node:
             case ast.Name(id="start_new_thread") | ast.Attribute(attr="start_new_thread"):
                 yield _NO_THREADS, Reach.CERTAIN
-            case ast.Name() if uses == [("_thread", "start_new_thread")]:
+            case ast.Name() if references == [("_thread", "start_new_thread")]:
                 yield _NO_THREADS, Reach.CERTAIN
             case ast.Try():
                 yield from self._useless_guards(node)
@@ -191,15 +191,15 @@ class _Scope:
         keywords = [keyword.arg for keyword in node.keywords if keyword.arg]
         has_star = any(isinstance(argument, ast.Starred) for argument in node.args)
         count = None if has_star else len(node.args)
-        if use := self._use(node.func):
-            if why := subset.why_rejected(*use, count, keywords):
+        if reference := self._resolve(node.func):
+            if why := subset.why_rejected(*reference, count, keywords):
                 yield why, Reach.CERTAIN
-            match use, node.args:
+            match reference, node.args:
                 case ("struct", _), [ast.Constant(value=str(layout)), *_]:
                     if why := subset.why_bad_struct_format(layout):
                         yield why, Reach.CERTAIN
         elif isinstance(node.func, ast.Attribute):
-            if why := self._suspicion(node.func.attr, keywords):
+            if why := self._probable_problem(node.func.attr, keywords):
                 yield why, Reach.POSSIBLE
 
     def _useless_guards(self, node: ast.Try) -> Iterator[tuple[str, Reach]]:
@@ -217,15 +217,15 @@ class _Scope:
                         problem = f"`{line}` raises AttributeError on a board: catch that too"
                         yield problem, Reach.POSSIBLE
 
-    def _suspicion(self, method: str, keywords: list[str]) -> str | None:
+    def _probable_problem(self, method: str, keywords: list[str]) -> str | None:
         """Return what is probably wrong with a call of `method` on a value of unknown type."""
         if method in self._defined or method in self._exempt or method in _FILE_METHODS:
             return None
         if owners := subset.methods_of_boards().get(method):
-            reasons = {one: subset.why_rejected(one, method, None, keywords) for one in owners}
+            reasons = {kind: subset.why_rejected(kind, method, None, keywords) for kind in owners}
         else:
             owners = subset.methods_of_hosts_only().get(method, ())
-            reasons = {one: subset.why_missing(one, method) for one in owners}
+            reasons = {kind: subset.why_missing(kind, method) for kind in owners}
 
         # Warn only if the call fails on every type that has the method, and at least one of these
         # types is in HOST_TYPES.
@@ -234,7 +234,7 @@ class _Scope:
             return None
         return f"`.{method}()` will probably fail: {reasons[built_in[0]]}"
 
-    def _use(self, node: ast.AST) -> tuple[str, str] | None:
+    def _resolve(self, node: ast.AST) -> tuple[str, str] | None:
         """Return the (module or class, name) that `node` refers to, or None if it is unknown.
 
         For example, `time.sleep` gives ("time", "sleep"), and `print` gives ("builtins", "print").
@@ -263,9 +263,9 @@ class _Scope:
         if type(node) in _LITERALS:
             return _LITERALS[type(node)]
         if isinstance(node, ast.Call):
-            return "str" if self._use(node.func) == (subset.BUILTINS, "str") else None
-        use = self._use(node)
-        return subset.path_of(*use).lstrip(".") if use else None
+            return "str" if self._resolve(node.func) == (subset.BUILTINS, "str") else None
+        reference = self._resolve(node)
+        return subset.path_of(*reference).lstrip(".") if reference else None
 
 
 def _bindings(node: ast.AST) -> Iterator[tuple[str, str | None]]:

@@ -68,8 +68,8 @@ def compiled(path: Path, name: str) -> bytes:
     try:
         return build.compiled(name, read(path))
     except ValueError as error:  # MicroPython does not support all of Python.
-        found = re.search(r"line (\d+)", str(error))
-        line = int(found[1]) if found else None
+        line_match = re.search(r"line (\d+)", str(error))
+        line = int(line_match[1]) if line_match else None
         what = str(error).splitlines()[-1]
         if "invalid arch" in what:
             what = "native code depends on the chip: compile it to .mpy with `mpy-cross -march=...`"
@@ -131,29 +131,33 @@ def _mistakes(tree: ast.Module) -> Iterator[tuple[ast.expr, str]]:
         if not _is_cluster(node.value, functions) or node.attr.startswith("_"):
             continue
 
-        name = ast.unparse(node)
-        call = parents[node]
+        parent = parents[node]
         if node.attr not in known:
             hint = _HINTS.get(node.attr, "use one of " + ", ".join(_NAMES))
-            yield node, f"there is no `{name}`: {hint}"
-        elif not isinstance(call, ast.Call) or call.func is not node:
-            continue
-        elif node.attr == "watch":
-            if isinstance(parents[call], ast.Expr | ast.Await | ast.For):
-                yield node, f"`{name}(...)` needs `async for key, value in`"
-        elif node.attr == "lock":
-            use = parents[call]
-            if isinstance(use, ast.withitem):
-                use = parents[use]
-            match use:
-                case ast.Expr() | ast.Await() | ast.With() | ast.Attribute(attr="acquire"):
-                    yield node, f"`{name}(...)` needs `async with`"
-        elif node.attr in _COROUTINES and _is_never_awaited(call, functions[0], parents):
-            if isinstance(functions[0], ast.AsyncFunctionDef):
-                yield node, f"`{name}(...)` needs `await`"
-            else:
-                advice = f"use `asyncio.create_task({name}(...))`"
-                yield node, f"`{name}(...)` does nothing here: {advice}"
+            yield node, f"there is no `{ast.unparse(node)}`: {hint}"
+        elif isinstance(parent, ast.Call) and parent.func is node:
+            if mistake := _call_mistake(parent, node.attr, functions[0], parents):
+                yield node, mistake
+
+
+def _call_mistake(call: ast.Call, method: str, function: ast.AST, parents: dict) -> str | None:
+    """Return what is wrong with a `call` of the cluster's `method` inside `function`, or None."""
+    name = ast.unparse(call.func)
+    use = parents[call]
+    if method == "watch":
+        if isinstance(use, ast.Expr | ast.Await | ast.For):
+            return f"`{name}(...)` needs `async for key, value in`"
+    elif method == "lock":
+        if isinstance(use, ast.withitem):
+            use = parents[use]
+        match use:
+            case ast.Expr() | ast.Await() | ast.With() | ast.Attribute(attr="acquire"):
+                return f"`{name}(...)` needs `async with`"
+    elif method in _COROUTINES and _is_never_awaited(call, function, parents):
+        if isinstance(function, ast.AsyncFunctionDef):
+            return f"`{name}(...)` needs `await`"
+        return f"`{name}(...)` does nothing here: use `asyncio.create_task({name}(...))`"
+    return None
 
 
 def _enclosing_functions(
@@ -182,7 +186,10 @@ def _misplaced_awaits(tree: ast.Module, parents: dict) -> Iterator[tuple[ast.exp
 
 
 def _is_cluster(node: ast.expr, functions: list) -> bool:
-    """Return whether `node`, inside `functions` (innermost first), is the app's Cluster."""
+    """Return whether `node`, inside `functions` (innermost first), is the app's Cluster.
+
+    It must be the first parameter of `main`, or a parameter called `cluster`, and not be rebound.
+    """
     if isinstance(node, ast.Name):
         for function in functions:
             names = [argument.arg for argument in function.args.args]

@@ -135,7 +135,9 @@ def version() -> tuple[int, ...]:
 
 def module_named(name: str) -> str | None:
     """Return the module that `import name` gives on a board, like "time" for "utime", or None."""
-    (name,) = _table()[ALIAS].get(name, [name])
+    aliases = _table()[ALIAS]
+    if name in aliases:
+        (name,) = aliases[name]
     return name if name in _table()[MODULE] else None
 
 
@@ -232,7 +234,9 @@ def why_rejected(owner: str, name: str, count: int | None, keywords: Collection[
 
 def why_bad_struct_format(layout: str) -> str | None:
     """Return why a board rejects this format of `struct`, or None if it does not."""
-    if not (rest := _STRUCT_FORMAT.sub("", layout, count=1)):
+    # After the valid beginning is removed, the rest starts with the first unsupported character.
+    rest = _STRUCT_FORMAT.sub("", layout, count=1)
+    if not rest:
         return None
     advice = {"?": "use `B`", "c": "use `s`", "=": "use `<`", " ": "remove it"}.get(rest[0])
     return _with_advice(f"MicroPython's `struct` has no format {rest[0]!r}", advice)

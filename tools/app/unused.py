@@ -18,6 +18,7 @@ def lines(trees: Mapping[Path, ast.Module], used: Collection[str]) -> set[tuple[
     while pending:
         file, node = pending.pop()
         if isinstance(node, _Function) and node.name not in names and _needs_a_caller(node):
+            # Nothing has mentioned this function so far, so its body is set aside.
             unused[node.name].append((file, node))
             continue
         match node:
@@ -32,12 +33,12 @@ def lines(trees: Mapping[Path, ast.Module], used: Collection[str]) -> set[tuple[
                 pending += unused.pop(name, [])
         pending += [(file, child) for child in ast.iter_child_nodes(node)]
 
-    found = set()
+    unused_lines = set()
     for functions in unused.values():
         for file, function in functions:
             body = range(function.body[0].lineno, (function.end_lineno or 0) + 1)
-            found.update((file, line) for line in body)
-    return found
+            unused_lines.update((file, line) for line in body)
+    return unused_lines
 
 
 def _needs_a_caller(function: _Function) -> bool:

@@ -25,12 +25,13 @@ from raftnow.tools.sim.faults.mutants import MutatedSources, read_catalogue
 NODE = 3  # id of the buggy node
 CALM_S = 3  # fault-free time before each attempt
 BURST = 14  # writes that a client sends without waiting for results
+KEY = 0  # All writes go to this key.
 WAIT_S = 10
 MUTANTS = Path(__file__).with_name("bugs.txt")
 # The buggy node imports its own copies of these packages.
 COPIED = ("raftnow.raft.", "raftnow.firmware.", "raftnow.tools.sim.", "raftnow.tools.demo.")
 # With these timeouts, the buggy node campaigns before the others.
-SOON = {"election_min_ms": 150, "election_max_ms": 160}
+SHORT_TIMEOUTS = {"election_min_ms": 150, "election_max_ms": 160}
 
 
 @dataclass(frozen=True)
@@ -102,7 +103,7 @@ class BugControls:
     def pause(self, seconds: float) -> None:
         self.link.run(self._ended.is_set, seconds)
 
-    def other_leader(self) -> int:
+    def ensure_correct_leader(self) -> int:
         """Ensure that a node other than the buggy one is leader, and return its id."""
         leader = self.link.wait_leader(WAIT_S)
         if leader == NODE:
@@ -114,12 +115,12 @@ class BugControls:
         self.pause(0.5)
         return leader
 
-    def elected_leader(self) -> int:
+    def elect_with_buggy_vote(self) -> int:
         """Elect a new leader with the buggy node's vote, and return its id.
 
         Enough nodes are powered off during the election that the candidate needs that vote.
         """
-        leader = self.other_leader()
+        leader = self.ensure_correct_leader()
         successor, *others = (node for node in self.nodes if node not in (NODE, leader))
         off = others[: (len(self.nodes) - 1) // 2]
         for node in off:
@@ -130,7 +131,7 @@ class BugControls:
         return successor
 
     def write(self, node: int, value: int) -> None:
-        self.link.set(node, 0, value, WAIT_S)
+        self.link.set(node, KEY, value, WAIT_S)
 
     def repair(self) -> None:
         """Undo the previous attempt's faults: heal partitions and power all nodes on."""
@@ -154,81 +155,81 @@ class BugControls:
         return [leader] + others[: half - 1], others[half - 1 :]
 
 
-def _leader_dies(scene: BugControls) -> None:
+def _kill_leader(controls: BugControls) -> None:
     """Cut the power of a leader for which the buggy node has voted, to force an election."""
-    leader = scene.elected_leader()
-    scene.pause(1)
-    scene.simulated.kill(leader)
-    scene.pause(2)
-    scene.simulated.start(leader)
+    leader = controls.elect_with_buggy_vote()
+    controls.pause(1)
+    controls.simulated.kill(leader)
+    controls.pause(2)
+    controls.simulated.start(leader)
 
 
-def _reboots(scene: BugControls) -> None:
+def _restart_after_vote(controls: BugControls) -> None:
     """Restart the buggy node after it has voted."""
-    scene.elected_leader()
-    scene.pause(2.5)  # The viewer polls each node's state every two seconds.
-    scene.restart()
+    controls.elect_with_buggy_vote()
+    controls.pause(2.5)  # The viewer polls each node's state every two seconds.
+    controls.restart()
 
 
-def _loses_a_write(scene: BugControls) -> None:
+def _lose_write(controls: BugControls) -> None:
     """Commit a write on a bare majority that includes the buggy node.
 
     That node then restarts, and forms a majority with the nodes that never received the write.
     """
-    leader = scene.other_leader()
-    with_write, without_write = scene.halves(leader)
-    scene.simulated.part([with_write + [NODE], without_write])
-    scene.write(leader, 34)
-    scene.restart()
-    scene.simulated.part([with_write, without_write + [NODE]])
-    scene.link.wait_leader(WAIT_S, other_than=leader)
-    scene.pause(1)
+    leader = controls.ensure_correct_leader()
+    with_write, without_write = controls.halves(leader)
+    controls.simulated.part([with_write + [NODE], without_write])
+    controls.write(leader, 34)
+    controls.restart()
+    controls.simulated.part([with_write, without_write + [NODE]])
+    controls.link.wait_leader(WAIT_S, other_than=leader)
+    controls.pause(1)
 
 
-def _inherits_much(scene: BugControls) -> None:
+def _elect_with_old_entries(controls: BugControls) -> None:
     """Make the buggy node a leader that has to replicate many entries of an earlier term.
 
     The leader, which only reaches the buggy node, appends more entries than fit in a frame and is
     then isolated. Only the buggy node can now win an election. It sends the old entries frame by
     frame.
     """
-    leader = scene.other_leader()
-    others = [node for node in scene.nodes if node not in (leader, NODE)]
+    leader = controls.ensure_correct_leader()
+    others = [node for node in controls.nodes if node not in (leader, NODE)]
     with contextlib.ExitStack() as stack:
-        links = [stack.enter_context(Link.to(scene.cluster)) for _ in range(2)]
+        links = [stack.enter_context(Link.to(controls.cluster)) for _ in range(2)]
         for link in links:
             link.wait_leader(WAIT_S)
-            link.set(leader, 0, 1, WAIT_S)  # The first write opens the client's session.
+            link.set(leader, KEY, 1, WAIT_S)  # The first write opens the client's session.
 
-        scene.simulated.part([[leader, NODE], *([other] for other in others)])
+        controls.simulated.part([[leader, NODE], *([other] for other in others)])
         for _ in range(BURST):
             for link in links:
-                link.client.set(leader, 0, "a long text" * 9, link.now_ms())
+                link.client.set(leader, KEY, "a long text" * 9, link.now_ms())
                 link.flush()
         # Keep the pause short, or the leader would notice that it has lost its quorum.
-        scene.pause(0.15)
-        scene.simulated.part([[leader], [NODE, *others[1:]]])
-        scene.link.wait_leader(WAIT_S, other_than=leader)
-        scene.pause(1)
+        controls.pause(0.15)
+        controls.simulated.part([[leader], [NODE, *others[1:]]])
+        controls.link.wait_leader(WAIT_S, other_than=leader)
+        controls.pause(1)
 
 
-def _answers_alone(scene: BugControls) -> None:
+def _read_from_stale_leader(controls: BugControls) -> None:
     """Read from a stale leader.
 
     The buggy node leads, and is partitioned off with one follower. The others elect a new leader
     and commit a write. A client then reads through the partitioned follower.
     """
-    if scene.link.wait_leader(WAIT_S) != NODE:
-        admin.transfer(scene.link, NODE, WAIT_S)
-    follower, *others = (node for node in scene.nodes if node != NODE)
-    scene.write(NODE, 34)
-    scene.simulated.part([[NODE, follower], others])
-    scene.write(scene.link.wait_leader(WAIT_S, other_than=NODE), 35)
-    scene.link.read(follower, 1)
+    if controls.link.wait_leader(WAIT_S) != NODE:
+        admin.transfer(controls.link, NODE, WAIT_S)
+    follower, *others = (node for node in controls.nodes if node != NODE)
+    controls.write(NODE, 34)
+    controls.simulated.part([[NODE, follower], others])
+    controls.write(controls.link.wait_leader(WAIT_S, other_than=NODE), 35)
+    controls.link.read(follower, 1)
 
 
-def _writes(scene: BugControls) -> None:
-    scene.write(scene.other_leader(), 34)
+def _write_once(controls: BugControls) -> None:
+    controls.write(controls.ensure_correct_leader(), 34)
 
 
 BUGS = {
@@ -236,40 +237,40 @@ BUGS = {
         "campaigns in a term in which it has voted for another node",
         "one vote per term",
         ("a node campaigns in a term in which it has already voted",),
-        _leader_dies,
-        SOON,
+        _kill_leader,
+        SHORT_TIMEOUTS,
     ),
     "forget-vote": Bug(
         "does not save its vote to flash, and forgets it when it restarts",
         "one vote per term",
         ("the vote is not persisted",),
-        _reboots,
+        _restart_after_vote,
     ),
     "lost-writes": Bug(
         "reports its log as durable, but never writes it to flash",
         "leader completeness",
         ("entries are not persisted",),
-        _loses_a_write,
+        _lose_write,
     ),
     "old-commit": Bug(
         "commits entries of an old term by counting their copies",
         "commit rule",
         ("an old term is committed by counting",),
-        _inherits_much,
+        _elect_with_old_entries,
         # A tiny airtime budget makes the node send its entries frame by frame, not all at once.
-        SOON | {"airtime_percent": 1, "rate": "far"},
+        SHORT_TIMEOUTS | {"airtime_percent": 1, "rate": "far"},
     ),
     "stale-read": Bug(
         "stays leader when it is partitioned off, and answers reads without a quorum",
         "linearizable reads",
         ("a read needs no majority", "a leader without a quorum stays leader"),
-        _answers_alone,
+        _read_from_stale_leader,
     ),
     "wrong-sum": Bug(
         "stores each integer one too high",
         "state machine safety",
         ("an integer is one too high",),
-        _writes,
+        _write_once,
     ),
 }
 
@@ -282,26 +283,26 @@ class BrokenDemo(Demo):
             raise DemoError(f"a bug needs five nodes or more, not {nodes}: use --nodes 5")
         self.bug = BUGS[bug]
         super().__init__(nodes, special=self.bug.special(), **options)
-        self._shown = threading.Event()
-        self._showing = threading.Thread(target=self._show, daemon=True)
+        self._stop_faults = threading.Event()
+        self._fault_thread = threading.Thread(target=self._inject_faults, daemon=True)
 
     def __enter__(self) -> Self:
         super().__enter__()
-        self._showing.start()
+        self._fault_thread.start()
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._shown.set()
-        self._showing.join(2 * WAIT_S)
+        self._stop_faults.set()
+        self._fault_thread.join(2 * WAIT_S)
         super().__exit__()
 
-    def _show(self) -> None:
+    def _inject_faults(self) -> None:
         """Inject the faults that expose the bug again and again, until the demo ends."""
         with Link.to(self.cluster) as link:
-            scene = BugControls(self.cluster, link, self._shown)
-            while not self._shown.is_set():
+            controls = BugControls(self.cluster, link, self._stop_faults)
+            while not self._stop_faults.is_set():
                 # The bug itself may stall the cluster: try again.
                 with contextlib.suppress(LinkError):
-                    scene.repair()
-                    scene.pause(CALM_S)
-                    self.bug.show(scene)
+                    controls.repair()
+                    controls.pause(CALM_S)
+                    self.bug.show(controls)

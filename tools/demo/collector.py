@@ -36,8 +36,8 @@ class SimulatedCollector(Collector):
         names = [cluster_hash(cluster.network_name)]
         super().__init__(live.radio, udp, cluster.discovery_key, names, os.urandom)
         self._live = live
-        self._shown: tuple | None = None  # the SimulationState as last sent, without its time
-        self._show_at_s = 0.0
+        self._sent_fields: tuple | None = None  # the SimulationState as last sent, without its time
+        self._send_at_s = 0.0
 
     def advance(self, now_s: float) -> None:
         """Bridge pending frames, and send the simulation state if it has changed or is due.
@@ -47,18 +47,18 @@ class SimulatedCollector(Collector):
         """
         self.step(int(self._live.world.now_ms))
         live = self._live
-        shown = live.speed, live.parts(), live.example, live.heals, live.app_start
-        if now_s >= self._show_at_s or shown != self._shown:
-            self._shown = shown
-            self._show_at_s = now_s + EVERY_MS / 1000
-            state = SimulationState(int(self._live.world.now_ms), *shown)
+        fields = live.speed, live.parts(), live.example, live.heals, live.app_start
+        if now_s >= self._send_at_s or fields != self._sent_fields:
+            self._sent_fields = fields
+            self._send_at_s = now_s + EVERY_MS / 1000
+            state = SimulationState(int(self._live.world.now_ms), *fields)
             for subscriber in self.subscribers:
                 datagram = state.datagram(self.authenticator, subscriber.name)
                 self.send_to(datagram, subscriber.address)
 
     def subscribe(self, subscriber: Subscriber, stays: int, now_ms: int) -> None:
         if subscriber not in self.subscribers:
-            self._show_at_s = 0.0  # A new subscriber gets the state immediately.
+            self._send_at_s = 0.0  # A new subscriber gets the state immediately.
         super().subscribe(subscriber, stays, now_ms)
 
     def handle(self, kind: int, payload: memoryview, subscriber: Subscriber, now_ms: int) -> None:

@@ -105,10 +105,10 @@ class Demo:
 
         file.parent.mkdir(parents=True, exist_ok=True)
         self.cluster.save(file)
-        self._mark = mark_running(file)
+        self._lock_file = mark_running(file)
         self._collector = SimulatedCollector(self.cluster, self.live, self._udp)
         self._ended = threading.Event()
-        self._thread = threading.Thread(target=self._live, daemon=True, name="simulated nodes")
+        self._thread = threading.Thread(target=self._run, daemon=True, name="simulated nodes")
 
     def __enter__(self) -> "Demo":
         self._thread.start()
@@ -124,9 +124,9 @@ class Demo:
         self.world.close()
         self._network.close()
         self._udp.close()
-        self._mark.close()
+        self._lock_file.close()
 
-    def _live(self) -> None:
+    def _run(self) -> None:
         while not self._ended.is_set():
             self._step(time.monotonic())
             # Windows raises OSError if a client has closed its socket.

@@ -56,9 +56,20 @@ def random_ranges(count: int, seed: int | None) -> list[tuple[float, float]]:
         return []
     # Leave gaps between the ranges, because a node that campaigns only slightly later can still
     # win.
-    parts = [(position / count, (position + 0.5) / count) for position in range(count)]
-    Random(seed).shuffle(parts)
-    return parts
+    ranges = [(position / count, (position + 0.5) / count) for position in range(count)]
+    Random(seed).shuffle(ranges)
+    return ranges
+
+
+def _shared_settings(cluster: ClusterConfig) -> dict:
+    """Return the part of a node's config that is the same on all nodes."""
+    first_node = cluster.nodes[0]
+    settings = replace(cluster, boards=[]).node_config(first_node)
+    del settings["id"], settings["voters"]
+    if "gateway" in settings:
+        # The gateway's settings name the boards, so they need the complete configuration.
+        settings["gateway"] = cluster.node_config(first_node)["gateway"]
+    return settings
 
 
 class LiveCluster(Observer[DemoNode]):
@@ -87,12 +98,7 @@ class LiveCluster(Observer[DemoNode]):
         observers: Iterable[Observer] = (),
         awaits_client: bool = False,
     ) -> None:
-        settings = replace(cluster, boards=[]).node_config(cluster.nodes[0])
-        del settings["id"], settings["voters"]
-        if "gateway" in settings:
-            # The gateway's settings name the boards, so they need the complete configuration.
-            settings["gateway"] = cluster.node_config(cluster.nodes[0])["gateway"]
-
+        settings = _shared_settings(cluster)
         own_settings = {
             node_id: cluster.own_settings(node_id) | digests(cluster.node_config(node_id))
             for node_id in cluster.nodes + cluster.sleepers
@@ -127,7 +133,7 @@ class LiveCluster(Observer[DemoNode]):
         self.awaits_client = awaits_client
         self.heals = 0
         self.app_start: dict[int, int] = {}
-        self._followed_s: float | None = None  # the caller's clock at the last call of advance()
+        self._advanced_s: float | None = None  # the caller's clock at the last call of advance()
         self._example: tuple[str, dict[str, bytes]] = NO_APP, {}  # the last chosen (name, app)
 
         world.at(0, self._write_first_values, NO_APP)
@@ -148,10 +154,10 @@ class LiveCluster(Observer[DemoNode]):
 
     def advance(self, now_s: float) -> None:
         """Simulate the real time elapsed since the previous call, up to STEP_MAX_MS."""
-        if self._followed_s is not None:
-            passed_ms = min(1000 * (now_s - self._followed_s), STEP_MAX_MS)
+        if self._advanced_s is not None:
+            passed_ms = min(1000 * (now_s - self._advanced_s), STEP_MAX_MS)
             self.world.run(max(0, passed_ms) * self.speed)
-        self._followed_s = now_s
+        self._advanced_s = now_s
 
     def run_at(self, speed: float) -> None:
         """Set the simulated seconds per real second, at most SPEED_MAX. 0 stops time."""

@@ -35,11 +35,11 @@ class DemoNode(AppNode):
 
     def sleep(self, ms: float | None) -> None:
         if ms != 0:
-            ends = [f"for {ms / 1000:g} s"] if ms else []
-            ends += [f"until pin {pin} wakes it" for pin in self.circuit.wake_pins()]
+            wake_conditions = [f"for {ms / 1000:g} s"] if ms else []
+            wake_conditions += [f"until pin {pin} wakes it" for pin in self.circuit.wake_pins()]
             awake_s = (self.world.now_us - self.circuit.woke_us) / 1e6
             self._boot_message = (
-                f"was awake for {awake_s:.1f} s, and then slept {' or '.join(ends)}"
+                f"was awake for {awake_s:.1f} s, and then slept {' or '.join(wake_conditions)}"
             )
         super().sleep(ms)
 

@@ -110,7 +110,7 @@ class _Tour:
 
     def _replicate(self) -> None:
         self._begin("2. The client writes through a follower. Every node gets a copy.")
-        self._commit(1, 34)
+        self._commit(key=1, value=34)
         self._show_copies()
 
     def _fail_over(self) -> int:
@@ -120,17 +120,17 @@ class _Tour:
         self._controls.kill(leader)
         self._off.add(leader)
         term = self._announce_leader(other_than=leader)
-        self._commit(2, 55)
+        self._commit(key=2, value=55)
         return self._traffic.first_append_ms[term] - self._traffic.last_frame_ms[leader]
 
     def _partition(self) -> None:
-        alone = self._follower()
-        self._begin(f"4. Node {alone} is cut off from the others. Only a majority can write.")
-        self._controls.part([[alone], [node for node in NODES if node != alone]])
-        self._cut_off.add(alone)
-        if self._write(alone, 3, 99, MINORITY_S):
-            raise DemoError(f"node {alone} has committed a write without a majority")
-        self._commit(4, 89)
+        isolated = self._follower()
+        self._begin(f"4. Node {isolated} is cut off from the others. Only a majority can write.")
+        self._controls.part([[isolated], [node for node in NODES if node != isolated]])
+        self._cut_off.add(isolated)
+        if self._write(isolated, key=3, value=99, timeout_s=MINORITY_S):
+            raise DemoError(f"node {isolated} has committed a write without a majority")
+        self._commit(key=4, value=89)
         self._show_copies()
 
     def _reunite(self) -> None:
@@ -179,7 +179,7 @@ class _Tour:
             raise DemoError("a majority is connected, but it has not committed the write")
         self._expected[str(key)] = value
 
-    def _copy(self, node: int) -> dict:
+    def _read_copy(self, node: int) -> dict:
         """Return the node's own copy of the store, or {} if the node does not answer."""
         return self._link.read(node, WAIT_S, STALE).values_as(dict) or {}
 
@@ -187,7 +187,7 @@ class _Tour:
         """Return {node: its copy}, once all have the committed writes or WAIT_S has passed."""
         end_s = self._link.passed_s() + WAIT_S
         while True:
-            copies = {node: self._copy(node) for node in nodes}
+            copies = {node: self._read_copy(node) for node in nodes}
             if not self._differing(copies) or self._link.passed_s() > end_s:
                 return copies
             self._pause(POLL_S)
@@ -203,19 +203,19 @@ class _Tour:
             if node in self._off:
                 state = "no power"
             elif node in self._cut_off:
-                state = f"cut off   {self._array(self._copy(node))}"
+                state = f"cut off   {self._format_copy(self._read_copy(node))}"
             else:
                 role = "leader" if node == leader else "follower"
-                state = f"{role:<8}  {self._array(copies[node])}"
+                state = f"{role:<8}  {self._format_copy(copies[node])}"
             self._say(f"     node {node}  {state}")
 
         if differing := self._differing(copies):
             raise DemoError(
                 f"the copies do not agree: node {differing[0]} should have"
-                f" {self._array(self._expected)}"
+                f" {self._format_copy(self._expected)}"
             )
 
-    def _array(self, copy: dict) -> str:
+    def _format_copy(self, copy: dict) -> str:
         if not copy:
             return "no data"
         return "[" + ", ".join(value_text(copy.get(key)) for key in self._expected) + "]"

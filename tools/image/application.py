@@ -77,8 +77,8 @@ class Application:
         return struct.unpack_from(form, data, at)
 
     def write(self, address: int, data: bytes) -> None:
-        held, at = self._locate(address, len(data))
-        held[at : at + len(data)] = data
+        segment_data, at = self._locate(address, len(data))
+        segment_data[at : at + len(data)] = data
 
     def find(self, data: bytes, step: int = 4) -> Iterator[int]:
         """Yield each address, aligned to `step` bytes, at which `data` occurs."""

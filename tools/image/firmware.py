@@ -86,9 +86,9 @@ def app_modules(app: dict[str, bytes]) -> dict[str, bytes]:
     return modules | {index: build.compiled(index, source.encode())}
 
 
-def file_name(start: str, kind: images.Kind) -> str:
-    """Return the image file name for chip model `kind`, with the prefix `start`."""
-    return f"{start}-{kind.name.lower()}.bin"
+def file_name(name_prefix: str, kind: images.Kind) -> str:
+    """Return the image file name for chip model `kind`, with the prefix `name_prefix`."""
+    return f"{name_prefix}-{kind.name.lower()}.bin"
 
 
 def describe_dry_run() -> Iterator[str]:

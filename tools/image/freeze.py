@@ -63,41 +63,60 @@ def freeze(application: bytes, modules: dict[str, bytes]) -> bytes:
         raise ValueError(f"{path} must stay a file, so that users can change it")
 
     image = Application(application)
-    found = Interpreter(image)
+    interpreter = Interpreter(image)
     parsed = [Module(path, data) for path, data in modules.items()]
-    tables = Tables(image.end, found.strings, found.types)
+    tables = Tables(image.end, interpreter.strings, interpreter.types)
 
-    # String lookup starts at the last pool, which has a fixed address. We move that pool and put an
-    # empty one in its place, which links to the new strings. Its capacity is 0, so MicroPython
-    # never adds strings to it.
-    _, _, _, length, _, _ = image.read(found.pool, _POOL.format)
-    (last_pool,) = image.read(found.pool, f"{_POOL.size + 4 * length}s")
-    moved = tables.add(last_pool)
     texts = {text for module in parsed for text in module.texts}
-    for path in [*modules, *found.modules]:
+    for path in [*modules, *interpreter.modules]:
         texts.update(_import_strings(path))
-    pool = tables.add_strings(texts, moved)
-    image.write(found.pool, _words(pool, len(tables.strings), 0, 0))
+    _intern_strings(image, interpreter.pool, tables, texts)
+    _register_modules(image, interpreter, tables, parsed)
+    _append_tables(image, interpreter.region, tables)
+    return image.pack()
 
-    # Redirect the code to the new module lists.
+
+def _intern_strings(image: Application, pool_at: int, tables: "Tables", texts: set[str]) -> None:
+    """Add `texts` to the chain of qstr pools, whose last pool is at the address `pool_at`.
+
+    Every lookup starts at that fixed address. So the last pool is moved, the new pool links to it,
+    and an empty pool at the fixed address links to the new one.
+    """
+    _, _, _, length, _, _ = image.read(pool_at, _POOL.format)
+    (last_pool,) = image.read(pool_at, f"{_POOL.size + 4 * length}s")
+    moved_pool_at = tables.add(last_pool)
+    new_pool_at = tables.add_strings(texts, previous=moved_pool_at)
+    # The empty pool has a capacity and a length of 0, so MicroPython never adds strings to it.
+    image.write(pool_at, _words(new_pool_at, len(tables.strings), 0, 0))
+
+
+def _register_modules(
+    image: Application, interpreter: "Interpreter", tables: "Tables", modules: list[Module]
+) -> None:
+    """Build lists of the official frozen modules and `modules`, and make the code use them."""
+    paths = {module.path for module in modules}
     frozen = {}
-    for name, address in found.modules.items():
-        new_name = f"official_{name}" if name in modules else name
+    for name, address in interpreter.modules.items():
+        new_name = f"official_{name}" if name in paths else name
         frozen[new_name] = address
-    for module in parsed:
+    for module in modules:
         frozen[module.path] = tables.add_module(module)
-    names = "".join(name + "\0" for name in [*frozen, ""]).encode()
-    _redirect(image, found.addresses, tables.add(_words(*frozen.values())))
-    _redirect(image, found.names, tables.add(names))
 
+    # An empty name ends the list of names.
+    names = "".join(name + "\0" for name in [*frozen, ""]).encode()
+    _redirect(image, interpreter.addresses, tables.add(_words(*frozen.values())))
+    _redirect(image, interpreter.names, tables.add(names))
+
+
+def _append_tables(image: Application, region_at: int, tables: "Tables") -> None:
+    """Append `tables` to the read-only data, whose memory region is described at `region_at`."""
     # ESP-IDF treats the pages after the read-only data as free address space. Shrink that free
     # region by the pages that the new tables take.
     taken = math.ceil(len(tables.data) / _PAGE) * _PAGE
-    start, end, size = image.read(found.region, "<3I")
-    image.write(found.region, _words(start + taken, end, size - taken))
+    start, end, size = image.read(region_at, "<3I")
+    image.write(region_at, _words(start + taken, end, size - taken))
     padding = b"\xff" * (-len(tables.data) % _STEP)
     image.add(tables.data + padding)
-    return image.pack()
 
 
 def _import_strings(path: str) -> Iterator[str]:
@@ -143,8 +162,10 @@ class Interpreter:
             flag = _SORTED if strings else 0
             header = _words(pool, len(strings) | flag, _POOL_CAPACITY)
             candidates = [(at, self._read_pool(at)) for at in self._application.find(header)]
-            pool, found = _only([(at, texts) for at, texts in candidates if texts], "strings")
-            strings += found
+            pool, pool_strings = _only(
+                [(at, texts) for at, texts in candidates if texts], "strings"
+            )
+            strings += pool_strings
         return pool, strings
 
     def _read_pool(self, address: int) -> list[str]:
@@ -162,8 +183,10 @@ class Interpreter:
             return []
 
         # The first string is empty, and has no hash.
-        fits = all(value in (0, _hash(text)) for value, text in zip(hashes, texts, strict=True))
-        return [text.decode() for text in texts] if fits else []
+        hashes_match = all(
+            value in (0, _hash(text)) for value, text in zip(hashes, texts, strict=True)
+        )
+        return [text.decode() for text in texts] if hashes_match else []
 
     def _find_type(self, name: str) -> int:
         """Return the address of the built-in type `name`.
@@ -173,16 +196,16 @@ class Interpreter:
         """
         application = self._application
         number = self.strings.index(name)
-        found = set()
-        for at in application.find(_words(_string(number))):
+        matches = set()
+        for at in application.find(_words(_qstr_word(number))):
             (address,) = self._read(at + 4, "<I")
             if application.start <= address < application.end:
                 its_type, its_name = self._read(address, "<I2xH")
                 # Every type object has the type `type`. That one is located first, and points to
                 # itself.
                 if its_type == self.types.get("type", address) and its_name == number:
-                    found.add(address)
-        return _only(found, "types")
+                    matches.add(address)
+        return _only(matches, "types")
 
     def _find_modules(self) -> tuple[int, int, dict[str, int]]:
         """Return (address of the module list, address of the name list, {name: address}).
@@ -190,7 +213,7 @@ class Interpreter:
         The name list directly follows the module list. A module starts with a pointer to its qstr
         table, whose first entry is its name.
         """
-        found = []
+        matches = []
         for match in re.finditer(rb"(?:[\w/]+\.py\0)+\0", self._application.constants):
             # The list of names begins at a multiple of 4. Any matched bytes before that are the end
             # of the preceding pointer.
@@ -200,12 +223,12 @@ class Interpreter:
             addresses_at = names_at - 4 * len(names)
             try:
                 addresses = self._read(addresses_at, f"<{len(names)}I")
-                called = [self._module_name(address) for address in addresses]
+                actual_names = [self._module_name(address) for address in addresses]
             except (ImageError, IndexError):
                 continue
-            if called == names:
-                found.append((addresses_at, names_at, dict(zip(names, addresses, strict=True))))
-        return _only(found, "frozen modules")
+            if actual_names == names:
+                matches.append((addresses_at, names_at, dict(zip(names, addresses, strict=True))))
+        return _only(matches, "frozen modules")
 
     def _module_name(self, address: int) -> str:
         (qstr_table,) = self._read(address, "<I")
@@ -216,15 +239,16 @@ class Interpreter:
         """Return the address of the entry for the flash region that has the read-only data."""
         start = self._application.start
         end = self._application.end
-        found = []
+        matches = []
         for at in range(start, end - _REGION.size, 4):
-            first, behind, size, _, memories, _ = self._read(at, _REGION.format)
-            is_region = behind == first + size and first % _PAGE == 0 and size % _PAGE == 0
-            has_data = first <= (start & _REGION_ADDRESS_MASK) < behind
+            region_start, region_end, size, _, memories, _ = self._read(at, _REGION.format)
+            is_aligned = region_start % _PAGE == 0 and size % _PAGE == 0
+            is_region = is_aligned and region_end == region_start + size
+            has_data = region_start <= (start & _REGION_ADDRESS_MASK) < region_end
             is_flash = memories in (1, 3)  # flash alone, or flash and other memory
             if is_region and has_data and is_flash:
-                found.append(at)
-        return _only(found, "regions of memory")
+                matches.append(at)
+        return _only(matches, "regions of memory")
 
 
 def _redirect(image: Application, old: int, new: int) -> None:
@@ -234,9 +258,9 @@ def _redirect(image: Application, old: int, new: int) -> None:
 
     # RISC-V code builds an address with two instructions. Another one may lie between them.
     for register in range(1, 32):
-        old_lui, old_addi = _loads(old, register)
-        new_lui, new_addi = _loads(new, register)
-        for lui_at in image.find(old_lui, 2):
+        old_lui, old_addi = _encode_load(old, register)
+        new_lui, new_addi = _encode_load(new, register)
+        for lui_at in image.find(old_lui, step=2):
             for addi_at in (lui_at + 4, lui_at + 6, lui_at + 8):
                 (instruction,) = image.read(addi_at, "4s")
                 if instruction == old_addi:
@@ -248,7 +272,7 @@ def _redirect(image: Application, old: int, new: int) -> None:
         image.write(at, data)
 
 
-def _loads(address: int, register: int) -> tuple[bytes, bytes]:
+def _encode_load(address: int, register: int) -> tuple[bytes, bytes]:
     """Encode the RISC-V `lui` (upper 20 bits) and `addi` (signed rest) that load `address`."""
     # `addi` treats its 12 bits as signed. If they are negative, the upper part must be one higher.
     high = (address + 0x800) & 0xFFFFF000
@@ -292,18 +316,18 @@ class Tables:
 
     def add_strings(self, texts: set[str], previous: int) -> int:
         """Add a qstr pool with those `texts` that are not interned yet. Return its address."""
-        before = len(self.strings)
+        old_count = len(self.strings)
         self.strings = self.strings + sorted(texts.difference(self.strings))
         self._numbers = {text: number for number, text in enumerate(self.strings)}
 
-        new = [text.encode() for text in self.strings[before:]]
+        new = [text.encode() for text in self.strings[old_count:]]
         hashes = self.add(struct.pack(f"<{len(new)}H", *map(_hash, new)))
         sizes = self.add(bytes(map(len, new)))
-        pointers = [self.add(text + b"\0", 1) for text in new]
+        pointers = [self.add(text + b"\0", step=1) for text in new]
 
         # An empty pool is not marked as sorted, because MicroPython would search it forever.
         flag = _SORTED if new else 0
-        header = previous, before | flag, len(new), len(new), hashes, sizes
+        header = previous, old_count | flag, len(new), len(new), hashes, sizes
         return self.add(_words(*header, *pointers))
 
     def add_module(self, module: Module) -> int:
@@ -312,25 +336,25 @@ class Tables:
             entry if isinstance(entry, int) else self._numbers[entry] for entry in module.strings
         ]
         strings = self.add(struct.pack(f"<{len(numbers)}H", *numbers))
-        constants = self.add(_words(*map(self._constant, module.constants)))
-        return self.add(_words(strings, constants, self._code(*module.code)))
+        constants = self.add(_words(*map(self._encode_constant, module.constants)))
+        return self.add(_words(strings, constants, self._add_code(*module.code)))
 
-    def _code(self, bytecode: bytes, functions: list) -> int:
+    def _add_code(self, bytecode: bytes, functions: list) -> int:
         """Add a function and its nested `functions`, and return its address.
 
         A function without nested functions needs no descriptor, and is stored as bare bytecode.
         """
-        address = self.add(bytecode, 1)
+        address = self.add(bytecode, step=1)
         if not functions:
             return address
-        pointers = self.add(_words(*[self._code(*function) for function in functions]))
+        pointers = self.add(_words(*[self._add_code(*function) for function in functions]))
 
         # The generator flag is in the second byte of the signature, if there is one (py/bc.h).
         has_second_byte = bytecode[0] >= 0x80
         is_generator = has_second_byte and bool(bytecode[1] & 0x40)
         return self.add(struct.pack("<2x2B2I", _KIND_BYTECODE, is_generator, address, pointers))
 
-    def _constant(self, value: Constant) -> int:
+    def _encode_constant(self, value: Constant) -> int:
         """Encode a constant as an object word: an immediate value or a pointer."""
         if value is None or isinstance(value, bool):
             return _IMMEDIATES[value]
@@ -338,18 +362,19 @@ class Tables:
             # The lowest bit marks the word as a small integer.
             return ((value << 1) | 1) & 0xFFFFFFFF
         if isinstance(value, str) and value in self._numbers:
-            return _string(self._numbers[value])
+            return _qstr_word(self._numbers[value])
         type_address = self._types[type(value).__name__]
-        return self.add(_words(type_address) + self._content(value))
+        return self.add(_words(type_address) + self._encode_fields(value))
 
-    def _content(self, value: int | float | str | bytes | tuple) -> bytes:
+    def _encode_fields(self, value: int | float | str | bytes | tuple) -> bytes:
         """Encode the fields of an object that follow its type pointer."""
         if isinstance(value, tuple):
-            return _words(len(value), *map(self._constant, value))
+            return _words(len(value), *map(self._encode_constant, value))
         if isinstance(value, float):
             # As on the chip, a literal that is too large for 32 bits is infinite.
             return struct.pack("<f", array("f", [value])[0])
         if isinstance(value, int):
+            # A large integer is an array of 16-bit digits, with its sign in the header.
             digits = math.ceil(value.bit_length() / 16)
             address = self.add(abs(value).to_bytes(2 * digits, "little"))
             header = (digits << _MPZ_CAPACITY_SHIFT) | _MPZ_FIXED_DIGITS
@@ -357,14 +382,14 @@ class Tables:
                 header |= _MPZ_NEGATIVE
             return _words(header, digits, address)
         data = value.encode() if isinstance(value, str) else value
-        return _words(_hash(data), len(data), self.add(data + b"\0", 1))
+        return _words(_hash(data), len(data), self.add(data + b"\0", step=1))
 
 
-def _only(found: Collection[_Found], what: str) -> _Found:
-    """Return the single item of `found`, or raise an ImageError that names `what` was sought."""
-    if len(found) != 1:
+def _only(matches: Collection[_Found], what: str) -> _Found:
+    """Return the single item of `matches`, or raise an ImageError that names `what` was sought."""
+    if len(matches) != 1:
         raise ImageError(f"we do not know this version of MicroPython, as its {what} differ")
-    return next(iter(found))
+    return next(iter(matches))
 
 
 def _words(*numbers: int) -> bytes:
@@ -372,7 +397,7 @@ def _words(*numbers: int) -> bytes:
     return struct.pack(f"<{len(numbers)}I", *numbers)
 
 
-def _string(number: int) -> int:
+def _qstr_word(number: int) -> int:
     """Encode qstr `number` as an object word."""
     return number << 3 | 2
 

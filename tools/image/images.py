@@ -23,6 +23,7 @@ RELEASE = "20251209-v1.27.0"
 VERSION = RELEASE.partition("-")[2]  # The firmware is tested only with this version.
 OLDEST = (1, 27)
 MAGIC = 0xE9  # the first byte of a bootloader or an application
+_IMAGE_BYTES_MIN = 128 * 1024
 
 
 class Kind(NamedTuple):
@@ -85,14 +86,14 @@ class Image:
     """
 
     def __init__(self, kind: Kind, data: bytes, source: object = "this file") -> None:
-        if len(data) < 0x20000 or data[0] != MAGIC:
+        if len(data) < _IMAGE_BYTES_MIN or data[0] != MAGIC:
             raise ImageError(f"{source} is not an image of MicroPython for the ESP32")
 
         (number,) = struct.unpack_from("<H", data, 12)  # the header's chip id
         if number != kind.number:
-            other = BY_NUMBER[number].name if number in BY_NUMBER else f"chip {number}"
+            image_chip = BY_NUMBER[number].name if number in BY_NUMBER else f"chip {number}"
             raise ImageError(
-                f"{source} is for the {other}, and this board has an {kind.name}",
+                f"{source} is for the {image_chip}, and this board has an {kind.name}",
                 f"download {kind.release} from micropython.org/download",
             )
 
@@ -103,7 +104,9 @@ class Image:
 
         table_start = partitions.TABLE_ADDRESS - kind.offset
         table = data[table_start : table_start + partitions.TABLE_BYTES]
-        applications = [one for one in partitions.unpack(table) if one.type == partitions.TYPE_APP]
+        applications = [
+            entry for entry in partitions.unpack(table) if entry.type == partitions.TYPE_APP
+        ]
         if applications not in ([partitions.STOCK_APPLICATION], [partitions.APPLICATION]):
             raise ImageError(f"{source} has its application at another offset")
 
