@@ -37,10 +37,10 @@ if sys.implementation.name == "micropython":
     run_until_complete = _core.run_until_complete
 
 
-def awaits(task: "Any", other: "asyncio.Task | None") -> bool:
-    """Return True if `task` is `other` or awaits it. Cancelling `task` then cancels `other`."""
+def awaits(task: "Any", target: "asyncio.Task | None") -> bool:
+    """Return True if `task` is `target` or awaits it. Cancelling `task` then cancels `target`."""
     while isinstance(task, asyncio.Task):
-        if task is other:
+        if task is target:
             return True
         # CPython's tasks, which have `uncancel`, keep what they await under another name.
         task = getattr(task, "_fut_waiter" if hasattr(task, "uncancel") else "data")

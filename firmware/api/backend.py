@@ -88,6 +88,7 @@ class Backend:
         call = self._begin(command)
         try:
             if call.result:
+                # Even a call that is answered at once lets the other tasks run.
                 await asyncio.sleep(0)
             while not call.result:
                 # An attempt that was answered with BUSY has set the event without a result, so

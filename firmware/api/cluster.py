@@ -278,7 +278,8 @@ class Cluster(StoreApi):
             return
         if ttl is not None:
             raise ValueError("a key cannot be ephemeral and have a ttl: leave out one of them")
-        # A lease names the node's identity, which exists only once the node has joined.
+        # A lease names the node's identity, which exists only once the node has joined. A read
+        # waits until then.
         if not codes.incarnation_of(self._raft.identity):
             await self._read(None, "", False)
         command = self._backend.load_leases().as_ephemeral(command)

@@ -39,7 +39,8 @@ def raise_unless_committed(code: int) -> None:
     """Raise the exception for the result `code` of a read or a write, unless it is COMMITTED."""
     if code == codes.COMMITTED:
         return
-    # NO_SESSION is indeterminate too: a copy may have been applied before the session expired.
+    # The codes below REJECTED leave the outcome open. So does NO_SESSION, because a copy of the
+    # write may have been applied before the session expired.
     if code < codes.REJECTED or code == codes.NO_SESSION:
         kind = Indeterminate
         code = codes.INDETERMINATE

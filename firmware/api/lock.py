@@ -48,8 +48,8 @@ def lock_key(name: str) -> bytes:
 def holder_of(leases: "Leases", key: bytes, ignored: "LockClaim | None" = None) -> int:
     """Return the id of the node that holds the lock with the encoded `key`, or 0. A stale read.
 
-    A lease of this node counts only if it belongs to a claim other than `ignored`, because the node
-    is about to release any lease without a claim.
+    If this node owns the lock's lease but has no claim for it, the lock counts as free, because the
+    node is about to release that lease. The claim `ignored` is treated as absent.
     """
     lease = leases.replica.state_machine.lease(key)
     if not lease:
@@ -145,15 +145,15 @@ class LockState:
         """Release the lock, whose body has ended with an exception of `kind`, or with None."""
         task = self.task
         # Only the lock's own cancellation becomes LockLost. One from outside must propagate.
-        is_ours = kind is _Lost
+        is_own_cancellation = kind is _Lost
         self._release()
         # On CPython, the task's count of cancellations shows whether there was also one from
         # outside. asyncio.timeout uses the same method.
         if self.is_cancelled and hasattr(task, "uncancel"):
             task.uncancel()
-            is_ours = is_ours or kind is asyncio.CancelledError
-            is_ours = is_ours and task.cancelling() <= self._cancelling
-        if self.is_cancelled and (kind is None or is_ours):
+            is_own_cancellation = is_own_cancellation or kind is asyncio.CancelledError
+            is_own_cancellation = is_own_cancellation and task.cancelling() <= self._cancelling
+        if self.is_cancelled and (kind is None or is_own_cancellation):
             raise LockLost("the lock %r could not be renewed in time" % self.name)
 
     def _release(self) -> None:
@@ -171,11 +171,15 @@ class LockState:
         waited_ms = replica.now_ms() - self._began_ms
         if waited_ms < 1000 * self._timeout:
             return False
+
+        # The timeout is over. But so that a short timeout can succeed at all, the wait for a free
+        # lock continues for as long as any call may take.
         if waited_ms >= replica.raft.settings.proposal_ms:
             return True
         if not replica.is_current():
+            # This node cannot tell whether the lock is free. Only a timeout of 0, which means "try
+            # once", keeps waiting for a quorum.
             return self._timeout > 0
-        # The wait continues while the lock is free. Otherwise a short timeout could never succeed.
         return holder_of(self._leases, self._key, self._claim) != 0
 
     def is_lost(self, now_ms: int) -> bool:
@@ -208,7 +212,7 @@ class LockState:
             cancel(self.task, _Lost)
 
     def cancel_in_sleep(self) -> BaseException:
-        """Return the exception with which the caller must cancel the body, which is running."""
+        """Cancel a body that is inside time.sleep. The caller must raise the result there."""
         self.is_cancelled = True
         return _Lost()
 

@@ -53,7 +53,7 @@ class StoreApi:
         Raises:
             Unavailable: There is no quorum. A stale read on a node never raises this.
         """
-        encode_key(key)
+        encode_key(key)  # This validates the key.
         value = (await self._read(str(key), "", stale)).get(key)
         return default if value is None else value
 
@@ -66,7 +66,7 @@ class StoreApi:
         Raises:
             Unavailable: There is no quorum.
         """
-        encode_prefix(prefix)
+        encode_prefix(prefix)  # This validates the prefix.
         pairs = []
         for pair in (await self._read(None, prefix, stale)).items(prefix):
             pairs.append(pair)
@@ -176,6 +176,7 @@ class StoreApi:
         If an `update` changes several keys at once, a watch still yields them one by one. Use
         `items` if you need their values from the same moment.
         """
+        # The arguments are encoded only to validate them.
         encode_prefix(prefix)
         if key is not None:
             encode_key(key)

@@ -43,11 +43,13 @@ FROZEN = "raftnow_app"  # the frozen package that has a folder for each digest i
 PREFIX = APP_FOLDER + "/"
 STAMP_DIGITS = const(16)
 # An app's file ends with the app's size, in a field of this many bytes.
+_TOTAL_SIZE = const(2)
+
+# MicroPython's streams and file systems define these numbers.
 _GET_BUFFER_SIZE = const(11)
 _IS_FILE = const(0x8000)
 _IS_FOLDER = const(0x4000)
 _SEEK_END = const(2)
-_TOTAL_SIZE = const(2)  # bytes of the app's size, with which its file ends
 
 
 def number_of(digest: bytes) -> int:
@@ -177,13 +179,14 @@ class AppFileSystem:
     def __init__(self, app: "AppFile", frozen: tuple = ()) -> None:
         self._app = app
         head = app.read_line(0)
+        # The header has two words for each module: its name, and "size:digest".
         words = str(head, "utf8").split()
         if not words or len(words) % 2:
             raise ValueError("the app's header is invalid")
         self.names = words[::2]
         self.frozen = set()
         self.heap_bytes = 0
-        self._spans = {}
+        self._spans = {}  # {path of a module that is not frozen: (start offset, end offset)}
         at = len(head) + 1
         for i in range(0, len(words), 2):
             size, _, digest = words[i + 1].partition(":")

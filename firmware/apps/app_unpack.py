@@ -28,10 +28,10 @@ _CHANGED = "+"
 # A file is first written under this temporary name, in its destination folder. A move between
 # folders is avoided, because after a power cut during such a move, littlefs cannot find other files
 # until its next write.
-_NEW = "raftnow-new"
+_TEMPORARY = "raftnow-new"
 # The size of a flash block. Whenever a file grows into a new block, that block must be erased.
 _BLOCK = const(4096)
-_CHECKS = const(4)  # files that are looked up in one step
+_LOOKUPS_PER_STEP = const(4)  # files that are looked up in one step
 _READ_BYTES = const(256)
 _PUSHED_BYTES_MAX = const(0xFFFF)  # No bundle is larger.
 
@@ -52,17 +52,20 @@ def unpack(files: "Files", number: int | None) -> "Iterator[None]":
         return
     app = app_files.load(files, number)
     try:
+        # Delete the files that came with earlier apps, and that this app lacks.
         for count, (path, _, _, _) in enumerate(_entries(app), 1):
             if path in leftovers:
                 leftovers.remove(path)
-            if count % _CHECKS == 0:
+            if count % _LOOKUPS_PER_STEP == 0:
                 yield
         yield from _delete_unchanged(files, leftovers, record)
+
+        # Write each file that this app has in another version, or that is missing.
         for count, (path, stamp, at, size) in enumerate(_entries(app), 1):
-            if not record.get(path, "").startswith(stamp) or _read(files, path, 0) is None:
+            if not record.get(path, "").startswith(stamp) or _read(files, path, size=0) is None:
                 record[path] = stamp
                 yield from _replace(files, path, _chunks(app, at, size), record)
-            elif count % _CHECKS == 0:
+            elif count % _LOOKUPS_PER_STEP == 0:
                 yield
     finally:
         app.close()
@@ -99,7 +102,7 @@ def _delete_unchanged(files: "Files", paths: list[str], record: dict[str, str]) 
     if not paths:
         return
     for path in paths:
-        if _read(files, path, 0) is None:
+        if _read(files, path, size=0) is None:
             del record[path]
         elif (yield from _has_stamp(files, path, record[path])):
             files.remove(path)
@@ -108,8 +111,8 @@ def _delete_unchanged(files: "Files", paths: list[str], record: dict[str, str]) 
             record[path] += _CHANGED
         yield
     try:
-        yield from _write(files, PREFIX + _NEW, _record_lines(record))
-        files.rename(PREFIX + _NEW, UNPACKED_FILES)
+        yield from _write(files, PREFIX + _TEMPORARY, _record_lines(record))
+        files.rename(PREFIX + _TEMPORARY, UNPACKED_FILES)
     except OSError as error:
         # A full flash must not keep the app from starting, because this app may free the space. The
         # old record still satisfies the invariant.
@@ -154,14 +157,16 @@ def _replace(
         if files.make_folder(folder + name):
             yield
         folder += name + "/"
-    yield from _write(files, folder + _NEW, chunks)
-    yield from _write(files, PREFIX + _NEW, _record_lines(record))
-    if _read(files, path, 0) is not None:
+    yield from _write(files, folder + _TEMPORARY, chunks)
+    yield from _write(files, PREFIX + _TEMPORARY, _record_lines(record))
+
+    # The file is absent while the record changes, so a power cut cannot give it a wrong stamp.
+    if _read(files, path, size=0) is not None:
         files.remove(path)
         yield
-    files.rename(PREFIX + _NEW, UNPACKED_FILES)
+    files.rename(PREFIX + _TEMPORARY, UNPACKED_FILES)
     yield
-    files.rename(folder + _NEW, path)
+    files.rename(folder + _TEMPORARY, path)
     yield
 
 

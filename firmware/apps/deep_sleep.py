@@ -50,22 +50,28 @@ class DeepSleep:
             # Stay awake, because settings on trial get only a few boots, and each wake-up would use
             # up one of them.
             return False
-        if self._read_ms is not None:
-            polled_ms = self._replica.logs_polled_ms
-            if max(0, now_ms - _FOLLOWED_MS) < polled_ms < self._read_ms:
-                return False  # somebody follows the logs, and has yet to fetch the last lines
-            if not (self._apps.is_outdated() or settings.is_outdated()):
-                return True
-            chunks = self._apps.deployment().saved_chunks()
-            if chunks > self._most_chunks:
-                self._most_chunks = chunks
-                self._advanced_ms = now_ms
-            return now_ms >= max(self._read_ms, self._advanced_ms) + _UPDATE_MS
-        # The read is still pending. The wait for a leader is counted from the boot, because the app
-        # may already have waited for a leader in a call of its own.
-        raft = self._replica.raft
-        has_waited = now_ms - self._replica.started_ms >= raft.settings.proposal_ms
-        return has_waited and raft.leader == NOBODY
+
+        if self._read_ms is None:
+            # The read is still pending, so sleep only if no leader has been found in time. That
+            # time counts from the boot, because the app may already have waited for a leader.
+            raft = self._replica.raft
+            has_waited = now_ms - self._replica.started_ms >= raft.settings.proposal_ms
+            return has_waited and raft.leader == NOBODY
+
+        # Stay awake for a client that follows the logs, until it has fetched the last lines.
+        polled_ms = self._replica.logs_polled_ms
+        is_followed = polled_ms > max(0, now_ms - _FOLLOWED_MS)
+        if is_followed and polled_ms < self._read_ms:
+            return False
+        if not (self._apps.is_outdated() or settings.is_outdated()):
+            return True
+
+        # The cluster has a newer app or newer settings. Sleep only once their download has stalled.
+        chunks = self._apps.deployment().saved_chunks()
+        if chunks > self._most_chunks:
+            self._most_chunks = chunks
+            self._advanced_ms = now_ms
+        return now_ms >= max(self._read_ms, self._advanced_ms) + _UPDATE_MS
 
     def begin(self, platform: "Platform", crashes: "CrashCounter") -> str | None:
         """Put the node to sleep, or return why it cannot. A simulated sleep returns None."""

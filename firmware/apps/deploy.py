@@ -44,9 +44,9 @@ _FIRST_MISSING = b"\x01"
 _WAITING_MAX = const(6)
 _CHECK_CHUNKS = const(16)  # chunks verified in one step
 _PAUSE_MS = const(25)  # pause after each chunk, to use only a tenth of the airtime
-_ANSWER_MS = const(100)
+_ANSWER_MS = const(100)  # A request is repeated after this long without an answer.
 _RARELY_MS = const(5000)  # request interval when no peer answers
-_TRIES = const(3)  # requests to one peer before trying the next
+_TRIES_PER_PEER = const(3)  # requests to one peer before trying the next
 _TRIES_MAX = const(60)  # unanswered requests before slowing down to _RARELY_MS
 _BACKOFF_MIN_MS = const(1000)
 _BACKOFF_MAX_MS = const(60_000)
@@ -81,15 +81,15 @@ class Deployment:
         self._files = files
         self._write_files = write_files
         # Numbers of the complete apps, with the most recently wanted one last.
-        self._complete = []
+        self._complete_apps = []
         self._wanted = 0  # number of the app whose chunks we accept
         self._download = None  # the Download of that app
         self._waiting: dict[int, bytes] = {}  # {offset: chunk} that the job `_save` will write
         # This is True while `_save` is pending. Meanwhile, only that job may change `_wanted`.
         self._is_saving = False
         self._served_ms = -_PAUSE_MS  # when a request was last answered
-        # The free flash in KB if the last app did not fit, otherwise 0.
-        self._free_kb = 0
+        # If the last app did not fit, this is the free flash in KB. Otherwise it is 0.
+        self._insufficient_kb = 0
         self._pushed_ms = -2 * _RARELY_MS  # when a client last sent a chunk
         self._asked_ms = -2 * _RARELY_MS  # when a peer last asked for a chunk
         self._due_ms = 0  # when to request the next chunk
@@ -101,12 +101,12 @@ class Deployment:
 
     def _find_apps(self) -> "Iterator[None]":
         """List the apps in flash. This method is a generator, so that it can run as a job."""
-        self._complete = app_files.numbers(self._files)
+        self._complete_apps = app_files.numbers(self._files)
         yield from ()
 
     def holds(self, number: int) -> bool:
         """Return True if this node has all of app `number`, or if `number` is 0."""
-        return not number or number in self._complete
+        return not number or number in self._complete_apps
 
     def is_idle(self, now_ms: int) -> bool:
         """Return True if the node can discard this Deployment.
@@ -117,7 +117,7 @@ class Deployment:
         # A new Deployment has yet to list the apps in flash, so it cannot answer a peer's first
         # request. It must therefore last until the peer asks again.
         is_used = now_ms - max(self._pushed_ms, self._asked_ms) < 2 * _RARELY_MS
-        return self._wanted in (0, self._running()) and not (is_used or self._free_kb)
+        return self._wanted in (0, self._running()) and not (is_used or self._insufficient_kb)
 
     def tick(self, missing: int, now_ms: int) -> int:
         """Continue a download, and return the next deadline (ms).
@@ -127,7 +127,7 @@ class Deployment:
         if not missing:
             return now_ms + _RARELY_MS
         if now_ms >= self._due_ms and now_ms - self._pushed_ms >= _PUSH_MS:
-            self._ask(missing, now_ms)
+            self._request_chunk(missing, now_ms)
         if self._is_saving:
             return now_ms + _PAUSE_MS
         return max(now_ms + _PAUSE_MS, self._due_ms)
@@ -136,14 +136,18 @@ class Deployment:
         """Download app `number` once no other download runs. Return False when done or given up."""
         if not self._prefetch_end_ms:
             self._prefetch_end_ms = now_ms + _PREFETCH_MS
-        if self._is_saving or (not self.holds(number) and now_ms < self._prefetch_end_ms):
-            if self._wanted == number or self.holds(self._wanted):
+        is_needed = not self.holds(number) and now_ms < self._prefetch_end_ms
+        if self._is_saving or is_needed:
+            awaits_other_app = self._wanted != number and not self.holds(self._wanted)
+            if not awaits_other_app:
                 self.tick(0 if self.holds(number) else number, now_ms)
             return True
+
+        # The prefetch is over, so discard any unfinished download of that app.
         if self._wanted == number:
             self._want(0)
         self._prefetch_end_ms = 0
-        self._free_kb = 0
+        self._insufficient_kb = 0
         return False
 
     def on_app_chunk(self, message: "Message") -> None:
@@ -207,7 +211,7 @@ class Deployment:
         yield from self.remove_old()
         free_kb = self._files.free_kb()
         is_short = free_kb < total // 1024 + SPARE_KB
-        self._free_kb = free_kb if is_short else 0
+        self._insufficient_kb = free_kb if is_short else 0
         if is_short:
             raise OSError(FULL, "not enough free flash")
         yield
@@ -219,7 +223,7 @@ class Deployment:
         """Verify a complete download in steps. If it is damaged, delay the next attempt."""
         for count, is_valid in enumerate(download.check(), 1):
             if is_valid:
-                self._complete.append(self._wanted)
+                self._complete_apps.append(self._wanted)
                 self._backoff_ms = 0
             elif is_valid is not None:
                 self._backoff_ms = min(2 * self._backoff_ms + _BACKOFF_MIN_MS, _BACKOFF_MAX_MS)
@@ -234,9 +238,9 @@ class Deployment:
         if self._download is not None:
             self._write_files(_discard(self._download))
             self._download = None
-        if number in self._complete:
-            self._complete.remove(number)
-            self._complete.append(number)
+        if number in self._complete_apps:
+            self._complete_apps.remove(number)
+            self._complete_apps.append(number)
         self._wanted = number
 
     def remove_old(self) -> "Iterator[None]":
@@ -248,16 +252,16 @@ class Deployment:
         """
         while self._raft.is_current():
             metadata = self._replica.metadata()
-            kept = self._complete[-1:] + [self._running(), metadata[APP], metadata[SETTINGS]]
+            kept = self._complete_apps[-1:] + [self._running(), metadata[APP], metadata[SETTINGS]]
             kept += [metadata[PREVIOUS_APP] % ON_TRIAL, metadata[PREVIOUS_SETTINGS] % ON_TRIAL]
-            old = [number for number in self._complete if number not in kept]
+            old = [number for number in self._complete_apps if number not in kept]
             if not old:
                 return
-            self._complete.remove(old[0])
+            self._complete_apps.remove(old[0])
             app_files.remove(self._files, old[0])
             yield
 
-    def _ask(self, number: int, now_ms: int) -> None:
+    def _request_chunk(self, number: int, now_ms: int) -> None:
         """Request the next missing chunk, from the same peer for as long as it answers."""
         raft = self._raft
         if number != self._wanted and not self._is_saving:
@@ -265,16 +269,19 @@ class Deployment:
         offset = self._next_offset()
         if number != self._wanted or offset < 0 or now_ms < raft.throttled_until_ms:
             return
+
+        # Each request counts as unanswered until a chunk arrives, which resets `_tries`.
         self._due_ms = now_ms + (_RARELY_MS if self._tries >= _TRIES_MAX else _ANSWER_MS)
         self._tries += 1
-        if self._tries % _TRIES == 0:
+        if self._tries % _TRIES_PER_PEER == 0:
             self._peer_position += 1
+
         configuration = raft.configuration
-        others = [peer for peer in configuration.identities if configuration.contains(peer)]
-        if raft.identity in others:
-            others.remove(raft.identity)
-        if others:
-            peer = others[self._peer_position % len(others)]
+        peers = [peer for peer in configuration.identities if configuration.contains(peer)]
+        if raft.identity in peers:
+            peers.remove(raft.identity)
+        if peers:
+            peer = peers[self._peer_position % len(peers)]
             request = self._replica.send(frame_types.CHUNK_REQUEST, codes.id_of(peer))
             request.digest = number
             request.offset = offset
@@ -293,7 +300,7 @@ class Deployment:
         number = message.digest
         now_ms = self._replica.now_ms()
         self._asked_ms = now_ms
-        if number not in self._complete or now_ms < self._served_ms + _PAUSE_MS:
+        if number not in self._complete_apps or now_ms < self._served_ms + _PAUSE_MS:
             return
         try:
             app = app_files.load(self._files, number)
@@ -327,7 +334,7 @@ class Deployment:
         if self._is_saving and (self._download is None or not any(missing)):
             # A chunk is reported as missing, so that the client polls again after the job.
             missing = _FIRST_MISSING
-        return self._wanted, missing, self._free_kb
+        return self._wanted, missing, self._insufficient_kb
 
 
 def _discard(download: Download) -> "Iterator[None]":

@@ -51,8 +51,8 @@ def check_in_sleep(run: "Run", policy: "RestartPolicy", now_ms: int) -> None:
     """Do the work of `check` inside a task's time.sleep.
 
     Raises:
-        asyncio.CancelledError: The app is stuck in a lock. Only an exception can show the line of a
-            running task, so the node restarts at the next check instead.
+        asyncio.CancelledError: The app is stuck in a lock. The node restarts only at the next
+            check, so that it can report the app's line from the traceback of this exception.
     """
     lock = _stuck_lock(run, now_ms)
     if lock is not None and run.interrupted is None and not lock.task.done():
@@ -65,8 +65,8 @@ def check_in_sleep(run: "Run", policy: "RestartPolicy", now_ms: int) -> None:
 def watch(run: "Run", policy: "RestartPolicy", now_ms: int) -> bool:
     """Do the work of `check` from a timer. Return True if a blocking app must be interrupted.
 
-    The interrupt runs the app's `finally` blocks, and its traceback shows the blocking line. The
-    next call no longer waits for `check`, and ends the app by force.
+    The interrupt runs the app's `finally` blocks, and its traceback shows the blocking line. If
+    `check` has not restarted the node by the timer's next call, that call restarts it.
     """
     if run.interrupted is not None:
         _, _, interrupted_ms = run.interrupted
@@ -74,6 +74,8 @@ def watch(run: "Run", policy: "RestartPolicy", now_ms: int) -> bool:
             _end_interrupted(run, policy)
     if _overdue_lock(run, now_ms) is None:
         return False
+
+    # A lock that was already overdue at the previous call gets no more time.
     lock = _overdue_lock(run, now_ms - WATCH_MS)
     if lock is not None:
         _end_by_force(run, policy, lock, ())
@@ -109,7 +111,10 @@ def _overdue_lock(run: "Run", now_ms: int) -> "LockState | None":
 
 
 def _end_interrupted(run: "Run", policy: "RestartPolicy") -> None:
-    """Restart the node, whose app was interrupted while it held a lock."""
+    """Restart the node, whose app was interrupted while it held a lock.
+
+    The three cases differ in their message and their backoff. None of the restarts returns.
+    """
     assert run.interrupted is not None
     lock, violation, _ = run.interrupted
     try:

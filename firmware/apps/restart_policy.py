@@ -64,7 +64,7 @@ class RestartPolicy:
     def line_of(self, frames: "Sequence[tuple[str, int]]") -> str:
         """Return the app's innermost location in `frames`, like "app.py line 6"."""
         for file, line in reversed(frames):
-            if file[:-3] in self.modules:
+            if file[: -len(".py")] in self.modules:
                 return "%s line %d" % (file, line)
         return self.file
 
@@ -165,9 +165,12 @@ class RestartPolicy:
 
     def on_boot(self) -> int:
         """If the app has caused this boot, report that. Return the delay until it starts (ms)."""
+        # If the app has called machine.reset, the saved backoff is above 0.
         action = _RETRY
         backoff_s = self._crashes.take_app_reset()
         text = "%s has called machine.reset" % self.file
+
+        # A forced restart has left a note in RTC memory instead.
         memory = self._platform.rtc_memory()
         if memory.startswith(_NOTE):
             self._platform.rtc_memory(b"")
@@ -175,6 +178,7 @@ class RestartPolicy:
             backoff_s = memory[len(_NOTE) + 1]
             text = str(memory[len(_NOTE) + 2 :], "utf8")
             self._platform.log_line("was restarted by force: " + text)
+
         if action == _LOG:
             self._platform.print_line(text)
         elif backoff_s:

@@ -80,7 +80,8 @@ class Run:
         violation: The violation for which the platform raised that exception, otherwise None.
         interrupt: The first exception that the platform raised to stop the app, or None.
         interrupted: (lock, violation, ms) if the app was interrupted while it held a lock, or None.
-        cancel_ms: The current task is cancelled if it would sleep until then. None: never.
+        cancel_ms: While a cancellation is due, the time before which a time.sleep must end to be
+            left alone. Otherwise None.
         is_out_of_memory: True once the node lacks memory until this run has ended.
         wlan: The app's firmware.apps.wlan.GuardedWlan, once it has used `network.WLAN`.
         strays: Watches the tasks that the app has started inside a lock, once there is one.
@@ -91,7 +92,7 @@ class Run:
 
     def __init__(self, replica: "Replica", platform: "Platform") -> None:
         self.platform = platform
-        self.backend = Backend(replica, self._before_growing)
+        self.backend = Backend(replica, self._require_memory)
         self.cluster = Cluster(self.backend)
         self.error: BaseException | None = None
         self.violation: str | None = None
@@ -126,7 +127,7 @@ class Run:
             raise TypeError("coroutine expected")
         if len(self._tasks) >= self._prune_at:
             self._prune()
-        self._before_growing()
+        self._require_memory()
         task = self.platform.create_task(self._guard(coroutine))
         self._tasks.append(task)
         if self.backend.held_lock() is not None:
@@ -143,7 +144,7 @@ class Run:
         # The threshold grows with the list, so that starting n tasks takes linear time.
         self._prune_at = len(self._tasks) * 9 // 8
 
-    def _before_growing(self) -> None:
+    def _require_memory(self) -> None:
         """Terminate the app unless there is memory for one more task or call.
 
         Without this check, the tasks and calls of one time slice could take more memory than the
@@ -164,8 +165,10 @@ class Run:
             return
         free_bytes = self.platform.free_memory()
         if free_bytes >= 0 and len(self._tasks) > _COVERED_TASKS:
+            # Set aside the memory for cancelling the tasks that the node's reserve does not cover.
             self._prune()
             free_bytes -= _CANCEL_BYTES * max(0, len(self._tasks) - _COVERED_TASKS)
+        # Measure again once new tasks and calls could have used up the free memory.
         self._load_max = len(self._tasks) + self.backend.calls + free_bytes // _CALL_BYTES
         if free_bytes < 0:
             self.fail(self._no_memory, OUT_OF_MEMORY)
@@ -253,26 +256,28 @@ class Run:
         """
         self.cancel_if_late(now_ms)
         sleeper = asyncio.current_task()
-        lost = self.backend.lost_locks(now_ms)
-        own = [lock for lock in lost if awaits(lock.task, sleeper)]
-        is_leaving = self._deadline_ms is not None or any([lock.is_cancelled for lock in own])
-        if is_leaving or not (must_stop or lost):
+        lost_locks = self.backend.lost_locks(now_ms)
+        own_locks = [lock for lock in lost_locks if awaits(lock.task, sleeper)]
+        is_leaving = self._deadline_ms is not None or any([lock.is_cancelled for lock in own_locks])
+        if is_leaving or not (must_stop or lost_locks):
             self.cancel_ms = None
             return
 
+        # A cancellation is due. Let a short sleep finish, as the task may then reach an `await`.
         if not self.cancel_ms:
             self.cancel_ms = now_ms + _PATIENCE_MS
         if end_ms < self.cancel_ms:
             return
 
         self.cancel_ms = None
-        if own:
-            cancellations = [lock.cancel_in_sleep() for lock in own]
+        # If the sleeping task has itself lost a lock, only that task is cancelled.
+        if own_locks:
+            cancellations = [lock.cancel_in_sleep() for lock in own_locks]
             raise cancellations[0]
         if not must_stop:
             # Another task has lost a lock, but cannot leave it until this sleep ends. A sleep must
             # not return early, so the whole app fails.
-            self.fail(LockLost("the lock %r was lost during time.sleep" % lost[0].name))
+            self.fail(LockLost("the lock %r was lost during time.sleep" % lost_locks[0].name))
         self._stop_in_sleep(now_ms, sleeper)
 
     def _stop_in_sleep(self, now_ms: int, sleeper: "asyncio.Task | None") -> None:

@@ -77,8 +77,8 @@ class SettingsManager:
             from raftnow.firmware.apps.settings_rollout import Rollout
 
             unload("apps.settings_rollout")
-            parts = replica, self._apps, self._numbers, self._restart
-            self._rollout = Rollout(*parts, self._number).run()
+            rollout = Rollout(replica, self._apps, self._numbers, self._restart, self._number)
+            self._rollout = rollout.run()
             self._settled = _UNSETTLED
         try:
             return now_ms + next(self._rollout)

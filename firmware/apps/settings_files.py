@@ -74,24 +74,27 @@ def load_pushed(
         new_config: firmware.config.Config, which validates values. The flashed ones must be valid.
         log: `log(text)` records why pushed settings are not used.
     """
+    # Start from the confirmed settings, or from the flashed ones if those cannot be read.
     flashed = _read(files, FLASHED)
-    number = numbers.get(nvs.SETTINGS)
+    confirmed = numbers.get(nvs.SETTINGS)
     try:
-        values = _merged(flashed, files, number)
-        config = new_config(values, number)
+        values = _merged(flashed, files, confirmed)
+        config = new_config(values, confirmed)
     except (OSError, ValueError) as error:
         log("the pushed settings cannot be read, so they are fetched again: %s" % error)
         numbers.set(nvs.PREVIOUS_SETTINGS, 0)
         numbers.set(nvs.SETTINGS, 0)
-        number = 0
+        confirmed = 0
         values = flashed
         config = new_config(flashed, 0)
 
+    # Settings on trial take their place. If they cannot be used, a negated number marks the
+    # failure.
     trial = numbers.get(nvs.TRIAL)
-    if trial > 0 and trial != number:
+    if trial > 0 and trial != confirmed:
         try:
             _count_boot(numbers)
-            _extract(flashed, files, trial, number)
+            _extract(flashed, files, trial, confirmed)
             new_values = _merged(flashed, files, trial)
             config = new_config(new_values, trial)
             # Settings that change nothing for this node, as on a new board, need no trial.
@@ -114,18 +117,22 @@ def give_up(files: "Files", numbers: "Integers") -> bool:
     boots with the flashed ones, because nobody can reach a board in safe mode by radio.
     """
     trial = numbers.get(nvs.TRIAL)
-    number = numbers.get(nvs.SETTINGS)
-    if trial > 0 and trial != number:
+    confirmed = numbers.get(nvs.SETTINGS)
+    if trial > 0 and trial != confirmed:
+        # A negated number marks settings as failed.
         return numbers.set(nvs.TRIAL, -trial)
+
     try:
         flashed = _read(files, FLASHED)
-        is_pushed = _merged(flashed, files, number) is not flashed
+        is_pushed = _merged(flashed, files, confirmed) is not flashed
     except (OSError, ValueError):
         return False
+    # Mark the confirmed settings as failed, with no boots left for a retry, and select the flashed
+    # ones. Each `set` returns False if NVS is full.
     return (
         is_pushed
         and numbers.set(nvs.TRIAL_BOOTS, 0)
-        and numbers.set(nvs.TRIAL, -number)
+        and numbers.set(nvs.TRIAL, -confirmed)
         and numbers.set(nvs.SETTINGS, 0)
     )
 
@@ -141,7 +148,10 @@ def _count_boot(numbers: "Integers") -> None:
 
 
 def _extract(flashed: dict, files: "Files", number: int, confirmed: int) -> None:
-    """Save this node's part of bundle `number`. Delete the other parts, except `confirmed`."""
+    """Save this node's part of bundle `number` as a SETTINGS_FILE.
+
+    All earlier such files are deleted, except that of the bundle `confirmed`.
+    """
     from raftnow.firmware.apps import app_files
 
     for name in files.names():
@@ -155,7 +165,8 @@ def _extract(flashed: dict, files: "Files", number: int, confirmed: int) -> None
     own = {}
     # The bundle is read only if it is newer than the flashed config. A board that was flashed later
     # needs nothing from the bundle, and may have a newer secret.
-    if int(head.split()[1]) > flashed.get("revision", 0):
+    revision = int(head.split()[1])
+    if revision > flashed.get("revision", 0):
         for node_ids, values in unseal(newest_secret(flashed), sealed):
             if flashed["id"] in node_ids:
                 own.update(values)

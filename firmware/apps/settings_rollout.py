@@ -47,7 +47,7 @@ _STEP_MS = const(100)
 _REPEAT_MS = const(300)  # interval between requests to the leader
 # The leader waits this long to let the other nodes take their turns first, so that leadership
 # changes only once.
-_LAST_MS = const(1500)
+_LEADER_DELAY_MS = const(1500)
 _TRANSFER_MS = const(1000)
 
 
@@ -98,6 +98,7 @@ class Rollout:
             yield _STEP_MS
 
     def _finish_trial(self) -> "Iterator[int]":
+        """Confirm the settings on trial if the radio works with them, or restart without them."""
         numbers = self._numbers
         end_ms = self._replica.started_ms + TRIAL_MS
         has_contact = yield from self._catch_up(end_ms)
@@ -152,6 +153,7 @@ class Rollout:
         is_leader = raft.role == LEADER
 
         if is_leader and holder and waited_ms >= TURN_MS:
+            # The holder may be off, so the leader takes the turn away.
             self._pass_turn(metadata, NOBODY)
         elif has_failed and metadata[PREVIOUS_SETTINGS] & ON_TRIAL:
             # The failure is reported before the turn is released, so that the next node does not
@@ -163,11 +165,13 @@ class Rollout:
             # A leader is not done while a node has the turn, as it may have to take the turn away.
             return not (is_leader and holder)
         elif not (self._is_known(wanted) or self._apps.deployment().holds(wanted)):
-            if not self._apps.is_outdated():  # a node downloads one bundle at a time
+            # Fetch the bundle, but only after a newer app: a node downloads one bundle at a time.
+            if not self._apps.is_outdated():
                 self._apps.deployment().tick(wanted, now_ms)
         elif holder == raft.id:
             yield from self._switch(metadata)
-        elif not holder and (waited_ms >= _LAST_MS or not is_leader):
+        elif not holder and (waited_ms >= _LEADER_DELAY_MS or not is_leader):
+            # Ask for the free turn. A leader lets the other nodes go first.
             self._pass_turn(metadata, raft.id)
         return False
 
@@ -180,11 +184,14 @@ class Rollout:
         replica = self._replica
         numbers = self._numbers
         wanted = metadata[SETTINGS]
+
+        # A leader first hands over its leadership, which spares the cluster an election timeout.
         if self._raft.role == LEADER and self._raft.configuration.majority > 1:
             end_ms = replica.now_ms() + _TRANSFER_MS
             while self._raft.role == LEADER and replica.now_ms() < end_ms:
                 replica.yield_leadership("restart")
                 yield _STEP_MS
+
         # After a restart or in a minority, a node's metadata may be old, so catch up and check
         # again that this node has the turn.
         is_current = yield from self._catch_up(replica.now_ms() + self._raft.settings.proposal_ms)
@@ -195,12 +202,14 @@ class Rollout:
         if self._is_known(wanted):
             is_saved = numbers.set(nvs.SETTINGS, wanted)
         else:
+            # Unknown settings begin a trial. A retry gets only the boots that are left.
             is_saved = (
                 numbers.set(nvs.PREVIOUS_SETTINGS, self._number)
                 and (wanted == self._failed or numbers.set(nvs.TRIAL_BOOTS, TRIAL_BOOTS_MAX))
                 and numbers.set(nvs.TRIAL, wanted)
             )
         if is_saved:
+            # `_reboot` never returns.
             yield from self._reboot("the cluster's settings have changed")
         print("raftnow: the settings cannot be changed, because NVS is full")
         self._failed = wanted

@@ -46,6 +46,8 @@ if TYPE_CHECKING:
 # one being downloaded. Then: seconds since the last switch; free flash in KB if that is not enough,
 # else 0; length in bytes of the bitmap of missing chunks that follows.
 HEAD = "<IIIIIHB"
+# In the metadata, the previous app or settings come this many fields after the current ones.
+_PREVIOUS = const(1)
 _JOBS_MS = const(100)
 _RARELY_MS = const(5000)
 _REPORT_EVERY_MS = const(1000)
@@ -117,8 +119,8 @@ class AppManager:
         # These nodes have reported the app's failure since `_trial_ms`.
         self._failed_nodes = []
         # Until this time, the node does not take over from a leader, because its app has blocked.
-        self._suited_ms = 0
-        self._asked = 0  # selects the voter that this node last asked to relieve it
+        self._unfit_until_ms = 0
+        self._relief_position = 0  # selects the voter that this node last asked to relieve it
         replica.route(frame_types.APP_CHUNK, FROM_NODES | FROM_CLIENTS, self.on_app_chunk)
         replica.route(frame_types.CHUNK_REQUEST, FROM_NODES, self._on_chunk_request)
         replica.on_poll(admin.APP_STATUS, self.status)
@@ -167,11 +169,12 @@ class AppManager:
         previous = metadata[PREVIOUS_APP] % ON_TRIAL
         due_ms = min(self._watch_trials(now_ms), self._report_failure(now_ms))
 
+        # Switch to the cluster's app as soon as this node has all of it.
         missing = 0
         if app != self.running_app and raft.is_current():
             missing = app
             if self.deployment().holds(app):
-                self._change(app, previous, now_ms)
+                self._switch_app(app, previous, now_ms)
         elif previous != self._previous_app and raft.is_current() and self._is_voter():
             # A leader can activate the previous app only if it has the file. So every voter fetches
             # that app, even if it joined after the app was replaced.
@@ -179,6 +182,7 @@ class AppManager:
                 return min(due_ms, now_ms + _JOBS_MS)
             self._previous_app = previous
 
+        # Let the deployment work, and free it once it is idle.
         if self._deployment is None:
             return due_ms
         if missing or not self._deployment.is_idle(now_ms):
@@ -213,17 +217,17 @@ class AppManager:
     def _on_push(self) -> None:
         self.rollback_error = b""
 
-    def _change(self, app: int, before: int, now_ms: int) -> None:
-        """Switch this node to `app`. `before` is the cluster's previous app."""
+    def _switch_app(self, app: int, previous: int, now_ms: int) -> None:
+        """Switch this node to `app`. `previous` is the cluster's previous app."""
         self._numbers.set(nvs.APP, app)
-        # `app` equals `before` only after the leader has rolled back a newer app.
-        self.rollback_error = self._error if app == before else b""
+        # `app` equals `previous` only after the leader has rolled back a newer app.
+        self.rollback_error = self._error if app == previous else b""
         self._error = b""
         self._previous_app = self.running_app
         self.running_app = app
         self._since_ms = now_ms
         self._report_ms = None
-        self._suited_ms = 0
+        self._unfit_until_ms = 0
         self.write_files(self.deployment().remove_old())
 
     def _on_restart(self, sender: int, argument: int) -> None:
@@ -265,10 +269,10 @@ class AppManager:
             incoming_app, missing, free_kb = self._deployment.progress()
         metadata = self._replica.metadata()
         app = metadata[APP]
-        before = metadata[PREVIOUS_APP] % ON_TRIAL
+        previous = metadata[PREVIOUS_APP] % ON_TRIAL
         since_s = (self._replica.now_ms() - self._since_ms) // 1000
         head = pack(
-            HEAD, self.running_app, app, before, incoming_app, since_s, free_kb, len(missing)
+            HEAD, self.running_app, app, previous, incoming_app, since_s, free_kb, len(missing)
         )
         head += missing + self._module.encode() + b"\n"
 
@@ -301,12 +305,14 @@ class AppManager:
         """
         raft = self._replica.raft
         now_ms = self._replica.now_ms()
-        is_repeated = now_ms < self._suited_ms
-        self._suited_ms = now_ms + (_BLOCKED_AGAIN_MS if is_repeated else _BLOCKED_ONCE_MS)
-        others = [peer for peer in raft.configuration.voters if peer != raft.identity]
-        if is_repeated and raft.role == codes.LEADER and others:
-            self._asked = (self._asked + 1) % len(others)
-            self._replica.send_admin(codes.id_of(others[self._asked]), admin.ADMIN_RELIEVE, 0)
+        is_repeated = now_ms < self._unfit_until_ms
+        self._unfit_until_ms = now_ms + (_BLOCKED_AGAIN_MS if is_repeated else _BLOCKED_ONCE_MS)
+        other_voters = [peer for peer in raft.configuration.voters if peer != raft.identity]
+        if is_repeated and raft.role == codes.LEADER and other_voters:
+            self._relief_position = (self._relief_position + 1) % len(other_voters)
+            self._replica.send_admin(
+                codes.id_of(other_voters[self._relief_position]), admin.ADMIN_RELIEVE, 0
+            )
         return is_repeated
 
     def _on_relieve(self, sender: int, argument: int) -> None:
@@ -315,7 +321,8 @@ class AppManager:
         raft = self._replica.raft
         # The gateway lacks the heap to lead.
         is_gateway = replica.metadata()[GATEWAY] & ID_MASK == raft.id
-        if replica.now_ms() >= self._suited_ms and not is_gateway and raft.role != codes.LEADER:
+        is_fit = replica.now_ms() >= self._unfit_until_ms and not is_gateway
+        if is_fit and raft.role != codes.LEADER:
             replica.send_admin(raft.leader, admin.ADMIN_TRANSFER, raft.id)
 
     def _report_failure(self, now_ms: int) -> int:
@@ -328,8 +335,7 @@ class AppManager:
             replica.send_admin(replica.raft.leader, admin.ADMIN_FAILS, self.running_app)
         return self._report_ms
 
-    # The leader applies the trial rule. `field` is APP or SETTINGS, and the metadata has the number
-    # of the previous app or settings at `field + 1`.
+    # The leader applies the trial rule. `field` is the metadata field APP or SETTINGS.
 
     def activate(self, number: int, field: int = APP) -> None:
         """As leader, propose that all nodes switch to the app or the settings `number`.
@@ -345,14 +351,17 @@ class AppManager:
         if not self.deployment().holds(number):
             raise Busy()
         metadata = self._replica.metadata()
-        current, previous = metadata[field : field + 2]
+        current = metadata[field]
+        previous = metadata[field + _PREVIOUS]
         if number == current:
             return
+
+        is_current_failing = field == APP and previous & ON_TRIAL and self._error
         if number == previous % ON_TRIAL:
             previous = current
-        elif not (field == APP and previous & ON_TRIAL and self._error):
+        elif not is_current_failing:
             previous = current | ON_TRIAL
-        self._replica.set_metadata({field: number, field + 1: previous})
+        self._replica.set_metadata({field: number, field + _PREVIOUS: previous})
 
     def note_failure(self, peer: int, number: int) -> None:
         """As leader, record that the app or the settings `number` fail on the node `peer`.
@@ -367,7 +376,7 @@ class AppManager:
         metadata = replica.metadata()
         configuration = replica.raft.configuration
         field = APP if number == metadata[APP] else SETTINGS
-        if number != metadata[field] or not metadata[field + 1] & ON_TRIAL:
+        if number != metadata[field] or not metadata[field + _PREVIOUS] & ON_TRIAL:
             return
         if field == APP:
             voters = configuration.voters
@@ -382,8 +391,10 @@ class AppManager:
             ]
             if 2 * len(failed) <= len(voters) + len(awake):
                 return
-        previous = metadata[field + 1] % ON_TRIAL
-        replica.set_metadata({field: previous, field + 1: previous})
+
+        # Roll back, and end the trial.
+        previous = metadata[field + _PREVIOUS] % ON_TRIAL
+        replica.set_metadata({field: previous, field + _PREVIOUS: previous})
 
     def _watch_trials(self, now_ms: int) -> int:
         """As leader, end each trial that has lasted long enough. Return the next deadline (ms).
@@ -392,8 +403,8 @@ class AppManager:
         """
         raft = self._replica.raft
         metadata = self._replica.metadata()
-        if raft.role != codes.LEADER or max(metadata[APP + 1], metadata[SETTINGS + 1]) < ON_TRIAL:
-            # Either this node does not lead, or nothing is on trial.
+        has_trial = max(metadata[APP + _PREVIOUS], metadata[SETTINGS + _PREVIOUS]) >= ON_TRIAL
+        if raft.role != codes.LEADER or not has_trial:
             self._trial = None
             return now_ms + _RARELY_MS
 
@@ -406,10 +417,12 @@ class AppManager:
         is_stable = self._numbers.get(nvs.GOOD_APP) == metadata[APP]
         app_ms = _APP_TRIAL_MS if is_stable else _APP_TRIAL_MAX_MS
         for field, trial_ms in (APP, app_ms), (SETTINGS, _SETTINGS_TRIAL_MS):
+            # No trial ends while a node has the turn to try new settings.
             is_due = now_ms - self._trial_ms >= trial_ms and not metadata[TURN] & ID_MASK
-            if is_due and metadata[field + 1] & ON_TRIAL:
+            if is_due and metadata[field + _PREVIOUS] & ON_TRIAL:
+                without_flag = metadata[field + _PREVIOUS] % ON_TRIAL
                 try:
-                    self._replica.set_metadata({field + 1: metadata[field + 1] % ON_TRIAL})
+                    self._replica.set_metadata({field + _PREVIOUS: without_flag})
                 except Busy:
                     pass
         return now_ms + _REPORT_EVERY_MS

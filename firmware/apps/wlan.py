@@ -54,6 +54,7 @@ def guarded_station(
     ap = object.__new__(WLAN)
     GuardedWlan.__init__(sta, new_wlan(_STA_IF), ap, station, sleep_ms)
     GuardedWlan.__init__(ap, new_wlan(_AP_IF), ap, station, sleep_ms)
+    # Copy the constants of the chip's class, such as PM_NONE.
     for name in dir(sta._wlan):
         if name.isupper():
             setattr(WLAN, name, getattr(sta._wlan, name))
@@ -87,7 +88,7 @@ class GuardedWlan:
     def __getattr__(self, name: str) -> "Any":
         return getattr(self._wlan, name)
 
-    def _needed_station(self) -> "Station":
+    def _require_station(self) -> "Station":
         if self._station is None:
             raise OSError(NEEDS_APP_WIFI)
         return self._station
@@ -100,7 +101,7 @@ class GuardedWlan:
             elif self._is_active:
                 self._wlan.active(False)
             else:
-                channel = self._needed_station().channels.home
+                channel = self._require_station().channels.home
                 self._wlan.active(True)
                 try:
                     self._wlan.config(channel=channel, **self._deferred)
@@ -115,7 +116,7 @@ class GuardedWlan:
 
     def connect(self, ssid: "Any" = None, key: "Any" = None, *, bssid: object = None) -> None:
         """Ask the node to join the network, and return at once. It retries until `disconnect`."""
-        station = self._needed_station()
+        station = self._require_station()
         if ssid is not None:
             if not isinstance(ssid, str):
                 ssid = str(ssid, "utf8")
@@ -147,15 +148,15 @@ class GuardedWlan:
         station = self._station
         if name or self is self._ap:
             return self._wlan.status(*name)
-        ms = 0
+        pause_ms = 0
         if station is not None and not station.is_connected():
             now_ms = station.replica.now_ms()
             polled_ms = self._polled_ms
             self._polled_ms = now_ms
             # Two calls within a millisecond indicate a busy loop.
             if now_ms - polled_ms <= 1:
-                ms = SERVING_MS
-        self._sleep_ms(ms)
+                pause_ms = SERVING_MS
+        self._sleep_ms(pause_ms)
 
         if station is None or not station.wanted:
             return _STAT_IDLE

@@ -33,6 +33,8 @@ def mount(files: "Files", number: int, free_bytes: int) -> tuple[list[str], bool
         index = None
     app = app_files.load(files, number)
     folder = app_files.AppFileSystem(app, index.DIGESTS if index else ())
+
+    # Mount the app's file only if some of its modules are not frozen, and they fit into the heap.
     if 0 < folder.heap_bytes <= free_bytes:
         vfs.mount(folder, _FOLDER)
         sys.path.insert(0, _FOLDER)

@@ -33,9 +33,9 @@ def start_server(cb: "Callable", host: str, *arguments: "Any", **options: "Any")
     if host and not is_ip_address(host):
         host = app_socket.getaddrinfo(host, 0)[0][-1][0]
     starting = _start_server(handle, host, *arguments, **options)
-    # A server's sockets never wait, so the server gets the chip's own module `socket`, which saves
-    # the app 1 KB of heap. The server imports that module before its first `await`, so no other
-    # task sees the swap.
+    # A server's sockets never wait, so they can be the chip's own, which saves the app 1 KB of
+    # heap. Swap in the chip's module `socket`, and run the server up to its first `await`. By then
+    # it has imported that module, and no other task has seen the swap.
     sys.modules["socket"] = app_socket.original
     try:
         starting.send(None)

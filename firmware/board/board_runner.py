@@ -84,7 +84,7 @@ class BoardPlatform:
         self._stopper: stopper.Stopper | None = None
         # This holds an exception that was raised inside the app but must end the firmware: Ctrl-C,
         # or an error of the node.
-        self._ending: BaseException | None = None
+        self._fatal_error: BaseException | None = None
         self._is_halting = False
         self._measure_ms = time.ticks_ms()  # when the next measurement is due
         node.garbage.forget_lowest()
@@ -123,7 +123,7 @@ class BoardPlatform:
         watch = stopper.Stopper(self._runner, self._node.watchdog.feed)
         self._stopper = watch
         try:
-            # This is the first round of `_run_loop`, without the 400 bytes of stack for its call.
+            # The first round of `_run_loop` is inlined here, which saves 400 bytes of stack.
             main_task = self._alternate(run, watch)
             try:
                 asyncio_internals.run_until_complete(asyncio_internals.create_task(main_task))
@@ -131,10 +131,11 @@ class BoardPlatform:
                 self._recover(main_task, error)
                 self._run_loop(run, watch)
         except BaseException as error:
-            # Disable Ctrl-C, because a second one would cut a `finally` block short.
+            # The firmware is ending, so cancel the app, and run it until it has stopped. Ctrl-C is
+            # disabled meanwhile, because it would cut a `finally` block short.
             micropython.kbd_intr(-1)
             self._is_halting = True
-            self._ending = None
+            self._fatal_error = None
             self._runner.halt(error if isinstance(error, Exception) else None)
             self._run_loop(run, watch)
             raise
@@ -142,7 +143,7 @@ class BoardPlatform:
             self._runner.confirm_stopped()
             watch.close()
             asyncio_internals.replace_functions()
-            _replace(_power_functions, time, app_network.original)
+            _patch_modules(_power_functions, time, app_network.original)
             _restore_networking()
             if self._is_halting:
                 micropython.kbd_intr(_CTRL_C)
@@ -172,12 +173,13 @@ class BoardPlatform:
         seen_index = self._raft.applied_index
         while True:
             self._end_slice(run)
-            if self._ending is not None:
-                raise self._ending
+            if self._fatal_error is not None:
+                raise self._fatal_error
             self._runner.check_locks()
             # The node does not run while the app is out of memory, because sending needs memory.
             if not self._is_halting and not run.is_out_of_memory:
-                is_behind = self._raft.applied_index != seen_index  # the node ran during a sleep
+                # If the node has applied entries during a sleep, the app must see them at once.
+                is_behind = self._raft.applied_index != seen_index
                 self._run_node(0 if is_behind else _longest_pause_ms(run))
                 self._check_memory(run)
             if not self._runner.supervise():
@@ -221,9 +223,10 @@ class BoardPlatform:
             now_ms = supervisor.clock.now_ms()
             # The extra millisecond keeps the clock's resolution from shortening the sleep.
             end_ms = now_ms + ms + 1
-            # A handler must not step the node: it may have interrupted a step or an API call.
+            # A pin or timer handler must not step the node: it may have interrupted a step or an
+            # API call.
             if stopper.is_in_handler():
-                ms = min(ms, self._watch_until(end_ms))
+                ms = min(ms, self._watch_locks_until(end_ms))
             elif (
                 watch.is_running
                 and not watch.is_interrupting
@@ -233,7 +236,7 @@ class BoardPlatform:
                 ms = self._serve_until(end_ms)
         time.sleep_ms(ms)
 
-    def _watch_until(self, end_ms: int) -> int:
+    def _watch_locks_until(self, end_ms: int) -> int:
         """Watch the locks while a handler blocks the timer. Return the ms left until `end_ms`."""
         while True:
             now_ms = supervisor.clock.now_ms()
@@ -253,7 +256,8 @@ class BoardPlatform:
         assert run is not None
         try:
             while True:
-                # The check is repeated, because a handler may use up the memory during the sleep.
+                # `_end_slice` is called in every round, because it reports a lack of memory, which
+                # a pin or timer handler may cause during the sleep.
                 self._end_slice(run)
                 self._runner.check_sleep(end_ms)
                 self._step_in_sleep(run, left_ms - TICK_MS)
@@ -267,17 +271,17 @@ class BoardPlatform:
     def _step_in_sleep(self, run: "Run", wait_ms: int) -> None:
         """Step the node once during a sleep of the app, or only wait if the node must not run.
 
-        The app must not see an exception of the node. So the exception is saved in `_ending`, and
-        ends the firmware after the time slice.
+        The app must not see an exception of the node. So the exception is saved in `_fatal_error`,
+        and ends the firmware after the time slice.
         """
         try:
-            if self._ending is not None or self._is_halting or run.is_out_of_memory:
+            if self._fatal_error is not None or self._is_halting or run.is_out_of_memory:
                 time.sleep_ms(max(0, min(wait_ms, TICK_MS)))
             else:
                 self._node.step(wait_ms)
                 self._check_memory(run)
         except BaseException as error:
-            self._ending = error
+            self._fatal_error = error
             self._runner.halt(error if isinstance(error, Exception) else None)
 
     def _check_memory(self, run: "Run") -> None:
@@ -312,6 +316,7 @@ class BoardPlatform:
     # The Platform interface.
 
     def load(self, number: int) -> tuple[list[str], bool]:
+        # This result stands for the user's own /app.py, which is one module without other files.
         loaded = ["app"], False
         if number or "app.py" not in os.listdir("/"):
             from raftnow.firmware.board.app_mount import mount
@@ -329,7 +334,7 @@ class BoardPlatform:
         app_time.sleep_ms = self._sleep_ms
         app_network.guarded = lambda wlan: self._runner.guard_wlan(wlan, app_time.sleep_ms)
         asyncio_internals.replace_functions(run.create_task, _reject_nested_loop)
-        _replace(run.power_functions(), app_time, app_network)
+        _patch_modules(run.power_functions(), app_time, app_network)
         _replace_networking(run)
 
     def close(self) -> None:
@@ -380,7 +385,7 @@ class BoardPlatform:
         asyncio_internals.reset_sleep()
         violation = self._stopper.acknowledge()
         if violation is None and stopper.is_ctrl_c(error):
-            self._ending = error
+            self._fatal_error = error
         return violation
 
     def traceback(self, error: BaseException) -> list[tuple[str, int]]:
@@ -395,7 +400,8 @@ class BoardPlatform:
                 break  # the exception message follows, and may contain anything
             # The line looks like this: File "app.py", line 6, in main
             _, file, rest = line.split('"')
-            frames.append((file, int(rest.split(",")[1].split()[1])))
+            line_number = int(rest.split(",")[1].split()[1])
+            frames.append((file, line_number))
         return frames
 
     def suspended_at(self, task: "asyncio.Task") -> list[tuple[str, int]]:
@@ -459,16 +465,18 @@ def _reject_nested_loop(*arguments: object) -> None:
     raise RuntimeError("the event loop is already running: use await instead of asyncio.run")
 
 
-def _replace(power_functions: "dict[str, Callable]", clock: "Any", network: "Any") -> None:
-    """Install these functions, and the modules `clock` and `network`, where apps look them up.
+def _patch_modules(
+    power_functions: "dict[str, Callable]", time_module: "Any", network: "Any"
+) -> None:
+    """Install these functions and modules where apps look them up.
 
     On the ESP32, `machine` is a Python wrapper around the built-in module, so it can be patched.
     """
     for name, function in power_functions.items():
         setattr(machine, name, function)
     sys.modules["umachine"] = machine  # this legacy name would bypass the wrapper
-    sys.modules["time"] = clock
-    sys.modules["utime"] = clock
+    sys.modules["time"] = time_module
+    sys.modules["utime"] = time_module
     sys.modules["network"] = network
 
 

@@ -93,6 +93,8 @@ class Crashes:
         if cause == _RESET:
             self.crashed()
             return "the chip was reset, or has panicked"
+
+        # There was no crash, but clients are also told how often the power has failed.
         if cause == _POWER_ON:
             self.set("restarts", self.get("restarts") + 1)
         else:
@@ -147,14 +149,16 @@ def write(
         OSError: The entry could not be written even after deleting the old ones.
     """
     if files.size(LOG) > LOG_MAX - ENTRY_MAX:
-        _try(files.rename, LOG, OLD_LOG)
+        _ignore_os_error(files.rename, LOG, OLD_LOG)
         yield
+
+    # Try up to three times. Each failure frees space by deleting a log, the older one first.
     for path in (OLD_LOG, LOG):
         try:
             yield from _append(files, head, write_details)
             return
         except OSError:
-            _try(files.remove, path)
+            _ignore_os_error(files.remove, path)
         yield
     yield from _append(files, head, write_details)
 
@@ -176,7 +180,7 @@ def _append(
         file.close()
 
 
-def _try(operation: "Callable", *paths: str) -> None:
+def _ignore_os_error(operation: "Callable", *paths: str) -> None:
     try:
         operation(*paths)
     except OSError:

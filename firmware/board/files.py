@@ -23,10 +23,10 @@ if TYPE_CHECKING:
 
 # The second name repeats app_files.FLASHED, because importing that module would cost heap.
 _APPS = ("app.py", "raftnow-app.bundle")
-_COUNT = const(16)  # blocks: the largest app, plus what firmware.apps.deploy keeps free
+_RESERVE_BLOCKS = const(16)  # blocks: the largest app, plus what firmware.apps.deploy keeps free
 _RESERVE = "raftnow-reserve"
 _BLOCK_KB = const(4)
-_SIZES = const(4)  # One step looks up the sizes of this many placeholder files.
+_LOOKUPS_PER_STEP = const(4)  # One step looks up the sizes of this many placeholder files.
 _CHUNKS = const(16)  # a block is written in this many chunks, to save memory
 
 
@@ -74,18 +74,18 @@ class Files:
             for folder in (APP_FOLDER, crashes.FOLDER, _RESERVE):  # a folder needs space too
                 if self.make_folder(folder):
                     yield 0
-            for number in range(_COUNT):
+            for number in range(_RESERVE_BLOCKS):
                 name = "%s/%d" % (_RESERVE, number)
                 if self.size(name) != _BLOCK_KB * 1024:
-                    self._fill(name)
+                    self._write_placeholder(name)
                     yield 1
-                elif number % _SIZES == _SIZES - 1:
+                elif number % _LOOKUPS_PER_STEP == _LOOKUPS_PER_STEP - 1:
                     yield 0
         except OSError as error:
             if error.errno != FULL:
                 raise
 
-    def _fill(self, name: str) -> None:
+    def _write_placeholder(self, name: str) -> None:
         chunk = bytes(_BLOCK_KB * 1024 // _CHUNKS)
         file = open(name, "wb")
         try:

@@ -26,8 +26,9 @@ if TYPE_CHECKING:
     from raftnow.firmware.config import Config
     from raftnow.firmware.interfaces import Router
 
-# Wi-Fi keeps a third of ESP-IDF's memory. On an ESP32 that is 32 KB, of which a full send queue
-# needs 10 KB. With a router, Wi-Fi keeps this many bytes; an active gateway has used 19 KB of them.
+# `grow_heap` leaves a third of ESP-IDF's memory to Wi-Fi: 32 KB on an ESP32, of which a full send
+# queue needs 10 KB. A node that uses a router leaves at least this many bytes. An active gateway
+# has used 19 KB of them.
 _ROUTER_BYTES = const(40_500)
 # This limit matters with PSRAM, where collecting megabytes of garbage would disturb elections.
 _AREA_MAX = const(256_000)

@@ -16,8 +16,8 @@ if TYPE_CHECKING:
 
 HEALTHY_MS = 60_000  # uptime after which the crash count is reset
 _DEAF_MS = 60_000
-# The threshold for automatic collection, in bytes. MicroPython allocates at the lowest free
-# address, so the free heap beyond this much stays in one block, which `make ram` measures.
+# MicroPython collects automatically after allocating this many bytes. It allocates at the lowest
+# free address, so the rest of the free heap stays in one block, which `make ram` measures.
 GARBAGE_MAX = 18_000
 # With little free heap, the threshold is lowered so that this many bytes stay free of garbage, or
 # half of the free heap if that is less. The extra collections cost time, but long-lived objects
@@ -99,7 +99,8 @@ class RadioCheck:
 
 def garbage_max(free_bytes: int) -> int:
     """Return the threshold for automatic collection, given the free heap after a collection."""
-    return min(GARBAGE_MAX, max(free_bytes - _BLOCK_BYTES, free_bytes // 2, RESERVE_BYTES // 2))
+    spare_bytes = max(free_bytes - _BLOCK_BYTES, free_bytes // 2)
+    return min(GARBAGE_MAX, max(spare_bytes, RESERVE_BYTES // 2))
 
 
 class IdleGc:
@@ -140,7 +141,7 @@ class IdleGc:
 
         `frames` counts the frames since boot. An overdue measurement no longer waits for quiet.
         """
-        if frames < self._due:
+        if frames < self._collect_at:
             return False
         if frames < self._measure_at + _OVERDUE_FRAMES and not is_quiet():
             return False
@@ -148,13 +149,13 @@ class IdleGc:
             self.measure(frames)
         else:
             self._collect()
-            self._due = frames + _GARBAGE_FRAMES
+            self._collect_at = frames + _GARBAGE_FRAMES
         return True
 
     def measure(self, frames: int) -> int:
         """Collect now, after `frames` since boot. Return the bytes that are free for the app."""
         self._collect()
-        self._due = frames + _GARBAGE_FRAMES
+        self._collect_at = frames + _GARBAGE_FRAMES
         self._measure_at = frames + _MEASURE_FRAMES
         free_bytes = self._measure() + self.lent_bytes
         lowest_bytes = min(free_bytes, self._free[1]) if self._free else free_bytes

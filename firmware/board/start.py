@@ -123,14 +123,14 @@ def _main_loop(node: "MainLoop") -> "Callable[[], None]":
 
     def run() -> None:
         apps = node.apps
-        is_start = True
+        is_boot = True
         try:
             while True:
                 if apps.running_app or _has_local_app(node):
                     # The runner is imported late, because it loads asyncio, which only apps need.
                     from raftnow.firmware.board.board_runner import BoardPlatform
 
-                    platform = BoardPlatform(node, node.driver.replica, apps, is_start)
+                    platform = BoardPlatform(node, node.driver.replica, apps, is_boot)
                     while platform.start_run():
                         platform.run_tasks()
                         platform.finish_run()
@@ -138,7 +138,7 @@ def _main_loop(node: "MainLoop") -> "Callable[[], None]":
                 else:
                     apps.started("")
                     node.run(apps.running_app)
-                is_start = False
+                is_boot = False
         finally:
             node.stop()
 

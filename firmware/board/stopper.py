@@ -27,9 +27,9 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.apps.runner import Runner
 
-_ARRIVES_MS = const(400)  # longest delay until a Ctrl-C is delivered
+_CTRL_C_DELAY_MS = const(400)  # longest delay until a Ctrl-C is delivered
 # After a violation, the node is restarted if it stays stuck for more than this many checks.
-_WAITS_MAX = const(7)
+_STUCK_CHECKS_MAX = const(7)
 # An allocation that does not fit into the heap makes MicroPython add an area, which takes almost
 # all that `hardware.grow_heap` has left. So the heap may have grown if ESP-IDF has fewer free bytes
 # than this. Queued frames need 10 KB, and an active gateway needs 13 KB.
@@ -71,7 +71,7 @@ def is_ctrl_c(error: BaseException) -> bool:
     try:
         send_ctrl_c()
         # The interpreter raises the KeyboardInterrupt at the next jump at the latest.
-        for _ in range(_ARRIVES_MS // 10):
+        for _ in range(_CTRL_C_DELAY_MS // 10):
             time.sleep_ms(10)
     except KeyboardInterrupt as ctrl_c:
         return error is ctrl_c
@@ -86,16 +86,20 @@ class Stopper:
     """
 
     def __init__(self, runner: "Runner", feed: "Callable[[], object]") -> None:
-        self._why = None  # a violation, until the end of that time slice
-        self._earlier_why = None  # the violation in an earlier slice: the app is being stopped
+        self._violation = None  # a violation, until the end of that time slice
+        # After a violation in an earlier time slice, the app is already being stopped.
+        self._earlier_violation = None
         self._interrupts = 0  # interrupts sent in this time slice
         self.is_interrupting = False  # an interrupt was sent, and may not have arrived yet
-        self._waits = 0  # checks since a violation at which the app was not running
+        self._stuck_checks = 0  # checks since a violation at which the app was not running
         self._runner = runner
         self._began_ms = 0
-        self._asked = time.ticks_ms()  # when `is_heap_full` was last called in this time slice
-        self._look = self._asked  # when `is_heap_full` must measure the heap again
-        self._rescue: bytearray | None = bytearray(_RESCUE_BYTES)  # freed when the app must stop
+        # `is_heap_full` notes when it was last called in this slice, and when it must measure
+        # again.
+        self._called_ticks = time.ticks_ms()
+        self._measure_ticks = self._called_ticks
+        # This memory is freed when the app must stop.
+        self._rescue_memory: bytearray | None = bytearray(_RESCUE_BYTES)
         self._feed = feed
         self.is_running = False
         self._timer = _last_timer()
@@ -108,7 +112,7 @@ class Stopper:
     def begin_slice(self) -> None:
         """Begin a time slice of the app."""
         self._began_ms = time.ticks_ms()
-        self._asked = self._began_ms
+        self._called_ticks = self._began_ms
         self.is_running = True
 
     def slice_ms(self) -> int:
@@ -122,7 +126,7 @@ class Stopper:
         `finally` block has awaited in the meantime.
         """
         self.is_interrupting = False
-        return self._why or self._earlier_why
+        return self._violation or self._earlier_violation
 
     def end_slice(self) -> str | None:
         """End the app's time slice. Return the violation if it must be stopped, else None.
@@ -132,33 +136,34 @@ class Stopper:
         # Between the steps of a sleep, no slice has begun, so the app has taken no time.
         if not self.is_running:
             self._began_ms = time.ticks_ms()
-            self._asked = self._began_ms
+            self._called_ticks = self._began_ms
         took_ms = self.slice_ms()
         self.is_running = False
-        if self._why is None and took_ms >= _COLLECTS_MS:
+        if self._violation is None and took_ms >= _COLLECTS_MS:
             # Check the memory now, because the node is about to send, and sending needs memory.
             self._check_memory()
-            if self._why is None and took_ms >= SLOW_MS:
+            if self._violation is None and took_ms >= SLOW_MS:
                 # The warning names no line: finding it takes an exception, which would end the app.
                 self._runner.note_blocking(supervisor.clock.now_ms() - took_ms, took_ms, [])
 
         if self.is_interrupting:
             try:
-                time.sleep_ms(_ARRIVES_MS)  # a pending Ctrl-C must not interrupt the node
+                time.sleep_ms(_CTRL_C_DELAY_MS)  # a pending Ctrl-C must not interrupt the node
             except KeyboardInterrupt:
                 pass
             self.is_interrupting = False
 
-        why = self._why
-        if why is not None:
-            self._earlier_why = why
-            self._why = None
-            self._rescue = None
+        # Report a violation once, and free the memory that stopping the app needs.
+        violation = self._violation
+        if violation is not None:
+            self._earlier_violation = violation
+            self._violation = None
+            self._rescue_memory = None
             self._interrupts = 0
-            self._waits = 0
-        elif self._earlier_why is None and self.is_heap_full():
+            self._stuck_checks = 0
+        elif self._earlier_violation is None and self.is_heap_full():
             self._runner.run.check_memory()
-        return why
+        return violation
 
     def is_heap_full(self) -> bool:
         """Return True if the app has filled the heap. Measure only if it has had time to do so.
@@ -168,26 +173,27 @@ class Stopper:
         reserve or the collection threshold (`garbage_max`), whichever is less.
         """
         now = time.ticks_ms()
-        asked = self._asked
-        self._asked = now
-        if time.ticks_diff(now, asked) < _FILLS_MS and time.ticks_diff(now, self._look) < 0:
+        may_have_filled = time.ticks_diff(now, self._called_ticks) >= _FILLS_MS
+        self._called_ticks = now
+        if not may_have_filled and time.ticks_diff(now, self._measure_ticks) < 0:
             return False
         spare_bytes = unused_heap() - min(RESERVE_BYTES, gc.threshold())
-        self._look = time.ticks_add(now, spare_bytes // _GROWTH_PER_MS)
+        # Measure again when an app that grows quickly could have used up the spare bytes.
+        self._measure_ticks = time.ticks_add(now, spare_bytes // _GROWTH_PER_MS)
         return spare_bytes < 0 or has_heap_grown()
 
     def _check(self, timer: object) -> None:
         """Check the app. This timer callback may run between any two bytecode instructions."""
         now_ms = supervisor.clock.now_ms()
         is_overdue = self._runner.watch_locks(now_ms)
-        if self._why is None:
+        if self._violation is None:
             self._check_memory()
         if not self.is_running:
             # `end_slice` will stop the app, unless the node stays stuck for too long.
-            if self._why is not None:
-                self._waits += 1
-                if self._waits > _WAITS_MAX:
-                    self._runner.stop_by_force(self._why)
+            if self._violation is not None:
+                self._stuck_checks += 1
+                if self._stuck_checks > _STUCK_CHECKS_MAX:
+                    self._runner.stop_by_force(self._violation)
             return
 
         took_ms = self.slice_ms()
@@ -196,21 +202,22 @@ class Stopper:
             # and let `allowed_ms` limit the time slice.
             self._feed()
         if took_ms >= self._runner.run.allowed_ms(now_ms - took_ms):
-            if self._why is None:
-                self._why = BLOCKED
+            if self._violation is None:
+                self._violation = BLOCKED
         elif is_overdue and took_ms >= WATCH_MS // 2:
-            if self._why is None:
-                self._why = LOCK_OVERDUE
+            if self._violation is None:
+                self._violation = LOCK_OVERDUE
         else:
             # An app that is only out of memory is left to `end_slice`, because an interrupt inside
             # a lock would force a restart of the node.
             return
 
+        # Interrupt the app, or restart the node if the app keeps catching the interrupts.
         self._interrupts += 1
         if self._interrupts > INTERRUPTS_MAX:
-            self._rescue = None
-            self._runner.stop_by_force(self._why)
-        self._runner.run.on_interrupt(self._why, now_ms)
+            self._rescue_memory = None
+            self._runner.stop_by_force(self._violation)
+        self._runner.run.on_interrupt(self._violation, now_ms)
         self.begin_slice()
         self.is_interrupting = True
         send_ctrl_c()
@@ -218,11 +225,11 @@ class Stopper:
     def _check_memory(self) -> None:
         # An app that is already being stopped is not checked, because it may hold its memory until
         # it terminates.
-        if self._earlier_why is None and has_heap_grown():
+        if self._earlier_violation is None and has_heap_grown():
             # Collect and check again, as the new area may have been needed for a moment only.
             gc.collect()
             if has_heap_grown():
-                self._why = OUT_OF_MEMORY
+                self._violation = OUT_OF_MEMORY
 
 
 def is_in_handler() -> bool:
@@ -279,6 +286,7 @@ def _heap_size() -> int:
     return min(unused_heap() + gc.mem_alloc(), unused_heap() + gc.mem_alloc())
 
 
+# The limits for `has_heap_grown` are measured at the import, before the first app runs.
 _IDF_LOW = max(_WIFI_NEEDS, _idf_free() - _AREA_MIN)
 _HEAP_MAX = _heap_size() + _SIZE_ERROR
 

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
     from raftnow.raft.interfaces import Buffer
 
-_READ = const(512)
+_READ_BYTES = const(512)
 
 # While an app runs, the import finds a stand-in (firmware.board.app_socket), so take the chip's own
 # module from it.
@@ -43,18 +43,18 @@ class Stream:
         self._poller = select.poll()
         self._poller.register(self._socket, select.POLLIN | select.POLLOUT)
 
-    def _can(self, mask: int) -> bool:
+    def _is_ready(self, mask: int) -> bool:
         return any([events & mask for _, events in self._poller.poll(0)])
 
     def is_open(self) -> bool:
         """Return True once the peer has answered the connection attempt."""
-        return self._can(select.POLLOUT)
+        return self._is_ready(select.POLLOUT)
 
     def read(self) -> bytes:
-        """Return up to _READ bytes that have arrived, or b"" if there are none."""
-        if not self._can(select.POLLIN):
+        """Return up to _READ_BYTES bytes that have arrived, or b"" if there are none."""
+        if not self._is_ready(select.POLLIN):
             return b""
-        data = self._socket.recv(_READ)
+        data = self._socket.recv(_READ_BYTES)
         if not data:
             raise OSError("closed by the peer")
         return data

@@ -34,7 +34,7 @@ _DAY_MS = 86_400_000
 _REPR_MAX = 200
 
 _crashes = None
-_is_armed = False
+_is_watchdog_started = False
 clock = MonotonicClock()
 # Only a node attaches this console. A collector does not.
 console = Console(Files(), clock.now_ms)
@@ -51,9 +51,9 @@ def needs_safe_mode() -> bool:
 
     unload("board.button")
     why = None
-    lost = get_crashes().count_unlogged(machine.reset_cause())
-    if lost:
-        log(lost)
+    unlogged_crash = get_crashes().count_unlogged(machine.reset_cause())
+    if unlogged_crash:
+        log(unlogged_crash)
     if is_held():
         why = "the BOOT button is held"
     elif get_crashes().limit_reached():
@@ -67,7 +67,7 @@ def needs_safe_mode() -> bool:
     if why:
         why = "safe mode: " + why
         log(why)
-        _say(why)
+        _print_stop_reason(why)
     return why is not None
 
 
@@ -98,13 +98,14 @@ def run(start: "Callable") -> None:
     except BaseException as error:
         _crash(error)
         why = "stopped from the keyboard after a crash"
-    # A host that wants the REPL may send Ctrl-C twice: ignore the second one.
+
+    # Clean up for the REPL. Ctrl-C is disabled meanwhile, because a host may send it twice.
     micropython.kbd_intr(-1)
     sys.path[:] = path
     os.dupterm(None)
     get_crashes().record_clean_stop()
-    _leave_watchdog(_DAY_MS)
-    _say(why)
+    _extend_watchdog(_DAY_MS)
+    _print_stop_reason(why)
     micropython.kbd_intr(3)  # Ctrl-C works again.
 
 
@@ -147,8 +148,8 @@ def _reset(why: str, is_crash: bool) -> None:
 
 def start_watchdog(timeout_s: int) -> Watchdog:
     """Start the hardware watchdog, and return the housekeeping.Watchdog that feeds it."""
-    global _is_armed
-    _is_armed = True
+    global _is_watchdog_started
+    _is_watchdog_started = True
     feed = machine.WDT(timeout=timeout_s * 1000).feed
     return Watchdog(feed, get_crashes().forget, clock.now_ms())
 
@@ -176,7 +177,7 @@ def _crash(error: BaseException) -> None:
     except BaseException:
         pass  # restart anyway
     pause_ms = _RESTART_AFTER_MS if counted else _UNCOUNTED_AFTER_MS
-    _leave_watchdog(2 * pause_ms)
+    _extend_watchdog(2 * pause_ms)
     try:
         time.sleep_ms(pause_ms)
     except KeyboardInterrupt:
@@ -184,9 +185,9 @@ def _crash(error: BaseException) -> None:
     machine.reset()
 
 
-def _leave_watchdog(timeout_ms: int) -> None:
+def _extend_watchdog(timeout_ms: int) -> None:
     """Give the watchdog a long timeout: it is no longer fed, and cannot be disabled."""
-    if _is_armed:
+    if _is_watchdog_started:
         machine.WDT(timeout=timeout_ms)
 
 
@@ -200,14 +201,13 @@ def _log_in_steps(text: str, write_details: "Callable[[Any], object] | None") ->
     cause = machine.reset_cause()
     if not 0 <= cause < len(crashes.CAUSES):
         cause = 0
-    cause = crashes.CAUSES[cause]
-    facts = (get_crashes().starts(), clock.now_ms(), cause, text)
+    facts = (get_crashes().starts(), clock.now_ms(), crashes.CAUSES[cause], text)
     try:
         yield from crashes.write(Files(), "start %d, %d ms, after %s: %s" % facts, write_details)
     except OSError as error:
         print("raftnow: could not write %s: %s" % (crashes.LOG, error))
 
 
-def _say(why: str) -> None:
+def _print_stop_reason(why: str) -> None:
     print("raftnow: %s. The firmware is not running." % why)
     print("raftnow: 'raftnow logs --port' says more; machine.reset() restarts the board")

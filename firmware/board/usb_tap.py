@@ -158,19 +158,21 @@ class Tap:
         Returns:
             How many ms may pass until the next call, or None if the host has gone.
         """
+        # More input is read only once the node has received the host's earlier frames.
         data = b"" if self.frames else _read(self._stdin)
         if data.endswith(GOODBYE):
             _write(CLOSED)
             return None
         now_ms = self._driver.replica.now_ms()
         if data:
-            self._take(data, now_ms)
+            self._handle_input(data, now_ms)
         if now_ms - self._knocked_ms >= _SILENT_MS:
             return None
+
         if now_ms >= self._state_ms:
             self._state_ms = now_ms + _STATE_MS
             self._senders = 0
-            self._queue(self._state())
+            self._queue(self._state_record())
         if self._backlog or self._knocks:
             self._flush()
         if self.frames:
@@ -195,7 +197,7 @@ class Tap:
         except Exception:
             self._dropped += 1
 
-    def _take(self, data: bytes, now_ms: int) -> None:
+    def _handle_input(self, data: bytes, now_ms: int) -> None:
         """Handle input from the host."""
         if KNOCK in data:
             self._knocks += data.count(KNOCK)
@@ -209,7 +211,7 @@ class Tap:
                 self.frames.append(frame)
                 self._radio.send(memoryview(frame))
 
-    def _state(self) -> bytes:
+    def _state_record(self) -> bytes:
         driver = self._driver
         return pack(
             STATE_FORMAT,
@@ -229,6 +231,8 @@ class Tap:
         # although both are addressed to everyone.
         if frame[TYPE_AT] & ~COPY in (HELLO, STATUS):
             return True
+
+        # Otherwise only a sender's first frame since the last STATE is urgent.
         bit = 1 << (frame[SRC_AT] % _SENDER_BITS)
         is_first = not self._senders & bit
         self._senders |= bit
@@ -248,6 +252,8 @@ class Tap:
         room = _WRITE_MAX - _FRAMING_BYTES - busy_ms * _BYTES_PER_MS
         if room < min(len(self._backlog), _CHUNK_MIN) or self._credit <= 0:
             return
+
+        # The line begins with a digit, which is the number of KNOCKs that it acknowledges.
         size = _write(b"%d" % min(self._knocks, _KNOCKS_MAX) + self._backlog[:room])
         self._backlog[:room] = b""
         self._knocks = 0

@@ -129,6 +129,8 @@ class socket(io.IOBase):
         except OSError as error:
             if error.errno != EINPROGRESS or self._timeout_s == 0:
                 raise
+
+        # The connection attempt has begun. It has succeeded once the socket is writable.
         events = _WRITABLE | _FAILED  # an ESP32 reports a failure only if it is asked for
         ready = self._wait(clock.now_ms(), events, lambda: self.ioctl(_POLL, events) or None)
         if ready != _WRITABLE:
@@ -239,6 +241,8 @@ class socket(io.IOBase):
             except OSError as error:
                 if error.errno != EAGAIN:
                     raise
+
+            # The app's own timeout applies. Without one, the wait is limited only inside a lock.
             if self._timeout_s is not None:
                 if clock.now_ms() - began_ms >= 1000 * self._timeout_s:
                     raise OSError(ETIMEDOUT)
@@ -252,5 +256,6 @@ class socket(io.IOBase):
         """Return the chip's socket, with the app's timeout. All later calls go straight to it."""
         self.settimeout = self._raw.settimeout
         self.settimeout(self._timeout_s)
+        # With a timeout of 0, this wrapper passes each call on, and never waits itself.
         self._timeout_s = 0
         return self._raw

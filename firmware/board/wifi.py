@@ -38,6 +38,7 @@ class Router:
 
     def answering_channel(self) -> int:
         try:
+            # The driver has a signal strength only if a router has answered.
             self.wlan.status("rssi")
         except OSError:
             return 0
@@ -67,7 +68,8 @@ class Router:
         gc.collect()
 
     def dns_server(self) -> str:
-        return self.wlan.ifconfig()[3]
+        _, _, _, server = self.wlan.ifconfig()
+        return server
 
     def connect(self, host: str, port: int, is_udp: bool = False) -> "Stream":
         from raftnow.firmware.board.stream import Stream  # only the active gateway loads it

@@ -130,6 +130,7 @@ class Config:
             self.gateway = parse_gateway(gateway_values, self.cluster)
         self.gateway_nodes = _gateway_nodes(values.pop("gateway_nodes", []))
 
+        # Choose the core's settings to suit the radio's rate and the node's heap.
         settings: dict = {}
         if self.rate == FARTHEST:  # a frame takes 4 ms of airtime
             settings = {"election_min_ms": 600, "election_max_ms": 1200, "heartbeat_ms": 200}
@@ -194,10 +195,10 @@ def _initial_configuration(voters: list, node_id: int) -> Configuration:
     for voter in voters:
         names = "id in voters", "incarnation in voters", "chip in voters"
         fields = voter if isinstance(voter, list) else [voter]
-        given = dict(zip(names, fields))  # noqa: B905  MicroPython's zip has no `strict`
-        member = pop_int(given, "id in voters", 1, FIRST_CLIENT_ID - 1)
-        incarnation = pop_int(given, "incarnation in voters", 1, 65535, 1)
-        chip = pop_int(given, "chip in voters", 0, COUNTER_LIMIT - 1, 0)
+        named_fields = dict(zip(names, fields))  # noqa: B905  MicroPython's zip has no `strict`
+        member = pop_int(named_fields, "id in voters", 1, FIRST_CLIENT_ID - 1)
+        incarnation = pop_int(named_fields, "incarnation in voters", 1, 65535, 1)
+        chip = pop_int(named_fields, "chip in voters", 0, COUNTER_LIMIT - 1, 0)
         members.append((member, incarnation, VOTER, chip))
 
     ids = [member for member, _, _, _ in members]
@@ -220,7 +221,7 @@ def _gateway_nodes(nodes: object) -> list[int]:
 
 
 def _zone_rules(text: str) -> bytes:
-    """Decode the setting `zone_rules`, which has three bytes for each period."""
+    """Decode the setting `zone_rules`, which has six hexadecimal digits for each period."""
     try:
         if len(text) % 6 == 0:
             return unhexlify(text)

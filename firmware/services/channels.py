@@ -54,7 +54,7 @@ FORGOTTEN_MS = const(600_000)  # stop looking for a missing collector after this
 _REPORT_EVERY_MS = const(200)
 _REPORT_MS = const(5000)  # stop repeating a move request: the leader may have changed by then
 # Moves are at least this far apart, because two collectors could pull the cluster back and forth.
-_PAUSE_MS = const(10_000)
+_MOVE_GAP_MS = const(10_000)
 _ANSWER_MS = const(20)  # followers reply within this time, unless another node has replied
 # Replies are at least this far apart, which limits the airtime that a replayed DISCOVER can cost.
 _ANSWER_GAP_MS = const(40)
@@ -88,14 +88,14 @@ class Channels:
         self._replica = replica
         self._raft = raft
         self._radio = radio
-        self._keep = keep
+        self._save_channel = keep
         self._peers = Peers(codec, _LATE_MS, raft.random_below)
         self._recall: Callable[[], object] | None = None  # see `lend_radio`
         self.home = radio.channel  # the cluster's channel, as far as this node knows
-        self._index = 0  # commit index at which `home` was current
-        self._next = 0  # the channel to switch to at `_move_ms`, or 0
+        self._home_index = 0  # commit index at which `home` was current
+        self._next_home = 0  # the channel to switch to at `_move_ms`, or 0
         self._move_ms = 0
-        self._moved_ms = now_ms - _PAUSE_MS
+        self._moved_ms = now_ms - _MOVE_GAP_MS
         # A node that may not vote is often on a battery, and no election needs it. So such a node
         # scans sooner after its boot, and visits all channels in one scan.
         if raft.settings.vote:
@@ -106,15 +106,15 @@ class Channels:
             first_ms = min(_LOST_MS, 2 * raft.settings.election_max_ms)
         self._leader_seen_ms = now_ms + first_ms - _LOST_MS  # when a leader was last known
         self._has_leader = False  # whether a leader was known at the last tick
-        self._visits = 0  # remaining visits, including this one; 0 on the home channel
+        self._visits_left = 0  # remaining visits, including this one; 0 on the home channel
         # Each node starts at a different channel. The epoch grows with each boot, so a node that
         # keeps restarting still visits all channels.
         self._scan_position = _VISITS * (raft.id + raft.epoch % CHANNELS)
-        self._extended = 0  # `_scan_position` of the last visit that was extended
+        self._extended_position = 0  # `_scan_position` of the last visit that was extended
         self._visit_ms = now_ms + first_ms  # when the next visit begins, or this one ends
         self.collector_ms = None  # when a collector was last seen on our channel
         replica.hello_handlers.append(self.postpone_scan)
-        self._asked = None  # echo of the DISCOVER to answer at `_answer_ms`, or None
+        self._pending_echo = None  # echo of the DISCOVER to answer at `_answer_ms`
         self._answer_ms = 0
         self._requested_channel = 0  # the channel to request from the leader, or 0
         self._report_until_ms = 0
@@ -130,57 +130,59 @@ class Channels:
             self._leader_seen_ms = now_ms
         self._has_leader = raft.leader != codes.NOBODY
         if self._has_leader:
-            self._learn(raft, now_ms)
+            self._read_home_channel(raft, now_ms)
         elif now_ms < self._leader_seen_ms + _LOST_MS < self._visit_ms:
+            # The leader is lost, so bring the next visit forward to when a scan must begin.
             self._visit_ms = self._leader_seen_ms + _LOST_MS
 
-        if self._next and now_ms >= self._move_ms - _SKEW_MS:
-            # Each heartbeat resets the election timer, so the postponement is repeated.
+        if self._next_home and now_ms >= self._move_ms - _SKEW_MS:
+            # Nodes switch at slightly different times, which must not cause an election. Each
+            # heartbeat resets the election timer, so the postponement is repeated.
             self._replica.postpone_election(self._move_ms + _SKEW_MS)
-        if self._next and now_ms >= self._move_ms:
-            self._change_home(self._next, now_ms)
-        if self._asked is not None and now_ms >= self._answer_ms:
-            self._send(frame_types.ANNOUNCE, self._asked)
-            self._asked = None
+        if self._next_home and now_ms >= self._move_ms:
+            self._change_home(self._next_home, now_ms)
+        if self._pending_echo is not None and now_ms >= self._answer_ms:
+            self._send(frame_types.ANNOUNCE, self._pending_echo)
+            self._pending_echo = None
         if self._requested_channel and now_ms >= self._report_ms:
-            self._report(raft, now_ms)
+            self._request_move(raft, now_ms)
         if now_ms >= self._visit_ms:
             self._next_visit(raft, now_ms)
 
         due_ms = self._visit_ms
-        if self._next:
+        if self._next_home:
             due_ms = min(due_ms, self._move_ms, now_ms + raft.settings.heartbeat_ms)
-        if self._asked is not None:
+        if self._pending_echo is not None:
             due_ms = min(due_ms, self._answer_ms)
         if self._requested_channel:
             due_ms = min(due_ms, self._report_ms)
         return due_ms
 
-    def _learn(self, raft: "RaftView", now_ms: int) -> None:
+    def _read_home_channel(self, raft: "RaftView", now_ms: int) -> None:
         """Read the channel from the metadata, unless this node's copy may still be outdated."""
         if not raft.is_current():
             return
-        self._index = raft.applied_index
+        self._home_index = raft.applied_index
         channel = self._replica.metadata()[metadata.CHANNEL]
         if not 1 <= channel <= CHANNELS or channel == self.home:
-            self._next = 0
-        elif channel != self._next:
-            self._next = channel
+            self._next_home = 0
+        elif channel != self._next_home:
+            self._next_home = channel
             self._move_ms = now_ms + _MOVE_MS
 
     def _change_home(self, channel: int, now_ms: int) -> None:
         """Tune to `channel`, and save it as the home channel. This ends any scan."""
         self.home = channel
-        self._next = 0
+        self._next_home = 0
         self._requested_channel = 0
-        self._visits = 0
+        self._visits_left = 0
         self._moved_ms = now_ms
         self._leader_seen_ms = now_ms
         self._visit_ms = now_ms + _LOST_MS
         if self._recall is not None:
             self._recall()
         self._radio.tune(channel)
-        self._keep(channel)
+        self._save_channel(channel)
 
     def lend_radio(self, recall: "Callable[[], object]") -> bool:
         """Leave the radio to the caller, who must call `return_radio` afterwards.
@@ -190,7 +192,7 @@ class Channels:
         Returns:
             False if the radio is needed for a visit or a move.
         """
-        if self._visits or self._next:
+        if self._visits_left or self._next_home:
             return False
         self._recall = recall
         return True
@@ -206,34 +208,42 @@ class Channels:
         """Visit the next channel, return to the home channel, or schedule the next scan."""
         settings = raft.settings
         if self._recall is not None:
+            # The radio is lent to Wi-Fi.
             self._visit_ms = now_ms + _LENT_MS
             return
-        if self._visits:
-            self._visits -= 1
-            if not self._visits:
+
+        if self._visits_left:
+            # A visit has ended. After the last one of a scan, the node returns home.
+            self._visits_left -= 1
+            if not self._visits_left:
                 self._radio.tune(self.home)
                 # Resend the pending reads at once. A lock's renewal may have been lost during the
                 # scan, and cannot wait for a timeout.
                 self._replica.reads.resend()
                 wait_ms = 2 * settings.election_max_ms + raft.random_below(settings.election_max_ms)
                 if raft.leader != codes.NOBODY:
-                    wait_ms = self._pause(now_ms)
+                    wait_ms = self._visit_interval_ms(now_ms)
                 self._visit_ms = now_ms + wait_ms
                 return
         elif now_ms - self._leader_seen_ms >= _LOST_MS:
-            self._visits = self._scan_visits
+            # The node has lost its cluster, and begins a scan.
+            self._visits_left = self._scan_visits
         elif raft.role != codes.FOLLOWER or raft.leader == codes.NOBODY:
+            # A leader stays at home, and so does a node that an election may need.
             self._visit_ms = self._leader_seen_ms + _LOST_MS
             return
         elif self.collector_ms is not None and now_ms - self.collector_ms < _MISSED_MS:
+            # A collector is on the home channel, so there is nothing to look for.
             self._visit_ms = self.collector_ms + _MISSED_MS
             return
         elif not self._can_leave(raft, now_ms):
             self._visit_ms = now_ms + settings.heartbeat_ms // 4
             return
         else:
-            self._visits = 1
+            # A follower makes a single visit, to look for a collector.
+            self._visits_left = 1
 
+        # Visit the next channel, skipping the home channel.
         self._scan_position += 1
         if self._scan_position % CHANNELS + 1 == self.home:
             self._scan_position += 1
@@ -242,7 +252,7 @@ class Channels:
             self._discover(now_ms)
         else:
             # The radio cannot leave its channel, so the scan ends at the next tick.
-            self._visits = 1
+            self._visits_left = 1
             self._visit_ms = now_ms
 
     def _can_leave(self, raft: "RaftView", now_ms: int) -> bool:
@@ -250,15 +260,15 @@ class Channels:
 
         Under load, everything that it missed would have to be retransmitted.
         """
-        if self._next or self._replica.is_replicating():
+        if self._next_home or self._replica.is_replicating():
             return False
         return raft.election_at_ms - now_ms >= _VISIT_MS + 2 * raft.settings.heartbeat_ms
 
-    def _pause(self, now_ms: int) -> int:
+    def _visit_interval_ms(self, now_ms: int) -> int:
         """Return the delay in ms until a follower's next visit."""
         since_ms = FORGOTTEN_MS if self.collector_ms is None else now_ms - self.collector_ms
-        often = _MISSED_MS <= since_ms < FORGOTTEN_MS
-        pause_ms = _SCAN_OFTEN_MS if often else _SCAN_MS
+        is_collector_missing = _MISSED_MS <= since_ms < FORGOTTEN_MS
+        pause_ms = _SCAN_OFTEN_MS if is_collector_missing else _SCAN_MS
         return pause_ms + self._raft.random_below(pause_ms // 4)
 
     def _discover(self, now_ms: int) -> None:
@@ -266,8 +276,8 @@ class Channels:
 
     def _send(self, kind: int, data: bytes) -> "Message":
         message = self._replica.send(kind, codes.EVERYONE)
-        message.channel = self._next or self.home
-        message.index = self._index
+        message.channel = self._next_home or self.home
+        message.index = self._home_index
         message.data = data
         return message
 
@@ -278,23 +288,26 @@ class Channels:
         now_ms = self._replica.now_ms()
         self._replica.schedule(self)
         if self._has_leader:
-            # The frame is compared with `_index`, which must be up to date.
-            self._learn(self._raft, now_ms)
+            # The frame is compared with `_home_index`, which must be up to date.
+            self._read_home_channel(self._raft, now_ms)
         if message.type == frame_types.DISCOVER:
             self._on_discover(message, now_ms)
         elif 1 <= message.channel <= CHANNELS:
-            is_of_node = message.src != codes.NOBODY
-            if is_of_node and message.data == self._asked and message.index >= self._index:
+            is_from_node = message.src != codes.NOBODY
+            is_reply = is_from_node and message.data == self._pending_echo
+            if is_reply and message.index >= self._home_index:
                 # Another node has answered the DISCOVER, so this node need not. No replay check is
                 # needed: the reply echoes the DISCOVER, so it can be a replay only if the DISCOVER
                 # was replayed too.
-                self._asked = None
-            # A challenge makes other nodes respond, so send one only if the result matters.
-            matters = not is_of_node or message.channel != self.home
+                self._pending_echo = None
+
+            # Verifying an unknown sender costs airtime. That is worthwhile only for a collector, or
+            # for a node that names another channel.
+            may_challenge = not is_from_node or message.channel != self.home
             peers = self._peers
-            if peers.drop_reason(message, now_ms, matters) is None:
+            if peers.drop_reason(message, now_ms, may_challenge) is None:
                 self._on_announce(message, message.channel, now_ms)
-            if peers.due_ms is not None and now_ms >= peers.due_ms and not self._visits:
+            if peers.due_ms is not None and now_ms >= peers.due_ms and not self._visits_left:
                 # The DISCOVER carries the challenge that verifies the sender.
                 self._discover(now_ms)
 
@@ -303,23 +316,23 @@ class Channels:
 
         A node without an identity has no leader, but would miss those responses if it scanned.
         """
-        if not self._visits:
+        if not self._visits_left:
             self._leader_seen_ms = now_ms
 
     def extend_visit(self, now_ms: int) -> None:
         """Extend this visit once, to await a later generation (firmware.node.recovery)."""
-        if self._visits and self._extended != self._scan_position:
-            self._extended = self._scan_position
+        if self._visits_left and self._extended_position != self._scan_position:
+            self._extended_position = self._scan_position
             self._visit_ms = now_ms + _VISIT_LONG_MS
 
     def _on_discover(self, message: "Message", now_ms: int) -> None:
         """Schedule a reply to a DISCOVER. The leader replies at once, other nodes after a delay."""
-        if self._visits or self._asked is not None:
+        if self._visits_left or self._pending_echo is not None:
             return
         if now_ms < self._answer_ms + _ANSWER_GAP_MS:
             return
         raft = self._raft
-        self._asked = echo(message)
+        self._pending_echo = echo(message)
         self._answer_ms = now_ms
         if raft.role != codes.LEADER:
             self._answer_ms += _ANSWER_MS // 4 + raft.random_below(_ANSWER_MS)
@@ -334,38 +347,40 @@ class Channels:
         if message.src == codes.NOBODY:
             if channel == self.home:
                 self.collector_ms = now_ms
-                if not self._visits:
+                if not self._visits_left:
                     self._visit_ms = min(self._visit_ms, now_ms + _MISSED_MS)
             else:
                 self._requested_channel = channel
                 self._report_until_ms = now_ms + _REPORT_MS
                 self._report_ms = now_ms
-                if self._visits:
-                    self._visits = 1
+                if self._visits_left:
+                    # End the scan now, because the request must be sent on the home channel.
+                    self._visits_left = 1
                     self._visit_ms = now_ms
             return
-        if (message.index, channel) > (self._index, self.home):
-            self._index = message.index
+        if (message.index, channel) > (self._home_index, self.home):
+            self._home_index = message.index
             if channel != self.home:
                 self._change_home(channel, now_ms)
 
-    def _report(self, raft: "RaftView", now_ms: int) -> None:
+    def _request_move(self, raft: "RaftView", now_ms: int) -> None:
         """Repeat the request to the leader until the cluster moves or the request expires."""
         self._report_ms = now_ms + _REPORT_EVERY_MS
-        if now_ms >= self._report_until_ms or self._requested_channel in (self.home, self._next):
+        is_granted = self._requested_channel in (self.home, self._next_home)
+        if is_granted or now_ms >= self._report_until_ms:
             self._requested_channel = 0
-        elif not self._visits:
+        elif not self._visits_left:
             self._replica.send_admin(raft.leader, admin.ADMIN_MOVE, self._requested_channel)
 
     def _on_move_request(self, sender: int, channel: int) -> None:
         """As leader, move the cluster to `channel`. The requests of nodes have a rate limit.
 
         Raises:
-            raft.core.Busy: A move is pending, the last one was less than _PAUSE_MS ago, or the
+            raft.core.Busy: A move is pending, the last one was less than _MOVE_GAP_MS ago, or the
                 change cannot be proposed now.
             ValueError: There is no such channel.
         """
-        is_too_soon = self._next or self._raft.now_ms - self._moved_ms < _PAUSE_MS
+        is_too_soon = self._next_home or self._raft.now_ms - self._moved_ms < _MOVE_GAP_MS
         if is_too_soon and codes.id_of(sender) < codes.FIRST_CLIENT_ID:
             raise Busy()
         self.propose_move(channel)

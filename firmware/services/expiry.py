@@ -91,6 +91,8 @@ class Expiry:
         if store.deadlines is not self._deadlines:
             self._deadlines = store.deadlines
             self._restarted_ms = now_ms
+
+        # Start the new timers, whose deadlines are still 0.
         due_ms = now_ms + IDLE_MS
         for _ in range(_STARTS_MAX):
             if 0 not in store.deadlines:
@@ -99,42 +101,44 @@ class Expiry:
             _, timer = store.timer(position)
             # The clock is read again, because the write may have been committed after `now_ms`,
             # later in this step.
-            store.deadlines[position] = self._replica.now_ms() // _UNIT_MS + 1 + self._wait(timer)
+            start = self._replica.now_ms() // _UNIT_MS + 1
+            store.deadlines[position] = start + self._duration(timer)
         else:
+            # The limit was reached, so more timers may be waiting.
             due_ms = now_ms + _RETRY_MS
         if raft.role == LEADER:
-            due_ms = min(due_ms, self._lead(now_ms))
+            due_ms = min(due_ms, self._tick_leader(now_ms))
         return due_ms
 
-    def _wait(self, timer: bytes) -> int:
+    def _duration(self, timer: bytes) -> int:
         """Return the time from the start of `timer` to its deadline, with a margin for drift."""
-        wait = min(ttl_of(timer), _CHECKPOINT)
+        duration = min(ttl_of(timer), _CHECKPOINT)
         # `drift_percent` is the difference between a fast clock and a slow one, so a fast clock
         # gains half of it. The division rounds up.
-        return wait + (wait * self._replica.raft.settings.drift_percent + 199) // 200
+        return duration + (duration * self._replica.raft.settings.drift_percent + 199) // 200
 
-    def _lead(self, now_ms: int) -> int:
+    def _tick_leader(self, now_ms: int) -> int:
         """Propose the next expiry or checkpoint if one is due. Return the next deadline (ms)."""
         deadlines = self._deadlines
         term = self._replica.raft.term
         if term != self._term:
             self._term = term
             self._unvisited = len(deadlines)
-        first = min(filter(None, deadlines), default=0)
-        if not first:
+        earliest = min(filter(None, deadlines), default=0)
+        if not earliest:
             return now_ms + IDLE_MS
         if self._is_proposing:
             return now_ms + _RETRY_MS
 
-        if now_ms >= first * _UNIT_MS:
-            self._count_down(deadlines.index(first), now_ms)
+        if now_ms >= earliest * _UNIT_MS:
+            self._count_down(deadlines.index(earliest), now_ms)
         elif self._unvisited and now_ms >= self._restarted_ms + _FIRST_VISIT_MS:
-            # Each term begins at a different timer, so that all timers are visited even if every
-            # term is short.
+            # Once per term, each timer is visited in case it was restarted. Each term begins at a
+            # different timer, so that all timers are visited even if every term is short.
             self._unvisited -= 1
             self._count_down((self._unvisited + term * term) % len(deadlines), now_ms)
         elif not self._unvisited:
-            return first * _UNIT_MS
+            return earliest * _UNIT_MS
         return now_ms + _RETRY_MS
 
     def _count_down(self, position: int, now_ms: int) -> None:
@@ -146,11 +150,13 @@ class Expiry:
         replica = self._replica
         deadline = self._deadlines[position]
         key, timer = replica.state_machine.timer(position)
-        start = deadline - self._wait(timer)
+        start = deadline - self._duration(timer)
         # Assume that this node's clock is fast, so that the elapsed time is never overestimated.
         elapsed = (now_ms // _UNIT_MS - start) * 200 // (200 + replica.raft.settings.drift_percent)
         was_restarted = deadline and start * _UNIT_MS < self._restarted_ms + _RESTART_MS
-        if 0 < deadline <= now_ms // _UNIT_MS or (was_restarted and elapsed >= UNITS_PER_S):
+        is_due = 0 < deadline <= now_ms // _UNIT_MS
+        if is_due or (was_restarted and elapsed >= UNITS_PER_S):
+            # A timer with no time left is deleted, and its key with it.
             left = ttl_of(timer) - elapsed
             shorter = timer[:_STAMP_SIZE] + pack(">I", left) if left > 0 else None
             # Use `propose` rather than `append`, because an appended entry would delay the renewals

@@ -67,7 +67,7 @@ class FaultyRadio:
         self.tune = radio.tune
         self._mute = (0, 0)  # (percent, until ms)
         self._deaf = {}  # {id (NOBODY: all): (percent, until ms)}
-        self._next = None  # a pause or restart, deferred until the reply has been sent
+        self._deferred_action = None  # a pause or restart, deferred until the reply has been sent
         self._answered = False  # the reply has been sent
 
     def inject(self, message: "Message") -> int:
@@ -86,9 +86,9 @@ class FaultyRadio:
             for member in message.data[_HEAD:] or (codes.NOBODY,):
                 self._deaf[member] = (amount, until_ms)
         elif operation == PAUSE:
-            self._next = lambda: self._sleep_ms(min(amount, self._pause_max_ms))
+            self._deferred_action = lambda: self._sleep_ms(min(amount, self._pause_max_ms))
         elif operation == REBOOT:
-            self._next = self._reboot
+            self._deferred_action = self._reboot
         elif operation == STEP_DOWN:
             if self._replica.raft.role != codes.LEADER:
                 return codes.NO_LEADER
@@ -117,10 +117,10 @@ class FaultyRadio:
         """Receive like `Radio.receive`, but skip the frames that a fault drops."""
         if self._answered:
             self._answered = False
-            act = self._next
-            self._next = None
-            if act is not None:
-                act()
+            action = self._deferred_action
+            self._deferred_action = None
+            if action is not None:
+                action()
         while True:
             length = self._radio.receive()
             if length < HEADER_SIZE or not self._deaf or self._is_received():
@@ -143,7 +143,7 @@ class FaultyRadio:
         dst = frame[DST_AT]
         is_for_client = codes.FIRST_CLIENT_ID <= dst < codes.EVERYONE
         if is_for_client and kind in (frame_types.HELLO, codes.RESULT):
-            self._answered = self._next is not None and kind == codes.RESULT
+            self._answered = self._deferred_action is not None and kind == codes.RESULT
         elif self._is_lost(self._mute):
             return True
         return self._radio.send(frame)

@@ -101,13 +101,13 @@ class Leases:
         self._serial = 0
         self._acquiring: LockClaim | None = None  # the claim that the pending proposal is for
         self._is_proposing = False
-        self._is_reading = False  # a renewal has begun, and has neither failed nor been counted
+        self._is_renewing = False  # a renewal has begun, and has neither failed nor been counted
         self._read_code = 0  # the last renewal's result; 0 while pending, and once counted
         self._read_ms = 0  # when the last renewal began
         self._renewed_ms = 0  # when the last successful renewal began
 
         # The node's state as the leader.
-        self._term = 0  # the term of `_contact_ms` and `_expiry_index`; 0 on a follower
+        self._leader_term = 0  # the term of `_contact_ms` and `_expiry_index`; 0 on a follower
         self._contact_ms: dict[bytes, int] = {}  # lease -> when its TTL last began
         self._expiry_index = 0  # index of the last entry that expires a lease
         self._expiries_left = 0  # how many more leases this tick may expire
@@ -117,9 +117,9 @@ class Leases:
         """Do what is due, and return the next deadline (ms)."""
         raft = self._raft
         term = raft.term if raft.role == codes.LEADER else 0
-        if term != self._term:
+        if term != self._leader_term:
             # A new leader does not know which reads the old one has granted: all TTLs restart.
-            self._term = term
+            self._leader_term = term
             self._expiry_index = 0
             self._next_ms = 0
             self._contact_ms.clear()
@@ -154,12 +154,14 @@ class Leases:
     def _maintain(self, key: bytes, lease: bytes, now_ms: int) -> int:
         """Expire, release or renew `lease` if that is due. Return its next deadline (ms)."""
         if not self._is_ours(key, lease):
-            return self._expire(key, lease, now_ms) if self._term else now_ms + IDLE_MS
+            return self._expire(key, lease, now_ms) if self._leader_term else now_ms + IDLE_MS
+
         due_ms = self._renewed_ms + ttl_ms_of(lease) // _RENEWALS
         if lease != self._app_lease:
             for claim in self.claims:
                 if claim.lease == lease:
                     if not claim.index:
+                        # The app cannot enter the lock until a read has confirmed the lease.
                         due_ms = now_ms
                     break
             else:
@@ -173,7 +175,8 @@ class Leases:
     def _is_ours(self, key: bytes, lease: bytes) -> bool:
         """Return True if this node must renew or release `lease`.
 
-        A lock of an earlier incarnation must expire, because another board may still be inside.
+        That includes the ephemeral keys (OWNER_OF) of this node's earlier incarnations, but not
+        their locks. Such a lock must expire, because another board may still be inside.
         """
         owner = owner_of(lease)
         raft = self._raft
@@ -258,6 +261,7 @@ class Leases:
     def _new_lease(self, ttl_ms: int) -> bytes:
         # Each lease is unique. Otherwise a delayed release could delete a later lease of the key.
         self._serial += 1
+        # The identity and the epoch take three bytes each.
         head = pack(">I", self._raft.identity)[1:] + pack(">I", self._raft.epoch)[1:]
         return head + pack(">IH", self._serial, ttl_ms // _TTL_UNIT_MS)
 
@@ -292,16 +296,17 @@ class Leases:
 
     def _renew(self, now_ms: int) -> None:
         """Begin a read, which renews all leases of this node."""
-        if not self._is_reading:
+        if not self._is_renewing:
             # A lease counts from the beginning of the read: the response may be late.
-            self._is_reading = True
+            self._is_renewing = True
             self._read_code = 0
             self._read_ms = now_ms
             self.replica.read(self.on_renewed, codes.RENEWAL)
 
     def on_renewed(self, code: int) -> None:
         """Handle the result `code` of the read that renews this node's leases."""
-        self._is_reading = code == codes.COMMITTED
+        # A successful renewal stays in progress until `_count_renewal` has counted it.
+        self._is_renewing = code == codes.COMMITTED
         self._read_code = code
         self._count_renewal()
 
@@ -313,7 +318,7 @@ class Leases:
         # 8).
         is_current = raft.log.term_at(raft.applied_index) == raft.term
         if self._read_code == codes.COMMITTED and is_current:
-            self._is_reading = False
+            self._is_renewing = False
             self._read_code = 0
             self._renewed_ms = self._read_ms
             self._follow_store()

@@ -110,6 +110,7 @@ class TimeOfDay:
 
     def localtime(self, unix_s: int) -> tuple[int, int, int, int, int, int, int, int]:
         """Convert a valid Unix time to the tuple of MicroPython's time.localtime."""
+        # Find the time zone's period that contains this time, and so the offset from UTC.
         seconds = unix_s - FIRST_S
         quarters = seconds // QUARTER_S
         offset = 0
@@ -133,16 +134,11 @@ class TimeOfDay:
                 break
             month += 1
             day -= length
-        return (
-            year,
-            month,
-            day,
-            seconds // 3600,
-            seconds // 60 % 60,
-            seconds % 60,
-            days % 7,
-            yearday,
-        )
+
+        hour = seconds // 3600
+        minute = seconds // 60 % 60
+        weekday = days % 7
+        return year, month, day, hour, minute, seconds % 60, weekday, yearday
 
     def set(self, source: int, seconds: int, ago_ms: int = 0) -> None:
         """Make a new setting: `source` says that `ago_ms` ago, the time was FIRST_S + `seconds`."""
@@ -151,6 +147,7 @@ class TimeOfDay:
         if self._setting:
             serial = unpack_from(SETTING, self._setting)[0] % _SERIAL_MAX + 1
         else:
+            # A first setting from this node's own app is a fallback, with the serial number 0.
             serial = 0 if source == self._replica.raft.id else 1
         # Send the setting at once if the rate allows: the app may put the node to sleep next.
         self._send_ms = min(self._send_ms, max(now_ms, self._set_at_ms + _SOON_MS))
@@ -206,8 +203,10 @@ class TimeOfDay:
             if not self._setting or abs(latest_ms - self._set_at_ms) < 3 * late_ms:
                 wins = setting > self._setting
             elif setting.startswith(_FALLBACK):
+                # A fallback beats only a fallback that was made later.
                 wins = self._setting.startswith(_FALLBACK) and latest_ms < self._set_at_ms
             else:
+                # A regular setting beats any fallback, and a setting that was made earlier.
                 wins = self._setting.startswith(_FALLBACK) or latest_ms > self._set_at_ms
             if wins:
                 self._adopt(setting, latest_ms)

@@ -87,11 +87,12 @@ _RESYNC_MS = const(30_000)  # minimum interval between resyncs that the broker c
 _ARRIVAL_MS = const(3)  # the position of the arrival time in an item of `_commands`
 RETRYABLE = (codes.NO_LEADER, codes.BUSY, codes.INDETERMINATE)
 _BIRTH = "homeassistant/status"
-_STORE = "store"  # the topic level of ordinary keys
-_EPHEMERAL = "ephemeral"  # the topic level of ephemeral keys
+# The topic level before a key is its "section". Ephemeral keys have a section of their own.
+_STORE = "store"
+_EPHEMERAL = "ephemeral"
 _TEXT_MAX = len(HEX) + 2 * VALUE_MAX_BYTES  # the longest value as text, in bytes
 # {type of a value: its default component}
-_DEFAULTS = {bool: "switch", int: "number", float: "number", str: "text", bytes: "text"}
+_DEFAULT_COMPONENTS = {bool: "switch", int: "number", float: "number", str: "text", bytes: "text"}
 
 
 class BrokerConnection:
@@ -123,7 +124,7 @@ class BrokerConnection:
         self._revision = 0
         self._dirty = []  # keys whose value may differ from what is published
         # A key is "reshaped" if its entity must change. This dict maps each such key to its old
-        # topic level, or to None if the key is new.
+        # section (_STORE or _EPHEMERAL), or to None if the key is new.
         self._reshaped = {}
         self._cursor = None  # during a pass over the whole store: the last key that it visited
         self._is_resync = False  # that pass also creates the entities
@@ -133,14 +134,16 @@ class BrokerConnection:
             if entry.get("component") == "event":
                 self._counts[key] = replica.state_machine.get(key)
         self._turn = 0  # see `_publish_next`
-        self._stale = []  # retained topics to correct: [(part, key or node id, marker's component)]
+        # These retained topics must be corrected: (section, key or node id, marker's
+        # component).
+        self._stale = []
         self._needs_resync = True
         self._resync_ms = 0  # no resync before this time
         self._health = {}  # {node id, or 0 for the leader: the last payload}
         self._poll_ms = 0
         self._commands = []  # queue of (key, text or None if invalid, packet id, arrival time)
         self._is_proposed = False  # the first command in the queue has been proposed
-        self._ask_ms = 0  # when to retry that command
+        self._retry_ms = 0  # when to retry that command
         will = self._base + "online", "offline"
         user = settings.user, settings.password
         self._client = MqttClient(stream, self._id, user, will, _GONE_S, replica.now_ms())
@@ -166,7 +169,7 @@ class BrokerConnection:
                 break
             self._on_message(now_ms, *message)
         if self._commands:
-            self._change(now_ms)
+            self._advance_command(now_ms)
         if not client.has_space():
             return
 
@@ -192,10 +195,10 @@ class BrokerConnection:
         entry = entry_of(key, self._entities)
         if "exclude" in entry or entry.get("component") == "":
             return set()
-        return {entry["component"]} if "component" in entry else set(_DEFAULTS.values())
+        return {entry["component"]} if "component" in entry else set(_DEFAULT_COMPONENTS.values())
 
     def _entity(self, key: str) -> tuple:
-        """Return (topic level, component or "", value) of `key`. All are None if it is not shown.
+        """Return (section, component or "", value) of `key`. All are None if it is not shown.
 
         A key that the settings name has an entity before it exists. If that entity is a sensor, it
         is unavailable, like that of an ephemeral key that is gone.
@@ -211,26 +214,28 @@ class BrokerConnection:
         if component == "event":
             return _STORE, component, value
         if value is None:
-            part = _EPHEMERAL if "sensor" in entry else _STORE
+            section = _EPHEMERAL if "sensor" in entry else _STORE
             if entry.get("like") is False:
                 value = False  # A missing boolean key is shown as off.
-            return part, component, value
+            return section, component, value
 
+        # A key with an owner is ephemeral. A key that expires counts as ephemeral too, unless the
+        # settings give it an entity that can set it again.
         lease = store.lease(OWNER_OF + key.encode())
         if not lease and store.deadlines and ("sensor" in entry or not is_named):
             lease = store.lease(TTL_OF + key.encode())
-        part = _EPHEMERAL if lease else _STORE
-        return part, entry.get("component", _DEFAULTS[type(value)]), value
+        section = _EPHEMERAL if lease else _STORE
+        return section, entry.get("component", _DEFAULT_COMPONENTS[type(value)]), value
 
-    def _is_meant(self, part: str, key: str, component: str) -> bool:
-        """Return True if `key` should have an entity with this topic level and component.
+    def _should_exist(self, section: str, key: str, component: str) -> bool:
+        """Return True if `key` should have an entity with this section and component.
 
         The entity of an ephemeral key should also exist after the key is gone.
         """
-        current_part, current_component, _ = self._entity(key)
-        if current_part is None:
-            return part == _EPHEMERAL and component in self._components(key)
-        return current_part == part and current_component == component
+        current_section, current_component, _ = self._entity(key)
+        if current_section is None:
+            return section == _EPHEMERAL and component in self._components(key)
+        return current_section == section and current_component == component
 
     # Publishing to the broker.
 
@@ -240,7 +245,7 @@ class BrokerConnection:
         If `encoded_key` is None, or too many keys are noted already, a resync follows instead.
         """
         if encoded_key is not None:
-            key = self._key_behind(encoded_key)
+            key = self._key_of_record(encoded_key)
             if key is None or key in self._reshaped:
                 return
             if len(self._reshaped) < _RESHAPED_MAX:
@@ -249,12 +254,13 @@ class BrokerConnection:
         self._needs_resync = True
         self._resync_ms = 0
 
-    def _key_behind(self, encoded_key: bytes) -> str | None:
+    def _key_of_record(self, encoded_key: bytes) -> str | None:
         """Return the key that a record concerns, or None for a lock or an excluded key.
 
         A key's lease or timer counts, because a key can become ephemeral and keep its value.
         """
         if encoded_key >= RESERVED and encoded_key[0] != LOCK[0]:
+            # A lease or a timer is stored under its key, after one reserved byte.
             encoded_key = encoded_key[1:]
         if encoded_key >= RESERVED:
             return None
@@ -269,15 +275,20 @@ class BrokerConnection:
         base = self._base
         client.subscribe({base + "+/+": STATE_OPTIONS})
         client.publish(base + "online", "online")
-        self._describe("sensor", "leader", "leader", {"name": "leader", "ic": "mdi:crown"}, 0, {})
-        config: dict = {"name": "last change", "ic": "mdi:message-reply-text"}
+
+        # The cluster itself has two sensors: its leader, and the result of the last command.
+        config: dict = {"name": "leader", "ic": "mdi:crown"}
+        self._publish_entity("sensor", "leader", "leader", config, node=0, entry={})
+        config = {"name": "last change", "ic": "mdi:message-reply-text"}
         config["ent_cat"] = "diagnostic"
         config["frc_upd"] = True  # Home Assistant must also report a result that repeats.
-        self._describe("sensor", "result", "result", config, 0, {})
-        if not self._revision and not client.has_session:
-            client.publish(base + "result", "no gateway was connected: commands may be lost", False)
+        self._publish_entity("sensor", "result", "result", config, node=0, entry={})
 
-        if not self._revision:
+        is_first_resync = not self._revision
+        if is_first_resync:
+            if not client.has_session:
+                warning = "no gateway was connected: commands may be lost"
+                client.publish(base + "result", warning, retain=False)
             self._revision = self._replica.state_machine.revision
         self._cursor = ""
         self._is_resync = True
@@ -297,18 +308,20 @@ class BrokerConnection:
             self._is_resync = False
             self._needs_pass = False
 
-        # Turn 0 is reserved for background work, and turn 1 for entities.
+        # Changed values get all turns of a round but the first two. Of the turns that they leave,
+        # reshaped keys get the odd ones, and background work the even ones. Either kind of key also
+        # takes a turn that no other work needs.
         turn = (self._turn + 1) % _TURNS
         self._turn = turn
         is_idle = self._is_background_idle()
         if self._dirty and (turn > 1 or (is_idle and not self._reshaped)):
-            self._publish_key(self._dirty.pop(0), False)
+            self._publish_key(self._dirty.pop(0), must_announce=False)
         elif self._reshaped and (turn % 2 or is_idle):
-            self._publish_key(next(iter(self._reshaped)), True)
+            self._publish_key(next(iter(self._reshaped)), must_announce=True)
         elif turn % _BUSY_TURNS and self._replica.is_replicating():
             return  # the rest is bulk work, which comes after writes
         elif self._stale:
-            self._correct(*self._stale.pop())
+            self._correct_stale(*self._stale.pop())
         elif self._cursor is not None:
             # The pass also visits the keys that the settings name, as they may be missing.
             keys = [name for name in self._entities if name > self._cursor]
@@ -332,25 +345,30 @@ class BrokerConnection:
             self._needs_pass = True
             return
         for _, encoded_key in changes:
-            key = self._key_behind(encoded_key)
+            key = self._key_of_record(encoded_key)
             if key is not None and key not in self._dirty and key not in self._reshaped:
                 self._dirty.append(key)
-                self._turn = -1  # the other work has its two turns first
+                # Begin a new round, so that entities and background work get their turns first.
+                self._turn = -1
 
     def _publish_key(self, key: str, must_announce: bool) -> None:
         """Publish the value of `key`, and its entity if that has changed or `must_announce`."""
-        part, component, value = self._entity(key)
+        section, component, value = self._entity(key)
         must_announce = must_announce or key in self._reshaped
-        old_part = self._reshaped.pop(key, None)
-        if old_part is not None and old_part != part:
-            self._publish_value(old_part, key, None)
-        if must_announce and (part is not None or old_part == _STORE):
-            for other in self._components(key) - {component}:
-                self._withdraw(key, other)
-        if part is not None:
-            self._publish_value(part, key, value)
+
+        # Clear the key's old topic, and its entities of other components. An ephemeral key that is
+        # gone keeps its entity.
+        old_section = self._reshaped.pop(key, None)
+        if old_section is not None and old_section != section:
+            self._publish_value(old_section, key, None)
+        if must_announce and (section is not None or old_section == _STORE):
+            for other_component in self._components(key) - {component}:
+                self._withdraw(key, other_component)
+
+        if section is not None:
+            self._publish_value(section, key, value)
             if must_announce and component:
-                self._announce(key, part, component, value)
+                self._announce(key, section, component, value)
         if key in self._counts:
             self._publish_events(key, value)
 
@@ -363,29 +381,30 @@ class BrokerConnection:
             while published < count and self._client.has_space():
                 published += 1
                 event = '{"event_type": "press", "count": %d}' % published
-                self._client.publish(topic, event, False)
+                self._client.publish(topic, event, retain=False)
             self._counts[key] = published
             if published < count and key not in self._dirty:
                 self._dirty.append(key)
 
-    def _correct(self, part: str, key: "Any", component: str | None) -> None:
+    def _correct_stale(self, section: str, key: "Any", component: str | None) -> None:
         """Correct an item of `_stale`. The store may have changed since it was found."""
-        if part == "node":
+        if section == "node":
             if key not in self._members():
-                self._forget_node(key)
+                self._withdraw_node(key)
             return
-        current_part, current_component, _ = self._entity(key)
-        if part != current_part:
-            self._publish_value(part, key, None)
-        if component not in (None, current_component) and not self._is_meant(part, key, component):
+        current_section, current_component, _ = self._entity(key)
+        if section != current_section:
+            self._publish_value(section, key, None)
+        has_other_component = component not in (None, current_component)
+        if has_other_component and not self._should_exist(section, key, component):
             self._withdraw(key, component)
-        self._publish_key(key, component is not None)
+        self._publish_key(key, must_announce=component is not None)
 
-    def _publish_value(self, part: str, key: str, value: "Value | None") -> None:
-        topic = "%s%s/%s" % (self._base, part, level(key))
+    def _publish_value(self, section: str, key: str, value: "Value | None") -> None:
+        topic = "%s%s/%s" % (self._base, section, level(key))
         self._client.publish(topic, _payload(value))
 
-    def _announce(self, key: str, part: str, component: str, value: "Value | None") -> None:
+    def _announce(self, key: str, section: str, component: str, value: "Value | None") -> None:
         """Create or update the entity of `key`.
 
         If a part of the key is a node's name, as in "shed/lamp", the entity belongs to that node's
@@ -400,28 +419,30 @@ class BrokerConnection:
             config["max"] = _STATE_MAX if isinstance(value, bytes) else VALUE_MAX_BYTES
 
         words = key.split("/")
-        node = min([node for node in self._members() if self._name(node) in words], default=0)
+        node = min([node for node in self._members() if self._node_name(node) in words], default=0)
         if node:  # Home Assistant puts the device's name before that of the entity
-            words.remove(self._name(node))
+            words.remove(self._node_name(node))
         if is_decimal(key):
             config["name"] = "key " + key
         else:
             # An entity whose name is None is named after its device.
             config["name"] = "/".join(words) or None
 
-        self._mark(key, component, part)
+        self._publish_marker(key, component, section)
         name = "store_" + identifier(key)
-        state = part + "/" + level(key)
-        self._describe(component, name, state, config, node, entry_of(key, self._entities))
+        state_topic = section + "/" + level(key)
+        self._publish_entity(
+            component, name, state_topic, config, node, entry_of(key, self._entities)
+        )
 
     def _withdraw(self, key: str, component: str) -> None:
         """Remove the entity that `key` may have as a `component`."""
-        self._forget(component, "store_" + identifier(key))
-        self._mark(key, component, "")
+        self._publish_discovery(component, "store_" + identifier(key), config="")
+        self._publish_marker(key, component, "")
 
-    def _mark(self, key: str, component: str, part: str) -> None:
-        """Publish the marker of an entity. An empty `part` clears the marker."""
-        self._client.publish("%sentity/%s/%s" % (self._base, component, level(key)), part)
+    def _publish_marker(self, key: str, component: str, section: str) -> None:
+        """Publish the marker of an entity. An empty `section` clears the marker."""
+        self._client.publish("%sentity/%s/%s" % (self._base, component, level(key)), section)
 
     def _publish_health(self) -> None:
         """Publish the leader and the reachability of each node."""
@@ -435,30 +456,35 @@ class BrokerConnection:
             health: dict = {"reachable": replica.is_online(node)}
             if health["reachable"]:
                 health["role"] = "leader" if node == leader else "follower"
-            state = "node/%d" % node
+            state_topic = "node/%d" % node
             is_described = node in self._health
-            self._publish_state(node, state, json.dumps(health))
+            self._publish_state(node, state_topic, json.dumps(health))
             if not is_described:
                 config = {"dev_cla": "connectivity", "ent_cat": "diagnostic"}
                 config["val_tpl"] = "{{'ON' if value_json.reachable else 'OFF'}}"
-                config["json_attr_t"] = "~/" + state
-                self._describe("binary_sensor", "node_%d" % node, state, config, node, {})
+                config["json_attr_t"] = "~/" + state_topic
+                self._publish_entity(
+                    "binary_sensor", "node_%d" % node, state_topic, config, node, {}
+                )
+
+        # Withdraw the nodes that have left the cluster. The entry 0 is the leader's topic.
         for node in list(self._health):
             if node and node not in nodes and self._client.has_space():
                 del self._health[node]
-                self._forget_node(node)
+                self._withdraw_node(node)
 
     def _members(self) -> set:
         """Return the ids of all voters and learners."""
         configuration = self._replica.raft.configuration
         return {codes.id_of(peer) for peer in configuration.voters + configuration.learners}
 
-    def _forget_node(self, node: int) -> None:
-        self._forget("binary_sensor", "node_%d" % node)
+    def _withdraw_node(self, node: int) -> None:
+        """Remove the entity and the state of a node that has left the cluster."""
+        self._publish_discovery("binary_sensor", "node_%d" % node, config="")
         # The node's state topic also serves as its marker.
         self._client.publish("%snode/%d" % (self._base, node), "")
 
-    def _name(self, node: int) -> str:
+    def _node_name(self, node: int) -> str:
         """Return the node's name from the settings, which also know a node that is off."""
         return self._settings.names.get(str(node)) or "node%d" % node
 
@@ -468,17 +494,17 @@ class BrokerConnection:
             self._health[key] = text
             self._client.publish(self._base + topic, text)
 
-    def _describe(
-        self, component: str, name: str, state: str, config: dict, node: int, entry: dict
+    def _publish_entity(
+        self, component: str, name: str, state_topic: str, config: dict, node: int, entry: dict
     ) -> None:
         """Complete and publish a discovery message. `node` is its device, or 0 for the cluster."""
         device = {"ids": self._id, "name": self._settings.cluster_name, "mf": "raftnow"}
         if node:
             device["ids"] = "%s_node_%d" % (self._id, node)
-            device["name"] = self._name(node)
+            device["name"] = self._node_name(node)
             device["via_device"] = self._id
         config["~"] = self._base[:-1]
-        config["stat_t"] = "~/" + state
+        config["stat_t"] = "~/" + state_topic
         config["dev"] = device
         config["uniq_id"] = "%s_%s" % (self._id, name)
 
@@ -486,47 +512,51 @@ class BrokerConnection:
         # The mode "all" is needed even with a single availability topic. In the default mode, an
         # entity keeps the state "offline" from a topic that it no longer uses.
         config["avty_mode"] = "all"
-        if state.startswith(_EPHEMERAL):
+        if state_topic.startswith(_EPHEMERAL):
             has_value = "{{'online' if value else 'offline'}}"
-            config["avty"].append({"t": "~/" + state, "val_tpl": has_value})
+            config["avty"].append({"t": "~/" + state_topic, "val_tpl": has_value})
 
         for option in entry.get("omit", "").split():
             config.pop(option, None)
         # The options that the host has prepared replace the closing brace.
         text = json.dumps(config, separators=(",", ":"))[:-1]
-        self._forget(component, name, text, entry.get("options", "}"))
+        self._publish_discovery(component, name, text, entry.get("options", "}"))
 
-    def _forget(self, component: str, name: str, config: str = "", rest: str = "") -> None:
+    def _publish_discovery(self, component: str, name: str, config: str, rest: str = "") -> None:
         """Publish `config + rest` as a discovery message. An empty message removes the entity."""
         topic = "homeassistant/%s/%s/%s/config" % (component, self._id, name)
         self._client.publish(topic, config, rest=rest)
 
     # Messages from the broker.
 
-    def _on_message(self, now_ms: int, topic: str, data: bytes, number: int) -> None:
+    def _on_message(self, now_ms: int, topic: str, data: bytes, packet_id: int) -> None:
         """Handle an untrusted message.
 
         Any client of the broker can publish anything here, and can add subscriptions to our
-        session. `number` is the packet id to acknowledge, or 0.
+        session. `packet_id` is the packet id to acknowledge, or 0.
         """
         try:
             text = str(data, "utf-8") if len(data) <= _TEXT_MAX else None
         except ValueError:
             text = None
         levels = topic[len(self._base) :].split("/") if topic.startswith(self._base) else []
+
+        # A command is queued, even if it is invalid, and is acknowledged when it is finished.
         if len(levels) == 3 and levels[0] == "store" and levels[2] == "set":
             name = levels[1]
             if len(name) > _LEVEL_MAX:
                 name = name[:_ECHOED_MAX]
                 text = None
-            self._commands.append((name, text, number, now_ms))
+            self._commands.append((name, text, packet_id, now_ms))
             return
 
-        if number:
-            self._client.acknowledge(number)
+        if packet_id:
+            self._client.acknowledge(packet_id)
         if topic == _BIRTH and text == "online":  # Home Assistant has started
             self._needs_resync = True
         elif text and len(levels) > 1:
+            # Queue an outdated retained message for correction. If the queue is full, a later
+            # resync finds the message again.
             stale = self._stale_topic(levels, text)
             if stale is None or stale in self._stale:
                 return
@@ -550,31 +580,35 @@ class BrokerConnection:
             return None
 
         if len(levels) == 3 and levels[0] == "entity":
-            part = text
+            # The topic is a marker, "entity/COMPONENT/KEY". Its text is the key's section.
+            section = text
             component = levels[1]
             if len(component) > KEY_MAX_BYTES or not component.replace("_", "").isalpha():
                 return None
-            is_current = self._is_meant(part, key, component)
+            is_current = self._should_exist(section, key, component)
         elif len(levels) > 2:
             return None
         elif levels[0] == "node" and is_decimal(key) and key[0] != "0":
+            # The topic is a node's state, "node/ID".
             node = int(key)
             is_gone = node < codes.FIRST_CLIENT_ID and node not in self._members()
             return ("node", node, None) if is_gone else None
         else:
-            part = levels[0]
+            # The topic should be a value, "store/KEY" or "ephemeral/KEY".
+            section = levels[0]
             component = None
-            current_part, _, value = self._entity(key)
+            current_section, _, value = self._entity(key)
             # A key beyond the cursor will be published by the pass anyway.
             is_ahead = self._cursor is not None and key > self._cursor
-            is_current = part == current_part and (is_ahead or text == _payload(value))
+            is_current = section == current_section and (is_ahead or text == _payload(value))
+
         # The topic of a reshaped key counts as stale even if it is current. The key may change back
         # before it is published, and would then leave the topic behind.
-        if part not in (_STORE, _EPHEMERAL) or (is_current and key not in self._reshaped):
+        if section not in (_STORE, _EPHEMERAL) or (is_current and key not in self._reshaped):
             return None
-        return part, key, component
+        return section, key, component
 
-    def _change(self, now_ms: int) -> None:
+    def _advance_command(self, now_ms: int) -> None:
         """Propose, retry or finish the first queued command."""
         result = self._writer.result
         # Wait for the write in flight, even if an earlier connection has proposed it.
@@ -585,11 +619,12 @@ class BrokerConnection:
             # limit that to the last command, wait for the broker, unless the queue is too full to
             # read its response.
             is_acknowledged = self._client.is_flushed() or len(self._commands) == _QUEUE_MAX
-            if is_acknowledged and now_ms >= self._ask_ms:
-                self._propose(*self._commands[0][:2])
+            if is_acknowledged and now_ms >= self._retry_ms:
+                name, text, _, _ = self._commands[0]
+                self._propose(name, text)
         elif result in RETRYABLE and now_ms - self._commands[0][_ARRIVAL_MS] < _LATE_MS:
             self._is_proposed = False
-            self._ask_ms = now_ms + _RETRY_MS
+            self._retry_ms = now_ms + _RETRY_MS
         else:
             self._finish(RESULT_TEXTS[result])
 
@@ -601,6 +636,7 @@ class BrokerConnection:
                 raise ValueError(template % (KEY_MAX_BYTES, VALUE_MAX_BYTES))
             key = key_of(name)
             entry = entry_of(key, self._entities)
+            # The text is parsed like the key's current value, or else like the settings' example.
             current = self._replica.state_machine.get(key)
             if current is None:
                 current = entry.get("like")
@@ -621,22 +657,22 @@ class BrokerConnection:
 
     def _finish(self, result: object) -> None:
         """Dequeue the first command, publish its `result`, and acknowledge it to the broker."""
-        name, text, number, _ = self._commands.pop(0)
+        name, text, packet_id, _ = self._commands.pop(0)
         self._is_proposed = False
         echoed = "..." if text is None else text[:_ECHOED_MAX]
         result = "%s to %s: %s" % (name, echoed, result)
-        self._client.publish(self._base + "result", result[:_STATE_MAX], False)
-        if number:  # the broker waits for an acknowledgement
-            self._client.acknowledge(number)
+        self._client.publish(self._base + "result", result[:_STATE_MAX], retain=False)
+        if packet_id:  # the broker waits for an acknowledgement
+            self._client.acknowledge(packet_id)
 
 
 def entry_of(key: str, entities: dict[str, dict]) -> dict:
     """Return the settings of `key`: its own entry, or else that of its longest prefix."""
-    best = ""
+    longest_prefix = ""
     for name in entities:
-        if len(name) > len(best) and name[-1] == "*" and key.startswith(name[:-1]):
-            best = name
-    return entities.get(key, entities.get(best, {}))
+        if len(name) > len(longest_prefix) and name[-1] == "*" and key.startswith(name[:-1]):
+            longest_prefix = name
+    return entities.get(key, entities.get(longest_prefix, {}))
 
 
 def _payload(value: "Value | None") -> str:

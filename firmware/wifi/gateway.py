@@ -130,6 +130,7 @@ class Gateway(Appointer):
             self._current_ms = now_ms
         self._review_ms = super().tick(now_ms)
 
+        # The gateway needs the router. While there is no gateway, so does every candidate.
         station = self._station
         is_recent = now_ms - self._current_ms < _CUT_OFF_MS
         wants_router = is_recent and self.appointed_id() in (codes.NOBODY, raft.id)
@@ -253,8 +254,8 @@ class Gateway(Appointer):
             if not (yield from self._wait(stream.is_open, _CONNECT_MS)):
                 raise OSError("no answer")
             connection = BrokerConnection(replica, self._settings, stream, self.writer)
-            # Checking the appointment first ensures that `connection` never sees the result FENCED,
-            # so the broker keeps that command for the next gateway.
+            # The appointment is checked before each poll, so `connection` never sees that a command
+            # was FENCED. That command stays unacknowledged, and the next gateway receives it.
             while self.appointment() == appointment and self.is_appointed():
                 connection.poll(replica.now_ms())
                 if connection.is_online and self.own_report != ACTIVE:

@@ -56,7 +56,8 @@ NUMBER = const(256)
 _APPOINTMENTS = const(1 << 22)
 _REVIEW_MS = const(100)
 SILENT_MS = const(1000)  # replace a gateway that is unreachable for this long
-_MUTE_MS = const(4000)  # replace a gateway that is reachable, but has not reported for this long
+# A gateway that is reachable is replaced if it has not reported for this long.
+_NO_REPORT_MS = const(4000)
 # An unexpected error ends an appointment only once the appointment is this old.
 _FAILED_MS = const(10_000)
 # Before a failed gateway is appointed again, other nodes get this long to join the Wi-Fi.
@@ -96,7 +97,8 @@ class Appointer:
         self._reported_ms = 0  # when the appointee last reported
         self._active_ms = 0  # when the appointee was last active, or was appointed
         self._report = CONNECTING  # the appointee's last report, or why there is no appointee
-        self._failed = codes.NOBODY  # the last appointee, if it has failed although it had Wi-Fi
+        # This is the last appointee, if it has failed although it had Wi-Fi.
+        self._failed_node = codes.NOBODY
         self._unjoined_ms = 0  # when this node was last seen outside the Wi-Fi
         replica.on_poll(admin.GATEWAY_STATUS, self.status)
         replica.on_admin(admin.ADMIN_GATEWAY_REPORT, self._on_report)
@@ -140,11 +142,12 @@ class Appointer:
         if appointee in candidates:
             self._contact_ms = now_ms
 
+        # An unhealthy gateway is only dismissed here. A later call chooses its successor.
         if appointee:
             if candidates == [appointee] or self.is_appointee_healthy(now_ms):
                 return
             has_failed = appointee in candidates and kind_of(self._report) != NO_ROUTER
-            self._failed = appointee if has_failed else codes.NOBODY
+            self._failed_node = appointee if has_failed else codes.NOBODY
             chosen = codes.NOBODY
         else:
             chosen = self._choose(candidates, now_ms)
@@ -165,14 +168,16 @@ class Appointer:
         joined = []
         failure = 0
         for node_id, report in self._reports.fresh().items():
-            if node_id not in candidates or report % STATES == ELSEWHERE:
+            state = report % STATES
+            node_failure = report // STATES
+            if node_id not in candidates or state == ELSEWHERE:
                 continue
-            if report % STATES == JOINED:
+            if state == JOINED:
                 joined.append(node_id)
-            elif report // STATES and failure in (0, LOST, NOT_FOUND):
+            elif node_failure and failure in (0, LOST, NOT_FOUND):
                 # Only LOST and NOT_FOUND are overwritten. Any other failure comes from a node that
                 # has reached the router, and so tells the user more.
-                failure = report // STATES
+                failure = node_failure
 
         if not candidates:
             self._report = NO_NODE
@@ -181,8 +186,11 @@ class Appointer:
         else:
             self._report = CONNECTING
 
-        if self._failed in joined and now_ms - self._appointed_ms < _OTHERS_FIRST_MS:
-            joined.remove(self._failed)
+        # Pass over the gateway that has just failed.
+        if self._failed_node in joined and now_ms - self._appointed_ms < _OTHERS_FIRST_MS:
+            joined.remove(self._failed_node)
+
+        # Pass over the leader itself if a follower has joined, or may still join in time.
         if raft.id not in joined:
             self._unjoined_ms = now_ms
         elif len(candidates) > 1:
@@ -194,7 +202,7 @@ class Appointer:
 
     def is_appointee_healthy(self, now_ms: int) -> bool:
         """Return True if the appointee is active, or if another node would do no better."""
-        if now_ms - self._contact_ms >= SILENT_MS or now_ms - self._reported_ms >= _MUTE_MS:
+        if now_ms - self._contact_ms >= SILENT_MS or now_ms - self._reported_ms >= _NO_REPORT_MS:
             return False
         if kind_of(self._report) == FAILED:
             return now_ms - self._appointed_ms < _FAILED_MS

@@ -102,16 +102,18 @@ class MqttClient:
         flags = _RETAINED_WILL
         if user_name:
             flags |= _USER_AND_PASSWORD
-        body = _text("MQTT") + pack(">BBHB", _VERSION, flags, _KEEP_ALIVE_S, _PROPERTIES_SIZE)
+        body = _encode_string("MQTT") + pack(
+            ">BBHB", _VERSION, flags, _KEEP_ALIVE_S, _PROPERTIES_SIZE
+        )
         body += pack(">BI", _SESSION_EXPIRY_ID, gone_s)
         body += pack(">BI", _PACKET_MAX_ID, _PACKET_MAX)
         body += pack(">BH", _RECEIVE_MAXIMUM_ID, RECEIVE_MAXIMUM)
-        body += _text(name)
+        body += _encode_string(name)
         # The will is delayed, so that another node can connect first.
         body += pack(">BBI", _WILL_PROPERTIES_SIZE, _WILL_DELAY_ID, gone_s)
-        body += _text(will_topic) + _text(will_text)
+        body += _encode_string(will_topic) + _encode_string(will_text)
         if user_name:
-            body += _text(user_name) + _text(password)
+            body += _encode_string(user_name) + _encode_string(password)
         self._enqueue(_CONNECT, body)
 
     def _enqueue(self, kind: int, body: bytes, rest: bytes = b"") -> None:
@@ -137,7 +139,9 @@ class MqttClient:
         """Send `text + rest` to `topic`, without joining them. Raises OSError, like `poll`."""
         self._enqueue(
             (_PUBLISH | _RETAIN) if retain else _PUBLISH,
-            _text(topic) + b"\0" + text.encode(),  # The zero means that there are no properties.
+            _encode_string(topic)
+            + b"\0"
+            + text.encode(),  # The zero means that there are no properties.
             rest.encode(),
         )
         self._is_growing = True
@@ -148,14 +152,14 @@ class MqttClient:
         """Subscribe to `options`, which is {topic filter: STATE_OPTIONS or COMMAND_OPTIONS}."""
         body = b"\0\1\0"  # the packet id 1, and no properties
         for topic in options:
-            body += _text(topic) + bytes([options[topic]])
+            body += _encode_string(topic) + bytes([options[topic]])
         self._enqueue(_SUBSCRIBE, body)
         # The batch counts as full, so nothing follows until the broker has the subscription.
         self._batch_size += _BATCH_BYTES
 
-    def acknowledge(self, number: int) -> None:
-        """Acknowledge the message with packet id `number`, so that it is not redelivered."""
-        self._enqueue(_PUBACK, pack(">H", number))
+    def acknowledge(self, packet_id: int) -> None:
+        """Acknowledge the message with packet id `packet_id`, so that it is not redelivered."""
+        self._enqueue(_PUBACK, pack(">H", packet_id))
 
     def has_space(self) -> bool:
         """Return True if the broker has received the last batch, and the next is not full."""
@@ -190,6 +194,9 @@ class MqttClient:
                 message = self._receive(now_ms)
             except (IndexError, ValueError):
                 raise OSError("malformed packet")
+
+        # Give up on an unanswered ping: soon if the broker is silent, and much later if other
+        # packets keep arriving.
         if self._unanswered:
             waited_ms = now_ms - self._waits_since_ms
             if min(waited_ms, now_ms - self._received_ms) >= _GONE_MS or waited_ms >= _BACKLOG_MS:
@@ -213,7 +220,8 @@ class MqttClient:
         client's packets (MQTT 5, 3.1.2.10).
         """
         idle_ms = now_ms - self._pinged_ms
-        # A batch that is still growing stays open, or each message would take a round trip.
+        # A batch that is still growing ends only when it is full, or each message would take a
+        # round trip. Any other batch ends as soon as it is not empty.
         closing_size = _BATCH_BYTES if self._is_growing or self._out else 1
         if self._unanswered:
             if idle_ms < _KEEP_ALIVE_MS:
@@ -228,11 +236,11 @@ class MqttClient:
 
     def _receive(self, now_ms: int) -> tuple | None:
         """Handle at most one packet; return it if it is a message."""
-        packet = self._next()
+        packet = self._pop_packet()
         # The socket is read only when needed, because data that waits there takes no heap.
         if packet is None:
             self._in += self._stream.read()
-            packet = self._next()
+            packet = self._pop_packet()
         if packet is None:
             return None
 
@@ -259,10 +267,10 @@ class MqttClient:
         elif kind == _PINGRESP and self._unanswered:
             self._unanswered -= 1
         elif kind & _TYPE_MASK == _PUBLISH:
-            return _message(kind, body)
+            return _parse_publish(kind, body)
         return None
 
-    def _next(self) -> tuple[int, bytes] | None:
+    def _pop_packet(self) -> tuple[int, bytes] | None:
         """Return (kind, body) of the next packet, or None if it is incomplete.
 
         Raises ValueError if the packet is too long. So `_in` never exceeds _PACKET_MAX by more than
@@ -284,7 +292,7 @@ class MqttClient:
         self._stream.close()
 
 
-def _text(text: str) -> bytes:
+def _encode_string(text: str) -> bytes:
     """Encode an MQTT string: its length as u16, and its UTF-8 bytes."""
     data = text.encode()
     return pack(">H", len(data)) + data
@@ -308,16 +316,18 @@ def read_length(data: bytes, at: int) -> tuple[int, int]:
     return 0, 0
 
 
-def _message(kind: int, body: bytes) -> tuple[str, bytes, int]:
+def _parse_publish(kind: int, body: bytes) -> tuple[str, bytes, int]:
     """Parse a PUBLISH into (topic, data, packet id). Raises IndexError or ValueError."""
+    # The body has the topic's length as u16, the topic, a packet id unless the QoS is 0, the
+    # properties, and the data.
     at = 2 + (body[0] << 8 | body[1])
     topic = str(body[2:at], "utf-8")
-    number = 0
+    packet_id = 0
     if kind & _QOS_MASK:
-        number = body[at] << 8 | body[at + 1]
+        packet_id = body[at] << 8 | body[at + 1]
         at += 2
-    properties, at = read_length(body, at)
-    return topic, body[at + properties :], number
+    properties_length, at = read_length(body, at)
+    return topic, body[at + properties_length :], packet_id
 
 
 def level(text: str) -> str:
@@ -340,6 +350,7 @@ def level(text: str) -> str:
 
 def key_of(part: str) -> str:
     """Decode a topic level into a key: the inverse of `level`. Raises ValueError."""
-    first, *others = part.encode().split(b"%")
-    data = first + b"".join([unhexlify(one[:2]) + one[2:] for one in others])
+    # Each piece after a "%" begins with the two hexadecimal digits of an escaped byte.
+    first, *pieces = part.encode().split(b"%")
+    data = first + b"".join([unhexlify(piece[:2]) + piece[2:] for piece in pieces])
     return str(data, "utf-8")

@@ -124,6 +124,7 @@ class Station:
     def want(self, network: "Network | None") -> None:
         """Keep trying to be in `network` for the app from now on. None withdraws the wish."""
         self.wanted = network
+        # A different network starts the search over, unless the gateway's settings fix the network.
         if network and network != self._network and not self.gateway_network:
             self._network = network
             self.leave()
@@ -149,7 +150,7 @@ class Station:
             # was away, and cannot wait for a timeout.
             replica.reads.resend()
         self.channels.return_radio()
-        self._await_slot(0)
+        self._schedule_probe(0)
 
     def tick(self, now_ms: int) -> int:
         """Advance the state, and report it to the leader. Return when to do that again (ms)."""
@@ -162,7 +163,7 @@ class Station:
         except (OSError, RuntimeError) as error:  # the driver may reject the app's arguments
             print("raftnow: Wi-Fi:", repr(error))
             self.leave()
-            self._await_slot(_PAUSE_MAX_MS)
+            self._schedule_probe(_PAUSE_MAX_MS)
         if self.state == PROBING:
             return min(self._until_ms, now_ms + _PROBE_POLL_MS)
         self._report(now_ms)
@@ -171,6 +172,7 @@ class Station:
         return min(self._until_ms, now_ms + _POLL_MS)
 
     def _advance(self, now_ms: int) -> None:
+        """Do the work of the current state, or become IDLE if nobody wants the router any more."""
         if not self.serves_gateway and now_ms - self._wanted_ms >= _STAY_MS:
             self.leave()
             self.state = IDLE
@@ -178,16 +180,16 @@ class Station:
         elif self.state == IDLE:
             self.state = SEARCHING
             self._misses = 0
-            self._await_slot(0)
+            self._schedule_probe(0)
         elif self.state == PROBING:
             self._check_probe(now_ms)
         elif self.state != SEARCHING:
             self._check_connection(now_ms)
         elif now_ms >= self._until_ms:
-            self._await_slot(0)
+            self._schedule_probe(0)
             self._begin_probe(now_ms)
 
-    def _await_slot(self, pause_ms: int) -> None:
+    def _schedule_probe(self, pause_ms: int) -> None:
         """Let the next probe begin with the first slot after `pause_ms`."""
         from_ms = self.replica.now_ms() + pause_ms
         self._until_ms = from_ms + _SLOT_MS - self.replica.cluster_clock.at(from_ms) % _SLOT_MS
@@ -205,8 +207,10 @@ class Station:
         if channel != self._home:
             self._home = channel
             self._misses = 0
+
+        # Every other slot may go to the next channel in turn, skipping the cluster's.
         slot = (replica.cluster_clock.at(now_ms) + _SLOT_MS // 2) // _SLOT_MS
-        if self._may_go_away(now_ms) and slot % 2:
+        if self._may_leave_channel(now_ms) and slot % 2:
             if self._other_channel == channel:
                 self._other_channel = channel % CHANNELS + 1
             channel = self._other_channel
@@ -218,15 +222,15 @@ class Station:
         self.router.probe(self.gateway_network or self._network, channel)
         self._until_ms = replica.now_ms() + (_PROBE_MS if channel < _FIRST_PASSIVE else _BEACON_MS)
 
-    def _may_go_away(self, now_ms: int) -> bool:
+    def _may_leave_channel(self, now_ms: int) -> bool:
         """Return True if this node may probe another channel than the cluster's.
 
         A leader must stay on the cluster's channel, unless it is the only voter. So if no other
         node searches, the leader transfers its leadership after a while.
         """
         raft = self.replica.raft
-        leads_alone = raft.role == codes.LEADER and len(self._reports.fresh()) <= 1
-        if not leads_alone or not self._misses:
+        searches_alone = raft.role == codes.LEADER and len(self._reports.fresh()) <= 1
+        if not searches_alone or not self._misses:
             self._transfer_ms = now_ms + _TRANSFER_MS
         elif now_ms >= self._transfer_ms:
             self.replica.yield_leadership("search")
@@ -236,7 +240,7 @@ class Station:
         if self._misses < _HOME_PROBES or now_ms - self._found_ms < FRESH_MS:
             return False
         if raft.role == codes.LEADER:
-            return leads_alone and raft.configuration.majority == 1
+            return searches_alone and raft.configuration.majority == 1
 
         # A follower leaves the channel only if it has just heard its leader, or has no leader.
         silence_ms = now_ms - raft.leader_contact_ms
@@ -265,7 +269,8 @@ class Station:
             self._until_ms = now_ms + _ADDRESS_MS
         elif channel:
             self.leave()
-            # Probing this channel again repeats the report until the cluster moves.
+            # The router is on another channel, so tell the leader. The next probe away from the
+            # cluster uses that channel again, which repeats the report until the cluster moves.
             self._other_channel = channel
             self._misses = _HOME_PROBES
             report = ELSEWHERE + STATES * channel
@@ -274,7 +279,8 @@ class Station:
             self.leave()
             self._misses += 1
             if now_ms - self._found_ms < FRESH_MS:
-                self._await_slot(self._pause_ms)
+                # Another node reaches the router, so this node may be out of range. It backs off.
+                self._schedule_probe(self._pause_ms)
                 self._pause_ms = min(self._pause_ms + _SLOT_MS // 2, _PAUSE_MAX_MS)
             else:
                 self._pause_ms = 0
@@ -302,6 +308,7 @@ class Station:
             elif now_ms >= self._until_ms:
                 self._fail(NO_ADDRESS)
         elif has_leader:
+            # A JOINED node stays for as long as it has a leader, and for a while afterwards.
             self._until_ms = now_ms + _ALONE_JOINED_MS
         elif now_ms >= self._until_ms:
             self.leave()

@@ -64,8 +64,8 @@ class WifiReports:
         self._reports[codes.id_of(sender)] = report, replica.now_ms() + fresh_ms
         if report % STATES not in (SEARCHING, ELSEWHERE):
             return
-        for other in self.fresh().values():
-            if other % STATES in (JOINING, JOINED):
+        for fresh_report in self.fresh().values():
+            if fresh_report % STATES in (JOINING, JOINED):
                 replica.send_admin(codes.id_of(sender), admin.ADMIN_WIFI_FOUND, 0)
                 return
         if report % STATES == ELSEWHERE:

@@ -161,7 +161,7 @@ def test_nodes_on_different_channels_find_each_other():
 
     # Three nodes receive the entry, but only two learn that it is committed.
     move(world, 6)
-    assert world.run_until_true(lambda: world.nodes[leader].channels._next, 1000)
+    assert world.run_until_true(lambda: world.nodes[leader].channels._next_home, 1000)
 
     world.links.partition([[leader, near], far])
     world.crash(far[0])
