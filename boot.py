@@ -25,5 +25,6 @@ except BaseException as error:
     except BaseException:
         pass
 finally:
-    # The REPL needs the full path, and after a soft reset by mpremote it follows directly.
+    # Restore the path for the REPL. After a soft reset by mpremote, the REPL starts right after
+    # this file, without main.py.
     sys.path[:] = path

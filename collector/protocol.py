@@ -129,13 +129,13 @@ def signed(
         number: A u32 that increases with each of this client's datagrams.
         content: The payload.
     """
-    begin = head(kind) + name + nonce + pack("<I", number) + content
-    return _with_tag(signer, begin)
+    body = head(kind) + name + nonce + pack("<I", number) + content
+    return _with_tag(signer, body)
 
 
-def _with_tag(signer: "Authenticator", begin: bytes) -> bytes:
-    datagram = bytearray(begin + bytes(TAG_SIZE))
-    signer.sign(memoryview(datagram), len(begin))
+def _with_tag(signer: "Authenticator", body: bytes) -> bytes:
+    datagram = bytearray(body + bytes(TAG_SIZE))
+    signer.sign(memoryview(datagram), len(body))
     return bytes(datagram)
 
 
@@ -164,8 +164,8 @@ def welcome(
     nonce: bytes,
 ) -> bytes:
     """Encode a WELCOME in response to datagram `number` of client `name`."""
-    begin = head(WELCOME) + name + pack(_WELCOME, number, ticks_ms, channel, dropped) + nonce
-    return _with_tag(signer, begin)
+    body = head(WELCOME) + name + pack(_WELCOME, number, ticks_ms, channel, dropped) + nonce
+    return _with_tag(signer, body)
 
 
 def read_welcome(

@@ -92,7 +92,8 @@ class WifiStation:
             if not self.is_connected:
                 # The Wi-Fi driver enables power saving on each connection, which loses frames.
                 self._wlan.config(pm=network.WLAN.PM_NONE)
-            if self._radio.follow() or not self.is_connected:
+            has_new_channel = self._radio.follow()
+            if has_new_channel or not self.is_connected:
                 address = self._wlan.ifconfig()[0]
                 print("raftnow: in %s, channel %d, as %s" % (ssid, self._radio.channel, address))
         elif now_ms >= self._log_ms:

@@ -62,7 +62,7 @@ def assemble(
     journal = new_journal(hardware.open_storage())
     if state_machine is None:
         state_machine = config.new_state_machine()
-    raft, join_state, lost = restore(config, hardware, journal, state_machine)
+    raft, join_state, lost_reason = restore(config, hardware, journal, state_machine)
     codec = _new_codec(config, hardware, raft, journal.generation)
     nonce = int.from_bytes(hardware.random_bytes(3), "little")
     replica = Replica(
@@ -89,7 +89,7 @@ def assemble(
 
     # A node needs these parts to elect and commit. Each part depends only on those above it.
     status = Status(replica, raft, hardware.free_heap)
-    persistence = Persistence(replica, raft, journal, identity, lost)
+    persistence = Persistence(replica, raft, journal, identity, lost_reason)
     peers = Peers(codec, settings.election_max_ms, raft.random_below)
     joining = Joining(replica, raft, peers, persistence, join_state, identity.chip)
     airtime = Airtime(settings.airtime_percent, radio.rate)
@@ -114,6 +114,7 @@ def assemble(
             config.cluster, identity.chip, raft, codec, radio, journal, channels.extend_visit
         ),
     )
+    # `Requests` registers its handlers with the replica, which keeps the object alive.
     Requests(replica, raft, status, journal.storage, hardware.read_log, inject)
     for service in (transport, transport.pacing, persistence, joining, corruption):
         replica.add(service)

@@ -89,10 +89,10 @@ class Authenticator:
 
 def _is_same_tag(received: "Buffer", expected: "Buffer") -> bool:
     """Compare the first 8 bytes of both, in constant time."""
-    wrong = 0
+    differing_bits = 0
     for i in range(TAG_SIZE):
-        wrong |= received[i] ^ expected[i]
-    return wrong == 0
+        differing_bits |= received[i] ^ expected[i]
+    return differing_bits == 0
 
 
 class Cmac:
@@ -100,9 +100,10 @@ class Cmac:
 
     def __init__(self, mac_key: bytes) -> None:
         self._mac_key = mac_key
+        # The subkey K1 is the encrypted zero block, doubled in GF(2**128) (RFC 4493, section 2.3).
         block = bytearray(_BLOCK)
         aes(mac_key, _ECB).encrypt(block, block)
-        doubled = int.from_bytes(block, "big") << 1  # RFC 4493, section 2.3
+        doubled = int.from_bytes(block, "big") << 1
         if doubled >> 128:
             doubled ^= (1 << 128) | _CMAC_POLYNOMIAL
         self._k1 = doubled.to_bytes(_BLOCK, "big")
@@ -209,8 +210,10 @@ class SecretRing:
         is_discovery = kind in (DISCOVER, ANNOUNCE)
         slot = secret_number + _DISCOVERY if is_discovery else secret_number
         if slot not in self.seals:
-            derived = is_discovery and not self._only_discovery
-            secret = self.discovery_key(secret_number) if derived else self.secrets[secret_number]
+            if is_discovery and not self._only_discovery:
+                secret = self.discovery_key(secret_number)
+            else:
+                secret = self.secrets[secret_number]
             self.seals[slot] = _Seal(secret)
         return self.seals[slot]
 

@@ -64,7 +64,8 @@ class AckState:
     def cancel_reply(self) -> None:
         """Cancel the pending ack or vote."""
         self.due_ms: int | None = None  # when the reply is sent; None if none is scheduled
-        # The reply's delay, which starts after our write to storage. None once it has started.
+        # The wait for the reply's time slot. When our write to storage has finished, this wait is
+        # converted to `due_ms`, and becomes None.
         self.wait_ms: int | None = None
         self.is_requested = False  # whether the reply is mandatory: requested, or a gap report
         # An unsolicited ack is sent only if the leader may not know that this index is committed.
@@ -87,14 +88,14 @@ def note_append(raft: "Raft", message: "Message") -> None:
     ack_state.grants_lease = message.lease_grant_ms <= raft.settings.lease_grant_ms
 
 
-def accept_append(raft: "Raft", message: "Message", index: int, is_new: bool) -> None:
+def accept_append(raft: "Raft", message: "Message", index: int, has_new_entries: bool) -> None:
     """Record that an AppendEntries passed the consistency check, and schedule an ack if needed.
 
     Args:
         raft: The follower.
         message: The AppendEntries.
         index: Our log matches the leader's up to this index.
-        is_new: Whether this frame carried entries beyond the previous match.
+        has_new_entries: Whether this frame carried entries beyond the previous match.
     """
     ack_state = raft.ack_state
     ack_state.matched_index = max(ack_state.matched_index, index)
@@ -108,7 +109,7 @@ def accept_append(raft: "Raft", message: "Message", index: int, is_new: bool) ->
     if _is_requested(raft, message):
         _schedule_ack(raft, message, True)
     elif (
-        is_new
+        has_new_entries
         and message.ack_mask
         and ack_state.due_ms is None
         and raft.identity in raft.configuration.voters  # only voters' acks commit entries
@@ -129,11 +130,13 @@ def report_gap(raft: "Raft", message: "Message", index: int, term: int) -> None:
         term: The term of our entry at `index`.
     """
     if not _is_requested(raft, message):
+        # Unsolicited reports could overload the leader, so they pause, and learners take turns.
         if raft.now_ms < raft.ack_state.quiet_until_ms:
             return
         is_learner = raft.identity in raft.configuration.learners
         if is_learner and not raft.configuration.is_learners_turn(message.count + raft.id):
             return
+
     ack_state = raft.ack_state
     if ack_state.gap_index is None or index < ack_state.gap_index:
         # A retransmission may span several frames, and only the last one requests an ack. Report
@@ -150,11 +153,14 @@ def _is_requested(raft: "Raft", message: "Message") -> bool:
         # We are not in our own newest configuration, so the mask has no bit for us. Reply to every
         # eighth frame, so that the leader notices us.
         return message.count % 8 == raft.id % 8
-    return message.ack_mask >> slot & 1 > 0
+    return (message.ack_mask & (1 << slot)) != 0
 
 
 def _schedule_ack(raft: "Raft", message: "Message", is_requested: bool) -> None:
-    """Schedule our ack in its time slot."""
+    """Schedule our ack of `message` in its time slot, and send it at once if that is the first.
+
+    Without `is_requested`, the ack is unsolicited, and is dropped if it turns out to be redundant.
+    """
     ack_state = raft.ack_state
     wait_ms = raft.settings.slot_ms * _slots_before(raft, message)
     if is_requested and not ack_state.is_requested:
@@ -181,16 +187,17 @@ def _slots_before(raft: "Raft", message: "Message") -> int:
         return bit_count(selected) + _GUARD_SLOTS
 
     # The frame's count selects the slot that replies first. `earlier` has the bits from that slot
-    # up to ours. The modulo wraps the range around if the first slot is above ours.
-    earlier = ((1 << slot) - (1 << message.count % len(configuration.members))) % everyone
-    if not selected >> slot & 1:
+    # up to just below ours. The modulo wraps the range around if the first slot is above ours.
+    earlier = ((1 << slot) - (1 << (message.count % len(configuration.members)))) % everyone
+    if not selected & (1 << slot):
+        # An unsolicited ack waits for all requested acks, and for the earlier unsolicited ones.
         return bit_count(selected | earlier) + _GUARD_SLOTS
-    voters = configuration.voter_mask
-    if voters >> slot & 1:
+    voter_mask = configuration.voter_mask
+    if voter_mask & (1 << slot):
         # A voter waits only for the earlier voters.
-        return bit_count(selected & voters & earlier)
+        return bit_count(selected & voter_mask & earlier)
     # A learner waits for all voters, and for the earlier learners.
-    return bit_count(selected & (voters | earlier))
+    return bit_count(selected & (voter_mask | earlier))
 
 
 def reply_if_due(raft: "Raft") -> None:
@@ -224,6 +231,7 @@ def reply_if_due(raft: "Raft") -> None:
             ack_state.cancel_reply()
         return
 
+    # Send the ack. It reports either how far our log matches, or the gap.
     answer = raft.outbox.add(ACK, raft.leader, raft.term)
     answer.dst_epoch = ack_state.epoch
     answer.acked_seq = ack_state.seq

@@ -33,13 +33,13 @@ def send_catch_up(raft: "Raft", dst: int, last_index: int, last_term: int) -> No
         return
     if raft.now_ms - raft.leader_contact_ms < 2 * raft.settings.election_max_ms:
         return
-    agreed = raft.log.find_conflict_by_term(last_index, last_term)
-    if not raft.log.base_index <= agreed < raft.log.last_index:
-        return
+    hint_index = raft.log.find_conflict_by_term(last_index, last_term)
+    if not raft.log.base_index <= hint_index < raft.log.last_index:
+        return  # the missing entries have been compacted, or there are none
     message = raft.outbox.add(CATCH_UP, dst, raft.term)
     message.last_index = raft.log.last_index
     message.last_term = raft.log.last_term
-    fill_entries(raft, message, agreed, raft.log.last_index)
+    fill_entries(raft, message, hint_index, raft.log.last_index)
 
 
 def on_catch_up(raft: "Raft", message: "Message") -> None:
@@ -52,12 +52,12 @@ def on_catch_up(raft: "Raft", message: "Message") -> None:
         # count only against the configuration that it campaigned with (thesis 4.1).
         return
 
-    theirs = (message.last_term, message.last_index)
-    if raft.role == LEADER or theirs <= (log.last_term, log.last_index):
+    senders_last = (message.last_term, message.last_index)
+    if raft.role == LEADER or senders_last <= (log.last_term, log.last_index):
         return
-    if _contradicts(raft, message):
+    if _has_invalid_entries(raft, message):
         # Ignore the frame, but do not treat it as a fault: the sender may just lack entries that a
-        # leader has committed since. Every majority includes a node that has them (§5.4.2).
+        # leader has committed since.
         return
 
     if log.term_at(message.prev_index) == message.prev_term:
@@ -65,17 +65,17 @@ def on_catch_up(raft: "Raft", message: "Message") -> None:
         return
 
     # The consistency check failed. Tell the sender up to which index the logs may match.
-    agreed = log.find_conflict_by_term(message.prev_index, message.prev_term)
-    agreed_term = log.term_at(agreed)
-    if agreed_term is not None:  # None if the entry has been compacted
+    hint_index = log.find_conflict_by_term(message.prev_index, message.prev_term)
+    hint_term = log.term_at(hint_index)
+    if hint_term is not None:  # None if the entry has been compacted
         answer = raft.outbox.add(ACK, message.src, raft.term)
-        # This reply refers to no AppendEntries, so it cannot count as an ack if its receiver
-        # becomes leader.
+        # Refer to no AppendEntries. Then the receiver cannot mistake this reply for an ack, even if
+        # it has become the leader meanwhile.
         answer.dst_epoch = 0
         answer.acked_seq = 0
         answer.flags = 0
-        answer.index = agreed
-        answer.entry_term = agreed_term
+        answer.index = hint_index
+        answer.entry_term = hint_term
 
 
 def violates_protocol(raft: "Raft", message: "Message") -> bool:
@@ -88,25 +88,25 @@ def violates_protocol(raft: "Raft", message: "Message") -> bool:
         return True
     if message.type == SNAPSHOT:
         term = message.last_term
-        return term > message.term or _differs(raft, message.last_index, term)
-    return _contradicts(raft, message)
+        return term > message.term or _lacks_committed(raft, message.last_index, term)
+    return _has_invalid_entries(raft, message)
 
 
-def _contradicts(raft: "Raft", message: "Message") -> bool:
+def _has_invalid_entries(raft: "Raft", message: "Message") -> bool:
     """Return True if the sender's log conflicts with a committed entry, or has misordered terms."""
     index = message.prev_index
     term = message.prev_term
-    if _differs(raft, index, term):
+    if _lacks_committed(raft, index, term):
         return True
     for entry_term, _, _ in message.entries:
         index += 1
-        if entry_term < term or _differs(raft, index, entry_term):
+        if entry_term < term or _lacks_committed(raft, index, entry_term):
             return True
         term = entry_term
     return term > message.term
 
 
-def _differs(raft: "Raft", index: int, term: int) -> bool:
+def _lacks_committed(raft: "Raft", index: int, term: int) -> bool:
     """Return True if a log with an entry of `term` at `index` must lack a committed entry.
 
     This relies on terms never decreasing along a log.

@@ -15,16 +15,16 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from raftnow.raft.interfaces import Entry
 
-_OTHER_TERM = const(0x80)
+_HAS_TERM = const(0x80)
 _KIND_BITS = const(0x7F)
-_HEAD = const(2)  # bytes of kind and length
+_HEAD_SIZE = const(2)  # bytes of kind and length
 _TERM_SIZE = const(4)
 
 
 def size_of(entry: "Entry", term: int) -> int:
     """Return the encoded size of `entry` in bytes, given that the previous entry has `term`."""
     entry_term, _, data = entry
-    size = _HEAD + len(data)
+    size = _HEAD_SIZE + len(data)
     return size if entry_term == term else size + _TERM_SIZE
 
 
@@ -43,7 +43,7 @@ def write(entries: "list[Entry]", term: int, buf: bytearray | memoryview, at: in
     """
     for entry_term, kind, data in entries:
         size = len(data)
-        start = at + _HEAD
+        start = at + _HEAD_SIZE
         has_other_term = entry_term != term
         if has_other_term:
             start += _TERM_SIZE
@@ -54,8 +54,8 @@ def write(entries: "list[Entry]", term: int, buf: bytearray | memoryview, at: in
         buf[at + 1] = size
         if has_other_term:
             term = entry_term
-            buf[at] |= _OTHER_TERM
-            pack_into("<I", buf, at + _HEAD, term)
+            buf[at] |= _HAS_TERM
+            pack_into("<I", buf, at + _HEAD_SIZE, term)
         at = start + size
         buf[start:at] = data
     return at
@@ -77,13 +77,13 @@ def read(payload: memoryview, term: int, entries: "list[Entry]") -> str | None:
     at = 0
     end = len(payload)
     while at < end:
-        if at + _HEAD > end:
+        if at + _HEAD_SIZE > end:
             return "body"
         head = payload[at]
         size = payload[at + 1]
-        at += _HEAD
+        at += _HEAD_SIZE
 
-        if head & _OTHER_TERM:
+        if head & _HAS_TERM:
             if at + _TERM_SIZE > end:
                 return "body"
             term = unpack_from("<I", payload, at)[0]

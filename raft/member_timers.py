@@ -73,9 +73,11 @@ def is_online(raft: "Raft", peer: int) -> bool:
     had_leader = raft.ack_state.leader != NOBODY or raft.ack_state.last_leader != NOBODY
     if not had_leader or raft.now_ms - raft.leader_contact_ms > limit_ms:
         return False
-    if peer != raft.ack_state.leader and not _is_outdated(raft):
-        for listed, kind, elapsed_ms in records(raft.timer_report):
-            if listed == peer and kind == SILENT:
+
+    # A member is online unless the leader's report lists it as silent for too long.
+    if peer != raft.ack_state.leader and not _is_report_outdated(raft):
+        for listed_peer, kind, elapsed_ms in records(raft.timer_report):
+            if listed_peer == peer and kind == SILENT:
                 return elapsed_ms <= limit_ms
     return raft.configuration.contains(peer)
 
@@ -84,13 +86,13 @@ def is_reported_silent(raft: "Raft") -> bool:
     """Return True if a recent report says that the leader does not hear this follower."""
     report = raft.timer_report
     if report.data and raft.now_ms - report.at_ms <= 2 * raft.settings.quorum_ms:
-        for listed, kind, _ in records(report):
-            if listed == raft.identity:
+        for listed_peer, kind, _ in records(report):
+            if listed_peer == raft.identity:
                 return kind == SILENT
     return False
 
 
-def _is_outdated(raft: "RaftState") -> bool:
+def _is_report_outdated(raft: "RaftState") -> bool:
     """Return True if the last report is so old that all of its timers must have stopped.
 
     A leader keeps sending reports while any timer runs. So if only its heartbeats have arrived for
@@ -113,16 +115,16 @@ def send_report(raft: "Raft") -> None:
         follower = raft.followers[peer]
         caught_up_ms = follower.caught_up_ms
         if silent_ms > raft.settings.absent_ms:
-            report.data += _record(peer, SILENT, silent_ms)
+            report.data += _encode_timer(peer, SILENT, silent_ms)
         elif raft.now_ms - follower.last_direct_ms > raft.settings.quorum_ms:
-            report.data += _record(peer, RELAYED, raft.now_ms - follower.last_direct_ms)
+            report.data += _encode_timer(peer, RELAYED, raft.now_ms - follower.last_direct_ms)
         elif caught_up_ms is not None and peer in raft.configuration.learners:
-            report.data += _record(peer, CAUGHT_UP, raft.now_ms - caught_up_ms)
+            report.data += _encode_timer(peer, CAUGHT_UP, raft.now_ms - caught_up_ms)
     if report.data or had_timers:
         raft.outbox.add(MEMBER_TIMERS, EVERYONE, raft.term).data = report.data
 
 
-def _record(peer: int, kind: int, elapsed_ms: int) -> bytes:
+def _encode_timer(peer: int, kind: int, elapsed_ms: int) -> bytes:
     return pack("<IBI", peer, kind, min(elapsed_ms, COUNTER_LIMIT - 1))
 
 
@@ -144,7 +146,7 @@ def inherit(raft: "RaftState") -> None:
     report = raft.timer_report
     # The first report waits until our first entry has been sent.
     report.due_ms = raft.now_ms + raft.settings.heartbeat_ms
-    if _is_outdated(raft):
+    if _is_report_outdated(raft):
         return
     for peer, kind, elapsed_ms in records(report):
         if peer not in raft.followers:

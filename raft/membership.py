@@ -49,7 +49,7 @@ _ID = const(0)
 _INCARNATION = const(1)
 _ROLE = const(2)
 
-_SIZE = const(8)  # bytes per member in an encoded configuration
+_MEMBER_SIZE = const(8)  # bytes per member in an encoded configuration
 _INCARNATION_MAX = const(0xFFFF)
 NODES_MAX = const(20)  # voters and learners; the largest cluster that the benchmarks cover
 MEMBERS_MAX = const(22)  # the most ids that fit into one entry, including those of removed nodes
@@ -137,7 +137,8 @@ class Configuration:
         """Return a copy in which the member with id `member` is replaced or added."""
         others = [m for m in self.members if m[_ID] != member]
         if len(others) >= MEMBERS_MAX:
-            # Drop a REMOVED member. There always is one, because MEMBERS_MAX exceeds NODES_MAX.
+            # Drop a member with the lowest role, REMOVED. There always is such a member, because
+            # MEMBERS_MAX exceeds NODES_MAX.
             others.remove(min(others, key=lambda m: m[_ROLE]))
         return Configuration(others + [(member, incarnation, role, chip)])
 
@@ -152,9 +153,9 @@ class Configuration:
 
     def encode(self) -> bytes:
         """Return the data of a CONFIGURATION entry."""
-        data = bytearray(_SIZE * len(self.members))
+        data = bytearray(_MEMBER_SIZE * len(self.members))
         for i, (member, incarnation, role, chip) in enumerate(self.members):
-            pack_into("<BBHI", data, _SIZE * i, member, role, incarnation, chip)
+            pack_into("<BBHI", data, _MEMBER_SIZE * i, member, role, incarnation, chip)
         return bytes(data)
 
 
@@ -174,14 +175,14 @@ def decode(data: bytes) -> Configuration:
         ValueError: `data` is malformed.
     """
     members = []
-    before = NOBODY
-    for at in range(0, len(data) - _SIZE + 1, _SIZE):
+    previous_id = NOBODY
+    for at in range(0, len(data) - _MEMBER_SIZE + 1, _MEMBER_SIZE):
         member, role, incarnation, chip = unpack_from("<BBHI", data, at)
-        if not before < member < FIRST_CLIENT_ID or role > VOTER or chip >= COUNTER_LIMIT:
-            break
+        if not previous_id < member < FIRST_CLIENT_ID or role > VOTER or chip >= COUNTER_LIMIT:
+            break  # the member is invalid, so the length check below fails
         members.append((member, incarnation, role, chip))
-        before = member
-    if len(members) * _SIZE != len(data):
+        previous_id = member
+    if len(members) * _MEMBER_SIZE != len(data):
         raise ValueError("invalid configuration at member %d" % (len(members) + 1))
     return Configuration(members)
 
@@ -199,9 +200,9 @@ def find_newest(raft: "RaftState", index: int) -> tuple[int, Configuration]:
     """Find the configuration in effect at log index `index`.
 
     Returns:
-        The index and configuration of the newest CONFIGURATION entry at or below `index`. If there
-        is none after the snapshot, those of the snapshot, which is the initial configuration at
-        index 0 until a snapshot is taken.
+        The index and configuration of the newest CONFIGURATION entry at or below `index`. If the
+        log has no such entry after the snapshot, the snapshot's index and configuration. Before the
+        first snapshot, these are 0 and the initial configuration.
     """
     log = raft.log
     while index > raft.snapshot.index:
@@ -230,7 +231,7 @@ def may_campaign(raft: "Raft") -> bool:
     return raft.identity in previous.voters
 
 
-def count(raft: "Raft", identities: list[int]) -> int:
+def count_voters(raft: "Raft", identities: list[int]) -> int:
     """Return the number of distinct voters among `identities`."""
     return len([voter for voter in raft.configuration.voters if voter in identities])
 
@@ -285,11 +286,11 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
     if len(new.voters) + len(new.learners) > NODES_MAX:
         raise ValueError("a cluster has at most %d nodes: remove one first" % NODES_MAX)
 
+    # Check the change to the set of voters.
     added = [v for v in new.voters if v not in raft.configuration.voters]
     removed = [v for v in raft.configuration.voters if v not in new.voters]
     if len(added) + len(removed) > 1:
         raise ValueError("one voter at a time: node %d can only rejoin as a learner" % member)
-    reachable = [v for v in new.voters if v == raft.identity or _has_acked_recently(raft, v)]
     if len(new.voters) > VOTERS_MAX:
         raise ValueError("at most %d nodes vote: remove a voter first" % VOTERS_MAX)
     if added and _may_vote(raft, added[0]) is None and raft.is_recently_active(added[0]):
@@ -297,6 +298,8 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
     if added and not _may_vote(raft, added[0]):
         raise MayNotVote("node %d has vote = false, or has not answered this leader" % member)
 
+    # Check that the new voters will be able to commit entries.
+    reachable = [v for v in new.voters if v == raft.identity or _has_acked_recently(raft, v)]
     if len(reachable) < new.majority:
         raise ValueError(
             "the change would leave %d voters, of which only %d are reachable"
@@ -338,8 +341,8 @@ def change_role(raft: "Raft", member: int, role: int) -> int:
         ChangePending: As for `change`.
         ValueError: As for `change`, or the node is not a member or already has that role.
     """
-    incarnation, present, chip = raft.configuration.find(member)
-    if present == REMOVED or present == role:
+    incarnation, current_role, chip = raft.configuration.find(member)
+    if current_role == REMOVED or current_role == role:
         raise ValueError("node %d is not a member, or already has that role" % member)
     return change(raft, member, incarnation, role, chip)
 
@@ -370,7 +373,8 @@ def adjust_voters(raft: "Raft") -> None:
     needs_successor = False
     for peer in configuration.voters:
         if _may_vote(raft, peer) is False and may_change(raft):
-            # If the demotion is rejected, a learner must be promoted first.
+            # If the demotion succeeds, `may_change` turns False and this function returns below.
+            # If it is rejected, a learner must be promoted first.
             needs_successor = True
             _try_change_role(raft, peer, LEARNER)
 
@@ -386,39 +390,43 @@ def adjust_voters(raft: "Raft") -> None:
             _try_change_role(raft, peer, LEARNER)
             return
 
-    voters = len(configuration.voters)
-    may_grow = voters < raft.settings.planned_voters and len(ready) > 1 and _is_near(raft, ready[0])
-    if voters % 2 == 0 or needs_successor or may_grow:
+    voter_count = len(configuration.voters)
+    may_grow = (
+        voter_count < raft.settings.planned_voters
+        and len(ready) > 1
+        and _is_in_range(raft, ready[0])
+    )
+    if voter_count % 2 == 0 or needs_successor or may_grow:
         _try_change_role(raft, ready[0], VOTER)
 
 
 def _ready_learners(raft: "Raft") -> list[int]:
-    """Return the identities of the learners that are ready, the near ones first."""
+    """Return the identities of the learners that are ready, those in direct range first."""
     ready = []
-    near_count = 0
+    in_range_count = 0
     for peer in raft.configuration.learners:
-        if not _is_ready(raft, peer):
+        if not _is_promotable(raft, peer):
             continue
-        if _is_near(raft, peer):
-            ready.insert(near_count, peer)
-            near_count += 1
+        if _is_in_range(raft, peer):
+            ready.insert(in_range_count, peer)
+            in_range_count += 1
         else:
             ready.append(peer)
     return ready
 
 
-def _is_near(raft: "Raft", peer: int) -> bool:
+def _is_in_range(raft: "Raft", peer: int) -> bool:
     """Return True if an ack of identity `peer` has recently arrived without a relay node."""
     return raft.now_ms - raft.followers[peer].last_direct_ms <= raft.settings.quorum_ms
 
 
-def _is_ready(raft: "Raft", peer: int) -> bool:
+def _is_promotable(raft: "Raft", peer: int) -> bool:
     """Return True if the learner with identity `peer` can be promoted (see `adjust_voters`)."""
     follower = raft.followers[peer]
     if not follower.may_vote or follower.caught_up_ms is None or follower.is_behind():
         return False
-    is_proven = raft.now_ms - follower.caught_up_ms >= raft.settings.promote_ms
-    return is_proven and _has_acked_recently(raft, peer)
+    has_kept_up = raft.now_ms - follower.caught_up_ms >= raft.settings.promote_ms
+    return has_kept_up and _has_acked_recently(raft, peer)
 
 
 def _try_change_role(raft: "Raft", peer: int, role: int) -> None:

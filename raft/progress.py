@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from raftnow.raft.message import Message
     from raftnow.raft.state import RaftState
 
-_BEATS = const(4)  # heartbeats between two acks of an idle voter
+_BEATS_PER_ACK = const(4)  # heartbeats between two acks of an idle voter
 _SNAPSHOT_PAUSE_MAX_MS = const(60_000)
 
 
@@ -103,7 +103,7 @@ class Progress:
         if message.dst_epoch != raft.epoch or message.acked_seq <= self.acked_seq:
             return
         if raft.now_ms - self.last_contact_ms > raft.settings.absent_ms:
-            self.caught_up_ms = None
+            self.caught_up_ms = None  # after an absence, the time spent caught up starts over
         self.is_ack_pending = False
         self.acked_seq = message.acked_seq
         sent_ms = raft.sent_at_ms(message.acked_seq)
@@ -128,8 +128,8 @@ class AckSchedule:
         self.members: list[tuple[int, Progress]] = []  # each follower's (mask bit, progress)
         self.voter_mask = 0  # the ack mask that selects the voters among `members`
         self.confirm_seq = 0  # a majority must ack an AppendEntries newer than this one
-        # How long acks may wait in the receive buffer of an overloaded leader. To request them
-        # again sooner would add to its load.
+        # The extra time that acks may spend in the receive buffer of an overloaded leader. The
+        # leader waits that much longer before it asks again, so as not to add to its own load.
         self.lag_ms = 0
 
     def begin(self, raft: "RaftState") -> None:
@@ -146,12 +146,12 @@ class AckSchedule:
                 self.voter_mask |= (1 << slot) & raft.configuration.voter_mask
                 self.members.append((1 << slot, raft.followers[peer]))
 
-    def choose_ack_mask(self, raft: "Raft", is_new: bool) -> int:
+    def choose_ack_mask(self, raft: "Raft", has_new_entries: bool) -> int:
         """Choose the followers that must ack the next AppendEntries, and mark those acks pending.
 
         Args:
             raft: The leader. The frame covers the log up to its `sent_index`.
-            is_new: Whether the frame carries entries that have not been sent before.
+            has_new_entries: Whether the frame carries entries that have not been sent before.
 
         Returns:
             The frame's ack mask.
@@ -161,20 +161,22 @@ class AckSchedule:
         # `overdue` selects the followers whose ack, or our request for it, appears to be lost.
         overdue = self._pending_before(now_ms - raft.settings.response_ms - self.lag_ms)
         mask = 0
-        if not is_new and raft.commit_index < raft.sent_index and not self.lag_ms:
+        if not has_new_entries and raft.commit_index < raft.sent_index and not self.lag_ms:
             # The voters that were asked first did not commit the entries, so ask the others too.
             mask = self._voters_lacking(raft.sent_index)
 
         if now_ms >= self.beat_at_ms:
-            recent = self._asked_since(self.beat_at_ms - heartbeat_ms)
+            # A new heartbeat period begins, in which other followers have their turn.
+            recently_asked = self._asked_since(self.beat_at_ms - heartbeat_ms)
             self.beat += 1
             self.beat_at_ms = now_ms + heartbeat_ms
-            mask |= self._in_turn(raft, overdue)
+            mask |= self._followers_in_turn(raft, overdue)
             # To keep its lease, the leader needs acks from a majority within every two consecutive
             # periods. So ask enough voters to form a majority with those of the last period.
-            mask |= self._complete_majority(raft, mask | recent, overdue) & ~recent
+            mask |= self._complete_majority(raft, mask | recently_asked, overdue) & ~recently_asked
 
-        if is_new or not is_confirmed(raft, self.confirm_seq):
+        # New entries and pending reads need a majority. A transfer needs its target's ack.
+        if has_new_entries or not is_confirmed(raft, self.confirm_seq):
             mask = self._complete_majority(raft, mask, overdue)
         if raft.transfer_to != NOBODY:
             mask |= 1 << raft.configuration.identities.index(raft.transfer_to)
@@ -208,13 +210,15 @@ class AckSchedule:
                 mask |= bit
         return mask
 
-    def _in_turn(self, raft: "Raft", overdue: int) -> int:
+    def _followers_in_turn(self, raft: "Raft", overdue: int) -> int:
         """Return the followers that ack this heartbeat. Those in `overdue` get extra turns."""
         mask = overdue & self.voter_mask
         turn = self.beat
         for bit, _ in self.members:
-            period = _BEATS if bit & self.voter_mask else 2 * _BEATS
-            if turn % period == 0 or (bit & overdue and raft.configuration.is_learners_turn(turn)):
+            period = _BEATS_PER_ACK if bit & self.voter_mask else 2 * _BEATS_PER_ACK
+            if turn % period == 0:
+                mask |= bit
+            elif bit & overdue and raft.configuration.is_learners_turn(turn):
                 mask |= bit
             turn -= 1  # stagger the followers, so that they do not all ack the same heartbeat
         return mask
@@ -264,19 +268,19 @@ def majority_is_in_sync(raft: "Raft") -> bool:
     return len(raft.configuration.voters) - behind >= raft.configuration.majority
 
 
-def majority_has(raft: "Raft", field: str, above: int) -> bool:
+def majority_has(raft: "Raft", field: str, threshold: int) -> bool:
     """Return True if a `Progress` field exceeds a threshold on a majority of the voters.
 
     Args:
         raft: The leader. It always counts towards the majority if it is a voter.
         field: The name of an integer attribute of `Progress`.
-        above: The exclusive threshold.
+        threshold: The exclusive threshold.
     """
     count = 0
     # A loop directly over the voters needs an iterator. MicroPython would then allocate this
     # function's stack frame on the heap, which triples the time of a call.
     for position in range(len(raft.configuration.voters)):
         peer = raft.configuration.voters[position]
-        if peer == raft.identity or getattr(raft.followers[peer], field) > above:
+        if peer == raft.identity or getattr(raft.followers[peer], field) > threshold:
             count += 1
     return count >= raft.configuration.majority

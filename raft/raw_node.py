@@ -219,7 +219,8 @@ class RawNode:
 
         raft.step(message, raft.now_ms)
         if self._state_machine.error is not None:
-            # The core treats a ValueError in `restore` as a damaged snapshot, and would retry.
+            # The core has caught a ValueError from `restore`, taking it for a damaged snapshot.
+            # Raise it again, so that the caller learns of it.
             raise self._state_machine.error
 
         if message.dst != raft.id:
@@ -269,7 +270,9 @@ class RawNode:
         if len(command) > COMMAND_MAX:
             raise ValueError("a command has at most %d bytes: split it" % COMMAND_MAX)
         self._begin_input()
-        self._proposals.propose(command, lambda code, _, __, out: self._defer(done, code, out))
+        self._proposals.propose(
+            command, lambda code, index, term, output: self._defer(done, code, output)
+        )
 
     def read(self, done: "Callable[[Result], object]") -> None:
         """Begin a linearizable read (§8). Any member may do so.
@@ -427,6 +430,7 @@ class RawNode:
         self._needs_tick = True
 
     def _set_time(self, now_ms: int) -> None:
+        """Begin an input, and set the core's clock, which counts from the first `now_ms`."""
         self._begin_input()
         if not isinstance(now_ms, int):
             raise TypeError("now_ms must be an integer number of milliseconds")
@@ -452,7 +456,7 @@ class RawNode:
 def _first_configuration(node_id: int, voters: set[int]) -> membership.Configuration:
     if not 1 <= len(voters) <= membership.VOTERS_MAX:
         raise ValueError("a cluster begins with 1 to %d voters" % membership.VOTERS_MAX)
-    if not all(codes.NOBODY < each < codes.FIRST_CLIENT_ID for each in voters | {node_id}):
+    if not all(codes.NOBODY < member < codes.FIRST_CLIENT_ID for member in voters | {node_id}):
         raise ValueError("nodes have the ids 1 to %d" % (codes.FIRST_CLIENT_ID - 1))
     return membership.Configuration([(voter, _INCARNATION, codes.VOTER, 0) for voter in voters])
 
@@ -478,6 +482,7 @@ def _replay(
         for index, term, kind, data in entries:
             if not first_index <= index <= first_index + len(log):
                 raise ValueError("a record before log index %d is missing or out of order" % index)
+            # An entry replaces all stored entries from its index on.
             log[index - first_index :] = [(term, kind, data)]
         if commit_index >= first_index + len(log):
             raise ValueError("the record with log index %d is missing" % commit_index)

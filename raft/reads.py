@@ -60,7 +60,7 @@ class _Read:
         self.term = 0  # the term in which a leader recorded the index
         # On the leader: the unconfirmed read index, and the sequence number after which a majority
         # must ack an AppendEntries.
-        self.noted_index = 0
+        self.unconfirmed_index = 0
         self.after_seq = 0
         # On a follower: the leader that was asked, the request number, and when to retry.
         self.leader = codes.NOBODY
@@ -132,7 +132,7 @@ class ReadQueue:
                 continue
             if read.requester[_REQUESTER_ID] == message.src:
                 if read.requester == requester:
-                    return
+                    return  # this is a retry of a request that is still pending
                 self._reads.remove(read)
                 break
         deadline_ms = raft.now_ms + raft.settings.absent_ms
@@ -142,9 +142,9 @@ class ReadQueue:
     def on_read_index(self, message: "Message") -> None:
         """Handle the leader's ReadIndex response."""
         for read in self._reads:
-            is_asked = read.request == message.request and read.leader == message.src
+            matches_request = read.request == message.request and read.leader == message.src
             is_for_us = message.dst_epoch == self.raft.epoch and self.raft.is_addressee(message)
-            if is_asked and is_for_us:
+            if matches_request and is_for_us:
                 read.index = message.index
                 read.term = message.term
         self.tick()
@@ -171,6 +171,8 @@ class ReadQueue:
     def _advance(self, read: _Read) -> bool:
         """Advance one read, and return True if it is finished."""
         raft = self.raft
+
+        # Obtain the read index.
         if read.index is not None and read.term < raft.term and read.index > raft.applied_index:
             read.index = None  # a new leader's log may be shorter, so request a new index
         if read.index is None:
@@ -181,15 +183,17 @@ class ReadQueue:
             elif raft.leader != codes.NOBODY:
                 self._ask_leader(read)
 
+        # Send the index to the follower that asked, or serve a local read once it is applied.
         if read.index is not None:
             if read.requester is not None:
-                self._answer(read.requester, read.index)
+                self._send_read_index(read.requester, read.index)
                 return True
             if raft.applied_index >= read.index:
                 assert read.done is not None  # None only for a follower's request
                 read.done(codes.COMMITTED)
                 return True
 
+        # Otherwise keep waiting, until the read times out.
         if raft.now_ms < read.deadline_ms:
             return False
         if read.done is not None:
@@ -201,21 +205,23 @@ class ReadQueue:
         raft = self.raft
         if read.term != raft.term:
             read.term = raft.term
-            # A new leader's `sent_index` is the end of its log. To apply that far, it must first
-            # commit an entry of its own term (thesis 6.4, step 1). A sole voter may have committed
-            # entries that it has not sent yet.
-            read.noted_index = max(raft.sent_index, raft.commit_index)
+            # The read index is `sent_index`. On a new leader that is the end of the log, so the
+            # read waits until an entry of this term is committed (thesis 6.4, step 1). Only on a
+            # sole voter can `commit_index` be higher, because it commits before it sends.
+            read.unconfirmed_index = max(raft.sent_index, raft.commit_index)
             if read.level == codes.RENEWAL:
-                read.noted_index = min(read.noted_index, raft.own_index)  # skip clients' writes
+                # A renewal does not wait for clients' writes.
+                read.unconfirmed_index = min(read.unconfirmed_index, raft.own_index)
             read.after_seq = raft.append_seq
             if read.level in _BY_LEASE and raft.has_lease():
-                read.index = read.noted_index
+                read.index = read.unconfirmed_index
                 return
+            # Request acks now. A throttled leader does so only for a renewal: other reads wait for
+            # the acks of its regular heartbeats.
             if raft.now_ms >= raft.throttled_until_ms or read.level == codes.RENEWAL:
-                # A throttled leader skips this request, and waits for the acks of its heartbeats.
                 progress.request_confirmation(raft)
         if progress.is_confirmed(raft, read.after_seq):
-            read.index = read.noted_index
+            read.index = read.unconfirmed_index
 
     def _ask_leader(self, read: _Read) -> None:
         """Request a read index for `read` from the leader, or repeat the request if that is due.
@@ -239,9 +245,9 @@ class ReadQueue:
         elif not self._begin_request(read.level):
             return
 
-        for other in self._reads:
-            if other.request == read.request:
-                other.resend_at_ms = raft.now_ms + wait_ms
+        for pending in self._reads:
+            if pending.request == read.request:
+                pending.resend_at_ms = raft.now_ms + wait_ms
         kind = codes.RENEW if read.level == codes.RENEWAL else codes.READ
         message = raft.outbox.add(kind, raft.leader, raft.term)
         message.request = read.request
@@ -263,7 +269,7 @@ class ReadQueue:
             read.leader = leader
         return True
 
-    def _answer(self, requester: "Requester", index: int) -> None:
+    def _send_read_index(self, requester: "Requester", index: int) -> None:
         dst, incarnation, epoch, request = requester
         message = self.raft.outbox.add(codes.READ_INDEX, dst, self.raft.term)
         message.dst_incarnation = incarnation

@@ -64,8 +64,8 @@ HEAD_SIZE = const(9)  # bytes of session, sequence and waiting in an entry of co
 CLIENT_SIZE = const(11)  # bytes of a client name
 _HAS_FENCE = const(0x80)
 _FENCE_SIZE = const(5)
-_RESULT = const(9)  # bytes of one cached result
-_NOT_APPLIED = bytes(_RESULT)
+_RESULT_SIZE = const(9)  # bytes of one cached result
+_NOT_APPLIED = bytes(_RESULT_SIZE)
 _METADATA_SIZE = const(28)
 # Offsets in a session.
 _ID_AT = const(11)
@@ -138,32 +138,32 @@ def commands_entry(
 # commands outstanding at once.
 
 
-def _used(session: bytearray) -> int:
+def _last_used(session: bytearray) -> int:
     """Return the log index at which `session` was last used."""
     return unpack_from("<I", session, _USED_AT)[0]
 
 
-def _result_at(session: bytearray, sequence: int) -> int:
-    """Return the offset of a command's result. A discarded result is below _RESULTS_AT."""
-    return _RESULTS_AT + (sequence - unpack_from("<I", session, _OLDEST_AT)[0]) * _RESULT
+def _result_offset(session: bytearray, sequence: int) -> int:
+    """Return the offset of a command's result, which is below _RESULTS_AT if it was discarded."""
+    return _RESULTS_AT + (sequence - unpack_from("<I", session, _OLDEST_AT)[0]) * _RESULT_SIZE
 
 
-def _forget_below(session: bytearray, oldest: int) -> None:
+def _discard_results(session: bytearray, oldest: int) -> None:
     """Discard the cached results whose sequence numbers are below `oldest`."""
-    end = _result_at(session, oldest)
+    end = _result_offset(session, oldest)
     if end > _RESULTS_AT:
         session[_RESULTS_AT : min(end, len(session))] = b""
         pack_into("<I", session, _OLDEST_AT, oldest)
 
 
-def _result(session: bytearray, at: int) -> tuple[int, int, int]:
+def _cached_result(session: bytearray, at: int) -> tuple[int, int, int]:
     """Return the (result code, log index, output) at offset `at`. See `Sessions.result`."""
     if at < _RESULTS_AT:
         return INDETERMINATE, 0, 0
     return unpack_from("<BIi", session, at) if at < len(session) else (0, 0, 0)
 
 
-def _remember(session: bytearray, at: int, code: int, index: int, output: int) -> None:
+def _cache_result(session: bytearray, at: int, code: int, index: int, output: int) -> None:
     """Cache a result at offset `at`. Any gap before it is filled with "not applied yet"."""
     while len(session) <= at:
         session.extend(_NOT_APPLIED)
@@ -194,49 +194,52 @@ class Sessions:
         if kind == COMMAND:
             return self.state_machine.apply(data)
         if kind == OPEN_SESSION:
-            return self._begin(index, data)
+            return self._open_session(index, data)
         if kind == METADATA and len(data) == _METADATA_SIZE and _is_metadata(data):
             self.metadata = unpack("<7I", data)
         if kind != SESSION_COMMAND:
             return None
 
+        # Decode the head of the entry, and check its fence.
         size = len(data)
         at = commands_offset(data)
         if size <= at:
             return BAD_COMMAND
-        number, sequence, waiting = unpack_from("<IIB", data)
+        session_id, sequence, waiting = unpack_from("<IIB", data)
         is_fenced = False
         if waiting & _HAS_FENCE:
             waiting ^= _HAS_FENCE
             field, value = unpack_from("<BI", data, HEAD_SIZE)
             is_fenced = field >= len(self.metadata) or self.metadata[field] != value
 
-        session = self._open.get(number)
+        session = self._open.get(session_id)
         if session is None:
             return NO_SESSION
         if waiting >= WINDOW or not waiting < sequence < COUNTER_LIMIT - WINDOW:
             return BAD_COMMAND
 
         pack_into("<I", session, _USED_AT, index)
-        _forget_below(session, sequence - waiting)
-        last = sequence - waiting + WINDOW
-        while at < size and sequence < last:
+        _discard_results(session, sequence - waiting)
+
+        # Apply each command within the session's window, and cache its result.
+        window_end = sequence - waiting + WINDOW
+        while at < size and sequence < window_end:
             begin = at + 1
             at = begin + data[at]
-            result_at = _result_at(session, sequence)
-            code, _, _ = _result(session, result_at)
+            result_at = _result_offset(session, sequence)
+            code, _, _ = _cached_result(session, result_at)
             if code == 0:  # the command is not a duplicate
                 code = FENCED if is_fenced else self.state_machine.apply(data[begin:at])
                 output = self.state_machine.output if code == COMMITTED else 0
-                _remember(session, result_at, code, index, output)
+                _cache_result(session, result_at, code, index, output)
             sequence += 1
         return code
 
-    def result(self, number: int, sequence: int) -> tuple[int, int, int]:
+    def result(self, session_id: int, sequence: int) -> tuple[int, int, int]:
         """Look up the result of a command.
 
         Args:
-            number: The session id.
+            session_id: The session id.
             sequence: The command's sequence number.
 
         Returns:
@@ -246,33 +249,34 @@ class Sessions:
             NO_SESSION if the session is not open. With NO_SESSION, the output is a log index after
             which the session has applied nothing.
         """
-        session = self._open.get(number)
+        session = self._open.get(session_id)
         if session is None:
-            return NO_SESSION, 0, min(map(_used, self._open.values()), default=0)
-        return _result(session, _result_at(session, sequence))
+            return NO_SESSION, 0, min(map(_last_used, self._open.values()), default=0)
+        return _cached_result(session, _result_offset(session, sequence))
 
     def session_of(self, client: bytes) -> int:
         """Return the id of the open session of `client` (see `client_name`), or 0 if none."""
-        for number in self._open:
-            if self._open[number].startswith(client):
-                return number
+        for session_id in self._open:
+            if self._open[session_id].startswith(client):
+                return session_id
         return 0
 
     def ids(self) -> list[int]:
         """Return the ids of the open sessions, oldest first."""
         return sorted(self._open)
 
-    def _begin(self, index: int, client: bytes) -> int:
+    def _open_session(self, index: int, client: bytes) -> int:
         """Apply the OPEN_SESSION entry at `index`, and return its result code."""
         if len(client) != CLIENT_SIZE:
             return BAD_COMMAND
-        number = self.session_of(client)
-        if number:
-            pack_into("<I", self._open[number], _USED_AT, index)  # the session is already open
+        session_id = self.session_of(client)
+        if session_id:
+            pack_into("<I", self._open[session_id], _USED_AT, index)  # the session is already open
             return COMMITTED
         if len(self._open) == SESSIONS_MAX:
             # Evict the least recently used session.
-            del self._open[min(self.ids(), key=lambda number: _used(self._open[number]))]
+            del self._open[min(self.ids(), key=lambda open_id: _last_used(self._open[open_id]))]
+        # The three numbers are the session's id, its oldest sequence number, and its last use.
         self._open[index] = bytearray(client + pack("<III", index, 1, index))
         return COMMITTED
 
@@ -280,12 +284,13 @@ class Sessions:
         """Serialize the cluster metadata and the session table, in parts of under 512 bytes."""
         part = bytearray(metadata_entry(self.metadata))
         parts = [part]
-        for number in self.ids():
+        for session_id in self.ids():
             if len(part) > _PART_BYTES:
                 part = bytearray()
                 parts.append(part)
-            session = self._open[number]
-            part.append((len(session) - _RESULTS_AT) // _RESULT)
+            session = self._open[session_id]
+            result_count = (len(session) - _RESULTS_AT) // _RESULT_SIZE
+            part.append(result_count)
             part += session
         return parts
 
@@ -303,29 +308,29 @@ class Sessions:
         metadata = table.read(0, _METADATA_SIZE)
         if not _is_metadata(metadata):
             raise ValueError("invalid session table: too short, or invalid cluster metadata")
-        places = _find_sessions(table)
+        spans = _find_sessions(table)
 
         self.state_machine.restore(state)
         self.metadata = unpack("<7I", metadata)
-        for number in self.ids():
-            if number not in places:
-                del self._open[number]
-        for number, (at, size) in places.items():
+        for session_id in self.ids():
+            if session_id not in spans:
+                del self._open[session_id]
+        for session_id, (at, size) in spans.items():
             # Reuse the objects: new ones would be scattered among the garbage, and split the heap.
-            self._open.setdefault(number, bytearray())[:] = table.read(at, size)
+            self._open.setdefault(session_id, bytearray())[:] = table.read(at, size)
 
 
 def _find_sessions(table: "Readable") -> dict[int, tuple[int, int]]:
     """Return {id: (offset, size)} of the sessions in `table`. Raises ValueError if invalid."""
-    places = {}
+    spans = {}
     at = _METADATA_SIZE
     while at < table.size:
         head = table.read(at, 1 + _RESULTS_AT)
         result_count = head[0]
-        size = _RESULTS_AT + result_count * _RESULT
-        if at + size >= table.size or result_count > WINDOW or len(places) == SESSIONS_MAX:
+        size = _RESULTS_AT + result_count * _RESULT_SIZE
+        if at + size >= table.size or result_count > WINDOW or len(spans) == SESSIONS_MAX:
             raise ValueError("invalid session table at byte %d" % at)
-        number = unpack_from("<I", head, 1 + _ID_AT)[0]
-        places[number] = at + 1, size
+        session_id = unpack_from("<I", head, 1 + _ID_AT)[0]
+        spans[session_id] = at + 1, size
         at += 1 + size
-    return places
+    return spans

@@ -78,7 +78,7 @@ class Journal:
         # `_buf` may hold an unfinished ENTRIES record, which ends at `_end` (0 if there is none).
         # An entry can join that record only if its index, term and kind match the fields below.
         self._end = 0
-        self._next = 0
+        self._next_index = 0
         self._term = 0
         self._kind = 0
 
@@ -108,13 +108,13 @@ class Journal:
 
     def hard_state(self, term: int, vote: int) -> None:
         """Write the current term and vote."""
-        self._close()
-        pack_into("<II", self._buf, HEAD, _counter(term), vote)
+        self._flush_entries()
+        pack_into("<II", self._buf, HEAD, _check_counter(term), vote)
         self._append(HARD_STATE, 8)
 
     def identity(self, member: int, incarnation: int, chip: int) -> None:
         """Write the identity of the node that owns the journal."""
-        self._close()
+        self._flush_entries()
         self._identity = (member, incarnation, chip)
         pack_into("<BHI", self._buf, HEAD, member, incarnation, chip)
         self._append(IDENTITY, 7)
@@ -123,15 +123,17 @@ class Journal:
             self._append(GENERATION, 2)
 
     def epoch(self, epoch: int) -> None:
-        """Write the epoch."""
-        self._close()
+        """Write the epoch, together with `bytes_max` and `lease_grant_ms`."""
+        self._flush_entries()
         self._epoch = epoch
-        pack_into("<IHH", self._buf, HEAD, _counter(epoch), self.bytes_max, self.lease_grant_ms)
+        pack_into(
+            "<IHH", self._buf, HEAD, _check_counter(epoch), self.bytes_max, self.lease_grant_ms
+        )
         self._append(EPOCH, 8)
 
     def applied(self, index: int) -> None:
         """Write that the entries up to `index`, which are already in the journal, are applied."""
-        self._close()
+        self._flush_entries()
         pack_into("<I", self._buf, HEAD, index)
         self._append(APPLIED, 4)
 
@@ -143,12 +145,19 @@ class Journal:
         """
         term, kind, data = entry
         size = 1 + len(data)
-        follows = index == self._next and term == self._term and kind == self._kind
-        if not follows or self._end + size > HEAD + PAYLOAD_MAX:
-            self._close()
+        continues_record = index == self._next_index and term == self._term and kind == self._kind
+        if not continues_record or self._end + size > HEAD + PAYLOAD_MAX:
+            self._flush_entries()
         if not self._end:
+            # No record is open, so begin one.
             pack_into(
-                "<IIBI", self._buf, HEAD, _counter(index), _counter(term), kind, applied_index
+                "<IIBI",
+                self._buf,
+                HEAD,
+                _check_counter(index),
+                _check_counter(term),
+                kind,
+                applied_index,
             )
             self._end = HEAD + ENTRIES_HEAD
             self._term = term
@@ -158,9 +167,9 @@ class Journal:
         self._buf[end] = len(data)
         self._buf[end + 1 : end + size] = data
         self._end += size
-        self._next = index + 1
+        self._next_index = index + 1
 
-    def _close(self) -> None:
+    def _flush_entries(self) -> None:
         """Append the open record of entries, if there is one."""
         end = self._end
         if end:
@@ -181,7 +190,7 @@ class Journal:
         Later entries are retained only if the log has a matching entry at that index (§7).
         """
         for offset in range(0, max(1, snapshot.size), CHUNK):
-            self._chunk(snapshot, offset)
+            self._write_chunk(snapshot, offset)
 
     def needs_compaction(self) -> bool:
         """Return True if it is time to `rewrite` the journal, with or without a new snapshot."""
@@ -209,7 +218,7 @@ class Journal:
             self.entry(index, log.entry(index))
         if applied_index > snapshot.index:
             self.applied(applied_index)
-        self._close()
+        self._flush_entries()
         self.storage.finish()
 
     def _begin(self) -> None:
@@ -217,15 +226,15 @@ class Journal:
         self._sequence = 0
         self._end = 0
 
-    def _chunk(self, snapshot: "Snapshot", offset: int) -> None:
+    def _write_chunk(self, snapshot: "Snapshot", offset: int) -> None:
         """Write the record with the chunk of `snapshot` that begins at `offset`."""
-        self._close()
+        self._flush_entries()
         pack_into(
             "<IIHH",
             self._buf,
             HEAD,
-            _counter(snapshot.index),
-            _counter(snapshot.term),
+            _check_counter(snapshot.index),
+            _check_counter(snapshot.term),
             snapshot.size,
             offset,
         )
@@ -246,11 +255,11 @@ class Journal:
 
     def sync(self) -> None:
         """Block until everything written so far is durable."""
-        self._close()
+        self._flush_entries()
         self.storage.sync()
 
 
-def _counter(value: int) -> int:
+def _check_counter(value: int) -> int:
     """Return `value`, or raise ValueError if it does not fit into 30 bits."""
     if not 0 <= value < COUNTER_LIMIT:
         raise ValueError("%d does not fit into the journal: numbers end at 2**30" % value)

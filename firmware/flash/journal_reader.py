@@ -90,10 +90,10 @@ class Recovery:
         storage.find()
         while True:
             torn_at = self._read_part(recovered)
-            before = storage.next_part()
-            if before is None:
+            previous_sequence = storage.next_part()
+            if previous_sequence is None:
                 break
-            if before != self.sequence:
+            if previous_sequence != self.sequence:
                 raise JournalDamaged("records are missing before %s" % storage.location(0))
         if torn_at is not None:
             storage.cut(torn_at)
@@ -114,6 +114,8 @@ class Recovery:
     def _read_record(self, head: "Buffer", recovered: "Recovered", at: int) -> int:
         """Replay the record at offset `at` with header `head`. Return its size, or 0 if torn."""
         storage = self.storage
+
+        # Read the payload and the CRC, but only if the header's length can be trusted.
         is_short = len(head) < HEAD
         rest = b""
         if not is_short:
@@ -140,26 +142,26 @@ class Recovery:
         """Check the record of type `kind` at offset `at`, and apply it to `recovered`."""
         if kind not in SIZES:
             raise JournalDamaged("unknown record type %d at %s" % (kind, self.storage.location(at)))
-        least, most = SIZES[kind]
-        if not least <= len(payload) <= most:
+        size_min, size_max = SIZES[kind]
+        if not size_min <= len(payload) <= size_max:
             raise JournalDamaged(
                 "the record at %s has %d bytes, type %d has %d to %d"
-                % (self.storage.location(at), len(payload), kind, least, most)
+                % (self.storage.location(at), len(payload), kind, size_min, size_max)
             )
 
         if kind == HARD_STATE:
-            recovered.term, recovered.vote = self._numbers("<II", payload, at)
+            recovered.term, recovered.vote = self._unpack_checked("<II", payload, at)
         elif kind == EPOCH:
-            recovered.epoch = self._numbers("<I", payload, at)[0]
+            recovered.epoch = self._unpack_checked("<I", payload, at)[0]
             self.settings = unpack_from("<HH", payload, 4)
         elif kind == IDENTITY:
-            recovered.identity = self._numbers("<BHI", payload, at)
+            recovered.identity = self._unpack_checked("<BHI", payload, at)
         elif kind == GENERATION:
-            self.generation = self._numbers("<H", payload, at)[0]
+            self.generation = self._unpack_checked("<H", payload, at)[0]
         elif kind == APPLIED:
-            self._note_applied(self._numbers("<I", payload, at)[0], recovered, at)
+            self._note_applied(self._unpack_checked("<I", payload, at)[0], recovered, at)
         elif kind == ENTRIES:
-            index, term, entry_kind, applied_index = self._numbers("<IIBI", payload, at)
+            index, term, entry_kind, applied_index = self._unpack_checked("<IIBI", payload, at)
             base_index = 0 if recovered.snapshot is None else recovered.snapshot.index
             position = index - base_index
             if not 1 <= position <= len(recovered.entries) + 1:
@@ -184,12 +186,14 @@ class Recovery:
                 start = end
             self._note_applied(applied_index, recovered, at)
         elif kind == SNAPSHOT:
-            index, term, total, offset = self._numbers("<IIHH", payload, at)
-            least_index = 1 if recovered.snapshot is None else recovered.snapshot.index
-            if index < least_index:
+            index, term, total, offset = self._unpack_checked("<IIHH", payload, at)
+            index_min = 1 if recovered.snapshot is None else recovered.snapshot.index
+            if index < index_min:
                 raise JournalDamaged(
                     "the snapshot at %s replaces no entries" % self.storage.location(at)
                 )
+
+            # Collect the chunks, which must be consecutive. The last one completes the snapshot.
             if offset == 0:
                 self._partial_index = index
                 self._partial_size = 0
@@ -199,7 +203,7 @@ class Recovery:
             if partial is None or self._partial_index != index or offset != self._partial_size:
                 raise JournalDamaged("the snapshot at %s has a gap" % self.storage.location(at))
 
-            chunk = payload[least:]  # `least` is the size of the four fields before the chunk
+            chunk = payload[size_min:]  # `size_min` is the size of the four fields before the chunk
             self._partial_size += len(chunk)
             partial[offset : self._partial_size] = chunk
             if self._partial_size >= total:
@@ -212,7 +216,7 @@ class Recovery:
         if recovered.applied_index > base_index + len(recovered.entries):
             raise JournalDamaged("an applied entry is missing at %s" % self.storage.location(at))
 
-    def _numbers(self, layout: str, payload: "Buffer", at: int) -> tuple[int, ...]:
+    def _unpack_checked(self, layout: str, payload: "Buffer", at: int) -> tuple[int, ...]:
         """Unpack and range-check the leading integers of the record at offset `at`."""
         numbers = unpack_from(layout, payload)
         if max(numbers) >= COUNTER_LIMIT:
@@ -223,7 +227,10 @@ class Recovery:
 
 
 def _install_snapshot(recovered: "Recovered", snapshot: "Snapshot") -> None:
-    """Keep later entries only if the log has the snapshot's last entry (Figure 13, steps 6, 7)."""
+    """Put `snapshot` into `recovered`, in place of the entries that it covers.
+
+    Later entries stay only if the log has the snapshot's last entry (Figure 13, steps 6 and 7).
+    """
     base_index = 0 if recovered.snapshot is None else recovered.snapshot.index
     position = snapshot.index - base_index
     entries = recovered.entries
@@ -237,4 +244,5 @@ def _install_snapshot(recovered: "Recovered", snapshot: "Snapshot") -> None:
 
 
 def _crc(head: "Buffer", rest: "Buffer", length: int) -> int:
+    """Return the CRC-32 of a record's header without its mark, and `length` bytes of payload."""
     return crc32(rest[:length], crc32(head[1:]))

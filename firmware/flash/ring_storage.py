@@ -61,15 +61,15 @@ _ERASE = const(6)
 
 _AHEAD_AT_BOOT = const(2)  # sectors that are erased in advance at boot
 _RESERVE = const(3)  # erased sectors to keep ready: enough for one compaction
-_GROWS_MAX = const(6)  # sectors that a chain may grow before compaction; boot reads them all
+_GROWTH_MAX = const(6)  # sectors that a chain may grow before compaction; boot reads them all
 _RUN_MAX = const(512)  # bytes of records that are programmed together
-# If a sector is unreadable at boot, the numbering skips this far ahead, to pass that sector's
-# unknown number. Consecutive incomplete chains cannot use up this many numbers.
-_NUMBERS_APART = const(1000)
+# A sector that is unreadable at boot may have the highest number, so new sectors skip this many
+# numbers. That is more than incomplete chains can have used since the newest readable sector.
+_NUMBER_SKIP = const(1000)
 _ENOSPC = const(28)
 _EIO = const(5)
 _INVALID_HEADER = bytes(_COMPLETE)  # invalidates a header without changing the marks
-_NO_RECORD = const(8)  # this many zeros after a record's mark invalidate the record
+_INVALIDATING_ZEROS = const(8)  # this many zeros after a record's mark invalidate the record
 _BLANK = b"\xff" * 128
 _MARK = b"\0"
 
@@ -92,7 +92,7 @@ class RingStorage(WearCounters):
         self.sectors = count
         self.spool = Spool(self, partition)
         self._flash = partition
-        self._uses = bytearray(count)  # each sector's state
+        self._states = bytearray(count)  # each sector's state
         self._erases = array("I", [0] * count)  # each sector's lifetime erase count
         self._chain = []  # sectors of the current chain, oldest first
         self._previous_sequences = []  # during recovery: each chain sector's header field `before`
@@ -102,18 +102,18 @@ class RingStorage(WearCounters):
         self._newest = -1  # the sector that is being written
         self._number = 0  # the serial number in the header of the sector `_newest`
         self._lent = -1  # the sector that was last lent to the spool
-        self._highest = 0  # the highest serial number that any sector has had
+        self._highest_number = 0  # the highest serial number that any sector has had
         self._opened = 0  # sectors opened since boot
-        self._at = SECTOR  # offset of the next record
+        self._write_at = SECTOR  # offset of the next record
         self._run = bytearray(_RUN_MAX)  # buffered records, not yet programmed
         self._run_view = memoryview(self._run)
         self._starts = []  # offset of each record in `_run`
-        self._length = 0  # bytes of all records in `_run`
-        self._small = bytearray(len(_BLANK))
-        self._view = memoryview(self._small)
+        self._run_size = 0  # bytes of all records in `_run`
+        self._scratch = bytearray(len(_BLANK))
+        self._view = memoryview(self._scratch)
         self._part = 0  # position in `_chain` of the sector that is being read
         self._buffer = None  # contents of that sector
-        self._pos = 0  # read offset in `_buffer`
+        self._read_at = 0  # read offset in `_buffer`
         self._end = 0  # end of the records in `_buffer`; only blank bytes follow
 
     def erases_incurred(self) -> int:
@@ -131,12 +131,14 @@ class RingStorage(WearCounters):
             JournalDamaged: A sector is missing, duplicated or unreadable.
         """
         opened, orphan, torn = self._scan()
+
+        # Try the chains from the newest on, until one is complete or has a missing sector.
         chain = []
-        lost = 0
+        missing = 0
         while opened:
             number = max(opened)
-            chain, lost = _chain_to(number, opened)
-            if lost or self._has_mark(opened[chain[0]][_POSITION], _COMPLETE):
+            chain, missing = _chain_to(number, opened)
+            if missing or self._has_mark(opened[chain[0]][_POSITION], _COMPLETE):
                 break
             # Power failed before this chain was complete, so it was never valid. Invalidate its
             # newest sector first: after another power cut, the rest is still an incomplete chain.
@@ -144,12 +146,13 @@ class RingStorage(WearCounters):
                 number = chain.pop()
                 self.invalidate_sector(opened.pop(number)[_POSITION])
 
-        if lost:
-            raise JournalDamaged("sector number %d of the journal is missing" % lost)
+        if missing:
+            raise JournalDamaged("sector number %d of the journal is missing" % missing)
         if not chain:
             if orphan >= 0:
                 raise JournalDamaged("sector %d of the journal has lost its header" % orphan)
-            self._settle(torn)
+            # The journal is empty.
+            self._invalidate_torn(torn)
             self._newest = -1
             self._erase_ahead()
             return
@@ -160,8 +163,8 @@ class RingStorage(WearCounters):
             raise JournalDamaged("the sector after number %d of the journal is missing" % number)
 
         # A power cut may have skipped or torn the following writes, so repeat them.
-        self._settle(torn)
-        self._head(self._newest, number, previous, before)
+        self._invalidate_torn(torn)
+        self._write_header(self._newest, number, previous, before)
         self._mark(opened[chain[0]][_POSITION], _COMPLETE)
         older = [n for n in opened if n < chain[0]]
         if older:
@@ -169,11 +172,12 @@ class RingStorage(WearCounters):
         for number in chain[:-1]:
             self._mark(opened[number][_POSITION], _CLOSED)
 
+        # Adopt the chain, and load its first sector for reading.
         for number in chain:
             sector, _, before = opened[number]
             self._chain.append(sector)
             self._previous_sequences.append(before)
-            self._use(sector, _TAKEN)
+            self._set_state(sector, _TAKEN)
         self._erase_ahead()
         self._buffer = bytearray(SECTOR)
         self._load(0)
@@ -195,40 +199,45 @@ class RingStorage(WearCounters):
             try:
                 self._flash.readblocks(sector, head, 0)
             except OSError:
-                self._use(sector, _BAD)
+                self._set_state(sector, _BAD)
                 continue
-            erased = _is_good(head, 0, _OPENED) and unpack_from("<I", head)[0] == _MAGIC
-            if erased:
+            was_erased = _has_valid_crc(head, 0, _OPENED) and unpack_from("<I", head)[0] == _MAGIC
+            if was_erased:
                 self._erases[sector] = unpack_from("<I", head, 4)[0]
-            if _is_good(head, _OPENED, _COMPLETE):
+            if _has_valid_crc(head, _OPENED, _COMPLETE):
                 number, previous, before = unpack_from("<III", head, _OPENED)
                 if number in opened:
                     raise JournalDamaged("two sectors of the journal have number %d" % number)
                 opened[number] = (sector, previous, before)
-            elif erased and head[_OPENED:] == _BLANK[: _RECORDS - _OPENED]:
-                self._use(sector, _READY)
+            elif was_erased and head[_OPENED:] == _BLANK[: _RECORDS - _OPENED]:
+                self._set_state(sector, _READY)
             else:
+                # The sector stays dirty. Its header was invalidated on purpose, or is damaged.
                 if head[:_COMPLETE] != _INVALID_HEADER:
                     torn.append(sector)
-                if erased and is_marked(head[_COMPLETE]) and not self._is_blank(sector, _RECORDS):
+                if (
+                    was_erased
+                    and is_marked(head[_COMPLETE])
+                    and not self._is_blank(sector, _RECORDS)
+                ):
                     orphan = sector
 
         if opened:
-            self._highest = max(opened)
-            self._newest = opened[self._highest][_POSITION]
+            self._highest_number = max(opened)
+            self._newest = opened[self._highest_number][_POSITION]
         if self.bad:
             # A bad sector may become readable again, and must not look like the newest one then. So
             # skip past any serial number that it can have.
-            self._highest += _NUMBERS_APART
+            self._highest_number += _NUMBER_SKIP
 
-        most = max(self._erases)
+        erases_max = max(self._erases)
         for sector in range(self.sectors):
             # A power cut right after an erase loses the count. Wear is even, so use the maximum.
             if self._erases[sector] == 0:
-                self._erases[sector] = most
+                self._erases[sector] = erases_max
         return opened, orphan, torn
 
-    def _settle(self, torn: list) -> None:
+    def _invalidate_torn(self, torn: list) -> None:
         """Invalidate torn headers permanently.
 
         A bit that a power cut left half programmed may read as 0 or 1, so the same header could
@@ -251,15 +260,15 @@ class RingStorage(WearCounters):
             end -= len(_BLANK)
         while end > _RECORDS and self._buffer[end - 1] == 0xFF:
             end -= 1
-        self._pos = _RECORDS
+        self._read_at = _RECORDS
         self._end = max(end, _RECORDS)
 
     def read(self, n: int) -> "Buffer":
         """Read the next `n` bytes of the current part (a sector), or fewer at its end."""
-        if self._pos >= self._end:
+        if self._read_at >= self._end:
             return b""
-        chunk = bytes(self._buffer[self._pos : self._pos + n])
-        self._pos += len(chunk)
+        chunk = bytes(self._buffer[self._read_at : self._read_at + n])
+        self._read_at += len(chunk)
         return chunk
 
     def next_part(self) -> int | None:
@@ -271,8 +280,10 @@ class RingStorage(WearCounters):
         if self._part + 1 < len(self._chain):
             self._load(self._part + 1)
             return self._previous_sequences[self._part]
+
+        # All parts have been read. Writing continues where reading has stopped.
         if self._chain:
-            self._at = self._pos
+            self._write_at = self._read_at
         self._buffer = None
         self._previous_sequences = []
         return None
@@ -298,36 +309,38 @@ class RingStorage(WearCounters):
 
         Call this before anything depends on the record.
         """
-        # A bit of the record itself may be half programmed, so program it again (see _settle).
+        # A bit of the record itself may be half programmed, so program it again (see
+        # _invalidate_torn).
         begin = _RECORDS + at
         sector = self._chain[self._part]
-        self._program(sector, begin + 1, self._buffer[begin + 1 : self._pos])
+        self._program(sector, begin + 1, self._buffer[begin + 1 : self._read_at])
         self._mark(sector, begin)
 
     def cut(self, at: int) -> None:
         """Drop the torn record at offset `at` of the last part, and stop using that sector."""
         begin = _RECORDS + at + 1
         try:
-            self._program(self._newest, begin, bytes(min(_NO_RECORD, SECTOR - begin)))
+            self._program(self._newest, begin, bytes(min(_INVALIDATING_ZEROS, SECTOR - begin)))
         except OSError:
             pass  # if one bit cannot be programmed, the other zeros suffice
-        self._at = SECTOR
+        self._write_at = SECTOR
 
     # Writing.
 
     def append(self, record: "Buffer", sequence: int) -> None:
+        """Buffer `record` until `sync`. Open the next sector if the current one has no room."""
         super().append(record, sequence)
         size = len(record)
-        if self._length + size > _RUN_MAX or self._at + size > SECTOR:
+        if self._run_size + size > _RUN_MAX or self._write_at + size > SECTOR:
             self.sync()
-        if self._at + size > SECTOR:
+        if self._write_at + size > SECTOR:
             self._open(sequence - 1)
-        begin = self._length
+        begin = self._run_size
         self._run[begin : begin + size] = record
         self._run[begin] = 0xFF  # the mark stays blank until `sync` has programmed the record
         self._starts.append(begin)
-        self._length += size
-        self._at += size
+        self._run_size += size
+        self._write_at += size
 
     def sync(self) -> None:
         """Block until all appended records are durable.
@@ -335,10 +348,10 @@ class RingStorage(WearCounters):
         The buffered records are programmed together, and then their marks. Programming 0xFF leaves
         a byte unchanged.
         """
-        if not self._length:
+        if not self._run_size:
             return
-        at = self._at - self._length
-        self._program(self._newest, at, self._run_view[: self._length])
+        at = self._write_at - self._run_size
+        self._program(self._newest, at, self._run_view[: self._run_size])
 
         # Program all marks with one write, from a buffer that is blank except for the marks.
         end = self._starts[-1] + 1
@@ -349,20 +362,21 @@ class RingStorage(WearCounters):
             self._run[start] = 0
         self._flash.writeblocks(self._newest, self._run_view[:end], at)
 
+        # Verify the marks.
         for start in self._starts:
             if not self._has_mark(self._newest, at + start):
                 raise OSError(_EIO)
         self._starts.clear()
-        self._length = 0
+        self._run_size = 0
 
     def begin(self) -> None:
         """Begin a new chain, which receives all records that are appended until `finish`."""
         self._starts.clear()
-        self._length = 0
+        self._run_size = 0
         self._replaced = self._newest
         self._rewriting = True
         self._chain = []
-        self._at = SECTOR
+        self._write_at = SECTOR
 
     def finish(self) -> None:
         """Atomically and durably replace the old chain with the new one.
@@ -376,46 +390,46 @@ class RingStorage(WearCounters):
         self._rewriting = False
         self._length_at_rewrite = len(self._chain)
         for sector in range(self.sectors):
-            if self._uses[sector] == _TAKEN and sector not in self._chain:
-                self._use(sector, _DIRTY)
+            if self._states[sector] == _TAKEN and sector not in self._chain:
+                self._set_state(sector, _DIRTY)
 
     def discard(self) -> None:
         """Give up the old chain, so that it may be erased before a new one is complete."""
         for sector in self._chain:
-            self._use(sector, _DIRTY)
+            self._set_state(sector, _DIRTY)
 
     def needs_compaction(self) -> bool:
         """Return True if rewriting the journal would free a lot of space."""
-        most = min(_GROWS_MAX, (self.sectors - self.bad) // 4)
-        return len(self._chain) - self._length_at_rewrite >= most
+        growth_max = min(_GROWTH_MAX, (self.sectors - self.bad) // 4)
+        return len(self._chain) - self._length_at_rewrite >= growth_max
 
     def _open(self, before: int) -> None:
         """Open the next sector. `before` is the sequence number of the last record so far."""
         previous = self._number if self._chain else 0
         while True:
             sector = self.take_sector()
-            self._highest += 1
+            self._highest_number += 1
             try:
-                self._head(sector, self._highest, previous, before)
+                self._write_header(sector, self._highest_number, previous, before)
                 break
             except OSError:
                 self.invalidate_sector(sector)
-                self._use(sector, _BAD)
+                self._set_state(sector, _BAD)
 
         if self._chain:
             self._mark(self._newest, _CLOSED)
         elif not self._rewriting:
             self._program(sector, _COMPLETE, _MARK)  # there is no older chain
-        self._use(sector, _TAKEN)
+        self._set_state(sector, _TAKEN)
         self._chain.append(sector)
         self._opened += 1
         self._newest = sector
-        self._number = self._highest
-        self._at = _RECORDS
+        self._number = self._highest_number
+        self._write_at = _RECORDS
 
-    def _head(self, sector: int, number: int, previous: int, before: int) -> None:
+    def _write_header(self, sector: int, number: int, previous: int, before: int) -> None:
         """Write the "opened" header of `sector`."""
-        head = self._small
+        head = self._scratch
         pack_into("<III", head, 0, number, previous, before)
         pack_into("<I", head, 12, crc32(self._view[:12]))
         self._program(sector, _OPENED, bytes(head[:16]))
@@ -428,8 +442,8 @@ class RingStorage(WearCounters):
             if not self.dirty:
                 raise OSError(_ENOSPC)
             self.forced += 1
-            self.erase_sector(self._next(_DIRTY))
-        return self._next(_READY)
+            self.erase_sector(self._next_sector(_DIRTY))
+        return self._next_sector(_READY)
 
     def lend_sector(self) -> int | None:
         """Lend an erased sector to the spool, or return None if no sector is left.
@@ -442,28 +456,28 @@ class RingStorage(WearCounters):
                 self.background_erase()
                 continue
             # Lend a different sector each time: a stuck bit may have spoiled the last transfer.
-            sector = self._next(_READY, self._lent)
+            sector = self._next_sector(_READY, self._lent)
             self._lent = sector
             try:
                 self._program(sector, 0, _INVALID_HEADER[:_OPENED])
             except OSError:
-                self._use(sector, _BAD)
+                self._set_state(sector, _BAD)
                 continue
-            self._use(sector, _SPOOLED)
+            self._set_state(sector, _SPOOLED)
             self._opened += 1
             return sector
         return None
 
     def take_back(self, sector: int) -> None:
         """Take back a sector from `lend_sector`."""
-        self._use(sector, _DIRTY)
+        self._set_state(sector, _DIRTY)
 
     # Background erase.
 
     def background_erase(self) -> None:
         """Erase one dirty sector, if there is one. The node handles no frames meanwhile."""
         if self.dirty:
-            self.erase_sector(self._next(_DIRTY))
+            self.erase_sector(self._next_sector(_DIRTY))
 
     def needs_erase(self) -> bool:
         """Return True if an upcoming write may block on an erase without `background_erase`."""
@@ -474,15 +488,15 @@ class RingStorage(WearCounters):
         while self.ready < _AHEAD_AT_BOOT and self.dirty:
             self.background_erase()
 
-    def _next(self, use: int, after: int = -1) -> int:
-        """Return the next sector in state `use`, which must exist. Ring order levels the wear.
+    def _next_sector(self, state: int, after: int = -1) -> int:
+        """Return the next sector in state `state`, which must exist. Ring order levels the wear.
 
         The search begins behind the sector `after`, or by default behind the newest one.
         """
         sector = self._newest if after < 0 else after
         for _ in range(self.sectors):
             sector = (sector + 1) % self.sectors
-            if self._uses[sector] == use:
+            if self._states[sector] == state:
                 break
         return sector
 
@@ -496,41 +510,41 @@ class RingStorage(WearCounters):
             if not self._is_blank(sector, 0):
                 raise OSError(_EIO)
             self._erases[sector] += 1
-            head = self._small
+            head = self._scratch
             pack_into("<II", head, 0, _MAGIC, self._erases[sector])
             pack_into("<I", head, 8, crc32(self._view[:8]))
             self._program(sector, 0, bytes(head[:_OPENED]))
         except OSError:
-            self._use(sector, _BAD)
+            self._set_state(sector, _BAD)
             return
-        self._use(sector, _READY)
+        self._set_state(sector, _READY)
 
     # Flash access.
 
-    def _use(self, sector: int, use: int) -> None:
-        """Change the state of `sector` to `use`, and update the counters."""
-        for state, change in ((self._uses[sector], -1), (use, 1)):
+    def _set_state(self, sector: int, new_state: int) -> None:
+        """Change the state of `sector` to `new_state`, and update the counters."""
+        for state, change in ((self._states[sector], -1), (new_state, 1)):
             if state == _DIRTY:
                 self.dirty += change
             elif state == _READY:
                 self.ready += change
             elif state == _BAD:
                 self.bad += change
-        self._uses[sector] = use
+        self._states[sector] = new_state
 
     def _program(self, sector: int, at: int, data: "Buffer") -> None:
         """Program `data` at offset `at` of `sector` and verify it. Raises OSError on a mismatch."""
         self._flash.writeblocks(sector, data, at)
         for begin in range(0, len(data), len(_BLANK)):
             chunk = data[begin : begin + len(_BLANK)]
-            back = self._view[: len(chunk)]
-            self._flash.readblocks(sector, back, at + begin)
-            if back != chunk:
+            read_back = self._view[: len(chunk)]
+            self._flash.readblocks(sector, read_back, at + begin)
+            if read_back != chunk:
                 raise OSError(_EIO)
 
     def _has_mark(self, sector: int, at: int) -> bool:
         self._flash.readblocks(sector, self._view[:1], at)
-        return is_marked(self._small[0])
+        return is_marked(self._scratch[0])
 
     def _mark(self, sector: int, at: int) -> None:
         """Set or complete a mark. If some of its bits fail, the others suffice."""
@@ -550,8 +564,8 @@ class RingStorage(WearCounters):
         """Return True if `sector` is erased from offset `at` to its end."""
         while at < SECTOR:
             at = min(at, SECTOR - len(_BLANK))  # always read a full chunk, to avoid allocating
-            self._flash.readblocks(sector, self._small, at)
-            if self._small != _BLANK:
+            self._flash.readblocks(sector, self._scratch, at)
+            if self._scratch != _BLANK:
                 return False
             at += len(_BLANK)
         return True
@@ -602,7 +616,7 @@ class Spool:
             offset += size
 
 
-def _is_good(head: "Buffer", begin: int, end: int) -> bool:
+def _has_valid_crc(head: "Buffer", begin: int, end: int) -> bool:
     """Return True if head[begin:end] ends with the CRC-32 of its preceding bytes."""
     return crc32(head[begin : end - 4]) == unpack_from("<I", head, end - 4)[0]
 

@@ -14,8 +14,8 @@ _DEPTH_MS = const(1000)
 
 def airtime_us(length: int, rate: str) -> int:
     """Return the airtime in microseconds of a frame of `length` bytes at `rate` (see RATES)."""
-    begin_us, kbits = _TIMES[rate]
-    return begin_us + 8000 * (length + _FRAMING_BYTES) // kbits
+    preamble_us, kbits = _TIMES[rate]
+    return preamble_us + 8000 * (length + _FRAMING_BYTES) // kbits
 
 
 class Airtime:
@@ -32,9 +32,9 @@ class Airtime:
     def __init__(self, percent: int, rate: str) -> None:
         self._rate = rate
         self._us_per_ms = 10 * percent  # the airtime that is earned in each millisecond
-        self._most_us = self._us_per_ms * _DEPTH_MS  # the bucket's capacity
-        self._credit_us = self._most_us  # the airtime that is left; negative while in debt
-        self._at_ms = 0
+        self._capacity_us = self._us_per_ms * _DEPTH_MS  # the bucket's capacity
+        self._credit_us = self._capacity_us  # the airtime that is left; negative while in debt
+        self._refilled_ms = 0
         self.copies = 0
 
     def used(self, length: int) -> None:
@@ -43,15 +43,15 @@ class Airtime:
 
     def has_headroom(self) -> bool:
         """Return True if the bucket is over half full, so frames need not be counted exactly."""
-        return self._credit_us > self._most_us // 2
+        return self._credit_us > self._capacity_us // 2
 
     def wait_ms(self, now_ms: int) -> int:
         """Return how long to delay non-urgent frames, in ms. `now_ms` must not decrease."""
-        passed_ms = min(now_ms - self._at_ms, 2 * _DEPTH_MS)
-        self._at_ms = now_ms
+        passed_ms = min(now_ms - self._refilled_ms, 2 * _DEPTH_MS)
+        self._refilled_ms = now_ms
         credit_us = self._credit_us + passed_ms * self._us_per_ms
         # Cap the debt too, so that the node may send again within a second.
-        self._credit_us = max(-self._most_us, min(self._most_us, credit_us))
+        self._credit_us = max(-self._capacity_us, min(self._capacity_us, credit_us))
         if self._credit_us >= 0:
             return 0
         return -self._credit_us // self._us_per_ms + 1

@@ -35,7 +35,7 @@ class ClusterClock:
         self.base_term = 0
         self._offset_ms = 0  # cluster time minus local time
         self._beats = 0  # heartbeats since the offset was last set
-        self._least_late_ms = 0  # smallest delay among those heartbeats, by our estimate
+        self._least_delay_ms = 0  # smallest delay among those heartbeats, by our estimate
 
     def at(self, now_ms: int) -> int:
         """Return the cluster time at local time `now_ms`, in ms modulo 2**30."""
@@ -50,19 +50,21 @@ class ClusterClock:
         """Synchronise to a heartbeat that the leader of `term` sent at cluster time `leader_ms`.
 
         Returns:
-            False if the leader has another time. Then the two must exchange HELLOs.
+            False if the leader's time is too far from ours. The two nodes must then exchange
+            HELLOs, which decide whose time base is kept.
         """
-        late_ms = difference(self.at(now_ms), leader_ms)
+        delay_ms = difference(self.at(now_ms), leader_ms)
         if not self.base_term:
-            # The leader's HELLO carried no time base, so the leader began one in this term.
+            # We would have learnt an older time base from the leader's HELLO. So the leader must
+            # have begun its time base in this term.
             self.base_term = term
-            self._set_back(late_ms)
-        elif -_JUMP_MS < late_ms < _JUMP_MS:
-            self._least_late_ms = min(self._least_late_ms, late_ms) if self._beats else late_ms
+            self._set_back(delay_ms)
+        elif -_JUMP_MS < delay_ms < _JUMP_MS:
+            self._least_delay_ms = min(self._least_delay_ms, delay_ms) if self._beats else delay_ms
             self._beats += 1
             # No heartbeat arrives early. If one seems to, our clock is behind: correct it at once.
-            if late_ms <= 0 or self._beats == _BEATS:
-                self._set_back(self._least_late_ms)
+            if delay_ms <= 0 or self._beats == _BEATS:
+                self._set_back(self._least_delay_ms)
         else:
             return False
         return True
@@ -72,19 +74,19 @@ class ClusterClock:
 
         If both have the same base, only the leader's time is adopted.
         """
-        is_first = not self.base_term
+        has_no_base = not self.base_term
         if not base_term:
             return  # the sender knows no cluster time
         if (
-            is_first
+            has_no_base
             or base_term < self.base_term
             or (base_term == self.base_term and is_from_leader)
         ):
             self.base_term = base_term
-            late_ms = difference(self.at(now_ms), time_ms)
+            delay_ms = difference(self.at(now_ms), time_ms)
             # A small difference is left to the heartbeats, which are more exact.
-            if is_first or not -_JUMP_MS < late_ms < _JUMP_MS:
-                self._set_back(late_ms)
+            if has_no_base or not -_JUMP_MS < delay_ms < _JUMP_MS:
+                self._set_back(delay_ms)
 
     def _set_back(self, time_ms: int) -> None:
         """Set the clock back by `time_ms`, or forward if that is negative."""

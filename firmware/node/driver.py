@@ -87,15 +87,15 @@ class Driver:
             firmware.node.recovery.MustRejoin: The cluster was recovered without this node.
         """
         replica = self.replica
-        frames = self.transport.read_frames()
-        if frames == HANDLED:
+        outcome = self.transport.read_frames()
+        if outcome == HANDLED:
             self._update_deadline()
         now_ms = self._clock_ms()
         if self._is_due(now_ms) or self.raft.has_output():  # most frames change nothing
             self.run_core()
             if self._storage.needs_erase():
                 self.persistence.erase_now()
-        elif frames == NO_FRAME and self._storage.dirty and self.is_quiet():
+        elif outcome == NO_FRAME and self._storage.dirty and self.is_quiet():
             self._storage.background_erase()
 
         if replica.jobs and now_ms >= self._job_ms:
@@ -126,8 +126,8 @@ class Driver:
         """Run the timers of the services, then those of the core. This is a part of `run_core`."""
         raft = self.raft
         replica = self.replica
-        free_ms = now_ms + self.transport.airtime.wait_ms(now_ms)
-        raft.throttle(max(free_ms, self.transport.pacing.next_ms))
+        airtime_free_ms = now_ms + self.transport.airtime.wait_ms(now_ms)
+        raft.throttle(max(airtime_free_ms, self.transport.pacing.next_ms))
         if now_ms >= replica.due_ms:
             replica.tick_services(now_ms)
             if self._has_stalled(now_ms):
@@ -147,10 +147,11 @@ class Driver:
                 raft.tick(raft.now_ms)
 
     def _has_stalled(self, since_ms: int) -> bool:
-        """Return True if this node is not the leader, and has been busy for long since `since_ms`.
+        """Return True if this node is not the leader, and half a heartbeat period has passed.
 
-        Heartbeats may be waiting in its receive buffer. The node must read them before it runs its
-        election timer, or it could campaign against a healthy leader.
+        The node has been busy since `since_ms`, so heartbeats may be waiting in its receive buffer.
+        It must read them before it runs its election timer, or it could campaign against a healthy
+        leader.
         """
         raft = self.raft
         if raft.role == codes.LEADER:
@@ -161,9 +162,9 @@ class Driver:
         """Persist, then send, then apply: no entry is acked before it is durable (Figure 2)."""
         raft = self.raft
         persistence = self.persistence
-        has_saved = raft.unsaved
-        snapshot = raft.snapshot
-        if has_saved:
+        must_save = raft.unsaved
+        old_snapshot = raft.snapshot
+        if must_save:
             persistence.save()
         if raft.outbox.waiting:
             raft.send(self.transport.send)
@@ -176,7 +177,9 @@ class Driver:
         if raft.outgoing.waiting:
             raft.send_chunks(self.transport.send)
 
-        if raft.snapshot is not snapshot or (has_saved and persistence.journal.needs_compaction()):
+        # Compact the journal if applying has produced a new snapshot, or the save has filled it.
+        has_new_snapshot = raft.snapshot is not old_snapshot
+        if has_new_snapshot or (must_save and persistence.journal.needs_compaction()):
             persistence.compact(self._keep_alive)
 
     def _apply(self) -> None:
@@ -186,7 +189,8 @@ class Driver:
         proposals.collect_results()
         self.persistence.note_applied()
         if proposals.has_pending():
-            self.replica.wake()  # the pending commands' session may have opened
+            # An applied entry may have opened our session, so that commands can now be sent.
+            self.replica.wake()
 
     def _after_entry(self, index: int, entry: "Entry", code: int | None) -> None:
         if index % CHECK_ENTRIES == 0:
@@ -265,7 +269,7 @@ class Driver:
         if idle_ms <= 0 or self.expects_frames():
             return 0
         if self.replica.due_ms < self._due_ms - _AWAKE_MS:
-            return idle_ms
+            return idle_ms  # the next deadline is a service's, so the chip need not wake early
         return idle_ms - _AWAKE_MS if idle_ms > _AWAKE_MS else 0
 
     def is_quiet(self) -> bool:

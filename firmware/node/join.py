@@ -37,14 +37,14 @@ if TYPE_CHECKING:
     from raftnow.raft.core import Raft
     from raftnow.raft.message import Message
 
-_FIRST_MS = const(100)  # the first interval between the HELLOs of a node that has not joined
-_LAST_MS = const(1600)  # the longest such interval
+_HELLO_MIN_MS = const(100)  # the first interval between the HELLOs of a node that has not joined
+_HELLO_MAX_MS = const(1600)  # the longest such interval
 _TRIES_PER_DOUBLING = const(8)
 _TRIES_MAX = const(64)
 _RIVALS_MAX = const(12)
 _JITTER_MS = const(30)  # so that nodes that are powered on together do not send at the same time
 _ASK_MS = const(1000)  # the shortest interval between two requests for an unknown peer's HELLO
-_ABSENT = const(4)  # a node that is silent for this many maximum election timeouts is gone
+_ABSENT_TIMEOUTS = const(4)  # a node that is silent for this many maximum election timeouts is gone
 
 
 class Joining:
@@ -104,7 +104,7 @@ class Joining:
         self._hello_at_ms = now_ms
         if self.state == frame_types.LOST:
             # Only a leader can admit a lost node, so allow time to hear one before sending a HELLO.
-            self._hello_at_ms += _LAST_MS
+            self._hello_at_ms += _HELLO_MAX_MS
         elif self.state == frame_types.JOINED:
             self._peers.schedule_hello(now_ms)
             # Ask all voters for a HELLO now, so that they are verified before an election.
@@ -123,12 +123,12 @@ class Joining:
         the voters do, which then need no handshake for an election.
         """
         if self.state == frame_types.LOST:
-            return message.type == codes.APPEND
+            return message.type == codes.APPEND  # a lost node needs only the leader
         raft = self.raft
         if message.type != frame_types.HELLO or raft.role == codes.LEADER:
             return True
         if message.state == frame_types.LOST:
-            return False
+            return False  # only the leader can admit the sender
         voters = raft.configuration.voters
         name = name_in(message)
         return (
@@ -168,9 +168,10 @@ class Joining:
         self._clock.on_hello(message.time_ms, message.base_term, is_from_leader, now_ms)
         if message.state != frame_types.LOST:  # a lost node's id may belong to another node
             self._names[message.src] = name_in(message)
+
         if self.state == frame_types.JOINED:
             if message.state == frame_types.NEW or message.state == frame_types.READY:
-                self._peers.answer(message, now_ms)
+                self._peers.answer(message, now_ms)  # tell the sender that the cluster exists
             if self.raft.role == codes.LEADER:
                 self._admit(message)
         elif self.state != frame_types.LOST:
@@ -209,8 +210,8 @@ class Joining:
         if raft.role == codes.LEADER:
             self._clock.on_elected(raft.term)
         if raft.unknown_peer != codes.NOBODY and now_ms >= self._ask_at_ms:
-            # The peer's HELLO is needed because the peer has responded without being a member, its
-            # name is unknown, or it is a leader whose cluster time differs from ours.
+            # Ask the peer for a HELLO. There are three possible reasons: the peer has responded
+            # without being a member, its name is unknown, or it leads with another cluster time.
             self._ask_at_ms = now_ms + _ASK_MS
             self._peers.ask(raft.unknown_peer, now_ms)
             raft.note_unknown_peer(codes.NOBODY)
@@ -228,11 +229,11 @@ class Joining:
         random_below = self.raft.random_below
         if self.state == frame_types.LOST:
             # The leader admits one node at a time, so back off if others are waiting too.
-            self._retry_ms = now_ms + _FIRST_MS + random_below(1 + _FIRST_MS * self._rivals)
+            self._retry_ms = now_ms + _HELLO_MIN_MS + random_below(1 + _HELLO_MIN_MS * self._rivals)
             self._rivals //= 2
-            wait_ms = _LAST_MS
+            wait_ms = _HELLO_MAX_MS
         else:
-            wait_ms = min(_FIRST_MS << (self._tries // _TRIES_PER_DOUBLING), _LAST_MS)
+            wait_ms = min(_HELLO_MIN_MS << (self._tries // _TRIES_PER_DOUBLING), _HELLO_MAX_MS)
         self._tries = min(self._tries + 1, _TRIES_MAX)
         self._hello_at_ms = now_ms + wait_ms + random_below(_JITTER_MS)
 
@@ -279,11 +280,12 @@ class Joining:
             return
 
         others_ready = list(self._initial_states.values()).count(frame_types.READY)
-        if raft.term or raft.log.last_index or now_ms >= self._bootstrap_until_ms:
+        has_election_begun = raft.term > 0 or raft.log.last_index > 0
+        if has_election_begun or now_ms >= self._bootstrap_until_ms:
             self.state = frame_types.JOINED
         elif others_ready + 1 == len(initial.voters):
             self.state = frame_types.JOINED
-            raft.postpone_election(now_ms)
+            raft.postpone_election(now_ms)  # all voters are ready, so start the election timer now
             self._peers.schedule_hello(now_ms)
 
     # The leader's side.
@@ -303,10 +305,14 @@ class Joining:
             elif has_joined and message.incarnation == incarnation and role == codes.REMOVED:
                 change(raft, member, incarnation, codes.LEARNER, chip)
         except (ChangePending, ValueError):
-            pass  # the node will repeat its HELLO, from which `raftnow status` finds the reason
+            # The node will repeat its HELLO. `raftnow status` tells the user why it has to wait.
+            pass
 
     def _give_identity(self, message: "Message", incarnation: int, chip: int) -> None:
-        """Admit a node under the next incarnation, valid only for that node's current boot."""
+        """Admit the sender under the next incarnation, which is valid only for its current boot.
+
+        `incarnation` and `chip` are what the configuration now records for the sender's id.
+        """
         raft = self.raft
         member = message.src
         # If we have already admitted this boot of the node, it only needs its WELCOME. That holds
@@ -314,14 +320,16 @@ class Joining:
         if self._admitted.get(member) == (incarnation, message.epoch, raft.term):
             self._welcome(message, incarnation)
             return
-        present = codes.identity(member, incarnation)
-        if present in raft.followers and message.chip != chip:
+        id_holder = codes.identity(member, incarnation)
+        if id_holder in raft.followers and message.chip != chip:
             # Another chip has this id, and loses it only after being silent for a timeout. The
             # timeout is shorter if that chip is unknown (0), because it was absent at bootstrap.
             timeout_ms = (
-                raft.settings.replace_ms if chip else _ABSENT * raft.settings.election_max_ms
+                raft.settings.replace_ms
+                if chip
+                else _ABSENT_TIMEOUTS * raft.settings.election_max_ms
             )
-            if not is_silent_for(raft, present, timeout_ms):
+            if not is_silent_for(raft, id_holder, timeout_ms):
                 return
         incarnation = raft.configuration.next_incarnation(member)
         change(raft, member, incarnation, codes.LEARNER, message.chip)
@@ -341,7 +349,7 @@ class Joining:
         message = raft.outbox.add(frame_types.HELLO, codes.EVERYONE, raft.term)
         message.state = self.state
         if self.state == frame_types.JOINED and raft.term == 0 and raft.log.last_index == 0:
-            # No election has begun yet, so a NEW node must not conclude that it is too late.
+            # No election has begun, so NEW nodes can still bootstrap. JOINED would make them LOST.
             message.state = frame_types.READY
         message.chip = self.chip
         message.bytes_max, message.election_min_ms, message.drift_percent = self._settings

@@ -14,15 +14,15 @@ if TYPE_CHECKING:
     from raftnow.raft.message import Message
 
 LINK = "<BbHH"
-_SIZE = const(6)
-_MAX = const(24)  # as many senders as fit in one Status frame
-_FULL = const(0xFFFF)  # the largest value of a 16-bit counter
-_SMOOTH = const(8)  # the RSSI is averaged over about this many frames
+_LINK_SIZE = const(6)
+_SENDERS_MAX = const(24)  # as many senders as fit in one Status frame
+_COUNTER_MAX = const(0xFFFF)  # the largest value of a 16-bit counter
+_RSSI_FRAMES = const(8)  # the RSSI is averaged over about this many frames
 
 # The fields of a sender's statistics, which are a list because that is smaller than an object.
 _EPOCH = const(0)
 _COUNT = const(1)  # the `count` of the sender's last frame
-_RSSI_SUM = const(2)  # the average RSSI, times _SMOOTH
+_RSSI_SUM = const(2)  # the average RSSI, times _RSSI_FRAMES
 _RECEIVED = const(3)
 _MISSED = const(4)
 
@@ -42,7 +42,7 @@ class Neighbours:
             return
         stats = self._senders.get(message.src)
         if stats is None:
-            if len(self._senders) == _MAX:
+            if len(self._senders) == _SENDERS_MAX:
                 # No cluster has this many nodes, so some senders no longer exist. Start over.
                 self._senders.clear()
             stats = [-1, 0, 0, 0, 0]  # no frame has the epoch -1
@@ -51,31 +51,31 @@ class Neighbours:
         gap = (message.count - stats[_COUNT] - 1) & 0xFF
         if message.epoch != stats[_EPOCH]:
             stats[_EPOCH] = message.epoch
-            gap = 0
+            gap = 0  # the sender is new or may have restarted, so its last `count` means nothing
         stats[_COUNT] = message.count
         stats[_MISSED] += gap
 
         if is_copy:
             stats[_MISSED] += 1
         elif stats[_RECEIVED] == 0:
-            stats[_RSSI_SUM] = rssi * _SMOOTH
+            stats[_RSSI_SUM] = rssi * _RSSI_FRAMES
             stats[_RECEIVED] = 1
         else:
-            stats[_RSSI_SUM] += rssi - stats[_RSSI_SUM] // _SMOOTH
+            stats[_RSSI_SUM] += rssi - stats[_RSSI_SUM] // _RSSI_FRAMES
             stats[_RECEIVED] += 1
 
         # Halving both counters keeps their ratio, and makes them fit into 16 bits.
-        if stats[_RECEIVED] + stats[_MISSED] > _FULL:
+        if stats[_RECEIVED] + stats[_MISSED] > _COUNTER_MAX:
             stats[_RECEIVED] >>= 1
             stats[_MISSED] >>= 1
 
     def encode(self) -> bytes:
         """Return the answer to a POLL for NEIGHBOURS, and count from now on."""
         self.is_listening = True
-        data = bytearray(_SIZE * len(self._senders))
-        for at, src in enumerate(sorted(self._senders)):
+        data = bytearray(_LINK_SIZE * len(self._senders))
+        for position, src in enumerate(sorted(self._senders)):
             stats = self._senders[src]
-            rssi = stats[_RSSI_SUM] // _SMOOTH
-            missed = min(stats[_MISSED], _FULL)
-            pack_into(LINK, data, _SIZE * at, src, rssi, stats[_RECEIVED], missed)
+            rssi = stats[_RSSI_SUM] // _RSSI_FRAMES
+            missed = min(stats[_MISSED], _COUNTER_MAX)
+            pack_into(LINK, data, _LINK_SIZE * position, src, rssi, stats[_RECEIVED], missed)
         return bytes(data)

@@ -41,7 +41,7 @@ class Pacing:
         self._raft = raft
         # The leader's state.
         self._demanded_ms = 0  # the gap that the leader demands; 0 without overload
-        self._late = 0  # requests that have waited too long in this period
+        self._late_requests = 0  # requests that have waited too long in this period
         # A follower's state.
         self._gap_ms = 0  # the gap that the leader has last demanded
         self._until_ms = 0  # when that demand expires
@@ -52,18 +52,18 @@ class Pacing:
 
         If the request `is_dropped` for that reason, it alone counts as overload.
         """
-        self._late += _LATE_MAX if is_dropped else 1
-        is_first_overload = self._late >= _LATE_MAX and not self._demanded_ms
+        self._late_requests += _LATE_MAX if is_dropped else 1
+        is_first_overload = self._late_requests >= _LATE_MAX and not self._demanded_ms
         self._replica.schedule(self, now_ms if is_first_overload else now_ms + _PERIOD_MS)
 
     def tick(self, now_ms: int) -> int:
         """As the leader, adjust the gap and announce it, until the overload has passed."""
         gap_ms = self._demanded_ms * 7 // 8
-        if self._late >= _LATE_MAX:
+        if self._late_requests >= _LATE_MAX:
             gap_ms = min(max(_GAP_MIN_MS, self._demanded_ms * 3 // 2), _GAP_MAX_MS)
         if gap_ms < _GAP_MIN_MS or self._raft.role != LEADER:
             gap_ms = 0
-        self._late = 0
+        self._late_requests = 0
         self._demanded_ms = gap_ms
         self._raft.expect_late_acks(gap_ms)
         if not gap_ms:
@@ -82,7 +82,9 @@ class Pacing:
         if now_ms < self._until_ms:
             # The jitter keeps the followers from sending together.
             gap_ms = self._gap_ms // 2 + self._raft.random_below(self._gap_ms + 1)
-            self.next_ms = min(max(self.next_ms, now_ms), now_ms + _GAP_MAX_MS) + gap_ms
+            # The gaps of requests that are sent together add up, within a limit.
+            gap_start_ms = min(max(self.next_ms, now_ms), now_ms + _GAP_MAX_MS)
+            self.next_ms = gap_start_ms + gap_ms
 
     def note_gap_report(self, now_ms: int) -> None:
         """Record that this follower has reported missing log entries.

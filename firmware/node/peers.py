@@ -12,7 +12,7 @@ received, and may ask their senders to respond.
 
 A frame cannot be echoed before it was sent. So the peer's clock is at most 6630 ms ahead of ours,
 which bounds the age of every frame that it sends. A frame is accepted if it is newer than the last
-one, and at most `late_ms` old, or 2 s if its sender or receiver is a client.
+one, and at most `age_max_ms` old, or 2 s if its sender or receiver is a client.
 
 So a peer is verified when it echoes a recent frame of ours. On a link that works in only one
 direction, that takes a relay node (firmware.node.relay).
@@ -49,7 +49,7 @@ _ECHO_SIZE = const(9)
 _ECHOES_MAX = const(20)  # as many as fit in a HELLO, beside the longest name
 _CAPACITY = NODES_MAX + 8  # all nodes, and some clients
 # A client's frame may arrive this late, because the network between it and a node may be slow.
-_CLIENT_LATE_MS = const(2000)
+_CLIENT_AGE_MAX_MS = const(2000)
 # A verification expires after this time, in which clocks that differ by 100 ppm drift 60 ms apart.
 VERIFIED_MS = const(600_000)
 _JITTER_MS = const(30)
@@ -57,7 +57,7 @@ _PAUSE_MS = const(50)  # minimum interval between HELLOs
 _ANSWER_MS = const(200)  # a busy peer may take this long to respond to a challenge
 _INTERVAL_MS = const(400)
 _BURST = const(7)
-_TRIES = const(3)  # how much of a burst may be used to repeat unanswered challenges
+_TRIES = const(3)  # at most this many HELLOs of a burst are spent on unanswered challenges
 
 # Fields of a verified peer, which is a list because that uses less memory than an object.
 _EPOCH = const(0)
@@ -121,7 +121,7 @@ def _newest_sent_ms(peer: list) -> int:
     return peer[_NEWEST_SEQ] - peer[_AHEAD_MS]
 
 
-def _is_recent(peer: "list | None", clock_ms: int) -> bool:
+def _is_recently_verified(peer: "list | None", clock_ms: int) -> bool:
     """Return False if `peer` is None, or is due to be verified again."""
     return peer is not None and clock_ms - peer[_VERIFIED_AT_MS] < VERIFIED_MS // 2
 
@@ -131,16 +131,18 @@ class Peers:
 
     Args:
         codec: Our own codec, which provides our id, epoch and clock.
-        late_ms: The maximum age of a frame between two nodes.
+        age_max_ms: The maximum age of a frame between two nodes.
         random_below: `random_below(n)` returns a random integer from 0 to n - 1.
 
     Attributes:
         due_ms: When the next HELLO must be sent, or None if none is pending.
     """
 
-    def __init__(self, codec: "Codec", late_ms: int, random_below: "Callable[[int], int]") -> None:
+    def __init__(
+        self, codec: "Codec", age_max_ms: int, random_below: "Callable[[int], int]"
+    ) -> None:
         self.codec = codec
-        self._late_ms = late_ms
+        self._age_max_ms = age_max_ms
         self._random_below = random_below
         self._epoch = codec.epoch
         self._verified = {}  # sender -> peer, at most _CAPACITY; only `_verify` adds
@@ -169,7 +171,8 @@ class Peers:
         Returns:
             None if the frame is accepted, otherwise "replay" or "unverified".
         """
-        if self._epoch != self.codec.epoch:  # our own clock has restarted
+        if self._epoch != self.codec.epoch:
+            # Our clock has restarted with the new epoch, so every peer must be verified again.
             self._epoch = self.codec.epoch
             self._verified.clear()
             self._forgotten_seq = -1
@@ -182,7 +185,7 @@ class Peers:
             peer = self._accept_handshake(message, now_ms)
         elif not self._accept(message, peer, now_ms):
             peer = None
-        if asks and not _is_recent(peer, self.codec.clock(now_ms)):
+        if asks and not _is_recently_verified(peer, self.codec.clock(now_ms)):
             self._echo(message, now_ms, True, False)  # challenge the sender, within the rate limit
         return "unverified" if peer is None else None
 
@@ -204,35 +207,36 @@ class Peers:
         peer = self._verified.get(message.sender)
         return peer if peer is not None and peer[_EPOCH] == message.epoch else None
 
-    def _late(self, message: "Message") -> int:
+    def _age_limit_ms(self, message: "Message") -> int:
         """Return the age in ms beyond which `message` is too late. Clients are allowed more."""
-        is_far = message.src >= codes.FIRST_CLIENT_ID or self.codec.src >= codes.FIRST_CLIENT_ID
-        return _CLIENT_LATE_MS if is_far else self._late_ms
+        if message.src >= codes.FIRST_CLIENT_ID or self.codec.src >= codes.FIRST_CLIENT_ID:
+            return _CLIENT_AGE_MAX_MS
+        return self._age_max_ms
 
     def _accept_handshake(self, message: "Message", now_ms: int) -> "list | None":
         """Process the echoes of the new frame `message`. Return its peer if it is accepted."""
-        seq, is_asked = find_echo(message, self.codec) or (0, 0)
-        if seq:
-            self._verify(message, seq, self.codec.clock(now_ms))
+        echoed_seq, is_asked = find_echo(message, self.codec) or (0, 0)
+        if echoed_seq:
+            self._verify(message, echoed_seq, self.codec.clock(now_ms))
         peer = self._peer_of(message)
         is_fresh = self._accept(message, peer, now_ms)
         # If the peer echoes a frame from before our last HELLO, that HELLO may still be on its way
         # to the peer, so we do not answer again.
-        is_answer_in_flight = 0 < seq < self._sent_seq
+        is_answer_in_flight = 0 < echoed_seq < self._sent_seq
         if is_asked and not is_answer_in_flight:
             self._echo(message, now_ms, asks=False, is_exempt=is_fresh)
         return peer if is_fresh else None
 
     def _accept(self, message: "Message", peer: "list | None", now_ms: int) -> bool:
-        """Accept `message`, a new frame of `peer`, if it is fresh; return whether it is."""
+        """Return True if `message` is fresh, and then record it as the newest frame of `peer`."""
         if peer is None:
             return False
         clock_ms = self.codec.clock(now_ms)
         age_ms = clock_ms - message.seq + peer[_AHEAD_MS]
-        late_ms = self._late(message)
-        if age_ms > late_ms or clock_ms - peer[_VERIFIED_AT_MS] >= VERIFIED_MS:
+        age_max_ms = self._age_limit_ms(message)
+        if age_ms > age_max_ms or clock_ms - peer[_VERIFIED_AT_MS] >= VERIFIED_MS:
             return False
-        if age_ms < -late_ms:  # one of the clocks has jumped
+        if age_ms < -age_max_ms:  # one of the clocks has jumped
             self._forget(message.sender, clock_ms)
             return False
         if age_ms < 0:  # no frame arrives before it is sent: the peer's clock has gained on ours
@@ -244,39 +248,46 @@ class Peers:
         """Forget a peer, ensuring that a replay of its accepted HELLOs cannot verify it again."""
         # Find the highest `seq` of ours that an accepted HELLO of this peer can have echoed. Our
         # `seq` may be ahead of our clock, after a burst of frames or while the clock is stopped.
-        sent_ms = max(clock_ms, self.codec.seq)
-        accepted_ms = min(sent_ms, _newest_sent_ms(self._verified.pop(sender)) + _CLIENT_LATE_MS)
-        self._forgotten_seq = max(self._forgotten_seq, accepted_ms)
+        last_seq = max(clock_ms, self.codec.seq)
+        echoed_seq = min(last_seq, _newest_sent_ms(self._verified.pop(sender)) + _CLIENT_AGE_MAX_MS)
+        self._forgotten_seq = max(self._forgotten_seq, echoed_seq)
 
     # Verification.
 
-    def _verify(self, message: "Message", after_ms: int, clock_ms: int) -> None:
-        """Verify the sender of `message`, which echoes our frame of `after_ms` on our clock."""
-        late_ms = self._late(message)
-        if clock_ms - after_ms > late_ms:
+    def _verify(self, message: "Message", echoed_ms: int, clock_ms: int) -> None:
+        """Record the sender of `message` as verified, unless the frame may be a replay.
+
+        `message` echoes the frame that we sent at `echoed_ms`. Our clock now reads `clock_ms`.
+        """
+        age_max_ms = self._age_limit_ms(message)
+        if clock_ms - echoed_ms > age_max_ms:
             return  # the frame may be a replay
 
         verified = self._verified
         peer = verified.get(message.sender)
-        ahead_ms = message.seq - after_ms
+        ahead_ms = message.seq - echoed_ms
         if peer is None:
-            if after_ms <= self._forgotten_seq:
+            if echoed_ms <= self._forgotten_seq:
                 return  # the frame may be a replay from a peer that we have forgotten
             if len(verified) == _CAPACITY:
                 least_recent = min(verified, key=lambda sender: _newest_sent_ms(verified[sender]))
                 self._forget(least_recent, clock_ms)
         elif peer[_EPOCH] != message.epoch:
-            # Epochs only increase, except on a node that has no journal or whose flash was erased.
-            is_next = message.epoch > peer[_EPOCH] and message.incarnation > 0
-            if not is_next and after_ms <= _newest_sent_ms(peer) + late_ms:
+            # A higher epoch proves a later boot, unless the sender has no identity: such a node
+            # draws its epoch at random.
+            is_later_boot = message.epoch > peer[_EPOCH] and message.incarnation > 0
+            # Any other epoch counts only if the echo is clearly newer than the peer's last frame.
+            if not is_later_boot and echoed_ms <= _newest_sent_ms(peer) + age_max_ms:
                 return  # the frame may be from an earlier boot
 
         peer = self._peer_of(message)
         # Keep the known bound on the peer's clock (_AHEAD_MS) if it is recent, is at least as tight
         # as the new bound, and agrees with this frame.
-        is_tighter = peer is not None and message.seq - clock_ms <= peer[_AHEAD_MS] <= ahead_ms
-        if not (is_tighter and _is_recent(peer, clock_ms)):
-            verified[message.sender] = [message.epoch, message.seq - 1, ahead_ms, after_ms]
+        is_known_tighter = (
+            peer is not None and message.seq - clock_ms <= peer[_AHEAD_MS] <= ahead_ms
+        )
+        if not (is_known_tighter and _is_recently_verified(peer, clock_ms)):
+            verified[message.sender] = [message.epoch, message.seq - 1, ahead_ms, echoed_ms]
             # This handshake was needed, so it does not count against the rate limit.
             self._refilled_ms -= _INTERVAL_MS
 
@@ -336,10 +347,10 @@ class Peers:
             del echoes[list(echoes)[slot]]
         echoes[src, epoch] = [seq, asks]
 
-    def _schedule(self, now_ms: int, is_exempt: bool, spread_ms: int = 0) -> None:
+    def _schedule(self, now_ms: int, is_exempt: bool, jitter_ms: int = 0) -> None:
         """Schedule our next HELLO for the earliest allowed time, unless it is already due sooner.
 
-        That time is `now_ms` or later, plus a random delay below `spread_ms`. With `is_exempt`, the
+        That time is `now_ms` or later, plus a random delay below `jitter_ms`. With `is_exempt`, the
         rate limit does not apply, but the minimum interval between HELLOs still does.
         """
         at_ms = max(now_ms, self._next_ms)
@@ -347,9 +358,9 @@ class Peers:
             self._is_exempt = True
         else:
             at_ms = max(at_ms, self._refilled_ms - (_BURST - 1) * _INTERVAL_MS)
-        if self.due_ms is None or at_ms + spread_ms < self.due_ms:
-            if spread_ms:
-                at_ms += self._random_below(spread_ms)
+        if self.due_ms is None or at_ms + jitter_ms < self.due_ms:
+            if jitter_ms:
+                at_ms += self._random_below(jitter_ms)
             self.due_ms = at_ms
 
     def fill(self, hello: "Message", now_ms: int) -> list[tuple[int, int]]:
@@ -372,10 +383,12 @@ class Peers:
             [_pack(src, epoch, asks, seq) for (src, epoch), (seq, asks) in echoes.items()]
         )
         if len(echoes) == 1 and not self._is_hello_forced:  # a forced HELLO is for all nodes
+            # Address a handshake with a client to its one peer, so that other nodes can skip it.
             only_src = hello.data[0]
             if only_src >= codes.FIRST_CLIENT_ID or self.codec.src >= codes.FIRST_CLIENT_ID:
-                hello.dst = only_src  # other nodes can skip the frame
+                hello.dst = only_src
 
+        # Reset the state for the next HELLO.
         self._sent_seq = self.codec.clock(now_ms)
         self._is_hello_forced = False
         self._is_exempt = False
@@ -388,4 +401,4 @@ class Peers:
             if asks and not is_unanswered:  # repeat the challenge, unless the peer responds first
                 self._add_echo(src, epoch, seq=0, asks=True, is_exempt=False)
                 self._schedule(self._ask_ms, is_exempt=False)
-        return [who for who in echoes if echoes[who][_SEQ]]
+        return [sender for sender in echoes if echoes[sender][_SEQ]]

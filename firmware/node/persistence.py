@@ -12,9 +12,10 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
     from raftnow.raft.core import Raft
 
-# The applied index is persisted after this long, unless entries have carried it to the journal.
-# Apps are promised that it is durable within 5 s; the margin is for a slow flash or a blocking app.
-_APPLIED_MS = const(3000)
+# The applied index is written to the journal after this long, unless a record of new entries has
+# included it meanwhile. Apps are promised that it is durable within 5 s. The remaining 2 s allow
+# for a slow flash or a blocking app.
+_APPLIED_DELAY_MS = const(3000)
 
 
 class Persistence:
@@ -42,7 +43,7 @@ class Persistence:
         self._raft = raft
         self._identity = identity
         self._erase_at_ms = 0
-        self._applied_ms = None  # when to persist the applied index; None if it is durable
+        self._applied_due_ms = None  # when to persist the applied index; None if it is durable
 
     def save(self) -> None:
         """Make the core's changes durable (Figure 2)."""
@@ -56,7 +57,7 @@ class Persistence:
             journal.snapshot(ready.snapshot)
         for index in range(ready.first_index, raft.log.last_index + 1):
             journal.entry(index, raft.log.entry(index), raft.applied_index)
-            self._applied_ms = None
+            self._applied_due_ms = None
         journal.sync()
         raft.saved()
         self._note_save(began_ms)
@@ -75,7 +76,7 @@ class Persistence:
             snapshot = raft.pack_snapshot()
             journal.rewrite(raft.term, raft.vote, snapshot, raft.log, raft.applied_index)
             raft.saved()
-            self._applied_ms = None
+            self._applied_due_ms = None
             self._note_save(began_ms)
         else:
             self.save()
@@ -88,9 +89,9 @@ class Persistence:
 
     def note_applied(self) -> None:
         """Persist the applied index soon, because it has advanced."""
-        if self._applied_ms is None:
-            self._applied_ms = self._raft.now_ms + _APPLIED_MS
-            self._replica.schedule(self, self._applied_ms)
+        if self._applied_due_ms is None:
+            self._applied_due_ms = self._raft.now_ms + _APPLIED_DELAY_MS
+            self._replica.schedule(self, self._applied_due_ms)
 
     def tick(self, now_ms: int) -> int:
         """Persist the applied index if that is due.
@@ -98,12 +99,13 @@ class Persistence:
         This waits while the core has unsaved changes, because the index may refer to a snapshot
         that is not in the journal yet.
         """
-        if self._applied_ms is not None and now_ms >= self._applied_ms and not self._raft.unsaved:
-            self._applied_ms = None
+        is_due = self._applied_due_ms is not None and now_ms >= self._applied_due_ms
+        if is_due and not self._raft.unsaved:
+            self._applied_due_ms = None
             self.journal.applied(self._raft.applied_index)
             self.journal.sync()
             self._raft.set_time(self._replica.now_ms())
-        return now_ms + IDLE_MS if self._applied_ms is None else self._applied_ms
+        return now_ms + IDLE_MS if self._applied_due_ms is None else self._applied_due_ms
 
     def erase_now(self) -> None:
         """Erase one sector although the node is busy, so that no write waits for several erases.

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from raftnow.firmware.interfaces import NodeRadio
     from raftnow.raft.core import Raft
 
-_LATE_MS = const(300)
+_AGE_MAX_MS = const(300)
 _HOLD_MS = const(1000)  # a probing node withholds its vote this long: enough for ten challenges
 
 # What a frame reveals about a later generation.
@@ -32,8 +32,8 @@ class Probe:
         self._radio = radio
         self._out = memoryview(bytearray(FRAME_MAX))
         self._chip = chip
-        self._peers = Peers(self._codec, _LATE_MS, lambda n: 0)
-        self._has_held_back = False
+        self._peers = Peers(self._codec, _AGE_MAX_MS, lambda n: 0)
+        self._has_withheld_votes = False
         self._message = codes.Message()
 
     def on_frame(self, cluster: int, length: int, raft: "Raft", now_ms: int) -> int:
@@ -51,22 +51,22 @@ class Probe:
             return NOTHING  # the sender may be probing, just as we are
 
         # An ack also shows that there is a leader, which may be out of our range.
-        is_led = message.type in (codes.APPEND, codes.ACK)
-        if self._peers.drop_reason(message, now_ms) is None and is_led:
+        shows_leader = message.type in (codes.APPEND, codes.ACK)
+        if self._peers.drop_reason(message, now_ms) is None and shows_leader:
             return HAS_LEADER
         if self._peers.due_ms is not None and now_ms >= self._peers.due_ms:
-            self._ask(now_ms)
+            self._send_hello(now_ms)
 
-        if not self._has_held_back:
+        if not self._has_withheld_votes:
             # Neither vote nor campaign until the response is due, or the old generation could elect
             # a leader. Do this only once, because the frame may be a replay.
-            self._has_held_back = True
+            self._has_withheld_votes = True
             if raft.role != codes.LEADER:
                 raft.set_time(now_ms)
                 raft.withhold_votes(now_ms + _HOLD_MS)
         return ASKED
 
-    def _ask(self, now_ms: int) -> None:
+    def _send_hello(self, now_ms: int) -> None:
         """Send a HELLO to the later generation, as a node without an identity."""
         codec = self._codec
         hello = self._message

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from raftnow.firmware.interfaces import NodeRadio
     from raftnow.raft.core import Raft
 
-_KNOWN = const(9)  # generations that a node recognises, including its own
+_GENERATIONS = const(9)  # generations that a node recognises, including its own
 
 
 class MustRejoin(Exception):
@@ -52,8 +52,10 @@ class LaterGenerations:
         self._journal = journal
         self._on_asked = on_asked
         self._chip = chip
-        first = journal.generation
-        self._hashes = [cluster_hash(network_name(name, first + i)) for i in range(1, _KNOWN)]
+        current = journal.generation
+        self._hashes = [
+            cluster_hash(network_name(name, current + i)) for i in range(1, _GENERATIONS)
+        ]
         self._probe = None  # created on first contact with a later generation, to save memory
 
     def on_frame(self, length: int, now_ms: int) -> None:

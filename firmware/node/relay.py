@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from raftnow.raft.message import Message
 
 _REVIEW_BEATS = const(2)  # heartbeat periods between two runs of the timers
-_SMALL = const(5)  # in a cluster of up to this many nodes, all may relay at once
+_SMALL_CLUSTER = const(5)  # in a cluster of up to this many nodes, all may relay at once
 _VOTES = (codes.VOTE_REQUEST, codes.VOTE)
 
 
@@ -113,10 +113,11 @@ class Relay:
             if self._peers.is_duplicate(frame):
                 return False
         elif self.alert_ms > now_ms:
-            return True
+            return True  # the frame is an original, and no role needs to see it
         elif now_ms < self.census.until_ms:
             self.is_needed = self.census.uncounted_bit(sender_of(frame)) > 0
 
+        # Ask every role whether it needs the frame. The last two also update their timers.
         if self._raft.id in self.repeater.relays:
             self.is_needed = True
         if self.uplink.wants(frame, self.is_copy, now_ms):
@@ -134,6 +135,7 @@ class Relay:
         elif kind in _VOTES:
             self._election.on_vote_frame(message, self.is_copy, now_ms)
 
+        # A relay node repeats every frame, but votes only if the election is stuck.
         if self._raft.id in self.repeater.relays:
             if kind not in _VOTES or self._election.is_stuck(now_ms):
                 self.repeater.send_copy(length)
@@ -194,7 +196,7 @@ class Repeater:
 
     def review(self, now_ms: int) -> None:
         """Forget the requests that have expired. A leader relays nothing."""
-        if self.relays:  # `list` below would allocate even without relay nodes
+        if self.relays:  # this test saves the allocation of an empty list below
             if self._raft.role == codes.LEADER:
                 self.relays.pop(self._raft.id, None)
             for node_id in list(self.relays):
@@ -227,7 +229,8 @@ class StuckElection:
         self._repeater = repeater
         self._stuck_ms = 0  # when the election counts as stuck; 0 while there is a leader
         self._turn_ms = 0  # when to decide again whether to relay
-        self._await_ms = 0  # a leader that needed relayed votes waits for a commit until then
+        # Until this time, a leader that was elected with relayed votes waits for its first commit.
+        self._grace_until_ms = 0
 
     def is_stuck(self, now_ms: int) -> bool:
         """Return True if campaigns have gone on for long without a leader."""
@@ -243,42 +246,44 @@ class StuckElection:
         return self.is_stuck(now_ms)
 
     def on_vote_frame(self, message: "Message", is_copy: bool, now_ms: int) -> None:
-        """Handle a RequestVote or a Vote."""
+        """Note a relayed Vote. On a RequestVote in a stuck election, decide whether to relay."""
         raft = self._raft
         if message.type == codes.VOTE:
             if is_copy:
-                self._await_ms = now_ms + NEED_BEATS * raft.settings.heartbeat_ms
+                self._grace_until_ms = now_ms + NEED_BEATS * raft.settings.heartbeat_ms
         elif self.is_stuck(now_ms) and now_ms >= self._turn_ms:
             self._turn_ms = now_ms + HOLD_BEATS * raft.settings.heartbeat_ms
-            if self._draws_turn(message):
+            if self._should_relay(message):
                 self._repeater.relays[raft.id] = self._turn_ms
 
-    def _draws_turn(self, request: "Message") -> bool:
-        """Decide whether to relay unasked, for as long as a request would hold.
+    def _should_relay(self, request: "Message") -> bool:
+        """Return True if this node is to relay unasked for the next HOLD_BEATS heartbeats.
 
         No node can tell whether it is the missing link. So in a small cluster, all nodes relay. In
         a larger cluster, one or two are chosen at random: more would overload the channel.
         """
         configuration = self._raft.configuration
-        nodes = len(configuration.voters + configuration.learners)
-        if nodes:
+        node_count = len(configuration.voters + configuration.learners)
+        if node_count:
             # Count the new nodes too: they are not in the configuration, but load the channel.
             for node_id in self._joining.waiting_ids:
                 incarnation, _, _ = configuration.find(node_id)
                 if incarnation == 0:
-                    nodes += 1
+                    node_count += 1
         else:
             # A node that has not joined has no configuration. It estimates the cluster's size from
             # the number of voters in the request, and from the highest id of a waiting node.
-            nodes = max(len(request.data), *self._joining.waiting_ids)
-        return nodes <= _SMALL or self._raft.random_below(1 + nodes - _SMALL) == 0
+            node_count = max(len(request.data), *self._joining.waiting_ids)
+        if node_count <= _SMALL_CLUSTER:
+            return True
+        return self._raft.random_below(1 + node_count - _SMALL_CLUSTER) == 0
 
     def on_leaders_frame(self, now_ms: int) -> None:
         """Stop relaying unasked, because a leader has been elected."""
         raft = self._raft
-        # A far node picks its relay node from the acks that it overhears, so unasked relaying would
-        # mislead it. But a node that has not joined goes on relaying: nobody can ask it to, and the
-        # leader needs the far voters to admit it.
+        # From now on, far nodes ask for the relay nodes that they need, and unasked copies would
+        # mislead their choice. Only a node without an identity goes on relaying. It sends no acks,
+        # so nobody would ask it, yet the leader needs the far voters in order to admit it.
         has_identity = raft.identity != raft.id  # both are equal with incarnation 0
         if self.is_stuck(now_ms) and has_identity:
             self._repeater.relays.pop(raft.id, None)
@@ -290,7 +295,7 @@ class StuckElection:
         self._stuck_ms = 0
         # If this node was elected with relayed votes, the far voters cannot ack until they have
         # found relay nodes. It must not step down for lack of acks meanwhile.
-        if now_ms < self._await_ms and raft.role == codes.LEADER and not is_settled(raft):
+        if now_ms < self._grace_until_ms and raft.role == codes.LEADER and not is_settled(raft):
             raft.postpone_step_down(now_ms + raft.settings.quorum_ms)
 
 
@@ -309,15 +314,15 @@ class Census:
         self._in_range = 0  # bit mask of the voters whose originals have arrived in this round
         self._round_end_ms = 0
 
-    def extend(self, beats: int, now_ms: int, is_far: bool = False) -> None:
+    def extend(self, beats: int, now_ms: int, needs_relay: bool = False) -> None:
         """Run for at least `beats` heartbeat periods from now.
 
-        `is_far` means that this node needs a relay node itself. It then reports OUT_OF_RANGE until
-        the current round of counting has ended.
+        `needs_relay` means that this node needs a relay node itself. It then reports OUT_OF_RANGE
+        until the current round of counting has ended.
         """
         until_ms = now_ms + beats * self._raft.settings.heartbeat_ms
         self.until_ms = max(self.until_ms, until_ms)
-        if is_far:
+        if needs_relay:
             self.ack_flags = codes.OUT_OF_RANGE
 
     def uncounted_bit(self, sender: int) -> int:
@@ -334,7 +339,8 @@ class Census:
         if message.type == frame_types.RELAY_REQUEST:
             self.extend(HOLD_BEATS, now_ms)
         elif is_copy and message.type == codes.APPEND and now_ms >= self.until_ms:
-            self.extend(HOLD_BEATS, now_ms, is_far=True)  # some node relays unasked
+            # No request has been heard, yet the leader reaches this node only through a relay node.
+            self.extend(HOLD_BEATS, now_ms, needs_relay=True)
 
     def review(self, now_ms: int) -> None:
         """At the end of a round, decide whether the voters in range could elect this node."""

@@ -123,7 +123,7 @@ class Replica:
         self.due_ms = 0  # when the first service is due
         self._core = raft
         self._services: list[Service] = []
-        self._awaited = 0  # the events that any service wakes on
+        self._awaited_events = 0  # the events that any service wakes on
         self._yields: dict[str, tuple[int, int]] = {}  # reason -> (end of the pause, attempts)
 
         # What `notice_events` has last seen.
@@ -162,7 +162,7 @@ class Replica:
     def schedule(self, service: "Service", at_ms: int | None = None) -> None:
         """Tick `service` no later than `at_ms`; by default, as soon as possible."""
         if at_ms is None:
-            # The deadline must not be 0, because the watchdog takes a constant deadline for a hang.
+            # Use the current time, not 0: to the watchdog, a deadline that never moves is a hang.
             at_ms = self._core.now_ms
         service.due_ms = min(service.due_ms, at_ms)
         self.due_ms = min(self.due_ms, at_ms)
@@ -178,7 +178,7 @@ class Replica:
     def tick_services(self, now_ms: int) -> None:
         """Tick the services that are due. Only the driver calls this."""
         self.due_ms = now_ms + IDLE_MS
-        self._awaited = 0
+        self._awaited_events = 0
         for service in self._services:
             if now_ms >= service.due_ms:
                 # Reset the deadline first, because the service's `tick` may call `schedule`.
@@ -186,7 +186,7 @@ class Replica:
                 self.schedule(service, service.tick(now_ms))
             elif service.due_ms < self.due_ms:
                 self.due_ms = service.due_ms
-            self._awaited |= service.wakes_on
+            self._awaited_events |= service.wakes_on
 
     def notice_events(self) -> None:
         """Schedule the services that wait for a change of the core. Only the driver calls this."""
@@ -201,7 +201,7 @@ class Replica:
         if raft.unknown_peer != self._unknown_peer:
             self._unknown_peer = raft.unknown_peer
             events |= UNKNOWN_PEER
-        if events & self._awaited:
+        if events & self._awaited_events:
             for service in self._services:
                 if service.wakes_on & events:
                     self.schedule(service)
@@ -210,11 +210,13 @@ class Replica:
         """Add the services that the store now needs, and return the events that have occurred."""
         raft = self._core
         self._applied_index = raft.applied_index
-        for add in self.on_demand:
-            if add(self):
+        for add_if_needed in self.on_demand:
+            if add_if_needed(self):
                 # Change a copy, because the loop is reading the list.
                 self.on_demand = self.on_demand[:]
-                self.on_demand.remove(add)
+                self.on_demand.remove(add_if_needed)
+
+        # The event METADATA occurs if the metadata were replaced, and also after an election.
         if raft.sessions.metadata is self._metadata and self._applied_term == raft.term:
             return APPLIED
         self._metadata = raft.sessions.metadata
@@ -313,14 +315,18 @@ class Replica:
         )
 
     def note_leaders_index(self, last_index: int, now_ms: int) -> None:
-        """Record the leader's last log index. The transport calls this for each AppendEntries."""
+        """Update `_committed_ms`, given that the leader's log ends at `last_index` now.
+
+        This node has committed everything that the leader had appended by `_committed_ms`. The
+        transport calls this method for each AppendEntries.
+        """
         commit_index = self._core.commit_index
         if commit_index >= last_index:
             self._committed_ms = now_ms
         elif commit_index >= self._awaited_index:
             self._committed_ms = self._awaited_ms
         else:
-            return
+            return  # the index that was noted earlier is still uncommitted
         self._awaited_index = last_index
         self._awaited_ms = now_ms
 
@@ -404,7 +410,7 @@ class Replica:
             return
         raft.transfer_to_successor()
         if raft.transfer_to == NOBODY:
-            return
+            return  # there is no successor
         self.wake()
 
         if now_ms - next_ms > _YIELD_FORGOTTEN_MS:

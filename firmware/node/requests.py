@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from raftnow.raft.core import Raft
     from raftnow.raft.message import Message
 
-_CHANGES = {
+_NEW_ROLES = {
     admin.ADMIN_REMOVE: codes.REMOVED,
     admin.ADMIN_PROMOTE: codes.VOTER,
     admin.ADMIN_DEMOTE: codes.LEARNER,
@@ -97,7 +97,7 @@ class Requests:
         """Execute an admin request, and return its result code."""
         raft = self._raft
         handler = self._replica.operations.get(operation)
-        if handler is None and operation not in _CHANGES and operation != admin.ADMIN_TRANSFER:
+        if handler is None and operation not in _NEW_ROLES and operation != admin.ADMIN_TRANSFER:
             return admin.BAD_ADMIN_REQUEST
         if operation < admin.FIRST_FOR_ANY_NODE and raft.role != codes.LEADER:
             return codes.NO_LEADER
@@ -105,8 +105,8 @@ class Requests:
         try:
             if handler is not None:
                 handler(sender, argument)
-            elif operation in _CHANGES:
-                membership.change_role(raft, argument, _CHANGES[operation])
+            elif operation in _NEW_ROLES:
+                membership.change_role(raft, argument, _NEW_ROLES[operation])
             else:
                 raft.transfer(argument)
         except (membership.ChangePending, Busy):

@@ -32,23 +32,23 @@ def restore(
     settings = config.settings
     spool = journal.storage.spool
     stored = None
-    is_left_behind = False
+    predates_recovery = False
     try:
         stored = journal.recover()
-        is_left_behind = _is_left_behind(config, stored, journal.generation)
-        lost = _why_lost(config, identity, stored, journal.generation, is_left_behind)
+        predates_recovery = _predates_recovery(config, stored, journal.generation)
+        lost_reason = _why_lost(config, identity, stored, journal.generation, predates_recovery)
     except JournalDamaged as error:
-        lost = str(error)
+        lost_reason = str(error)
 
     journal.generation = max(journal.generation, config.generation)
-    is_member = lost is None and stored.identity is not None
+    is_member = lost_reason is None and stored.identity is not None
     _keep_settings(config, journal, store, is_member)
-    if lost is not None:
+    if lost_reason is not None:
         # A node without an identity takes no part in Raft, so its epoch need not be durable.
         epoch = _draw_epoch(hardware)
-        nobody = Configuration()
-        raft = Raft(config.id, 0, nobody, store, spool, settings, hardware.random_below, epoch)
-        return raft, frame_types.LOST, lost
+        empty = Configuration()
+        raft = Raft(config.id, 0, empty, store, spool, settings, hardware.random_below, epoch)
+        return raft, frame_types.LOST, lost_reason
 
     initial = config.initial_configuration
     incarnation, _, _ = initial.find(config.id)
@@ -70,8 +70,9 @@ def restore(
     except ValueError as error:
         raise JournalDamaged("the snapshot belongs to another state machine: %s" % error)
     raft.commit(stored.applied_index)
-    if is_left_behind:
-        # A node that is left behind but not lost is the one that the recovery has chosen.
+    if predates_recovery:
+        # The cluster has been recovered, and this node was chosen to continue it. Any other node
+        # with such an old journal is lost, and has returned above.
         become_only_member(raft, journal, identity.chip)
     join_state = frame_types.NEW if stored.identity is None else frame_types.JOINED
     return raft, join_state, None
@@ -82,7 +83,7 @@ def _why_lost(
     identity: "Identity",
     stored: "Recovered",
     generation: int,
-    is_left_behind: bool,
+    predates_recovery: bool,
 ) -> str | None:
     """Return why this node must not vote, or None (node identity rule).
 
@@ -103,9 +104,10 @@ def _why_lost(
     node_id, incarnation, chip = stored.identity
     if node_id != config.id or chip != identity.chip:
         return "the journal belongs to another node"
+    # DIVERGED holds the incarnation whose store has diverged, negated once its repair has begun.
     if incarnation > 0 and incarnation == -identity.numbers.get(nvs.DIVERGED):
         return "its store is being repaired"
-    if is_left_behind:
+    if predates_recovery:
         # The config of the node that continues the cluster lists that node as the only voter.
         is_chosen = initial.members == ((node_id, incarnation, codes.VOTER, chip),)
         is_diverged = incarnation == identity.numbers.get(nvs.DIVERGED)
@@ -114,7 +116,7 @@ def _why_lost(
     return None
 
 
-def _is_left_behind(config: "Config", stored: "Recovered", generation: int) -> bool:
+def _predates_recovery(config: "Config", stored: "Recovered", generation: int) -> bool:
     """Return True if the journal predates a recovery of the cluster (firmware.node.recovery)."""
     if stored.identity is None:
         return False
@@ -153,8 +155,8 @@ def become_only_member(raft: "Raft", journal: "Journal", chip: int) -> None:
     """
     old = raft.configuration
     members = [
-        (node_id, incarnation, codes.REMOVED, its_chip)
-        for node_id, incarnation, _, its_chip in old.members
+        (node_id, incarnation, codes.REMOVED, member_chip)
+        for node_id, incarnation, _, member_chip in old.members
         if node_id != raft.id
     ]
     members.append((raft.id, codes.incarnation_of(raft.identity), codes.VOTER, chip))

@@ -16,7 +16,8 @@ if TYPE_CHECKING:
     from raftnow.raft.interfaces import Buffer
 
 _SECRET_NUMBERS = 16
-_MARK = "key"  # after the switch, this persistent integer has a 30-bit checksum of the next secret
+# The name of the persistent integer that records the switch, as a checksum of the next secret.
+_SWITCHED = "key"
 
 
 class RotatingSecretRing(SecretRing):
@@ -29,25 +30,26 @@ class RotatingSecretRing(SecretRing):
 
     def __init__(self, config: "Config", numbers: "Integers") -> None:
         super().__init__(config.secret, config.secret_number)
-        self._next = (config.secret_number + 1) % _SECRET_NUMBERS
+        self._next_number = (config.secret_number + 1) % _SECRET_NUMBERS
         self._numbers = numbers
         assert config.next_secret is not None
-        self._mark = crc32(config.next_secret) & 0x3FFFFFFF
-        self.add(self._next, config.next_secret)
-        if numbers.get(_MARK) == self._mark:
-            self._change()
+        self._checksum = crc32(config.next_secret) & 0x3FFFFFFF
+        self.add(self._next_number, config.next_secret)
+        if numbers.get(_SWITCHED) == self._checksum:
+            self._switch()
 
     def open(self, frame: "Buffer", end: int, secret_number: int) -> memoryview | None:
-        clear = super().open(frame, end, secret_number)
-        if clear is not None and secret_number != self.secret_number:
-            self._numbers.set(_MARK, self._mark)
-            self._change()
-        return clear
+        """Open a frame as SecretRing does, and switch if it is authentic under the next secret."""
+        plaintext = super().open(frame, end, secret_number)
+        if plaintext is not None and secret_number != self.secret_number:
+            self._numbers.set(_SWITCHED, self._checksum)
+            self._switch()
+        return plaintext
 
-    def _change(self) -> None:
+    def _switch(self) -> None:
         """Delete the old secret, and send with the next one."""
-        secret = self.secrets[self._next]
+        secret = self.secrets[self._next_number]
         self.secrets.clear()
         self.seals.clear()
-        self.secret_number = self._next
-        self.add(self._next, secret)
+        self.secret_number = self._next_number
+        self.add(self._next_number, secret)

@@ -179,7 +179,7 @@ class Transport:
         if length < HEADER_SIZE:
             return False
         kind = frame[TYPE_AT]
-        if kind in _LAG_MAX and self._sheds(kind, now_ms):
+        if kind in _LAG_MAX and self._must_shed(kind, now_ms):
             self.drops["late"] += 1
             return True
         if self._neighbours.is_listening or self.relay.is_needed or not self.airtime.has_headroom():
@@ -198,7 +198,7 @@ class Transport:
             return True
         return sender_of(frame) not in raft.configuration.voters
 
-    def _sheds(self, kind: int, now_ms: int) -> bool:
+    def _must_shed(self, kind: int, now_ms: int) -> bool:
         """Return True if this node is so overloaded that it must drop a frame of type `kind`.
 
         `kind` is a key of _LAG_MAX. Frames arrive faster than an overloaded node reads them. If it
@@ -207,13 +207,14 @@ class Transport:
         """
         lag = (now_ms - self._caught_up_ms) // self._stall_ms
         if lag and kind == frame_types.HELLO:
-            if self._is_bystander(sender_of(self.radio.frame), now_ms):
+            # A HELLO that replication does not need is dropped at the first sign of lag.
+            if self._can_skip_hello(sender_of(self.radio.frame), now_ms):
                 return True
         elif lag >= _LAG_PACED and kind in _PACED and self._raft.role == codes.LEADER:
             self.pacing.note_late_request(now_ms, lag >= _LAG_MAX[kind])
         return lag >= _LAG_MAX[kind]
 
-    def _is_bystander(self, sender: int, now_ms: int) -> bool:
+    def _can_skip_hello(self, sender: int, now_ms: int) -> bool:
         """Return True if replication works without a handshake with identity `sender`.
 
         For a leader, that is a follower whose acks are arriving. For a follower that is in contact
@@ -223,8 +224,8 @@ class Transport:
         if raft.role == codes.LEADER:
             follower = raft.followers.get(sender)
             return follower is not None and now_ms - follower.last_ack_ms < raft.settings.absent_ms
-        is_led = now_ms - raft.leader_contact_ms < raft.settings.absent_ms
-        return is_led and codes.id_of(sender) != raft.leader
+        has_leader = now_ms - raft.leader_contact_ms < raft.settings.absent_ms
+        return has_leader and codes.id_of(sender) != raft.leader
 
     def _receive(self, length: int, now_ms: int) -> bool:
         """Decode, check and dispatch the radio's frame. Return True if a handler was called."""
@@ -253,6 +254,7 @@ class Transport:
             self.drops["own"] += 1
             return False
 
+        # The frame is authentic. Handle it if its sender may send this type, and it is fresh.
         handler = self._handler(message)
         if handler is None:
             reason = "no node"
@@ -285,6 +287,7 @@ class Transport:
         must_verify = self.relay.is_needed or self._joining.must_verify(message)
         reason = self.peers.drop_reason(message, now_ms, must_verify)
         if self.peers.due_ms != due_ms:
+            # The frame has changed the time of our next HELLO, which `Joining` sends.
             self._replica.schedule(self._joining)
         return reason
 
@@ -308,6 +311,8 @@ class Transport:
             # Of the frames for other nodes, the core uses only acks and the chunks of a snapshot.
             if kind != codes.ACK and kind != codes.SNAPSHOT:
                 return False
+
+        # A node that has not joined handles only the frames that let it join.
         if (
             self._joining.is_participating
             or kind == frame_types.HELLO
@@ -332,9 +337,12 @@ class Transport:
         if kind == codes.APPEND:
             # The frame may release the next batch of commands, or come from a new leader.
             return self._replica.has_pending()
-        return kind != codes.VOTE or self._raft.role == codes.LEADER
+        if kind == codes.VOTE:
+            return self._raft.role == codes.LEADER  # the vote may have won the election
+        return True
 
     def _to_core(self, message: "Message") -> None:
+        """Pass a Raft frame to the core, and then evaluate the fields that the core ignores."""
         raft = self._raft
         if not raft.step(message, raft.now_ms):
             self.drops["contradiction"] += 1

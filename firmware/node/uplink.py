@@ -40,7 +40,7 @@ if TYPE_CHECKING:
         def on_request(self, via: int, now_ms: int) -> None: ...
 
     class _Census(Protocol):
-        def extend(self, beats: int, now_ms: int, is_far: bool = False) -> None: ...
+        def extend(self, beats: int, now_ms: int, needs_relay: bool = False) -> None: ...
 
 
 _DIRECT = const(0)
@@ -62,11 +62,11 @@ _PATIENCE_BEATS = const(200)
 
 # The leader must report this node as silent this many times in a row before the node asks for a
 # relay. One report is not enough, because it may describe the time before a restart.
-_REPORTS = const(2)
+_UNHEARD_LIMIT = const(2)
 _BACKOFF_MAX = const(6)  # doublings of the wait before another relay node is tried
 _WORST_RANK = const(3)
-# `_score` rises by _COPY_SCORE for each AppendEntries that arrives only as a copy, and falls by 1
-# for each original. So it stays high while over a quarter of the originals are lost.
+# `_copy_score` rises by _COPY_SCORE for each AppendEntries that arrives only as a copy, and falls
+# by 1 for each original. So it stays high while over a quarter of the originals are lost.
 _COPY_SCORE = const(3)
 _SCORE_MAX = const(15)
 # From this value of `_hellos` on, many nodes are in handshakes. It corresponds to about 40 HELLOs
@@ -107,17 +107,17 @@ class Uplink:
         # Keeping the relay node.
         self._ask_ms = 0  # when to repeat the request
         self._need_until_ms = 0  # when to stop asking, unless the relay node helps again
-        self._score = 0
+        self._copy_score = 0  # how much we have recently depended on copies (see _COPY_SCORE)
 
         # Whether the leader hears us.
         self._report_ms = 0  # when the last report that we have examined arrived
         self._unheard = 0  # consecutive reports in which the leader misses our acks
         self._term = 0  # the term of the leader from which we expect an identity
-        self._ignored_ms = 0  # when that leader should have assigned the identity
+        self._admit_by_ms = 0  # when that leader should have assigned the identity
 
         # Whether the leader is only busy.
         self._hellos = 0  # HELLOs received directly, in about the last eight reviews
-        self._near_ms = 0  # when the last original of an AppendEntries arrived
+        self._last_direct_ms = 0  # when the last original of an AppendEntries arrived
         self._calm_ms = 0  # when the leader last did not seem busy with handshakes
 
     def wants(self, frame: "Buffer", is_copy: bool, now_ms: int) -> bool:
@@ -134,10 +134,10 @@ class Uplink:
         if kind == frame_types.HELLO and not is_copy:
             self._hellos += 1
         elif kind == codes.APPEND and not is_copy:
-            self._near_ms = now_ms
+            self._last_direct_ms = now_ms
             # The leader is in range, and our handshake with it is probably under way. Allow extra
             # time for that once per search, unless the leader reports that it does not hear us.
-            if not self._is_leader_near and self._unheard < _REPORTS:
+            if not self._is_leader_near and self._unheard < _UNHEARD_LIMIT:
                 self._choose_ms += self._raft.settings.quorum_ms
             self._is_leader_near = True
         return False
@@ -145,15 +145,18 @@ class Uplink:
     def on_append(self, append: "Message", is_copy: bool, now_ms: int) -> None:
         """Handle an AppendEntries: end the search, and note whether a relay node was needed."""
         has_identity = self._raft.identity != self._raft.id  # both are equal with incarnation 0
-        if self._unheard < _REPORTS and (has_identity or not self._is_ignored(append, now_ms)):
-            self._end_search()
+        # The search ends unless there is a sign that the leader does not hear us.
+        if self._unheard < _UNHEARD_LIMIT:
+            if has_identity or not self._is_ignored(append, now_ms):
+                self._end_search()
 
+        # Keep the relay node for as long as many AppendEntries arrive only as copies.
         if is_copy:
-            self._score += _COPY_SCORE
-        elif self._score > 0:
-            self._score -= 1
-        if self._score >= _SCORE_MAX:
-            self._score = _SCORE_MAX
+            self._copy_score += _COPY_SCORE
+        elif self._copy_score > 0:
+            self._copy_score -= 1
+        if self._copy_score >= _SCORE_MAX:
+            self._copy_score = _SCORE_MAX
             self._need_until_ms = now_ms + NEED_BEATS * self._raft.settings.heartbeat_ms
 
     def on_ack(self, ack: "Message", now_ms: int) -> None:
@@ -175,19 +178,20 @@ class Uplink:
 
         self.via = ack.src
         if self.via in self._tried:
-            self._tried = ()
+            self._tried = ()  # no untried candidate was overheard, so begin another pass
         self._tried += (self.via,)
         self._tries = min(self._tries + 1, _BACKOFF_MAX)
         self._retry_ms = now_ms + (settings.election_max_ms << self._tries)
         self._need_until_ms = now_ms + HOLD_BEATS * settings.heartbeat_ms
         self._unheard = 0
-        self._census.extend(HOLD_BEATS, now_ms, is_far=True)
+        self._census.extend(HOLD_BEATS, now_ms, needs_relay=True)
         self._ask(now_ms)
 
     def on_hello(self, hello: "Message", codec: "Codec") -> None:
         """Ask for no relay if the leader echoes one of our frames, which shows that it hears us.
 
-        A leader that reads our acks too late reports us as silent, but also challenges us.
+        An overloaded leader may read our acks too late, and then reports us as silent. But it also
+        echoes those acks in a HELLO, which tells this case apart from being out of range.
         """
         if hello.src == self._raft.leader:
             own_echo = find_echo(hello, codec)
@@ -206,6 +210,7 @@ class Uplink:
         if is_leader or now_ms - self._report_ms > 2 * raft.settings.quorum_ms:
             self._unheard = 0
 
+        # Give up the relay node if it does harm or is not needed. Otherwise repeat the request.
         if self._is_crowded(now_ms):
             self.via = codes.NOBODY
             self._retry_ms = max(self._retry_ms, now_ms + raft.settings.quorum_ms)
@@ -214,7 +219,7 @@ class Uplink:
         elif self.via != codes.NOBODY and now_ms >= self._ask_ms:
             self._ask(now_ms)
 
-        is_served = has_leader and self._unheard < _REPORTS
+        is_served = has_leader and self._unheard < _UNHEARD_LIMIT
         if is_served:
             self._end_search()
         elif self._state == _RELAYED and self.via == codes.NOBODY:
@@ -256,7 +261,7 @@ class Uplink:
                     if self.via == codes.NOBODY:
                         # Our acks are relayed only at another node's request, which may end. So
                         # search for a relay node of our own.
-                        unheard = _REPORTS
+                        unheard = _UNHEARD_LIMIT
             elif peer == raft.identity and kind != member_timers.CAUGHT_UP:
                 unheard = self._unheard + 1
         self._unheard = unheard
@@ -271,8 +276,8 @@ class Uplink:
         is_admitting = any(kind == codes.CONFIGURATION for _, kind, _ in append.entries)
         if is_admitting or append.term != self._term:
             self._term = append.term
-            self._ignored_ms = now_ms + 2 * settings.quorum_ms
-        return now_ms > max(self._ignored_ms, self._replica.started_ms + settings.bootstrap_ms)
+            self._admit_by_ms = now_ms + 2 * settings.quorum_ms
+        return now_ms > max(self._admit_by_ms, self._replica.started_ms + settings.bootstrap_ms)
 
     def _is_crowded(self, now_ms: int) -> bool:
         """Return True while we hear the leader ourselves, and many nodes are in handshakes.
@@ -281,6 +286,7 @@ class Uplink:
         """
         settings = self._raft.settings
         self._hellos = self._hellos * 7 // 8  # the count decays with each review
-        if self._hellos < _HELLOS_MAX or now_ms - self._near_ms > settings.election_max_ms:
+        if self._hellos < _HELLOS_MAX or now_ms - self._last_direct_ms > settings.election_max_ms:
             self._calm_ms = now_ms
-        return 0 < now_ms - self._calm_ms < _PATIENCE_BEATS * settings.heartbeat_ms
+        crowded_ms = now_ms - self._calm_ms
+        return 0 < crowded_ms < _PATIENCE_BEATS * settings.heartbeat_ms

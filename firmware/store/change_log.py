@@ -30,7 +30,7 @@ class ChangeLog:
         """Record that any key may have changed."""
         self.revision += 1
         self._complete_from = self.revision
-        # MicroPython keeps the memory of an array that shrinks, and grows it there again.
+        # Empty the arrays in place. MicroPython keeps their memory, so refilling allocates nothing.
         self._keys[:] = _SEPARATOR
         self._revisions[:] = array("I")
 
@@ -42,6 +42,7 @@ class ChangeLog:
         at = keys.find(_SEPARATOR + entry)
         if at >= 0:
             self._remove(at)
+        # Drop the oldest keys until the new one fits.
         while len(revisions) == _KEYS_MAX or len(keys) + len(entry) > _BYTES_MAX:
             self._complete_from = revisions[0]
             self._remove(0)
@@ -60,16 +61,18 @@ class ChangeLog:
             return None
         keys = self._keys
         revisions = self._revisions
-        found = []
+
+        # Walk backwards from the newest key.
+        changes = []
         end = len(keys) - 1
         position = len(revisions) - 1
         while position >= 0 and revisions[position] > revision:
             at = keys.rfind(_SEPARATOR, 0, end)
-            found.append((revisions[position], bytes(keys[at + 1 : end])))
+            changes.append((revisions[position], bytes(keys[at + 1 : end])))
             end = at
             position -= 1
-        found.reverse()
-        return found
+        changes.reverse()
+        return changes
 
     def _remove(self, at: int) -> None:
         """Remove the key that follows the separator at offset `at`."""

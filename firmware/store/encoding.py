@@ -144,12 +144,13 @@ def decode_value(data: "Bytes", at: int = 0) -> "Value | None":
     if tag == _ABSENT:
         return None
 
+    # The value is a float. Nine decimal digits always suffice for its 32 bits.
     value = unpack_from("<f", data, at + 1)[0]
     if _HAS_DOUBLES:
         for digits in range(1, 10):
-            short = float("%.*g" % (digits, value))
-            if _encode_float(short) == data[at : at + 5]:
-                return short
+            rounded = float("%.*g" % (digits, value))
+            if _encode_float(rounded) == data[at : at + 5]:
+                return rounded
     return value
 
 
@@ -168,10 +169,11 @@ def value_end(data: "Bytes", at: int) -> int:
         tag = data[at]
         at += 1
         if tag < _ZERO:
+            # The value is a string, and the tag is its length.
             if at + tag <= size and _is_utf8(data[at : at + tag]):
                 return at + tag
         elif tag <= _ZERO + _SMALL_MAX or _FALSE <= tag <= _TRUE or tag == _ABSENT:
-            return at
+            return at  # the tag is the whole value
         elif tag == _BYTES:
             if at < size and data[at] <= VALUE_MAX_BYTES and at + data[at] < size:
                 return at + 1 + data[at]
@@ -234,6 +236,7 @@ def record_sizes(parts: "Iterable[Bytes]", size_max: int) -> bytearray | None:
             if end > size:
                 break
 
+            # Skip the rest of the value, whose size depends on the tag.
             tag = data[end - 1]
             if tag < _ZERO:
                 end += tag
@@ -260,9 +263,9 @@ def decode_records(data: "Bytes") -> "Iterator[tuple[str, Value | None]]":
     """Yield (key, value) of each record in `data`. Raise ValueError at a malformed one."""
     at = 0
     while at < len(data):
-        middle = key_end(data, at)
-        end = value_end(data, middle)
-        yield str(data[at + 1 : middle], "utf-8"), decode_value(data, middle)
+        value_at = key_end(data, at)
+        end = value_end(data, value_at)
+        yield str(data[at + 1 : value_at], "utf-8"), decode_value(data, value_at)
         at = end
 
 
@@ -294,6 +297,7 @@ def _is_finite(data: "Bytes", at: int) -> bool:
 
 
 def _encode_text(text: str) -> bytes:
+    """Encode `text` as strict UTF-8, or raise ValueError. ASCII needs no further check."""
     try:
         data = text.encode()
         if len(data) == len(text) or _is_utf8(data):

@@ -133,17 +133,17 @@ def cas_command(key: "Key", expected: "Value | None", value: "Value | None") -> 
 
 def swap_command(key: bytes, expected: "Value | None", value: "Value | None") -> bytes:
     """Encode a compare-and-set of an encoded key, which may be that of a lease."""
-    return _checked(_clause(EXPECT, key, expected) + _clause(SET, b"", value))
+    return _check_size(_clause(EXPECT, key, expected) + _clause(SET, b"", value))
 
 
 def with_header(op: int, lease: bytes, command: bytes) -> bytes:
     """Add the header AS_OWNER, AS_EPHEMERAL or WITH_TTL to `command`."""
-    return _checked(pack("B", op) + lease + command)
+    return _check_size(pack("B", op) + lease + command)
 
 
 def while_held(key: bytes, lease: bytes, command: bytes) -> bytes:
     """Add the condition to `command` that the lock with the encoded `key` still has `lease`."""
-    return _checked(command + _clause(EXPECT, key, lease))
+    return _check_size(command + _clause(EXPECT, key, lease))
 
 
 def update_command(
@@ -161,8 +161,8 @@ def update_command(
         ValueError: A key or a value is out of range, both dicts are empty, or the command exceeds
             `raft.wire.COMMAND_MAX` bytes.
     """
-    new = _by_key(changes)
-    expected = _by_key({} if expect is None else expect)
+    new = _encode_keys(changes)
+    expected = _encode_keys({} if expect is None else expect)
     command = b""
     for key in sorted(set(new) | set(expected)):
         if key in expected:
@@ -171,10 +171,10 @@ def update_command(
             command += _clause(SET, b"" if key in expected else key, new[key])
     if not command:
         raise ValueError("an update needs at least one key")
-    return _checked(command)
+    return _check_size(command)
 
 
-def _by_key(values: "Mapping[Any, Value | None]") -> "dict[bytes, Value | None]":
+def _encode_keys(values: "Mapping[Any, Value | None]") -> "dict[bytes, Value | None]":
     """Return a copy of the dict `values` in which the keys are encoded."""
     if not isinstance(values, dict):
         raise TypeError("an update takes dicts of {key: value}, not %s" % type(values).__name__)
@@ -188,7 +188,7 @@ def _clause(op: int, key: bytes, value: "Value | None") -> bytes:
     return pack("BB", op, len(key)) + key + encode_value(value)
 
 
-def _checked(command: bytes) -> bytes:
+def _check_size(command: bytes) -> bytes:
     """Return `command`, or raise ValueError if it is too long."""
     if len(command) > COMMAND_MAX:
         text = "the command has %d bytes, but at most %d fit: use fewer or shorter keys and values"
@@ -205,22 +205,23 @@ def parse(command: bytes) -> "list[tuple[int, bytes, bytes]] | None":
     key = b""
     try:
         if AS_OWNER <= command[0] <= WITH_TTL:
-            at = 1 + LEASE_SIZE
+            at = 1 + LEASE_SIZE  # skip the header
         while at < size:
             previous_op = op
             op = command[at]
             if previous_op == EXPECT and op == SET and command[at + 1] == 0:
-                middle = at + 2  # the SET of a compare-and-set omits its key
+                value_at = at + 2  # the SET of a compare-and-set omits its key
             else:
-                middle = key_end(command, at + 1)
+                value_at = key_end(command, at + 1)
                 previous_key = key
-                key = bytes(command[at + 2 : middle])
+                key = bytes(command[at + 2 : value_at])
                 if key <= previous_key:
                     return None
-            at = value_end(command, middle)
-            value = bytes(command[middle:at])
+            at = value_end(command, value_at)
+            value = bytes(command[value_at:at])
 
             if op == ADD:
+                # An ADD must be the only clause, and its value must be an integer.
                 if clauses or at < size or type(decode_value(value)) is not int:
                     return None
             elif op != SET and op != EXPECT:
@@ -350,13 +351,13 @@ class KeyValueStore:
     def leases(self) -> dict[bytes, bytes]:
         """Return {encoded key: lease} of all locks and ephemeral keys."""
         position, at = self._find(LOCK)
-        found = {}
+        leases = {}
         for size in self._sizes[position:]:
             key = key_at(self.buffer, at)
             at += size
             if key >= LOCK:  # an unsorted, faulty snapshot may have put other keys here
-                found[key] = bytes(self.buffer[at - LEASE_SIZE : at])
-        return found
+                leases[key] = bytes(self.buffer[at - LEASE_SIZE : at])
+        return leases
 
     def lease(self, key: bytes) -> bytes:
         """Return the lease or the timer under the reserved, encoded `key`; b"" if there is none."""
@@ -410,20 +411,22 @@ class KeyValueStore:
                 return NOT_OWNER
 
         # Check all clauses and plan the writes, without changing the store.
-        clauses.reverse()  # a lock's clause is the last, and NOT_HELD has priority over MISMATCH
+        # Begin at the end, where a lock's clause is, so that NOT_HELD has priority over MISMATCH.
+        clauses.reverse()
         writes = []
         size = len(self.buffer)
         count = len(self._sizes)
         for op, key, value in clauses:
-            position, at, present = self._look_up(key)
+            position, at, old_value = self._look_up(key)
             if op == EXPECT:
-                if not are_equal(present, value):
-                    return NOT_HELD if key[0] == LOCK[0] and value != ABSENT else MISMATCH
+                if not are_equal(old_value, value):
+                    expects_lock = key[0] == LOCK[0] and value != ABSENT
+                    return NOT_HELD if expects_lock else MISMATCH
                 continue
             if op == ADD:
-                if is_string(present):
+                if is_string(old_value):
                     return NOT_AN_INTEGER
-                total = 0 if present == ABSENT else decode_value(present)
+                total = 0 if old_value == ABSENT else decode_value(old_value)
                 delta = decode_value(value)
                 if type(total) is not int or type(delta) is not int:
                     return NOT_AN_INTEGER
@@ -432,12 +435,13 @@ class KeyValueStore:
                 except ValueError:
                     return OVERFLOW
                 self.output = total + delta
-            if value != present:
+            if value != old_value:
                 record = b"" if value == ABSENT else pack("B", len(key)) + key + value
-                replaced = 0 if present == ABSENT else 1 + len(key) + len(present)
-                writes.append((len(record) - replaced, key, position, at, replaced, record))
-                size += len(record) - replaced
-                if not replaced:
+                old_size = 0 if old_value == ABSENT else 1 + len(key) + len(old_value)
+                growth = len(record) - old_size
+                writes.append((growth, key, position, at, old_size, record))
+                size += growth
+                if not old_size:
                     count += 1
                 if not record:
                     count -= 1
@@ -449,18 +453,18 @@ class KeyValueStore:
 
         # Do the writes that shrink the store first, so that it never outgrows its memory.
         writes.sort()
-        for _, key, position, at, replaced, record in writes:
+        for _, key, position, at, old_size, record in writes:
             if len(writes) > 1:  # an earlier write may have moved the record
                 position, at = self._find(key)
-            if self.on_reshape is not None and self._reshapes(at, replaced, record):
+            if self.on_reshape is not None and self._reshapes(at, old_size, record):
                 self.on_reshape(key)
             # When a timer is created, changed or deleted, insert, reset or remove its deadline.
             if key[0] == TTL_OF[0]:
                 first_timer, _ = self._find(TTL_OF)
                 number = position - first_timer
-                end = number + 1 if replaced else number
+                end = number + 1 if old_size else number
                 self.deadlines[number:end] = [0] if record else []
-            self._replace(position, at, replaced, record)
+            self._replace(position, at, old_size, record)
             self.change_log.add(key)
         return COMMITTED
 
@@ -471,9 +475,9 @@ class KeyValueStore:
         """
         if not size or not record:
             return True
-        skip = 1 + record[0]
-        old = self.buffer[at + skip : at + size]
-        new = record[skip:]
+        value_at = 1 + record[0]
+        old = self.buffer[at + value_at : at + size]
+        new = record[value_at:]
         if is_string(old):
             return not is_string(new)
         return type(decode_value(new)) is not type(decode_value(old))
@@ -489,14 +493,19 @@ class KeyValueStore:
         has_owners = self.has_leases(OWNER_OF)
         for op, key, value in clauses[:]:
             if op != EXPECT and key < RESERVED:
-                held = self.lease(OWNER_OF + key) if has_owners else b""
+                owner_lease = self.lease(OWNER_OF + key) if has_owners else b""
                 # Only the key's lease, or a newer lease of the same node, may change the key.
-                if held and (lease < held or lease[OWNER_ID_AT] != held[OWNER_ID_AT]):
-                    return False
-                if value == ABSENT and held:
+                if owner_lease:
+                    if lease < owner_lease or lease[OWNER_ID_AT] != owner_lease[OWNER_ID_AT]:
+                        return False
+
+                # A deleted key loses its lease, and a key that is set as ephemeral gets one.
+                if value == ABSENT and owner_lease:
                     clauses.append((SET, OWNER_OF + key, ABSENT))
                 elif value != ABSENT and command[0] == AS_EPHEMERAL:
                     clauses.append((SET, OWNER_OF + key, encode_value(lease)))
+
+                # A key that is set with a TTL gets a timer. Any other change removes its timer.
                 if value != ABSENT and command[0] == WITH_TTL:
                     clauses.append((SET, TTL_OF + key, encode_value(header)))
                 elif self.deadlines:
@@ -510,9 +519,12 @@ class KeyValueStore:
         """Return the position and the offset of the first record whose key is not below `key`."""
         buffer = self.buffer
         sizes = self._sizes
+
+        # Find the last group whose first key is below `key`, by binary search. A record begins
+        # with the length of its key.
         low = 0
         high = (len(sizes) - 1) // _GROUP
-        while low < high:  # find the last group that begins below `key`
+        while low < high:
             middle = (low + high + 1) >> 1
             at = self._starts[middle] + 1
             if buffer[at : at + buffer[at - 1]] < key:
@@ -520,6 +532,7 @@ class KeyValueStore:
             else:
                 high = middle - 1
 
+        # Scan that group record by record.
         position = low * _GROUP
         at = self._starts[low]
         while at < len(buffer) and buffer[at + 1 : at + 1 + buffer[at]] < key:
@@ -531,10 +544,10 @@ class KeyValueStore:
         """Return the position and offset that `key` has or would get, and its encoded value."""
         buffer = self.buffer
         position, at = self._find(key)
-        middle = at + 1 + len(key)
-        if at == len(buffer) or buffer[at] != len(key) or buffer[at + 1 : middle] != key:
+        value_at = at + 1 + len(key)
+        if at == len(buffer) or buffer[at] != len(key) or buffer[at + 1 : value_at] != key:
             return position, at, ABSENT
-        return position, at, buffer[middle : at + self._sizes[position]]
+        return position, at, buffer[value_at : at + self._sizes[position]]
 
     def _replace(self, position: int, at: int, size: int, record: bytes) -> None:
         """Replace the record of `size` bytes at `position` and offset `at`, and update the index.
@@ -593,6 +606,7 @@ class KeyValueStore:
             size = sum(sizes[group * _GROUP : (group + 1) * _GROUP])
             self._starts[group + 1] = self._starts[group] + size
 
+        # Each timer needs a deadline. The timers sort directly before the locks.
         first_timer, _ = self._find(TTL_OF)
         first_lock, _ = self._find(LOCK)
         self.deadlines = [0] * (first_lock - first_timer)

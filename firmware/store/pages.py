@@ -52,6 +52,7 @@ def reply(store: "KeyValueStore", query: bytes) -> list[bytes]:
     changes = store.change_log.since(revision)
     flags = 0
     if changes is None:
+        # The change log does not reach back to the client's revision, so the client starts over.
         changes = []
         flags = RESTART
         cursor = first

@@ -86,9 +86,11 @@ def _literal(word: str) -> "int | float | bytes | None":
 
     # Check the syntax here: float() also accepts "nan" and "1_0", and differs between interpreters.
     mantissa, has_exponent, exponent = word.partition("e")
-    if _is_integer(mantissa.replace(".", "", 1)) and (not has_exponent or _is_integer(exponent)):
-        return None if mantissa[:2] in (".-", ".+") else float(word)
-    return None
+    if not _is_integer(mantissa.replace(".", "", 1)) or mantissa[:2] in (".-", ".+"):
+        return None
+    if has_exponent and not _is_integer(exponent):
+        return None
+    return float(word)
 
 
 def _is_integer(word: str) -> bool:

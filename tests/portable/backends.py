@@ -32,7 +32,7 @@ class RingBackend:
 
     def _locate(self, storage, size):
         """Return the flash address of the record of `size` bytes that was just appended."""
-        return storage._newest * SECTOR + storage._at - size
+        return storage._newest * SECTOR + storage._write_at - size
 
     def flip(self, at, bit):
         self.flash.image[at] ^= 1 << bit

@@ -36,7 +36,7 @@ def recovered(chip):
 
 def end_of(journal):
     """Return the address at which `journal` will write its next record."""
-    return journal.storage._newest * SECTOR + journal.storage._at
+    return journal.storage._newest * SECTOR + journal.storage._write_at
 
 
 def blank(kind=MemoryFlash):

@@ -144,7 +144,7 @@ def test_follower_reads_its_frames_before_it_campaigns_after_a_service_has_stall
     follower = testbed[testbed.other_than()]
     testbed.write(1)
     # Run until just before the follower persists its applied index, which needs a sync.
-    testbed.run(follower.driver.persistence._applied_ms - testbed.now_ms - 1)
+    testbed.run(follower.driver.persistence._applied_due_ms - testbed.now_ms - 1)
 
     stall_in_syncs(testbed, follower, 400)
     follower.driver.replica.read(lambda code: None)
