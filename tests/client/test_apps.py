@@ -49,8 +49,8 @@ class DeployTestbed(Testbed):
     def is_lost(self):
         return self.rng.below(1000) < 1000 * self.loss
 
-    def said(self, number, frame):
-        super().said(number, frame)
+    def broadcast(self, number, frame):
+        super().broadcast(number, frame)
         if self.has_collector and not self.is_lost():
             self.batch.add(self.now_ms, -50, b"\2RAFT" + bytes([number]), frame, len(frame))
             self.client.datagram(bytes(self.batch.take()), self.now_ms)
@@ -180,7 +180,7 @@ def test_20_kb_reach_five_nodes_in_seconds_while_a_client_writes(make_testbed):
     testbed.frames.clear()
     assert testbed.run(10_000, step)
 
-    statuses = [status for status in testbed.of(STATUS, 2) if status.part == APP_STATUS]
+    statuses = [status for status in testbed.messages(STATUS, 2) if status.part == APP_STATUS]
     shares = [AppStatus.read(status.data).share(SIZE) for status in statuses]
     assert shares[-1] is None
     assert any(share and 0.3 < share < 0.8 for share in shares)

@@ -15,13 +15,13 @@ from tests.portable.gateway_home import Home
 VALUES = {"a b": 3, "lamp": True, "goal": 21.5, "raw": b"\1", "ü/+#": "hello"}
 
 
-def each_component(has_all: bool) -> dict:
+def each_component(has_all_keys: bool) -> dict:
     """Return entries with only what each component requires, or with all of its keys."""
     entries = {}
     for kind, component in entities.COMPONENTS.items():
         entry = {"component": kind}
         for name in component.keys:
-            if has_all or name in component.required:
+            if has_all_keys or name in component.required:
                 entry[name] = f"{kind}/{name}~"
         if "options" in component.required:
             entry["options"] = ["a", "b"]
@@ -29,13 +29,14 @@ def each_component(has_all: bool) -> dict:
     return entries
 
 
-def found(has_all):
+def discovery_messages(has_all_keys):
     """Return {topic: discovery message} for all entity kinds, including keys that need escapes."""
-    home = Home(entities.expand(each_component(has_all)))
+    home = Home(entities.expand(each_component(has_all_keys)))
     for key, value in VALUES.items():
         home.set(key, value)
     home.run(2000)
-    return {topic: text for topic, text in home.broker.kept.items() if topic.startswith("homeas")}
+    retained = home.broker.kept
+    return {topic: text for topic, text in retained.items() if topic.startswith("homeassistant/")}
 
 
 def check_tables():
@@ -45,8 +46,8 @@ def check_tables():
 
     assert all(ABBREVIATIONS[short] == name for name, short in entities.ABBREVIATIONS.items())
     for name, allowed in DEVICE_CLASS_STATE_CLASSES.items():
-        given = {"device_class": name.value, "unit_of_measurement": "°"}
-        assert entities.state_class(given) in (allowed or [None]), name
+        options = {"device_class": name.value, "unit_of_measurement": "°"}
+        assert entities.state_class(options) in (allowed or [None]), name
 
 
 def options_of(module) -> set:
@@ -67,7 +68,9 @@ async def main():
         # Templates can be validated only while an instance exists.
         home = HomeAssistant(folder)
         components = set()
-        for topic, text in [*found(False).items(), *found(True).items()]:
+        minimal = discovery_messages(has_all_keys=False)
+        complete = discovery_messages(has_all_keys=True)
+        for topic, text in [*minimal.items(), *complete.items()]:
             assert discovery.TOPIC_MATCHER.match(topic.removeprefix("homeassistant/")), topic
             component = topic.split("/")[1]
             components.add(component)

@@ -38,10 +38,10 @@ def stat(path):
     return files.stat(path)
 
 disk, journal = MemoryFlash(16), MemoryFlash(16)
-contents, is_held = eval(uctypes.bytes_at({INPUT_AT}, {INPUT_BYTES}))
+contents, is_button_held = eval(uctypes.bytes_at({INPUT_AT}, {INPUT_BYTES}))
 put_files(disk, contents)
 put_modules(bytes(6), journal, Radio, nothing)
-sys.modules["machine"].Pin = Fake(IN=0, PULL_UP=0, value=lambda: not is_held)
+sys.modules["machine"].Pin = Fake(IN=0, PULL_UP=0, value=lambda: not is_button_held)
 os.umount("/")
 files = os.VfsLfs2(disk)
 os.mount(Fake(files, stat=stat), "/")
@@ -63,14 +63,17 @@ def test_boot_searches_no_files_for_modules_but_the_app_and_the_repl_do(tmp_path
     files[provision.CONFIG] = json.dumps(ClusterConfig.create("alone", [1]).node_config(1))
     files["mine.py"] = "print('a module from a file')"
 
-    for app, is_held, searched in (
+    for app, is_button_held, searched in (
         (flashed, False, []),
         ({"app.py": APP}, False, ["app.py"]),
         (flashed, True, []),
     ):
         with OfficialInterpreter(image, 1 << 20) as board:
-            board.put(INPUT_AT, repr((files | app, is_held)).encode().ljust(INPUT_BYTES))
+            board.put(INPUT_AT, repr((files | app, is_button_held)).encode().ljust(INPUT_BYTES))
             output = board.run("start")
-        assert re.findall(r"searches (\S+)", output.partition("the app begins")[0]) == searched
-        assert ("safe mode" if is_held else "a module from a file") in output
-        assert output.count(".py ['', '.frozen', '/lib']") == 2, "mpremote skips main.py"
+
+        before_the_app, _, _ = output.partition("the app begins")
+        assert re.findall(r"searches (\S+)", before_the_app) == searched
+        assert ("safe mode" if is_button_held else "a module from a file") in output
+        # Both start files must restore `sys.path`, because mpremote runs only boot.py.
+        assert output.count(".py ['', '.frozen', '/lib']") == 2

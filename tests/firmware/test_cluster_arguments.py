@@ -56,14 +56,14 @@ METHODS = [name for name in PUBLIC_NAMES if inspect.isfunction(getattr(Cluster, 
 def test_no_argument_makes_the_loop_of_the_node_raise(name):
     valid = VALID_ARGUMENTS.get(name, ())
     parameters = inspect.signature(getattr(Cluster, name)).parameters.values()
-    positional = [one for one in parameters if one.kind != one.KEYWORD_ONLY]
-    assert len(valid) == len(positional) - 1, "add the method to VALID_ARGUMENTS"
+    _self, *positional = [each for each in parameters if each.kind != each.KEYWORD_ONLY]
+    assert len(valid) == len(positional), "add the method to VALID_ARGUMENTS"
 
     nodes = Nodes()
 
     # Mix valid and invalid values, or the check of the first argument would mask all the others.
     @settings(max_examples=60, deadline=None, database=None)
-    @given(st.sampled_from([1, 2, 3]), st.tuples(*[st.just(one) | ANYTHING for one in valid]))
+    @given(st.sampled_from([1, 2, 3]), st.tuples(*[st.just(value) | ANYTHING for value in valid]))
     def check(node_id, arguments):
         finish(nodes, use(nodes[node_id], name, arguments))
 

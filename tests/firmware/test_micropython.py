@@ -49,24 +49,24 @@ def test_on_micropython(module, built):
     # The build leaves RawNode out, so its tests run on the source.
     folder = ROOT if module == "raft.test_raw_node" else built
 
-    done = run_portable(folder, module)
+    process = run_portable(folder, module)
 
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert f"{MODULES[module]} passed, 0 failed" in done.stdout
+    assert process.returncode == 0, process.stdout + process.stderr
+    assert f"{MODULES[module]} passed, 0 failed" in process.stdout
 
 
 @pytest.mark.costly
 def test_source_also_runs_as_it_is_written():
     """A custom firmware freezes the source without inlining its constants (manifest.py)."""
-    done = run_portable(ROOT, "api.test_cluster")
-    assert done.returncode == 0, done.stdout + done.stderr
+    process = run_portable(ROOT, "api.test_cluster")
+    assert process.returncode == 0, process.stdout + process.stderr
 
 
 def test_a_failure_is_noticed():
     """A module without any test counts as a failure."""
-    done = run_portable(ROOT, "network")
-    assert done.returncode == 1
-    assert "0 passed, 0 failed" in done.stdout
+    process = run_portable(ROOT, "network")
+    assert process.returncode == 1
+    assert "0 passed, 0 failed" in process.stdout
 
 
 REPLACE_A_COMMITTED_ENTRY = """
@@ -88,6 +88,6 @@ def test_safety_checks_raise_in_the_bytecode_that_ships(tmp_path):
         path.write_bytes(bytecode)
 
     command = micropython("-c", REPLACE_A_COMMITTED_ENTRY)
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+    process = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
 
-    assert "AssertionError: a committed entry would be replaced" in done.stdout + done.stderr
+    assert "AssertionError: a committed entry would be replaced" in process.stdout + process.stderr

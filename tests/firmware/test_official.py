@@ -89,10 +89,10 @@ def application(has_library):
     return with_firmware({**tests, "start.py": START})
 
 
-def run(*arguments):
+def run(module, *arguments):
     """Run a module of tests/portable with arguments, and return its output."""
-    text = json.dumps(["tests.portable." + arguments[0], *arguments[1:]]).encode()
-    image = application("raft.test_raw_node" in arguments)
+    text = json.dumps(["tests.portable." + module, *arguments]).encode()
+    image = application(has_library="raft.test_raw_node" in arguments)
     with OfficialInterpreter(image, HEAP_BYTES, WRAP_MS - LEAD_MS) as python:
         python.put(ARGUMENTS_AT, bytes([len(text)]) + text)
         return python.run("start", limit_s=200)
@@ -108,10 +108,10 @@ def test_portable(module):
 
 
 def test_a_leader_stays_leader_when_the_ticks_wrap():
-    found = re.fullmatch(r"(\d+) ms, (\d+) writes, 1 leader\n", run("over_the_wrap"))
-    assert found
+    summary = re.fullmatch(r"(\d+) ms, (\d+) writes, 1 leader\n", run("over_the_wrap"))
+    assert summary
 
-    elapsed_ms, writes = map(int, found.groups())
+    elapsed_ms, writes = map(int, summary.groups())
     assert elapsed_ms > LEAD_MS
     assert writes > 10
 
@@ -213,6 +213,7 @@ print(usocket.getaddrinfo.__name__)  # the stub has no such function
 
 
 def test_heap_that_grows_into_psram_is_noticed_but_packets_are_not():
+    """Packets first use 110 KB outside Python's heap. Then an allocation makes that heap grow."""
     source = b"""
 import sys
 region = [0, 2_000_000, 150_000, 0]

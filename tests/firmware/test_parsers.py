@@ -52,7 +52,7 @@ def damaged(draw, data):
     return bytes(data)
 
 
-def nearly(data):
+def valid_or_damaged(data):
     """Return a strategy for valid `data`, corrupted `data`, or arbitrary bytes."""
     return st.one_of(data, damaged(data), st.binary(max_size=300))
 
@@ -60,18 +60,18 @@ def nearly(data):
 # Frames.
 
 
-def number_of(code):
+def field_values(code):
     """Return a strategy for a field with the struct format `code`, which favours small values."""
     least, most = wire.FORMATS[code][2:]
     return st.one_of(st.integers(0, min(9, most)), st.integers(least, most))
 
 
 @st.composite
-def some_frame(draw, **given):
+def some_frame(draw, **strategies):
     """Draw a frame of any type, with a valid authentication tag."""
     kind = draw(st.sampled_from(sorted(TYPE_NAMES)))
     table = wire.HEADER_FIELDS[3:] + wire.FIELDS[kind]
-    fields = {name: draw(given.get(name, number_of(code))) for name, code, _ in table}
+    fields = {name: draw(strategies.get(name, field_values(code))) for name, code, _ in table}
     longest = wire.COMMAND_MAX if kind in (*wire.WITH_ENTRIES, *wire.WITH_BYTES) else 4
     return FRAMES.made({"type": kind, **fields}, draw(st.binary(max_size=longest)))
 
@@ -80,7 +80,7 @@ def some_frame(draw, **given):
 resealed = damaged(some_frame().map(lambda frame: frame[: -wire.TAG_SIZE])).map(FRAMES.sealed)
 
 
-@given(st.one_of(nearly(some_frame()), resealed))
+@given(st.one_of(valid_or_damaged(some_frame()), resealed))
 @SMALL
 def test_the_codec_survives_every_frame(frame):
     """The codec either drops a frame and counts the reason, or re-encodes it identically."""
@@ -93,6 +93,8 @@ def test_the_codec_survives_every_frame(frame):
     if reason is not None:
         assert reader.drops[reason] == 1
         return
+
+    # Encoding increments the counters, so each starts one below its value in the frame.
     writer = wire.Codec(reader.cluster, reader.secrets, message.src, message.incarnation)
     writer.epoch = message.epoch
     writer.seq = message.seq - 1
@@ -132,23 +134,25 @@ some_datagram = st.lists(records, max_size=5).map(lambda several: datagram(*seve
 
 
 @st.composite
-def headed(draw):
+def with_valid_header(draw):
     """Draw a valid datagram header, followed by arbitrary bytes."""
     kind = draw(st.sampled_from((protocol.WELCOME, protocol.REJECTED)))
     return protocol.head(kind) + draw(st.binary(max_size=40))
 
 
-@given(st.one_of(nearly(some_datagram), headed()))
+@given(st.one_of(valid_or_damaged(some_datagram), with_valid_header()))
 @SMALL
 def test_every_datagram_can_be_read(data):
     protocol.kind_of(data)
     protocol.read_rejected(data)
     assert protocol.read_welcome(AUTHENTICATOR, b"name", data) is None, "a welcome was forged"
 
-    read = protocol.read_frames(data)
-    if read is not None:
-        for record in read[1]:
-            assert protocol.read_frames(datagram(record))[1] == [record]
+    batch = protocol.read_frames(data)
+    if batch is not None:
+        _, parsed_records = batch
+        for record in parsed_records:
+            _, round_tripped = protocol.read_frames(datagram(record))
+            assert round_tripped == [record]
 
 
 # Configuration files.
@@ -161,7 +165,7 @@ json_values = st.recursive(
 any_file = st.one_of(st.binary(), st.text().map(str.encode))
 
 
-IN_CONFIG = [
+SETTING_NAMES = [
     *ClusterConfig.create("any", [1]).node_config(1),
     *inspect.signature(Settings).parameters,
     *("button", "led", "led_low", "txpower", "watchdog_s"),
@@ -169,7 +173,7 @@ IN_CONFIG = [
 
 
 @given(
-    st.dictionaries(st.sampled_from(IN_CONFIG), json_values, max_size=4),
+    st.dictionaries(st.sampled_from(SETTING_NAMES), json_values, max_size=4),
     st.dictionaries(st.text(), json_values, max_size=1),
 )
 @settings(max_examples=300, deadline=None)
@@ -245,18 +249,18 @@ def test_unencodable_name_leaves_the_cluster_file_unchanged(tmp_path):
 # The journal.
 
 
-def found_in(image):
+def recover_from(image):
     """Return the state recovered from `image` as a tuple, or raise JournalDamaged."""
-    found = Journal(MemoryStorage(image)).recover()
-    return found.identity, found.term, found.vote, found.epoch, found.snapshot, found.entries
+    state = Journal(MemoryStorage(image)).recover()
+    return state.identity, state.term, state.vote, state.epoch, state.snapshot, state.entries
 
 
 @st.composite
 def journal(draw):
     """Draw (image of a valid journal, end offset of each record)."""
     storage = MemoryStorage()
-    notes = Journal(storage)
-    notes.recover()
+    writer = Journal(storage)
+    writer.recover()
     ends = [0]
     term = 0
     index = 0
@@ -264,13 +268,13 @@ def journal(draw):
     for kind in draw(st.lists(kinds, max_size=8)):
         if kind == "term":
             term += 1
-            notes.hard_state(term, draw(st.integers(0, 9)))
+            writer.hard_state(term, draw(st.integers(0, 9)))
         elif kind == "identity":
-            notes.identity(1, draw(st.integers(1, 65535)), 7)
+            writer.identity(1, draw(st.integers(1, 65535)), 7)
         else:
             index = draw(st.integers(1, index + 1))
-            notes.entry(index, (term, COMMAND, draw(st.binary(max_size=9))))
-        notes.sync()
+            writer.entry(index, (term, COMMAND, draw(st.binary(max_size=9))))
+        writer.sync()
         ends.append(len(storage.image))
     return bytes(storage.image), ends
 
@@ -279,20 +283,20 @@ def journal(draw):
 @SMALL
 def test_corrupted_journal_is_reported_or_recovers_a_prefix(written, data):
     image, ends = written
-    storage = MemoryStorage(data.draw(nearly(st.just(image))))
+    storage = MemoryStorage(data.draw(valid_or_damaged(st.just(image))))
 
     try:
-        found = found_in(storage.image)
+        state = recover_from(storage.image)
     except JournalDamaged:
         return
-    assert found in [found_in(image[:end]) for end in ends]
+    assert state in [recover_from(image[:end]) for end in ends]
 
-    notes = Journal(storage)
-    notes.recover()
-    notes.hard_state(99, 3)
-    notes.sync()
-    identity, _, _, *rest = found
-    assert found_in(storage.image) == (identity, 99, 3, *rest)
+    writer = Journal(storage)
+    writer.recover()
+    writer.hard_state(99, 3)
+    writer.sync()
+    identity, _, _, *rest = state
+    assert recover_from(storage.image) == (identity, 99, 3, *rest)
 
 
 class AnyRecord(Journal):
@@ -322,14 +326,14 @@ class AnyRecord(Journal):
 )
 def test_well_framed_but_invalid_record_is_damage(kind, payload, why):
     storage = MemoryStorage()
-    notes = AnyRecord(storage)
-    notes.recover()
+    writer = AnyRecord(storage)
+    writer.recover()
 
-    notes.record(kind, payload)
-    notes.sync()
+    writer.record(kind, payload)
+    writer.sync()
 
     with pytest.raises(JournalDamaged, match=why):
-        found_in(storage.image)
+        recover_from(storage.image)
 
 
 # State machines, and the other contents of a snapshot.
@@ -340,36 +344,36 @@ COMMANDS = [set_command(1, "v"), add_command("größe", 300), delete_command(2)]
 @given(st.data())
 @SMALL
 def test_the_store_survives_every_command_and_snapshot(data):
-    one = KeyValueStore()
-    other = KeyValueStore()
+    store = KeyValueStore()
+    restored = KeyValueStore()
     known = st.sampled_from(COMMANDS)
-    for command in data.draw(st.lists(nearly(known), max_size=9)):
-        before = one.snapshot()
-        code = one.apply(command)
+    for command in data.draw(st.lists(valid_or_damaged(known), max_size=9)):
+        before = store.snapshot()
+        code = store.apply(command)
         assert code in RESULT_TEXTS
-        assert code == COMMITTED or one.snapshot() == before
+        assert code == COMMITTED or store.snapshot() == before
 
     # Any reachable state must be restorable.
-    KeyValueStore().restore([one.snapshot()])
-    snapshot_data = data.draw(nearly(st.just(one.snapshot())))
-    before = other.snapshot()
+    KeyValueStore().restore([store.snapshot()])
+    snapshot_data = data.draw(valid_or_damaged(st.just(store.snapshot())))
+    before = restored.snapshot()
 
     try:
-        other.restore([snapshot_data])
+        restored.restore([snapshot_data])
     except ValueError:
-        snapshot_data = before
+        assert restored.snapshot() == before
+    else:
+        assert restored.snapshot() == snapshot_data
 
-    assert other.snapshot() == snapshot_data
 
-
-@given(nearly(st.just(bytes((1, 2, 1, 0, 0, 0, 0, 0)))))
+@given(valid_or_damaged(st.just(membership.Configuration([(1, 1, VOTER, 0)]).encode())))
 @SMALL
 def test_a_configuration_is_decoded_or_rejected(data):
     try:
-        found = membership.decode(data)
+        configuration = membership.decode(data)
     except ValueError:
         return
-    assert found.encode() == data
+    assert configuration.encode() == data
 
 
 # A node, and a client.
@@ -384,6 +388,10 @@ def test_a_node_survives_every_signed_frame(received):
 
     testbed.deliver_to(1, *received)
     testbed.boot(1)
+
+
+TURNS = 150
+BYTES_PER_TURN_MAX = 20
 
 
 def growth(turn, times):
@@ -417,7 +425,7 @@ def test_node_memory_does_not_grow_with_received_frames():
         testbed.deliver_to(1, *received, ms=5)
         testbed.frames.clear()
 
-    assert growth(turn, 150) < 150 * 20
+    assert growth(turn, TURNS) < TURNS * BYTES_PER_TURN_MAX
 
 
 @pytest.mark.slow
@@ -437,10 +445,10 @@ def test_client_memory_does_not_grow_with_received_frames():
         client.received()
         client.finished()
 
-    assert growth(turn, 150) < 150 * 20
+    assert growth(turn, TURNS) < TURNS * BYTES_PER_TURN_MAX
 
 
-@given(st.lists(nearly(some_datagram)))
+@given(st.lists(valid_or_damaged(some_datagram)))
 @SMALL
 def test_a_client_survives_every_datagram(received):
     client = Client(CLUSTER, SECRET, Rng(1).bytes)
@@ -458,12 +466,12 @@ def test_a_wrong_configuration_does_not_stop_a_client():
     client._handshake.drop_reason = lambda message, now_ms: None
     reading = client.read(1, 0, part=MEMBERS)
     members = membership.Configuration([(1, 1, VOTER, 7)])
-    asked = {"dst": client.id, "request": reading.request, "part": MEMBERS}
+    reply_to = {"dst": client.id, "request": reading.request, "part": MEMBERS}
 
     for at_ms, data in enumerate((b"\xff" * 20, members.encode()), 1):
         assert not reading.finished
         fields = {"type": STATUS, "src": 1, "incarnation": 1, "seq": 1, "total": len(data)}
-        frame = FRAMES.made(fields | asked, data)
+        frame = FRAMES.made(fields | reply_to, data)
         client.datagram(datagram((0, -40, bytes(6), frame)), at_ms)
 
     assert reading.values == members.members

@@ -59,12 +59,12 @@ class CheckedRun(RandomRun, SafetyChecks):
 
     def holders(self, index, term):
         """Return the identities of the nodes whose stored records contain this entry."""
-        found = []
+        identities = []
         for node_id in self.ids:
             core = raft.RawNode(node_id, [1], History(), restored=self.records[node_id])._raft
             if index < core.log.base_index or core.log.term_at(index) == term:
-                found.append(core.identity)
-        return found
+                identities.append(core.identity)
+        return identities
 
 
 def test_invariants_hold_under_random_faults():
@@ -112,7 +112,7 @@ def free_ports(count):
         return [str(each.getsockname()[1]) for each in sockets]
 
 
-def answer(process, line):
+def ask(process, line):
     """Type `line` into the process, and return the line that it prints in reply."""
     print(line, file=process.stdin, flush=True)
     return process.stdout.readline().strip()
@@ -135,6 +135,6 @@ def test_example_of_the_guide_keeps_a_write_when_all_its_processes_are_killed(tm
     # On a busy host, a request may time out before the other processes have started, so the request
     # is repeated.
     with running(1) as first, running(2), running(3):
-        wait_until(lambda: answer(first, "2 42").startswith("was"), REAL_WAIT_S)
+        wait_until(lambda: ask(first, "2 42").startswith("was"), REAL_WAIT_S)
     with running(2), running(3) as third:
-        wait_until(lambda: answer(third, "") == "[0, 0, 42, 0, 0]", REAL_WAIT_S)
+        wait_until(lambda: ask(third, "") == "[0, 0, 42, 0, 0]", REAL_WAIT_S)

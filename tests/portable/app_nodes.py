@@ -15,15 +15,15 @@ class Nodes:
     def __init__(self, **settings):
         self.testbed = running(**settings)
         self.isolate = self.testbed.isolate
-        self.seen = {}
+        self.clusters = {}
         for node_id in self.testbed.nodes:
             self.start_app(node_id)
 
     def __getitem__(self, node_id):
-        return self.seen[node_id]
+        return self.clusters[node_id]
 
     def start_app(self, node_id):
-        self.seen[node_id] = raftnow.Cluster(Backend(self.testbed[node_id].driver.replica))
+        self.clusters[node_id] = raftnow.Cluster(Backend(self.testbed[node_id].driver.replica))
 
     def restart(self, node_id):
         self.testbed.boot(node_id)
@@ -32,7 +32,7 @@ class Nodes:
     def run(self, ms):
         for _ in range(ms):
             self.testbed.run(1)
-            for cluster in self.seen.values():
+            for cluster in self.clusters.values():
                 cluster._backend.wake_tasks()
 
     def leader(self):
@@ -50,14 +50,14 @@ class Nodes:
     def do(self, coroutine, ms=400):
         """Run the nodes until `coroutine` finishes, at most for `ms`, and return its result."""
 
-        async def caught():
+        async def result_or_error():
             try:
                 return await coroutine, None
             except Exception as error:
                 return None, error
 
-        async def both():
-            task = asyncio.create_task(caught())
+        async def run_app_and_nodes():
+            task = asyncio.create_task(result_or_error())
             for _ in range(ms // TURN_MS):
                 # Let the app's tasks run, including any that they wake in turn.
                 for _ in range(8):
@@ -68,7 +68,7 @@ class Nodes:
             assert task.done(), "the app still waits"
             return await task
 
-        result, error = asyncio.run(both())
+        result, error = asyncio.run(run_app_and_nodes())
         if error is not None:
             raise error
         return result

@@ -56,7 +56,7 @@ class Memory:
         self._medium = MemoryStorage(self._medium.image)
         self.storage = Watched(self._medium, lambda storage, size: len(storage.image) - size)
         # This storage buffers records until `sync`, so their offsets must allow for the buffer.
-        self.storage.is_late = True
+        self.storage.is_buffered = True
         return self.storage
 
     def flip(self, at, bit):
@@ -78,7 +78,7 @@ class Watched:
     def __init__(self, storage, locate):
         self._storage = storage
         self._locate = locate
-        self.is_late = False
+        self.is_buffered = False
         self.records = []
 
     def __getattr__(self, name):
@@ -87,7 +87,7 @@ class Watched:
     def append(self, record, sequence):
         self._storage.append(record, sequence)
         at = self._locate(self._storage, len(record))
-        if self.is_late:
+        if self.is_buffered:
             at += len(self._storage.pending)
         if len(self.records) < 100:
             self.records.append((at, at + len(record)))

@@ -41,13 +41,14 @@ class Home:
         self._replica = Replica(raft, self.store, self.broker.clock)
         self.connect(entities)
 
-    def connect(self, entities: dict, **others) -> None:
+    def connect(self, entities: dict, **other_settings) -> None:
         """Replace the gateway with one that has these settings."""
-        settings = {"wifi": "Home", "broker": "10.0.0.5", "entities": entities} | others
+        settings = {"wifi": "Home", "broker": "10.0.0.5", "entities": entities} | other_settings
         stream = self.broker.connect(None, "", 0, False)
+        # The broker's packets wait in `_in_flight` until `round_trip_ms` has passed.
         in_flight = []
         self._in_flight = in_flight
-        self._arrive = stream.send_raw
+        self._deliver_to_gateway = stream.send_raw
         stream.send_raw = lambda data: in_flight.append((self.now_ms, data))
         self._connection = BrokerConnection(
             self._replica, parse_gateway(settings, "demo"), stream, self
@@ -65,7 +66,7 @@ class Home:
             if sent_ms + self.round_trip_ms > self.now_ms:
                 return
             del self._in_flight[0]
-            self._arrive(data)
+            self._deliver_to_gateway(data)
 
     def lose_connection_after(self, count: int) -> None:
         """Run for a second, in which only the first `count` packets reach the broker."""
@@ -103,15 +104,15 @@ class Home:
 
     def entities(self) -> dict:
         """Return {key: [(component, its state topic without BASE)]} of the announced entities."""
-        found = {}
+        announced = {}
         for topic, text in self.broker.kept.items():
             levels = topic.split("/")
             if levels[0] == "homeassistant" and levels[3].startswith("store_"):
                 config = json.loads(text)
                 component = levels[1]
                 state_topic = config.get("stat_t", "")[len("~/") :]
-                found.setdefault(config["name"], []).append((component, state_topic))
-        return found
+                announced.setdefault(config["name"], []).append((component, state_topic))
+        return announced
 
 
 def expire(home):

@@ -109,13 +109,13 @@ def new_core(node_id, configuration, settings=None, random_below=lambda n: 0):
 
 def drain(raft, *fields):
     """Empty the outbox of `raft`, and return a tuple of these fields for each message."""
-    found = []
+    rows = []
 
     def note(message):
-        found.append(tuple([getattr(message, field) for field in fields]))
+        rows.append(tuple([getattr(message, field) for field in fields]))
 
-    raft.outbox.drain(note, True)
-    return found
+    raft.outbox.drain(note, is_durable=True)
+    return rows
 
 
 class Member:
@@ -123,9 +123,10 @@ class Member:
 
     def __init__(self, node_id, voters, durable=None, settings=None):
         self.durable = durable or {"term": 0, "vote": 0, "entries": [], "snapshot": None}
+        # Each node draws its own fixed number, so that the election timeouts differ.
         self.raft = new_core(node_id, voters_of(voters), settings, lambda n: (37 * node_id) % n)
-        kept = self.durable
-        self.raft.restore(kept["term"], kept["vote"], kept["entries"], kept["snapshot"])
+        saved = self.durable
+        self.raft.restore(saved["term"], saved["vote"], saved["entries"], saved["snapshot"])
         self.proposals = Proposals(self.raft)
         self.reads = ReadQueue(self.raft)
         self.codec = Codec(1, SecretRing(SECRET), node_id, 1, 1)
@@ -135,16 +136,18 @@ class Member:
         """Copy the core's term, vote, log and snapshot to `durable`, as a journal write would."""
         raft = self.raft
         ready = raft.ready()
-        taken = self.durable["snapshot"]
+        snapshot = self.durable["snapshot"]
         if ready is not None and ready.snapshot is not None:
-            taken = Snapshot(ready.snapshot.index, ready.snapshot.term, [data_of(ready.snapshot)])
-        first = 1 if taken is None else taken.index + 1
-        entries = [raft.log.entry(i) for i in range(first, raft.log.last_index + 1)]
+            snapshot = Snapshot(
+                ready.snapshot.index, ready.snapshot.term, [data_of(ready.snapshot)]
+            )
+        first_index = 1 if snapshot is None else snapshot.index + 1
+        entries = [raft.log.entry(i) for i in range(first_index, raft.log.last_index + 1)]
         self.durable = {
             "term": raft.term,
             "vote": raft.vote,
             "entries": entries,
-            "snapshot": taken,
+            "snapshot": snapshot,
         }
         raft.saved()
 
@@ -156,8 +159,8 @@ class Network:
     as real nodes do.
 
     Attributes:
-        first: The ids of the initial voters.
-        voters: The ids of all nodes, including learners that have joined later.
+        initial_voters: The ids of the nodes that the cluster began with.
+        node_ids: The ids of all nodes, including learners that have joined later.
         frames: The Deliveries in flight, oldest first.
         cut: The (src, dst) links that drop all frames.
         drop: None, or a function (dst, frame) that returns True to drop that delivery.
@@ -168,8 +171,8 @@ class Network:
     def __init__(self, n=3, settings=None, scheduled_acks=False):
         self.settings = settings or Settings()
         self.scheduled_acks = scheduled_acks
-        self.first = range(1, n + 1)
-        self.voters = list(self.first)
+        self.initial_voters = range(1, n + 1)
+        self.node_ids = list(self.initial_voters)
         self.now_ms = begin_ms
         self.members = {}
         self.frames = []
@@ -178,12 +181,13 @@ class Network:
         self.drop = None
         self.sent_results = []
         self.sent_outputs = []
-        for node_id in self.voters:
+        for node_id in self.node_ids:
             self._start_member(node_id, None)
 
     def _start_member(self, node_id, durable):
-        first = self.first if node_id in self.first else []
-        self.members[node_id] = Member(node_id, first, durable, self.settings)
+        # A node that joins later starts without a configuration.
+        voters = self.initial_voters if node_id in self.initial_voters else []
+        self.members[node_id] = Member(node_id, voters, durable, self.settings)
         self.members[node_id].raft.start(self.now_ms)
 
     def __getitem__(self, node_id):
@@ -205,6 +209,7 @@ class Network:
         member = self.members[node_id]
         if member.raft.ack_state.vote or not self.scheduled_acks:
             self.answer(node_id)
+        # Applying an entry can cause more work, so repeat until nothing more is applied.
         applied_index = None
         while applied_index != member.raft.applied_index:
             applied_index = member.raft.applied_index
@@ -217,11 +222,11 @@ class Network:
             member.save()
         member.raft.send(lambda m: self._put(node_id, m))
 
-        def applied(index, entry, result):
+        def on_applied(index, entry, result):
             member.applied.append((index, entry[0]))
             member.proposals.on_applied(index, entry, result)
 
-        member.raft.apply(applied)
+        member.raft.apply(on_applied)
         member.reads.tick()
         member.raft.send(lambda m: self._put(node_id, m))
         member.raft.send_chunks(lambda m: self._put(node_id, m))
@@ -232,6 +237,7 @@ class Network:
         if message.type == APPEND:
             self[src].note_append_sent(self.members[src].codec.seq + 1)
             if not self.scheduled_acks:
+                # Ask every member for an ack.
                 message.ack_mask = (1 << len(self[src].configuration.members)) - 1
         elif message.type == RESULT:
             self.sent_results.append((message.request, message.code, message.index))
@@ -239,7 +245,7 @@ class Network:
         length = self.members[src].codec.encode(message, buf)
         frame = bytes(buf[:length])
         is_overheard = message.type in (ACK, SNAPSHOT)
-        for dst in self.voters:
+        for dst in self.node_ids:
             if dst == src or (src, dst) in self.cut:
                 continue
             if message.dst in (dst, EVERYONE) or is_overheard:
@@ -304,13 +310,13 @@ class Network:
     def wait(self, ms):
         """Advance all clocks by `ms` without firing timers."""
         self.now_ms += ms
-        for node_id in self.voters:
+        for node_id in self.node_ids:
             self[node_id].now_ms = self.now_ms
 
     def tick(self, ms, only=None):
         """Advance time by `ms` and tick all nodes, or those in `only`. Deliver no frames."""
         self.now_ms += ms
-        for node_id in self.voters:
+        for node_id in self.node_ids:
             if only is None or node_id in only:
                 self[node_id].tick(self.now_ms)
                 self.flush(node_id)
@@ -368,14 +374,14 @@ class Network:
                 # The core never adjusts the voters by itself. On a node, the firmware does.
                 adjust_voters(self[leader])
             self[leader].tick(self.now_ms)
-            for node_id in self.voters:
+            for node_id in self.node_ids:
                 self[node_id].now_ms = self.now_ms
                 self.flush(node_id)
             self.settle()
 
     def isolate(self, *nodes):
         """Partition `nodes` from the other nodes."""
-        side = {node_id: node_id in nodes for node_id in self.voters}
+        side = {node_id: node_id in nodes for node_id in self.node_ids}
         self.cut = {(a, b) for a in side for b in side if side[a] != side[b]}
 
     def heal(self):
@@ -384,7 +390,7 @@ class Network:
 
     def join(self, leader, node_id):
         """Start `node_id`, and have `leader` add it as a learner."""
-        self.voters.append(node_id)
+        self.node_ids.append(node_id)
         self._start_member(node_id, None)
         change(self[leader], node_id, 1, LEARNER, node_id)
         self.run_heartbeats(leader)

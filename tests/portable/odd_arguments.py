@@ -49,7 +49,7 @@ def finish(nodes, coroutine):
 
 def check_still_commits(nodes):
     """Assert that every node still reads and writes, and that no frame was dropped as invalid."""
-    for node_id in nodes.seen:
+    for node_id in nodes.clusters:
         value = finish(nodes, nodes[node_id].add("alive", 1))
         assert value
         assert finish(nodes, nodes[node_id].get("alive")) == value

@@ -12,7 +12,7 @@ from tests.portable.network import LONG_MS, Network
 _WRITE_MS = 50
 
 assert time.ticks_add(0, -1) == (1 << 30) - 1
-first = time.ticks_ms()
+first_ticks = time.ticks_ms()
 network = Network()
 network.elect(1)
 clock = MonotonicClock()
@@ -20,7 +20,7 @@ clock = MonotonicClock()
 ahead_ms = network.now_ms
 writes = 0
 # Run until the ticks have wrapped and then passed LONG_MS.
-while not LONG_MS < time.ticks_ms() < first:
+while not LONG_MS < time.ticks_ms() < first_ticks:
     passed_ms = ahead_ms + clock.now_ms() - network.now_ms
     assert 0 <= passed_ms < 100, passed_ms
     network.run(passed_ms)
@@ -30,4 +30,4 @@ while not LONG_MS < time.ticks_ms() < first:
     time.sleep_ms(5)
 assert [network[node_id].term for node_id in (1, 2, 3)] == [1, 1, 1]
 assert [network[node_id].state_machine.get(0) for node_id in (1, 2, 3)] == [writes - 1] * 3
-print("%d ms, %d writes, 1 leader" % (time.ticks_diff(time.ticks_ms(), first), writes))
+print("%d ms, %d writes, 1 leader" % (time.ticks_diff(time.ticks_ms(), first_ticks), writes))

@@ -154,15 +154,16 @@ class RandomRun(Cluster):
         self.start(node_id)
 
     def propose(self, node_id):
+        """Propose a unique command, and check that it is ordered after all that were applied."""
         command = b"%d" % len(self.results)
         history = self.histories[node_id]
-        earlier = len(self.longest)
+        applied_before = len(self.longest)
 
         def done(code, output):
             del self.pending[command]
             self.results[command] = code
             if code == COMMITTED:
-                assert output > earlier
+                assert output > applied_before
                 assert history.commands[output - 1] == command
 
         self.results[command] = None
@@ -171,29 +172,30 @@ class RandomRun(Cluster):
         self.nodes[node_id].propose(command + padding, done)
 
     def read(self, node_id):
+        """Start a read, and check that it sees every command that any node has applied so far."""
         token = object()
         history = self.histories[node_id]
-        earlier = len(self.longest)
+        applied_before = len(self.longest)
 
         def done(code):
             del self.pending[token]
             if code == COMMITTED:
-                assert len(history.commands) >= earlier, "a read is stale"
+                assert len(history.commands) >= applied_before, "a read is stale"
                 self.events.add("read")
 
         self.pending[token] = self.nodes[node_id]
         self.nodes[node_id].read(done)
 
-    def administer(self, node, other):
-        """Ask `node` to give node `other` a random role, or to transfer the leadership to it."""
+    def administer(self, node, target_id):
+        """Ask `node` to give `target_id` a random role, or to transfer the leadership to it."""
         role = self.rng.pick((LEARNER, LEARNER, VOTER, VOTER, VOTER, VOTER, REMOVED, None))
-        if other == self.FORGETFUL:
+        if target_id == self.FORGETFUL:
             role = LEARNER
         try:
             if role is None:
-                node.transfer(other)
+                node.transfer(target_id)
             else:
-                node.change_member(other, role)
+                node.change_member(target_id, role)
         except (NotLeader, ChangePending, ValueError):
             return
 
@@ -213,10 +215,12 @@ class RandomRun(Cluster):
         self.check(node_id)
 
     def send(self, sender, receiver, frame):
+        """Put `frame` in flight. Under faults, it may be lost, duplicated, delayed or damaged."""
         rng = self.rng
+        is_on_same_side = (sender in self.isolated) == (receiver in self.isolated)
         if not self.is_faulty:
             super().send(sender, receiver, frame)
-        elif (sender in self.isolated) == (receiver in self.isolated):
+        elif is_on_same_side:
             copies = rng.pick((0, 1, 1, 1, 1, 1, 1, 2))
             for _ in range(copies):
                 delay_ms = rng.below(1000 if rng.one_in(30) else 15)
@@ -229,7 +233,8 @@ class RandomRun(Cluster):
         commands = self.histories[node_id].commands
         if status.leader is not None:
             assert self.leaders.setdefault(status.term, status.leader) == status.leader
-        self.longest += commands[len(self.longest) :]
+        new_commands = commands[len(self.longest) :]
+        self.longest += new_commands
         assert commands == self.longest[: len(commands)], "the state machines differ"
 
     def recover(self):
@@ -247,6 +252,7 @@ class RandomRun(Cluster):
             self.propose(node_id)
         self.run(500)
         assert all(self.histories[node_id].commands == self.longest for node_id in members)
+        # The commands that were proposed after the faults must all be committed.
         for number in range(len(self.results) - len(members), len(self.results)):
             assert self.results[b"%d" % number] == COMMITTED
         # A command's result says how often it may have been applied.

@@ -94,7 +94,7 @@ class DriverNode:
     def boot(self):
         self.boots += 1
         self.storage = MemoryStorage(self.storage.image)
-        self.radio = FakeRadio(lambda view: self.testbed.said(self.number, bytes(view)))
+        self.radio = FakeRadio(lambda view: self.testbed.broadcast(self.number, bytes(view)))
         self.radio.router = self.new_router()
         self.drawn = 0
         self.read_log = Console(self.files, self.clock_ms).read_log
@@ -123,10 +123,10 @@ class DriverNode:
         return None
 
     def sleep_ms(self, ms):
-        self.testbed.done.append((self.number, ms))
+        self.testbed.interruptions.append((self.number, ms))
 
     def restart(self, reason):
-        self.testbed.done.append((self.number, reason))
+        self.testbed.interruptions.append((self.number, reason))
 
     def random_bytes(self, n):
         """Return `n` deterministic bytes that differ between calls, nodes and boots."""
@@ -176,7 +176,7 @@ class DriverNode:
     def values(self):
         return dict(self.driver.state_machine.items())
 
-    def found(self):
+    def durable_state(self):
         """Return the state that a recovery from this node's flash would give now."""
         return Journal(MemoryStorage(self.storage.image)).recover()
 
@@ -192,7 +192,7 @@ class Testbed:
         frames: (sender's number, frame) for every frame that was sent.
         cut: The (from, to) links that drop all frames.
         drop: None, or a function (message, to) that returns True to drop that delivery.
-        done: The pauses and restarts that were requested.
+        interruptions: (number, ms) for each requested pause, (number, reason) for each restart.
     """
 
     # Without this, pytest would collect the class because of its name.
@@ -214,7 +214,7 @@ class Testbed:
         self.cut = set()
         self.drop = None
         self.frames = []
-        self.done = []
+        self.interruptions = []
         self.client_codec = Codec(cluster_hash("demo"), SecretRing(SECRET), CLIENT_ID, 77, 1)
 
     def __getitem__(self, number):
@@ -224,7 +224,7 @@ class Testbed:
         """Return the nodes that are powered on."""
         return [node for node in self.nodes.values() if node.driver]
 
-    def said(self, number, frame):
+    def broadcast(self, number, frame):
         """Record a frame that node `number` sends, and queue it at every node that it reaches."""
         self.frames.append((number, frame))
         for node in self.on():
@@ -240,6 +240,7 @@ class Testbed:
     def read(self, frame):
         """Decode `frame` into a Message."""
         message = Message()
+        # The frame was sealed without the COPY bit, so clear that bit.
         original = frame[:1] + bytes([frame[TYPE_AT] & ~COPY]) + frame[2:]
         assert self.client_codec.decode(original, len(frame), message) is None
         return message
@@ -281,10 +282,10 @@ class Testbed:
         self.nodes[number] = DriverNode(self, number, node_id, [])
         self.boot(number)
 
-    def clone(self, of, number):
-        """Copy the flash of node `of` to another chip, and switch that on."""
-        node = DriverNode(self, number, of, self.voters)
-        node.storage = MemoryStorage(self.nodes[of].storage.image)
+    def clone(self, original, number):
+        """Copy the flash of node `original` to another chip, and switch that on."""
+        node = DriverNode(self, number, original, self.voters)
+        node.storage = MemoryStorage(self.nodes[original].storage.image)
         self.nodes[number] = node
         self.boot(number)
 
@@ -297,8 +298,8 @@ class Testbed:
 
     def leader(self):
         """Return the DriverNode that leads the latest term, or None."""
-        found = [node for node in self.on() if node.raft.role == LEADER]
-        return max(found, key=lambda node: node.raft.term) if found else None
+        leaders = [node for node in self.on() if node.raft.role == LEADER]
+        return max(leaders, key=lambda node: node.raft.term) if leaders else None
 
     def members(self):
         """Return the leader's configuration as {id: (incarnation, role)}."""
@@ -336,7 +337,7 @@ class Testbed:
         """Return the sent frames of type `kind`, optionally only those of node `number`."""
         return [frame for frame in self._sent_by(number) if frame[TYPE_AT] == kind]
 
-    def of(self, kind, number=None):
+    def messages(self, kind, number=None):
         """Return the frames of `recorded` as decoded Messages."""
         return [self.read(frame) for frame in self.recorded(kind, number)]
 
@@ -344,10 +345,10 @@ class Testbed:
         """Return the types of the sent frames, optionally only those of node `number`."""
         return {frame[TYPE_AT] for frame in self._sent_by(number)}
 
-    def made(self, type, src, incarnation=1, **fields):
+    def forge(self, type, src, incarnation=1, **fields):
         """Forge an authentic frame from node `src`."""
         codec = Codec(self.client_codec.cluster, SecretRing(SECRET), src, incarnation, 9)
-        return self.sealed(codec, type, fields)
+        return self.seal(codec, type, fields)
 
     def hello(self, src, incarnation, state, chip, answers=(), dst=EVERYONE):
         """Forge a Hello from node `src` that echoes the current clocks of the nodes `answers`."""
@@ -357,11 +358,11 @@ class Testbed:
             received = make_message(
                 HELLO, node.config.id, epoch=node.driver.transport.codec.epoch, seq=self.now_ms
             )
-            data += echo(received, False)
+            data += echo(received)
         fields = {"dst": dst, "state": state, "chip": chip, "data": data}
-        return self.made(HELLO, src, incarnation, **fields)
+        return self.forge(HELLO, src, incarnation, **fields)
 
-    def sealed(self, codec, type, fields):
+    def seal(self, codec, type, fields):
         """Return a frame with these fields, encrypted and numbered by `codec`."""
         buf = bytearray(FRAME_MAX)
         codec.now_ms = self.now_ms
@@ -378,31 +379,31 @@ class Testbed:
 
     def client_sends(self, type, dst, request=0, data=b"", kind=SESSION_COMMAND, **fields):
         """Queue a client frame at node `dst`, and return the frame."""
-        asked = {"dst": dst, "request": request, "data": data, "kind": kind}
-        frame = self.sealed(self.client_codec, type, asked | fields)
+        common_fields = {"dst": dst, "request": request, "data": data, "kind": kind}
+        frame = self.seal(self.client_codec, type, common_fields | fields)
         self[dst].radio.inbox.append(frame)
         return frame
 
     def client_receives(self, kind, dst=CLIENT_ID):
         """Return the recorded Messages of type `kind` for `dst`, and clear all recorded frames."""
-        found = []
+        messages = []
         for frame in self.recorded(kind):
             message = Message()
             if self.client_codec.decode(frame, len(frame), message) is None and message.dst == dst:
-                found.append(message)
+                messages.append(message)
         self.frames = []
-        return found
+        return messages
 
-    def introduce(self, dst, *asked):
+    def introduce(self, dst, *first_request):
         """Complete the handshake by which node `dst` verifies the client.
 
-        `asked` are the arguments of `client_sends` for the first frame, which is a poll by default.
+        `first_request` holds the arguments of `client_sends` for the first frame (default: a poll).
         """
-        if not asked:
-            asked = (POLL, dst)
-        self.client_sends(*asked)
+        if not first_request:
+            first_request = (POLL, dst)
+        self.client_sends(*first_request)
         self.run(60)
-        self.client_sends(HELLO, dst, 0, echo(self.client_receives(HELLO)[0], False))
+        self.client_sends(HELLO, dst, 0, echo(self.client_receives(HELLO)[0]))
         self.run(5)
 
     def poll(self, dst, request=0, **fields):

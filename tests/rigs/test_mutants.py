@@ -70,7 +70,10 @@ def test_mutant_survives_unless_every_killer_detects_it(given):
     [
         ("figure_8_not_committed (election safety)", COUNTED),
         ("first_start", SORT + "+ renamed.sort()\n"),
-        ("test_an_entry_of_an_older_term_is_not_counted", SORT + "+ self.renamed.sort()\n"),
+        (
+            "test_overheard_acks_do_not_commit_an_entry_of_an_older_term",
+            SORT + "+ self.renamed.sort()\n",
+        ),
     ],
     ids=["another property", "unknown name", "unknown attribute"],
 )

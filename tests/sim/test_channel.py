@@ -1,6 +1,7 @@
 """Simulated nodes change channel only on an admin request or to follow a router."""
 
 import os
+import statistics
 
 import pytest
 
@@ -34,8 +35,8 @@ class FakeCollector:
         world.add_listener(self.on_frame)
         world.air.station(OUTSIDER, channel)
         discovery_key = SecretRing(secret).discovery_key(0)
-        name = [cluster_hash(network_name(CLUSTER, generation)) for generation in (1, 2)]
-        arguments = name, discovery_key, secret_number, self, os.urandom, self.now_ms()
+        cluster_hashes = [cluster_hash(network_name(CLUSTER, generation)) for generation in (1, 2)]
+        arguments = cluster_hashes, discovery_key, secret_number, self, os.urandom, self.now_ms()
         self.is_connected = True
         if is_free:
             self.finder = ChannelFinder(*arguments, self.move, self.move)
@@ -78,7 +79,7 @@ def channels(world):
     return {node.radio.channel for node in world.alive()}
 
 
-def all_on(world, channel, limit_ms):
+def wait_for_channel(world, channel, limit_ms):
     """Wait until all nodes are on `channel` and have a leader; return the elapsed ms."""
     begin_ms = world.now_ms
 
@@ -102,7 +103,7 @@ def test_admin_request_moves_all_nodes_without_an_election():
         term = world.nodes[world.leader()].raft.term
 
         move(world, 6)
-        assert all_on(world, channel=6, limit_ms=1000) < 700
+        assert wait_for_channel(world, channel=6, limit_ms=1000) < 700
 
         world.run(1000)
         assert world.nodes[world.leader()].raft.term == term, "no node may campaign"
@@ -135,14 +136,14 @@ def test_a_node_that_was_off_finds_the_others():
         world.restart(3)
 
         assert world.nodes[3].radio.channel == 1
-        assert all_on(world, channel=11, limit_ms=8000) < 8000
+        assert wait_for_channel(world, channel=11, limit_ms=8000) < 8000
         assert write(world, 1, 0, 1) == COMMITTED
 
 
 def test_after_a_power_cut_nodes_start_on_the_same_channel():
     world = settled(1)
     move(world, 6)
-    all_on(world, channel=6, limit_ms=1000)
+    wait_for_channel(world, channel=6, limit_ms=1000)
 
     for node_id in world.nodes:
         world.crash(node_id)
@@ -167,27 +168,27 @@ def test_nodes_on_different_channels_find_each_other():
     world.crash(far[0])
     world.run(6000)
     world.links.heal()
-    world.run_until_true(lambda: False, 12000)
-    assert len(channels(world)) == 1 or world.run_until_true(lambda: len(channels(world)) == 1, 500)
+    world.run(12_000)
+    # A node may be visiting another channel just now, so allow it time to return.
+    assert world.run_until_true(lambda: len(channels(world)) == 1, 500)
     assert world.run_until_true(lambda: world.leader() is not None, 3000)
     assert write(world, 1, 0, 1) == COMMITTED
 
 
 @pytest.mark.slow
 def test_a_router_moves_the_collector_and_the_nodes_follow():
-    times = []
+    times_ms = []
 
     for seed in range(10):
         world = settled(seed)
         collector = FakeCollector(world, 1)
         world.run(5000)
         collector.move(2 + seed)
-        times.append(all_on(world, 2 + seed, limit_ms=30000))
+        times_ms.append(wait_for_channel(world, 2 + seed, limit_ms=30000))
         assert write(world, 1, 0, 1) == COMMITTED
-    times.sort()
 
-    assert times[5] < 7000, times
-    assert times[-1] < 12000, times
+    assert statistics.median_high(times_ms) < 7000, times_ms
+    assert max(times_ms) < 12000, times_ms
 
 
 def test_frames_on_other_channels_do_not_count_as_lost():
@@ -220,8 +221,8 @@ def test_frames_on_other_channels_do_not_count_as_lost():
 def test_a_collector_stays_on_the_channel_on_which_nodes_answer():
     """A collector may also hear an adjacent channel, or another cluster with the same name."""
     world = settled(4)
-    beside = []
-    world.add_listener(beside.append)
+    frames = []
+    world.add_listener(frames.append)
     world.run(200)
     collector = FakeCollector(world, 1, is_free=True)
 
@@ -229,7 +230,8 @@ def test_a_collector_stays_on_the_channel_on_which_nodes_answer():
         if channel != 1:
             move(world, channel)
         for _ in range(200):
-            collector.finder.on_frame(beside[-1], len(beside[-1]), collector.now_ms())
+            # Whatever its channel, the collector overhears the newest frame.
+            collector.finder.on_frame(frames[-1], len(frames[-1]), collector.now_ms())
             world.run(50)
         assert collector.channel == channel
 
@@ -240,11 +242,11 @@ def test_only_a_holder_of_the_secret_can_move_a_cluster():
     world = settled(3)
     overheard = record_frames(world, DISCOVER, ANNOUNCE)
     collector = FakeCollector(world, 9)
-    all_on(world, channel=9, limit_ms=60000)
+    wait_for_channel(world, channel=9, limit_ms=60000)
     collector.on = False
     world.run(12000)
     move(world, 3)
-    all_on(world, channel=3, limit_ms=1000)
+    wait_for_channel(world, channel=3, limit_ms=1000)
     attacker = FakeCollector(world, 9, secret=bytes(32))
 
     for channel in (9, 3, 4):

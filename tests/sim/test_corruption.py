@@ -15,7 +15,7 @@ from raftnow.tools.sim.board.app_node import AppNode
 from raftnow.tools.sim.world import World
 from tests.harness.marks import slow_except
 
-FOUND_MS = 10_000
+WAIT_MS = 10_000
 PUMP_PIN = 4
 
 
@@ -49,7 +49,7 @@ def test_only_the_diverged_node_stops_until_it_is_repaired(seed):
     world.run(4000)
     victim = random.choice((world.leader(), *pumping(world), random.choice(list(world.nodes))))
     world.nodes[victim].running.state_machine.apply(set_command("damage", True))
-    assert world.run_until_true(lambda: diverged(world), FOUND_MS) == [victim]
+    assert world.run_until_true(lambda: diverged(world), WAIT_MS) == [victim]
 
     world.run(600)
     assert victim not in pumping(world)
@@ -62,7 +62,7 @@ def test_only_the_diverged_node_stops_until_it_is_repaired(seed):
     assert store.leases()[LOCK + b"pump"]
 
     world.nodes[victim].service(CorruptionCheck).repair()
-    assert world.run_until_true(lambda: not world.nodes[victim].alive, FOUND_MS)
+    assert world.run_until_true(lambda: not world.nodes[victim].alive, WAIT_MS)
 
     world.run(6000)
     assert diverged(world) == []
@@ -75,7 +75,7 @@ def test_only_the_diverged_node_stops_until_it_is_repaired(seed):
 @pytest.mark.costly(fast_cases=2)
 def test_with_few_voters_a_damaged_leader_never_stops_a_healthy_node(nodes, voters):
     world = unchecked_world(1, nodes, voters=voters)
-    victim = world.run_until_true(world.leader, FOUND_MS)
+    victim = world.run_until_true(world.leader, WAIT_MS)
     world.run(4000)
 
     world.nodes[victim].running.state_machine.apply(set_command("damage", True))

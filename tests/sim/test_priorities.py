@@ -38,7 +38,7 @@ def keep_reading(cluster: BenchCluster, node_id: int, tasks: int) -> list[int]:
     [(3, 8, 0), (3, 0, 8), (5, 4, 4), pytest.param(15, 1, 1, marks=pytest.mark.slow)],
 )
 @pytest.mark.costly(fast_cases=1)
-def test_readers_cost_no_lock_and_no_write(nodes, on_leader, on_followers):
+def test_busy_readers_cause_no_lost_lock_and_no_failed_write(nodes, on_leader, on_followers):
     cluster = BenchCluster(nodes)
     world = cluster.world
     node_id = cluster.followers()[0]

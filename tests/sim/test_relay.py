@@ -30,7 +30,7 @@ def relaying(world):
     ]
 
 
-def writes(world, node_id):
+def can_write(world, node_id):
     """Return whether a write on `node_id` commits within a second."""
     proposal = world.propose(node_id, set_command("x", len(world.history.proposals)))
     return world.run_until_true(lambda: proposal.code, 1000) == COMMITTED
@@ -40,7 +40,7 @@ def test_far_node_writes_and_reads():
     world = in_a_row(leader=1, nodes=3)
 
     assert world.relays() == {3: 2}
-    assert writes(world, 3)
+    assert can_write(world, 3)
     reading = world.read(3)
     assert world.run_until_true(lambda: reading.code, 500) == COMMITTED
 
@@ -48,7 +48,7 @@ def test_far_node_writes_and_reads():
 def test_frames_pass_through_two_relay_nodes():
     world = in_a_row(leader=2, nodes=5)
     assert world.relays() == {4: 3, 5: 4}
-    assert writes(world, 5)
+    assert can_write(world, 5)
 
 
 def test_relay_node_that_the_leader_does_not_hear_uses_a_relay_node():
@@ -59,8 +59,8 @@ def test_relay_node_that_the_leader_does_not_hear_uses_a_relay_node():
     world.run(10_000)
 
     assert world.relays() == {4: 3, 5: 4}
-    assert writes(world, 4)
-    assert writes(world, 5)
+    assert can_write(world, 4)
+    assert can_write(world, 5)
 
 
 @pytest.mark.parametrize("helper", [2, 3, 4, 5, 6])
@@ -84,7 +84,7 @@ def test_another_node_takes_over_from_a_dead_relay_node():
     world.run(1000)
 
     assert len(relaying(world)) == 1
-    assert writes(world, 5)
+    assert can_write(world, 5)
 
 
 def test_far_nodes_share_a_relay_node():
@@ -108,7 +108,7 @@ def test_relaying_ends_when_the_leader_is_in_range_again_despite_loss():
 
     assert not relaying(world)
     assert not world.relays()
-    assert writes(world, 3)
+    assert can_write(world, 3)
 
 
 def test_relaying_ends_when_the_relay_node_becomes_leader():
@@ -147,7 +147,7 @@ def test_node_on_a_one_way_link_is_served_without_interruption(link, nodes):
     world.run(5000)
     for _ in range(12):
         assert list(world.relays()) == [3]
-        assert writes(world, 3)
+        assert can_write(world, 3)
         world.run(1000)
     world.links.heal()
     world.run(11_000)
@@ -179,7 +179,7 @@ def test_new_node_that_the_leader_does_not_hear_joins():
     assert world.run_until_true(lambda: all_follow(world), 15_000)
 
     world.run(6000)
-    assert writes(world, 4)
+    assert can_write(world, 4)
 
 
 def test_new_nodes_that_have_long_waited_for_a_leader_ask_for_no_relay():
@@ -243,7 +243,10 @@ def test_copies_count_against_the_airtime_share():
     # Use up the burst allowance.
     before_us = load(2000)
 
-    assert 0.25 < (load(1000) - before_us) / 1_000_000 < 0.33
+    after_us = load(1000)
+
+    share = (after_us - before_us) / 1_000_000
+    assert 0.25 < share < 0.33
 
 
 @pytest.mark.parametrize("target", [1, 5])
@@ -355,8 +358,8 @@ def test_row_elects_a_leader_although_its_middle_node_is_no_voter(change):
     assert world.run_until_true(lambda: world.leader() and all_follow(world), 10_000)
 
     world.run(4000)
-    assert writes(world, 1)
-    assert writes(world, 3)
+    assert can_write(world, 1)
+    assert can_write(world, 3)
 
 
 @pytest.mark.slow
@@ -383,7 +386,8 @@ def test_row_elects_a_leader_whichever_nodes_vote(seed):
 @pytest.mark.costly
 def test_few_of_ten_nodes_relay_at_a_time_without_a_majority(members, voters, erased):
     world = led_by(leader=1, nodes=members, voters=voters)
-    for node_id in range(1, voters // 2 + 2):
+    majority = voters // 2 + 1
+    for node_id in range(1, majority + 1):
         world.crash(node_id)
     # An erased node does not know the size of the cluster.
     for node_id in erased:
@@ -401,7 +405,7 @@ def test_few_of_ten_nodes_relay_at_a_time_without_a_majority(members, voters, er
 
     mean_relay_nodes = sum(map(len, turns)) / len(turns)
     assert 0 < mean_relay_nodes < (4 if erased else 2)
-    assert not set.intersection(*turns)
+    assert not set.intersection(*turns), "no node relays all the time"
 
 
 def test_votes_are_not_relayed_on_request():
@@ -416,12 +420,13 @@ def test_votes_are_not_relayed_on_request():
     assert not any(frame[TYPE_AT] - COPY in (VOTE_REQUEST, VOTE) for frame in world.sent)
 
 
-def test_recording_is_not_amplified_and_starts_no_relay():
+def test_replayed_frames_are_not_relayed_and_start_no_relay():
     world = in_a_row(leader=1, nodes=3)
     recorded = [original_of(frame) for frame in world.sent]
     assert any(frame[TYPE_AT] == RELAY_REQUEST for frame in recorded)
 
     world.crash(3)
+    # Replay twice: while node 2 still relays for the dead node, and after it has stopped.
     for is_relaying in (True, False):
         before = world.checks.counts["relayed"]
         for frame in recorded:
@@ -437,19 +442,19 @@ def test_recording_is_not_amplified_and_starts_no_relay():
 def test_far_node_joins_and_receives_a_snapshot():
     world = led_by(leader=1, nodes=3, settings={"snapshot_entries": 4, "keep_entries": 0})
     for _ in range(10):
-        assert writes(world, 1)
+        assert can_write(world, 1)
 
     world.join(4)
     world.links.partition([[1, 2, 3], [3, 4]])
     assert world.run_until_true(world.checks.all_equal, 8000)
     assert world.checks.counts["installed"] == 1
-    assert writes(world, 4)
+    assert can_write(world, 4)
 
     # A learner requests no votes, but it does request a relay.
     world.reset(4)
     world.run(5000)
     assert world.relays() == {4: 3}
-    assert writes(world, 4)
+    assert can_write(world, 4)
 
 
 def test_far_node_follows_a_channel_change():
@@ -459,7 +464,7 @@ def test_far_node_follows_a_channel_change():
     world.run(1500)
 
     assert {node.radio.channel for node in world.alive()} == {6}
-    assert writes(world, 3)
+    assert can_write(world, 3)
 
 
 def test_two_relay_nodes_that_cannot_sense_each_other():
@@ -472,12 +477,12 @@ def test_two_relay_nodes_that_cannot_sense_each_other():
     world.run(3000)
 
     assert relaying(world) == [4, 5]
-    assert all(writes(world, node_id) for node_id in (6, 7, 6, 7))
+    assert all(can_write(world, node_id) for node_id in (6, 7, 6, 7))
 
 
 @pytest.mark.parametrize("loss", [0, 0.05])
 @pytest.mark.costly(fast_cases=1)
-def test_fully_connected_cluster_sends_not_one_frame_more(loss):
+def test_relay_setting_changes_no_frame_in_a_fully_connected_cluster(loss):
     """This covers the first start, writes, a failover, a dead node and a node that joins."""
     sent = []
 
@@ -486,7 +491,7 @@ def test_fully_connected_cluster_sends_not_one_frame_more(loss):
 
         world.links.lose(loss)
         world.run(3000)
-        assert all(writes(world, node_id) for node_id in world.nodes)
+        assert all(can_write(world, node_id) for node_id in world.nodes)
 
         leader = world.leader()
         world.crash(leader)
@@ -509,4 +514,5 @@ def test_disabled_node_neither_asks_nor_relays():
         world.run(1500)
 
         assert not world.checks.counts["relayed"]
-        assert bool(world.relays()) == (disabled == 2)
+        is_relay_requested = bool(world.relays())
+        assert is_relay_requested == (disabled == 2)

@@ -188,6 +188,7 @@ def test_replay_attack_does_no_harm():
 
     assert faults.kinds == ["replays"]
     assert len(world.checks.leaders) == 1
+    # The last few proposals may still be pending.
     for proposal in world.history.proposals[:-5]:
         assert proposal.code not in (None, INDETERMINATE)
     assert sum(node.driver.transport.drops["replay"] for node in world.nodes.values()) > 20
@@ -216,6 +217,7 @@ def test_replayed_requests_do_not_starve_writes(kind, mhz, apart_ms):
     world.run(12_000)
     proposals = []
 
+    # Replay the newest eight frames in turn, and write after every fifth replay.
     for number in range(500):
         world.send_from_outside(recorded[-1 - number % min(8, len(recorded))])
         if number % 5 == 0:

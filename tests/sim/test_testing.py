@@ -8,7 +8,7 @@ from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools.sim.workloads import histories
 
 _HEAD = "import asyncio, random, time\nfrom machine import ADC, Pin\nasync def main(cluster):\n"
-DICE = (
+PRINTS_RANDOM_NUMBERS = (
     "while True:",
     "    print(random.random(), time.ticks_ms())",
     "    await asyncio.sleep(random.uniform(0.1, 0.3))",
@@ -99,7 +99,7 @@ def test_ends_of_a_row_depend_on_the_node_between_them(app):
 
 
 def test_seed_determines_the_run_even_if_simulations_are_interleaved(app):
-    path = app(*DICE)
+    path = app(*PRINTS_RANDOM_NUMBERS)
 
     with Simulation(path) as one, Simulation(path) as same, Simulation(path, seed=2) as other:
         for _ in range(2):
@@ -107,9 +107,10 @@ def test_seed_determines_the_run_even_if_simulations_are_interleaved(app):
                 sim.chaos(1)
 
     outputs = [[node.output for node in sim.nodes] for sim in (one, same, other)]
-    assert outputs[0] == outputs[1]
-    assert outputs[1] != outputs[2]
-    assert outputs[0][0] != outputs[0][1]
+    first_run, with_same_seed, with_other_seed = outputs
+    assert first_run == with_same_seed
+    assert first_run != with_other_seed
+    assert first_run[0] != first_run[1], "each node has its own random numbers"
 
 
 def test_chaos_restarts_nodes_and_leaves_the_store_to_the_app(app):

@@ -81,6 +81,7 @@ def test_ephemeral_keys_of_a_dead_learner_last_five_seconds_and_then_go_quickly(
 
     assert len(world.checks.store.leases()) == count
     assert is_true_within(cluster, 1200, lambda: len(world.checks.store.leases()) < count)
+    # At least 30 keys must expire per second.
     assert is_true_within(cluster, 1000 * count // 30, lambda: not world.checks.store.leases())
 
 

@@ -168,18 +168,18 @@ def test_watch_yields_the_current_values_and_then_only_changes():
     nodes = Nodes()
     nodes.do(nodes[1].update({"t/b": 2, "t/a": 1, "u": 3}))
     nodes.run(100)
-    one = []
-    some = []
-    every = []
+    of_key = []
+    of_prefix = []
+    of_store = []
 
     async def scenario():
         cluster = nodes[2]
         tasks = [
             asyncio.create_task(collect(watcher, pairs))
             for watcher, pairs in (
-                (cluster.watch(5), one),
-                (cluster.watch(prefix="t/"), some),
-                (cluster.watch(), every),
+                (cluster.watch(5), of_key),
+                (cluster.watch(prefix="t/"), of_prefix),
+                (cluster.watch(), of_store),
             )
         ]
         for changes in ({"u": 3}, {5: 1}, {5: 1}, {5: True}, {"t/a": None}, {5: None}):
@@ -190,11 +190,12 @@ def test_watch_yields_the_current_values_and_then_only_changes():
 
     nodes.do(scenario(), ms=2000)
 
-    assert one == [("5", None), ("5", 1), ("5", True), ("5", None)]
-    assert one[2][1] is True
-    assert some == [("t/a", 1), ("t/b", 2), ("t/a", None)]
+    assert of_key == [("5", None), ("5", 1), ("5", True), ("5", None)]
+    _, third_value = of_key[2]
+    assert third_value is True, "the comparison above cannot tell True from 1"
+    assert of_prefix == [("t/a", 1), ("t/b", 2), ("t/a", None)]
     at_the_start = [("t/a", 1), ("t/b", 2), ("u", 3)]
-    assert every == at_the_start + [("5", 1), ("5", True), ("t/a", None), ("5", None)]
+    assert of_store == at_the_start + [("5", 1), ("5", True), ("t/a", None), ("5", None)]
 
 
 def test_watcher_ends_with_the_store_across_snapshots_overflows_and_cancellations():
@@ -228,6 +229,7 @@ def test_watcher_ends_with_the_store_across_snapshots_overflows_and_cancellation
             if random.below(4):
                 change(store, (1, 3, 90)[random.below(3)])
             else:
+                # These changes arrive in a snapshot.
                 other = KeyValueStore()
                 other.restore([store.snapshot()])
                 change(other, 10)
@@ -269,7 +271,8 @@ def test_nodes_are_the_current_members():
     assert len(cluster.nodes) == 3
 
     nodes.testbed.at_leader(membership.change_role, node.id, REMOVED)
-    assert [one.id for one in cluster.nodes] == [one for one in (1, 2, 3) if one != node.id]
+    remaining_ids = [node_id for node_id in (1, 2, 3) if node_id != node.id]
+    assert [member.id for member in cluster.nodes] == remaining_ids
 
 
 def test_isolated_node_loses_its_quorum_within_the_bound_and_regains_it():
@@ -310,7 +313,7 @@ def test_follower_that_is_not_heard_has_no_quorum():
         nodes = Nodes()
         mute = nodes.follower()
         leader = nodes.leader()
-        unheard = {(mute, other) for other in nodes.seen}
+        unheard = {(mute, other) for other in nodes.clusters}
         nodes.testbed.cut = set(unheard)
         if has_gap:
             nodes.testbed.cut.add((leader, mute))
@@ -318,7 +321,8 @@ def test_follower_that_is_not_heard_has_no_quorum():
         nodes.do(nodes[leader].set("lamp", True))
         nodes.testbed.cut = unheard
         nodes.run(bound_ms)
-        assert nodes.do(nodes[mute].get("lamp", False, stale=True)) is not has_gap
+        sees_the_write = nodes.do(nodes[mute].get("lamp", False, stale=True))
+        assert sees_the_write is not has_gap
         assert not nodes[mute].has_quorum
         assert nodes[mute].leader is None
 
@@ -352,6 +356,7 @@ def test_no_node_has_a_quorum_while_heartbeats_arrive_but_entries_do_not():
 
 
 def test_freshness_bound_counts_from_a_commit_that_the_leader_has_missed():
+    """One follower commits an entry, but its ack is lost. The other two nodes are then stale."""
     nodes = Nodes()
     leader = nodes.leader()
     ahead = nodes.follower()

@@ -25,7 +25,7 @@ def test_tasks_of_all_nodes_enter_one_at_a_time_with_rising_tokens():
     assert len(set(events)) == 4
 
 
-def test_body_is_cancelled_once_and_lock_lost_is_raised_even_if_it_catches_that():
+def test_lost_lock_cancels_the_body_once_and_raises_even_if_the_body_ignores_the_cancellation():
     nodes = Nodes()
     cancelled = []
     node_id = nodes.follower()
@@ -78,7 +78,7 @@ def test_cancellation_from_outside_stays_a_cancellation_and_frees_the_lock():
     nodes.do(main(), ms=1000)
 
 
-def ending_of_a_holder(body, steps):
+def errors_of_a_holder(body, steps):
     """Return the types of the exceptions that a holder raises after its lease has run out.
 
     The `steps` happen before the holder runs again: "cancel" cancels its task from outside,
@@ -126,9 +126,9 @@ def test_cancellation_from_outside_stays_a_cancellation_when_the_lock_is_lost_to
         lambda: asyncio.wait_for(forever(), 60),
         lambda: together(forever(), forever()),
     ):
-        assert ending_of_a_holder(body, ["lose"]) == [raftnow.LockLost]
-        assert ending_of_a_holder(body, ["lose", "cancel"]) == [asyncio.CancelledError]
-        assert ending_of_a_holder(body, ["cancel", "lose"]) == [asyncio.CancelledError]
+        assert errors_of_a_holder(body, ["lose"]) == [raftnow.LockLost]
+        assert errors_of_a_holder(body, ["lose", "cancel"]) == [asyncio.CancelledError]
+        assert errors_of_a_holder(body, ["cancel", "lose"]) == [asyncio.CancelledError]
 
 
 def test_update_with_a_lock_commits_only_while_it_is_held():
@@ -179,6 +179,7 @@ def test_bad_arguments_raise():
 
 def test_full_store_has_space_for_five_locks_with_the_longest_names():
     async def enter(count):
+        """Hold `count` nested locks, and write the same values again inside them."""
         if count:
             async with nodes[1].lock("%32d" % count):
                 await enter(count - 1)
@@ -186,8 +187,9 @@ def test_full_store_has_space_for_five_locks_with_the_longest_names():
             # A write that needs no more space still succeeds.
             await nodes[2].update(values)
 
-    # The first values use all bytes of the store, and the second ones all its keys.
-    for values in {"a": "x" * 97}, {key: 0 for key in range(11)}:
+    using_all_bytes = {"a": "x" * 97}
+    using_all_keys = {key: 0 for key in range(11)}
+    for values in (using_all_bytes, using_all_keys):
         nodes = Nodes(bytes_max=100)
 
         nodes.do(nodes[2].update(values))
@@ -256,13 +258,13 @@ def test_timeout_limits_the_wait_but_not_the_body():
     nodes = Nodes()
 
     async def main():
-        holder = asyncio.create_task(attempt(nodes, 1, 0.2, 1000))
+        holder = asyncio.create_task(attempt(nodes, 1, timeout=0.2, body_ms=1000))
         await nodes.sleep(200)
         for node_id, timeout in ((1, 0), (2, 0), (2, 0.3)):
             has_entered, waited_ms = await attempt(nodes, node_id, timeout)
             assert not has_entered
             assert 0 <= waited_ms - 1000 * timeout <= 10
-        waiter_has_entered, _ = await attempt(nodes, 3, 5)
+        waiter_has_entered, _ = await attempt(nodes, 3, timeout=5)
         holder_has_entered, _ = await holder
         assert waiter_has_entered
         assert holder_has_entered
@@ -278,7 +280,8 @@ def test_timeout_of_zero_acquires_a_free_lock_even_before_its_last_release_is_co
             has_entered, _ = await attempt(nodes, 2, timeout)
             assert has_entered
         await nodes.sleep(50)
-        results = await together(*[attempt(nodes, node_id, 0, 200) for node_id in (1, 2, 3)])
+        attempts = [attempt(nodes, node_id, timeout=0, body_ms=200) for node_id in (1, 2, 3)]
+        results = await together(*attempts)
         assert sorted([has_entered for has_entered, _ in results]) == [False, False, True]
 
     nodes.do(main(), ms=1500)
@@ -289,8 +292,9 @@ def test_wait_without_a_quorum_ends_and_leaves_no_lock_behind():
     node_id = nodes.follower()
 
     nodes.isolate(node_id)
-    assert nodes.do(attempt(nodes, node_id, 0.5), ms=600) == (False, 500)
-    assert nodes.do(attempt(nodes, node_id, 0), ms=3100) == (False, 3000)
+    assert nodes.do(attempt(nodes, node_id, timeout=0.5), ms=600) == (False, 500)
+    # A timeout of 0 allows one attempt, which fails only after three seconds without a quorum.
+    assert nodes.do(attempt(nodes, node_id, timeout=0), ms=3100) == (False, 3000)
 
     nodes.testbed.heal()
     nodes.run(700)
@@ -303,7 +307,7 @@ def test_holder_names_the_node_that_is_inside():
     async def main():
         assert await nodes[1].holder("pump") is None
         async with nodes[2].lock("pump"):
-            for cluster in nodes.seen.values():
+            for cluster in nodes.clusters.values():
                 assert await cluster.holder("pump") == cluster.nodes[1]
                 assert await cluster.holder("other") is None
         assert await nodes[2].holder("pump", stale=True) is None

@@ -62,7 +62,7 @@ def bundle_of(letter, size=_SIZE):
     return (header + letter * size)[:size]
 
 
-def arrive(bundle, rng):
+def download_app(bundle, rng):
     """Deliver all chunks in random order, with duplicates, and return the app's number."""
     number = number_of(bundle)
     download = Download(FILES, number, len(bundle))
@@ -82,7 +82,7 @@ def arrive(bundle, rng):
         if offsets:
             assert not download.take(offset, data)
 
-    assert [found for found in download.check() if found is not None] == [True]
+    assert [verdict for verdict in download.check() if verdict is not None] == [True]
     return number
 
 
@@ -90,30 +90,30 @@ def test_chunks_may_arrive_in_any_order_with_little_flash_wear():
     """At most the blocks of the app and four more are erased."""
     rng = Rng(1)
     with AppFolder("apps") as folder:
-        kept = []
+        numbers = []
         for letter in b"abcde":
             bundle = bundle_of(bytes([letter]))
             erases = folder.disk.erases if folder.disk else 0
 
-            if len(kept) > 2:
-                app_files.remove(FILES, kept[-3])
-            kept.append(arrive(bundle, rng))
+            if len(numbers) > 2:
+                app_files.remove(FILES, numbers[-3])
+            numbers.append(download_app(bundle, rng))
 
             if folder.disk:
                 app_blocks = (_SIZE + _BLOCK - 1) // _BLOCK
                 assert folder.disk.erases - erases <= app_blocks + 4
-            app = app_files.load(FILES, kept[-1])
+            app = app_files.load(FILES, numbers[-1])
 
             assert b"".join([app.read(at) for at in range(0, _SIZE, APP_CHUNK_MAX)]) == bundle
             assert app.read(300) == bundle[300 : 2 * APP_CHUNK_MAX]
             app.close()
-        assert sorted(app_files.numbers(FILES)) == sorted(kept[-3:])
-        assert [number for number in kept if app_files.is_intact(FILES, number)] == kept[-3:]
+        assert sorted(app_files.numbers(FILES)) == sorted(numbers[-3:])
+        assert [number for number in numbers if app_files.is_intact(FILES, number)] == numbers[-3:]
 
 
 def test_the_modules_of_an_app_are_files_in_a_folder():
     with AppFolder("apps"):
-        number = arrive(bundle_of(b"a", 500), Rng(2))
+        number = download_app(bundle_of(b"a", 500), Rng(2))
         folder = app_files.AppFileSystem(app_files.load(FILES, number))
         assert folder.names == ["lamp", "rooms"]
         raises(OSError, folder.stat, "/lamp.py")
@@ -137,7 +137,7 @@ def test_an_incomplete_or_damaged_app_is_deleted():
         download.close()
         assert not app_files.is_intact(FILES, number)
 
-        arrive(bundle, Rng(3))
+        download_app(bundle, Rng(3))
         with open("raftnow-pushed/%d" % number, "r+b") as file:
             file.seek(250)
             file.write(b"b")
@@ -218,6 +218,7 @@ def test_download_succeeds_while_the_running_app_fills_the_flash():
 
 def test_an_empty_block_of_the_reserve_is_filled_again():
     with AppFolder("apps"):
+        # Each sum is the number of 4 KB blocks that were written.
         assert sum(FILES.keep_reserve()) == FILES.reserve_kb() // 4
         open("raftnow-reserve/3", "wb").close()
         assert sum(FILES.keep_reserve()) == 1
@@ -228,13 +229,13 @@ OLD = {"same.json": b"1", "goal": b"21", "www/a b/index.html": b"old" * 50, "gon
 NEW = {"same.json": b"1", "goal": b"22", "www/a b/index.html": b"new" * 50, "www/empty": b""}
 
 
-def with_files(files):
+def store_app(files):
     """Store an app that has `files`, and return its number."""
     bundle = b"app 0\n"
     for path, data in sorted(files.items()):
         stamp = sha256(data).digest()[:8].hex()
         bundle += ("%d %s %s\n" % (len(data), stamp, path)).encode() + data
-    return arrive(bundle, Rng(4))
+    return download_app(bundle, Rng(4))
 
 
 def unpacked(number, paths):
@@ -250,8 +251,8 @@ def unpacked(number, paths):
 def test_power_cut_at_any_flash_operation_leaves_the_old_files_or_the_new_ones():
     """The node may run either app afterwards. A file that the app has saved is not touched."""
     with AppFolder("apps") as folder:
-        old_app = with_files(OLD)
-        new_app = with_files(NEW)
+        old_app = store_app(OLD)
+        new_app = store_app(NEW)
         saved = {"same.json": b"saved"}
         apps = [(old_app, OLD | saved), (new_app, NEW | saved)]
         assert unpacked(old_app, OLD) == OLD
@@ -265,6 +266,7 @@ def test_power_cut_at_any_flash_operation_leaves_the_old_files_or_the_new_ones()
             folder.mount(before).cut_at = operation
             try:
                 list(unpack(FILES, new_app))
+                # The unpacking has ended before the cut, so every operation has been tried.
                 assert operation > 10
                 break
             except FlashPowerCut:
@@ -280,7 +282,7 @@ def test_power_cut_at_any_flash_operation_leaves_the_old_files_or_the_new_ones()
 def test_file_that_the_next_app_lacks_is_deleted_unless_it_was_changed():
     """The files are deleted while the flash is full."""
     with AppFolder("apps") as folder:
-        number = with_files(OLD)
+        number = store_app(OLD)
         unpacked(number, OLD)
         with open("goal", "wb") as file:
             file.write(b"19")
@@ -296,8 +298,8 @@ def test_file_that_the_next_app_lacks_is_deleted_unless_it_was_changed():
 
 def test_file_that_does_not_fit_changes_nothing():
     with AppFolder("apps") as folder:
-        old = with_files(OLD)
-        new = with_files(OLD | {"goal": bytes(3 * _BLOCK)})
+        old = store_app(OLD)
+        new = store_app(OLD | {"goal": bytes(3 * _BLOCK)})
         unpacked(old, OLD)
 
         if folder.disk:
@@ -311,8 +313,10 @@ def test_file_that_does_not_fit_changes_nothing():
 
 def use_all_space(folder):
     """Fill the flash, as an app with a growing log does."""
+    if not folder.disk:
+        return
     try:
-        while folder.disk:
+        while True:
             with open("other", "ab") as file:
                 file.write(bytes(_BLOCK))
     except OSError:
@@ -321,10 +325,10 @@ def use_all_space(folder):
 
 def fill(free):
     """Fill the flash until only `free` bytes remain."""
-    block, _, _, blocks = os.statvfs("/flash")[:4]
+    block_size, _, _, free_blocks = os.statvfs("/flash")[:4]
     with open("other", "wb") as file:
         try:
-            for _ in range(blocks - free // block):
-                file.write(bytes(block))
+            for _ in range(free_blocks - free // block_size):
+                file.write(bytes(block_size))
         except OSError:
             pass

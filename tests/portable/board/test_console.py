@@ -6,14 +6,21 @@ from raftnow.firmware.board import crashes
 from raftnow.firmware.board.console import HEAD, POSITION_MASK, QUERY, Console
 from raftnow.tools.sim.hardware.memory_storage import MemoryFiles
 
+# The numbers by which a query names a log.
+OUTPUT = 0
+CRASH_LOG = 1
+OLD_CRASH_LOG = 2
+
+UPTIME_S = 26
+
 
 def new_console():
     files = MemoryFiles()
-    return Console(files, lambda: 26_500), files
+    return Console(files, lambda: 1000 * UPTIME_S + 500), files
 
 
 def ask(console, log, position, size=1000):
-    """Read from a log: 0 is the console's output, 1 the crash log, and 2 the old crash log.
+    """Read at most `size` bytes of `log` from `position`, as a client does.
 
     Returns (the log's end position, the bytes left up to there, the uptime in seconds, data).
     """
@@ -23,7 +30,7 @@ def ask(console, log, position, size=1000):
     return unpack(HEAD, answer[:head_size]) + (answer[head_size:],)
 
 
-def test_time_follows_new_output_at_most_once_a_second():
+def test_timestamp_is_appended_to_new_output_at_most_once_a_second():
     console, _ = new_console()
 
     for text, now_s in (b"", 15), (b"a", 16), (b"b", 16), (b"", 17), (b"", 18):
@@ -31,27 +38,28 @@ def test_time_follows_new_output_at_most_once_a_second():
         console.note_time(now_s)
 
     # Each time is in hexadecimal, between the separators 0x1E and 0x1F.
-    assert ask(console, log=0, position=0) == (10, 10, 26, b"a\x1e10\x1fb\x1e11\x1f")
-    assert ask(console, log=0, position=4, size=calcsize(HEAD) + 2) == (10, 6, 26, b"\x1fb")
-    assert ask(console, log=0, position=10) == (10, 0, 26, b"")
+    assert ask(console, OUTPUT, position=0) == (10, 10, UPTIME_S, b"a\x1e10\x1fb\x1e11\x1f")
+    assert ask(console, OUTPUT, position=4, size=calcsize(HEAD) + 2) == (10, 6, UPTIME_S, b"\x1fb")
+    assert ask(console, OUTPUT, position=10) == (10, 0, UPTIME_S, b"")
 
 
 def test_only_the_newest_output_is_kept_also_when_the_position_wraps():
     console, _ = new_console()
-    console.end = POSITION_MASK - 700
+    start = POSITION_MASK - 700
+    console.end = start
     written = b""
 
     for number, size in enumerate((1, 300, 146, 1, 2000, 446, 447, 448, 0, 5)):
-        data = bytes([65 + (number + at) % 26 for at in range(size)])
+        data = bytes([ord("A") + (number + at) % 26 for at in range(size)])
         written += data
         console.write(bytearray(data))
 
-        end, left, _, kept = ask(console, log=0, position=POSITION_MASK - 700)
+        end, left, _, kept = ask(console, OUTPUT, position=start)
 
         # The console keeps 447 bytes.
         assert kept == written[-447:]
         assert left == len(kept)
-        assert end == (POSITION_MASK - 700 + len(written)) & POSITION_MASK
+        assert end == (start + len(written)) & POSITION_MASK
 
 
 def test_both_files_of_the_crash_log_are_read_from_any_position():
@@ -59,12 +67,13 @@ def test_both_files_of_the_crash_log_are_read_from_any_position():
 
     list(crashes.write(files, "older"))
     files.rename(crashes.LOG, crashes.OLD_LOG)
-    assert ask(console, log=1, position=0) == (0, 0, 26, b"")
+    assert ask(console, CRASH_LOG, position=0) == (0, 0, UPTIME_S, b"")
 
     list(crashes.write(files, "new"))
-    assert ask(console, log=1, position=1) == (5, 4, 26, b"ew\n\n")
-    assert ask(console, log=1, position=99) == (5, 0, 26, b"")
-    assert ask(console, log=2, position=0)[3] == b"older\n\n"
+    assert ask(console, CRASH_LOG, position=1) == (5, 4, UPTIME_S, b"ew\n\n")
+    assert ask(console, CRASH_LOG, position=99) == (5, 0, UPTIME_S, b"")
+    _, _, _, data = ask(console, OLD_CRASH_LOG, position=0)
+    assert data == b"older\n\n"
 
 
 def test_malformed_query_has_an_empty_answer():

@@ -18,15 +18,19 @@ WATCHDOG = 3
 DEEP_SLEEP = 4
 SOFT = 5
 
+# The results of `boot` if there is no unlogged crash.
+STARTS = (None, False)
+STAYS_AT_REPL = (None, True)
+
 
 def read(path=LOG):
     with open(path) as file:
         return file.read()
 
 
-def boot(numbers, cause):
+def boot(nvs, cause):
     """Boot a node, and return (the crash that it could not log, whether it stays at the REPL)."""
-    node = Crashes(numbers)
+    node = Crashes(nvs)
     crash = node.count_unlogged(cause)
     stops = node.limit_reached()
     if not stops:
@@ -35,73 +39,73 @@ def boot(numbers, cause):
 
 
 def test_several_crashes_in_a_row_stop_the_node_only_once():
-    numbers = MemoryIntegers()
-    assert boot(numbers, POWER_ON) == (None, False)
+    nvs = MemoryIntegers()
+    assert boot(nvs, POWER_ON) == STARTS
     for n in range(1, CRASHES_MAX):
-        assert Crashes(numbers).crashed()
-        assert boot(numbers, RESET) == (None, False), n
+        assert Crashes(nvs).crashed()
+        assert boot(nvs, RESET) == STARTS, n
 
-    Crashes(numbers).crashed()
-    assert boot(numbers, RESET) == (None, True)
-    assert boot(numbers, RESET) == (None, False)
-    assert Crashes(numbers).starts() == CRASHES_MAX + 1
+    Crashes(nvs).crashed()
+    assert boot(nvs, RESET) == STAYS_AT_REPL
+    assert boot(nvs, RESET) == STARTS
+    assert Crashes(nvs).starts() == CRASHES_MAX + 1
 
 
 def test_healthy_run_resets_the_crash_count():
-    numbers = MemoryIntegers()
+    nvs = MemoryIntegers()
     for _ in range(3 * CRASHES_MAX):
-        boot(numbers, POWER_ON)
-        Crashes(numbers).crashed()
-        assert boot(numbers, RESET) == (None, False)
-        Crashes(numbers).forget()
+        boot(nvs, POWER_ON)
+        Crashes(nvs).crashed()
+        assert boot(nvs, RESET) == STARTS
+        Crashes(nvs).forget()
 
 
 def test_power_cuts_and_manual_restarts_are_not_crashes():
-    numbers = MemoryIntegers()
+    nvs = MemoryIntegers()
 
     for cause in (POWER_ON, SOFT, POWER_ON, SOFT, 0):
-        assert boot(numbers, cause) == (None, False)
+        assert boot(nvs, cause) == STARTS
     for _ in range(2 * CRASHES_MAX):
-        Crashes(numbers).record_clean_stop()
-        assert boot(numbers, RESET) == (None, False)
+        Crashes(nvs).record_clean_stop()
+        assert boot(nvs, RESET) == STARTS
 
 
 def test_power_cuts_and_crashes_count_as_restarts_until_the_node_sleeps():
-    numbers = MemoryIntegers()
+    nvs = MemoryIntegers()
 
     for cause in (POWER_ON, POWER_ON, WATCHDOG):
-        boot(numbers, cause)
+        boot(nvs, cause)
     # A node stops cleanly before it is flashed, for example.
-    Crashes(numbers).record_clean_stop()
-    boot(numbers, POWER_ON)
-    assert numbers.get(RESTARTS) == 2
+    Crashes(nvs).record_clean_stop()
+    boot(nvs, POWER_ON)
+    assert nvs.get(RESTARTS) == 2
 
-    boot(numbers, DEEP_SLEEP)
-    assert numbers.get(RESTARTS) == 0
+    boot(nvs, DEEP_SLEEP)
+    assert nvs.get(RESTARTS) == 0
 
 
 def test_a_crash_that_the_firmware_could_not_log_is_counted():
-    numbers = MemoryIntegers()
+    nvs = MemoryIntegers()
 
-    boot(numbers, POWER_ON)
-    crash, stops = boot(numbers, WATCHDOG)
+    boot(nvs, POWER_ON)
+    crash, stops = boot(nvs, WATCHDOG)
     assert "watchdog" in crash
     assert not stops
 
-    crash, stops = boot(numbers, RESET)
+    crash, stops = boot(nvs, RESET)
     assert "panicked" in crash
     assert not stops
 
-    _, stops = boot(numbers, WATCHDOG)
+    _, stops = boot(nvs, WATCHDOG)
     assert stops
-    assert boot(numbers, WATCHDOG) == (None, False), "the node was at the REPL"
+    assert boot(nvs, WATCHDOG) == STARTS, "the node was at the REPL"
 
 
 def test_if_nvs_is_full_nothing_is_counted():
-    numbers = MemoryIntegers()
-    numbers.set = lambda name, value: False
+    nvs = MemoryIntegers()
+    nvs.set = lambda name, value: False
 
-    for node in (Crashes(numbers), Crashes(None)):
+    for node in (Crashes(nvs), Crashes(None)):
         node.record_start()
         assert not node.crashed()
         assert node.count_unlogged(WATCHDOG) is None
@@ -112,10 +116,10 @@ def test_if_nvs_is_full_any_reset_may_be_a_crash_loop():
     """An app can fill NVS and then crash the node. Only booting without the app ends that loop."""
     for is_full in (False, True):
         for cause in (POWER_ON, SOFT, RESET, WATCHDOG):
-            numbers = MemoryIntegers()
+            nvs = MemoryIntegers()
             if is_full:
-                numbers.set = lambda name, value: False
-            node = Crashes(numbers)
+                nvs.set = lambda name, value: False
+            node = Crashes(nvs)
 
             node.count_unlogged(cause)
             node.record_start()
@@ -137,19 +141,19 @@ def test_the_log_keeps_the_last_entries_and_stays_small():
             write("entry %d" % n, lambda stream: stream.write(b"x" * 300))
             for path in (LOG, OLD_LOG):
                 assert Files().size(path) <= LOG_MAX
-        together = read(OLD_LOG) + read()
-        assert "first" not in together
+        both_logs = read(OLD_LOG) + read()
+        assert "first" not in both_logs
         for n in range(90, 100):
-            assert "entry %d\n" % n in together
+            assert "entry %d\n" % n in both_logs
 
 
 def test_long_entry_is_truncated():
-    def tell(stream):
+    def write_details(stream):
         for _ in range(1000):
             assert stream.write(b"deep recursion") == 14
 
     with TemporaryFolder("crashes"):
-        write("one", tell)
+        write("one", write_details)
         write("two")
         assert len(read()) < LOG_MAX // 2
         assert read().endswith("\ntwo\n\n")
@@ -159,19 +163,19 @@ def test_on_a_full_flash_older_entries_are_deleted():
     append = crashes._append
     failures_left = 2
 
-    def fails(files, head, tell):
+    def failing_append(files, head, write_details):
         nonlocal failures_left
         if failures_left:
             failures_left -= 1
             raise OSError(FULL)
-        return append(files, head, tell)
+        return append(files, head, write_details)
 
     with TemporaryFolder("crashes"):
         for path in (LOG, OLD_LOG):
             with Files().open(path, "wb") as file:
                 file.write(b"old")
         try:
-            crashes._append = fails
+            crashes._append = failing_append
             write("new")
             assert read() == "new\n\n"
             assert os.listdir(crashes.FOLDER) == ["crash.log"]

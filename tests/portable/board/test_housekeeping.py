@@ -25,12 +25,13 @@ def test_watchdog_is_not_fed_while_work_is_overdue():
     hardware = Hardware()
     watchdog = Watchdog(hardware.feed, hardware.forget_crashes, 0)
 
-    watchdog.check(50, 10)
-    watchdog.check(50, 20)
+    due_ms = 50
+    watchdog.check(due_ms, 10)
+    watchdog.check(due_ms, 20)
     assert hardware.feeds == 2, "nothing is due yet"
 
-    for now_ms in range(50, 100_000, 10):
-        watchdog.check(50, now_ms)
+    for now_ms in range(due_ms, 100_000, 10):
+        watchdog.check(due_ms, now_ms)
     assert hardware.feeds == 2
     assert hardware.forgets == 0
 
@@ -107,68 +108,69 @@ class Heap:
 
 def test_garbage_is_collected_in_quiet_moments_before_the_threshold_is_reached():
     heap = Heap(120_000)
-    garbage = IdleGc(heap.collect, heap.free)
-    least = heap.left
+    idle_gc = IdleGc(heap.collect, heap.free)
+    lowest_free = heap.left
 
     for received in range(1, 10_000):
         # A frame leaves about this much garbage (tools/sim/timing/costs.json).
         heap.left -= 800
-        least = min(least, heap.left)
-        garbage.collect_if_quiet(received, lambda received=received: received % 10 == 0)
+        lowest_free = min(lowest_free, heap.left)
+        idle_gc.collect_if_quiet(received, lambda received=received: received % 10 == 0)
 
-    assert heap.size - least < GARBAGE_MAX
+    assert heap.size - lowest_free < GARBAGE_MAX
     assert heap.collections == 500
 
 
 def test_node_that_is_never_quiet_still_measures_its_heap():
     heap = Heap(120_000)
-    garbage = IdleGc(heap.collect, heap.free)
+    idle_gc = IdleGc(heap.collect, heap.free)
     heap.size = 90_000
 
     for frames in range(1000):
-        garbage.collect_if_quiet(frames, lambda: False)
+        idle_gc.collect_if_quiet(frames, lambda: False)
 
-    assert garbage.free() == (90_000, 90_000)
+    assert idle_gc.free() == (90_000, 90_000)
     assert heap.collections == 2
 
 
 def test_free_heap_is_measured_rarely_and_only_after_a_collection():
     heap = Heap(120_000)
-    garbage = IdleGc(heap.collect, heap.free)
+    idle_gc = IdleGc(heap.collect, heap.free)
     heap.size = 90_000
 
     for frames in range(1000):
         heap.left -= 1200
-        garbage.collect_if_quiet(frames, lambda: True)
-        assert garbage.free()[0] in (120_000, 90_000)
+        idle_gc.collect_if_quiet(frames, lambda: True)
+        free, _ = idle_gc.free()
+        assert free in (120_000, 90_000)
 
-    assert garbage.free() == (90_000, 90_000)
+    assert idle_gc.free() == (90_000, 90_000)
     assert heap.measurements < 10
 
 
 def test_lowest_free_heap_is_kept_until_another_app_begins():
     heap = Heap(20_000)
-    garbage = IdleGc(heap.collect, heap.free)
+    idle_gc = IdleGc(heap.collect, heap.free)
 
     for size in (3000, 9000):
         heap.size = size
-        assert garbage.measure(0) == size
-    assert garbage.free() == (9000, 3000)
+        assert idle_gc.measure(0) == size
+    assert idle_gc.free() == (9000, 3000)
 
-    garbage.forget_lowest()
-    garbage.measure(0)
-    assert garbage.free() == (9000, 9000)
+    idle_gc.forget_lowest()
+    idle_gc.measure(0)
+    assert idle_gc.free() == (9000, 9000)
 
 
 def test_no_garbage_is_collected_while_busy_or_if_there_is_little():
     heap = Heap(120_000)
-    garbage = IdleGc(heap.collect, heap.free)
+    idle_gc = IdleGc(heap.collect, heap.free)
     # After 512 frames, a measurement would be due, and would cause a collection.
     for received in range(512):
-        garbage.collect_if_quiet(received, lambda: False)
+        idle_gc.collect_if_quiet(received, lambda: False)
 
-    garbage = IdleGc(heap.collect, heap.free)
+    idle_gc = IdleGc(heap.collect, heap.free)
     for _ in range(1000):
-        garbage.collect_if_quiet(0, lambda: True)
+        idle_gc.collect_if_quiet(0, lambda: True)
 
     assert heap.collections == 2, "each IdleGc collects once when it is created"

@@ -54,8 +54,8 @@ def test_the_pattern_follows_the_state_of_the_member():
         (FakeRaft(PRE_CANDIDATE, NOBODY), CAMPAIGNS),
         (FakeRaft(standing=REMOVED), ALONE),
     ):
-        assert pattern_of(raft, True) == pattern, (raft.role, pattern)
-        assert pattern_of(raft, False) == ALONE
+        assert pattern_of(raft, is_participating=True) == pattern, (raft.role, pattern)
+        assert pattern_of(raft, is_participating=False) == ALONE
 
 
 def test_the_led_is_switched_only_when_it_changes():
@@ -64,10 +64,10 @@ def test_the_led_is_switched_only_when_it_changes():
     follower = FakeRaft()
 
     for ms in range(2 * _PERIOD_MS):
-        led.show(follower, True, ms)
+        led.show(follower, is_participating=True, now_ms=ms)
     assert switched == [True, False, True, False]
 
     leader = FakeRaft(LEADER, 1)
     for ms in range(_PERIOD_MS):
-        led.show(leader, True, ms)
+        led.show(leader, is_participating=True, now_ms=ms)
     assert switched[4:] == [True]

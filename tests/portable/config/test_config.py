@@ -91,8 +91,8 @@ def test_joining_node_has_no_initial_configuration():
 
 
 def test_a_voter_may_have_an_incarnation_and_a_chip():
-    for voter, found in (([2, 7], (7, VOTER, 0)), ([2, 7, 99], (7, VOTER, 99))):
-        assert Config(NODE | {"voters": [1, voter, 3]}).initial_configuration.find(2) == found
+    for voter, expected in (([2, 7], (7, VOTER, 0)), ([2, 7, 99], (7, VOTER, 99))):
+        assert Config(NODE | {"voters": [1, voter, 3]}).initial_configuration.find(2) == expected
 
 
 def test_the_size_of_the_store_is_a_setting():

@@ -11,15 +11,15 @@ from tests.portable.backends import Memory, backends
 from tests.portable.network import raises
 
 
-def opened(storage):
+def open_journal(storage):
     journal = Journal(storage)
     journal.recover()
     return journal
 
 
-def written(backend):
+def write_all_kinds(backend):
     """Write records of all kinds to `backend`, and return their (begin, end) offsets."""
-    journal = opened(backend.open())
+    journal = open_journal(backend.open())
     for write in (
         lambda: journal.epoch(1),
         lambda: journal.hard_state(3, 2),
@@ -34,9 +34,9 @@ def written(backend):
     return backend.storage.records
 
 
-def begun(backend):
+def with_identity(backend):
     """Return a journal that holds only a node identity."""
-    journal = opened(backend.open())
+    journal = open_journal(backend.open())
     journal.identity(3, 2, 77)
     return journal
 
@@ -50,15 +50,15 @@ def recovered_from(image):
     return Journal(storage).recover(), storage
 
 
-def check_complete(found):
-    """Assert that the recovered state `found` has everything that `written` wrote."""
-    assert (found.term, found.vote, found.epoch) == (4, 0, 1)
-    assert found.entries == [(1, NOOP, b""), (3, COMMAND, bytes(COMMAND_MAX))]
+def check_complete(state):
+    """Assert that the recovered state `state` has everything that `write_all_kinds` wrote."""
+    assert (state.term, state.vote, state.epoch) == (4, 0, 1)
+    assert state.entries == [(1, NOOP, b""), (3, COMMAND, bytes(COMMAND_MAX))]
 
 
 def test_a_recovered_journal_can_be_continued():
     for backend in backends():
-        written(backend)
+        write_all_kinds(backend)
         check_complete(recovered(backend))
         for term in range(5, 9):
             journal = Journal(backend.open())
@@ -70,7 +70,7 @@ def test_a_recovered_journal_can_be_continued():
 
 def test_a_rewritten_journal_replaces_the_old_one():
     for backend in backends():
-        journal = begun(backend)
+        journal = with_identity(backend)
         for term in range(1, 40):
             journal.hard_state(term, 1)
         log = Log()
@@ -81,46 +81,47 @@ def test_a_rewritten_journal_replaces_the_old_one():
         journal.hard_state(41, 3)
         journal.sync()
 
-        found = recovered(backend)
-        assert found.identity == (3, 2, 77)
-        assert (found.term, found.vote) == (41, 3)
-        assert found.snapshot.parts == [bytes(500)]
-        assert found.entries == [(3, COMMAND, b"eight")]
-        written(backend)
+        state = recovered(backend)
+        assert state.identity == (3, 2, 77)
+        assert (state.term, state.vote) == (41, 3)
+        assert state.snapshot.parts == [bytes(500)]
+        assert state.entries == [(3, COMMAND, b"eight")]
+        # The rewritten journal accepts further records.
+        write_all_kinds(backend)
 
 
 def test_an_empty_log_is_rewritten_without_a_snapshot():
     for backend in backends():
-        journal = begun(backend)
+        journal = with_identity(backend)
         log = Log()
         log.append((1, NOOP, b""))
 
         journal.rewrite(1, 2, Snapshot(0, 0), log)
 
-        found = recovered(backend)
-        assert found.snapshot is None
-        assert found.entries == [(1, NOOP, b"")]
+        state = recovered(backend)
+        assert state.snapshot is None
+        assert state.entries == [(1, NOOP, b"")]
 
 
 def test_a_damaged_journal_can_be_reset():
     for backend in backends():
-        second_record_at, _ = written(backend)[1]
+        second_record_at, _ = write_all_kinds(backend)[1]
         backend.flip(second_record_at + 12, 0)
 
         journal = Journal(backend.open())
         raises(JournalDamaged, journal.recover)
 
         journal.reset(3, 9, 77)
-        found = recovered(backend)
-        assert found.identity == (3, 9, 77)
-        assert found.term == 0
-        assert found.entries == []
+        state = recovered(backend)
+        assert state.identity == (3, 9, 77)
+        assert state.term == 0
+        assert state.entries == []
 
 
 def test_a_flipped_bit_in_an_acknowledged_record_is_damage():
     """A flip in the marker byte is tolerated: its other bits decide, and the CRC still matches."""
     for backend in backends():
-        records = written(backend)
+        records = write_all_kinds(backend)
         for begin, end in records:
             for at in range(begin, end):
                 backend.flip(at, at % 8)
@@ -137,7 +138,7 @@ def test_a_flipped_bit_in_an_acknowledged_record_is_damage():
 
 def test_a_missing_record_is_damage():
     for backend in backends():
-        records = written(backend)
+        records = write_all_kinds(backend)
         backend.remove(*records[1])
         raises(JournalDamaged, recovered, backend)
 
@@ -148,7 +149,7 @@ def test_records_that_the_firmware_never_writes_are_damage():
         (lambda journal: journal.snapshot(Snapshot(0, 3, [b"x"])), "replaces no entries"),
     ):
         for backend in backends():
-            journal = begun(backend)
+            journal = with_identity(backend)
             write(journal)
             journal.sync()
             assert reason in str(raises(JournalDamaged, recovered, backend)), backend.name
@@ -157,7 +158,7 @@ def test_records_that_the_firmware_never_writes_are_damage():
 def test_growing_journal_requests_compaction():
     """Elections alone make the journal grow, without any snapshot that would compact it."""
     for backend in backends():
-        journal = begun(backend)
+        journal = with_identity(backend)
         for term in range(1, 4000):
             journal.hard_state(term, 1)
             journal.sync()
@@ -178,26 +179,27 @@ def test_counters_beyond_30_bits_are_rejected():
 
 def test_truncation_at_any_byte_loses_only_the_torn_record():
     backend = Memory()
-    ends = [end for _, end in written(backend)]
+    ends = [end for _, end in write_all_kinds(backend)]
     image = backend.storage.image
 
     for length in range(len(image)):
-        found, left = recovered_from(image[:length])
-        whole = [end for end in ends if end <= length]
-        assert left.image == image[: max(whole, default=0)], length
-        assert found.epoch == (1 if whole else 0)
+        state, storage = recovered_from(image[:length])
+        intact_ends = [end for end in ends if end <= length]
+        assert storage.image == image[: max(intact_ends, default=0)], length
+        assert state.epoch == (1 if intact_ends else 0)
 
 
 def test_torn_tail_is_truncated_and_the_journal_stays_writable():
     backend = Memory()
-    written(backend)
+    write_all_kinds(backend)
     torn = MemoryStorage(backend.storage.image[:-3])
 
-    journal = opened(torn)
+    journal = open_journal(torn)
     journal.hard_state(8, 1)
     journal.sync()
 
-    assert recovered_from(torn.image)[0].term == 8
+    state, _ = recovered_from(torn.image)
+    assert state.term == 8
 
 
 def test_foreign_bytes_are_damage_not_an_empty_journal():
@@ -207,24 +209,24 @@ def test_foreign_bytes_are_damage_not_an_empty_journal():
 
 def test_a_snapshot_discards_entries_of_another_leader():
     """Figure 13, 6 and 7: later entries stay only if the log has the snapshot's last entry."""
-    for term, left in ((3, 2), (4, 0)):
+    for term, entries_left in ((3, 2), (4, 0)):
         storage = MemoryStorage()
-        journal = opened(storage)
+        journal = open_journal(storage)
         for index in range(1, 10):
             journal.entry(index, (3, COMMAND, b"x"))
 
         journal.snapshot(Snapshot(7, term, [b"state"]))
         journal.snapshot(Snapshot(7, term, [b"state"]))
         journal.sync()
-        found = recovered_from(storage.image)[0]
+        state, _ = recovered_from(storage.image)
 
-        assert found.snapshot.index == 7
-        assert len(found.entries) == left
+        assert state.snapshot.index == 7
+        assert len(state.entries) == entries_left
 
 
 def test_applied_index_beyond_the_log_is_damage():
     for backend in backends():
-        journal = begun(backend)
+        journal = with_identity(backend)
         journal.entry(1, (1, COMMAND, b"x"))
         journal.applied(1)
         journal.sync()

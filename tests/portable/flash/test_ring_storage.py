@@ -23,15 +23,15 @@ ENOSPC = 28
 NO_SNAPSHOT = Snapshot(0, 0)
 
 
-def opened(chip):
+def open_journal(chip):
     journal = Journal(RingStorage(chip))
     return journal, journal.recover()
 
 
 def recovered(chip):
     """Return the state that a node would find on `chip` at its next boot."""
-    _, found = opened(chip)
-    return found
+    _, state = open_journal(chip)
+    return state
 
 
 def end_of(journal):
@@ -42,23 +42,23 @@ def end_of(journal):
 def blank(kind=MemoryFlash):
     """Return (an erased flash chip of class `kind`, its journal)."""
     chip = blank_flash(kind)
-    journal, _ = opened(chip)
+    journal, _ = open_journal(chip)
     return chip, journal
 
 
-def begun():
+def with_identity():
     """Return (flash chip, journal), where the journal holds only a node identity."""
     chip, journal = blank()
     journal.identity(3, 2, 77)
     return chip, journal
 
 
-def fill(journal, terms, every=0):
-    """Write `terms`. After each term that is a multiple of `every`, compact and erase."""
+def fill(journal, terms, compact_every=0):
+    """Write `terms`. After each term that is a multiple of `compact_every`, compact and erase."""
     for term in terms:
         journal.hard_state(term, 1)
         journal.sync()
-        if every and term % every == 0:
+        if compact_every and term % compact_every == 0:
             journal.rewrite(term, 1, NO_SNAPSHOT, Log())
             journal.storage.background_erase()
 
@@ -87,8 +87,8 @@ def test_after_a_torn_record_the_next_sector_is_used():
     # A programmed byte after the last record looks like a torn write.
     chip.image[end_of(journal) + 30] = 0
 
-    journal, found = opened(chip)
-    assert found.term == 3
+    journal, state = open_journal(chip)
+    assert state.term == 3
 
     fill(journal, range(4, 6))
     assert journal.storage._newest != first
@@ -102,7 +102,7 @@ def test_after_a_torn_record_the_next_sector_is_used():
 
     at = first * SECTOR + RECORDS_AT + 2 * RECORD_SIZE
     chip.image[at : at + RECORD_SIZE] = ERASED[:RECORD_SIZE]
-    raises(JournalDamaged, opened, chip)
+    raises(JournalDamaged, open_journal, chip)
 
 
 def test_one_flipped_bit_neither_sets_nor_clears_a_mark():
@@ -110,17 +110,20 @@ def test_one_flipped_bit_neither_sets_nor_clears_a_mark():
         chip, journal = filled(4)
         begin = end_of(journal)
 
+        # Begin a record, and flip one bit of its mark, which has not been programmed.
         chip.image[begin + 4] = 0
         chip.image[begin] ^= 1 << bit
         assert recovered(chip).term == 3, "the last record counts as torn"
 
+        # Flip one bit in the mark of the last whole record, and one in its body. The mark still
+        # counts as set, so the record is damaged and not torn.
         chip.image[begin - RECORD_SIZE] ^= 1 << bit
         chip.image[begin - 10] ^= 1 << bit
-        raises(JournalDamaged, opened, chip)
+        raises(JournalDamaged, open_journal, chip)
 
 
 def test_a_missing_sector_is_damage_not_an_older_state():
-    chip, journal = begun()
+    chip, journal = with_identity()
     fill(journal, range(1, 400))
     journal.rewrite(400, 1, NO_SNAPSHOT, Log())
     fill(journal, range(401, 700))
@@ -128,22 +131,22 @@ def test_a_missing_sector_is_damage_not_an_older_state():
     chain = list(journal.storage._chain)
     assert len(chain) == 2
 
-    for how in (b"\xff", b"\0", b"\x55"):
+    for filler in (b"\xff", b"\0", b"\x55"):
         for sector in chain:
             chip.image[:] = image
-            chip.image[sector * SECTOR : (sector + 1) * SECTOR] = how * SECTOR
-            raises(JournalDamaged, opened, chip)
+            chip.image[sector * SECTOR : (sector + 1) * SECTOR] = filler * SECTOR
+            raises(JournalDamaged, open_journal, chip)
 
     # A flipped bit in the header is damage, too.
     for sector in chain:
         for at in range(HEADER_AT, COMPLETE_MARK_AT):
             chip.image[:] = image
             chip.image[sector * SECTOR + at] ^= 1 << (at % 8)
-            raises(JournalDamaged, opened, chip)
+            raises(JournalDamaged, open_journal, chip)
 
-    # A flipped bit in a mark does nothing, nor does damage in replaced sectors.
+    # A flipped bit just before or after the header is harmless, as is damage in replaced sectors.
     for sector in chain:
-        for at in (0, 3, 4, 8, 28, 29, 30):
+        for at in (0, 3, 4, 8, COMPLETE_MARK_AT, CLOSED_MARK_AT, 30):
             chip.image[:] = image
             chip.image[sector * SECTOR + at] ^= 1 << (at % 8)
             assert recovered(chip).term == 699
@@ -157,11 +160,11 @@ def test_a_missing_sector_is_damage_not_an_older_state():
 def test_a_lost_header_is_damage_not_an_empty_journal():
     chip, journal = filled(4)
     chip.image[journal.storage._newest * SECTOR + HEADER_AT + 1] ^= 1
-    assert "header" in str(raises(JournalDamaged, opened, chip))
+    assert "header" in str(raises(JournalDamaged, open_journal, chip))
 
 
 def test_wear_is_levelled_and_counted():
-    chip, journal = begun()
+    chip, journal = with_identity()
 
     for term in range(1, 5000):
         fill(journal, [term])
@@ -176,21 +179,21 @@ def test_wear_is_levelled_and_counted():
     # Apart from the first erase of each of the 8 sectors, a rewrite costs about one erase.
     assert storage.erases < 8 + 5000 // 150 + 2
 
-    again = RingStorage(chip)
-    again.find()
-    assert sum(again._erases) == storage.erases
+    reopened = RingStorage(chip)
+    reopened.find()
+    assert sum(reopened._erases) == storage.erases
     # The initial erases at first boot do not count towards the wear rate.
-    owed = storage.erases_incurred()
-    assert storage.erases - 8 <= owed <= storage.erases
+    incurred = storage.erases_incurred()
+    assert storage.erases - 8 <= incurred <= storage.erases
     endurance = 100_000 * 8  # erase cycles of all sectors together
     year_s = 31_536_000
-    assert storage.years(36_000) == endurance * 36_000 // owed // year_s
+    assert storage.years(36_000) == endurance * 36_000 // incurred // year_s
     assert storage.years(36_000) > 2
     assert storage.years(60) == 1, "0 would be reported as unknown"
 
 
 def test_storage_requests_background_erase_before_a_write_would_block():
-    chip, journal = begun()
+    chip, journal = with_identity()
     waits = 0
 
     for term in range(1, 2000):
@@ -213,11 +216,11 @@ def test_a_bad_sector_is_skipped():
     chip.bad = {4, 5}
 
     for round_ in range(4):
-        journal, found = opened(chip)
+        journal, state = open_journal(chip)
         journal.identity(3, 2, 77)
-        last = found.term + 500
+        last = state.term + 500
 
-        fill(journal, range(found.term + 1, last + 1), every=100)
+        fill(journal, range(state.term + 1, last + 1), compact_every=100)
 
         if round_ == 0:
             assert journal.storage.bad == 2
@@ -232,7 +235,7 @@ def test_an_unreadable_sector_is_damage_if_it_is_in_use():
     for sector in range(8):
         chip.unreadable = {sector}
         if sector in chain:
-            raises(JournalDamaged, opened, chip)
+            raises(JournalDamaged, open_journal, chip)
         else:
             assert recovered(chip).term == 399
 
@@ -250,8 +253,8 @@ def test_a_full_storage_raises_an_error_and_loses_nothing():
 
     assert 1000 < term < 10_000
 
-    journal, found = opened(chip)
-    assert found.term == term
+    journal, state = open_journal(chip)
+    assert state.term == term
 
     # The journal can still be reset.
     journal.reset(3, 3, 77)
@@ -264,9 +267,9 @@ def test_random_bytes_on_the_flash_are_an_empty_journal():
     for at in range(len(chip.image)):
         chip.image[at] = rng.below(256)
 
-    journal, found = opened(chip)
-    assert found.term == 0
-    assert found.identity is None
+    journal, state = open_journal(chip)
+    assert state.term == 0
+    assert state.identity is None
 
     fill(journal, range(1, 400))
     assert recovered(chip).term == 399
@@ -287,7 +290,7 @@ def test_a_failed_write_is_noticed():
     assert raises(OSError, journal.sync).args[0] == EIO
 
 
-class Stuck(MemoryFlash):
+class StuckBit(MemoryFlash):
     """One bit, in byte `at`, cannot be programmed."""
 
     at = 0
@@ -298,43 +301,43 @@ class Stuck(MemoryFlash):
 
 
 def test_journal_recovers_after_a_write_to_a_stuck_bit():
-    chip, journal = filled(4, Stuck)
+    chip, journal = filled(4, StuckBit)
     at = end_of(journal)
     before = bytes(IMAGE)
 
     for stuck_at in range(at, at + RECORD_SIZE):
         chip.at = stuck_at
         IMAGE[:] = before
-        journal, _ = opened(chip)
+        journal, _ = open_journal(chip)
         try:
             fill(journal, [4])
             kept = 4
         except OSError:
             kept = 3
         for term in range(kept, kept + 3):
-            journal, found = opened(chip)
-            assert found.term == term, (chip.at - at, found.term, term)
+            journal, state = open_journal(chip)
+            assert state.term == term, (chip.at - at, state.term, term)
             fill(journal, [term + 1])
 
 
 class FailingErase(MemoryFlash):
-    """The first `rejections` erases report success, but leave one bit programmed."""
+    """The first `failures` erases report success, but leave one bit programmed."""
 
-    rejections = 0
+    failures = 0
 
     def ioctl(self, op, arg):
         answer = super().ioctl(op, arg)
-        if op == IOCTL_ERASE and self.rejections:
-            self.rejections -= 1
+        if op == IOCTL_ERASE and self.failures:
+            self.failures -= 1
             self.image[arg * SECTOR + 4000] = 0xFE
         return answer
 
 
 def test_a_failed_erase_is_noticed():
     chip = blank_flash(FailingErase)
-    chip.rejections = 2
+    chip.failures = 2
 
-    journal, _ = opened(chip)
+    journal, _ = open_journal(chip)
     assert journal.storage.bad == 2
 
     fill(journal, range(1, 400))
@@ -347,7 +350,8 @@ class HalfErasing(MemoryFlash):
     def ioctl(self, op, arg):
         if op != IOCTL_ERASE or not self.cut_at:
             return super().ioctl(op, arg)
-        self.image[arg * SECTOR + 12 : arg * SECTOR + 100] = ERASED[:88]
+        start = arg * SECTOR
+        self.image[start + HEADER_AT : start + 100] = ERASED[HEADER_AT:100]
         raise FlashPowerCut()
 
 
@@ -364,8 +368,8 @@ def test_a_half_erased_sector_is_not_taken_for_an_erased_one():
     for _ in range(8):
         raises(FlashPowerCut, journal.storage.background_erase)
         chip.cut_at = 0
-        journal, found = opened(chip)
-        assert found.term == 400
+        journal, state = open_journal(chip)
+        assert state.term == 400
         chip.cut_at = 1_000_000
         if not journal.storage.dirty:
             break
@@ -383,12 +387,12 @@ def test_a_missing_page_is_damage_not_a_torn_record():
 
     chip.image[at : at + 256] = ERASED[:256]
 
-    raises(JournalDamaged, opened, chip)
+    raises(JournalDamaged, open_journal, chip)
 
 
 def test_missing_marks_are_completed_at_the_next_start():
     """Without the `complete` and `closed` marks, the later loss of a sector would go unnoticed."""
-    chip, journal = begun()
+    chip, journal = with_identity()
     fill(journal, range(1, 10))
     older = journal.storage._newest
     journal.rewrite(10, 1, NO_SNAPSHOT, Log())
@@ -409,7 +413,7 @@ def test_missing_marks_are_completed_at_the_next_start():
 
 def test_incomplete_rewrite_is_erased_newest_sector_first():
     """A power cut during the cleanup thus leaves no sector without its predecessors."""
-    chip, journal = begun()
+    chip, journal = with_identity()
     fill(journal, range(1, 10))
     # Power is lost before the rewrite is complete.
     journal.storage.finish = lambda: None
@@ -423,7 +427,7 @@ def test_incomplete_rewrite_is_erased_newest_sector_first():
         chip.image[:] = before
         chip.cut_at = 1 + seed % 5
         try:
-            opened(chip)
+            open_journal(chip)
         except FlashPowerCut:
             pass
         chip.power_on()
@@ -433,7 +437,7 @@ def test_incomplete_rewrite_is_erased_newest_sector_first():
 def test_erase_counts_survive_a_power_cut():
     """The power is cut between an erase and the write of the new count."""
     chip, journal = filled(4)
-    chip.image[7 * SECTOR : 7 * SECTOR + 12] = ERASED[:12]
+    chip.image[7 * SECTOR : 7 * SECTOR + HEADER_AT] = ERASED[:HEADER_AT]
     storage = RingStorage(chip)
 
     storage.find()
@@ -461,7 +465,7 @@ def make_weak(chip, at):
 def test_weak_bit_is_resolved_at_the_next_boot():
     """Found by make powercuts: a record was torn at one start, and complete at the next."""
     for where in ("record", "header"):
-        for before, after in ((True, False), (False, True)):
+        for is_programmed_first, is_programmed_later in ((True, False), (False, True)):
             chip, journal = blank()
             while journal.storage.dirty:
                 journal.storage.background_erase()
@@ -479,39 +483,39 @@ def test_weak_bit_is_resolved_at_the_next_boot():
                 chip.image[start + RECORDS_AT : start + SECTOR] = ERASED[RECORDS_AT:]
                 chip.image[first * SECTOR + CLOSED_MARK_AT] = 0xFF
             make_weak(chip, at)
-            chip._rng = WeakBitReads(before)
-            journal, found = opened(chip)
+            chip._rng = WeakBitReads(is_programmed_first)
+            journal, state = open_journal(chip)
             fill(journal, (1000,))
-            chip._rng = WeakBitReads(after)
+            chip._rng = WeakBitReads(is_programmed_later)
 
-            assert recovered(chip).term == 1000, (where, before)
+            assert recovered(chip).term == 1000, (where, is_programmed_first)
 
 
 def test_spool_survives_a_compaction_and_leaves_nothing_behind():
-    chip, journal = begun()
+    chip, journal = with_identity()
     spool = journal.storage.spool
     data = bytes(range(250)) * 20
 
     spool.reset(len(data))
     for offset in (4000, 0, 3000, 2000, 1000):
         spool.write(offset, data[offset : offset + 1000])
-    fill(journal, range(1, 20), every=5)
+    fill(journal, range(1, 20), compact_every=5)
     assert spool.read(0, 9999) == data
     assert spool.read(4060, 8) == data[4060:4068]
 
-    journal, found = opened(chip)
-    assert found.term == 19
+    journal, state = open_journal(chip)
+    assert state.term == 19
     assert not journal.storage.spool.size
 
     # These writes use every sector again.
-    fill(journal, range(20, 100), every=5)
+    fill(journal, range(20, 100), compact_every=5)
     assert recovered(chip).term == 99
     assert not journal.storage.bad
 
 
 def test_spool_does_not_return_to_a_sector_with_a_stuck_bit():
     """While a node waits for a snapshot, its journal stays in the same sector."""
-    chip, journal = filled(2, Stuck)
+    chip, journal = filled(2, StuckBit)
     storage = journal.storage
     data = bytes(100)
     chip.at = (storage._newest + 1) * SECTOR + 50
@@ -529,17 +533,19 @@ def test_spool_does_not_return_to_a_sector_with_a_stuck_bit():
 
 
 def test_journal_takes_precedence_over_the_spool():
-    _, journal = begun()
+    _, journal = with_identity()
     journal.sync()
     spool = journal.storage.spool
 
+    # The journal occupies one of the eight sectors, so the spool can get only seven.
     spool.reset(8 * 4000)
     assert not spool.size
 
     spool.reset(7 * 4000)
     assert spool.size
 
-    fill(journal, range(1, 6), every=5)
+    # A compaction needs another sector, and takes it from the spool.
+    fill(journal, range(1, 6), compact_every=5)
     spool.write(0, b"lost")
     assert not spool.size
     assert spool.read(0, 4) == b""

@@ -12,6 +12,7 @@ def test_frames_are_limited_to_the_airtime_share_after_a_burst():
     while airtime.wait_ms(5000) == 0:
         airtime.used(100)
         used_us += airtime_us(100, FAR)
+    # A share of 30 % allows a burst of 300 ms, and then 300 us in each millisecond.
     assert 300_000 < used_us <= 300_000 + airtime_us(100, FAR)
 
     wait_ms = airtime.wait_ms(5000)
@@ -27,6 +28,7 @@ def test_neither_the_wait_nor_the_credit_grows_without_limit():
     assert 0 < airtime.wait_ms(10) <= 1001
     assert airtime.wait_ms(20_000) == 0
 
+    # Even after this long pause, the credit lasts for only a few frames.
     for _ in range(3):
         airtime.used(250)
     assert airtime.wait_ms(20_000) == 0

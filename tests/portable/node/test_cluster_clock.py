@@ -3,6 +3,7 @@
 from raftnow.firmware.node.cluster_clock import ClusterClock, difference
 
 _BEAT_MS = 50
+_BASE_TERM = 5
 _WRAP_MS = 1 << 30
 
 
@@ -17,7 +18,7 @@ def follow(delays, drift_ppm=0, begin=1_000_000, leader_ms=777, clock=None):
         sent_ms = beat * _BEAT_MS
         arrived_ms = sent_ms + delay
         now_ms = begin + arrived_ms * (1_000_000 + drift_ppm) // 1_000_000
-        clock.on_heartbeat((leader_ms + sent_ms) % _WRAP_MS, 5, now_ms)
+        clock.on_heartbeat((leader_ms + sent_ms) % _WRAP_MS, _BASE_TERM, now_ms)
         errors.append(difference(clock.at(now_ms), leader_ms + arrived_ms))
     return clock, errors
 
@@ -46,13 +47,15 @@ def test_clock_wraps_around_at_2_to_the_30():
 
 def test_very_different_time_is_adopted_only_from_an_older_base_or_from_the_leader():
     clock, _ = follow([0], begin=0, leader_ms=100)
-    assert not clock.on_heartbeat(9000, 6, 0)
+    older_base = _BASE_TERM - 1
+    newer_base = _BASE_TERM + 1
+    assert not clock.on_heartbeat(9000, newer_base, now_ms=0)
 
-    for base_term, is_from_leader in (0, True), (6, True), (5, False):
-        clock.on_hello(9000, base_term, is_from_leader, 0)
+    for base_term, is_from_leader in (0, True), (newer_base, True), (_BASE_TERM, False):
+        clock.on_hello(9000, base_term, is_from_leader, now_ms=0)
         assert clock.at(0) == 100
-    clock.on_hello(9000, 5, True, 0)
+    clock.on_hello(9000, _BASE_TERM, is_from_leader=True, now_ms=0)
     assert clock.at(0) == 9000
 
-    clock.on_hello(3000, 4, False, 0)
-    assert (clock.at(0), clock.base_term) == (3000, 4)
+    clock.on_hello(3000, older_base, is_from_leader=False, now_ms=0)
+    assert (clock.at(0), clock.base_term) == (3000, older_base)

@@ -29,8 +29,8 @@ def repair(testbed, number):
     """Repair the node, and restart it if it asks for that."""
     testbed[number].driver.replica.find(CorruptionCheck).repair()
     testbed.run(2500)
-    if testbed.done:
-        assert testbed.done.pop() == (number, "to repair its store")
+    if testbed.interruptions:
+        assert testbed.interruptions.pop() == (number, "to repair its store")
         testbed.boot(number)
         testbed.run(3000)
 
@@ -108,7 +108,7 @@ def test_repair_waits_until_the_others_can_do_without_the_node():
     testbed.write(8)
     testbed.boot(dead)
     testbed.run(2000)
-    assert testbed.done == [(number, "to repair its store")]
+    assert testbed.interruptions == [(number, "to repair its store")]
 
 
 def test_nodes_that_all_differ_stop_and_spread_nothing_until_they_are_repaired():

@@ -15,6 +15,7 @@ from raftnow.raft.message import (
     ACK,
     APPEND,
     EVERYONE,
+    FOLLOWER,
     FORWARD,
     GRANTED,
     LEADER,
@@ -117,20 +118,22 @@ def test_retried_admin_request_is_executed_once():
 def test_a_vote_is_on_flash_before_it_is_sent():
     """Figure 2; CurvineIO #1368."""
     testbed = Testbed(step_ms=1)
-    spoken = []
+    were_durable = []
 
     def watch(message, to):
         if message.type == VOTE and message.flags == GRANTED:
-            found = testbed[message.src].found()
-            spoken.append(message.dst == id_of(found.vote) and message.term == found.term)
+            on_flash = testbed[message.src].durable_state()
+            were_durable.append(
+                message.dst == id_of(on_flash.vote) and message.term == on_flash.term
+            )
         return False
 
     testbed.drop = watch
 
     testbed.start_all(ms=800)
 
-    assert spoken
-    assert all(spoken)
+    assert were_durable
+    assert all(were_durable)
 
 
 def test_if_the_journal_fails_nothing_is_sent():
@@ -166,7 +169,9 @@ def test_random_frames_do_no_harm_and_are_counted():
     node = testbed[node_id]
 
     for n in range(300):
-        node.radio.inbox.append(bytes((n * 7 + i * 13) & 0xFF for i in range(n % 260 + 1)))
+        length = 1 + n % 260
+        noise = bytes((n * 7 + i * 13) & 0xFF for i in range(length))
+        node.radio.inbox.append(noise)
     testbed.run(50)
     assert sum(node.driver.transport.codec.drops.values()) == 300
 
@@ -178,24 +183,24 @@ def test_frames_for_others_are_skipped_unless_they_are_counted():
     testbed = running()
     node = testbed[1]
     testbed.introduce(1)
-    read = []
+    decoded_types = []
     decode = node.driver.transport.codec.decode
 
-    def counted(frame, length, message):
-        read.append(frame[TYPE_AT])
+    def record_and_decode(frame, length, message):
+        decoded_types.append(frame[TYPE_AT])
         return decode(frame, length, message)
 
-    node.driver.transport.codec.decode = counted
+    node.driver.transport.codec.decode = record_and_decode
     poll = testbed.client_sends(POLL, 2)
     node.radio.inbox = [poll]
     node.driver.step()
-    assert read == []
+    assert decoded_types == []
 
     # After this poll, the node counts all frames for its link statistics.
     testbed.client_sends(POLL, 1, part=NEIGHBOURS)
     node.radio.inbox.append(poll)
     node.driver.step()
-    assert read == [POLL, POLL]
+    assert decoded_types == [POLL, POLL]
 
 
 def test_redundant_acks_and_votes_are_skipped():
@@ -207,11 +212,12 @@ def test_redundant_acks_and_votes_are_skipped():
 
     for number, kind in ((other, ACK), (leader, VOTE)):
         node = testbed[number]
-        frame = testbed.made(kind, third, dst=leader)
+        frame = testbed.forge(kind, third, dst=leader)
         node.radio.frame[: len(frame)] = frame
 
         assert node.driver.transport.can_skip(len(frame), testbed.now_ms)
 
+        # A follower with an uncommitted entry must not skip the same frame.
         node.raft.become_follower(1, leader)
         node.raft.log.append((1, NOOP, b""))
         assert not node.driver.transport.can_skip(len(frame), testbed.now_ms)
@@ -235,7 +241,7 @@ def test_overloaded_leader_drops_proposals():
     leader.driver.step()
     last = leader.raft.log.last_index
     assert leader.driver.transport.drops["late"] == 1
-    assert last == session
+    assert last == session, "the log still ends with the entry that opened the session"
 
     testbed.client_sends(FORWARD, leader.number, 9, write)
     leader.driver.step()
@@ -315,17 +321,18 @@ def test_a_second_leader_in_a_term_is_counted_and_ignored():
     """Frame validation rule: the sender has the secret, but violates the protocol."""
     testbed = running()
     leader = testbed.leader()
-    follower = testbed[testbed.other_than()].driver.transport.codec
-    other = Codec(
-        testbed.client_codec.cluster, SecretRing(SECRET), follower.src, 1, follower.epoch + 1
+    genuine = testbed[testbed.other_than()].driver.transport.codec
+    impostor = Codec(
+        testbed.client_codec.cluster, SecretRing(SECRET), genuine.src, 1, genuine.epoch + 1
     )
+    # The impostor first passes the handshake, by echoing the leader's clock.
     received = make_message(
         APPEND, leader.number, epoch=leader.driver.transport.codec.epoch, seq=testbed.now_ms
     )
-    proof = testbed.sealed(other, HELLO, {"data": echo(received, False)})
+    proof = testbed.seal(impostor, HELLO, {"data": echo(received)})
 
     testbed.deliver_to(
-        leader.number, proof, testbed.sealed(other, APPEND, {"term": leader.raft.term})
+        leader.number, proof, testbed.seal(impostor, APPEND, {"term": leader.raft.term})
     )
 
     assert leader.driver.transport.drops["contradiction"] == 1
@@ -342,8 +349,7 @@ def test_nodes_stay_awake_while_the_leader_is_missing():
     testbed.leader().off()
     testbed.run(120)
     assert follower.driver.expects_frames()
-    # The role 0 is FOLLOWER, so the node has not begun to campaign.
-    assert not follower.raft.role
+    assert follower.raft.role == FOLLOWER, "the node has not begun to campaign"
 
 
 def test_follower_stays_awake_briefly_after_overhearing_a_forward():
@@ -352,7 +358,7 @@ def test_follower_stays_awake_briefly_after_overhearing_a_forward():
     writer = testbed.other_than()
     bystander = testbed[testbed.other_than(writer)]
 
-    forward = testbed.made(FORWARD, writer, dst=testbed.leader().number)
+    forward = testbed.forge(FORWARD, writer, dst=testbed.leader().number)
     testbed.deliver_to(bystander.number, forward, ms=1)
     assert bystander.driver.sleep_ms() == 0
     assert bystander.driver.expects_frames()
@@ -372,6 +378,20 @@ def slow_down_records(testbed, node, time_ms):
     node.storage.append = slow_append
 
 
+def record_heartbeats(testbed, node):
+    """Return a list that collects the time (ms) of each AppendEntries that `node` sends."""
+    times_ms = []
+    send = node.radio.send
+
+    def record_and_send(frame):
+        if frame[TYPE_AT] == APPEND:
+            times_ms.append(testbed.now_ms)
+        send(frame)
+
+    node.radio.send = record_and_send
+    return times_ms
+
+
 def test_leader_sends_heartbeats_while_it_saves_a_snapshot_or_rewrites_its_journal():
     for is_rewrite in (False, True):
         testbed = running()
@@ -382,15 +402,7 @@ def test_leader_sends_heartbeats_while_it_saves_a_snapshot_or_rewrites_its_journ
         for number in range(30):
             leader.for_update().propose(set_command(number, "x" * 128))
             testbed.run(20)
-        beats_ms = []
-        send = leader.radio.send
-
-        def note_heartbeat(frame, testbed=testbed, beats_ms=beats_ms, send=send):
-            if frame[TYPE_AT] == APPEND:
-                beats_ms.append(testbed.now_ms)
-            send(frame)
-
-        leader.radio.send = note_heartbeat
+        beats_ms = record_heartbeats(testbed, leader)
         slow_down_records(testbed, leader, record_ms)
         if is_rewrite:
             journal.storage.needs_compaction = lambda raft=raft: raft.snapshot.index > 0
@@ -399,7 +411,7 @@ def test_leader_sends_heartbeats_while_it_saves_a_snapshot_or_rewrites_its_journ
         began_ms = testbed.now_ms
 
         testbed.run(50)
-        assert leader.found().snapshot.index == raft.log.last_index
+        assert leader.durable_state().snapshot.index == raft.log.last_index
         assert testbed.now_ms - began_ms > raft.settings.election_min_ms
 
         beats_ms.append(testbed.now_ms)
@@ -493,6 +505,7 @@ def test_lease_poll_after_a_stall_needs_a_new_lease():
     testbed.introduce(leader.number)
     assert leader.raft.has_lease()
 
+    # While the leader is stalled, the others elect a new one and commit a write.
     stalled = leader.driver
     leader.off()
     testbed.run(1000)
@@ -512,7 +525,7 @@ def test_node_deletes_the_old_secret_on_a_frame_with_the_next_secret():
     """The rotation spreads from a client to one node, then to all. A thief has the old secret."""
     testbed = running(next_secret="31" * 16)
 
-    def answers(codec, node):
+    def poll_with(codec, node):
         testbed.client_codec = codec
         testbed.introduce(node)
         return testbed.poll(node)
@@ -520,8 +533,9 @@ def test_node_deletes_the_old_secret_on_a_frame_with_the_next_secret():
     thief = testbed.client_codec
     owner = Codec(thief.cluster, SecretRing(b"1" * 16, 1), CLIENT_ID, 78, 1)
     leader = testbed.leader().number
-    assert answers(thief, leader), "until then, the old secret is valid"
-    assert answers(owner, leader % 3 + 1)
+    assert poll_with(thief, leader), "the old secret is valid until the next one is used"
+    follower = leader % 3 + 1
+    assert poll_with(owner, follower)
 
     testbed.run(400)
     testbed.boot(1)

@@ -11,7 +11,7 @@ EPOCH_MARGIN_MS = 2**20
 EPOCH_AT = 8  # the offset of the epoch's lowest byte in a frame
 
 
-def age(testbed, number):
+def use_up_frame_numbers(testbed, number):
     """Advance the frame numbers of node `number` until they are almost exhausted."""
     codec = testbed[number].driver.transport.codec
     almost_exhausted = END_MS - EPOCH_MARGIN_MS - 100
@@ -24,19 +24,19 @@ def test_before_frame_numbers_run_out_a_new_epoch_begins():
     leader = testbed.leader().number
     epochs = {node_id: testbed[node_id].driver.transport.codec.epoch for node_id in testbed.nodes}
     for node_id in testbed.nodes:
-        age(testbed, node_id)
-    silent_ms = 0
+        use_up_frame_numbers(testbed, node_id)
+    leaderless_ms = 0
 
     for _ in range(2000):
         testbed.run(1)
         if testbed.leader() is None:
-            silent_ms += 1
+            leaderless_ms += 1
 
     for node_id, node in testbed.nodes.items():
         assert node.driver.transport.codec.epoch == epochs[node_id] + 1 == node.raft.epoch
         assert node.driver.transport.codec.seq < 10_000
     assert testbed[leader].raft.role != LEADER, "the leader has transferred its leadership"
-    assert silent_ms < 300
+    assert leaderless_ms < 300
     testbed.open_session(testbed.leader().number)
 
 
@@ -48,7 +48,7 @@ def test_writes_before_during_and_after_an_epoch_change_are_committed():
 
     for value in range(20):
         if value == 5:
-            age(testbed, writer.number)
+            use_up_frame_numbers(testbed, writer.number)
         results.append(writer.propose(set_command(0, value)))
         testbed.run(33)
 
@@ -63,7 +63,7 @@ def test_a_leader_without_a_successor_begins_its_next_epoch_a_minute_later():
     codec = testbed[1].driver.transport.codec
     epoch = codec.epoch
 
-    age(testbed, 1)
+    use_up_frame_numbers(testbed, 1)
     testbed.run(59_000)
     assert codec.epoch == epoch
 
@@ -74,7 +74,7 @@ def test_a_leader_without_a_successor_begins_its_next_epoch_a_minute_later():
 
 def test_after_a_power_cut_no_frame_number_is_used_again():
     testbed = running()
-    age(testbed, 2)
+    use_up_frame_numbers(testbed, 2)
     testbed.run(500)
     epoch = testbed[2].driver.transport.codec.epoch
 

@@ -38,7 +38,7 @@ def test_a_lost_node_only_sends_hello_until_it_has_an_identity():
     testbed = bootstrapped()
     number = testbed.other_than()
     node = testbed[number]
-    early = []
+    identities_on_flash = []
     testbed.frames = []
     testbed.drop = lambda message, to: message.type == WELCOME
 
@@ -47,19 +47,19 @@ def test_a_lost_node_only_sends_hello_until_it_has_an_identity():
     assert testbed.kinds(number) == {HELLO}
     assert node.raft.term == 0
     assert node.raft.log.last_index == 0
-    assert len(testbed.of(WELCOME)) > 2, "the Welcome is repeated"
+    assert len(testbed.messages(WELCOME)) > 2, "the Welcome is repeated"
     assert testbed.members()[number] == (2, LEARNER), "each Welcome offers the same identity"
 
     def watch(message, to):
         if message.src == number and message.incarnation == 2:
-            early.append(node.found().identity)
+            identities_on_flash.append(node.durable_state().identity)
         return False
 
     testbed.drop = watch
     testbed.run(500)
     assert node.state == JOINED
     assert node.raft.identity == identity(number, 2)
-    assert set(early) == {(number, 2, 1000 + number)}
+    assert set(identities_on_flash) == {(number, 2, 1000 + number)}
 
 
 def test_node_is_lost_if_its_journal_is_foreign_empty_or_damaged():
@@ -70,20 +70,26 @@ def test_node_is_lost_if_its_journal_is_foreign_empty_or_damaged():
     node.off()
     whole = bytes(node.storage.image)
 
-    def boots(image, chip=1000 + number, mark=True):
+    def boot_from(image, chip=1000 + number, has_joined=True):
         """Boot from the journal `image`. Return (the node's state, why it is lost or None)."""
         node.storage = MemoryStorage(image)
-        node.identity = MemoryIdentity(chip, mark)
+        node.identity = MemoryIdentity(chip, has_joined)
         node.boot()
         return node.state, node.driver.persistence.lost
 
-    assert boots(whole) == (JOINED, None)
-    assert "another node" in boots(whole, chip=5)[1]
-    assert "empty" in boots(b"")[1]
-    assert "damaged" in boots(whole[:30] + bytes([whole[30] ^ 1]) + whole[31:])[1]
-    assert boots(b"", mark=False) == (NEW, None)
+    assert boot_from(whole) == (JOINED, None)
+
+    _, reason = boot_from(whole, chip=5)
+    assert "another node" in reason
+    _, reason = boot_from(b"")
+    assert "empty" in reason
+    with_flipped_bit = whole[:30] + bytes([whole[30] ^ 1]) + whole[31:]
+    _, reason = boot_from(with_flipped_bit)
+    assert "damaged" in reason
+
+    assert boot_from(b"", has_joined=False) == (NEW, None)
     assert node.identity.joined is False
-    assert boots(whole, mark=False) == (JOINED, None)
+    assert boot_from(whole, has_joined=False) == (JOINED, None)
     assert node.identity.joined is True, "flashing MicroPython erases NVS, so this is saved again"
 
 
@@ -96,11 +102,11 @@ def test_a_node_that_lost_its_flash_gets_the_next_incarnation():
     for incarnation in (2, 3):
         testbed.lose_flash(number)
         assert testbed.members()[number] == (incarnation, LEARNER)
-        assert node.found().identity == (number, incarnation, 1000 + number)
+        assert node.durable_state().identity == (number, incarnation, 1000 + number)
         assert node.state == JOINED
         assert node.driver.persistence.lost is None
         epoch = node.driver.transport.codec.epoch
-        assert epoch == node.raft.epoch == node.found().epoch
+        assert epoch == node.raft.epoch == node.durable_state().epoch
 
         testbed.run(1500)
         assert testbed.members()[number] == (incarnation, VOTER)
@@ -119,7 +125,7 @@ def test_replayed_hello_admits_no_node():
     testbed.join(number=4, node_id=4)
     testbed.run(600)
     recorded = testbed.recorded(HELLO, 4)
-    assert [m.state for m in testbed.of(HELLO, 4)].count(LOST) > 0
+    assert [m.state for m in testbed.messages(HELLO, 4)].count(LOST) > 0
 
     testbed[4].off()
     testbed.boot(1, 2, 3)
@@ -146,10 +152,12 @@ def test_a_node_whose_identity_was_replaced_gets_a_new_one():
     testbed.run(2200)
 
     assert node.raft.identity == identity(number, 3)
-    assert node.found().identity[1] == 3
+    _, saved_incarnation, _ = node.durable_state().identity
+    assert saved_incarnation == 3
     assert node.raft.log.last_index > last
     assert node.raft.term == leader.raft.term
-    assert testbed.members()[number][0] == 3
+    member_incarnation, _ = testbed.members()[number]
+    assert member_incarnation == 3
 
 
 def test_clone_gets_no_identity_while_the_original_is_reachable():
@@ -163,7 +171,7 @@ def test_clone_gets_no_identity_while_the_original_is_reachable():
     testbed.run(4000)
     assert testbed[9].state == LOST
     assert testbed.members() == before
-    assert not testbed.of(WELCOME)
+    assert not testbed.messages(WELCOME)
     search_for_a_leader = {RELAY_REQUEST, DISCOVER, ANNOUNCE}
     assert testbed.kinds(9) - search_for_a_leader == {HELLO}
 
@@ -178,13 +186,15 @@ def test_invalid_identity_is_rejected():
     before = testbed.members()
 
     for src in (NOBODY, FIRST_CLIENT_ID):
-        testbed.deliver_to(leader.number, testbed.hello(src, 0, LOST, 9, [leader.number]), ms=100)
+        hello = testbed.hello(src, incarnation=0, state=LOST, chip=9, answers=[leader.number])
+        testbed.deliver_to(leader.number, hello, ms=100)
         raises(ValueError, change, leader.raft, src, 1, LEARNER, 9)
     assert testbed.members() == before
     assert leader.driver.transport.drops["no node"] == 1
 
     testbed.at_leader(change, 9, 65535, LEARNER, 7)
-    testbed.deliver_to(leader.number, testbed.hello(9, 0, LOST, 7, [leader.number]), ms=100)
+    hello = testbed.hello(9, incarnation=0, state=LOST, chip=7, answers=[leader.number])
+    testbed.deliver_to(leader.number, hello, ms=100)
     assert testbed.members()[9] == (65535, LEARNER)
     raises(ValueError, change, leader.raft, 9, 65536, LEARNER, 7)
 
@@ -203,7 +213,7 @@ def test_two_nodes_do_not_exchange_hellos_for_ever():
 
     testbed.frames = []
     testbed.run(5000)
-    assert len(testbed.of(HELLO)) < 10, "%d Hellos in 5 s" % len(testbed.of(HELLO))
+    assert len(testbed.messages(HELLO)) < 10, "%d Hellos in 5 s" % len(testbed.messages(HELLO))
 
 
 def test_replayed_hello_of_a_lost_node_removes_no_voter():
@@ -256,12 +266,12 @@ def test_uncommitted_identity_is_not_assigned_again():
     persistence = Persistence(replica, raft, Journal(MemoryStorage()), MemoryIdentity(1), None)
     joining = Joining(replica, raft, peers, persistence, JOINED, 1)
 
-    def greets():
+    def hello_from_first_node():
         joining.on_hello(make_message(HELLO, src=4, state=LOST, chip=77))
 
     network.isolate(1)
 
-    greets()
+    hello_from_first_node()
     assert network[1].configuration.find(4) == (1, LEARNER, 77)
 
     network.elect(2)
@@ -273,7 +283,7 @@ def test_uncommitted_identity_is_not_assigned_again():
     assert network[1].configuration.find(4) == (1, LEARNER, 88)
 
     network.flush(1)
-    greets()
+    hello_from_first_node()
     assert network[1].outbox.find(WELCOME) is None
 
 
@@ -283,7 +293,8 @@ def test_idle_learner_can_be_promoted_at_any_moment_while_a_voter_is_dead():
         testbed = bootstrapped()
         testbed.join(number=4, node_id=4)
         testbed.run(3000)
-        testbed[testbed.leader().number % 3 + 1].off()
+        other_voter = testbed.leader().number % 3 + 1
+        testbed[other_voter].off()
         testbed.run(1000 + delay_ms)
 
         testbed.at_leader(change_role, 4, VOTER)
@@ -301,11 +312,12 @@ def test_stale_leader_does_not_assign_an_identity_twice():
     testbed.join(number=4, node_id=4)
     while testbed[4].state != JOINED:
         testbed.run(5)
-        testbed.cut = {(4, stale.number)} if testbed[4].state == JOINED else set()
-    greeting = testbed.recorded(HELLO, stale.number)[-1]
+    # The first leader never receives an ack from node 4.
+    testbed.cut = {(4, stale.number)}
+    old_hello = testbed.recorded(HELLO, stale.number)[-1]
     assert stale.raft.followers[identity(4, 1)].acked_seq == 0
 
-    sleeping = stale.driver
+    stalled_driver = stale.driver
     # Without its driver, the leader takes no steps, as in a stall.
     stale.driver = None
     testbed.run(1500)
@@ -320,10 +332,12 @@ def test_stale_leader_does_not_assign_an_identity_twice():
     testbed.cut |= {(n, 4) for n in testbed.nodes if n != stale.number}
     testbed.boot(4)
     # An old Hello of the stalled leader is replayed or arrives late.
-    testbed[4].radio.inbox.append(greeting)
+    testbed[4].radio.inbox.append(old_hello)
+
+    # The stalled leader resumes, and receives nothing but the Hellos of node 4.
     stale.radio.inbox = []
-    stale.driver = sleeping
-    awake = testbed.nodes
+    stale.driver = stalled_driver
+    all_nodes = testbed.nodes
     testbed.nodes = {4: testbed[4], stale.number: stale}
     testbed[4].driver.step()
     testbed.now_ms += 200
@@ -331,8 +345,8 @@ def test_stale_leader_does_not_assign_an_identity_twice():
     stale.radio.inbox = [frame for frame in stale.radio.inbox if frame[TYPE_AT] == HELLO]
     stale.driver.step()
     testbed[4].driver.step()
-    testbed.nodes = awake
-    assert len(testbed.of(WELCOME, stale.number)) <= 1, "a used identity is assigned again"
+    testbed.nodes = all_nodes
+    assert len(testbed.messages(WELCOME, stale.number)) <= 1, "a used identity is assigned again"
     assert testbed[4].state == LOST
 
 

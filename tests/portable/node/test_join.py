@@ -13,10 +13,10 @@ def test_lone_new_node_waits_and_only_looks_for_the_others():
     testbed.run(4000)
 
     assert testbed[2].state == NEW
-    assert testbed[2].found().identity is None
+    assert testbed[2].durable_state().identity is None
     # The node also sends DISCOVER, because its cluster might be on another channel.
     assert testbed.kinds() == {HELLO, DISCOVER}
-    assert {m.state for m in testbed.of(HELLO)} == {NEW}
+    assert {m.state for m in testbed.messages(HELLO)} == {NEW}
 
 
 def test_majority_of_new_nodes_bootstraps_the_cluster():
@@ -40,7 +40,7 @@ def test_a_majority_waits_a_moment_for_the_other_nodes():
     testbed.boot(1, 2)
     testbed.run(950)
     assert testbed[1].state == READY
-    assert not testbed.of(VOTE_REQUEST)
+    assert not testbed.messages(VOTE_REQUEST)
 
     testbed.run(900)
     assert testbed.leader() is not None
@@ -53,7 +53,9 @@ def test_replayed_hello_does_not_count_as_a_new_node():
     testbed.boot(1)
     testbed.run(200)
 
-    testbed.deliver_to(1, testbed.hello(2, 1, NEW, 1), testbed.hello(3, 1, READY, 1), ms=100)
+    # Like a replay, neither Hello echoes the clock of node 1.
+    for src, state in ((2, NEW), (3, READY)):
+        testbed.deliver_to(1, testbed.hello(src, incarnation=1, state=state, chip=1), ms=100)
 
     assert testbed[1].state == NEW
 
@@ -63,18 +65,19 @@ def test_hellos_back_off():
     testbed = Testbed(**QUICK)
     testbed.boot(2)
     testbed.run(1000)
-    first = len(testbed.of(HELLO))
+    first = len(testbed.messages(HELLO))
     testbed.run(20_000)
-    before = len(testbed.of(HELLO))
+    before = len(testbed.messages(HELLO))
 
     testbed.run(10_000)
     assert first >= 6
-    assert len(testbed.of(HELLO)) - before <= 8
+    assert len(testbed.messages(HELLO)) - before <= 8
 
     for _ in range(1000):
         testbed.now_ms += 2000
         testbed[2].driver.step()
-    assert testbed[2].driver.joining._tries // 8 < 24, "the backoff would exceed 30 bits"
+    doublings = testbed[2].driver.joining._tries // 8
+    assert doublings < 24, "the backoff would exceed 30 bits"
 
 
 def test_initial_voter_with_unknown_chip_is_admitted_promptly():
@@ -83,7 +86,7 @@ def test_initial_voter_with_unknown_chip_is_admitted_promptly():
     The node then looks like another chip with the same id. It must not have to wait for
     `replace_ms`, which is ten minutes by default.
     """
-    testbed = Testbed(3, False, **QUICK)
+    testbed = Testbed(3, chips=False, **QUICK)
     testbed.boot(1, 2)
     testbed.run(2500)
 

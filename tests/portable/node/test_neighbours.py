@@ -15,6 +15,7 @@ def test_gaps_in_the_count_are_missed_frames():
 
     for count in (253, 254, 1, 2):
         receive(table, src=3, count=count)
+    # Each neighbour has (RSSI, frames received, frames missed). Here, 255 and 0 were missed.
     assert decode(table.encode()) == {3: (-50, 4, 2)}
 
     receive(table, src=3, count=1, epoch=2)
@@ -51,10 +52,11 @@ def test_the_numbers_do_not_grow_without_limit():
     message = make_message(ACK, src=1)
 
     for seq in range(1, 70000):
-        message.count = 2 * seq & 0xFF
+        # Every second frame is missed.
+        message.count = (2 * seq) & 0xFF
         table.note(message, -50)
 
-    found = decode(table.encode())
-    _, received, missed = found[1]
+    statistics = decode(table.encode())
+    _, received, missed = statistics[1]
     assert 30000 < received + missed <= 65535
     assert abs(received - missed) < 10

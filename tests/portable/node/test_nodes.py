@@ -17,16 +17,16 @@ ONLINE_BOUND_MS = 4000
 NAMES = {1: "shed", 2: "K\u00fcche", 4: "x" * NAME_MAX_BYTES}
 
 
-def started(own, **settings):
+def started(node_settings, **settings):
     """Return a running testbed with the voters 1 to 3 and the learners 4 and 5.
 
-    `own` is {node id: the settings that only this node has}.
+    `node_settings` is {node id: the settings that only this node has}.
     """
     testbed = testbeds.Testbed(3, step_ms=10, **settings)
     for node_id in (4, 5):
         testbed.nodes[node_id] = testbeds.DriverNode(testbed, node_id, node_id, [])
-    for node_id in own:
-        testbed[node_id].configure(**own[node_id])
+    for node_id in node_settings:
+        testbed[node_id].configure(**node_settings[node_id])
     testbed.start_all(ms=3000)
     assert len(testbed.members()) == 5
     return testbed
@@ -42,6 +42,11 @@ def cluster_of(node):
 
 def names_at(node):
     return [member.name for member in cluster_of(node).nodes]
+
+
+def name_at(node, member_id):
+    """Return the name by which `node` knows the member `member_id`."""
+    return names_at(node)[member_id - 1]
 
 
 def test_own_name_is_known_without_a_quorum():
@@ -72,10 +77,10 @@ def test_name_whose_hello_was_lost_is_requested():
     testbed.boot(5)
     testbed.run(6000)
     testbed.drop = None
-    assert names_at(testbed[5])[3] == "node4"
+    assert name_at(testbed[5], member_id=4) == "node4"
 
     testbed.run(2000)
-    assert names_at(testbed[5])[3] == NAMES[4]
+    assert name_at(testbed[5], member_id=4) == NAMES[4]
 
 
 def test_board_with_a_duplicate_id_does_not_rename_the_node():
@@ -84,7 +89,7 @@ def test_board_with_a_duplicate_id_does_not_rename_the_node():
 
     testbed[5].driver.joining.on_hello(hello)
 
-    assert names_at(testbed[5])[0] == "shed"
+    assert name_at(testbed[5], member_id=1) == "shed"
 
 
 def test_bad_names_are_rejected():
@@ -106,13 +111,13 @@ def test_node_with_vote_false_never_becomes_a_voter():
 
         for _ in range(25):
             leader = testbed.leader()
-            node = testbed[4]
             if random.below(2) and leader is not None:
-                node = leader
-            if node.driver and node is not leader:
-                node.off()
+                leader.boot()
+            elif testbed[4].driver:
+                testbed[4].off()
             else:
-                node.boot()
+                testbed[4].boot()
+
             for _ in range(2 + random.below(8)):
                 testbed.run(100)
                 if testbed.leader() is None:
@@ -130,7 +135,7 @@ def test_node_with_vote_false_never_becomes_a_voter():
         assert rejections > 25
 
 
-def test_learner_with_vote_false_is_no_spare():
+def test_learner_with_vote_false_does_not_replace_a_dead_voter():
     testbed = started({4: {"vote": False}, 5: {"vote": False}}, **testbeds.QUICK)
 
     testbed[testbed.other_than(4, 5)].off()
@@ -207,12 +212,12 @@ def test_online_is_right_on_all_nodes_within_its_bound_and_stays_right():
         else:
             node.boot()
         testbed.run(ONLINE_BOUND_MS)
-        alive = sorted([on.number for on in testbed.on()])
+        alive = sorted([observer.number for observer in testbed.on()])
         has_quorum = len([number for number in alive if number <= 3]) >= 2
 
         for _ in range(4):
-            for on in testbed.on():
-                assert online_at(on) == (alive if has_quorum else [on.number])
+            for observer in testbed.on():
+                assert online_at(observer) == (alive if has_quorum else [observer.number])
             testbed.run(300)
 
     # Each case is (the node was the leader, the node was off, there was no leader).

@@ -22,21 +22,22 @@ LATE_MS = 300
 CLIENT_LATE_MS = 2000
 ELECTED_MS = 450  # the longest election timeout, plus one heartbeat each for pre-vote and vote
 BEAT_MS = 50
+OWN_EPOCH = 7  # the current epoch of node 1
 
 
 class Pair:
-    """Node 1, receiving from node 2, whose clock is `ahead` milliseconds ahead."""
+    """Node 1, receiving from node 2, whose clock is `ahead_ms` milliseconds ahead."""
 
-    def __init__(self, ahead=5000, random_below=lambda n: 0):
-        self.codec = Codec(1, None, 1, 1, 7)
+    def __init__(self, ahead_ms=5000, random_below=lambda n: 0):
+        self.codec = Codec(1, None, 1, 1, OWN_EPOCH)
         self.peers = Peers(self.codec, LATE_MS, random_below)
-        self.ahead = ahead
+        self.ahead_ms = ahead_ms
 
     def message_at(self, at_ms, kind=ACK, epoch=1, **fields):
         """Return a message that node 2 sends when the clock of node 1 shows `at_ms`."""
-        return make_message(kind, src=2, epoch=epoch, seq=at_ms + self.ahead, **fields)
+        return make_message(kind, src=2, epoch=epoch, seq=at_ms + self.ahead_ms, **fields)
 
-    def hello(self, at_ms, received_ms, epoch=7, sender_epoch=1):
+    def hello(self, at_ms, received_ms, epoch=OWN_EPOCH, sender_epoch=1):
         """Return a Hello that echoes the frame that node 1 sent at `received_ms` in `epoch`."""
         received = make_message(ACK, src=1, epoch=epoch, seq=received_ms)
         return self.message_at(at_ms, HELLO, epoch=sender_epoch, data=echo(received))
@@ -61,13 +62,15 @@ def test_a_delayed_frame_is_rejected_even_if_its_hello_was_delayed_too():
         assert pair.peers.drop_reason(pair.message_at(1001), 1001 + LATE_MS + 1) == "unverified"
 
     pair = Pair()
-    assert pair.peers.drop_reason(pair.hello(100, 100), 100 + LATE_MS + 1) == "unverified"
+    hello = pair.hello(at_ms=100, received_ms=100)
+    assert pair.peers.drop_reason(hello, 100 + LATE_MS + 1) == "unverified"
 
 
 def test_echo_is_valid_only_for_the_current_epochs():
     pair = Pair()
 
-    assert pair.peers.drop_reason(pair.hello(100, 95, epoch=6), 101) == "unverified"
+    echo_of_old_epoch = pair.hello(at_ms=100, received_ms=95, epoch=OWN_EPOCH - 1)
+    assert pair.peers.drop_reason(echo_of_old_epoch, 101) == "unverified"
     assert pair.peers.drop_reason(pair.hello(at_ms=110, received_ms=105), 111) is None
     assert pair.peers.drop_reason(pair.message_at(120, epoch=2), 121) == "unverified"
 
@@ -87,18 +90,22 @@ def test_frames_of_an_earlier_epoch_are_not_accepted_again():
     last = pair.hello(at_ms=100, received_ms=95)
     assert pair.peers.drop_reason(last, 100) is None
 
-    pair.ahead = -150
-    assert pair.peers.drop_reason(pair.hello(160, 155, sender_epoch=2), 160) is None
+    # Node 2 restarts at 150 ms, and its clock begins at 0 again.
+    pair.ahead_ms = -150
+    after_restart = pair.hello(at_ms=160, received_ms=155, sender_epoch=2)
+    assert pair.peers.drop_reason(after_restart, 160) is None
     assert pair.peers.drop_reason(last, 165) == "unverified"
     assert pair.peers.drop_reason(pair.message_at(170, epoch=2), 170) is None
 
 
 def test_an_erased_node_may_have_any_epoch():
     pair = Pair()
-    assert pair.peers.drop_reason(pair.hello(100, 95, sender_epoch=9), 100) is None
+    before_erasure = pair.hello(at_ms=100, received_ms=95, sender_epoch=9)
+    assert pair.peers.drop_reason(before_erasure, 100) is None
 
-    pair.ahead = -5000
-    assert pair.peers.drop_reason(pair.hello(5100, 200), 205) == "unverified", "it may be a replay"
+    # Node 2 returns in epoch 1. Soon after the last Hello, that cannot be told from a replay.
+    pair.ahead_ms = -5000
+    assert pair.peers.drop_reason(pair.hello(at_ms=5100, received_ms=200), 205) == "unverified"
     assert pair.peers.drop_reason(pair.hello(at_ms=5500, received_ms=500), 505) is None
 
 
@@ -148,14 +155,14 @@ def test_replays_do_not_prevent_peer_verification():
 
     peer_codec = Codec(1, None, 2, 1, 1)
     # The Hello echoes the newest frame of the peer's current epoch.
-    assert find_echo(question, peer_codec) == (101 + pair.ahead, True)
+    assert find_echo(question, peer_codec) == (101 + pair.ahead_ms, True)
 
 
 def test_one_handshake_verifies_a_peer_again_after_a_clock_jump():
     for jump_ms in (-3_600_000, -400, 400, 3_600_000):
         pair = Pair(4_000_000)
         pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=100), 100)
-        pair.ahead += jump_ms
+        pair.ahead_ms += jump_ms
         # A clock can fall behind only by stopping, so at least that much time must have passed.
         now_ms = 1000 - min(jump_ms, 0)
 
@@ -181,7 +188,7 @@ def test_clock_jump_does_not_make_old_frames_acceptable():
         hello = pair.hello(at_ms=100, received_ms=100)
         pair.peers.drop_reason(hello, 100)
 
-        pair.ahead += jump_ms
+        pair.ahead_ms += jump_ms
         pair.peers.drop_reason(pair.message_at(110), 110)
 
         assert pair.peers.drop_reason(hello, 111) is not None
@@ -189,7 +196,7 @@ def test_clock_jump_does_not_make_old_frames_acceptable():
         assert pair.peers.drop_reason(pair.message_at(120), 120 + held_ms) == "unverified"
 
 
-def test_clock_drift_of_two_percent_costs_single_frames():
+def test_clock_drift_of_two_percent_never_drops_two_frames_in_a_row():
     for percent in (-2, 2):
         pair = Pair()
         pair.peers.drop_reason(pair.hello(at_ms=1, received_ms=1), 1)
@@ -206,7 +213,7 @@ def test_clock_drift_of_two_percent_costs_single_frames():
                 pair.peers.drop_reason(pair.hello(sent_ms + 5, now_ms), now_ms + 5)
 
 
-def of_client(number, kind=POLL, seq=100, **fields):
+def client_message(number, kind=POLL, seq=100, **fields):
     """Return a message from the `number`-th client instance."""
     src = FIRST_CLIENT_ID + number % 31
     return make_message(kind, src, incarnation=1 + number, epoch=1 + number, seq=seq, **fields)
@@ -214,14 +221,14 @@ def of_client(number, kind=POLL, seq=100, **fields):
 
 def client_hello(number, received_ms):
     """Return a client's Hello that echoes the frame that node 1 sent at `received_ms`."""
-    received = make_message(ACK, src=1, epoch=7, seq=received_ms)
-    return of_client(number, HELLO, data=echo(received))
+    received = make_message(ACK, src=1, epoch=OWN_EPOCH, seq=received_ms)
+    return client_message(number, HELLO, data=echo(received))
 
 
 def test_hello_for_the_leader_is_not_addressed_to_a_client_that_has_left():
     peers = Pair().peers
     hello = make_message(HELLO, src=1, dst=EVERYONE)
-    peers.drop_reason(of_client(0), 100)
+    peers.drop_reason(client_message(0), 100)
 
     peers.schedule_hello(100)
     peers.fill(hello, 100)
@@ -233,7 +240,7 @@ def test_hello_for_the_leader_is_not_addressed_to_a_client_that_has_left():
 def test_hello_fits_into_a_frame_despite_a_replay_flood():
     pair = Pair()
     for number in range(100):
-        pair.peers.drop_reason(of_client(number), 100)
+        pair.peers.drop_reason(client_message(number), 100)
         pair.peers.ask(2 + number % 19, 100)
     hello = make_message(HELLO, src=1)
 
@@ -249,14 +256,14 @@ def test_well_timed_replays_do_not_crowd_a_peer_out_of_our_hellos():
         echoed = 0
         for now_ms in range(1000, 41_000, 400):
             for number in range(100):
-                pair.peers.drop_reason(of_client(number), now_ms)
+                pair.peers.drop_reason(client_message(number), now_ms)
                 if number == peer_at:
                     pair.peers.drop_reason(pair.message_at(now_ms), now_ms)
             hello = make_message(HELLO, src=1)
             pair.peers.fill(hello, now_ms)
-            if find_echo(hello, Codec(1, None, 2, 1, 1)) == (now_ms + pair.ahead, True):
+            if find_echo(hello, Codec(1, None, 2, 1, 1)) == (now_ms + pair.ahead_ms, True):
                 echoed += 1
-        assert echoed >= 10, "each of the 100 Hellos has space for 23 of the 101 senders"
+        assert echoed >= 10, "each of the 100 Hellos has space for 20 of the 101 senders"
 
 
 def test_replayed_hellos_evict_no_verified_peer():
@@ -281,15 +288,15 @@ def test_many_clients_evict_no_active_peer_and_no_evicted_hello_counts_twice():
     assert all(pair.peers.drop_reason(hello, 1000) for hello in hellos)
 
 
-class Recorded(Testbed):
+class ReplayTestbed(Testbed):
     """A Testbed with a leader, in which an attacker records all frames."""
 
     def __init__(self):
         # With relaying, a node that is cut off from the leader would still get fresh frames.
         super().__init__(step_ms=1, relay=False)
         self.start_all(800)
-        self.old = self.leader().number
-        self.others = [node_id for node_id in self.nodes if node_id != self.old]
+        self.old_leader = self.leader().number
+        self.others = [node_id for node_id in self.nodes if node_id != self.old_leader]
         self.frames = []
 
     def rejections(self):
@@ -297,7 +304,7 @@ class Recorded(Testbed):
         rejected = [node.driver.transport.drops for node in self.on()]
         return sum([counts["replay"] + counts["unverified"] for counts in rejected])
 
-    def play(self, frames, pause_ms, ms):
+    def replay(self, frames, pause_ms, ms):
         """Replay one of `frames` to all nodes every `pause_ms`, and return the elapsed ms.
 
         Stops after `ms`, or as soon as there is a leader.
@@ -315,25 +322,25 @@ class Recorded(Testbed):
 
 
 def test_replayed_heartbeat_neither_prevents_election_nor_sets_clock_back():
-    testbed = Recorded()
+    testbed = ReplayTestbed()
     testbed.run(100)
-    heartbeat = testbed.recorded(APPEND, testbed.old)[0]
+    heartbeat = testbed.recorded(APPEND, testbed.old_leader)[0]
     testbed.run(2000)
-    testbed[testbed.old].off()
+    testbed[testbed.old_leader].off()
     clock = testbed[testbed.others[0]].driver.replica.cluster_clock
     ahead_ms = clock.at(0)
     rejected = testbed.rejections()
 
-    assert testbed.play([heartbeat] * 500, pause_ms=10, ms=5000) < ELECTED_MS
+    assert testbed.replay([heartbeat] * 500, pause_ms=10, ms=5000) < ELECTED_MS
     assert abs(clock.at(0) - ahead_ms) < 10
     assert testbed.rejections() > rejected + 10
 
 
 def test_replayed_vote_request_does_not_prevent_election():
     """The candidate loses power before it is elected."""
-    testbed = Recorded()
-    testbed[testbed.old].off()
-    testbed.until(lambda: any([request.term > 1 for request in testbed.of(VOTE_REQUEST)]))
+    testbed = ReplayTestbed()
+    testbed[testbed.old_leader].off()
+    testbed.until(lambda: any([request.term > 1 for request in testbed.messages(VOTE_REQUEST)]))
     requests = [frame for frame in testbed.recorded(VOTE_REQUEST) if testbed.read(frame).term > 1]
     candidate = requests[0][SRC_AT]
 
@@ -341,39 +348,46 @@ def test_replayed_vote_request_does_not_prevent_election():
     testbed.run(1)
     assert [id_of(node.raft.vote) for node in testbed.on()] == [candidate]
 
-    testbed.boot(testbed.old)
-    assert testbed.play(requests[:1] * 500, pause_ms=10, ms=5000) < 2 * ELECTED_MS
+    testbed.boot(testbed.old_leader)
+    assert testbed.replay(requests[:1] * 500, pause_ms=10, ms=5000) < 2 * ELECTED_MS
 
 
 def test_replayed_heartbeats_are_rejected_by_a_node_that_missed_them():
     """The node has seen none of these heartbeats, so only their age gives them away."""
-    testbed = Recorded()
-    testbed.cut = {(testbed.old, testbed.others[0])}
+    testbed = ReplayTestbed()
+    testbed.cut = {(testbed.old_leader, testbed.others[0])}
     testbed.run(3000)
-    testbed[testbed.old].off()
+    testbed[testbed.old_leader].off()
 
-    assert testbed.play(testbed.recorded(APPEND, testbed.old), BEAT_MS, ms=5000) < ELECTED_MS
+    assert (
+        testbed.replay(testbed.recorded(APPEND, testbed.old_leader), BEAT_MS, ms=5000) < ELECTED_MS
+    )
 
 
 def test_increasingly_delayed_heartbeats_are_rejected():
     """Otherwise, an attacker could build up a backlog to replay after the leader fails."""
-    testbed = Recorded()
+    testbed = ReplayTestbed()
     deaf = testbed.others[0]
 
-    testbed.cut = {(testbed.old, deaf)}
+    testbed.cut = {(testbed.old_leader, deaf)}
     for beat in range(100):
         testbed.run(BEAT_MS)
         # The attacker delivers the heartbeats at four fifths of their real pace.
-        testbed[deaf].radio.inbox.append(testbed.recorded(APPEND, testbed.old)[beat * 4 // 5])
-    assert testbed[deaf].raft.leader != testbed.old, "the heartbeats are now a second late"
+        testbed[deaf].radio.inbox.append(
+            testbed.recorded(APPEND, testbed.old_leader)[beat * 4 // 5]
+        )
+    assert testbed[deaf].raft.leader != testbed.old_leader, "the heartbeats are now a second late"
 
-    testbed[testbed.old].off()
-    assert testbed.play(testbed.recorded(APPEND, testbed.old)[80:], BEAT_MS, ms=5000) < ELECTED_MS
+    testbed[testbed.old_leader].off()
+    assert (
+        testbed.replay(testbed.recorded(APPEND, testbed.old_leader)[80:], BEAT_MS, ms=5000)
+        < ELECTED_MS
+    )
 
 
 def test_jammed_command_cannot_be_replayed_later():
     """The "RollJam" attack. The owner got no answer, and may want something else by now."""
-    testbed = Recorded()
+    testbed = ReplayTestbed()
     leader = testbed.leader().number
     session = testbed.open_session(leader)
     command = commands_entry(session, 1, 0, set_command(0, 1))
@@ -391,7 +405,7 @@ def test_jammed_command_cannot_be_replayed_later():
 
 def test_replayed_frames_do_not_count_as_cluster_airtime():
     """Otherwise, replays could exhaust the airtime budget and silence the cluster."""
-    testbed = Recorded()
+    testbed = ReplayTestbed()
     leader = testbed.leader()
     transport = leader.driver.transport
     testbed.run(200)

@@ -38,7 +38,7 @@ class Generations(Testbed):
         """Do what `raftnow cluster recover` does to the surviving node."""
         node = self.nodes[number]
         node.off()
-        _, incarnation, _ = node.found().identity
+        _, incarnation, _ = node.durable_state().identity
         values = {
             "id": number,
             "cluster": "demo",
@@ -58,8 +58,8 @@ def majority_gone():
     """Return a testbed of five nodes, of which 1, 2 and 3 are switched off."""
     testbed = Generations(5).start_all(1500)
     testbed.write(7)
-    # The first field of the metadata is the channel.
-    testbed.at_leader(lambda raft: raft.propose_metadata((6,) + (0,) * 6))
+    on_channel_6 = (6, 0, 0, 0, 0, 0, 0)
+    testbed.at_leader(lambda raft: raft.propose_metadata(on_channel_6))
     for number in (1, 2, 3):
         testbed[number].off()
     testbed.run(2000)
@@ -81,7 +81,7 @@ def test_a_power_cut_during_the_recovery_does_no_harm():
         raises(OSError, testbed.recover, 4, 2)
     finally:
         MemoryStorage.finish = finish
-    assert testbed[4].found().identity == (4, 1, 1004)
+    assert testbed[4].durable_state().identity == (4, 1, 1004)
 
     testbed.boot(4)
     testbed.run(1500)
@@ -93,7 +93,7 @@ def test_diverged_node_does_not_continue_the_cluster():
     testbed = majority_gone()
     testbed[4].driver.replica.find(CorruptionCheck).mark_diverged()
 
-    testbed.recover(4, 2)
+    testbed.recover(4, generation=2)
     testbed[4].driver.replica.find(CorruptionCheck).repair()
     testbed.boot(4)
     testbed.run(1500)
@@ -105,7 +105,7 @@ def test_diverged_node_does_not_continue_the_cluster():
 def recovered():
     """Return a testbed in which node 4 has recovered the cluster as generation 2."""
     testbed = majority_gone()
-    testbed.recover(4, 2)
+    testbed.recover(4, generation=2)
     testbed.run(1500)
     assert testbed.leader().number == 4
     assert testbed.leaders == {(2, testbed[4].raft.term, 4)}
@@ -134,7 +134,7 @@ def test_node_out_of_range_of_the_recovered_one_joins_it():
     testbed.boot(3)
     testbed.cut = {(3, 5), (5, 3)}
 
-    testbed.recover(5, 2)
+    testbed.recover(5, generation=2)
     testbed.run(8000)
 
     assert sorted(testbed.rejoined) == [3, 4]
@@ -150,7 +150,9 @@ def test_lost_nodes_that_return_become_learners():
     assert sorted(testbed.rejoined) == [1, 2, 3, 5]
     led_generations = {generation for generation, _, _ in testbed.leaders}
     assert led_generations == {2}, "nobody leads the old generation"
-    assert {testbed.members()[n][0] for n in (1, 2, 3, 5)} == {2}
+    for node_id in testbed.rejoined:
+        incarnation, _ = testbed.members()[node_id]
+        assert incarnation == 2
     assert testbed.values() == {n: 8 for n in range(1, 6)}
 
     testbed.write(9)
@@ -226,6 +228,7 @@ def test_replay_of_a_later_generation_delays_only_one_election():
     leader = testbed.leader().number
     rest = [n for n in (1, 2, 3) if n != leader]
 
+    # The leader dies twice. Only the first election takes more than a second.
     for least_ms, most_ms in ((1000, 2500), (0, 1000)):
         testbed[leader].off()
         testbed.leaders.clear()

@@ -7,7 +7,7 @@ from tests.portable.network import make_message
 from tests.portable.testbed import bootstrapped, running
 
 
-def row(**settings):
+def three_in_a_row(**settings):
     """Return (testbed, leader, middle, far). The leader and the far node cannot hear each other."""
     testbed = running(**settings)
     leader = testbed.leader().number
@@ -18,7 +18,7 @@ def row(**settings):
 
 
 def test_far_node_receives_one_copy_of_each_frame_of_the_leader():
-    testbed, leader, middle, far = row()
+    testbed, leader, middle, far = three_in_a_row()
     testbed.frames = []
 
     testbed.write(7)
@@ -30,13 +30,16 @@ def test_far_node_receives_one_copy_of_each_frame_of_the_leader():
     while newest[TYPE_AT] == APPEND:
         testbed.run(1)
         _, newest = testbed.frames[-1]
-    copies = [frame[2:] for frame in testbed.recorded(APPEND + COPY, middle)]
-    assert copies[-5:] == [frame[2:] for frame in testbed.recorded(APPEND, leader)][-5:]
+
+    # A copy differs from its original only in the type byte.
+    copies = [frame[TYPE_AT + 1 :] for frame in testbed.recorded(APPEND + COPY, middle)]
+    originals = [frame[TYPE_AT + 1 :] for frame in testbed.recorded(APPEND, leader)]
+    assert copies[-5:] == originals[-5:]
     assert testbed[leader].driver.transport.airtime.copies == 1
 
 
 def test_vote_requests_are_not_relayed():
-    testbed, _, middle, far = row()
+    testbed, _, middle, far = three_in_a_row()
 
     testbed[far].for_update().set_election_timer(0)
     testbed.run(20)
@@ -46,7 +49,7 @@ def test_vote_requests_are_not_relayed():
 
 
 def test_snapshot_ends_the_relaying_of_votes_as_a_heartbeat_does():
-    testbed, leader, middle, _ = row()
+    testbed, leader, middle, _ = three_in_a_row()
     relay = testbed[middle].driver.transport.relay
     relay._election.wants_request(testbed[middle].raft.now_ms)
     later_ms = testbed[middle].raft.now_ms + 4000
@@ -58,7 +61,7 @@ def test_snapshot_ends_the_relaying_of_votes_as_a_heartbeat_does():
 
 
 def test_replayed_requests_neither_prolong_nor_restart_relaying():
-    testbed, _, middle, far = row()
+    testbed, _, middle, far = three_in_a_row()
     request = testbed.recorded(RELAY_REQUEST, far)[-1]
     testbed[far].off()
 
@@ -66,7 +69,7 @@ def test_replayed_requests_neither_prolong_nor_restart_relaying():
     testbed.frames = []
     testbed.deliver_to(middle, request, ms=200)
 
-    assert max(testbed.kinds(middle)) < COPY
+    assert max(testbed.kinds(middle)) < COPY, "the node sends no copies"
     assert not testbed[middle].driver.transport.airtime.copies
 
 
@@ -84,6 +87,6 @@ def test_forged_headers_do_not_put_a_majority_in_range():
     assert testbed[far].driver.transport.relay.census.ack_flags == OUT_OF_RANGE
 
 
-def test_nobody_asks_if_relaying_is_disabled():
-    testbed, _, _, _ = row(relay=False)
+def test_no_relay_is_requested_if_relaying_is_disabled():
+    testbed, _, _, _ = three_in_a_row(relay=False)
     assert RELAY_REQUEST not in testbed.kinds()

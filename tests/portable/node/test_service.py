@@ -2,9 +2,9 @@
 
 from raftnow.firmware import frame_types
 from raftnow.firmware.board.housekeeping import Watchdog
-from raftnow.firmware.node import replica as door
 from raftnow.firmware.node.admin import ADMIN_MOVE
 from raftnow.firmware.node.metadata import APP
+from raftnow.firmware.node.replica import APPLIED, FROM_NODES, IDLE_MS, LEADER_CHANGE, METADATA
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft import message as codes
 from raftnow.raft import wire
@@ -26,7 +26,7 @@ class Pings:
         self._replica = replica
         self._sent = 0
         self.heard = {}
-        replica.route(PING, door.FROM_NODES, self._on_ping)
+        replica.route(PING, FROM_NODES, self._on_ping)
         replica.on_poll(PINGS_HEARD, lambda: bytes([self.heard[n] for n in sorted(self.heard)]))
         replica.on_admin(FORGET, lambda sender, node_id: self.heard.pop(node_id))
 
@@ -50,7 +50,7 @@ class Recorder:
 
     def tick(self, now_ms):
         self.ticks += 1
-        return now_ms + door.IDLE_MS
+        return now_ms + IDLE_MS
 
 
 def test_a_new_service_has_a_timer_a_frame_type_a_status_part_and_an_operation():
@@ -63,6 +63,7 @@ def test_a_new_service_has_a_timer_a_frame_type_a_status_part_and_an_operation()
         testbed.run(950)
         # The node must ignore this PING, because it comes from a client.
         testbed.client_sends(PING, 1, index=99)
+        # Node 1 forgets node 3, and so reports only the tenth ping of node 2.
         testbed[2].driver.replica.send_admin(1, FORGET, 3)
         testbed.run(5)
         assert [bytes(m.data) for m in testbed.poll(1, part=PINGS_HEARD)] == [bytes([10])]
@@ -75,29 +76,34 @@ def test_a_service_is_woken_by_its_events_and_no_others():
     testbed = running()
     testbed.write(1)
     replica = testbed[testbed.other_than()].driver.replica
-    services = [Recorder(events) for events in (0, door.APPLIED, door.METADATA, door.LEADER_CHANGE)]
-    for service in services:
+    services = {
+        "nothing": Recorder(0),
+        "applied": Recorder(APPLIED),
+        "metadata": Recorder(METADATA),
+        "leader": Recorder(LEADER_CHANGE),
+    }
+    for service in services.values():
         replica.add(service)
 
     def woken():
-        """Run for a second, and return for each service whether it ticked since the last call."""
+        """Run for a second, and return the names of the services ticked since the last call."""
         testbed.run(1000)
-        found = [service.ticks > 0 for service in services]
-        for service in services:
+        names = {name for name, service in services.items() if service.ticks > 0}
+        for service in services.values():
             service.ticks = 0
-        return found
+        return names
 
-    assert woken() == [True] * 4
-    assert woken() == [False] * 4
+    assert woken() == set(services), "each new service gets a first tick"
+    assert woken() == set()
 
     testbed.write(2)
-    assert woken() == [False, True, False, False]
+    assert woken() == {"applied"}
 
     testbed.leader().driver.replica.set_metadata({APP: 7})
-    assert woken() == [False, True, True, False]
+    assert woken() == {"applied", "metadata"}
 
     testbed.leader().driver.replica.step_down()
-    assert woken() == [False, True, True, True]
+    assert woken() == {"applied", "metadata", "leader"}
 
 
 def stall_in_syncs(testbed, node, ms, meanwhile=lambda: None):
@@ -120,7 +126,7 @@ def test_watchdog_is_fed_while_a_slow_follower_keeps_waking_a_service():
     testbed = running()
     leader = testbed.leader()
     follower = testbed[testbed.other_than()]
-    follower.driver.replica.add(Recorder(door.APPLIED))
+    follower.driver.replica.add(Recorder(APPLIED))
 
     def write():
         if testbed.now_ms % 10 == 0:

@@ -7,7 +7,7 @@ from tests.portable.testbed import Testbed
 FIRST_PAUSE_MS = 6000
 
 
-def attempts(node, reason):
+def try_to_yield(node, reason):
     """Let `node` yield, and return True if that begins a transfer."""
     was_transferring = node.raft.transfer_to != NOBODY
     node.driver.replica.yield_leadership(reason)
@@ -33,23 +33,24 @@ def test_leadership_that_keeps_coming_back_is_yielded_ever_more_rarely():
             testbed.cut = {(1 + rng.below(3), 1 + rng.below(3))}
             testbed.run(10 + 10 * rng.below(35))
             for node in testbed.on():
-                if attempts(node, "gateway"):
+                if try_to_yield(node, "gateway"):
                     times_ms[node.number].append(node.driver.replica.now_ms())
 
         assert max(map(len, times_ms.values())) >= 3
         for own_ms in times_ms.values():
             for count in range(len(own_ms) - 1):
-                assert own_ms[count + 1] - own_ms[count] >= FIRST_PAUSE_MS << count
+                pause_ms = own_ms[count + 1] - own_ms[count]
+                assert pause_ms >= FIRST_PAUSE_MS * 2**count
 
 
 def test_pause_for_one_reason_does_not_delay_another():
     testbed = Testbed(step_ms=10).start_all(1000)
     node = testbed.leader()
-    assert attempts(node, "gateway")
+    assert try_to_yield(node, "gateway")
 
     take_back(testbed, node)
-    assert not attempts(node, "gateway")
-    assert attempts(node, "restart")
+    assert not try_to_yield(node, "gateway")
+    assert try_to_yield(node, "restart")
 
 
 def test_back_off_ends_after_a_quiet_minute():
@@ -58,7 +59,7 @@ def test_back_off_ends_after_a_quiet_minute():
 
     for wait_ms in (0, FIRST_PAUSE_MS + 60_000, FIRST_PAUSE_MS):
         testbed.run(wait_ms)
-        assert attempts(node, "gateway")
+        assert try_to_yield(node, "gateway")
         take_back(testbed, node)
 
 
@@ -68,8 +69,8 @@ def test_leader_without_a_successor_yields_as_soon_as_it_has_one():
 
     testbed.cut = {(number, node.number) for number in testbed.nodes}
     testbed.run(700)
-    assert not attempts(node, "gateway")
+    assert not try_to_yield(node, "gateway")
 
     testbed.heal()
     testbed.run(200)
-    assert attempts(node, "gateway")
+    assert try_to_yield(node, "gateway")

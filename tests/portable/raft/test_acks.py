@@ -30,12 +30,17 @@ def append(entries, prev_index=0, prev_term=0, term=1, **fields):
     return make_message(APPEND, src=1, term=term, **values)
 
 
+def mask_of(*node_ids):
+    """Return the ack mask that asks these nodes for an ack."""
+    return sum(1 << (node_id - 1) for node_id in node_ids)
+
+
 def ack(src, index, term=1, flags=SUCCESS, **fields):
     """Return an ack from node `src` to leader 1, which other followers may overhear."""
     return make_message(ACK, src, term, dst=1, flags=flags, index=index, **fields)
 
 
-def follower(entries=1, durable_index=1, ack_mask=0):
+def with_follower(entries=1, durable_index=1, ack_mask=0):
     """Return (network, node 5), which has persisted `entries` entries from leader 1 in term 1."""
     network = Network(5, scheduled_acks=True)
     receive(network, append([ENTRY] * entries, durable_index=durable_index, ack_mask=ack_mask))
@@ -49,7 +54,7 @@ def receive(network, message, node_id=5):
     network.tick(0, only=[node_id])
 
 
-def sent(network, kind=ACK):
+def take_sent(network, kind=ACK):
     """Return the distinct messages of type `kind` that were sent since the last call."""
     frames = []
     for _, _, frame in network.take():
@@ -59,7 +64,7 @@ def sent(network, kind=ACK):
 
 
 def test_acks_of_former_members_do_not_pile_up_within_a_term():
-    network, raft = follower()
+    network, raft = with_follower()
     members = raft.configuration.members
 
     for incarnation in range(2, 100):
@@ -73,34 +78,34 @@ def test_acks_of_former_members_do_not_pile_up_within_a_term():
 
 
 def test_follower_commits_on_overheard_majority():
-    network, raft = follower()
-    assert raft.commit_index == 0, "leader and this node are two of five"
+    network, raft = with_follower()
+    assert raft.commit_index == 0, "the leader and this node are only two of five"
 
     receive(network, ack(2, index=1))
     assert raft.commit_index == raft.applied_index == 1
 
 
-def learner():
+def with_learner():
     """Return a network in which node 5 is a learner that has received nothing yet."""
     network = Network(5, scheduled_acks=True)
-    members = [(node_id, 1, VOTER if node_id < 5 else LEARNER, 0) for node_id in network.voters]
+    members = [(node_id, 1, VOTER if node_id < 5 else LEARNER, 0) for node_id in network.node_ids]
     network[5].configuration = Configuration(members)
     return network
 
 
 def test_learner_commits_on_overheard_acks_without_counting_itself():
-    network = learner()
+    network = with_learner()
 
     receive(network, append([ENTRY], durable_index=1))
     receive(network, ack(2, index=1))
-    assert network[5].commit_index == 0, "two of the four voters"
+    assert network[5].commit_index == 0, "only two of the four voters have the entry"
 
     receive(network, ack(3, index=1))
     assert network[5].commit_index == 1
 
 
 def test_leader_counts_only_up_to_its_reported_durable_index():
-    network, raft = follower(durable_index=0)
+    network, raft = with_follower(durable_index=0)
 
     receive(network, ack(2, index=1))
     assert raft.commit_index == 0
@@ -122,7 +127,7 @@ def test_follower_counts_itself_only_once_entry_is_durable():
 
 
 def test_overheard_acks_of_another_term_are_ignored():
-    network, raft = follower()
+    network, raft = with_follower()
 
     receive(network, ack(2, index=1, term=0))
     assert raft.commit_index == 0
@@ -136,7 +141,7 @@ def test_overheard_acks_of_another_term_are_ignored():
 
 
 def test_overheard_acks_are_discarded_on_term_change():
-    network, raft = follower()
+    network, raft = with_follower()
     for acker in (2, 3, 4):
         # These acks are for an entry that node 5 never received.
         raft.ack_state.acks[name(acker)] = 2
@@ -149,14 +154,14 @@ def test_overheard_acks_are_discarded_on_term_change():
 
 
 def test_gap_report_does_not_count_as_ack():
-    network, raft = follower()
+    network, raft = with_follower()
     receive(network, ack(2, index=1, flags=0))
     assert raft.commit_index == 0
 
 
-def test_an_entry_of_an_older_term_is_not_counted():
+def test_overheard_acks_do_not_commit_an_entry_of_an_older_term():
     """Figure 8: the entry could still be overwritten, even though a majority stores it."""
-    network, raft = follower()
+    network, raft = with_follower()
 
     raft.become_follower(2, NOBODY)
     receive(network, append([], prev_index=1, prev_term=1, term=2, durable_index=1, seq=9))
@@ -173,10 +178,11 @@ def test_an_entry_of_an_older_term_is_not_counted():
 
 def test_overheard_commit_stops_at_matched_prefix():
     """The follower's stale entries at these indexes differ from the acknowledged ones."""
-    network, raft = follower(entries=3, durable_index=0)
+    network, raft = with_follower(entries=3, durable_index=0)
     raft.become_follower(2, NOBODY)
+    # Give entry 3 the current term, so that only the matched prefix keeps it from being committed.
     raft.log._terms[2] = 2
-    raft.log._data[2] = b"of nobody"
+    raft.log._data[2] = b"unmatched"
 
     receive(network, append([], prev_index=2, prev_term=1, term=2, durable_index=3, seq=9))
     for acker in (2, 3, 4):
@@ -186,21 +192,24 @@ def test_overheard_commit_stops_at_matched_prefix():
 
 
 def test_replacing_entries_lowers_matched_index():
-    network, raft = follower(entries=3, durable_index=0)
+    network, raft = with_follower(entries=3, durable_index=0)
     assert raft.ack_state.matched_index == 3
+
+    # Only a node without a leader accepts a CatchUp.
     raft.leader = NOBODY
     raft.leader_contact_ms = -LONG_MS
+    # Give entries 2 and 3 an older term, so that the CatchUp replaces them.
     raft.log._terms[1:] = [0, 0]
     raft.log._data[1:] = [b"older", b"older"]
-    lent = {"prev_index": 1, "prev_term": 1, "entries": [ENTRY], "last_index": 4, "last_term": 1}
+    fields = {"prev_index": 1, "prev_term": 1, "entries": [ENTRY], "last_index": 4, "last_term": 1}
 
-    receive(network, make_message(CATCH_UP, src=2, term=1, dst=5, **lent))
+    receive(network, make_message(CATCH_UP, src=2, term=1, dst=5, **fields))
     assert raft.log.last_index == 2
     assert raft.ack_state.matched_index == 1
 
 
 def test_overheard_commit_requires_configuration_within_matched_prefix():
-    network, raft = follower()
+    network, raft = with_follower()
     raft.configuration_index = 2
 
     receive(network, ack(2, index=1))
@@ -224,11 +233,12 @@ def test_requested_acks_are_sent_in_consecutive_slots():
         for node_id, turn in turns.items():
             network = Network(5, scheduled_acks=True)
 
-            receive(network, append([ENTRY], durable_index=1, ack_mask=0b10010, seq=seq), node_id)
+            message = append([ENTRY], durable_index=1, ack_mask=mask_of(2, 5), seq=seq)
+            receive(network, message, node_id)
             for _ in range(turn):
-                assert sent(network) == []
+                assert take_sent(network) == []
                 pass_ms(network, SLOT_MS, node_id)
-            answer = sent(network)[0]
+            answer = take_sent(network)[0]
 
             assert (answer.src, answer.index, answer.acked_seq) == (node_id, 1, seq)
             assert answer.flags & SUCCESS
@@ -236,118 +246,118 @@ def test_requested_acks_are_sent_in_consecutive_slots():
 
 def test_voters_answer_before_learners():
     """The commit depends only on the voters' acks."""
-    network = learner()
+    network = with_learner()
 
-    receive(network, append([ENTRY], durable_index=1, ack_mask=0b10110, seq=4))
+    receive(network, append([ENTRY], durable_index=1, ack_mask=mask_of(2, 3, 5), seq=4))
     pass_ms(network, SLOT_MS)
-    assert sent(network) == []
+    assert take_sent(network) == []
 
     pass_ms(network, SLOT_MS)
-    assert [answer.src for answer in sent(network)] == [5]
+    assert [answer.src for answer in take_sent(network)] == [5]
 
 
 def test_unrequested_follower_acks_if_too_few_acks_are_overheard():
-    network, raft = follower(ack_mask=0b00110)
+    network, raft = with_follower(ack_mask=mask_of(2, 3))
 
     receive(network, ack(2, index=1))
     pass_ms(network, 5 * SLOT_MS)
-    assert sent(network) == [], "the requested nodes may still ack"
+    assert take_sent(network) == [], "the requested nodes may still ack"
 
     pass_ms(network, 15 * SLOT_MS)
-    assert [answer.index for answer in sent(network)] == [1]
+    assert [answer.index for answer in take_sent(network)] == [1]
 
     pass_ms(network, 20 * SLOT_MS)
-    assert sent(network) == []
+    assert take_sent(network) == []
 
 
 def test_a_gap_report_is_always_sent():
     network = Network(5, scheduled_acks=True)
 
-    receive(network, append([], prev_index=4, prev_term=1, durable_index=4, ack_mask=0b00110))
+    receive(network, append([], prev_index=4, prev_term=1, durable_index=4, ack_mask=mask_of(2, 3)))
     pass_ms(network, 10 * SLOT_MS)
-    answer = sent(network)[0]
+    answer = take_sent(network)[0]
 
     assert not answer.flags & SUCCESS
     assert answer.index == 0
 
 
-def idle(nodes=5):
+def idle_network(nodes=5):
     """Return an idle network in which node 1 leads and all entries are committed everywhere."""
     network = with_leader(nodes, scheduled_acks=True)
     for _ in range(10):
-        beat(network)
+        run_heartbeat(network)
     return network
 
 
-def beat(network):
+def run_heartbeat(network):
     """Run one heartbeat interval, and return the AppendEntries sent to node 2."""
     appends = []
     ack_slots_ms = [SLOT_MS] * 8
     rest_ms = 50 - sum(ack_slots_ms)
     for ms in ack_slots_ms + [rest_ms]:
         network.tick(ms)
-        appends += sent_to(network, 2)
+        appends += appends_to(network, 2)
         network.settle()
     return appends
 
 
-def sent_to(network, node_id):
+def appends_to(network, node_id):
     """Return the AppendEntries in flight to `node_id`."""
     frames = [frame for _, dst, frame in network.frames if dst == node_id]
     return [network.read(frame) for frame in frames if frame[TYPE_AT] == APPEND]
 
 
 def test_entries_request_acks_from_a_rotating_majority():
-    network = idle()
-    bits = []
+    network = idle_network()
+    masks = []
 
     for value in range(4):
         network[1].propose(set_command(0, value))
         network.tick(0, only=[1])
-        bits.append(sent_to(network, 2)[0].ack_mask)
+        masks.append(appends_to(network, 2)[0].ack_mask)
         network.settle()
         network.tick(0)
         network.run(SLOT_MS)
 
-    assert [bin(asked).count("1") for asked in bits] == [2] * 4
-    assert bits[0] | bits[1] == 0b11110
-    assert bits[1] | bits[2] == 0b11110
+    assert [bin(mask).count("1") for mask in masks] == [2] * 4
+    assert masks[0] | masks[1] == mask_of(2, 3, 4, 5)
+    assert masks[1] | masks[2] == mask_of(2, 3, 4, 5)
 
 
 def test_new_leader_sends_first_entries_immediately_and_requests_all_acks():
     """A minimal majority might include the dead leader, and clients have already waited."""
     network = Network(5, scheduled_acks=True)
     network.win_election(2, 4, 5)
-    asked = []
+    masks = []
 
     for value in (1, 2):
         network.tick(0, only=[2])
         messages = [network.read(frame) for _, _, frame in network.take()]
-        asked += [message.ack_mask for message in messages if message.entries]
+        masks += [message.ack_mask for message in messages if message.entries]
         network[2].propose(set_command(0, value))
 
-    assert asked == [0b11101] * 8, "two frames, each to four nodes"
+    assert masks == [mask_of(1, 3, 4, 5)] * 8, "two frames, each to four nodes"
 
     network.tick(0, only=[2])
     assert not network.frames, "later entries wait for these, and are batched"
 
 
 def test_idle_heartbeats_request_few_acks_and_cover_all_nodes_in_four_rounds():
-    for nodes, most in ((5, 1), (9, 2)):
-        network = idle(nodes)
-        asked = []
+    for node_count, acks_max in ((5, 1), (9, 2)):
+        network = idle_network(node_count)
+        masks = []
 
         for _ in range(8):
-            asked += [message.ack_mask for message in beat(network)]
-        counts = [bin(bits).count("1") for bits in asked]
-        assert len(asked) == 8, counts
-        assert max(counts) <= most, counts
-        assert sum(counts) == 2 * (nodes - 1), counts
+            masks += [message.ack_mask for message in run_heartbeat(network)]
+        counts = [bin(mask).count("1") for mask in masks]
+        assert len(masks) == 8, counts
+        assert max(counts) <= acks_max, counts
+        assert sum(counts) == 2 * (node_count - 1), counts
 
         union = 0
-        for bits in asked:
-            union |= bits
-        all_but_the_leader = (1 << nodes) - 2
+        for mask in masks:
+            union |= mask
+        all_but_the_leader = mask_of(*range(2, node_count + 1))
         assert union == all_but_the_leader
 
 
@@ -369,34 +379,34 @@ def gap_report(leader, node_id, index, acked_seq=None):
 
 
 def test_one_retransmission_serves_all_followers_with_the_same_gap():
-    network = idle()
+    network = idle_network()
     network.cut = {(1, 4), (1, 5)}
     network[1].propose(set_command(0, 1))
-    beat(network)
+    run_heartbeat(network)
     network.cut = {(1, 4), (1, 5), (4, 1), (5, 1)}
 
     for node_id in (4, 5):
         network[1].step(gap_report(network[1], node_id, index=1), network.now_ms)
     network.heal()
     network.flush(1)
-    (frame,) = sent_to(network, 4)
-    assert (frame.dst, frame.prev_index, frame.ack_mask) == (EVERYONE, 1, 0b11000)
+    (frame,) = appends_to(network, 4)
+    assert (frame.dst, frame.prev_index, frame.ack_mask) == (EVERYONE, 1, mask_of(4, 5))
 
     for _ in range(2):
-        beat(network)
+        run_heartbeat(network)
     for node_id in (4, 5):
         assert network[node_id].log.last_index == network[1].log.last_index
         assert network[node_id].commit_index == network[1].log.last_index
 
 
 def test_no_new_entries_are_broadcast_while_a_majority_lags():
-    network = idle()
+    network = idle_network()
     mark_as_lagging(network, (2, 3, 4))
     sent_index = network[1].sent_index
 
     network[1].propose(set_command(0, 1))
     network.tick(50, only=[1])
-    assert [len(message.entries) for message in sent_to(network, 2)] == [0]
+    assert [len(message.entries) for message in appends_to(network, 2)] == [0]
     assert network[1].sent_index == sent_index
 
     network[1].followers[name(2)].catch_up_index = 0
@@ -415,7 +425,7 @@ def report_gap(network, node_id, index, acked_seq=None):
     leader.step(gap_report(leader, node_id, index, acked_seq), network.now_ms)
     network.flush(1)
     retransmissions = []
-    for message in sent(network, APPEND):
+    for message in take_sent(network, APPEND):
         if message.entries:
             first = message.prev_index + 1
             last = message.prev_index + len(message.entries)
@@ -425,7 +435,7 @@ def report_gap(network, node_id, index, acked_seq=None):
 
 def test_a_retransmission_carries_no_more_than_what_was_broadcast():
     """A read waits only for the highest index that was broadcast (read index rule)."""
-    network = idle()
+    network = idle_network()
     mark_as_lagging(network, (2, 3, 4))
 
     network[1].propose(set_command(0, 1))
@@ -439,11 +449,11 @@ def test_a_retransmission_carries_no_more_than_what_was_broadcast():
 
 
 def test_retransmission_is_repeated_only_for_a_newer_gap_report():
-    """This holds even if the old report was queued for a long time at a busy leader."""
-    network = idle()
+    """An old report causes no repeat, even if it was queued for a long time at a busy leader."""
+    network = idle_network()
     network.cut = {(1, 4)}
     network[1].propose(set_command(0, 1))
-    beat(network)
+    run_heartbeat(network)
     acked_seq = network[1].append_seq
 
     assert len(report_gap(network, 4, index=1)) == 1
@@ -452,18 +462,18 @@ def test_retransmission_is_repeated_only_for_a_newer_gap_report():
     assert report_gap(network, 4, index=1, acked_seq=acked_seq) == []
 
     network.cut = {(1, 4)}
-    beat(network)
+    run_heartbeat(network)
     assert len(report_gap(network, 4, index=1)) == 1
 
 
 def test_deposed_leader_does_not_report_unwritten_entries_as_durable():
     """The next leader may replace the entries of this step before they are on flash."""
     for deposed in (False, True):
-        network = idle()
+        network = idle_network()
         leader = network[1]
         network.cut = {(1, 4)}
         leader.propose(set_command(0, 1))
-        beat(network)
+        run_heartbeat(network)
         network.heal()
         leader.propose(set_command(0, 2))
 
@@ -472,7 +482,7 @@ def test_deposed_leader_does_not_report_unwritten_entries_as_durable():
             fields = {"prev_index": 1, "prev_term": 1, "entries": [(2, NOOP, b"")], "seq": 1}
             leader.step(make_message(APPEND, src=3, term=leader.term + 1, **fields), network.now_ms)
         network.flush(1)
-        indexes = [message.durable_index for message in sent(network, APPEND)]
+        indexes = [message.durable_index for message in take_sent(network, APPEND)]
 
         if deposed:
             assert indexes == []

@@ -40,8 +40,8 @@ def test_frame_without_entries_allocates_only_for_cryptography_and_one_tuple():
         message.index = (1 << 30) - 1
         length = sender.encode(message, buf)
         end = length - TAG_SIZE
-        to_open = allocated(receiver.secrets.open, buf, end, 0)
-        fields = 0 if kind == VOTE else allocated(unpack_from, "B" * len(FIELDS[kind]), buf)
+        crypto_bytes = allocated(receiver.secrets.open, buf, end, 0)
+        tuple_bytes = 0 if kind == VOTE else allocated(unpack_from, "B" * len(FIELDS[kind]), buf)
 
-        assert allocated(receiver.decode, buf, length, decoded) == to_open + fields, kind
+        assert allocated(receiver.decode, buf, length, decoded) == crypto_bytes + tuple_bytes, kind
         assert allocated(sender.encode, message, buf) == allocated(sender.secrets.seal, buf, end)

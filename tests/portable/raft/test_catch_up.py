@@ -6,7 +6,7 @@ from raftnow.raft.wire import TYPE_AT
 from tests.portable.network import LONG_MS, make_message, raises, voters_of, with_leader
 
 
-def constrained():
+def with_lagging_node():
     """Return a network in which node 3 lacks an entry that nodes 1 and 2 have committed.
 
     The network has had no leader for a long time, so voters may help a lagging candidate.
@@ -24,31 +24,31 @@ def make_leaderless(network):
     """Put all nodes in the state of having had no leader for longer than elections take."""
     network.frames.clear()
     network.wait(3 * LONG_MS)
-    for node_id in network.voters:
+    for node_id in network.node_ids:
         network[node_id].become_follower(network[node_id].term, NOBODY)
         network[node_id].leader_contact_ms = network.now_ms - 3 * LONG_MS
 
 
-def request_pre_votes(network, node_id, *at):
-    """Send a pre-vote request from `node_id` to the nodes `at`; return their CatchUp frames."""
+def request_pre_votes(network, node_id, *voter_ids):
+    """Send a pre-vote request from `node_id` to `voter_ids`; return their CatchUp frames."""
     network[node_id].election_at_ms = network.now_ms
     network.tick(0, only=[node_id])
     for _, dst, frame in network.take():
-        if frame[TYPE_AT] == VOTE_REQUEST and dst in at:
+        if frame[TYPE_AT] == VOTE_REQUEST and dst in voter_ids:
             network.deliver(dst, frame)
     return [frame for _, _, frame in network.take() if frame[TYPE_AT] == CATCH_UP]
 
 
 def test_voter_sends_missing_entries_to_lagging_candidate():
     """The entries become durable but not committed; the sender keeps its vote and its role."""
-    network = constrained()
+    network = with_lagging_node()
     helper = network[2]
     raft = network[3]
     before = (helper.vote, helper.term, helper.role)
     committed = raft.commit_index
 
-    (sent,) = request_pre_votes(network, 3, 2)
-    network.deliver(3, sent)
+    (catch_up,) = request_pre_votes(network, 3, 2)
+    network.deliver(3, catch_up)
 
     assert (helper.vote, helper.term, helper.role) == before
     assert network.entries(3) == network.entries(2)
@@ -75,7 +75,7 @@ def test_catch_up_is_accepted_only_from_a_more_up_to_date_log():
     network.crash(3)
     make_leaderless(network)
     network[2].become_follower(3, NOBODY)
-    held = network.entries(3)
+    entries_before = network.entries(3)
     offer = make_message(CATCH_UP, src=2, term=network[3].term, dst=3, prev_index=2, prev_term=1)
     offer.last_index = network[2].log.last_index
     offer.last_term = network[2].log.last_term
@@ -85,37 +85,37 @@ def test_catch_up_is_accepted_only_from_a_more_up_to_date_log():
 
     offer.entries = [network[2].log.entry(3), network[2].log.entry(4)]
     network[3].step(offer, network.now_ms)
-    assert network.entries(3) == held
+    assert network.entries(3) == entries_before
 
 
 def test_no_catch_up_is_sent_during_or_soon_after_leader_contact():
-    network = constrained()
+    network = with_lagging_node()
     network[2].leader_contact_ms = network.now_ms - 2 * network[2].settings.election_max_ms + 1
 
     assert request_pre_votes(network, 3, 2) == []
 
-    network = constrained()
+    network = with_lagging_node()
     network[2].leader = 1
     assert request_pre_votes(network, 3, 2) == []
 
 
 def test_catch_up_is_ignored_with_a_leader_or_in_a_later_term():
-    for terms, leader in ((0, 1), (1, NOBODY)):
-        network = constrained()
-        (sent,) = request_pre_votes(network, 3, 2)
-        network[3].become_follower(network[3].term + terms, leader)
+    for terms_ahead, leader in ((0, 1), (1, NOBODY)):
+        network = with_lagging_node()
+        (catch_up,) = request_pre_votes(network, 3, 2)
+        network[3].become_follower(network[3].term + terms_ahead, leader)
         before = network.entries(3)
 
-        network.deliver(3, sent)
+        network.deliver(3, catch_up)
 
         assert network.entries(3) == before
 
 
 def test_candidate_backtracks_if_logs_diverge_before_the_catch_up():
     """The candidate replies with an earlier index at which the logs may match."""
-    network = constrained()
-    (sent,) = request_pre_votes(network, 3, 2)
-    message = network.read(sent)
+    network = with_lagging_node()
+    (catch_up,) = request_pre_votes(network, 3, 2)
+    message = network.read(catch_up)
     message.prev_index += 1
 
     network[3].step(message, network.now_ms)
@@ -133,7 +133,7 @@ def test_catch_up_never_replaces_committed_entries():
     the leader's own entry. Node 2 has a different entry 3, from term 2, so its log is more up to
     date than that of node 3.
     """
-    network = constrained()
+    network = with_lagging_node()
     network.settle()
     helper = network[2]
     raft = network[3]
@@ -147,8 +147,8 @@ def test_catch_up_never_replaces_committed_entries():
         member.saved()
     before = network.entries(3)
 
-    (sent,) = request_pre_votes(network, 3, 2)
-    message = network.read(sent)
+    (catch_up,) = request_pre_votes(network, 3, 2)
+    message = network.read(catch_up)
 
     assert message.prev_index == 2
     assert [term for term, _, _ in message.entries] == [2]
@@ -159,12 +159,12 @@ def test_catch_up_never_replaces_committed_entries():
 
 def test_candidate_accepts_entries_only_after_its_election_has_ended():
     """A candidate must count votes under the configuration with which it requested them."""
-    network = constrained()
+    network = with_lagging_node()
     raft = network[3]
-    (sent,) = request_pre_votes(network, 3, 2)
+    (catch_up,) = request_pre_votes(network, 3, 2)
     before = network.entries(3)
     raft.become_candidate()
-    message = network.read(sent)
+    message = network.read(catch_up)
     message.term = raft.term
 
     raft.step(message, network.now_ms)
@@ -176,6 +176,6 @@ def test_candidate_accepts_entries_only_after_its_election_has_ended():
 
 
 def test_configuration_change_at_a_candidate_fails_an_assertion():
-    raft = constrained()[3]
+    raft = with_lagging_node()[3]
     raft.become_candidate()
     raises(AssertionError, raft.append, (1, CONFIGURATION, voters_of([1, 3]).encode()))

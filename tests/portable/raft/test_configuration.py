@@ -23,19 +23,20 @@ from tests.portable.network import make_message, raises, with_leader
 def test_configuration_round_trips():
     members = [(3, 2, REMOVED, 0), (1, 1, VOTER, 77), (223, 65535, LEARNER, COUNTER_LIMIT - 1)]
     configuration = Configuration(members)
-    again = decode(configuration.encode())
+    decoded = decode(configuration.encode())
 
-    assert again.members == configuration.members == tuple(sorted(members))
-    assert again.voters == (identity(1, 1),)
-    assert again.learners == (identity(223, 65535),)
+    assert decoded.members == configuration.members == tuple(sorted(members))
+    assert decoded.voters == (identity(1, 1),)
+    assert decoded.learners == (identity(223, 65535),)
     assert len(configuration.encode()) == 8 * 3
 
 
 def test_a_majority_is_more_than_half_of_the_voters():
     for voters, majority in ((1, 1), (2, 2), (3, 2), (4, 3), (5, 3), (6, 4), (7, 4)):
         members = [(node_id, 1, VOTER, 0) for node_id in range(1, voters + 1)]
-        members += [(100 + node_id, 1, LEARNER, 0) for node_id in range(9)] + [(200, 1, REMOVED, 0)]
-        assert Configuration(members).majority == majority
+        learners = [(node_id, 1, LEARNER, 0) for node_id in range(100, 109)]
+        removed = [(200, 1, REMOVED, 0)]
+        assert Configuration(members + learners + removed).majority == majority
 
 
 def test_malformed_configuration_is_rejected():
@@ -53,8 +54,10 @@ def test_malformed_configuration_is_rejected():
     for data in truncated_first + truncated_second + bad_ids + bad_roles + bad_chips:
         raises(ValueError, decode, data)
         assert not membership.is_configuration(data), data
-    for after in (member(2), member(1)):  # duplicate id, descending ids
-        assert "member 2" in str(raises(ValueError, decode, member(2) + after))
+    duplicate_ids = member(2) + member(2)
+    descending_ids = member(2) + member(1)
+    for data in (duplicate_ids, descending_ids):
+        assert "member 2" in str(raises(ValueError, decode, data))
     assert membership.is_configuration(member(FIRST_CLIENT_ID - 1))
 
 
@@ -81,7 +84,7 @@ def test_a_removed_id_keeps_its_incarnation():
     assert first.find(2) == (4, VOTER, 22), "a configuration is immutable"
 
 
-def with_others(others):
+def with_extra_members(others):
     """Return (a network whose configuration also has the members `others`, its leader)."""
     network = with_leader()
     members = list(network[1].configuration.members) + others
@@ -91,7 +94,9 @@ def with_others(others):
 
 
 def test_node_beyond_the_limit_is_rejected_until_another_is_removed():
-    network, raft = with_others([(node_id, 1, LEARNER, 0) for node_id in range(4, NODES_MAX + 1)])
+    network, raft = with_extra_members(
+        [(node_id, 1, LEARNER, 0) for node_id in range(4, NODES_MAX + 1)]
+    )
     assert "remove one first" in str(raises(ValueError, change, raft, 99, 1, LEARNER, 0))
 
     change(raft, NODES_MAX, 1, REMOVED, 0)
@@ -105,7 +110,7 @@ def test_new_id_takes_the_slot_of_a_removed_one_if_the_frame_is_full():
     assert entries.size_of(entry, 0) <= APPEND_DATA_MAX
 
     others = [(node_id, 1, REMOVED, 0) for node_id in range(5, MEMBERS_MAX + 1)]
-    _, raft = with_others([(4, 7, REMOVED, 0)] + others)
+    _, raft = with_extra_members([(4, 7, REMOVED, 0)] + others)
     assert len(raft.configuration.members) == MEMBERS_MAX
 
     change(raft, 99, raft.configuration.next_incarnation(99), LEARNER, 0)

@@ -40,7 +40,7 @@ def test_a_follower_campaigns_when_its_timeout_has_passed():
     network = Network()
     assert network[1].role == FOLLOWER
 
-    network.tick(149)
+    network.tick(network.settings.election_min_ms - 1)
     assert [network[i].role for i in (1, 2, 3)] == [FOLLOWER] * 3
     assert not network.frames
 
@@ -151,6 +151,7 @@ def test_stale_leader_steps_down_on_higher_term_in_response():
     assert network[1].term == 1
 
     network.heal()
+    # Keep node 1 from stepping down merely for lack of contact.
     for follower in network[1].followers.values():
         follower.last_contact_ms = network.now_ms
     network.run(50, only=[1])
@@ -186,7 +187,7 @@ def test_votes_are_staggered_and_cancelled_once_a_leader_emerges():
     """Simultaneous votes would collide, and keep the candidate busy."""
     network = Network(5)
     campaign(network, 1)
-    waiting = {}
+    waiting = {}  # {ms until a node's next deadline: that node}
 
     for _, dst, frame in network.frames:
         network[dst].step(network.read(frame), network.now_ms)
@@ -221,7 +222,7 @@ def test_reply_to_a_rival_does_not_displace_a_vote_that_awaits_its_slot():
     raft.step(make_message(VOTE_REQUEST, src=1, term=1), raft.now_ms + LONG_MS)
     raft.step(make_message(VOTE_REQUEST, src=2, term=0), raft.now_ms)
 
-    assert raft.ack_state.vote == (1, 1, GRANTED)
+    assert raft.ack_state.vote == (1, 1, GRANTED), "the vote for node 1 is still queued"
 
 
 def test_rejection_does_not_count_as_vote():
@@ -272,13 +273,14 @@ def test_node_in_contact_with_leader_ignores_vote_requests():
     """Thesis 4.2.3: the node does not even adopt the candidate's term."""
     network = with_leader()
     request = make_message(VOTE_REQUEST, src=3, term=9, last_index=99, last_term=9, flags=0)
+    contact_ends_ms = network.now_ms + network.settings.election_min_ms
 
     for node_id in (1, 2):
-        network[node_id].step(request, network.now_ms + 149)
+        network[node_id].step(request, contact_ends_ms - 1)
         assert network[node_id].term == 1, node_id
     assert network[1].role == LEADER
 
-    network[2].step(request, network.now_ms + 150)
+    network[2].step(request, contact_ends_ms)
     assert network[2].term == 9
     assert network[2].vote == name(3)
 
@@ -360,7 +362,7 @@ def test_single_voter_leads_only_once_its_vote_is_durable():
 # Lossy links.
 
 
-def waits_ms(gaps_ms):
+def timeout_after(gaps_ms):
     """Return the election timeout (ms) of follower 2 after heartbeats at intervals `gaps_ms`."""
     network = Network(3)
     raft = network[2]
@@ -374,11 +376,11 @@ def waits_ms(gaps_ms):
 
 
 def test_election_timeout_grows_on_a_lossy_link():
-    usual = waits_ms([50] * 5)
+    usual_ms = timeout_after([50] * 5)
 
-    assert waits_ms([50, 150, 50]) == usual, "two lost heartbeats are tolerated"
-    assert usual + 250 < waits_ms([50, 250, 50]) <= usual + 3 * 300
-    assert waits_ms([50, 250] + [50] * 200) == usual
+    assert timeout_after([50, 150, 50]) == usual_ms, "two lost heartbeats are tolerated"
+    assert usual_ms + 250 < timeout_after([50, 250, 50]) <= usual_ms + 3 * 300
+    assert timeout_after([50, 250] + [50] * 200) == usual_ms, "the link has recovered"
 
 
 def test_repeated_vote_does_not_reset_the_election_timer():
@@ -398,11 +400,11 @@ def test_repeated_vote_does_not_reset_the_election_timer():
 
 def test_election_timeouts_are_randomized():
     """§5.2, §9.3: otherwise split votes would repeat indefinitely."""
-    waits = set()
+    timeouts_ms = set()
 
     for drawn in (0, 50, 99):
         raft = new_core(1, voters_of((1, 2)), random_below=lambda n, at=drawn: at % n)
         raft.start(0)
-        waits.add(raft.election_at_ms)
+        timeouts_ms.add(raft.election_at_ms)
 
-    assert len(waits) == 3
+    assert len(timeouts_ms) == 3

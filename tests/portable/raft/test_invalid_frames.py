@@ -53,14 +53,15 @@ def test_leader_that_lacks_committed_entries_is_rejected():
     network = written()
     raft = network[2]
     now_ms = network.now_ms
-    other = [(1, NOOP, b""), (1, COMMAND, set_command(0, 5))]
+    committed = [(1, NOOP, b""), (1, COMMAND, set_command(0, 5))]
 
+    # Each message has an entry of term 0 at or after an index that was committed in term 1.
     for prev_index, prev_term, entries in (
         (1, 0, []),
         (2, 0, []),
         (7, 0, []),
         (0, 0, [(0, NOOP, b"")]),
-        (0, 0, [other[0], (0, COMMAND, b"")]),
+        (0, 0, [committed[0], (0, COMMAND, b"")]),
     ):
         message = make_message(
             APPEND, src=3, term=1, prev_index=prev_index, prev_term=prev_term, entries=entries
@@ -69,7 +70,9 @@ def test_leader_that_lacks_committed_entries_is_rejected():
 
     assert rejects(raft, make_message(SNAPSHOT, src=3, term=1, last_index=2, last_term=0), now_ms)
     assert rejects(raft, make_message(SNAPSHOT, src=3, term=1, last_index=9, last_term=0), now_ms)
-    assert raft.step(make_message(APPEND, 1, 1, prev_index=0, prev_term=0, entries=other), now_ms)
+    assert raft.step(
+        make_message(APPEND, 1, 1, prev_index=0, prev_term=0, entries=committed), now_ms
+    )
     assert network.entries(2) == network.entries(1)
 
 
@@ -78,9 +81,10 @@ def test_entries_with_decreasing_or_future_terms_are_rejected():
     raft = network[2]
     now_ms = network.now_ms
     falling = [(1, NOOP, b""), (3, NOOP, b""), (2, NOOP, b"")]
+    from_the_future = [(1, NOOP, b""), (5, NOOP, b"")]
     raft.step(make_message(APPEND, src=3, term=4, prev_index=2, prev_term=1), now_ms)
 
-    for entries in (falling, falling[:1] + [(5, NOOP, b"")]):
+    for entries in (falling, from_the_future):
         message = make_message(APPEND, src=3, term=4, prev_index=2, prev_term=1, entries=entries)
         assert rejects(raft, message, now_ms)
 
@@ -99,7 +103,7 @@ def test_implausibly_high_term_is_ignored():
         assert (raft.term == term) == is_believed
 
 
-def full(**settings):
+def with_full_follower(**settings):
     """Return (network, node 2), after a leader that never commits has filled that node's log."""
     network = Network(3, Settings(**settings))
     raft = network[2]
@@ -115,23 +119,24 @@ def full(**settings):
 
         answers = drain(raft, "type", "flags", "index")
         if raft.log.last_index == index:
+            # The log is full. The follower must ack only the entries that it has stored.
             [(kind, flags, acked)] = answers
-            assert (kind, flags & SUCCESS, acked) == (ACK, SUCCESS, index), "only what is stored"
+            assert (kind, flags & SUCCESS, acked) == (ACK, SUCCESS, index)
             return network, raft
         index += 1
     raise AssertionError("the follower's log is unbounded")
 
 
 def test_follower_log_is_bounded_in_bytes_and_entries():
-    _, raft = full(log_bytes=1024)
+    _, raft = with_full_follower(log_bytes=1024)
     assert raft.log.size == 2048
 
-    _, raft = full(window=10)
+    _, raft = with_full_follower(window=10)
     assert raft.log.last_index - raft.log.base_index == raft.settings.uncommitted_max
 
 
 def test_full_follower_accepts_entries_again_after_a_commit():
-    network, raft = full(log_bytes=1024)
+    network, raft = with_full_follower(log_bytes=1024)
     last = raft.log.last_index
     entries = [(2, COMMAND, bytes(64))]
     message = make_message(APPEND, 3, 2, prev_index=last, prev_term=2, entries=list(entries))
@@ -171,10 +176,11 @@ def test_snapshot_with_a_malformed_lease_is_not_installed():
     """With such a snapshot in its journal, the node would crash at every boot."""
     lease = b"\xfd\x0c" + bytes(12)
     valid = b"\x02\xf8k" + lease
+    lock_with_reserved_tag = b"\x02\xf8k\xe6"
+    lock_with_integer = b"\x02\xf8k\x81"
+    unknown_reserved_key = b"\x02\xfak" + lease
 
-    # The invalid records are a lock with a reserved tag, a lock whose value is an integer, and a
-    # lease under an unknown kind of reserved key.
-    for record in (valid, b"\x02\xf8k\xe6", b"\x02\xf8k\x81", b"\x02\xfak" + lease):
+    for record in (valid, lock_with_reserved_tag, lock_with_integer, unknown_reserved_key):
         testbed = bootstrapped()
         leader = testbed.leader()
         follower = testbed[testbed.other_than()]
@@ -191,7 +197,7 @@ def test_snapshot_with_a_malformed_lease_is_not_installed():
         assert is_installed == (record == valid), record
 
 
-def test_no_snapshot_that_a_store_accepts_makes_its_commands_or_leases_raise():
+def test_damaged_snapshot_is_rejected_or_leaves_a_working_store():
     rng = Rng(1)
     lease = bytes(12)
     good = holding({"a": "on", "b": 1.5, "c": b"x", "d": 1000})

@@ -30,20 +30,20 @@ LEASE_GRANT_MS = Settings().lease_grant_ms
 LEASE_MS = Settings().lease_ms
 
 
-def at(network, ms):
+def has_lease_at(network, ms):
     """Set the leader's clock to `ms`, and return whether it holds a lease."""
     network[1].now_ms = ms
     return network[1].has_lease()
 
 
-def heartbeat(network):
+def send_heartbeat(network):
     """Send a heartbeat now, and return its frames without delivering them."""
     network[1].heartbeat_at_ms = network.now_ms
     network.tick(0, only=[1])
     return network.take()
 
 
-def answers(network, frames, *nodes):
+def collect_acks(network, frames, *nodes):
     """Deliver `frames` to `nodes`, and return their acks without delivering them."""
     for _, dst, frame in frames:
         if dst in nodes:
@@ -58,6 +58,11 @@ def deliver(network, frames):
     network.frames.clear()
 
 
+def exchange_heartbeat(network, *nodes):
+    """Send a heartbeat to `nodes`, and deliver their acks."""
+    deliver(network, collect_acks(network, send_heartbeat(network), *nodes))
+
+
 def lease_expired(n=3):
     """Return a network in which node 1 leads, and its lease and all grants have expired."""
     network = with_leader(n)
@@ -70,7 +75,7 @@ def lease_expired(n=3):
     return network
 
 
-def grants(network, now_ms, flags):
+def grants_vote(network, now_ms, flags):
     """Request the vote of node 2 in term 9 at `now_ms`, and return whether it was granted."""
     raft = network[2]
     drain(raft)
@@ -96,17 +101,17 @@ def test_lease_starts_when_heartbeat_is_sent_not_when_ack_arrives():
     """etcd-io/raft #166: the follower's grant may have started immediately."""
     network = lease_expired()
     sent_ms = network.now_ms
-    frames = heartbeat(network)
+    frames = send_heartbeat(network)
 
     network.now_ms += 20
-    acks = answers(network, frames, 2)
+    acks = collect_acks(network, frames, 2)
     network.now_ms += 80
     deliver(network, acks)
 
-    assert at(network, sent_ms + 100)
-    assert at(network, sent_ms + LEASE_MS - 1)
-    assert not at(network, sent_ms + LEASE_MS)
-    assert not at(network, sent_ms + LONG_MS)
+    assert has_lease_at(network, sent_ms + 100)
+    assert has_lease_at(network, sent_ms + LEASE_MS - 1)
+    assert not has_lease_at(network, sent_ms + LEASE_MS)
+    assert not has_lease_at(network, sent_ms + LONG_MS)
 
 
 def test_lease_starts_at_the_oldest_heartbeat_acked_by_the_majority():
@@ -114,18 +119,18 @@ def test_lease_starts_at_the_oldest_heartbeat_acked_by_the_majority():
     network = lease_expired(5)
     first_ms = network.now_ms
 
-    deliver(network, answers(network, heartbeat(network), 2))
+    exchange_heartbeat(network, 2)
     assert not network[1].has_lease(), "two of five are no majority"
 
     network.now_ms += 60
-    deliver(network, answers(network, heartbeat(network), 3))
-    assert at(network, first_ms + LEASE_MS - 1)
-    assert not at(network, first_ms + LEASE_MS)
+    exchange_heartbeat(network, 3)
+    assert has_lease_at(network, first_ms + LEASE_MS - 1)
+    assert not has_lease_at(network, first_ms + LEASE_MS)
 
     network.now_ms = first_ms + 100
-    deliver(network, answers(network, heartbeat(network), 4))
-    assert at(network, first_ms + 60 + LEASE_MS - 1)
-    assert not at(network, first_ms + 60 + LEASE_MS)
+    exchange_heartbeat(network, 4)
+    assert has_lease_at(network, first_ms + 60 + LEASE_MS - 1)
+    assert not has_lease_at(network, first_ms + 60 + LEASE_MS)
 
 
 # Lease grants.
@@ -134,7 +139,7 @@ def test_lease_starts_at_the_oldest_heartbeat_acked_by_the_majority():
 def test_only_acks_with_a_lease_grant_count():
     """Leader lease rule: a node omits the flag if it cannot honour a grant of that length."""
     network = lease_expired()
-    heartbeat(network)
+    send_heartbeat(network)
     seq = network[1].append_seq
     ack = make_message(ACK, src=2, term=1, dst_epoch=1, acked_seq=seq, flags=SUCCESS, index=1)
 
@@ -151,28 +156,28 @@ def test_follower_grants_no_lease_longer_than_its_restart_vote_delay():
     """
     network = lease_expired()
     short = Settings(election_min_ms=100, heartbeat_ms=50)
-    network.members[2] = Member(2, network.voters, network.members[2].durable, short)
+    network.members[2] = Member(2, network.node_ids, network.members[2].durable, short)
     network[2].start(network.now_ms - LONG_MS)
     network[2].now_ms = network.now_ms
 
-    frames = heartbeat(network)
-    acks = answers(network, frames, 2)
+    frames = send_heartbeat(network)
+    acks = collect_acks(network, frames, 2)
     assert not network.read(acks[0].frame).flags & LEASE_GRANTED
     assert network[2].lease_granted_until_ms <= network.now_ms
 
     deliver(network, acks)
     assert not network[1].has_lease()
 
-    deliver(network, answers(network, frames, 3))
+    deliver(network, collect_acks(network, frames, 3))
     assert network[1].has_lease()
 
 
 def test_response_to_a_stale_term_grants_no_lease():
     network = lease_expired()
-    frames = heartbeat(network)
+    frames = send_heartbeat(network)
 
     network[2].become_follower(network[1].term + 1, NOBODY)
-    acks = answers(network, frames, 2)
+    acks = collect_acks(network, frames, 2)
 
     message = network.read(acks[0].frame)
     assert message.flags == 0
@@ -187,7 +192,7 @@ def test_lease_is_revoked_before_timeout_now_is_sent():
     """Leader lease rule; etcd-io/raft #99: the target campaigns regardless of lease grants."""
     network = lease_expired()
 
-    deliver(network, answers(network, heartbeat(network), 2, 3))
+    exchange_heartbeat(network, 2, 3)
     assert network[1].has_lease()
 
     network[1].transfer(3)
@@ -207,35 +212,36 @@ def test_lease_stays_revoked_for_the_term_after_an_aborted_transfer():
 
     for _ in range(5):
         network.now_ms += 50
-        deliver(network, answers(network, heartbeat(network), 2))
+        exchange_heartbeat(network, 2)
         assert not network[1].has_lease()
 
     network.heal()
+    # Make the leader step down for lack of contact, and then elect it again.
     for follower in network[1].followers.values():
         follower.last_contact_ms = 0
     network.tick(50, only=[1])
     network.elect(1)
-    deliver(network, answers(network, heartbeat(network), 2))
+    exchange_heartbeat(network, 2)
     assert network[1].has_lease(), "a new term allows a lease again"
 
 
 def test_configuration_change_revokes_lease_until_later_heartbeats_are_acked():
     """Leader lease rule: earlier acks prove nothing about the new majority."""
     network = lease_expired(4)
-    before = heartbeat(network)
+    old_heartbeat = send_heartbeat(network)
 
-    deliver(network, answers(network, before, 2, 3))
+    deliver(network, collect_acks(network, old_heartbeat, 2, 3))
     assert network[1].has_lease()
 
-    late = answers(network, before, 4)
+    late_acks = collect_acks(network, old_heartbeat, 4)
     change_role(network[1], 4, REMOVED)
     assert not network[1].has_lease()
 
-    deliver(network, late)
+    deliver(network, late_acks)
     assert not network[1].has_lease()
 
-    after = heartbeat(network)
-    deliver(network, answers(network, after, 2))
+    new_heartbeat = send_heartbeat(network)
+    deliver(network, collect_acks(network, new_heartbeat, 2))
     assert network[1].has_lease(), "two of three voters are a majority"
 
 
@@ -244,7 +250,7 @@ def test_a_leader_that_is_being_removed_does_not_count_itself():
     network = lease_expired(4)
 
     change_role(network[1], 1, REMOVED)
-    deliver(network, answers(network, heartbeat(network), 2))
+    exchange_heartbeat(network, 2)
 
     assert network[1].role == LEADER
     assert not network[1].has_lease()
@@ -258,17 +264,17 @@ def test_lease_grant_starts_when_heartbeat_is_received():
 
     The grant holds even if the follower no longer has a leader.
     """
-    for flags, follows in ((0, 1), (PRE_VOTE, 1), (0, NOBODY)):
+    for flags, leader in ((0, 1), (PRE_VOTE, 1), (0, NOBODY)):
         network = lease_expired()
-        answers(network, heartbeat(network), 2)
-        came_ms = network.now_ms
+        collect_acks(network, send_heartbeat(network), 2)
+        received_ms = network.now_ms
 
-        network[2].become_follower(1, follows)
+        network[2].become_follower(1, leader)
 
-        assert not grants(network, came_ms, flags)
-        assert not grants(network, came_ms + LEASE_GRANT_MS - 1, flags)
+        assert not grants_vote(network, received_ms, flags)
+        assert not grants_vote(network, received_ms + LEASE_GRANT_MS - 1, flags)
         assert network[2].term == 1
-        assert grants(network, came_ms + LEASE_GRANT_MS, flags)
+        assert grants_vote(network, received_ms + LEASE_GRANT_MS, flags)
 
 
 # After a reboot.
@@ -278,14 +284,14 @@ def test_restarted_voter_withholds_votes_for_the_longest_lease_grant():
     """Restart vote delay rule: grants are not durable. Covers pre-votes and transfers too."""
     for flags in (0, PRE_VOTE, TRANSFER):
         network = lease_expired()
-        answers(network, heartbeat(network), 2)
+        collect_acks(network, send_heartbeat(network), 2)
 
         network.crash(2)
         boot_ms = network.now_ms
 
-        assert not grants(network, boot_ms + LEASE_GRANT_MS - 1, flags)
+        assert not grants_vote(network, boot_ms + LEASE_GRANT_MS - 1, flags)
         assert network[2].term == 1
-        assert grants(network, boot_ms + LEASE_GRANT_MS, flags)
+        assert grants_vote(network, boot_ms + LEASE_GRANT_MS, flags)
 
 
 def test_restarted_voter_ignores_timeout_now_during_the_vote_delay():
@@ -294,7 +300,7 @@ def test_restarted_voter_ignores_timeout_now_during_the_vote_delay():
     network.crash(2)
     boot_ms = network.now_ms
 
-    deliver(network, answers(network, heartbeat(network), 2))
+    exchange_heartbeat(network, 2)
     assert network[1].has_lease(), "a restarted node may grant a lease immediately"
 
     take_over = make_message(TIMEOUT_NOW, src=1, term=1, dst=2)
@@ -310,7 +316,7 @@ def test_restarted_voter_ignores_timeout_now_during_the_vote_delay():
 # Lease reads.
 
 
-def written():
+def with_one_write():
     """Return a network in which leader 1 has set key 0 to 5."""
     network = lease_expired()
     network.write(1, set_command(0, 5))
@@ -319,8 +325,8 @@ def written():
 
 def test_lease_read_needs_no_round_trip():
     """Thesis 6.4.1."""
-    network = written()
-    deliver(network, answers(network, heartbeat(network), 2))
+    network = with_one_write()
+    exchange_heartbeat(network, 2)
 
     assert network.start_read(1, LEASE) == [(COMMITTED, 5)]
     assert not network.frames
@@ -328,13 +334,13 @@ def test_lease_read_needs_no_round_trip():
 
 
 def test_follower_lease_read_needs_no_extra_heartbeat():
-    network = written()
-    deliver(network, answers(network, heartbeat(network), 2))
+    network = with_one_write()
+    exchange_heartbeat(network, 2)
     network.wait(10)
 
     answered = network.start_read(3, LEASE)
-    sent = network[1].append_seq
+    seq_before = network[1].append_seq
     network.settle()
 
     assert answered == [(COMMITTED, 5)]
-    assert network[1].append_seq == sent, "the read causes no heartbeat"
+    assert network[1].append_seq == seq_before, "the read causes no heartbeat"

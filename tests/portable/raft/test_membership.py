@@ -31,9 +31,9 @@ from raftnow.raft.wire import TYPE_AT
 from tests.portable.network import LONG_MS, Network, drain, make_message, name, raises, with_leader
 
 
-def roles(network, node_id):
-    """Return (id, role) for each member in the configuration of `node_id`."""
-    return [(member, role) for member, _, role, _ in network[node_id].configuration.members]
+def roles_seen_by(network, node_id):
+    """Return {id: role} for the members in the configuration of `node_id`."""
+    return {member: role for member, _, role, _ in network[node_id].configuration.members}
 
 
 def voter_history(network):
@@ -44,8 +44,8 @@ def voter_history(network):
 def test_first_log_entry_is_the_initial_configuration():
     """A node that joins later has only the log. The entry records the chip ids seen so far."""
     network = Network()
-    for node_id in network.voters:
-        network[node_id].configuration = Configuration([(m, 1, VOTER, 0) for m in network.voters])
+    for node_id in network.node_ids:
+        network[node_id].configuration = Configuration([(m, 1, VOTER, 0) for m in network.node_ids])
     network[1].chips.update({1: 11, 3: 33})
 
     network.elect(1)
@@ -110,14 +110,14 @@ def test_configuration_is_reverted_when_its_entry_is_truncated():
     change_role(network[1], 5, REMOVED)
     network.flush(1)
     network.run(0, only=[1])
-    assert roles(network, 2)[4] == (5, REMOVED)
+    assert roles_seen_by(network, 2)[5] == REMOVED
     assert network[2].configuration.majority == 3
 
     network.elect(3)
     network.heal()
     network.run_heartbeats(3)
-    for node_id in network.voters:
-        assert roles(network, node_id)[4] == (5, VOTER), node_id
+    for node_id in network.node_ids:
+        assert roles_seen_by(network, node_id)[5] == VOTER, node_id
         assert network[node_id].configuration_index == 1, node_id
 
 
@@ -148,7 +148,7 @@ def test_two_leaders_cannot_change_from_the_same_configuration_to_disjoint_ones(
         network.run(50, only=[1, 3])
     assert network[1].role != LEADER
     assert network[3].role != LEADER
-    assert network[2].log.entry(network[2].configuration_index)[0] == 2
+    assert network[2].log.term_at(network[2].configuration_index) == 2
 
 
 def test_one_change_at_a_time():
@@ -174,7 +174,7 @@ def test_no_change_or_proposal_during_leadership_transfer():
     raises(Busy, network[1].propose, b"")
 
 
-def test_two_voters_at_once_are_rejected():
+def test_change_of_two_voters_at_once_is_rejected():
     """Thesis 4.1: old and new majorities must overlap. Replacing a voter is two changes."""
     network = with_leader()
     last = network[1].log.last_index
@@ -199,7 +199,7 @@ def test_change_that_leaves_no_reachable_majority_is_rejected():
     assert network[1].configuration_index == 1
 
     network.change_role(1, 2, REMOVED)
-    assert roles(network, 3)[1] == (2, REMOVED), "the unreachable voter may be removed"
+    assert roles_seen_by(network, 3)[2] == REMOVED, "the unreachable voter may be removed"
 
 
 def test_node_that_never_acked_this_leader_counts_as_unreachable():
@@ -330,7 +330,7 @@ def test_removed_leader_transfers_leadership_once_removal_is_committed():
 
 def test_removed_leader_retries_timeout_now():
     """A TimeoutNow may be lost. If the transfer times out, the leader steps down anyway."""
-    for lost, takes_over in ((2, True), (99, False)):
+    for losses_left, takes_over in ((2, True), (99, False)):
         network = with_leader(3)
 
         change_role(network[1], 1, REMOVED)
@@ -340,8 +340,8 @@ def test_removed_leader_retries_timeout_now():
                 network[node_id].now_ms = network.now_ms
             while network.frames:
                 _, dst, frame = network.frames.pop(0)
-                if frame[TYPE_AT] == TIMEOUT_NOW and lost > 0:
-                    lost -= 1
+                if frame[TYPE_AT] == TIMEOUT_NOW and losses_left > 0:
+                    losses_left -= 1
                 else:
                     network.deliver(dst, frame)
 
@@ -400,6 +400,7 @@ def test_responses_and_terms_of_non_members_are_ignored():
     network.change_role(1, 3, REMOVED)
 
     for kind in (ACK, VOTE, SNAPSHOT_ACK):
+        # The senders are the removed node, an unknown node, and two wrong incarnations of node 2.
         for src, incarnation in ((3, 1), (9, 1), (2, 2), (2, 0)):
             network[1].unknown_peer = NOBODY
             message = make_message(
@@ -415,7 +416,7 @@ def test_responses_and_terms_of_non_members_are_ignored():
     assert network[1].term == 99, "a member's term counts"
 
 
-def _request(src, incarnation, term):
+def vote_request(src, incarnation, term):
     return make_message(
         VOTE_REQUEST, src, term, incarnation=incarnation, last_index=99, last_term=term
     )
@@ -426,17 +427,17 @@ def test_two_incarnations_of_one_id_do_not_share_a_vote():
     network = Network()
     network.now_ms += LONG_MS
 
-    network[3].step(_request(src=1, incarnation=1, term=1), network.now_ms)
+    network[3].step(vote_request(src=1, incarnation=1, term=1), network.now_ms)
     assert network[3].vote == identity(1, 1)
 
     network.members[3].save()
     network.answer(3)
     answers = drain(network[3], "dst", "dst_incarnation", "flags")
     for incarnation in (2, 1):
-        network[3].step(_request(src=1, incarnation=incarnation, term=1), network.now_ms)
+        network[3].step(vote_request(src=1, incarnation=incarnation, term=1), network.now_ms)
         network.answer(3)
     answers += drain(network[3], "dst", "dst_incarnation", "flags")
-    assert answers == [(1, 1, GRANTED)] * 2
+    assert answers == [(1, 1, GRANTED)] * 2, "only incarnation 1 gets the vote, once per request"
 
 
 # Automatic promotion and replacement.
@@ -550,13 +551,13 @@ def test_long_silent_voter_is_replaced_by_a_standby_learner():
 
     network.isolate(3)
     network.run_heartbeats(1, rounds=50)
-    assert roles(network, 1)[2] == (3, VOTER), "node 3 stays a voter while there is no standby"
+    assert roles_seen_by(network, 1)[3] == VOTER, "node 3 stays a voter while there is no standby"
 
     network.heal()
     network.join(leader=1, node_id=4)
     network.isolate(3)
     network.run_heartbeats(1, rounds=36)
-    assert roles(network, 1)[2] == (3, VOTER), "not before replace_ms"
+    assert roles_seen_by(network, 1)[3] == VOTER, "not before replace_ms"
 
     network.run_heartbeats(1, rounds=12)
     assert network[1].configuration.voters == (name(1), name(2), name(4))

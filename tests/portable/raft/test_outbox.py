@@ -5,11 +5,11 @@ from raftnow.raft.message import ACK, EVERYONE, VOTE
 from raftnow.raft.outbox import CAPACITY, Outbox
 
 
-def sent(box):
+def drain(box):
     """Drain `box`, and return the destinations of its messages."""
-    found = []
-    box.drain(lambda message: found.append(message.dst), True)
-    return found
+    destinations = []
+    box.drain(lambda message: destinations.append(message.dst), is_durable=True)
+    return destinations
 
 
 def test_overflow_replaces_the_last_message_and_is_counted():
@@ -18,10 +18,10 @@ def test_overflow_replaces_the_last_message_and_is_counted():
     for dst in range(CAPACITY + 3):
         box.add(ACK, dst, 1)
     assert (box.waiting, box.dropped) == (CAPACITY, 3)
-    assert sent(box) == list(range(CAPACITY - 1)) + [CAPACITY + 2]
+    assert drain(box) == list(range(CAPACITY - 1)) + [CAPACITY + 2]
 
     box.add(ACK, EVERYONE, 1)
-    assert sent(box) == [EVERYONE]
+    assert drain(box) == [EVERYONE]
     assert box.dropped == 3
 
 
@@ -29,17 +29,17 @@ def test_memory_error_replaces_the_last_message():
     box = Outbox()
     box.add(ACK, 1, 1)
 
-    def none_left():
+    def fail_to_allocate():
         raise MemoryError()
 
-    usual = outbox.Message
-    outbox.Message = none_left
+    message_class = outbox.Message
+    outbox.Message = fail_to_allocate
 
     try:
         box.add(VOTE, 2, 1).flags = 1
-        assert (sent(box), box.dropped) == ([2], 1)
+        assert (drain(box), box.dropped) == ([2], 1)
         # The outbox reuses the drained message, and so needs no memory.
         box.add(VOTE, 3, 1)
-        assert sent(box) == [3]
+        assert drain(box) == [3]
     finally:
-        outbox.Message = usual
+        outbox.Message = message_class

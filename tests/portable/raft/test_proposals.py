@@ -42,16 +42,11 @@ def propose(network, node_id, command, fence=b""):
 def with_sessions(n=3, settings=None):
     """Return a network in which node 1 leads and every node has an open session."""
     network = with_leader(n, settings)
-    for node_id in network.voters:
+    for node_id in network.node_ids:
         answers = propose(network, node_id, add_command(4, 1))
         network.run_heartbeats(1, rounds=6)
         assert codes_of(answers) == [COMMITTED], (node_id, answers)
     return network
-
-
-def last_of(network, node_id):
-    """Return (index, term) of the last log entry of `node_id`."""
-    return network[node_id].log.last_index, network[node_id].log.last_term
 
 
 def test_any_node_accepts_proposals():
@@ -61,7 +56,8 @@ def test_any_node_accepts_proposals():
         network.settle()
         network.replicate(1)
 
-        assert answers == [(COMMITTED,) + last_of(network, 1) + (0,)]
+        log = network[1].log
+        assert answers == [(COMMITTED, log.last_index, log.last_term, 0)]
         assert network[3].state_machine.get(2) == 30 + node_id
 
 
@@ -117,16 +113,17 @@ def test_command_is_numbered_only_once_its_session_is_applied():
 
 def test_a_first_command_whose_leader_is_replaced_is_applied_once():
     """The new leader's log ends before the session's index, or opens another session there."""
-    for is_busy in (False, True):
+    for opens_other_session in (False, True):
         network = with_leader()
         network.isolate(1)
         network[1].propose(set_command(1, 7))
 
         answers = propose(network, 1, add_command(0, 1))
-        assert network[1].log.entry(3)[1] == OPEN_SESSION
+        _, kind, _ = network[1].log.entry(3)
+        assert kind == OPEN_SESSION
 
         network.elect(2)
-        if is_busy:
+        if opens_other_session:
             propose(network, 2, add_command(0, 1))
             network.settle()
             network.replicate(2)
@@ -134,8 +131,8 @@ def test_a_first_command_whose_leader_is_replaced_is_applied_once():
         network.heal()
         network.run_heartbeats(2, rounds=12)
         assert codes_of(answers) == [COMMITTED]
-        adds = 2 if is_busy else 1
-        assert [network[node_id].state_machine.get(0) for node_id in network.voters] == [adds] * 3
+        adds = 2 if opens_other_session else 1
+        assert [network[node_id].state_machine.get(0) for node_id in network.node_ids] == [adds] * 3
 
 
 def test_command_never_uses_the_session_of_another_node():
@@ -197,7 +194,7 @@ def test_command_is_forwarded_again_only_while_it_is_not_in_the_log():
     assert count_forwards() == 1
 
 
-def test_command_is_forwarded_again_past_a_truncated_entry_of_a_faulty_leader():
+def test_malformed_entry_in_the_log_does_not_stop_a_command_from_being_forwarded_again():
     network = with_sessions(5)
     network.cut = {(1, 3), (1, 4), (1, 5)}
     network[1].propose(b"short", SESSION_COMMAND)
@@ -234,7 +231,7 @@ def test_proposal_is_retried_across_leaders_and_applied_once():
     assert network[2].state_machine.get(0) == network[3].state_machine.get(0) == 1
 
 
-def test_output_is_delivered_by_a_snapshot_in_which_the_key_has_moved_on():
+def test_snapshot_delivers_the_original_output_although_the_key_has_changed_since():
     network = with_sessions(3, Settings(snapshot_entries=8, keep_entries=0))
 
     answers = propose(network, 3, add_command("ticket", -7))
@@ -269,7 +266,7 @@ def test_cancelled_command_that_was_not_sent_is_never_applied():
     assert network[1].state_machine.get("cancelled") is None
 
 
-def test_too_many_at_once_is_busy():
+def test_proposal_beyond_the_queue_capacity_is_busy():
     network = with_sessions()
     network.cut = {(2, 1)}
 
@@ -289,7 +286,7 @@ def forward(request, data, kind=SESSION_COMMAND, src=CLIENT_ID, incarnation=7):
     )
 
 
-def results(network, node_id):
+def take_results(network, node_id):
     """Return the (request, code, index) of each Result that was sent since the last call."""
     network.flush(node_id)
     sent = network.sent_results
@@ -297,13 +294,13 @@ def results(network, node_id):
     return sent
 
 
-def opened(network, node_id=1):
+def open_session(network, node_id=1):
     """Open a client session through `node_id`, and return its id."""
     proposals = network.members[node_id].proposals
     proposals.on_forward(forward(1, CLIENT, OPEN_SESSION))
     network.run_heartbeats(1, rounds=6)
     proposals.on_forward(forward(1, CLIENT, OPEN_SESSION))
-    request, code, index = results(network, node_id)[-1]
+    request, code, index = take_results(network, node_id)[-1]
     assert (request, code) == (1, COMMITTED)
     assert index > 0
     return index
@@ -311,26 +308,26 @@ def opened(network, node_id=1):
 
 def test_client_gets_accepted_then_committed_and_retries_change_nothing():
     network = with_sessions()
-    session = opened(network)
+    session = open_session(network)
     proposals = network.members[1].proposals
     last = network[1].log.last_index
     command = commands_entry(session, 1, 0, add_command(0, 1))
 
     proposals.on_forward(forward(77, command))
     proposals.on_forward(forward(77, command))
-    assert results(network, 1) == [(77, ACCEPTED, last + 1)] * 2
+    assert take_results(network, 1) == [(77, ACCEPTED, last + 1)] * 2
 
     network.replicate(1)
     assert network[1].commit_index == last + 1
 
     proposals.on_forward(forward(77, command))
-    assert results(network, 1) == [(77, COMMITTED, last + 1)] * 2
+    assert take_results(network, 1) == [(77, COMMITTED, last + 1)] * 2
     assert network[1].log.last_index == last + 1
 
 
 def test_client_gets_the_same_output_from_any_node_however_late_it_retries():
     network = with_sessions()
-    command = commands_entry(opened(network), 1, 0, add_command("ticket", 5))
+    command = commands_entry(open_session(network), 1, 0, add_command("ticket", 5))
 
     network.members[1].proposals.on_forward(forward(77, command))
     network.replicate(1)
@@ -339,20 +336,21 @@ def test_client_gets_the_same_output_from_any_node_however_late_it_retries():
         network.members[node_id].proposals.on_forward(forward(77, command))
         network.flush(node_id)
 
-    assert network.sent_outputs[-3:] == [b"\x05\0\0\0"] * 3
+    assert network.sent_outputs[-3:] == [(5).to_bytes(4, "little")] * 3
 
 
 def test_command_of_an_evicted_session_is_rejected_and_never_applied():
     network = with_sessions()
-    session = opened(network)
-    close(network, session)
+    session = open_session(network)
+    evict_session(network, session)
     last = network[1].log.last_index
 
     for node_id in (1, 2):
         network.members[node_id].proposals.on_forward(
             forward(77, commands_entry(session, 1, 0, add_command(0, 1)))
         )
-        assert results(network, node_id)[-1][:2] == (77, NO_SESSION)
+        request, code, _ = take_results(network, node_id)[-1]
+        assert (request, code) == (77, NO_SESSION)
 
     network.run_heartbeats(1)
 
@@ -362,7 +360,7 @@ def test_command_of_an_evicted_session_is_rejected_and_never_applied():
 
 def test_two_copies_in_the_log_are_applied_once():
     network = with_sessions()
-    session = opened(network)
+    session = open_session(network)
 
     for _ in range(2):
         network[1].propose(commands_entry(session, 1, 0, add_command(0, 1)), SESSION_COMMAND)
@@ -413,31 +411,30 @@ def test_batched_commands_get_individual_results():
 def test_new_commands_are_applied_from_a_batch_that_repeats_old_ones():
     """The proposer resends all pending commands, including those that the leader has applied."""
     network = with_sessions()
-    own = network.members[2].proposals
-    session = own._session
-    sequence = own._sequence + 1
-    several = [add_command(0, 1), add_command(1, 1), add_command(1, 1)]
-    ends = []
+    proposals = network.members[2].proposals
+    session = proposals._session
+    sequence = proposals._sequence + 1
+    commands = [add_command(0, 1), add_command(1, 1), add_command(1, 1)]
+    last_indexes = []
 
     for count in (1, 3, 3):
-        asked = forward(
-            0, commands_entry(session, sequence, 0, *several[:count]), src=2, incarnation=1
-        )
-        asked.term = network[1].term
-        network.members[1].proposals.on_forward(asked)
+        batch = commands_entry(session, sequence, 0, *commands[:count])
+        message = forward(0, batch, src=2, incarnation=1)
+        message.term = network[1].term
+        network.members[1].proposals.on_forward(message)
         network.run_heartbeats(1)
-        ends.append(network[1].log.last_index)
+        last_indexes.append(network[1].log.last_index)
 
     for node_id in (1, 2):
         assert [network[node_id].state_machine.get(key) for key in (0, 1)] == [1, 2]
-    assert ends[0] < ends[1], "a fully applied batch is not appended again"
-    assert ends[1] == ends[2], "a fully applied batch is not appended again"
+    assert last_indexes[0] < last_indexes[1], "a batch with new commands is appended"
+    assert last_indexes[1] == last_indexes[2], "a fully applied batch is not appended again"
 
 
 # Session eviction.
 
 
-def close(network, session):
+def evict_session(network, session):
     """Evict `session` by opening enough other sessions."""
     for number in range(SESSIONS_MAX):
         network[1].propose(client_name(0xE9, number, 1), OPEN_SESSION)
@@ -470,7 +467,7 @@ def test_own_command_is_not_applied_twice_after_session_eviction():
     assert network[1].state_machine.get(0) == 1
     assert answers == []
 
-    close(network, session)
+    evict_session(network, session)
     for value in range(10):
         network.write(1, set_command(1, value))
     # Node 2 will catch up by a snapshot that lacks its session.
@@ -494,6 +491,7 @@ def test_own_command_is_sent_again_if_its_idle_session_was_evicted_before_it_arr
         network[1].propose(client_name(0xE9, number, 1), OPEN_SESSION)
     network.run_heartbeats(1, rounds=5)
 
+    # This opening evicts the session of node 2, just ahead of that node's next command.
     network[1].propose(client_name(0xE9, SESSIONS_MAX, 1), OPEN_SESSION)
     second = propose(network, 2, add_command(0, 1))
     network.run_heartbeats(1, rounds=10)
@@ -512,7 +510,7 @@ def test_forward_too_large_for_an_append_entries_is_rejected():
     If the leader appended it, `replication.broadcast` would never reach the end of the log.
     """
     network = with_sessions()
-    session = opened(network)
+    session = open_session(network)
     before = network[1].log.last_index
 
     network.members[1].proposals.on_forward(forward(77, bytes(210), OPEN_SESSION))
@@ -520,7 +518,7 @@ def test_forward_too_large_for_an_append_entries_is_rejected():
     network.members[1].proposals.on_forward(forward(78, long))
 
     assert network[1].log.last_index == before
-    assert results(network, 1) == []
+    assert take_results(network, 1) == []
     assert propose(network, 1, bytes(COMMAND_MAX + 1)) == [(BAD_COMMAND, 0, 0, 0)]
 
 
@@ -529,11 +527,11 @@ def test_unanswered_forwards_back_off_exponentially():
     network = with_sessions()
     network.cut = {(1, 2)}
     propose(network, 2, add_command(0, 1))
-    sent = []
+    sent_at_ms = []
 
-    for passed in range(0, 2000, 50):
+    for elapsed_ms in range(0, 2000, 50):
         network.flush(2)
-        sent += [passed for _, _, frame in network.take() if frame[TYPE_AT] == FORWARD]
+        sent_at_ms += [elapsed_ms for _, _, frame in network.take() if frame[TYPE_AT] == FORWARD]
         network.wait(50)
 
-    assert sent == [0, 50] + list(range(150, 2000, 200))
+    assert sent_at_ms == [0, 50] + list(range(150, 2000, 200))

@@ -25,7 +25,10 @@ from tests.portable.raw_cluster import Cluster, History, RandomRun
 
 
 def test_guarantees_hold_under_random_faults():
-    assert len(RandomRun(seed=1).play(seconds=5).longest) > 20
+    # The run checks the guarantees itself.
+    run = RandomRun(seed=1).play(seconds=5)
+
+    assert len(run.longest) > 20, "too few commands were committed to prove anything"
 
 
 def test_sole_voter_keeps_its_state_in_the_records_since_its_last_snapshot():
@@ -49,14 +52,14 @@ def test_restart_keeps_term_and_vote():
     def term_and_vote(node_id):
         return cluster.records[node_id][-1].hard_state[:2]
 
-    for_the_leader = term_and_vote(leader_id)
+    winning_vote = term_and_vote(leader_id)
     followers = [node_id for node_id in cluster.ids if node_id != leader_id]
-    voter_id = [node_id for node_id in followers if term_and_vote(node_id) == for_the_leader][0]
+    voter_id = [node_id for node_id in followers if term_and_vote(node_id) == winning_vote][0]
 
     cluster.start(voter_id)
     cluster.write(cluster.nodes[voter_id], b"command")
 
-    assert term_and_vote(voter_id) == for_the_leader
+    assert term_and_vote(voter_id) == winning_vote
 
 
 def test_restarted_node_has_its_state_without_a_majority():
@@ -257,6 +260,7 @@ def test_callbacks_run_only_in_advance_and_may_make_the_next_request():
     node = cluster.nodes[2]
 
     def done(code, output=0):
+        # The first proposal is followed by two reads, another proposal, and two more reads.
         codes.append(code)
         if len(codes) == 3:
             node.propose(b"next", done)
@@ -267,6 +271,7 @@ def test_callbacks_run_only_in_advance_and_may_make_the_next_request():
     cluster.run(1000)
     assert codes == [COMMITTED] * 6
 
+    # The queue holds 32 proposals. Even the rejection of the 33rd must wait for `advance`.
     for _ in range(33):
         node.propose(b"many", done)
     assert codes[6:] == []

@@ -40,14 +40,14 @@ def test_concurrent_reads_share_a_heartbeat():
     network = written()
     slot_ms = network[1].settings.slot_ms
     network.tick(slot_ms, only=[1])
-    sent = network[1].append_seq
+    seq_before = network[1].append_seq
     answers = []
 
     for _ in range(6):
         network.members[1].reads.begin(answers.append)
         network.tick(0, only=[1])
     network.tick(slot_ms, only=[1])
-    assert network[1].append_seq == sent + 2
+    assert network[1].append_seq == seq_before + 2
 
     network.settle()
     assert answers == [COMMITTED] * 6
@@ -58,10 +58,10 @@ def test_throttled_leader_read_waits_for_the_next_heartbeat():
     network.run(network[1].settings.heartbeat_ms, only=[1])
     network[1].throttle(network.now_ms + 1000)
     answers = network.start_read(1)
-    sent = network[1].append_seq
+    seq_before = network[1].append_seq
 
     network.tick(network[1].settings.heartbeat_ms - 1, only=[1])
-    assert network[1].append_seq == sent
+    assert network[1].append_seq == seq_before
     assert answers == []
 
     network.run(1, only=[1])
@@ -133,7 +133,7 @@ def test_read_does_not_share_a_request_that_was_sent_before_it_began():
     assert later == [[(COMMITTED, 6)]] * 3
 
 
-def test_renewal_needs_neither_a_place_nor_airtime():
+def test_renewal_succeeds_on_a_throttled_node_with_a_full_read_queue():
     network = written()
     network.run_heartbeats(1)
     answers = []
@@ -173,8 +173,8 @@ def test_repeated_request_does_not_hold_up_the_next_one():
     for request in (7, 7, 8):
         network.members[1].reads.on_read(make_message(RENEW, src=3, term=1, dst=1, request=request))
     answered = []
-    answer = network.members[3].reads
-    answer.on_read_index = lambda message: answered.append(message.request)
+    follower_reads = network.members[3].reads
+    follower_reads.on_read_index = lambda message: answered.append(message.request)
 
     network.run_heartbeats(1, rounds=1)
 
@@ -183,27 +183,28 @@ def test_repeated_request_does_not_hold_up_the_next_one():
 
 def test_lease_read_is_repeated_sooner_than_a_linearizable_one():
     """Lease reads renew locks. At 20 % loss, ten tries in a row failed about once an hour."""
-    counts = []
+    counts = {}
 
     for level in (LINEARIZABLE, LEASE):
         network = with_leader()
         network.members[2].reads.begin(lambda code: None, level)
         for _ in range(14):
             network.tick(10, only=[2])
-        counts.append([dst for _, dst, _ in network.in_flight(READ)].count(1))
+        receivers = [delivery.dst for delivery in network.in_flight(READ)]
+        counts[level] = receivers.count(1)
 
-    assert counts == [2, 3]
+    assert counts == {LINEARIZABLE: 2, LEASE: 3}
 
 
 def test_single_voter_reads_without_sending():
     network = with_leader(1)
     network.write(1, set_command(0, 5))
-    said = network.members[1].codec.seq
+    seq_before = network.members[1].codec.seq
 
     assert network.start_read(1) == [(COMMITTED, 5)]
 
     network.tick(0, only=[1])
-    assert network.members[1].codec.seq == said
+    assert network.members[1].codec.seq == seq_before
 
 
 def test_read_waits_for_entries_that_a_single_voter_committed_but_has_not_sent():
@@ -229,16 +230,16 @@ def test_stale_acks_do_not_confirm_a_read():
     network = written()
     network.tick(50, only=[1])
     network.deliver_round()
-    old = [delivery for delivery in network.take_for(1) if delivery.frame[TYPE_AT] == ACK]
-    assert len(old) == 2
+    stale_acks = [delivery for delivery in network.take_for(1) if delivery.frame[TYPE_AT] == ACK]
+    assert len(stale_acks) == 2
 
     answers = network.start_read(1)
-    network.deliver_all(old + old)
+    network.deliver_all(stale_acks + stale_acks)
     assert answers == []
 
     # This heartbeat is never delivered.
     network.tick(50, only=[1])
-    network.deliver_all(old)
+    network.deliver_all(stale_acks)
     assert answers == []
 
 
@@ -309,6 +310,7 @@ def test_read_index_for_another_epoch_request_or_incarnation_is_ignored():
     answers = network.start_read(3)
     network.frames.clear()
 
+    # The pending read has incarnation 1, epoch 1 and request number 1.
     for incarnation, epoch, request in ((1, 0, 1), (1, 1, 2), (2, 1, 1)):
         message = make_message(READ_INDEX, src=1, dst_epoch=epoch, dst=3, request=request, index=1)
         message.dst_incarnation = incarnation
@@ -317,7 +319,7 @@ def test_read_index_for_another_epoch_request_or_incarnation_is_ignored():
     assert answers == []
 
 
-def test_too_many_at_once_is_busy():
+def test_read_beyond_the_queue_capacity_is_busy():
     network = written()
     network.cut = {(3, 1)}
 
@@ -330,11 +332,11 @@ def test_too_many_at_once_is_busy():
 def test_duplicate_read_request_takes_no_queue_slot():
     network = written()
     network.cut = {(3, 1)}
-    asked = []
+    client_request = (0xE1, 7, 1, 99)
+    codes = []
 
     for _ in range(CAPACITY + 3):
-        # The last argument identifies a client's request, and is the same each time.
-        network.members[3].reads.begin(asked.append, LINEARIZABLE, (0xE1, 7, 1, 99))
+        network.members[3].reads.begin(codes.append, LINEARIZABLE, client_request)
 
-    assert asked == []
+    assert codes == []
     assert network.start_read(3) == []

@@ -31,7 +31,7 @@ def test_write_is_applied_on_all_nodes():
     index = network.write(3, set_command(2, 34))
 
     assert index == 2
-    for node_id in network.voters:
+    for node_id in network.node_ids:
         assert values(network, node_id) == [None, None, 34, None, None]
         assert network.members[node_id].applied == [(1, 1), (2, 1)]
 
@@ -284,9 +284,9 @@ def test_at_most_two_bursts_of_entries_are_uncommitted():
 def test_new_configuration_is_sent_even_if_two_bursts_are_uncommitted():
     """Ack masks already refer to the new slots, so a voter needs the entry to read them."""
     network = Network(0)
-    network.first = [5, 6, 7]
-    network.voters = [5, 6, 7]
-    for node_id in network.voters:
+    network.initial_voters = [5, 6, 7]
+    network.node_ids = [5, 6, 7]
+    for node_id in network.node_ids:
         network._start_member(node_id, None)
     network.elect(5)
     network.scheduled_acks = True
@@ -330,7 +330,7 @@ def test_retransmissions_have_no_limit_if_the_other_follower_is_silent():
     assert network[1].commit_index == index
 
 
-def test_retransmissions_for_a_minority_have_a_limit_and_end():
+def test_lagging_minority_catches_up_at_a_limited_rate():
     network = far_behind()
 
     network.heal()

@@ -51,7 +51,7 @@ class FakeStateMachine:
         pass
 
 
-def opened(*clients):
+def table_with(*clients):
     """Return a session table in which `clients` opened their sessions at indexes 1, 2, ..."""
     sessions = Sessions(FakeStateMachine())
     for index, client in enumerate(clients):
@@ -79,9 +79,9 @@ def snapshot_of(sessions):
 
 def restored(sessions):
     """Return a new session table, restored from a snapshot of `sessions`."""
-    other = Sessions(FakeStateMachine())
-    other.restore(Snapshot(0, 0, [snapshot_of(sessions)]), [])
-    return other
+    copy = Sessions(FakeStateMachine())
+    copy.restore(Snapshot(0, 0, [snapshot_of(sessions)]), [])
+    return copy
 
 
 # Opening.
@@ -98,7 +98,7 @@ def test_session_id_is_the_index_of_its_opening_entry():
     assert not sessions.state_machine.applied
 
     # Each boot is a separate client, since its sequence numbers restart at 1.
-    names = [client_name(*given) for given in ((1, 2, 3), (2, 2, 3), (1, 3, 3), (1, 2, 4))]
+    names = [client_name(*fields) for fields in ((1, 2, 3), (2, 2, 3), (1, 3, 3), (1, 2, 4))]
     assert len(set(names)) == 4
     assert all(len(name) == CLIENT_SIZE for name in names)
 
@@ -108,14 +108,15 @@ def test_session_id_is_the_index_of_its_opening_entry():
 
 def test_duplicate_returns_the_first_result_and_is_not_applied():
     """Thesis 6.3; CockroachDB #10602."""
-    sessions = opened(ALICE)
+    sessions = table_with(ALICE)
     sessions.state_machine.code = MISMATCH
 
     assert apply_command(sessions, index=2, session=1, sequence=1) == MISMATCH
 
     sessions.state_machine.code = COMMITTED
-    assert apply_command(sessions, 3, 1, 1) == apply_command(sessions, 9, 1, 1) == MISMATCH
-    assert apply_command(sessions, 9, 1, 1, 0, b"other bytes") == MISMATCH
+    assert apply_command(sessions, index=3, session=1, sequence=1) == MISMATCH
+    assert apply_command(sessions, index=9, session=1, sequence=1) == MISMATCH
+    assert apply_command(sessions, index=9, session=1, sequence=1, command=b"other") == MISMATCH
     assert sessions.state_machine.applied == [b"c"]
     assert sessions.result(1, 1) == (MISMATCH, 2, 0), "the index is that of the first copy"
     assert apply_command(sessions, index=10, session=1, sequence=2) == COMMITTED
@@ -123,9 +124,10 @@ def test_duplicate_returns_the_first_result_and_is_not_applied():
 
 
 def test_output_of_the_first_copy_is_kept_and_survives_a_snapshot():
-    sessions = opened(ALICE)
+    sessions = table_with(ALICE)
     outputs = (-(1 << 31), 0, (1 << 31) - 1)
 
+    # The first copies are at index 2. The repeats at index 3 would have the output 99.
     for index in (2, 3):
         for sequence in (3, 1, 2):
             sessions.state_machine.output = outputs[sequence - 1] if index == 2 else 99
@@ -139,11 +141,11 @@ def test_output_of_the_first_copy_is_kept_and_survives_a_snapshot():
 
 
 def test_batched_commands_are_applied_in_order_and_once_each():
-    sessions = opened(ALICE)
+    sessions = table_with(ALICE)
     apply_command(sessions, index=2, session=1, sequence=2, waiting=1, command=b"two")
-    several = commands_entry(1, 1, 0, b"one", b"two", b"", b"four")
+    batch = commands_entry(1, 1, 0, b"one", b"two", b"", b"four")
 
-    assert sessions.apply(3, SESSION_COMMAND, several) == COMMITTED
+    assert sessions.apply(3, SESSION_COMMAND, batch) == COMMITTED
     assert sessions.state_machine.applied == [b"two", b"one", b"", b"four"]
     assert [sessions.result(1, n) for n in (1, 2, 3, 4, 5)] == [
         (COMMITTED, 3, 0),
@@ -155,8 +157,9 @@ def test_batched_commands_are_applied_in_order_and_once_each():
 
 
 def test_batch_is_applied_only_up_to_the_session_window():
-    sessions = opened(ALICE)
+    sessions = table_with(ALICE)
 
+    # The batch begins at sequence number 4, while the client still waits for the 3 before it.
     sessions.apply(2, SESSION_COMMAND, commands_entry(1, 4, 3, *[b"c"] * WINDOW))
 
     assert len(sessions.state_machine.applied) == WINDOW - 3
@@ -168,7 +171,7 @@ def test_batch_is_applied_only_up_to_the_session_window():
 
 def test_commands_below_the_window_are_never_applied():
     """A delayed copy of a command that the client has abandoned must not count as new."""
-    sessions = opened(ALICE)
+    sessions = table_with(ALICE)
 
     apply_command(sessions, index=2, session=1, sequence=1)
     apply_command(sessions, index=3, session=1, sequence=3, waiting=0)
@@ -182,17 +185,19 @@ def test_commands_below_the_window_are_never_applied():
 def test_sequence_jump_discards_all_earlier_results():
     """The slots of old results are cleared before they are reused."""
     for jump in (WINDOW - 1, WINDOW, WINDOW + 1, 2 * WINDOW, 10 * WINDOW + 3, COUNTER_LIMIT - 50):
-        sessions = opened(ALICE)
+        sessions = table_with(ALICE)
 
         for sequence in range(1, WINDOW + 1):
             apply_command(sessions, 1 + sequence, session=1, sequence=sequence, waiting=0)
 
         sequence = WINDOW + jump
-        assert apply_command(sessions, 99, 1, sequence, 0) == COMMITTED
+        assert apply_command(sessions, index=99, session=1, sequence=sequence) == COMMITTED
         assert len(sessions.state_machine.applied) == WINDOW + 1, jump
         for later in range(sequence + 1, sequence + WINDOW):
-            assert sessions.result(1, later)[0] == 0, (jump, later)
-            assert apply_command(sessions, 100, 1, later, later - sequence) == COMMITTED
+            cached_code, _, _ = sessions.result(1, later)
+            assert cached_code == 0, (jump, later)
+            code = apply_command(sessions, 100, session=1, sequence=later, waiting=later - sequence)
+            assert code == COMMITTED
         assert len(sessions.state_machine.applied) == 2 * WINDOW, jump
 
 
@@ -201,17 +206,23 @@ def test_sequence_jump_discards_all_earlier_results():
 
 def test_a_malformed_command_changes_nothing():
     """A malformed command does not even count as a use of its session."""
-    sessions = opened(ALICE, BOB)
+    sessions = table_with(ALICE, BOB)
     before = snapshot_of(sessions)
-    whole = commands_entry(1, 1, 0)
+    head = commands_entry(1, 1, 0)
 
-    assert len(whole) == HEAD_SIZE
+    assert len(head) == HEAD_SIZE
     for size in range(HEAD_SIZE + 1):
-        assert sessions.apply(3, SESSION_COMMAND, whole[:size]) == BAD_COMMAND
-    bad = [(0, 0), (1, 1), (5, 5), (5, WINDOW), (5, 255), (WINDOW, WINDOW), (100, WINDOW)]
+        assert sessions.apply(3, SESSION_COMMAND, head[:size]) == BAD_COMMAND
+
+    # Each pair is (sequence, waiting).
     last = COUNTER_LIMIT - WINDOW - 1
-    for sequence, waiting in bad + [(last + 1, 0), ((1 << 32) - 1, 0)]:
-        assert apply_command(sessions, 3, 1, sequence, waiting) == BAD_COMMAND, (sequence, waiting)
+    before_sequence_1 = [(0, 0), (1, 1), (5, 5)]
+    wider_than_window = [(5, WINDOW), (5, 255), (WINDOW, WINDOW), (100, WINDOW)]
+    too_high = [(last + 1, 0), ((1 << 32) - 1, 0)]
+    for sequence, waiting in before_sequence_1 + wider_than_window + too_high:
+        code = apply_command(sessions, index=3, session=1, sequence=sequence, waiting=waiting)
+        assert code == BAD_COMMAND, (sequence, waiting)
+
     assert snapshot_of(sessions) == before
     assert not sessions.state_machine.applied
     assert apply_command(sessions, index=4, session=1, sequence=last, waiting=0) == COMMITTED
@@ -220,14 +231,14 @@ def test_a_malformed_command_changes_nothing():
 # Eviction.
 
 
-def full():
+def full_table():
     """Return a session table that has no space for another session."""
-    return opened(*[client(number) for number in range(SESSIONS_MAX)])
+    return table_with(*[client(number) for number in range(SESSIONS_MAX)])
 
 
 def test_least_recently_used_session_is_evicted():
     """Thesis 6.3: all nodes must evict the same session, so the log alone determines it."""
-    sessions = full()
+    sessions = full_table()
     apply_command(sessions, index=100, session=1, sequence=1)
 
     assert sessions.apply(101, OPEN_SESSION, ALICE) == COMMITTED
@@ -238,11 +249,12 @@ def test_least_recently_used_session_is_evicted():
 
 
 def test_duplicate_command_and_duplicate_opening_count_as_uses():
-    sessions = full()
+    sessions = full_table()
 
     apply_command(sessions, index=100, session=2, sequence=1)
     apply_command(sessions, index=101, session=1, sequence=1)
     apply_command(sessions, index=102, session=2, sequence=1)
+    # Client 2 already has session 3, so this opening is a duplicate.
     sessions.apply(103, OPEN_SESSION, client(2))
     for index in range(SESSIONS_MAX - 2):
         sessions.apply(200 + index, OPEN_SESSION, client(100 + index))
@@ -252,7 +264,7 @@ def test_duplicate_command_and_duplicate_opening_count_as_uses():
 
 def test_evicted_client_gets_a_new_session_id():
     """A command of the evicted session can thus never be mistaken for one of the new session."""
-    sessions = full()
+    sessions = full_table()
 
     apply_command(sessions, index=100, session=2, sequence=1)
     for number in range(SESSIONS_MAX):
@@ -267,7 +279,7 @@ def test_evicted_client_gets_a_new_session_id():
 # Snapshots.
 
 
-def drive(sessions, begin, steps):
+def apply_mixed_entries(sessions, begin, steps):
     """Apply a fixed mix of openings, commands, duplicates and garbage from index `begin`."""
     results = []
     for index in range(begin, begin + steps):
@@ -289,46 +301,46 @@ def drive(sessions, begin, steps):
 
 def test_restored_sessions_behave_like_the_originals():
     """redisraft #568: results and evictions must not depend on a restore from a snapshot."""
-    sessions = full()
-    drive(sessions, 100, 200)
-    other = restored(sessions)
+    sessions = full_table()
+    apply_mixed_entries(sessions, 100, 200)
+    copy = restored(sessions)
 
     for begin in range(300, 900, 50):
-        assert drive(sessions, begin, 50) == drive(other, begin, 50)
-        assert sessions.ids() == other.ids()
-        assert snapshot_of(sessions) == snapshot_of(other)
-        other = restored(other)
+        assert apply_mixed_entries(sessions, begin, 50) == apply_mixed_entries(copy, begin, 50)
+        assert sessions.ids() == copy.ids()
+        assert snapshot_of(sessions) == snapshot_of(copy)
+        copy = restored(copy)
 
     assert min(sessions.ids()) > 1, "sessions were evicted in the meantime"
 
 
 def test_every_result_fits_into_a_snapshot():
     """The session table is part of every snapshot, where its length must fit into 16 bits."""
-    sessions = full()
+    sessions = full_table()
 
     for session in sessions.ids():
         for sequence in range(1, WINDOW + 1):
             sessions.state_machine.code = 255 - sequence
             apply_command(sessions, COUNTER_LIMIT - sequence, session, sequence, sequence - 1)
-    other = restored(sessions)
+    copy = restored(sessions)
 
     for sequence in range(1, WINDOW + 1):
-        assert other.result(1, sequence) == (255 - sequence, COUNTER_LIMIT - sequence, 0)
+        assert copy.result(1, sequence) == (255 - sequence, COUNTER_LIMIT - sequence, 0)
     size = len(snapshot_of(sessions))
     assert size == METADATA_SIZE + SESSIONS_MAX * (SESSION_SIZE + RESULT_SIZE * WINDOW)
     assert size < 1 << 16
 
 
 def test_a_damaged_snapshot_is_rejected_and_changes_nothing():
-    sessions = opened(ALICE, BOB)
+    sessions = table_with(ALICE, BOB)
     for sequence in (1, 2):
         apply_command(sessions, 2 + sequence, session=1, sequence=sequence, waiting=sequence - 1)
     snapshot_data = snapshot_of(sessions)
     # Data that ends just before a session is a valid, smaller table.
-    whole = (METADATA_SIZE, METADATA_SIZE + SESSION_SIZE + 2 * RESULT_SIZE)
+    valid_sizes = (METADATA_SIZE, METADATA_SIZE + SESSION_SIZE + 2 * RESULT_SIZE)
 
     for size in range(len(snapshot_data)):
-        if size not in whole:
+        if size not in valid_sizes:
             truncated = Snapshot(0, 0, [snapshot_data[:size]])
             assert "session" in str(raises(ValueError, sessions.restore, truncated, b"")), size
 
@@ -340,7 +352,7 @@ def test_a_damaged_snapshot_is_rejected_and_changes_nothing():
 
 
 def test_fenced_command_is_applied_only_while_the_metadata_matches():
-    sessions = opened(ALICE)
+    sessions = table_with(ALICE)
 
     def apply(index, sequence, field, value):
         fence = metadata_fence(field, value)
@@ -354,13 +366,15 @@ def test_fenced_command_is_applied_only_while_the_metadata_matches():
     sessions.apply(5, METADATA, metadata_entry((0, 0, 8, 0, 0, 0, 0)))
     assert apply(index=6, sequence=3, field=2, value=7) == FENCED
     assert apply(index=7, sequence=4, field=255, value=0) == FENCED, "there is no such field"
-    assert apply(8, 1, 2, 7) == COMMITTED, "a repeat has the result of the first copy"
-    assert apply(9, 2, 2, 8) == FENCED, "a repeat stays fenced even if its fence would hold now"
+
+    # A repeat has the result of its first copy, whether or not its fence holds now.
+    assert apply(index=8, sequence=1, field=2, value=7) == COMMITTED
+    assert apply(index=9, sequence=2, field=2, value=8) == FENCED
     assert sessions.state_machine.applied == [b"\x01"]
 
 
 def test_entry_that_ends_inside_its_fence_is_rejected():
-    sessions = opened(ALICE)
+    sessions = table_with(ALICE)
     data = commands_entry(1, 1, 0, fence=metadata_fence(0, 0))
 
     for size in range(len(data) + 1):

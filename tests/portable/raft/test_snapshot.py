@@ -33,21 +33,21 @@ from tests.portable.testbed import Testbed
 EMPTY = b"\0\0\x1c\0" + bytes(28)
 
 
-def small():
+def short_log_settings():
     """Return settings with which the log is compacted after a few entries."""
     return Settings(snapshot_entries=8, keep_entries=2)
 
 
-def lagging(size=5, n=3, who=(3,), scheduled_acks=False):
-    """Return a network in which the nodes `who` lag behind the leader's compacted log.
+def lagging(size=5, n=3, behind=(3,), scheduled_acks=False):
+    """Return a network in which the nodes `behind` lag behind the leader's compacted log.
 
     The network has `n` nodes, and each store has `size` keys.
     """
-    network = Network(n, small(), scheduled_acks)
-    for node_id in network.voters:
+    network = Network(n, short_log_settings(), scheduled_acks)
+    for node_id in network.node_ids:
         holding([0] * size, network[node_id].state_machine)
     network.elect(1)
-    network.isolate(*who)
+    network.isolate(*behind)
     for i in range(40):
         network.write(1, set_command(i % size, i))
     assert network[1].log.base_index > 20
@@ -55,11 +55,11 @@ def lagging(size=5, n=3, who=(3,), scheduled_acks=False):
     return network
 
 
-def assert_equal(network):
+def assert_converged(network):
     """Assert that all nodes have applied the same entries and have the same store."""
-    snapshots = {network[node_id].state_machine.snapshot() for node_id in network.voters}
+    snapshots = {network[node_id].state_machine.snapshot() for node_id in network.node_ids}
     assert len(snapshots) == 1, snapshots
-    assert len({network[node_id].applied_index for node_id in network.voters}) == 1
+    assert len({network[node_id].applied_index for node_id in network.node_ids}) == 1
 
 
 def test_the_log_is_bounded_in_bytes_too():
@@ -69,7 +69,7 @@ def test_the_log_is_bounded_in_bytes_too():
     for i in range(100):
         network.write(1, set_command(i % 5, i))
         assert network[1].log.size <= 1024
-    assert_equal(network)
+    assert_converged(network)
 
     network.cut = {(1, 2), (1, 3)}
 
@@ -154,12 +154,12 @@ def test_cluster_recovers_with_a_long_log_since_the_last_snapshot():
 
     assert network[1].snapshot.index == 0
 
-    for node_id in network.voters:
+    for node_id in network.node_ids:
         network.crash(node_id)
     network.frames.clear()
     network.elect(1)
     assert network[1].commit_index == network[1].log.last_index
-    assert_equal(network)
+    assert_converged(network)
 
 
 def count_chunks(network, rounds):
@@ -177,19 +177,19 @@ def count_chunks(network, rounds):
 
 
 def test_one_transfer_serves_all_followers_that_need_it():
-    network = lagging(size=300, n=7, who=(5, 6, 7), scheduled_acks=True)
+    network = lagging(size=300, n=7, behind=(5, 6, 7), scheduled_acks=True)
     size = network[1].pack_snapshot().size
     chunks = (size + SNAPSHOT_DATA_MAX - 1) // SNAPSHOT_DATA_MAX
 
     assert chunks > BURST
     assert count_chunks(network, rounds=40) == chunks
-    assert_equal(network)
+    assert_converged(network)
     assert all(network[node_id].snapshot.index > 20 for node_id in (5, 6, 7))
     assert not any(network[node_id].spool.size for node_id in range(2, 8))
 
 
 def test_next_follower_is_served_if_the_receiver_goes_silent():
-    network = lagging(size=300, n=5, who=(4, 5))
+    network = lagging(size=300, n=5, behind=(4, 5))
     begin_transfer(network)
     receiver = id_of(network[1].outgoing.receiver)
 
@@ -203,7 +203,7 @@ def test_next_follower_is_served_if_the_receiver_goes_silent():
 
 def test_next_follower_is_served_if_the_receiver_answers_but_makes_no_progress():
     """On a weak link, heartbeats and acks may arrive, but no frame as long as a chunk."""
-    network = lagging(size=300, n=5, who=(4, 5))
+    network = lagging(size=300, n=5, behind=(4, 5))
     begin_transfer(network)
     receiver = id_of(network[1].outgoing.receiver)
     network.drop = lambda dst, frame: frame[TYPE_AT] == SNAPSHOT and dst == receiver
@@ -220,7 +220,7 @@ def test_transfer_ends_although_only_addressed_chunks_arrive():
 
     network.run_heartbeats(1)
 
-    assert_equal(network)
+    assert_converged(network)
 
 
 def test_transfer_ends_whenever_either_end_restarts_or_its_spool_fails():
@@ -245,7 +245,7 @@ def test_transfer_ends_whenever_either_end_restarts_or_its_spool_fails():
                     network.deliver_next()
                 fault(network, node_id)
                 network.run_heartbeats(1, rounds=10)
-                assert_equal(network)
+                assert_converged(network)
 
 
 def test_snapshot_of_one_chunk_is_packed_again_if_the_leaders_spool_has_damaged_it():
@@ -256,7 +256,7 @@ def test_snapshot_of_one_chunk_is_packed_again_if_the_leaders_spool_has_damaged_
 
     network[1].spool.write(0, bytes(20))
     network.run_heartbeats(1, rounds=10)
-    assert_equal(network)
+    assert_converged(network)
 
 
 def test_snapshot_that_always_fails_is_sent_with_a_backoff():
@@ -269,7 +269,7 @@ def test_snapshot_that_always_fails_is_sent_with_a_backoff():
 
     spool.write = write
     network.run_heartbeats(1, rounds=300)
-    assert_equal(network)
+    assert_converged(network)
 
 
 def test_snapshot_transfer_survives_lost_and_duplicated_chunks():
@@ -291,12 +291,12 @@ def test_snapshot_transfer_survives_lost_and_duplicated_chunks():
             network.deliver(dst, frame)
 
     assert len(dropped) > 8
-    assert_equal(network)
+    assert_converged(network)
 
 
 def test_append_entries_that_overlaps_the_snapshot_truncates_nothing():
     """openraft #511: compacted entries are committed, so they cannot conflict."""
-    network = with_leader(3, small())
+    network = with_leader(3, short_log_settings())
     for i in range(30):
         network.write(1, set_command(0, i))
     follower = network[2]
@@ -328,7 +328,7 @@ def chunk(snapshot, offset, data, term=1, src=1, dst=2):
     return message
 
 
-def wanted(raft):
+def take_chunk_requests(raft):
     """Return (type, snapshot index, requested offset) for each message that `raft` has queued."""
     return drain(raft, "type", "last_index", "offset")
 
@@ -341,15 +341,16 @@ def test_out_of_order_chunk_is_answered_with_the_expected_offset():
     snapshot = Snapshot(50, 1, network[1].pack_snapshot().parts)
     assert 2 * size < snapshot.size < 3 * size
 
+    # The chunks arrive out of order, repeated or at invalid offsets. The second one is left out.
     for offset in (2 * size, 1, 0, 0, 2 * size, 3 * size):
         data = data_of(snapshot)[offset : offset + size]
         raft.step(chunk(snapshot, offset, data), network.now_ms)
-    assert wanted(raft) == [(SNAPSHOT_ACK, 50, at * size) for at in (0, 0, 1, 1, 1, 1)]
+    assert take_chunk_requests(raft) == [(SNAPSHOT_ACK, 50, at * size) for at in (0, 0, 1, 1, 1, 1)]
 
     raft.step(chunk(snapshot, size, data_of(snapshot)[size : 2 * size]), network.now_ms)
     assert data_of(raft.ready().snapshot) == data_of(snapshot)
     assert raft.commit_index == raft.applied_index == 50
-    assert wanted(raft) == [(SNAPSHOT_ACK, 50, snapshot.size)]
+    assert take_chunk_requests(raft) == [(SNAPSHOT_ACK, 50, snapshot.size)]
 
 
 def test_data_of_a_snapshot_is_freed_once_it_is_saved():
@@ -376,7 +377,7 @@ def test_damaged_snapshot_is_requested_again():
     # The damaged data is well formed, so only its checksum gives it away.
     damaged = bytes(data_of(snapshot)).replace(b"lamp", b"lump")
     raft.step(chunk(snapshot, 0, damaged), network.now_ms)
-    assert wanted(raft) == [(SNAPSHOT_ACK, 50, 0)]
+    assert take_chunk_requests(raft) == [(SNAPSHOT_ACK, 50, 0)]
     assert raft.state_machine.snapshot() == before
     assert raft.commit_index == 1
 
@@ -391,7 +392,7 @@ def test_malformed_snapshot_with_a_good_digest_changes_nothing():
 
     for data in (EMPTY + b"\0", EMPTY[:-1], EMPTY[:3]):
         raft.step(chunk(Snapshot(500, 1, [data]), 0, data), network.now_ms)
-        assert wanted(raft) == [(SNAPSHOT_ACK, 500, 0)]
+        assert take_chunk_requests(raft) == [(SNAPSHOT_ACK, 500, 0)]
         assert data_of(raft.pack_snapshot()) == before
 
 
@@ -420,10 +421,10 @@ def test_transfer_continues_unchanged_while_the_store_changes():
     assert index == network[1].outgoing.index
 
     network.run_heartbeats(1)
-    assert_equal(network)
+    assert_converged(network)
 
 
-def paused():
+def with_paused_leader():
     """Return a network whose leader rejects proposals while it waits for node 3 to catch up.
 
     Node 3 answers the leader, but receives no snapshot chunks.
@@ -440,19 +441,19 @@ def paused():
 
 
 def test_leader_pauses_until_a_follower_has_caught_up():
-    network = paused()
+    network = with_paused_leader()
     network.drop = None
     index = network[1].outgoing.index
 
     network.run_heartbeats(1, rounds=3)
 
-    assert_equal(network)
+    assert_converged(network)
     assert network[1].outgoing.index in (0, index)
     network.write(1, set_command(0, 0))
 
 
 def test_follower_that_never_catches_up_pauses_the_leader_for_at_most_a_quarter_of_the_time():
-    network = paused()
+    network = with_paused_leader()
     is_busy = []
 
     for _ in range(240):
@@ -464,15 +465,18 @@ def test_follower_that_never_catches_up_pauses_the_leader_for_at_most_a_quarter_
             is_busy.append(True)
         assert network[1].log.last_index - network[1].log.base_index < 30
 
-    assert is_busy.index(False) == 29
-    assert is_busy.count(True) <= 61
+    first_pause_rounds = is_busy.index(False)
+    assert first_pause_rounds == 29
+    assert is_busy.count(True) <= len(is_busy) // 4 + 1
 
 
 def test_overloaded_leader_ends_its_pause_sooner_so_that_no_write_times_out():
-    network = paused()
+    network = with_paused_leader()
     network[1].expect_late_acks(300)
 
     network.run_heartbeats(1, rounds=19)
+
+    # A leader that was still paused would raise Busy.
     network.write(1, set_command(0, 0))
 
 
@@ -482,6 +486,7 @@ def test_leader_does_not_pause_under_light_load():
 
     for i in range(30):
         network.run_heartbeats(1, rounds=1, ms=400)
+        # A paused leader would raise Busy.
         network.write(1, set_command(0, i))
 
 
@@ -550,5 +555,6 @@ def test_entries_after_an_installed_snapshot_are_retained():
     raft.step(chunk(Snapshot(3, 1, [EMPTY]), 0, EMPTY), network.now_ms)
     assert (raft.log.base_index, raft.log.last_index, raft.commit_index) == (3, 5, 3)
 
+    # Entry 4 of the log has another term than this snapshot, so the whole log is discarded.
     raft.step(chunk(Snapshot(4, 9, [EMPTY]), 0, EMPTY, term=9), network.now_ms)
     assert (raft.log.base_index, raft.log.base_term, raft.log.last_index) == (4, 9, 4)

@@ -28,7 +28,7 @@ SEALED = {
 }
 
 
-def filled(kind):
+def sample_message(kind):
     """Return a message of type `kind` with a different number in every field."""
     message = Message()
     message.type = kind
@@ -59,7 +59,7 @@ def decrypted_frame(frame):
 
 def drop_reason_with_byte(kind, at, value):
     """Decode an authentic frame of type `kind` in which one byte of plaintext was replaced."""
-    buf = bytearray(decrypted_frame(encoded(filled(kind))))
+    buf = bytearray(decrypted_frame(encoded(sample_message(kind))))
     buf[at] = value
     SecretRing(SECRET).seal(buf, len(buf) - wire.TAG_SIZE)
     return codec(2).decode(buf, len(buf), Message())
@@ -67,7 +67,7 @@ def drop_reason_with_byte(kind, at, value):
 
 def test_every_message_type_round_trips():
     for kind in wire.FIELDS:
-        sent = filled(kind)
+        sent = sample_message(kind)
         frame = encoded(sent)
         decoded = Message()
 
@@ -84,7 +84,7 @@ def test_every_message_type_round_trips():
 def test_every_field_is_where_the_field_table_says():
     """APPEND and ACK have encoders of their own. The round trip above covers their decoders."""
     for kind in wire.FIELDS:
-        message = filled(kind)
+        message = sample_message(kind)
         message.entries.clear()
         message.data = b""
         frame = decrypted_frame(encoded(message))
@@ -123,12 +123,12 @@ def test_every_value_out_of_range_is_rejected_before_packing():
     for kind in wire.FIELDS:
         for name, code, _ in wire.FIELDS[kind]:
             for wrong in (limits[code] + 1, -129, -(1 << 40)):
-                message = filled(kind)
+                message = sample_message(kind)
                 setattr(message, name, wrong)
                 peer_codec = codec()
                 raises(wire.WireError, encoded, message, peer_codec)
                 assert peer_codec.seq == 0
-            message = filled(kind)
+            message = sample_message(kind)
             setattr(message, name, limits[code])
             encoded(message)
 
@@ -136,7 +136,7 @@ def test_every_value_out_of_range_is_rejected_before_packing():
 def test_every_truncation_and_every_flipped_bit_is_a_counted_drop():
     peer_codec = codec(2)
     for kind in wire.FIELDS:
-        frame = encoded(filled(kind))
+        frame = encoded(sample_message(kind))
         for length in range(len(frame)):
             assert peer_codec.decode(frame[:length], length, Message()) is not None
         for i in range(len(frame)):
@@ -154,7 +154,7 @@ def test_authentic_but_malformed_frame_is_a_counted_drop():
     ring = SecretRing(SECRET)
 
     for kind in wire.FIELDS:
-        frame = decrypted_frame(encoded(filled(kind)))
+        frame = decrypted_frame(encoded(sample_message(kind)))
         end = len(frame) - wire.TAG_SIZE
         for cut in range(32, end, 16):
             buf = bytearray(frame[:cut]) + bytearray(wire.TAG_SIZE)
@@ -171,7 +171,7 @@ def test_authentic_but_malformed_frame_is_a_counted_drop():
 
 
 def test_decode_returns_each_drop_reason():
-    frame = encoded(filled(ACK))
+    frame = encoded(sample_message(ACK))
     decoded = Message()
 
     def with_byte(at, value):
@@ -190,7 +190,7 @@ def test_decode_returns_each_drop_reason():
 
 
 def test_a_frame_never_exceeds_250_bytes():
-    message = filled(APPEND)
+    message = sample_message(APPEND)
     message.entries.clear()
     free = wire.APPEND_DATA_MAX
     entry = (9, COMMAND, bytes(40))
@@ -206,7 +206,7 @@ def test_a_frame_never_exceeds_250_bytes():
     message.entries.append(entry)
     raises(wire.WireError, encoded, message)
 
-    forward = filled(FORWARD)
+    forward = sample_message(FORWARD)
     forward.data = bytes(wire.COMMAND_MAX)
     assert len(encoded(forward)) <= wire.FRAME_MAX
 
@@ -220,10 +220,10 @@ def test_both_secrets_are_valid_during_a_rotation():
     peer_codec = wire.Codec(7, ring, 2, 1, 1)
     decoded = Message()
 
-    old = encoded(filled(VOTE))
+    old = encoded(sample_message(VOTE))
     assert peer_codec.decode(old, len(old), decoded) is None
 
-    new = encoded(filled(VOTE), codec(secret=b"the new secret, 1234", secret_number=1))
+    new = encoded(sample_message(VOTE), codec(secret=b"the new secret, 1234", secret_number=1))
     assert peer_codec.decode(new, len(new), decoded) is None
     assert codec(3).decode(new, len(new), decoded) == "secret"
 
@@ -282,7 +282,7 @@ def test_only_the_header_is_readable_without_the_secret():
 
 def test_frames_are_numbered():
     peer_codec = codec()
-    message = filled(VOTE)
+    message = sample_message(VOTE)
     message.dst = EVERYONE
 
     for n in range(1, 4):

@@ -17,18 +17,18 @@ class ChannelNode:
     def __init__(self):
         self.now = 0
         self.channel = 1
-        self.router = None  # channel of the router that the app is connected to
-        self.kept = []
+        self.router_channel = None  # channel of the router that the app is connected to
+        self.saved_channels = []
         self.seq = 0
         first = Configuration([(1, 1, VOTER, 0), (2, 1, VOTER, 0), (3, 1, LEARNER, 0)])
         self.raft = new_core(1, first)
         self.replica = Replica(self.raft, self.raft.state_machine, lambda: self.now)
         self.proposals = self.replica.proposals
         self.codec = Codec(1, None, 1, 1, 1)
-        self.channels = Channels(self.replica, self.codec, self, self.kept.append)
+        self.channels = Channels(self.replica, self.codec, self, self.saved_channels.append)
 
     def tune(self, channel):
-        self.channel = self.router or channel
+        self.channel = self.router_channel or channel
         return self.channel == channel
 
     def run(self, ms):
@@ -64,12 +64,12 @@ def test_leaderless_node_scans_all_channels_and_returns_home_in_between():
     assert node.run(1990) == []
     assert node.channel == 1
 
-    seen = {}
+    ms_on_channel = {}
     for _ in range(5000):
         node.run(1)
-        seen[node.channel] = seen.get(node.channel, 0) + 1
-    assert sorted(seen) == list(range(1, 14)), seen
-    assert seen[1] > 4000, "mostly on the home channel, where there may be an election"
+        ms_on_channel[node.channel] = ms_on_channel.get(node.channel, 0) + 1
+    assert sorted(ms_on_channel) == list(range(1, 14)), ms_on_channel
+    assert ms_on_channel[1] > 4000, "mostly on the home channel, where there may be an election"
 
 
 def test_a_node_that_gets_answers_stays_on_its_channel():
@@ -101,13 +101,14 @@ def test_only_an_answer_to_the_latest_discover_switches_the_channel():
     node.announce(6, b"", index=9)
     node.announce(6, old, index=9)
     node.announce(6, bytes(8), index=9)
+    # This answer has the right echo, but there is no channel 77.
     node.announce(77, data, index=9)
     assert node.channels.home == 1
-    assert not node.kept
+    assert not node.saved_channels
 
     node.announce(6, data, index=9)
     assert node.channels.home == node.channel == 6
-    assert node.kept == [6]
+    assert node.saved_channels == [6]
 
 
 def test_announcement_with_higher_commit_index_wins():
@@ -172,22 +173,22 @@ def test_no_visit_begins_while_the_radio_is_lent_or_just_afterwards():
 
 def test_node_connected_to_a_router_does_not_scan():
     node = ChannelNode()
-    node.router = 1
+    node.router_channel = 1
 
     assert node.run(10_000) == []
 
-    node.router = None
+    node.router_channel = None
     node.visit()
 
 
 def test_a_node_returns_to_the_cluster_when_its_app_leaves_the_router():
     node = ChannelNode()
-    node.router = 4
+    node.router_channel = 4
 
     assert node.run(5000) == []
     assert node.channel == 4
 
-    node.router = None
+    node.router_channel = None
     node.run(2000)
     assert node.channel == 1
 
@@ -196,12 +197,12 @@ def test_replayed_collector_frames_do_not_stop_the_scan():
     """Every 2.5 s, an attacker replays a frame from before the collector changed its channel."""
     node = ChannelNode()
     node.raft.leader = 2
-    calls = []
+    announcements = []
 
     def announce_here(data):
-        call = make_message(ANNOUNCE, NOBODY, channel=1, index=0, data=data, seq=node.now)
-        calls.append(call)
-        node.channels.on_frame(call)
+        announcement = make_message(ANNOUNCE, NOBODY, channel=1, index=0, data=data, seq=node.now)
+        announcements.append(announcement)
+        node.channels.on_frame(announcement)
 
     announce_here(b"")
     announce_here(echo(make_message(DISCOVER, src=1, seq=node.now)))
@@ -213,14 +214,14 @@ def test_replayed_collector_frames_do_not_stop_the_scan():
             node.run(1)
             if node.channel != 1:
                 away_ms += 1
-        node.channels.on_frame(calls[-1])
+        node.channels.on_frame(announcements[-1])
 
     assert away_ms > 100
 
 
 def test_channel_in_the_metadata_is_ignored_if_it_does_not_exist():
     """The node would save that channel, and then fail to start its radio at every boot."""
-    for channel, kept in ((200, []), (13, [13])):
+    for channel, saved_channels in ((200, []), (13, [13])):
         node = ChannelNode()
         raft = node.raft
         raft.leader = 2
@@ -229,4 +230,4 @@ def test_channel_in_the_metadata_is_ignored_if_it_does_not_exist():
 
         node.run(1000)
 
-        assert node.kept == kept
+        assert node.saved_channels == saved_channels

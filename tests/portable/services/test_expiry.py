@@ -78,16 +78,19 @@ def test_expiry_is_void_after_any_later_write_even_if_the_key_was_deleted_in_bet
 def test_deadlines_stay_with_their_timers_and_a_snapshot_restarts_them():
     store = KeyValueStore()
 
+    # Each number serves as a key, as its TTL and as its deadline, so that a mix-up shows.
     for number in (5, 1, 9, 3, 7, 2, 8, 4, 6, 10, 11):
         store.apply(with_ttl(set_command(number, 0), number, STAMP))
         position = store.deadlines.index(0)
-        assert store.timer(position)[0] == TTL_OF + b"%d" % number
+        timer_key, _ = store.timer(position)
+        assert timer_key == TTL_OF + b"%d" % number
         store.deadlines[position] = number
 
     store.apply(update_command({1: None, 5: 0, 12: 0}))
     assert store.deadlines == [10, 11, 2, 3, 4, 6, 7, 8, 9]
     # A timer counts its TTL in quarters of a second.
-    assert [ttl_of(store.timer(n)[1]) // 4 for n in range(9)] == store.deadlines
+    timers = [store.timer(position) for position in range(9)]
+    assert [ttl_of(timer) // 4 for _, timer in timers] == store.deadlines
     assert not store.has_leases()
     assert not store.leases()
     assert len(list(store.items())) == 11
@@ -166,7 +169,9 @@ def test_power_cut_of_all_nodes_delays_a_long_ttl_by_five_minutes_at_most():
 
     testbed.boot(1)
 
-    assert testbed.until(lambda: is_gone(testbed), 350_000) >= 50_000
+    remaining_ms = 700_000 - 650_000
+    elapsed_ms = testbed.until(lambda: is_gone(testbed), ms=remaining_ms + 5 * 60_000)
+    assert elapsed_ms >= remaining_ms
 
 
 def test_store_full_of_expiring_keys_accepts_their_renewal_and_empties_itself():
@@ -188,6 +193,7 @@ def test_last_write_decides_whether_a_key_expires():
     other = nodes[2]
 
     async def main():
+        # Each key starts with a short TTL, and is named after the write that follows.
         for key in ("set", "add", "cas", "update", "failed", "ephemeral", "renewed"):
             await one.set(key, 1, ttl=1)
         await other.set("set", 1)
@@ -198,6 +204,8 @@ def test_last_write_decides_whether_a_key_expires():
 
         await other.set("ephemeral", 1, ephemeral=True)
         await other.set("renewed", 1, ttl=60)
+
+        # All of the following keys expire.
         assert await one.add("a", ttl=1)
         assert await one.cas("b", None, 1, ttl=1)
 

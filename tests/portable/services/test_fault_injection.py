@@ -26,14 +26,14 @@ class FaultyTestbed(Testbed):
         for node_id in self.nodes:
             self.introduce(node_id)
 
-    def inject(self, dst, what, amount=0, lasts_s=2, members=()):
+    def inject(self, dst, fault, amount=0, lasts_s=2, members=()):
         """Inject a fault at node `dst`, and return the result code."""
-        self.client_sends(FAULT, dst, self.now_ms, body(amount, lasts_s, members), operation=what)
+        self.client_sends(FAULT, dst, self.now_ms, body(amount, lasts_s, members), operation=fault)
         self.run(3)
         return self.client_receives(RESULT)[-1].code
 
 
-def sent(testbed, node_id, ms):
+def count_frames(testbed, node_id, ms):
     """Run for `ms`, and return the number of frames that `node_id` sent."""
     testbed.frames = []
     testbed.run(ms)
@@ -45,12 +45,12 @@ def test_a_mute_leader_is_replaced_and_later_sends_again():
     old = testbed.leader().number
 
     assert testbed.inject(old, MUTE, amount=100) == ACCEPTED
-    assert sent(testbed, old, ms=1700) == 0
+    assert count_frames(testbed, old, ms=1700) == 0
     raft = testbed[old].raft
     assert raft.role != LEADER
     assert testbed.leader().number != old
     assert raft.leader == testbed.leader().number
-    assert sent(testbed, old, ms=1500) > 0
+    assert count_frames(testbed, old, ms=1500) > 0
 
 
 def test_a_client_can_heal_a_mute_and_deaf_node():
@@ -62,28 +62,28 @@ def test_a_client_can_heal_a_mute_and_deaf_node():
     assert testbed.inject(node_id, HEAL) == ACCEPTED
     assert testbed.poll(node_id, request=5)
 
-    usual = sent(testbed, node_id, ms=1000)
+    usual = count_frames(testbed, node_id, ms=1000)
     assert testbed.inject(node_id, MUTE, amount=30, lasts_s=600) == ACCEPTED
-    assert 0 < sent(testbed, node_id, ms=1000) < usual, "some of its frames are dropped"
+    assert 0 < count_frames(testbed, node_id, ms=1000) < usual, "some of its frames are dropped"
 
 
 def test_a_node_can_be_deaf_to_some_nodes_only():
     """The fault affects one direction of one link."""
     testbed = FaultyTestbed()
     leader = testbed.leader().number
-    one, other = [node_id for node_id in testbed.nodes if node_id != leader]
-    assert testbed.inject(one, DEAFEN, amount=100, lasts_s=600, members=(other,)) == ACCEPTED
+    deaf, other = [node_id for node_id in testbed.nodes if node_id != leader]
+    assert testbed.inject(deaf, DEAFEN, amount=100, lasts_s=600, members=(other,)) == ACCEPTED
 
     testbed.run(1000)
     assert testbed.leader().number == leader
 
-    before = testbed[one].raft.term
-    assert testbed.inject(one, DEAFEN, amount=100, lasts_s=600, members=(leader,)) == ACCEPTED
+    before = testbed[deaf].raft.term
+    assert testbed.inject(deaf, DEAFEN, amount=100, lasts_s=600, members=(leader,)) == ACCEPTED
 
     testbed.run(600)
-    assert testbed[one].raft.leader != leader
+    assert testbed[deaf].raft.leader != leader
     assert testbed[leader].raft.role == LEADER, "the others still follow it"
-    assert testbed[one].raft.term == before
+    assert testbed[deaf].raft.term == before
 
 
 def test_short_foreign_frames_do_not_harm_a_deaf_node():
@@ -115,17 +115,17 @@ def test_a_node_answers_before_it_pauses_or_restarts():
     assert testbed.inject(node_id, PAUSE, amount=300) == ACCEPTED
 
     testbed.run(2)
-    assert testbed.done == [(node_id, 300)]
+    assert testbed.interruptions == [(node_id, 300)]
     assert testbed.inject(node_id, PAUSE, amount=60000) == ACCEPTED
 
     testbed.run(2)
-    assert testbed.done[-1] == (node_id, 10000), "the watchdog limits the pause"
+    assert testbed.interruptions[-1] == (node_id, 10000), "the watchdog limits the pause"
 
-    testbed.done.clear()
+    testbed.interruptions.clear()
     assert testbed.inject(node_id, REBOOT) == ACCEPTED
 
     testbed.run(2)
-    assert testbed.done[-1] == (node_id, "requested by a client")
+    assert testbed.interruptions[-1] == (node_id, "requested by a client")
 
 
 def test_replayed_fault_is_ignored():
@@ -136,7 +136,7 @@ def test_replayed_fault_is_ignored():
 
     testbed[node_id].radio.inbox.append(recorded)
 
-    assert sent(testbed, node_id, ms=200) > 0
+    assert count_frames(testbed, node_id, ms=200) > 0
     assert testbed[node_id].driver.transport.drops["replay"] == 1
 
 
@@ -148,12 +148,12 @@ def test_an_invalid_fault_is_rejected():
     testbed.client_sends(FAULT, node_id, 1, b"\1", operation=MUTE)
     testbed.run(3)
     assert [m.code for m in testbed.client_receives(RESULT)] == [BAD_ADMIN_REQUEST]
-    for wrong in ((-1, 5), (70000, 5), (1, 0), (1, 601)):
-        raises(ValueError, body, *wrong)
+    for amount, lasts_s in ((-1, 5), (70000, 5), (1, 0), (1, 601)):
+        raises(ValueError, body, amount, lasts_s)
 
     testbed[node_id].configure(faults=False)
     testbed.boot(node_id)
     testbed.run(1000)
     testbed.introduce(node_id)
     assert testbed.inject(node_id, MUTE, amount=100) == NO_FAULTS
-    assert sent(testbed, node_id, ms=200) > 0
+    assert count_frames(testbed, node_id, ms=200) > 0

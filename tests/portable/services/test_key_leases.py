@@ -18,12 +18,12 @@ from raftnow.raft import membership
 from raftnow.raft import message as codes
 from raftnow.raft.core import Raft
 from tests.portable.network import make_message
-from tests.portable.testbed import running
+from tests.portable.testbed import DriverNode, running
 
 KEY = LOCK + b"pump"
 
 
-class Held:
+class HeldLock:
     """Three nodes, of which the follower `node` claims a lock. `other` is the second follower."""
 
     def __init__(self, ttl_ms=2000, drop=None):
@@ -50,12 +50,12 @@ class Held:
         assert self.testbed.leader() is node
 
 
-def drop_reads(message, to):
+def drop_renewals(message, to):
     return message.type == codes.RENEW
 
 
 def test_holding_a_lock_writes_nothing():
-    held = Held(ttl_ms=1000)
+    held = HeldLock(ttl_ms=1000)
     # Wait until the nodes have persisted their applied index.
     held.testbed.run(3100)
     images = [bytes(node.storage.image) for node in held.testbed.on()]
@@ -68,17 +68,17 @@ def test_holding_a_lock_writes_nothing():
 
 
 def test_holder_leaves_well_before_the_expiry_despite_a_late_response():
-    held = Held(ttl_ms=4000)
+    held = HeldLock(ttl_ms=4000)
     testbed = held.testbed
     driver = held.node.driver
     testbed.frames = []
     testbed.until(lambda: testbed.recorded(codes.RENEW))
     read_ms = testbed.now_ms
-    testbed.drop = drop_reads
+    testbed.drop = drop_renewals
+
+    # The holder stalls for 100 ms, while the response waits in its receive buffer.
     step = driver.step
     driver.step = lambda: 0
-
-    # The response waits in the receive buffer.
     testbed.run(100)
     driver.step = step
     testbed.until(lambda: not held.is_valid())
@@ -92,7 +92,7 @@ def test_holder_leaves_well_before_the_expiry_despite_a_late_response():
 
 
 def test_a_lock_is_not_entered_before_a_read_confirms_it():
-    held = Held(drop=drop_reads)
+    held = HeldLock(drop=drop_renewals)
 
     held.testbed.drop = None
     held.testbed.run(200)
@@ -101,7 +101,7 @@ def test_a_lock_is_not_entered_before_a_read_confirms_it():
 
 
 def test_a_leader_that_is_elected_again_restarts_all_ttls():
-    held = Held()
+    held = HeldLock()
 
     held.transfer(held.other)
     held.testbed.run(2000)
@@ -112,7 +112,7 @@ def test_a_leader_that_is_elected_again_restarts_all_ttls():
 
 
 def test_no_read_is_granted_while_an_expiry_is_unsent():
-    held = Held()
+    held = HeldLock()
     leases = held.leader.leases
     raft = held.leader.raft
 
@@ -126,7 +126,7 @@ def test_no_read_is_granted_while_an_expiry_is_unsent():
 
 
 def test_a_renewal_counts_only_once_an_entry_of_the_current_term_is_applied():
-    held = Held()
+    held = HeldLock()
     held.testbed.drop = lambda message, to: to == held.node.number and bool(message.entries)
     held.transfer(held.other)
 
@@ -158,7 +158,7 @@ def test_a_read_from_an_earlier_term_is_dropped():
 
 
 def test_a_deposed_leader_does_not_forward_its_expiry():
-    held = Held(ttl_ms=1000)
+    held = HeldLock(ttl_ms=1000)
     testbed = held.testbed
     old = held.leader
     index = old.raft.log.last_index
@@ -175,7 +175,7 @@ def test_a_deposed_leader_does_not_forward_its_expiry():
 
 
 def test_a_late_release_does_not_end_the_next_lease_of_the_same_node():
-    held = Held()
+    held = HeldLock()
     late = swap_command(KEY, held.claim.lease, None)
     held.leases.release(held.claim)
     held.claim = held.leases.claim(KEY, 2000)
@@ -187,7 +187,7 @@ def test_a_late_release_does_not_end_the_next_lease_of_the_same_node():
 
 
 def test_a_restarted_node_releases_its_lock_before_the_ttl():
-    held = Held(ttl_ms=60_000)
+    held = HeldLock(ttl_ms=60_000)
 
     held.node.boot()
     held.testbed.run(800)
@@ -215,7 +215,7 @@ def test_wiped_node_takes_over_or_releases_its_ephemeral_keys_before_the_ttl():
 
 def test_wiped_node_does_not_release_the_lock_of_its_earlier_identity():
     """The earlier identity may be another board, which is cut off and still holds the lock."""
-    held = Held(ttl_ms=5000)
+    held = HeldLock(ttl_ms=5000)
 
     held.testbed.lose_flash(held.node.number, 2500)
 
@@ -224,7 +224,7 @@ def test_wiped_node_does_not_release_the_lock_of_its_earlier_identity():
 
 
 def test_a_removed_node_cannot_keep_its_lock():
-    held = Held()
+    held = HeldLock()
     sender = held.node.raft.identity
     held.node.off()
     held.testbed.at_leader(membership.change_role, held.node.number, codes.REMOVED)
@@ -238,7 +238,7 @@ def test_a_removed_node_cannot_keep_its_lock():
 
 
 def test_tokens_of_a_recovered_cluster_exceed_every_log_index():
-    held = Held()
+    held = HeldLock()
     assert 0 < held.claim.token < codes.COUNTER_LIMIT
 
     testbed = running(n=3)
@@ -247,7 +247,7 @@ def test_tokens_of_a_recovered_cluster_exceed_every_log_index():
         node.off()
     testbed.settings = {"generation": 2}
     # Give node 1 the config of a recovered cluster in which it is the only voter.
-    survivor.config = type(survivor)(testbed, 1, 1, [[1, 1, 1001]]).config
+    survivor.config = DriverNode(testbed, number=1, node_id=1, voters=[[1, 1, 1001]]).config
     survivor.boot()
     leases = survivor.leases
     claim = leases.claim(KEY, 2000)
@@ -266,10 +266,13 @@ def test_only_its_lease_or_a_newer_one_of_its_node_changes_an_ephemeral_key():
     key = "k" * 32
     longest = with_header(AS_EPHEMERAL, lease_of(node_id=2, serial=5), set_command(key, bytes(128)))
     assert store.apply(longest) == codes.COMMITTED
+
     before = store.snapshot()
+    of_other_nodes = [lease_of(node_id=1, serial=5), lease_of(node_id=3, serial=5)]
+    older = lease_of(node_id=2, serial=4)
     for command in (set_command(key, 1), delete_command(key), update_command({"a": 1, key: 1})):
         assert store.apply(command) == NOT_OWNER
-        for lease in (lease_of(node_id=1, serial=5), lease_of(node_id=3, serial=5), lease_of(2, 4)):
+        for lease in of_other_nodes + [older]:
             for op in (AS_OWNER, AS_EPHEMERAL):
                 assert store.apply(with_header(op, lease, command)) == NOT_OWNER
 
@@ -286,16 +289,19 @@ def test_only_its_lease_or_a_newer_one_of_its_node_changes_an_ephemeral_key():
     assert store.snapshot() == b""
 
 
-def test_the_key_of_a_lease_takes_only_a_lease_and_only_from_a_command_of_its_own():
+def test_lock_key_is_changed_only_by_a_separate_swap_of_leases():
     acquire = swap_command(KEY, None, lease_of(node_id=1, serial=1))
+    with_an_integer = swap_command(KEY, None, 1)
+    after_another_write = set_command("a", 1) + acquire
+    plain_delete = b"\x01\x01\xf8\xff"
 
-    for command in (swap_command(KEY, None, 1), set_command("a", 1) + acquire, b"\x01\x01\xf8\xff"):
+    for command in (with_an_integer, after_another_write, plain_delete):
         assert KeyValueStore().apply(command) == codes.BAD_COMMAND
     assert KeyValueStore().apply(acquire) == codes.COMMITTED
 
 
 def test_waiter_is_woken_when_it_can_enter_and_not_for_later_renewals():
-    held = Held()
+    held = HeldLock()
     entered = []
     claim = held.leases.claim(KEY + b"2", 2000, lambda: entered.append(held.leases.enter(claim)))
 

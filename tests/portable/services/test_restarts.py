@@ -15,7 +15,7 @@ def test_repeated_request_restarts_a_node_once():
         testbed.introduce(2)
         testbed.client_sends(ADMIN_REQUEST, 2, 9, operation=ADMIN_RESTART, argument=epoch)
         testbed.run(500)
-        assert testbed.done == [(2, "requested by a client")]
+        assert testbed.interruptions == [(2, "requested by a client")]
 
         testbed.boot(2)
         testbed.run(1000)

@@ -56,7 +56,9 @@ def test_time_that_a_follower_sets_reaches_all_nodes_and_their_rtc():
     assert nodes.times() == [NOON + 1] * 3
     assert nodes[1].localtime() == (2026, 6, 1, 12, 0, 1, 0, 152)
     for node in nodes.testbed.on():
-        assert -30 <= node.rtc_offset_ms + set_ms - 1000 * (NOON - BOARD_EPOCH_S) <= 0
+        rtc_when_set_ms = set_ms + node.rtc_offset_ms
+        error_ms = rtc_when_set_ms - 1000 * (NOON - BOARD_EPOCH_S)
+        assert -30 <= error_ms <= 0
 
 
 def test_restarted_follower_has_the_time_before_the_next_periodic_broadcast():
@@ -91,7 +93,7 @@ def test_time_survives_on_one_node_without_a_quorum_but_not_a_power_cut_of_all()
     assert nodes.times() == [None] * 3
 
 
-def test_most_recent_setting_wins_after_a_partition_even_if_it_is_earlier():
+def test_time_that_was_set_last_wins_after_a_partition_even_if_it_turns_the_clock_back():
     nodes = Clocks()
     alone = nodes.follower()
     # Give the node a time first, so that its next `set_time` does not count as a fallback.
@@ -110,7 +112,8 @@ def test_most_recent_setting_wins_after_a_partition_even_if_it_is_earlier():
     assert nodes.times() == [NOON - HOUR + 6] * 3
 
 
-def test_setting_of_a_node_that_lacked_the_time_overrides_no_other():
+def test_fallback_time_does_not_override_the_time_of_other_nodes():
+    """A time that is set on a node without a time is only a fallback."""
     for set_first in (
         # This setting is a fallback too, but the earlier fallback wins.
         lambda nodes: nodes.set_time(nodes.leader(), NOON),
@@ -134,7 +137,7 @@ def test_setting_of_a_node_that_lacked_the_time_overrides_no_other():
         assert nodes.times() == [NOON + 9] * 3
 
 
-def test_follower_repeats_its_setting_when_the_leader_shows_that_it_has_missed_it():
+def test_follower_repeats_a_new_time_that_the_leader_has_missed():
     nodes = Clocks()
     nodes.set_time(nodes.leader(), NOON)
     nodes.run(1500)
@@ -156,12 +159,14 @@ def test_app_that_sets_the_time_in_a_loop_does_not_flood_the_radio():
     for _ in range(50):
         nodes[follower]._time_of_day().set(follower, NOON - FIRST_S)
         nodes.testbed.run(10)
-    broadcasts = [message for message in nodes.testbed.of(STATUS, follower) if is_time(message)]
+    broadcasts = [
+        message for message in nodes.testbed.messages(STATUS, follower) if is_time(message)
+    ]
 
     assert 4 <= len(broadcasts) <= 6
 
 
-def test_second_of_two_quick_settings_wins():
+def test_second_of_two_quick_calls_of_set_time_wins():
     nodes = Clocks()
     follower = nodes.follower()
 
@@ -293,9 +298,10 @@ def test_gateway_gets_the_time_by_sntp_and_allows_for_the_round_trip():
 
         testbed.run(1000)
 
-        # The server answers after half the round trip, when `unix_s` is already 500 ms past.
-        answered_ms = testbed.asked_ms[0] + 200 - 500
-        assert abs(testbed.unix_ms() - 1000 * unix_s - (testbed.now_ms - answered_ms)) <= 10
+        # The server answers after half the round trip, with a time 500 ms after `unix_s`.
+        answered_ms = testbed.asked_ms[0] + 200
+        expected_ms = 1000 * unix_s + 500 + (testbed.now_ms - answered_ms)
+        assert abs(testbed.unix_ms() - expected_ms) <= 10
         assert len(testbed.asked_ms) == 1
         assert testbed.broker.udp_sockets == 0
 

@@ -94,7 +94,7 @@ def test_items_are_those_at_the_time_of_the_call():
     assert list(items) == [("t/1", 1), ("t/\U0010ffff", 2)]
 
 
-def test_a_busy_key_does_not_displace_other_changes():
+def test_frequently_written_key_does_not_push_others_out_of_the_change_log():
     store = holding({"gone": 1, "same": 1})
     revision = store.revision
 
@@ -114,6 +114,7 @@ def model_apply(model, bytes_max, changes, expect):
     after = dict(model)
     after.update(changes)
     after = {key: value for key, value in after.items() if value is not None}
+    # A record is one byte shorter than the command that sets it.
     size = sum([len(set_command(key, value)) - 1 for key, value in after.items()])
     # A store allows one key for every nine bytes of its capacity.
     if size > bytes_max or len(after) > bytes_max // 9:
@@ -155,12 +156,12 @@ def random_write(rng, keys, model, bytes_max):
 class Reader:
     """A copy of a store that is updated from the store's change log.
 
-    On average, the test updates the copy once every `rate` writes.
+    On average, the test updates the copy once every `interval` writes.
     """
 
-    def __init__(self, store, rate):
+    def __init__(self, store, interval):
         self.store = store
-        self.rate = rate
+        self.interval = interval
         self.revision = store.revision
         self.copy = {}
 
@@ -184,14 +185,14 @@ def check_listing(store, model, key, prefix):
 
 def test_random_commands_agree_with_a_dict():
     codes = set()
-    complete = set()
+    change_log_sufficed = set()
 
     for bytes_max, key_count in ((60, 12), (150, 20), (700, 90)):
         rng = Rng(bytes_max)
         store = KeyValueStore(bytes_max)
         model = {}
         keys = [rng.pick(("", "a", "a/", "é", "a/long/name")) + str(n) for n in range(key_count)]
-        readers = [Reader(store, rate) for rate in (2, 10, 80)]
+        readers = [Reader(store, interval) for interval in (2, 10, 80)]
 
         for _ in range(500):
             command, code = random_write(rng, keys, model, bytes_max)
@@ -199,6 +200,7 @@ def test_random_commands_agree_with_a_dict():
 
             codes.add(code)
             if rng.below(150) == 0:
+                # Restore the store from its own snapshot, cut into small parts.
                 data = store.snapshot()
                 size = 1 + len(model) % 9
                 store.restore([data[at : at + size] for at in range(0, len(data), size)])
@@ -206,15 +208,15 @@ def test_random_commands_agree_with_a_dict():
             check_listing(store, model, key, prefix=key[: rng.below(3)])
 
             for reader in readers:
-                if rng.below(reader.rate) == 0:
-                    complete.add(reader.catch_up(keys))
+                if rng.below(reader.interval) == 0:
+                    change_log_sufficed.add(reader.catch_up(keys))
                     for key in keys:
                         assert repr(reader.copy.get(key)) == repr(model.get(key))
 
         assert store.snapshot() == holding(model, KeyValueStore(bytes_max)).snapshot()
 
     assert codes == {COMMITTED, MISMATCH, NOT_AN_INTEGER, OVERFLOW, FULL}
-    assert complete == {True, False}
+    assert change_log_sufficed == {True, False}
 
 
 def test_a_float_that_was_read_is_written_with_the_same_bits():
@@ -267,9 +269,9 @@ def test_invalid_key_or_value_raises_a_descriptive_error():
     raises(ValueError, update_command, {}, {})
     assert "twice" in str(raises(ValueError, update_command, {1: 1, "1": 2}))
 
-    half = chr(0xD800)
-    assert "utf-8" in str(raises(ValueError, set_command, half, 1)).lower()
-    assert "utf-8" in str(raises(ValueError, set_command, "k", half)).lower()
+    lone_surrogate = chr(0xD800)
+    assert "utf-8" in str(raises(ValueError, set_command, lone_surrogate, 1)).lower()
+    assert "utf-8" in str(raises(ValueError, set_command, "k", lone_surrogate)).lower()
 
 
 def test_the_longest_command_fits_into_every_frame():
@@ -321,9 +323,10 @@ def test_a_bad_command_changes_nothing():
         b"\x02\x01k\xff",  # add without an operand
         b"\x02\x01k\x011",  # add with a string operand
     ]
-    for wrong in NOT_UTF8:
-        bad.append(b"\x01" + bytes([len(wrong)]) + wrong + b"\x00")
-        bad.append(b"\x01\x01k" + bytes([len(wrong)]) + wrong)
+    for text in NOT_UTF8:
+        as_key = b"\x01" + bytes([len(text)]) + text + b"\x00"
+        as_value = b"\x01\x01k" + bytes([len(text)]) + text
+        bad += [as_key, as_value]
     for command in bad:
         assert store.apply(command) == BAD_COMMAND, command
     assert store.snapshot() == before

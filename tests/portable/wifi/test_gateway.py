@@ -86,7 +86,10 @@ def test_entity_of_an_ephemeral_key_is_unavailable_while_the_key_is_gone():
 
     set_ephemeral(testbed, owner, 21)
     config = json.loads(testbed.broker.kept[TEMP_CONFIG])
-    assert [one["t"] for one in config["avty"]] == ["~/online", "~/ephemeral/temp"]
+    assert [availability["t"] for availability in config["avty"]] == [
+        "~/online",
+        "~/ephemeral/temp",
+    ]
     assert config["stat_t"] == "~/ephemeral/temp"
     assert config["avty_mode"] == "all"
 
@@ -188,7 +191,7 @@ def test_gateway_keeps_the_leadership_if_no_other_voter_can_win():
     testbed.cut = {(one, other) for one in others for other in others}
     testbed.run(10_000)
 
-    assert max(node.raft.term for node in testbed.on()) < 8
+    assert max(node.raft.term for node in testbed.on()) < 8, "futile transfers would raise the term"
 
 
 def test_gateway_uptime_may_exceed_the_range_of_its_status_field():
@@ -326,23 +329,24 @@ def test_gateway_that_the_broker_rejects_is_replaced_only_after_a_minute():
     testbed.broker.connection.send_packet(DISCONNECT, bytes([SERVER_SHUTTING_DOWN]))
     assert testbed.until(lambda: testbed.gateway_id() != first, 62_000) > 58_000
 
+    # The id is 0 until the next gateway is appointed.
     testbed.until(testbed.gateway_id)
     assert testbed.gateway_id() != first
 
 
 def test_gateway_retries_busy_reads_without_blocking():
     testbed = GatewayTestbed()
-    asked = []
+    reads_ms = []
 
     def read(done):
-        asked.append(testbed.now_ms)
-        done(BUSY if len(asked) < 50 else COMMITTED)
+        reads_ms.append(testbed.now_ms)
+        done(BUSY if len(reads_ms) < 50 else COMMITTED)
 
     testbed[testbed.gateway_id()].driver.replica.read = read
     testbed.broker.connection.send_packet(DISCONNECT, bytes([SERVER_SHUTTING_DOWN]))
-    testbed.until(lambda: len(asked) >= 50)
+    testbed.until(lambda: len(reads_ms) >= 50)
 
-    assert len(set(asked)) == len(asked), "the gateway yields to other work before each retry"
+    assert len(set(reads_ms)) == len(reads_ms), "the gateway yields to other work before each retry"
 
 
 def test_cluster_follows_the_router_to_another_channel():
@@ -362,16 +366,18 @@ def test_gateway_recovers_from_router_restarts_channel_changes_and_rejections():
     testbed = GatewayTestbed(5)
     term = testbed.leader().raft.term
 
-    for wanted in range(1, 6):
+    # During an outage, the router is off if `rejection` is 0, and otherwise rejects all nodes.
+    outages = ((6, 5, 7000), (11, 15, 30_000), (1, 203, 60_000), (6, 0, 180_000), (11, 5, 2000))
+    for value, (channel, rejection, outage_ms) in enumerate(outages, 1):
         testbed.broker.has_router = False
         testbed.run(2000)
-        testbed.broker.channel = (1, 6, 11)[wanted % 3]
-        testbed.broker.rejection = (0, 5, 15, 203)[wanted % 4]
-        testbed.broker.has_router = testbed.broker.rejection != 0
-        testbed.run((2000, 7000, 30_000, 60_000, 180_000)[wanted % 5])
+        testbed.broker.channel = channel
+        testbed.broker.rejection = rejection
+        testbed.broker.has_router = rejection != 0
+        testbed.run(outage_ms)
         testbed.broker.rejection = 0
         testbed.broker.has_router = True
-        testbed.write_until_published(1, str(wanted), 30_000)
+        testbed.write_until_published(1, str(value), 30_000)
 
         assert testbed.leader().raft.term == term
         testbed.run(5000)
@@ -459,8 +465,10 @@ def test_gateway_sends_in_small_bursts():
     testbed.kill(testbed.gateway_id())
     testbed.run(60_000)
 
-    gone = [topic for topic in testbed.broker.kept if "/sensor " in topic or "/node/9" in topic]
-    assert not gone
+    leftovers = [
+        topic for topic in testbed.broker.kept if "/sensor " in topic or "/node/9" in topic
+    ]
+    assert not leftovers
     assert testbed.retained("node/7")
     assert testbed.broker.most_at_once < 2000
 
@@ -501,14 +509,14 @@ def test_queued_writes_are_received_gradually():
     testbed.kill(testbed.gateway_id())
     for value in range(1, 201):
         testbed.request_write(1, str(value))
-    most = 0
+    most_unacked = 0
 
     while testbed.retained("store/1") != "200":
         testbed.run(20)
         if testbed.broker.connection is not None:
-            most = max(most, testbed.broker.unacked_writes())
+            most_unacked = max(most_unacked, testbed.broker.unacked_writes())
 
-    assert 0 < most < 30
+    assert 0 < most_unacked < 30
 
 
 def test_everything_is_republished_when_home_assistant_starts():
@@ -569,9 +577,11 @@ def test_key_that_changes_its_type_changes_its_entity():
     ):
         testbed.at_leader(lambda raft, data: raft.propose(data), set_command(key, value))
         testbed.run(500)
-        found = [one for one in ("number", "switch", "text") if discovered(testbed, one, key)]
+        announced = [
+            kind for kind in ("number", "switch", "text") if discovered(testbed, kind, key)
+        ]
 
-        assert found == [component]
+        assert announced == [component]
         assert parse_text(testbed.retained("store/k"), value) == value
         assert discovered(testbed, component, key).get(option) == expected
 
@@ -615,7 +625,8 @@ def test_resync_gives_way_to_writes_but_ends():
         testbed[testbed.gateway_id()].driver.replica.is_replicating = lambda: is_replicating
         testbed.broker.kept.clear()
         testbed.broker.publish_to_client("homeassistant/status", "online")
+        # In the order of the keys, "key0" is the first and "key9" the last.
         testbed.until(lambda: testbed.retained("store/key0"), 40_000)
         return testbed.until(lambda: testbed.retained("store/key9"))
 
-    assert 2 * resync_ms(False) < resync_ms(True) < 3000
+    assert 2 * resync_ms(is_replicating=False) < resync_ms(is_replicating=True) < 3000

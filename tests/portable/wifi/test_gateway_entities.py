@@ -67,7 +67,7 @@ def test_most_specific_entry_applies_to_a_key():
         home.set(key, 1)
     home.run(500)
 
-    components = {key: found[0][0] for key, found in home.entities().items()}
+    components = {key: component for key, [(component, _)] in home.entities().items()}
     assert components == {"temp/attic": "sensor", "temp/lamp": "light", "temp/lamp2": "sensor"}
     assert not [topic for topic, _ in home.broker.said if "job" in topic]
     assert "excluded" in home.command("job", "2")
@@ -104,7 +104,8 @@ def test_changes_are_published_during_a_resync_which_ends_although_keys_come_and
         home.set("job%d" % (number - 5), None)
         home.set("lamp", number)
         home.run(100)
-        assert number - int(home.broker.kept.get(BASE + "store/lamp", 0)) <= 10, "a second late"
+        retained_number = int(home.broker.kept.get(BASE + "store/lamp", 0))
+        assert number - retained_number <= 10, "a change is at most a second late"
 
         published += home.broker.said.count((BASE + "store/sensor99", "1"))
         home.broker.said.clear()
@@ -112,7 +113,7 @@ def test_changes_are_published_during_a_resync_which_ends_although_keys_come_and
     home.run(500)
 
     assert published == 1, "one resync"
-    assert len(home.entities()) == 200 + 5 + 1
+    assert len(home.entities()) == 200 + 5 + 1, "the sensors, the last five jobs and the lamp"
 
 
 KEYS = ["k%d" % number for number in range(50)]
@@ -138,7 +139,7 @@ def options_of(key: str, entities: dict) -> dict:
     return {}
 
 
-def meaning(home: Home, key: str, entities: dict) -> tuple | None:
+def expected_entity(home: Home, key: str, entities: dict) -> tuple | None:
     """Return the component, state topic and payload that the guide promises for `key`, if any."""
     value = home.store.get(key)
     options = options_of(key, entities)
@@ -161,7 +162,7 @@ def meaning(home: Home, key: str, entities: dict) -> tuple | None:
 
 
 def check_broker(home: Home, entities: dict, must_stay: dict, may_stay: dict) -> None:
-    """Assert that the broker retains exactly the topics that `meaning` gives for each key.
+    """Assert that the broker retains exactly the topics that `expected_entity` gives for each key.
 
     Args:
         home: The store and the broker, after they have settled.
@@ -172,12 +173,12 @@ def check_broker(home: Home, entities: dict, must_stay: dict, may_stay: dict) ->
     announced = home.entities()
     expected = {}
     for key in KEYS:
-        meant = meaning(home, key, entities)
+        entity = expected_entity(home, key, entities)
         options = options_of(key, entities)
-        found = announced.get(key, [])
-        if meant is not None:
-            component, topic, payload = meant
-            assert found == ([(component, topic)] if component else []), (key, found, meant)
+        actual = announced.get(key, [])
+        if entity is not None:
+            component, topic, payload = entity
+            assert actual == ([(component, topic)] if component else []), (key, actual, entity)
             if component:
                 expected["entity/%s/%s" % (component, key)] = topic.split("/")[0]
             if payload:
@@ -185,13 +186,14 @@ def check_broker(home: Home, entities: dict, must_stay: dict, may_stay: dict) ->
             continue
         # The key is gone or excluded, but the entity of an ephemeral key may be left.
         if key in must_stay:
-            assert found == [must_stay[key]], (key, found)
+            assert actual == [must_stay[key]], (key, actual)
         allowed = [options["component"]] if "component" in options else DEFAULTS.values()
-        records = {one: "entity/%s/%s" % (one, key) for one in allowed}
-        left = [one for one in records if BASE + records[one] in home.broker.kept]
-        assert len(left) <= (0 if options == EXCLUDED else may_stay.get(key, 0)), (key, left)
-        assert all([component in left for component, _ in found]), (key, found)
-        expected.update({records[one]: "ephemeral" for one in left})
+        records = {kind: "entity/%s/%s" % (kind, key) for kind in allowed}
+        left = [kind for kind in records if BASE + records[kind] in home.broker.kept]
+        left_max = 0 if options == EXCLUDED else may_stay.get(key, 0)
+        assert len(left) <= left_max, (key, left)
+        assert all([component in left for component, _ in actual]), (key, actual)
+        expected.update({records[kind]: "ephemeral" for kind in left})
 
     retained = {
         topic[len(BASE) :]: text
@@ -218,11 +220,11 @@ def allow_for_new_gateway(before: dict, entities: dict, must_stay: dict, may_sta
 def note_ephemeral_keys(home: Home, entities: dict, must_stay: dict, may_stay: dict) -> None:
     """Update the arguments of `check_broker` for the keys that are published now."""
     for key in KEYS:
-        meant = meaning(home, key, entities)
-        if meant is None:
+        entity = expected_entity(home, key, entities)
+        if entity is None:
             continue
 
-        component, topic, _ = meant
+        component, topic, _ = entity
         if topic.startswith("ephemeral"):
             may_stay[key] = 1
             if component and key not in entities:
@@ -255,6 +257,8 @@ def run_with_random_changes(seed: int) -> int:
                 may_stay.setdefault(key, 1)
             if value is not None:
                 must_stay.pop(key, None)
+
+            # After about one write in 30, disturb the gateway.
             event = rng.below(300)
             if event == 0:
                 # Install a snapshot that lacks the keys before "k3", and thus all ephemeral keys.
@@ -262,6 +266,7 @@ def run_with_random_changes(seed: int) -> int:
             elif event < 3 and home.broker.connection is not None:
                 home.restart_home_assistant()
             elif event < 10:
+                # Replace the gateway, at times with one that has other settings.
                 home.lose_connection_after(rng.below(10))
                 before = entities
                 if event < 6:
@@ -297,7 +302,7 @@ def test_expired_sensor_is_unavailable_and_keeps_its_entity():
 
         expire(home)
         assert home.entities() == {"temp": [("sensor", "ephemeral/temp")]}
-        assert not [topic for topic in home.broker.kept if topic.endswith("l/temp")]
+        assert not [topic for topic in home.broker.kept if topic.endswith("ephemeral/temp")]
         assert BASE + "store/temp" not in home.broker.kept
 
 
@@ -307,8 +312,9 @@ def test_switch_with_a_ttl_turns_off_and_can_be_switched_on_again():
 
     for _ in range(2):
         assert home.command("heat", "ON") == "heat to ON: committed"
+        _, timer = home.store.timer(0)
         # A timer counts its TTL in quarters of a second.
-        assert ttl_of(home.store.timer(0)[1]) == 4 * 600
+        assert ttl_of(timer) == 4 * 600
         assert home.broker.kept[BASE + "store/heat"] == "ON"
         expire(home)
         assert home.broker.kept[BASE + "store/heat"] == "OFF"
@@ -329,7 +335,8 @@ def test_counter_gives_one_event_per_increment_and_none_for_a_restart():
     entities = {"bell": entry("event")}
     home = Home(entities)
     assert events(home) == []
-    assert home.entities()["bell"][0][0] == "event"
+    [(component, _)] = home.entities()["bell"]
+    assert component == "event"
 
     for count in (1, 2, 3):
         home.set("bell", count)

@@ -113,6 +113,19 @@ def test_only_the_last_change_is_repeated_when_acknowledgements_are_lost():
     assert values == [1, 2, 3]
 
 
+def inject_radio_fault(testbed: GatewayTestbed, rng: Rng, gateway: int) -> None:
+    """Isolate or mute the gateway, drop most Forwards, or isolate the leader."""
+    fault = rng.below(6)
+    if fault < 2:
+        testbed.isolate(gateway)
+    elif fault == 2:
+        testbed.cut = {(gateway, other) for other in testbed.nodes}
+    elif fault == 3:
+        testbed.drop = lambda message, to: message.type == FORWARD and rng.below(10) > 0
+    elif testbed.leader() is not None:
+        testbed.isolate(testbed.leader().number)
+
+
 def run_with_random_faults(seed: int) -> int:
     """Write increasing values under random faults, and return the number of gateway failovers.
 
@@ -128,15 +141,8 @@ def run_with_random_faults(seed: int) -> int:
     for _ in range(12):
         testbed.heal()
         testbed.drop = None
-        fault = rng.below(6)
-        if fault < 2:
-            testbed.isolate(gateway)
-        elif fault == 2:
-            testbed.cut = {(gateway, other) for other in testbed.nodes}
-        elif fault == 3:
-            testbed.drop = lambda message, to: message.type == FORWARD and rng.below(10) > 0
-        elif testbed.leader() is not None:
-            testbed.isolate(testbed.leader().number)
+        inject_radio_fault(testbed, rng, gateway)
+
         for _ in range(1 + rng.below(16)):
             if broker.unacknowledged() < RECEIVE_MAXIMUM and rng.below(2):
                 sent += 1
@@ -221,7 +227,7 @@ def test_gateway_that_is_elected_after_a_power_cut_stays_on_the_clusters_channel
 # Resource use is bounded, whatever the broker sends or withholds.
 
 
-def weight(value) -> int:
+def estimate_size(value) -> int:
     """Estimate the bytes that the gateway's own objects and containers keep alive."""
     if isinstance(value, (str, bytes, bytearray)):
         return 16 + len(value)
@@ -231,7 +237,7 @@ def weight(value) -> int:
         value = list(value) + list(value.values())
     elif not isinstance(value, (list, tuple)):
         return 0
-    return 16 + sum([4 + weight(one) for one in value])
+    return 16 + sum([4 + estimate_size(item) for item in value])
 
 
 def check_bounded(attack, ms: int, bytes_max: int = 10_000) -> GatewayTestbed:
@@ -243,22 +249,22 @@ def check_bounded(attack, ms: int, bytes_max: int = 10_000) -> GatewayTestbed:
     term = testbed.leader().raft.term
     gateway = testbed.gateway_id()
     connections = []
-    turn = BrokerConnection.poll
+    poll = BrokerConnection.poll
 
-    def watched_turn(current, now_ms):
+    def record_and_poll(current, now_ms):
         connections[:] = [current]
-        turn(current, now_ms)
+        poll(current, now_ms)
 
-    BrokerConnection.poll = watched_turn
+    BrokerConnection.poll = record_and_poll
     try:
         for n in range(ms // 20):
             if testbed.broker.connection is not None:
                 attack(testbed, testbed.broker.connection, n)
             testbed.run(20)
             if connections and n % 10 == 0:
-                assert weight(connections[0]) < bytes_max
+                assert estimate_size(connections[0]) < bytes_max
     finally:
-        BrokerConnection.poll = turn
+        BrokerConnection.poll = poll
 
     testbed.write_by_mqtt(2, "7", 60_000)
     assert (testbed.leader().raft.term, testbed.gateway_id()) == (term, gateway)
@@ -310,6 +316,7 @@ def test_oversized_packet_is_not_buffered():
 
 def test_random_bytes_from_the_broker_only_end_the_connection():
     rng = Rng(1)
+    # These beginnings of malformed packets lead the random bytes deeper into the parser.
     starts = (
         b"",
         b"\0\0",
@@ -446,6 +453,7 @@ def test_result_fits_into_the_state_of_a_sensor():
 
 
 def test_every_key_has_a_legal_topic_of_its_own():
+    # These code points include controls, noncharacters, an Arabic digit and the Kelvin sign.
     codes = list(range(0x300)) + list(range(0xFDC0, 0xFE00)) + [0x663, 0x212A]
     codes += [plane << 16 | low for plane in range(17) for low in (0xFFFD, 0xFFFE, 0xFFFF)]
 

@@ -12,7 +12,7 @@ MAIN = "import rooms\nasync def main(cluster):\n    print(rooms.NAMES)\n"
 ROOMS = f"NAMES = {[str(number) for number in range(2000)]!r}\n"
 
 
-def running(world):
+def running_apps(world):
     """Return the numbers of the apps that the powered nodes run."""
     return {node.apps.running_app for node in world.alive()}
 
@@ -21,16 +21,16 @@ def test_a_node_has_the_sources_of_its_app(tmp_path):
     """Even a node that was down during the deployment has them, also after a power cut."""
     (tmp_path / "house.py").write_text(MAIN)
     (tmp_path / "rooms.py").write_text(ROOMS)
-    made = packing.load(tmp_path, is_source=True)
+    app = packing.load(tmp_path, is_source=True)
     world = settled(1)
     assert world.nodes[1].modules() == {}
 
     late = next(node_id for node_id in world.nodes if node_id != world.leader())
     world.crash(late)
-    world.admin.push(made.bundle)
+    world.admin.push(app.bundle)
     world.run(1000)
     world.restart(late)
-    assert world.run_until_true(lambda: running(world) == {made.number}, 20_000)
+    assert world.run_until_true(lambda: running_apps(world) == {app.number}, 20_000)
 
     for node_id in world.nodes:
         world.crash(node_id)
@@ -57,7 +57,7 @@ def with_two_apps(nodes=3, **options):
     for app in 1, 2:
         world.admin.app(app)
         world.run(1000)
-        numbers += running(world)
+        numbers += running_apps(world)
     return world, *numbers
 
 
@@ -66,7 +66,7 @@ def fail_everywhere(world):
     for node in world.alive():
         world.admin.touch(node.id, lambda _, node=node: node.apps.give_up())
     world.run(2000)
-    return running(world)
+    return running_apps(world)
 
 
 def go_back(world, number):
@@ -74,7 +74,7 @@ def go_back(world, number):
     apps = world.nodes[world.leader()].apps
     assert world.run_until_true(lambda: apps.deployment().holds(number), 1000)
     world.admin.touch(world.leader(), lambda _: apps.activate(number))
-    assert world.run_until_true(lambda: running(world) == {number}, 5000)
+    assert world.run_until_true(lambda: running_apps(world) == {number}, 5000)
 
 
 @pytest.mark.parametrize(("nodes", "seconds"), [(1, 0), (3, 0), (1, 121), (1, 127)])
@@ -96,7 +96,7 @@ def test_app_is_proven_once_it_has_run_for_a_minute_on_the_leader():
     world.admin.touch(1, lambda raft: apps.note_failure(raft.identity, new))
     world.run(1000)
 
-    assert running(world) == {new}
+    assert running_apps(world) == {new}
 
 
 def test_trial_outlasts_a_power_cut_of_all_nodes():
@@ -127,17 +127,17 @@ def test_rollback_skips_an_app_that_was_replaced_while_it_failed_in_its_trial():
     world.admin.app(3)
     world.run(1000)
 
-    assert running(world) != {old}
+    assert running_apps(world) != {old}
     assert fail_everywhere(world) == {old}
 
 
-def test_nodes_do_not_undo_going_back():
+def test_app_that_was_reactivated_by_hand_is_not_rolled_back():
     world, old, _ = with_two_apps()
     go_back(world, old)
     assert fail_everywhere(world) == {old}
 
 
-def test_board_that_joins_later_can_go_back_as_leader():
+def test_node_that_joined_later_can_reactivate_the_previous_app_as_leader():
     world, old, _ = with_two_apps(nodes=2)
 
     world.join(3)

@@ -92,8 +92,9 @@ class Board(SimulatedNode):
         self.revisions.append(revision_of(self))
 
     def reset(self, why=""):
-        others = [node for node in self.world.alive() if node.trial > 0 and node is not self]
-        assert not (others and self.site.checks_turns), f"node {self.id} restarts out of turn"
+        if self.site.checks_turns:
+            in_trial = [node for node in self.world.alive() if node.trial > 0 and node is not self]
+            assert not in_trial, f"node {self.id} restarts out of turn"
         super().reset(why)
 
     @property
@@ -126,11 +127,11 @@ class Site(Observer):
             self.world.at(self.world.now_us + 1000 * OFF_MS, self.world.restart, node_id)
 
     def begin(self, revision, own=None):
-        """Push settings again and again until the leader accepts them."""
-        before = self.wanted()
-        while not self.world.run_until_true(lambda: self.wanted() != before, 1):
+        """Push settings until the leader accepts them. `own` is {node id: its extra settings}."""
+        before = self.settings_metadata()
+        while not self.world.run_until_true(lambda: self.settings_metadata() != before, 1):
             push_settings(self.world, revision, own)
-            self.world.run_until_true(lambda: self.wanted() != before, 1000)
+            self.world.run_until_true(lambda: self.settings_metadata() != before, 1000)
 
     def roll_out(self, revision, own=None):
         """Push settings, and return the revision of each node once the cluster has settled."""
@@ -142,14 +143,14 @@ class Site(Observer):
         demand_one_settings(self.world)
         return [node.revisions[-1] for node in self.world.nodes.values()]
 
-    def wanted(self):
+    def settings_metadata(self):
         """Return the metadata of the settings, as of the latest entry that any node has applied."""
         if self.world.alive():
             newest = max(self.world.alive(), key=lambda node: node.raft.applied_index)
             if newest.raft.applied_index >= self._seen_index:
                 self._seen_index = newest.raft.applied_index
-                self._wanted = newest.running.replica.metadata()[SETTINGS:TURN]
-        return self._wanted
+                self._settings_metadata = newest.running.replica.metadata()[SETTINGS:TURN]
+        return self._settings_metadata
 
     def await_first_restart(self):
         """Run until a node has restarted, and return that node."""
@@ -202,7 +203,7 @@ def test_node_that_reaches_no_leader_rolls_all_back_to_the_previous_push(site):
 
     assert site.roll_out(2, {last.id: MUTE}) == [1, 1, 1]
     assert all(node.revisions == [0, 1, 2, 1] for node in site.world.nodes.values())
-    assert last.trial < 0
+    assert last.trial < 0, "the node remembers that the settings have failed"
     assert site.roll_out(3) == [3, 3, 3]
 
 
@@ -243,7 +244,9 @@ def test_crashes_with_settings_that_were_given_up_do_not_disable_the_app(resets)
 
 @pytest.mark.parametrize(("own", "tries"), [({}, 1), (INVALID, TRIAL_BOOTS_MAX)])
 @pytest.mark.costly(fast_cases=1)
-def test_node_that_was_off_during_two_pushes_and_an_app_tries_the_settings_alone(own, tries):
+def test_node_that_missed_the_rollout_tries_the_newest_settings_without_affecting_others(
+    own, tries
+):
     site = Site()
     late = site.followers()[0]
 
@@ -261,7 +264,7 @@ def test_node_that_was_off_during_two_pushes_and_an_app_tries_the_settings_alone
         expected[late.id] = 0
 
     assert site.settled() == list(expected.values())
-    assert late.boots == 2 + tries
+    assert late.boots == 2 + tries, "the first boot, the return, and one restart for each try"
     assert len({node.apps.running_app for node in site.world.alive()}) == 1
 
 
@@ -317,7 +320,7 @@ def test_node_that_a_push_leaves_out_keeps_its_pushed_settings(site):
     assert left_out.revisions == [0, 1, 1]
 
 
-def test_node_that_keeps_crashing_with_proven_settings_alone_uses_its_flashed_ones(site):
+def test_only_the_node_that_keeps_crashing_with_proven_settings_returns_to_its_flashed_ones(site):
     site.roll_out(2)
     site.world.run(PROVEN_MS)
     flashed, crashing = site.followers()
@@ -370,7 +373,11 @@ def test_node_whose_nvs_is_full_rolls_all_back_without_a_restart():
     [("follower", False), ("leader", True), ("goes back", True), ("fails", False)],
 )
 def test_power_cut_in_any_write_leaves_old_or_new_settings(case, cuts_all):
-    """`Board.boot` checks that each boot has all of one revision."""
+    """`Board.boot` checks that no boot mixes the settings of two revisions.
+
+    In the last two cases, the leader's new settings are invalid. The power cut then hits a
+    follower that goes back to the old settings, or the leader whose settings fail.
+    """
     for operation in count(1):
         site = Site()
         site.roll_out(1)

@@ -28,7 +28,8 @@ import sys
 async def main(cluster):
     raise type("Odd", (Exception,), {"__str__": lambda self: sys.exit()})
 """
-LEARNER = 4
+LEARNER_ID = 4
+CHANNEL_COUNT = 13
 
 
 @pytest.mark.parametrize("statement", ["pass", "while True: time.sleep(1)"])
@@ -86,7 +87,7 @@ async def main(cluster):
 
 
 @pytest.mark.costly
-def test_app_that_lets_an_outage_escape_restarts_without_backoff_or_rollback():
+def test_app_that_does_not_catch_unavailable_restarts_without_backoff_or_rollback():
     world, output = runs(IDLE, nodes=3)
     source = "async def main(cluster):\n    while True:\n        await cluster.add('n')\n"
 
@@ -161,9 +162,13 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
     their calls to the cluster do not.
     """
     random = Random(seed)
+    # The heap has room for this many calls of 500 bytes. A task takes 260 bytes.
     room = random.randrange(8, 40)
-    tasks = random.randrange(room * 3 // 4, room) if seed % 2 else random.randrange(2 * room, 200)
-    lowest = []
+    if seed % 2:
+        tasks = random.randrange(room * 3 // 4, room)
+    else:
+        tasks = random.randrange(2 * room, 200)
+    spare_bytes = []
 
     def free_memory(platform):
         run = platform._runner.run
@@ -171,7 +176,7 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
         calls = run.backend.calls if run else 0
         free_bytes = 500 * (room - calls) - 260 * started
         bytes_to_cancel_tasks = 160 * max(0, started - 10)
-        lowest.append(free_bytes - bytes_to_cancel_tasks)
+        spare_bytes.append(free_bytes - bytes_to_cancel_tasks)
         return free_bytes
 
     monkeypatch.setattr(SimulatedPlatform, "free_memory", free_memory)
@@ -180,7 +185,7 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
 
     assert world.run_until_true(lambda: "restarts in 2 s" in str(texts(output)), 5000), output
     assert re.search(r"line \d+ ran out of memory and was stopped", reports(world)[0].error)
-    assert min(lowest) >= -500
+    assert min(spare_bytes) >= -500
     assert boots(world) == [1]
     # Collect the refused task's coroutine now, while its warning is still filtered.
     gc.collect()
@@ -322,11 +327,11 @@ def test_a_learner_whose_app_sleeps_at_once_still_gets_the_next_app():
     source = "import machine\nasync def main(c):\n    if c.node.id == 4: machine.deepsleep(5000)\n"
     world, output = runs(source, nodes=3)
 
-    world.join(LEARNER)
-    assert world.run_until_true(lambda: not world.nodes[LEARNER].alive, 5000)
+    world.join(LEARNER_ID)
+    assert world.run_until_true(lambda: not world.nodes[LEARNER_ID].alive, 5000)
 
     push(world, "idle", IDLE + 100 * "# several chunks\n")
-    assert world.run_until_true(lambda: (LEARNER, "idle") in output, 15_000)
+    assert world.run_until_true(lambda: (LEARNER_ID, "idle") in output, 15_000)
 
 
 GIVES_UP = """
@@ -344,9 +349,9 @@ async def main(cluster):
 def with_a_sleeper():
     """Return a world, and its learner that has just begun a deep sleep."""
     world, _ = runs(GIVES_UP, nodes=3)
-    world.join(LEARNER)
-    assert world.run_until_true(lambda: not world.nodes[LEARNER].alive, 5000)
-    return world, world.nodes[LEARNER]
+    world.join(LEARNER_ID)
+    assert world.run_until_true(lambda: not world.nodes[LEARNER_ID].alive, 5000)
+    return world, world.nodes[LEARNER_ID]
 
 
 def channels_visited(world, node, is_done, limit_ms):
@@ -363,28 +368,28 @@ def channels_visited(world, node, is_done, limit_ms):
 
 def test_each_wake_up_continues_the_search_for_the_channel():
     world, sleeper = with_a_sleeper()
-    world.links.partition([[1, 2, 3], [LEARNER]])
+    world.links.partition([[1, 2, 3], [LEARNER_ID]])
     boots_before = sleeper.boots
 
     visited = channels_visited(world, sleeper, lambda: sleeper.boots > boots_before + 5, 40_000)
 
-    assert len(visited) == 13
+    assert len(visited) == CHANNEL_COUNT
 
 
 def test_node_that_may_not_vote_finds_any_channel_in_one_wake_up():
     world, sleeper = with_a_sleeper()
-    world.configure(LEARNER, ["vote=false"])
-    world.links.partition([[1, 2, 3], [LEARNER]])
+    world.configure(LEARNER_ID, ["vote=false"])
+    world.links.partition([[1, 2, 3], [LEARNER_ID]])
 
-    world.restart(LEARNER)
+    world.restart(LEARNER_ID)
     visited = channels_visited(world, sleeper, lambda: not sleeper.alive, 10_000)
 
-    assert len(visited) == 13
+    assert len(visited) == CHANNEL_COUNT
 
 
 def test_learner_that_is_out_of_range_waits_for_a_leader_only_once_before_it_sleeps():
     world, sleeper = with_a_sleeper()
-    world.links.partition([[1, 2, 3], [LEARNER]])
+    world.links.partition([[1, 2, 3], [LEARNER_ID]])
 
     assert world.run_until_true(lambda: sleeper.alive, 5000)
     assert world.run_until_true(lambda: not sleeper.alive, 3100)
@@ -393,11 +398,11 @@ def test_learner_that_is_out_of_range_waits_for_a_leader_only_once_before_it_sle
 @pytest.mark.slow
 def test_power_cut_while_a_sleeper_tries_proven_settings_only_delays_them():
     world, sleeper = with_a_sleeper()
-    world.nodes[LEARNER].kill()
+    world.nodes[LEARNER_ID].kill()
 
     push_settings(world, 1)
     world.run(15_000)
-    world.nodes[LEARNER].start()
+    world.nodes[LEARNER_ID].start()
     assert world.run_until_true(lambda: sleeper.config.pushed, 10_000)
 
     for node_id in 1, 2, 3:
@@ -410,7 +415,7 @@ def test_invalid_sleep_time_is_reported_as_an_app_error():
     source = "import machine\nasync def main(c):\n    if c.node.id == 4: machine.deepsleep('1 s')\n"
     world, _ = runs(source, nodes=3)
 
-    world.join(LEARNER)
+    world.join(LEARNER_ID)
     world.run(5000)
 
     assert reports(world)[-1].error.startswith("app.py line 3: TypeError")

@@ -114,6 +114,7 @@ async def main(cluster):
 """)
     world.run(100)
 
+    # Move the slider, set both thermometers, and then press and release the button.
     for pin, value in ((34, 1), (4, 30.5), (15, -3), (0, 1), (0, 0)):
         world.nodes[1].operate(pin, value)
         world.run(20)

@@ -39,14 +39,14 @@ ALL = {(x, y) for x in range(128) for y in range(64)}
     ("commands", "pixels"),
     [
         (b"", {(0, 0), (1, 1)}),
-        (b"\xae", set()),
-        (b"\x8d\x10", set()),
-        (b"\xa5", ALL),
-        (b"\xa7", ALL - {(0, 0), (1, 1)}),
-        (b"\xa0\xc0", {(127, 63), (126, 62)}),
-        (b"\xa8\x1f\xc0", {(0, 31), (1, 30)}),
-        (b"\x41", {(0, 63), (1, 0)}),
-        (b"\xd3\x01", {(0, 63), (1, 0)}),
+        (b"\xae", set()),  # display off
+        (b"\x8d\x10", set()),  # charge pump off
+        (b"\xa5", ALL),  # all pixels on
+        (b"\xa7", ALL - {(0, 0), (1, 1)}),  # inverted
+        (b"\xa0\xc0", {(127, 63), (126, 62)}),  # rotated by 180 degrees
+        (b"\xa8\x1f\xc0", {(0, 31), (1, 30)}),  # 32 rows, flipped vertically
+        (b"\x41", {(0, 63), (1, 0)}),  # start line 1
+        (b"\xd3\x01", {(0, 63), (1, 0)}),  # display offset 1
         # These bytes 0xAE are arguments, so they must not switch the display off.
         (b"\x81\xae\x26\xae\xae\xae\xae\xae\xae", {(0, 0), (1, 1)}),
         # Page addressing stays in its page.

@@ -74,7 +74,9 @@ def drawing(random, format):
         f = random.random() < 0.5
         corners = f"array('h', {numbers(random.randrange(12), -8, 16)!r})"
         palette = random.choice([None, bitmap(16, 1, framebuf.RGB565)])
-        source = bitmap(*numbers(2, 1, 9), random.choice([0, 2, 3, 4, 5] if palette else range(7)))
+        # A palette of 16 colours covers only the formats with at most 4 bits per pixel.
+        source_formats = [0, 2, 3, 4, 5] if palette else range(len(FORMATS))
+        source = bitmap(*numbers(2, 1, 9), random.choice(source_formats))
         calls = [
             ("fill", c),
             ("pixel", *numbers(2)),

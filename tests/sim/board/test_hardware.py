@@ -277,6 +277,7 @@ def test_timer_ends_a_deep_sleep_and_a_power_cut_erases_the_rtc(simulate):
         sim.restart(node)
         sim.run(0.05)
         after_power_on = ["1 0 b''", "0 0"]
+        # The RTC counts the 3 s of sleep and a boot of 0.7 s. The ticks count only the boot.
         after_sleep = ["4 4 b'kept'", f"{int(awake_s + 3.7)} 7"]
         assert node.output == after_power_on + after_sleep + after_power_on
 
@@ -303,7 +304,8 @@ def test_chaos_never_wakes_a_sleeper_except_by_a_power_cut(simulate):
             boots += [node.output for node in sim.nodes[1:]]
 
     assert {line for lines in boots for line in lines} == {"1 0 b''"}
-    assert {len(lines) > 1 for lines in boots} == {True, False}
+    assert any(len(lines) > 1 for lines in boots), "some sleepers had a power cut"
+    assert any(len(lines) == 1 for lines in boots), "others slept through the chaos"
 
 
 def test_demo_shows_a_sleeping_learner_and_its_controls():
@@ -317,6 +319,7 @@ def test_demo_shows_a_sleeping_learner_and_its_controls():
     assert world.run_until_true(lambda: is_asleep(world.nodes[2].parts()), 5000)
 
     for is_open in 1, 0:
+        # Press and release the button, which toggles the door.
         for value in 1, 0:
             world.nodes[2].operate(world.nodes[2].parts()[0]["pin"], value)
         world.run(300)
@@ -344,12 +347,12 @@ def test_status_counts_a_sleeper_as_healthy_unless_it_is_switched_off(tmp_path, 
     file = tmp_path / "cluster.toml"
     with Demo(2, app=example_app("sleeper"), file=file, learners=["battery"]) as demo:
         wait_until(lambda: demo.world.nodes[3].is_asleep)
-        found = status.collect(demo.cluster, 1)
-        assert (found["state"], found["nodes"][2]["role"]) == (status.HEALTHY, "asleep")
+        report = status.collect(demo.cluster, 1)
+        assert (report["state"], report["nodes"][2]["role"]) == (status.HEALTHY, "asleep")
 
         demo.world.nodes[3].kill()
-        found = status.collect(demo.cluster, 1)
-        assert (found["state"], found["nodes"][2]["role"]) == (status.DEGRADED, "silent")
+        report = status.collect(demo.cluster, 1)
+        assert (report["state"], report["nodes"][2]["role"]) == (status.DEGRADED, "silent")
 
 
 def test_wake_up_that_ends_before_the_handshake_is_not_out_of_range(tmp_path, simulated_time):

@@ -70,7 +70,9 @@ def test_app_that_wakes_once_a_second_is_stepped_only_a_few_times_a_second(app_f
     app = app_file("import asyncio\nasync def main(cluster):\n while 1: await asyncio.sleep(1)\n")
     steps = []
     step = SimulatedPlatform.step
-    monkeypatch.setattr(SimulatedPlatform, "step", lambda *both: steps.append(step(*both)))
+    monkeypatch.setattr(
+        SimulatedPlatform, "step", lambda *arguments: steps.append(step(*arguments))
+    )
 
     with Simulation(app, nodes=3) as sim:
         sim.run(seconds=2)

@@ -62,7 +62,8 @@ def test_holder_that_is_removed_returns_as_a_learner_and_stays_the_only_one():
     assert pumps.world.admin.change(REMOVED, pumps.first)
 
     pumps.world.run(4000)
-    assert pumps.world.nodes[pumps.first].raft.configuration.find(pumps.first)[1] == LEARNER
+    _, role, _ = pumps.world.nodes[pumps.first].raft.configuration.find(pumps.first)
+    assert role == LEARNER
     assert len(pumps.on()) == 1
     assert not pumps.overlaps
 
@@ -127,7 +128,7 @@ def test_app_runs_again_however_often_an_outage_ends_it_by_force():
         pumps.world.links.heal()
         assert pumps.world.run_until_true(pumps.on, 8000)
 
-    assert sum(boots(pumps.world)) == 6
+    assert sum(boots(pumps.world)) == 3 + 3, "three first boots, and one restart for each outage"
     assert not any("disabled" in line for line in pumps.lines)
 
 
@@ -183,11 +184,12 @@ async def main(cluster):
 """
     pumps = Pumps(source % OUTPUT)
 
-    for restart, on in (
-        (lambda: pumps.world.reset(1), [1]),
-        (lambda: pumps.world.nodes[1].sleep(0), []),
-    ):
-        restart()
-        assert pumps.on() == on
-        pumps.world.run(1000)
-        assert pumps.lines[-1] == str(len(on))
+    pumps.world.reset(1)
+    assert pumps.on() == [1]
+    pumps.world.run(1000)
+    assert pumps.lines[-1] == "1"
+
+    pumps.world.nodes[1].sleep(0)
+    assert pumps.on() == []
+    pumps.world.run(1000)
+    assert pumps.lines[-1] == "0"

@@ -83,7 +83,8 @@ def test_holder_in_a_long_sleep_is_cancelled_as_soon_as_one_that_awaits():
 
 def test_app_that_never_yields_is_replaced(slow_chip):
     world, output = runs("async def main(cluster):\n    while True: pass", nodes=3)
-    assert world.run_until_true(lambda: len(output) == 6, 10_000)
+    # Each node prints two lines: that it has stopped the app, and when the app restarts.
+    assert world.run_until_true(lambda: len(output) == 3 * 2, 10_000)
 
     push(world, "idle", IDLE)
     assert world.run_until_true(lambda: texts(output).count("idle") == 3, 5000)
@@ -152,9 +153,11 @@ def test_app_may_block_for_seconds_while_the_cluster_goes_on():
 @pytest.mark.parametrize("seconds", [1, 5])
 def test_holder_may_block_if_its_ttl_is_as_long_as_the_guide_says(seconds):
     work = f"while True: await asyncio.sleep(2); time.sleep_us({seconds}_000_000)"
-    pumps = Pumps(lock_apps.source("careful", 2 * seconds + 1).replace("await forever()", work))
+    source = lock_apps.source("careful", ttl=2 * seconds + 1)
+    pumps = Pumps(source.replace("await forever()", work))
 
-    pumps.world.run(2000 * (2 + seconds))
+    cycle_ms = 1000 * (2 + seconds)
+    pumps.world.run(2 * cycle_ms)
 
     assert pumps.on() == [pumps.first]
     assert all("blocked this node" in line for line in pumps.lines)

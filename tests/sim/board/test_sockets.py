@@ -71,7 +71,9 @@ def test_ntptime_needs_wifi(tmp_path):
         (f"requests.get('http://{SILENT_SERVER}/', timeout=0.2)", 3),
     ],
 )
-def test_node_runs_down_to_the_documented_depth_and_then_says_why_not(tmp_path, call, calls):
+def test_node_keeps_running_in_a_wait_up_to_the_documented_call_depth_and_warns_beyond_it(
+    tmp_path, call, calls
+):
     assert len(output_of(tmp_path, call, calls=calls)) == 1
     assert output_of(tmp_path, call, calls=calls + 1)[0] == f"a.py line 5 {TOO_DEEP}"
 

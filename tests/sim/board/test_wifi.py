@@ -97,7 +97,7 @@ def test_all_nodes_join_and_the_cluster_follows_the_router(way):
     assert len(world.checks.leaders) == 1
 
     world.set_router(channel)
-    assert world.run_until_true(lambda: len({*lines}) == nodes, 60_000)
+    assert world.run_until_true(lambda: len(set(lines)) == nodes, 60_000)
     assert {text for _, text in lines} == {"joined"}
     assert len(world.checks.leaders) <= 2
     assert {node.channels.home for node in world.alive()} == {world.network.channel}
@@ -288,7 +288,7 @@ async def main(cluster):
     "status, refusal",
     [("1010 10.0.0.2", "[Errno 104] ECONNRESET"), ("201 0.0.0.0", "[Errno 118] EHOSTUNREACH")],
 )
-def test_no_server_answers_and_what_cannot_work_says_why(tmp_path, status, refusal):
+def test_connections_are_refused_and_unsupported_calls_explain_why(tmp_path, status, refusal):
     with Simulation(write(tmp_path, {"app.py": USES}), nodes=1) as sim:
         if status.startswith("201"):
             sim.router_off()

@@ -28,6 +28,7 @@ def test_each_property_is_the_killer_of_a_mutant():
     """`make mutants` then shows that each check can fail."""
     modules = invariants, api_runs, expiry_runs, fixed_house, output_runs, household
     tables = "".join(module.__doc__ for module in modules)
+    # Each docstring has an indented table whose first column names the properties.
     documented = set(re.findall(r"^    (\S+(?: \S+)*)  ", tables, re.MULTILINE))
     killers = [Killer.parse(killer) for mutant in catalogue() for killer in mutant.killers]
 
@@ -52,7 +53,7 @@ def test_age_of_a_frame_counts_only_until_it_is_read(monkeypatch):
     assert codec.decode is not decode_slowly
 
 
-def isolated_leader(seed, drift_ppm):
+def read_on_isolated_leader(seed, drift_ppm):
     """Make lease reads on an isolated leader while the others elect a new one and write."""
     world = led(seed, 3, drift_ppm=drift_ppm)
     leader = world.leader()
@@ -72,26 +73,26 @@ def isolated_leader(seed, drift_ppm):
 @pytest.mark.slow
 def test_lease_expires_in_time_with_bounded_clock_drift(seed):
     """Two clocks differ in rate by at most 2 %, the `drift_percent` setting."""
-    assert isolated_leader(seed, drift_ppm=10_000).checks.counts["reads"] > 0
+    assert read_on_isolated_leader(seed, drift_ppm=10_000).checks.counts["reads"] > 0
 
 
 @pytest.mark.costly
-def test_caught_clock_drift_beyond_the_bound():
+def test_stale_read_from_excessive_clock_drift_is_caught():
     """A leader whose clock is far too slow uses its lease after the lease grants have expired."""
     with pytest.raises(Violation) as violation:
         for seed in range(1, 61):
-            isolated_leader(seed, drift_ppm=600_000)
+            read_on_isolated_leader(seed, drift_ppm=600_000)
     assert violation.value.property == "linearizable reads"
 
 
 @pytest.mark.slow
-def test_caught_by_the_linearizability_check_alone(monkeypatch):
-    """The client history reveals the same bug, without inspecting the nodes."""
+def test_stale_read_is_caught_by_the_linearizability_check_alone(monkeypatch):
+    """The check that inspects the nodes is disabled, so only the client history can tell."""
     monkeypatch.setattr(Checks, "read_confirmed", lambda *_: None)
 
     with pytest.raises(Violation) as violation:
         for seed in range(1, 61):
-            check_linearizability(isolated_leader(seed, drift_ppm=600_000))
+            check_linearizability(read_on_isolated_leader(seed, drift_ppm=600_000))
     assert violation.value.property == LINEARIZABILITY
     assert "lease read" in violation.value.facts
 
@@ -111,7 +112,7 @@ def test_violation_includes_a_command_that_reproduces_it(monkeypatch, capsys):
 
     make, *arguments = fuzzed["violation"]["replay"].split()
     recipe = subprocess.check_output([make, "--dry-run", *arguments], cwd=ROOT, text=True)
-    words = recipe.rpartition("-m rigs ")[2].partition("\n")[0].split()
+    words = re.findall(r"-m rigs (.*)", recipe)[-1].split()
     assert printed(1, *words)["violation"] == fuzzed["violation"]
 
 

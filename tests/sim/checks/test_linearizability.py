@@ -31,8 +31,8 @@ def write(command, called, applied, returned, code=COMMITTED, **more):
     if returned is None:
         code = INDETERMINATE
     times = {"called_us": called, "returned_us": returned, "index": min(applied, default=0)}
-    asked = Write(client="w", command=command, code=code, **times, **more)
-    return [asked, *(Applied(at, at, command) for at in applied)]
+    request = Write(client="w", command=command, code=code, **times, **more)
+    return [request, *(Applied(at, at, command) for at in applied)]
 
 
 def read(called, returned, values, **more):
@@ -67,16 +67,16 @@ GOOD = {
     "a restarted node goes back": SET + stale(30, 40, {"a": 1}) + stale(50, 60, {}, (1, 2)),
     "overlapping stale reads": SET + stale(30, 40, {"a": 1}) + stale(35, 60, {}),
 }
-_NONE = "matches none of the states"
+_NO_MATCH = "matches none of the states"
 _NOT_PENDING = "no such write is pending"
 BAD = {
-    "a lost write": (SET + read(30, 40, {}), _NONE),
-    "an overwritten value": (SET + write(A2, 21, [22], 23) + read(30, 40, {"a": 1}), _NONE),
-    "a read from the future": (SET + read(1, 5, {"a": 1}), _NONE),
-    "a stale read from the future": (SET + stale(1, 5, {"a": 1}), _NONE),
-    "a stale read goes back": (SET + stale(30, 40, {"a": 1}) + stale(50, 60, {}), _NONE),
-    "a read mixes two moments": (BOTH + read(1, 40, {"ab": 1}), _NONE),
-    "a read has the wrong type": (SET + read(30, 40, {"a": True}), _NONE),
+    "a lost write": (SET + read(30, 40, {}), _NO_MATCH),
+    "an overwritten value": (SET + write(A2, 21, [22], 23) + read(30, 40, {"a": 1}), _NO_MATCH),
+    "a read from the future": (SET + read(1, 5, {"a": 1}), _NO_MATCH),
+    "a stale read from the future": (SET + stale(1, 5, {"a": 1}), _NO_MATCH),
+    "a stale read goes back": (SET + stale(30, 40, {"a": 1}) + stale(50, 60, {}), _NO_MATCH),
+    "a read mixes two moments": (BOTH + read(1, 40, {"ab": 1}), _NO_MATCH),
+    "a read has the wrong type": (SET + read(30, 40, {"a": True}), _NO_MATCH),
     "a committed write is not applied": (write(A1, 10, [], 20), "never applied"),
     "a rejected write is applied": (write(A1, 10, [15], 20, BUSY), _NOT_PENDING),
     "a write is applied before its call": (write(A1, 10, [5], 20), _NOT_PENDING),
@@ -111,8 +111,9 @@ def test_equal_writes_with_other_results_may_return_in_any_order():
 
 
 def test_wrong_log_index_is_rejected():
+    request, applied = SET
     with pytest.raises(NotLinearizable):
-        check(history([replace(SET[0], index=3), SET[1]]))
+        check(history([replace(request, index=3), applied]))
 
 
 @pytest.mark.parametrize("bytes_max", [100, 300])
@@ -130,4 +131,4 @@ def test_specification_agrees_with_the_store_on_random_commands(bytes_max):
         assert (code, values) == (store.apply(command), contents(store))
         codes.add(code)
 
-    assert len(codes) == 6
+    assert len(codes) == 6, "the workload causes each of its result codes"

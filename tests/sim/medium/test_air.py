@@ -35,12 +35,12 @@ def air():
 
 def events_of(air, until_us=None):
     """Return all events until `until_us`, or until none is pending."""
-    found = []
+    events = []
     while (due_us := air.next_us()) is not None:
         if until_us is not None and due_us > until_us:
             break
-        found += air.advance(due_us)
-    return found
+        events += air.advance(due_us)
+    return events
 
 
 def receivers(air, until_us=None):
@@ -121,9 +121,9 @@ def test_channel_carries_one_frame_at_a_time_in_fifo_order(air):
     for number, mac in enumerate((A, B, A, D, C, B)):
         air.submit(10, mac, 50, token=number)
 
-    found = [frame for _, frame, _, _ in events_of(air) if frame.sender.mac != D]
-    assert [frame.token for frame in found] == [0, 1, 2, 4, 5]
-    assert [frame.begin_us for frame in found] == [10 + n * airtime_us(50) for n in range(5)]
+    frames = [frame for _, frame, _, _ in events_of(air) if frame.sender.mac != D]
+    assert [frame.token for frame in frames] == [0, 1, 2, 4, 5]
+    assert [frame.begin_us for frame in frames] == [10 + n * airtime_us(50) for n in range(5)]
     assert air.stats()["channels"]["1"]["busy_us"] == 5 * airtime_us(50)
 
 
@@ -131,9 +131,9 @@ def test_full_transmit_queue_drops_the_newest_frame(air):
     for number in range(QUEUE_MAX + 2):
         air.submit(0, A, 50, token=number)
 
-    found = [(frame.token, deliveries != []) for _, frame, deliveries, _ in events_of(air)]
+    outcomes = [(frame.token, deliveries != []) for _, frame, deliveries, _ in events_of(air)]
     dropped = [(QUEUE_MAX, False), (QUEUE_MAX + 1, False)]
-    assert found == dropped + [(number, True) for number in range(QUEUE_MAX)]
+    assert outcomes == dropped + [(number, True) for number in range(QUEUE_MAX)]
     assert air.lost["overflow"] == 2
 
 
@@ -169,8 +169,8 @@ def test_frames_that_begin_within_one_slot_collide(apart_us, collide):
 
 def test_on_a_full_channel_frames_overlap_only_if_they_begin_in_the_same_slot():
     """Also, each frame completes once, and overlapping frames count as busy time only once."""
-    dice = random.Random(1)
-    positions = {mac: (dice.uniform(0, 30), dice.uniform(0, 30)) for mac in (A, B, C, D, E)}
+    rng = random.Random(1)
+    positions = {mac: (rng.uniform(0, 30), rng.uniform(0, 30)) for mac in (A, B, C, D, E)}
     air = stations("radio", 1, (A, B, C, D, E), positions)
     sent = []
 
@@ -178,7 +178,7 @@ def test_on_a_full_channel_frames_overlap_only_if_they_begin_in_the_same_slot():
         sent += events_of(air, now_us)
         for mac in air.stations:
             for _ in range(2):
-                air.submit(now_us + dice.randrange(2), mac, dice.randrange(20, 200))
+                air.submit(now_us + rng.randrange(2), mac, rng.randrange(20, 200))
 
     sent += events_of(air)
     frames = sorted([frame for _, frame, _, _ in sent], key=lambda frame: frame.begin_us)
@@ -235,14 +235,17 @@ def test_signals_get_weaker_with_distance_and_each_rate_has_its_range():
 
     _, _, deliveries, _ = events_of(air)[0]
     assert deliveries == [(B, -50), (C, -80)]
-    for number, (rate, row) in enumerate(RATES.items(), 1):
+
+    now_us = 0
+    for rate, row in RATES.items():
         for mac in (A, B):
             air.station(mac, rate=rate)
         # The signal starts at 20 dBm. It loses 40 dB in the first metre, then 30 dB per decade.
         metres = 10 ** ((20 - 40 - row.dbm) / 30)
         for share, receives in ((0.9, True), (1.1, False)):
             air.place(B, (metres * share, 0))
-            deliveries = receivers_of(air, A, 10**8 * number + round(10**7 * share))
+            now_us += 1_000_000
+            deliveries = receivers_of(air, A, now_us)
             assert (B in deliveries) == receives, rate
 
 

@@ -24,21 +24,21 @@ def is_quiescent(world):
     )
 
 
-def world(**hardware):
+def idle_world(**hardware):
     """Return an idle world of three nodes whose work takes time."""
-    built = led(3, 3, boot_spread_ms=0, timing=Timing(**hardware))
-    assert built.run_until_true(lambda: is_quiescent(built), 20_000)
+    world = led(3, 3, boot_spread_ms=0, timing=Timing(**hardware))
+    assert world.run_until_true(lambda: is_quiescent(world), 20_000)
     # The first write is slower than later ones, because it opens a session.
-    write_ms(built)
-    return built
+    write_ms(world)
+    return world
 
 
-def write_ms(built):
+def write_ms(world):
     """Return the latency of a write on the leader, in ms."""
-    asked = built.propose(built.leader(), set_command(0, 7))
-    assert built.run_until_true(lambda: asked.took_ms is not None, 5000)
-    assert asked.code == COMMITTED
-    return asked.took_ms
+    proposal = world.propose(world.leader(), set_command(0, 7))
+    assert world.run_until_true(lambda: proposal.took_ms is not None, 5000)
+    assert proposal.code == COMMITTED
+    return proposal.took_ms
 
 
 def test_simulated_idle_load_is_that_of_the_emulated_chip():
@@ -95,7 +95,7 @@ def test_slower_processor_is_busier():
 
 
 def test_only_a_sleeping_loop_waits_for_a_tick(monkeypatch):
-    node = world().nodes[1]
+    node = idle_world().nodes[1]
     monkeypatch.setattr(node.driver, "idle_ms", lambda: 12)
     monkeypatch.setattr(node.driver, "sleep_ms", lambda: 10)
 
@@ -108,17 +108,17 @@ def test_only_a_sleeping_loop_waits_for_a_tick(monkeypatch):
 
 
 def test_sectors_are_erased_in_the_background_when_idle():
-    built = world()
-    storage = built.nodes[built.leader()].driver.persistence.journal.storage
+    world = idle_world()
+    storage = world.nodes[world.leader()].driver.persistence.journal.storage
     assert storage.ready == SECTORS - 1
     assert not storage.dirty
 
     for _ in range(300):
-        write_ms(built)
+        write_ms(world)
     assert storage.writes > 300
     assert storage.forced == 0
 
-    built.run(2000)
+    world.run(2000)
     assert storage.forced == 0
     assert not storage.dirty
 

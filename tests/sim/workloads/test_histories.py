@@ -25,7 +25,7 @@ from rigs.fuzz.runs import FaultRun
 from tests.support.worlds import led
 
 
-def done(world, request):
+def await_result(world, request):
     assert world.run_until_true(lambda: request.code is not None, 5000)
     return request
 
@@ -43,18 +43,21 @@ def test_history_records_all_operations_and_results():
         (2, delete_command("größe")),
         (3, b"\xff"),
     ):
-        done(world, world.propose(node_id, command))
+        await_result(world, world.propose(node_id, command))
 
     world.run(200)
-    assert done(world, world.read(2)).code == COMMITTED
+    assert await_result(world, world.read(2)).code == COMMITTED
 
-    done(world, world.read(world.leader(), LEASE))
+    await_result(world, world.read(world.leader(), LEASE))
     world.read(3, STALE)
+
+    # The last write finds no majority, and so has no result.
     leader = world.leader()
     world.crash(leader)
     others = [node_id for node_id in world.nodes if node_id != leader]
     world.links.partition([[node_id] for node_id in world.nodes])
     world.propose(others[0], set_command(0, 7))
+
     history = history_of(world)
     codes = [COMMITTED, COMMITTED, MISMATCH, COMMITTED, COMMITTED, NOT_AN_INTEGER, COMMITTED]
     assert [write.code for write in history.writes] == [*codes, BAD_COMMAND, INDETERMINATE]
@@ -86,14 +89,16 @@ def test_every_forged_read_that_mixes_two_moments_is_detected():
     random = Random(1)
     workload = Workload(KeyValueStore())
     for number in range(60):
-        done(world, world.propose(1 + number % 3, workload.command(random, number)))
+        await_result(world, world.propose(1 + number % 3, workload.command(random, number)))
     history = history_of(world)
     check(history)
     states = [contents(KeyValueStore())]
     for applied in history.applied:
-        states.append(execute(states[-1], applied.command, history.bytes_max)[0])
+        state, _, _ = execute(states[-1], applied.command, history.bytes_max)
+        states.append(state)
     forged = 0
 
+    # Forge each read from one state, with one key taken from the state four writes later.
     for old, new in zip(states, states[4:], strict=False):
         changed = [key for key in new if new[key] != old.get(key)]
         mixed = old | {key: new[key] for key in changed[-1:]}
@@ -109,12 +114,12 @@ def test_every_forged_read_that_mixes_two_moments_is_detected():
 def test_wrong_read_result_is_detected_at_the_end_of_a_run(monkeypatch):
     """One read result of a run is falsified."""
 
-    def lie(world):
+    def settle_and_falsify(world):
         settle(world)
-        reading = done(world, world.read(1))
+        reading = await_result(world, world.read(1))
         reading.values["0"] = -77
 
-    monkeypatch.setattr(runs, "settle", lie)
+    monkeypatch.setattr(runs, "settle", settle_and_falsify)
 
     result = campaign.run(3, 3, 3)
 
