@@ -49,7 +49,7 @@ class _OwnLock(Keeper):
         self.key = LOCK + b"%d" % node.id
         super().__init__(world, node, (ttl_ms,))
 
-    def _check_entry(self) -> None:
+    def _check_mutual_exclusion(self) -> None:
         pass
 
 

@@ -28,7 +28,7 @@ NOBLE = ("aes.js", "utils.js", "_polyval.js", "LICENSE")
 # compile.js loads these files on first use.
 COMPILER = ("mpy-cross-v6.js", "mpy-cross-v6.wasm")
 # The parts of raftnow that the page needs.
-OURS = (
+BOARD_PACKAGES = (
     "raftnow/__init__.py",
     "raft",
     "firmware",
@@ -69,9 +69,9 @@ def packages() -> Iterator[Path]:
 
 
 def pack(archive: Path) -> None:
-    """Write a ZIP `archive` for Pyodide, with the files of OURS and PACKAGES."""
+    """Write a ZIP `archive` for Pyodide, with the files of BOARD_PACKAGES and PACKAGES."""
     files = {}
-    for name in OURS:
+    for name in BOARD_PACKAGES:
         path = ROOT / name
         contents = [path] if path.is_file() else sorted(path.rglob("*.*"))
         for file in contents:

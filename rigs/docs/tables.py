@@ -16,7 +16,7 @@ from raftnow.tools.app import chips, packing
 from raftnow.tools.build import ROOT
 from raftnow.tools.image import images
 from raftnow.tools.sim.board.fakes._models import MODELS as SIMULATED_CHIPS
-from raftnow.tools.sim.scenario.scenario import Scenario, found
+from raftnow.tools.sim.scenario.scenario import Scenario, path_of
 from rigs import snippets
 from rigs.docs import api, commands, settings, wire_format
 from rigs.docs.markup import table, with_parts
@@ -111,7 +111,7 @@ def specification_parts() -> dict[str, str]:
 
 def answers_tables() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of docs/how-to/lesson-answers.md."""
-    lessons = [Scenario(found(name)) for name in LESSONS]
+    lessons = [Scenario(path_of(name)) for name in LESSONS]
     rows = [(lesson.question, f"**{lesson.answer}.** {lesson.moral}") for lesson in lessons]
     return {"lessons": table(("question", "what happens, and why"), rows)}
 

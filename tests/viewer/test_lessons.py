@@ -10,7 +10,7 @@ from raftnow.host_ui.model.timeline import load_history
 from raftnow.host_ui.viewer.docks import is_seen
 from raftnow.host_ui.viewer.window import TEXT_MS, Window
 from raftnow.raft.message import LEADER
-from raftnow.tools.sim.scenario.scenario import Scenario, found, run_scenario
+from raftnow.tools.sim.scenario.scenario import Scenario, path_of, run_scenario
 from tests.support.lesson_claims import Entry, Node, Picture, disagreements
 from tests.viewer.user import column
 
@@ -54,7 +54,7 @@ def picture(window):
 @pytest.mark.parametrize("name", LESSONS)
 @pytest.mark.costly(fast_cases=1)
 def test_viewer_shows_what_each_step_says(name, open_window, qtbot):
-    scenario = Scenario(found(name))
+    scenario = Scenario(path_of(name))
     window = open_lesson(name, open_window)
     assert scenario.title == LESSONS[name]
     assert scenario.question.endswith("?")

@@ -9,7 +9,7 @@ import pytest
 
 from raftnow.host_ui.model.lessons import LESSONS
 from raftnow.tools.demo.browser_demo import REFRESH_S, BrowserDemo
-from raftnow.tools.sim.scenario.scenario import Scenario, found
+from raftnow.tools.sim.scenario.scenario import Scenario, path_of
 from tests.support.lesson_claims import Entry, Node, Picture, disagreements
 
 ROW = re.compile(r"^(\d+) ([a-z-]+) +(\d+) +(\d+|-) *(?:\[(.*)\])?(.*)$", re.M)
@@ -18,7 +18,7 @@ STEP = re.compile(r"^((?:# .*\n)*)(explain|guess|answer).*\n----\n((?:.+\n)+)", 
 
 def printed_steps(name: str) -> Iterator[tuple[str, Picture]]:
     """Yield each step as `raftnow play` prints it. test_scenarios.py keeps the file up to date."""
-    lesson = Scenario(found(name))
+    lesson = Scenario(path_of(name))
     for comment, command, output in STEP.findall(lesson.text):
         texts = {"guess": lesson.question, "answer": lesson.moral}
         nodes = {}
@@ -72,7 +72,7 @@ def test_terminal_shows_what_each_step_says(name):
 def test_web_ui_shows_what_each_step_says_and_agrees_with_the_simulator(name, simulated_time):
     def facts(picture):
         """Return each node's role, term and log, and its vote if the lesson shows votes."""
-        shows_votes = "votes" in Scenario(found(name)).shows
+        shows_votes = "votes" in Scenario(path_of(name)).shows
         rows = []
         for node in picture.nodes.values():
             log = [(entry.term, entry.is_committed) for entry in node.log]

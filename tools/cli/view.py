@@ -152,16 +152,16 @@ def demo(
 
     if example not in EXAMPLES:
         fail(f"there is no example '{example}': choose one of {', '.join(EXAMPLES)}")
-    make = Demo
+    new_demo = Demo
     if bug:
         if bug not in BUGS:
             fail(f"there is no bug '{bug}': choose one of {', '.join(BUGS)}")
-        make = partial(BrokenDemo, bug)
+        new_demo = partial(BrokenDemo, bug)
         # The bugs are shown on an array of five integers, without an app.
         example = NO_APP
 
-    given = _given_options(context)
-    not_for_tour = given - TOUR_OPTIONS
+    typed_options = _given_options(context)
+    not_for_tour = typed_options - TOUR_OPTIONS
     if tour and not_for_tour:
         fail(f"--tour cannot be combined with --{min(not_for_tour)}: leave one of them out")
 
@@ -169,8 +169,8 @@ def demo(
     viewer = None if plain or tour else _viewer_if_possible()
     is_unattended = viewer is None and not has_terminal()
     # Without a screen or a terminal, play the tour, unless an option asks for something else.
-    if tour or (is_unattended and given <= {"port", "seed"}):
-        _play_tour(port if "port" in given else 0, seed, bug)
+    if tour or (is_unattended and typed_options <= {"port", "seed"}):
+        _play_tour(port if "port" in typed_options else 0, seed, bug)
         return
 
     gateway = gateway_settings_at(broker) if broker else {}
@@ -183,7 +183,7 @@ def demo(
     names = voters + sleepers
     count = len(names)
     links = [_parse_link(text, count, names) for text in cut or ()]
-    running = make(
+    simulation = new_demo(
         nodes=len(voters),
         names=voters,
         learners=sleepers,
@@ -198,27 +198,23 @@ def demo(
 
     if hardware:
         try:
-            attach(hardware, running.world.nodes.values())
+            attach(hardware, simulation.world.nodes.values())
         except UserError:
-            running.close()
+            simulation.close()
             raise
     if not app:
-        running.live.run_example(example)
+        simulation.live.run_example(example)
     if row:
-        running.world.links.row()
+        simulation.world.links.row()
     for link in links:
-        running.world.links.cut_link(*link)
+        simulation.world.links.cut_link(*link)
 
-    with running:
-        cluster = running.cluster
+    with simulation:
+        cluster = simulation.cluster
         progress(f"{count} simulated nodes are running, at UDP port {cluster.port}")
-        suggestion = "status" if app else SUGGESTIONS.get(example, "status")
-        command = f"{_own_command()} {suggestion}"
-        if cluster.path != CLUSTER_FILE:
-            command += f" --cluster {cluster.path}"
-        hints = [*forecast, "try in another terminal: " + command]
-        if isinstance(running, BrokenDemo):
-            hints.append(f"node 3 has a bug: it {running.bug.says}")
+        hints = [*forecast, _suggest_command(cluster, example="" if app else example)]
+        if isinstance(simulation, BrokenDemo):
+            hints.append(f"node 3 has a bug: it {simulation.bug.says}")
         progress("\n".join(hints))
 
         if viewer is None:
@@ -234,6 +230,17 @@ def demo(
             load=load,
         )
         raise typer.Exit(code)
+
+
+def _suggest_command(cluster: ClusterConfig, example: str) -> str:
+    """Return a hint with a command to try on the demo. `example` is "" for the user's own app."""
+    from raftnow.tools.demo.running_demo import CLUSTER_FILE
+
+    suggestion = SUGGESTIONS.get(example, "status")
+    command = f"{_own_command()} {suggestion}"
+    if cluster.path != CLUSTER_FILE:
+        command += f" --cluster {cluster.path}"
+    return f"try in another terminal: {command}"
 
 
 def _given_options(context: typer.Context) -> set[str]:
@@ -322,7 +329,7 @@ def _viewer_if_possible() -> ModuleType | None:
         return None
 
 
-def _window(instead: str) -> ModuleType:
+def _viewer_or_exit(instead: str) -> ModuleType:
     """Import host_ui.viewer.app, or exit and suggest the command `instead`."""
     try:
         return import_viewer()
@@ -353,8 +360,8 @@ def run_scenario(name: str) -> "Live":
 @group.command()
 def viewer(cluster: ClusterFile = "") -> None:
     """Show your cluster in the graphical viewer."""
-    loaded = ClusterConfig.load(cluster)
-    raise typer.Exit(_window("watch").run(loaded, run_scenario=run_scenario, load=load))
+    config = ClusterConfig.load(cluster)
+    raise typer.Exit(_viewer_or_exit("watch").run(config, run_scenario=run_scenario, load=load))
 
 
 @group.command()
@@ -389,7 +396,7 @@ def replay(
 ) -> None:
     """Replay a recording in the viewer, where you can pause and seek."""
     if not plain:
-        raise typer.Exit(_window("replay --plain").replay(file, run_scenario=run_scenario))
+        raise typer.Exit(_viewer_or_exit("replay --plain").replay(file, run_scenario=run_scenario))
     from raftnow.host_ui.model.timeline import load_history
 
     history = load_history(file)
@@ -431,7 +438,7 @@ def lesson(
         raise typer.Exit()
 
     try:
-        code = _window("play " + name).teach(name, run_scenario)
+        code = _viewer_or_exit("play " + name).teach(name, run_scenario)
     except ScenarioError as error:
         fail(str(error))
     raise typer.Exit(code)
@@ -457,7 +464,7 @@ def play(
         if not name:
             echo(scenario.manual())
             return
-        output = scenario.Scenario(scenario.found(name)).played()
+        output = scenario.Scenario(scenario.path_of(name)).played()
         echo(output.removesuffix("\n"))
     except scenario.ScenarioError as error:
         fail(str(error))

@@ -35,8 +35,9 @@ class CollectorRadio(Observer[SimulatedNode]):
 
     @property
     def channel(self) -> int:
-        """The cluster's channel. A node may be visiting another."""
-        if newest := max(self._world.alive(), key=lambda one: one.raft.commit_index, default=None):
+        """The cluster's channel, according to the running node with the highest commit index."""
+        if nodes := self._world.alive():
+            newest = max(nodes, key=lambda node: node.raft.commit_index)
             self._channel = newest.channels.home
         return self._channel
 

@@ -26,7 +26,7 @@ from raftnow.tools.sim.observer import Observer
 
 # This is the MAC address of the station that clients and the collector share. It is not a node.
 OUTSIDER = b"\x02client"[:6]
-_REMEMBERED = 100_000  # frames kept for replay attacks: about an hour's worth
+_SENT_FRAMES_KEPT = 100_000  # frames kept for replay attacks: about an hour's worth
 _NEW_YEAR_S = 1_767_225_600  # 2026-01-01
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -108,7 +108,7 @@ class Environment:
         self.air = Air(Random(f"{seed}/air"))
         self.network = MemoryNetwork(lambda: self.now_ms, config.channel)
         self.message_of = reader_of(codec_of(config, 0, 0))
-        self.sent: deque[bytes] = deque(maxlen=_REMEMBERED)
+        self.sent: deque[bytes] = deque(maxlen=_SENT_FRAMES_KEPT)
         self.receivers: dict[bytes, Callable[[bytes, int], None]] = {}
         self.held: dict[bytes, Interception] = {}
         self._replay = replay
@@ -203,14 +203,14 @@ class Environment:
         self.sent.append(frame)
         for observer in self.observers:
             observer.transmitted(node_id, frame)
-        self._await_air(self.air.submit(self.now_us, mac, len(frame), frame))
+        self._schedule_air(self.air.submit(self.now_us, mac, len(frame), frame))
 
     def calm_air(self) -> None:
         """End the loss, delays and jamming of the medium."""
         self.air.calm(self.now_us)
-        self._await_air(self.air.next_us())
+        self._schedule_air(self.air.next_us())
 
-    def _await_air(self, due_us: int | None) -> None:
+    def _schedule_air(self, due_us: int | None) -> None:
         """Schedule the medium's next event at `due_us`, unless an earlier one is scheduled."""
         if due_us is not None and (self._air_us is None or due_us < self._air_us):
             self._air_us = due_us
@@ -223,17 +223,17 @@ class Environment:
         for _, sent, deliveries, _ in self.air.advance(due_us):
             if deliveries:
                 self.receive(sent.token, deliveries)
-        self._await_air(self.air.next_us())
+        self._schedule_air(self.air.next_us())
 
     def receive(self, frame: bytes, deliveries: list[tuple[bytes, int]]) -> None:
         """Hand `frame` to the running nodes among `deliveries`, which are (MAC, RSSI in dBm)."""
-        ids = bytearray()
+        receiver_ids = bytearray()
         for mac, rssi in deliveries:
             if hear := self.receivers.get(mac):
-                held = self.held.get(mac)
-                if held is not None and self.now_us < held.until_us:
-                    held.frames.append(frame)
+                interception = self.held.get(mac)
+                if interception is not None and self.now_us < interception.until_us:
+                    interception.frames.append(frame)
                 else:
-                    ids.append(mac[-1])
+                    receiver_ids.append(mac[-1])
                     hear(frame, rssi)
-        self._hash.update(pack("<Q", self.now_us) + b"heard" + ids)
+        self._hash.update(pack("<Q", self.now_us) + b"heard" + receiver_ids)

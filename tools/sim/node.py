@@ -51,7 +51,7 @@ from raftnow.tools.sim.medium.memory_router import MemoryRouter
 from raftnow.tools.sim.timing.model import FlashTime, Processor, Timing, erased_partition
 from raftnow.tools.sim.timing.timed_files import TimedFiles
 
-_AGAIN_US = 100  # the shortest time between two steps of a node
+_STEP_GAP_US = 100  # the shortest time between two steps of a node
 # The watchdog's limit is in steps instead of time, because an injected stall must not count.
 _UNFED_STEPS_MAX = 100
 S = TypeVar("S")
@@ -136,7 +136,7 @@ class SimulatedNode:
 
     @classmethod
     def begin(cls, world: Environment, nodes: Mapping[int, Self]) -> None:
-        """Start what all `nodes` of this kind share. A new world calls this last."""
+        """Schedule any work that all `nodes` share. World's constructor calls this last."""
 
     def close(self) -> None:
         """Free the threads and event loops that this kind of node has."""
@@ -255,7 +255,7 @@ class SimulatedNode:
         raise self.world.violation("no node fails", facts) from error
 
     def boot(self) -> None:
-        """Start the firmware: the part of `power_on` that a kind of node can extend.
+        """Start the firmware. `power_on` calls this method, and subclasses may extend it.
 
         Raises:
             PowerCut: The power is cut during a flash write at startup.
@@ -266,12 +266,7 @@ class SimulatedNode:
         numbers = self.identity.numbers
         self.boots += 1
         self.console = Console(self.files, self.clock_ms)
-        # The clock starts at a random time within its first second.
-        clock.restart(self.world.now_us - self.random.randrange(1_000_000))
-        clock.begin_work(self.world.now_us)
-        if self.epoch_left_ms is not None:
-            # Shift the clock, so that it passes COUNTER_LIMIT just as the epoch ends.
-            clock.shift(COUNTER_LIMIT - EPOCH_MS)
+        self._restart_clock()
         if self.config.pushed or has_pushed_settings(numbers):
             self.config = settings_files.load_pushed(self.files, numbers, Config, lambda why: None)
 
@@ -300,8 +295,16 @@ class SimulatedNode:
         self.apps = self.service(AppManager)
         driver.start()
 
+    def _restart_clock(self) -> None:
+        # The clock starts at a random time within its first second.
+        self.clock.restart(self.world.now_us - self.random.randrange(1_000_000))
+        self.clock.begin_work(self.world.now_us)
+        if self.epoch_left_ms is not None:
+            # Shift the clock, so that it passes COUNTER_LIMIT just as the epoch ends.
+            self.clock.shift(COUNTER_LIMIT - EPOCH_MS)
+
     def halt(self) -> None:
-        """Lose what is in RAM: the part of each power cut that a kind of node can extend."""
+        """Lose what is in RAM. Every power cut calls this method, and subclasses may extend it."""
         self.driver = None
         self.calls = []
         self.flash_faults.cut_at_sync = 0
@@ -322,9 +325,9 @@ class SimulatedNode:
         """Run the node to handle new input, now or as soon as it is free."""
         now_us = self.world.now_us
         if self.busy_until_us > now_us:
-            self._arm(self.busy_until_us)
+            self._schedule_step(self.busy_until_us)
         elif self.processor:
-            self._arm(min(self._wake_us, self.processor.notices_us(now_us)))
+            self._schedule_step(min(self._wake_us, self.processor.notices_us(now_us)))
         else:
             self._run_step()
 
@@ -348,7 +351,7 @@ class SimulatedNode:
             end_us = self.world.now_us + round(ms * 1000)
             # A flash write that is in progress may outlast the stall.
             self.busy_until_us = max(end_us, self.busy_until_us)
-            self._arm(self.busy_until_us)
+            self._schedule_step(self.busy_until_us)
 
     def has_input(self) -> bool:
         """Return True if a frame or an app's call is waiting for the next step."""
@@ -374,14 +377,20 @@ class SimulatedNode:
         clock.stale_us = self._paused_us
         self._paused_us = None
         deadline_ms = driver.step()
-        self._unfed_steps += 1
-        self._watchdog.check(deadline_ms, self.clock_ms())
-        assert self._unfed_steps < _UNFED_STEPS_MAX, "the watchdog would restart the board"
-        if failure := self._radio_check.failure(self.clock_ms(), driver.raft.leader != NOBODY):
-            self.restart(failure)
+        self._check_health(deadline_ms)
         if processor:
             processor.after_step()
         return deadline_ms
+
+    def _check_health(self, deadline_ms: int) -> None:
+        """Check the watchdog and the radio after a step, as a board's main loop does."""
+        self._unfed_steps += 1
+        self._watchdog.check(deadline_ms, self.clock_ms())
+        assert self._unfed_steps < _UNFED_STEPS_MAX, "the watchdog would restart the board"
+
+        has_leader = self.raft.leader != NOBODY
+        if failure := self._radio_check.failure(self.clock_ms(), has_leader):
+            self.restart(failure)
 
     def _run_step(self) -> None:
         """Run one step and tell the observers. Handle a reset, a power cut or an exception."""
@@ -411,9 +420,9 @@ class SimulatedNode:
         due_us = self.clock.world_us(deadline_ms)
         if self.processor:
             due_us = self.processor.wait(self.busy_until_us, self.has_input())
-        self._arm(max(due_us, self.busy_until_us, now_us + _AGAIN_US))
+        self._schedule_step(max(due_us, self.busy_until_us, now_us + _STEP_GAP_US))
 
-    def _arm(self, at_us: int) -> None:
+    def _schedule_step(self, at_us: int) -> None:
         """Schedule a step at `at_us`.
 
         If an earlier timer is pending, no timer is added: `_on_timer` then schedules the step.
@@ -431,7 +440,7 @@ class SimulatedNode:
         if not self.alive:
             return
         if self._wake_us > now_us:
-            self._arm(self._wake_us)
+            self._schedule_step(self._wake_us)
         else:
             self._run_step()
 
@@ -512,11 +521,11 @@ class SimulatedNode:
 
     def _decode(self, frame: Buffer, length: int, message: Message) -> str | None:
         """Replace `Codec.decode`. To save time, all receivers share one decoding of a frame."""
-        known = self.world.message_of(self.radio.original)
-        if known is None:
+        decoded = self.world.message_of(self.radio.original)
+        if decoded is None:
             # The frame is invalid. The node's own codec returns the reason for dropping it.
             return Codec.decode(self.running.transport.codec, frame, length, message)
-        vars(message).update(vars(known), entries=list(known.entries))
+        vars(message).update(vars(decoded), entries=list(decoded.entries))
         return None
 
     def _on_accepted(self, message: Message) -> None:

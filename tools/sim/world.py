@@ -163,7 +163,9 @@ class World(Environment, Generic[Node]):
         kind = self._own_kinds.get(node_id, self._kind)
         drift_ppm = self.random.randint(-self.drift_ppm, self.drift_ppm)
         node = kind(self, self.config_of(node_id) | settings, self.timing, drift_ppm)
-        node.boots = self.nodes.get(node_id, node).boots  # Checkers identify a boot by (id, boots).
+        if node_id in self.nodes:
+            # Continue the replaced node's count, because checkers identify a boot by (id, boots).
+            node.boots = self.nodes[node_id].boots
         self.nodes[node_id] = node
         for observer in self.observers:
             observer.added(node)

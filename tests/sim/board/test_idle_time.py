@@ -57,7 +57,7 @@ def test_app_sees_the_same_whether_or_not_idle_steps_are_skipped(app_file, monke
     app = app_file(APP)
     # A node pauses briefly after each step. An idle step could thus delay a frame and change the
     # run, so make the pause negligible.
-    monkeypatch.setattr("raftnow.tools.sim.node._AGAIN_US", 1)
+    monkeypatch.setattr("raftnow.tools.sim.node._STEP_GAP_US", 1)
 
     skipping = outputs(app, seed)
     monkeypatch.setattr(AppNode, "_is_idle", lambda node: False)

@@ -15,7 +15,7 @@ from raftnow.tools.sim.node import leader_of, running
 
 # The admin request that activates a push is retried at this interval. It is not a multiple of the
 # heartbeat period, or every retry could find the leader busy.
-_AGAIN_US = 97_000
+_RETRY_US = 97_000
 # The activation request is retried for this long.
 _REQUEST_TIMEOUT_US = 5_000_000
 
@@ -40,12 +40,12 @@ class AdminActions(Actions):
     @action("admin transfer A")
     def transfer(self, target: int) -> bool:
         """Ask the leader to transfer leadership to A. Prints `rejected` if it cannot."""
-        return self._on_leader(lambda raft: raft.transfer(target))
+        return self._ask_leader(lambda raft: raft.transfer(target))
 
     @action("admin ROLE A")
     def change(self, role: int, member: int) -> bool:
         """Ask the leader to `remove`, `promote` or `demote` A."""
-        return self._on_leader(lambda raft: membership.change_role(raft, member, role))
+        return self._ask_leader(lambda raft: membership.change_role(raft, member, role))
 
     @action("app N")
     def app(self, number: int) -> None:
@@ -70,19 +70,23 @@ class AdminActions(Actions):
                 message.data = bundle[offset : offset + APP_CHUNK_MAX]
                 node.receive_app_chunk(message)
             node.wake()
+        self._request_activation(message.digest, operation)
+
+    def _request_activation(self, digest: int, operation: int) -> None:
+        """Ask the leader to activate the bundle `digest`, until it accepts or the time is up."""
         until_us = self.environment.now_us + _REQUEST_TIMEOUT_US
 
         def activate(raft: Raft) -> None:
             operations = self.nodes[raft.id].running.replica.operations
-            operations[operation](FIRST_CLIENT_ID, message.digest)
+            operations[operation](FIRST_CLIENT_ID, digest)
 
         def request() -> None:
-            if not self._on_leader(activate) and self.environment.now_us < until_us:
-                self.environment.after(_AGAIN_US, request)
+            if not self._ask_leader(activate) and self.environment.now_us < until_us:
+                self.environment.after(_RETRY_US, request)
 
         request()
 
-    def _on_leader(self, request: Callable[[Raft], object]) -> bool:
+    def _ask_leader(self, request: Callable[[Raft], object]) -> bool:
         """Call `request(core)` on the leader. Return False if no leader accepts the request."""
         leader = leader_of(self.nodes)
         if leader is None:

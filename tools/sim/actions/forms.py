@@ -13,8 +13,8 @@ from typing import Any, NamedTuple, TypeVar
 
 from raftnow.raft.message import LEARNER, LEASE, LINEARIZABLE, REMOVED, STALE, VOTER
 
-_CAPITALS = re.compile(r"[A-Z]+(?:\.\.)?")
-# These slices select among several matching frames.
+_PLACEHOLDER = re.compile(r"[A-Z]+(?:\.\.)?")
+# The argument WHICH is parsed into one of these slices, which selects from a list of frames.
 ALL = slice(None)
 FIRST = slice(1)
 LAST = slice(-1, None)
@@ -25,7 +25,7 @@ class CommandError(Exception):
     """A scenario line cannot be run. The message gives the reason."""
 
 
-class _Kind(NamedTuple):
+class _ArgumentType(NamedTuple):
     """An argument type: its regular expression, an example, its parser and its formatter."""
 
     pattern: str
@@ -34,10 +34,15 @@ class _Kind(NamedTuple):
     write: Callable[[Any], str]
 
 
-def _one_of(meanings: dict[str, int]) -> _Kind:
+def _one_of(meanings: dict[str, int]) -> _ArgumentType:
     """Return an enumerated argument type for {text: value}."""
     texts = {meaning: text for text, meaning in meanings.items()}
-    return _Kind("|".join(meanings), next(iter(meanings)), meanings.get, texts.__getitem__)
+    return _ArgumentType(
+        pattern="|".join(meanings),
+        example=next(iter(meanings)),
+        read=meanings.get,
+        write=texts.__getitem__,
+    )
 
 
 def _read_ms(word: str) -> float:
@@ -77,37 +82,45 @@ def _write_groups(groups: list[list[int]]) -> str:
     return " | ".join(" ".join(map(str, group)) for group in groups)
 
 
+def _read_percentage(word: str) -> float:
+    """Parse `30%` as 0.3."""
+    return round(float(word.removesuffix("%")) / 100, 3)
+
+
+def _write_percentage(share: float) -> str:
+    return f"{100 * share:.1f}".removesuffix(".0") + "%"
+
+
 # A node id has no parser here, because only _parse_argument() knows which nodes exist.
-_NODE = _Kind(r"\d+", "1", None, str)
-_OTHER = _NODE._replace(example="3")
-_ANY = _OTHER._replace(pattern=r"\*|\d+")
-_NUMBER = _Kind(r"-?\d+", "2", int, str)
-_METRES = _Kind(r"-?\d+(?:\.\d+)?", "2.5", float, lambda metres: f"{metres:.1f}")
-_KINDS = {
+_NODE = _ArgumentType(r"\d+", "1", None, str)
+_SECOND_NODE = _NODE._replace(example="3")
+_NODE_OR_WILDCARD = _SECOND_NODE._replace(pattern=r"\*|\d+")
+_NUMBER = _ArgumentType(r"-?\d+", "2", int, str)
+_METRES = _ArgumentType(r"-?\d+(?:\.\d+)?", "2.5", float, lambda metres: f"{metres:.1f}")
+_ARGUMENT_TYPES = {
     "A": _NODE,
-    "B": _OTHER,
+    "B": _SECOND_NODE,
     "A..": _NODE._replace(pattern=r"all|\d+(?: \d+)*"),
-    "FROM": _ANY,
-    "TO": _ANY,
+    "FROM": _NODE_OR_WILDCARD,
+    "TO": _NODE_OR_WILDCARD,
     "N": _NUMBER,
     "T": _NUMBER,
     "X": _METRES,
     "Y": _METRES,
-    "TIME": _Kind(r"\d+(?:\.\d{1,3})?m?s", "300ms", _read_ms, milliseconds),
-    "SHARE": _Kind(
-        r"(?:\d{1,2}(?:\.\d)?|100)%",
-        "30%",
-        lambda word: round(float(word[:-1]) / 100, 3),
-        lambda share: f"{100 * share:.1f}".removesuffix(".0") + "%",
+    "TIME": _ArgumentType(r"\d+(?:\.\d{1,3})?m?s", "300ms", _read_ms, milliseconds),
+    "SHARE": _ArgumentType(
+        r"(?:\d{1,2}(?:\.\d)?|100)%", "30%", _read_percentage, _write_percentage
     ),
-    "HEX": _Kind(r"(?:[0-9a-f]{2})+", "00ff", bytes.fromhex, bytes.hex),
-    "GROUPS": _Kind(r"[\d |]+", "1 2 | 3", _read_groups, _write_groups),
-    "KIND": _Kind(r"\*|[A-Z]\w+", "Ack", str, str),
-    "COUNT": _Kind(r"next(?: \d+)?", "next 2", _read_count, str),
-    "WHICH": _Kind("all|first|last", "all", {"all": ALL, "first": FIRST, "last": LAST}.get, str),
+    "HEX": _ArgumentType(r"(?:[0-9a-f]{2})+", "00ff", bytes.fromhex, bytes.hex),
+    "GROUPS": _ArgumentType(r"[\d |]+", "1 2 | 3", _read_groups, _write_groups),
+    "KIND": _ArgumentType(r"\*|[A-Z]\w+", "Ack", str, str),
+    "COUNT": _ArgumentType(r"next(?: \d+)?", "next 2", _read_count, str),
+    "WHICH": _ArgumentType(
+        "all|first|last", "all", {"all": ALL, "first": FIRST, "last": LAST}.get, str
+    ),
     "ROLE": _one_of({"remove": REMOVED, "promote": VOTER, "demote": LEARNER}),
     "LEVEL": _one_of({"by lease": LEASE, "as it is": STALE, "up to date": LINEARIZABLE}),
-    "WORDS": _Kind(".+", "...", str.split, " ".join),
+    "WORDS": _ArgumentType(".+", "...", str.split, " ".join),
 }
 
 
@@ -123,7 +136,8 @@ def form(*forms: str) -> Callable[[Command], Command]:
 
 @cache
 def _pattern(form: str) -> re.Pattern[str]:
-    return re.compile(_CAPITALS.sub(lambda name: f"({_KINDS[name[0]].pattern})", form))
+    """Return the regular expression for `form`, with one group for each argument."""
+    return re.compile(_PLACEHOLDER.sub(lambda name: f"({_ARGUMENT_TYPES[name[0]].pattern})", form))
 
 
 def find(table: dict[str, Any], line: str, nodes: list[int] | None) -> tuple[Any, list]:
@@ -142,34 +156,38 @@ def find(table: dict[str, Any], line: str, nodes: list[int] | None) -> tuple[Any
         CommandError: No form matches, or the line names an unknown node.
     """
     for form, value in table.items():
-        found = _pattern(form).fullmatch(line)
-        if found is not None:
-            names = _CAPITALS.findall(form)
-            arguments = zip(names, found.groups(), strict=True)
+        match = _pattern(form).fullmatch(line)
+        if match is not None:
+            names = _PLACEHOLDER.findall(form)
+            arguments = zip(names, match.groups(), strict=True)
             choices = [_parse_argument(name, text, nodes) for name, text in arguments]
             return value, list(product(*choices))
-    examples = [_CAPITALS.sub(lambda name: _KINDS[name[0]].example, form) for form in table]
+    examples = [
+        _PLACEHOLDER.sub(lambda name: _ARGUMENT_TYPES[name[0]].example, form) for form in table
+    ]
     advice = "' or '".join(examples)
     raise CommandError(f"cannot parse '{line}': write '{advice}'")
 
 
 def spelled(forms: tuple[str, ...], arguments: tuple) -> str:
     """Format `arguments` as a scenario line, using the form with that many arguments."""
-    form = next(form for form in forms if len(_CAPITALS.findall(form)) == len(arguments))
-    given = iter(arguments)
-    return _CAPITALS.sub(lambda name: _KINDS[name[0]].write(next(given)), form)
+    form = next(form for form in forms if len(_PLACEHOLDER.findall(form)) == len(arguments))
+    remaining_arguments = iter(arguments)
+    return _PLACEHOLDER.sub(
+        lambda name: _ARGUMENT_TYPES[name[0]].write(next(remaining_arguments)), form
+    )
 
 
 def _parse_argument(name: str, text: str, nodes: list[int] | None) -> list:
     """Parse `text` as argument `name`; return one value, or one per node if it names several."""
-    if read := _KINDS[name].read:
+    if read := _ARGUMENT_TYPES[name].read:
         return [read(text)]
     if not nodes:
         raise CommandError("there are no nodes yet: begin with 'nodes 5'")
     if text == "*":
         return [None]
-    named = nodes if text == "all" else [int(word) for word in text.split()]
-    for node_id in named:
+    node_ids = nodes if text == "all" else [int(word) for word in text.split()]
+    for node_id in node_ids:
         if node_id not in nodes:
             raise CommandError(f"there is no node '{node_id}', there are 1..{len(nodes)}")
-    return named
+    return node_ids

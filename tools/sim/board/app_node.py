@@ -57,7 +57,7 @@ class AppNode(SimulatedNode):
         self.is_restarting = False
         self.random_range = 0.0, 1.0
         self._reset_cause = PWRON_RESET  # the cause that the next `halt` reports to the chip
-        self._return_us: int | None = None  # when the node starts again by itself
+        self._restart_at_us: int | None = None  # when the node starts again by itself
         self._awake_us = 0  # the total time awake before `circuit.woke_us`
         self._is_awake = False
         self._is_polled = False
@@ -110,7 +110,7 @@ class AppNode(SimulatedNode):
         self._check_inputs()
 
     def poll_inputs(self) -> None:
-        """Check the inputs periodically from now on: the user's hardware may depend on anything."""
+        """Poll the inputs from now on, because the user's hardware can change them at any time."""
 
         def poll() -> None:
             self.world.after(1000 * _POLL_MS, poll)
@@ -147,18 +147,18 @@ class AppNode(SimulatedNode):
 
     def kill(self, lasts_s: float = 0) -> None:
         """Cut the power in any state, for `lasts_s` seconds, or until `start` if that is 0."""
-        self._return_us = None
+        self._restart_at_us = None
         self.is_restarting = False
         self._stop_chip(PWRON_RESET)
         super().power_off()
         if lasts_s:
-            self._return_after(1000 * lasts_s)
+            self._schedule_restart(1000 * lasts_s)
 
     def start(self) -> None:
         """Boot now, unless the node is running. If it is asleep, cut its power first."""
         if self.is_asleep:
             self.kill()
-        self._return_us = None
+        self._restart_at_us = None
         self.is_restarting = False
         self.power_on()
 
@@ -173,7 +173,9 @@ class AppNode(SimulatedNode):
         self.platform.log_line("restarts: " + why)
         if is_crash:
             self.crashes.crashed()
-        self._stop(HARD_RESET)
+        self._stop_firmware(HARD_RESET)
+
+        # After too many crashes, the node boots again only if it has pushed settings to give up.
         if self.crashes.limit_reached() and not give_up(self.files, self.crashes):
             self.platform.report("stays in safe mode after its crashes: switch it on again")
             self.is_restarting = False
@@ -182,11 +184,11 @@ class AppNode(SimulatedNode):
 
     def sleep(self, ms: float | None) -> None:
         """Enter deep sleep until a pin wakes the node, or for `ms` unless that is None."""
-        self._stop(DEEPSLEEP_RESET)
+        self._stop_firmware(DEEPSLEEP_RESET)
         if ms == 0:
             self.end_sleep(TIMER_WAKE)
         elif ms is not None:
-            self._return_after(ms)
+            self._schedule_restart(ms)
         self._check_inputs()
 
     def end_sleep(self, reason: int) -> None:
@@ -210,15 +212,16 @@ class AppNode(SimulatedNode):
         self._stop_chip(self._reset_cause)
         super().halt()
 
-    def _stop(self, cause: int) -> None:
+    def _stop_firmware(self, cause: int) -> None:
         """Stop the firmware for a reset or a deep sleep, as `cause` says. The board keeps power."""
-        self._return_us = None
+        self._restart_at_us = None
         self.is_restarting = True
         self._reset_cause = cause
         super().power_off()
         self._reset_cause = PWRON_RESET
 
     def _stop_chip(self, cause: int) -> None:
+        """Add up the time awake, and stop the chip. The next boot reports the reset `cause`."""
         self._awake_us = self.awake_us()
         self._is_awake = False
         self.is_asleep = cause == DEEPSLEEP_RESET
@@ -234,16 +237,16 @@ class AppNode(SimulatedNode):
 
     def _reboot(self) -> None:
         self._wake_chip()
-        self._return_after(BOOT_MS)
+        self._schedule_restart(BOOT_MS)
 
-    def _return_after(self, ms: float) -> None:
+    def _schedule_restart(self, ms: float) -> None:
         """Schedule the node to wake or start after `ms`, in place of any earlier schedule."""
-        self._return_us = self.world.now_us + round(1000 * ms)
-        self.world.at(self._return_us, self._return, self._return_us)
+        self._restart_at_us = self.world.now_us + round(1000 * ms)
+        self.world.at(self._restart_at_us, self._restart_if_scheduled, self._restart_at_us)
 
-    def _return(self, now_us: int) -> None:
-        """Wake or start the node, unless the call for `now_us` was cancelled or rescheduled."""
-        if self._return_us != now_us:
+    def _restart_if_scheduled(self, scheduled_us: int) -> None:
+        """Wake or start the node, unless this restart has since been cancelled or rescheduled."""
+        if self._restart_at_us != scheduled_us:
             return
         if self.is_asleep:
             self.end_sleep(TIMER_WAKE)

@@ -28,7 +28,7 @@ from raftnow.tools.sim.workloads.histories import recorded
 from raftnow.tools.sim.world import World
 
 STEP_MS = 10  # interval at which an app is scheduled, as in firmware.board.loop
-_ROUNDS = 8  # maximum number of asyncio loop iterations per step
+_ITERATIONS_MAX = 8  # maximum number of asyncio loop iterations per step
 _Coroutine = Coroutine | Generator[Any, None, Any]
 _OUTPUT_KINDS = ("lamp", "lights", "display")
 # An app can block in a sleep only if its source contains one of these names.
@@ -69,7 +69,7 @@ class Loop(asyncio.BaseEventLoop):
         outer = asyncio._get_running_loop()  # noqa: SLF001  no public call nests loops
         asyncio._set_running_loop(None)  # noqa: SLF001  no public call nests loops
         try:
-            for _ in range(_ROUNDS):
+            for _ in range(_ITERATIONS_MAX):
                 self.run_forever()
                 if self._is_idle or self.time() - began_s >= STEP_MS / 1000:
                     return
@@ -99,14 +99,16 @@ class SimulatedPlatform:
         self._random = Random(f"{world.seed}/app {node.id}")
         self._runner: Runner | None = None
         self._is_boot = True
-        self._own: dict[str, bytes] = {}  # the node's built-in app when the runner was created
+        self._builtin_app: dict[
+            str, bytes
+        ] = {}  # the node's built-in app when the runner was created
         self._sources: dict[str, bytes] = {}
         self._can_pause = False  # True if the app may sleep: its time slices then get a thread
         # This thread runs the current time slice. Between steps, it exists only if the app sleeps.
-        self._tasks: PausableCall | None = None
+        self._app_thread: PausableCall | None = None
         # These pin and timer handlers are scheduled, and have not run yet.
         self._handlers: dict[Callable, asyncio.TimerHandle] = {}
-        self._seen: tuple = ()  # the `_surroundings` that the app's tasks have seen
+        self._seen_node_state: tuple = ()  # the `_node_state` that the app's tasks have seen
         self._idle_until_us = 0
         self._has_warned_of_stack = False  # Each run of an app gets one warning.
         # The parts at the wake-up pins are kept here, so that they remain after the app has ended.
@@ -134,48 +136,57 @@ class SimulatedPlatform:
             shown.append(part)
         return shown
 
-    def is_idle(self, own: dict[str, bytes], now_us: int) -> bool:
+    def is_idle(self, builtin_app: dict[str, bytes], now_us: int) -> bool:
         """Return True if the app needs no `step` at `now_us`. A board skips the same steps."""
-        if now_us >= self._idle_until_us or self._tasks or self._seen != self._surroundings(own):
+        if now_us >= self._idle_until_us or self._app_thread:
+            return False
+        if self._seen_node_state != self._node_state(builtin_app):
             return False
         if self._runner is None or self._runner.run is None:
             return False
         return not (self._loop.is_due(now_us) or self._runner.run.needs_polling())
 
-    def _surroundings(self, own: dict[str, bytes]) -> tuple:
+    def _node_state(self, builtin_app: dict[str, bytes]) -> tuple:
         """Return what may wake or stop an app, apart from its own timers."""
         driver = self._node.running
         state = driver.raft.applied_index, driver.raft.leader, driver.replica.is_diverged
-        return state, self._node.apps.running_app, self._node.apps.must_restart, own
+        return state, self._node.apps.running_app, self._node.apps.must_restart, builtin_app
 
-    def step(self, own: dict[str, bytes]) -> None:
+    def step(self, builtin_app: dict[str, bytes]) -> None:
         """Run one step of the deployed app, or else of the node's built-in app.
 
         Args:
-            own: The built-in app, as in World.own_app.
+            builtin_app: The built-in app, as in World.own_app.
         """
-        # While one task is in time.sleep, the other tasks cannot run, so nothing counts as seen.
-        self._seen = () if self._tasks else self._surroundings(own)
+        # While one task is in time.sleep, the other tasks cannot react to the node's state. Record
+        # no state then, so that `is_idle` grants them another step after the sleep.
+        self._seen_node_state = () if self._app_thread else self._node_state(builtin_app)
         self._idle_until_us = self._node.clock.began_us + 1000 * IDLE_APP_MS
-        runner = self._current_runner(own)
+        runner = self._current_runner(builtin_app)
         if runner is None or not (runner.run or runner.start_if_due()):
             return
-        if not (self._tasks or runner.supervise()):
+        if self._app_thread or runner.supervise():
+            self._run_time_slice(runner)
+        else:
             runner.finish()
-            return
 
-        assert runner.run is not None
+    def _run_time_slice(self, runner: Runner) -> None:
+        """Run the app's tasks, report a new failure, and stall the node while they blocked it."""
         run = runner.run
-        had_failed = runner.run.error is not None
+        assert run is not None
+        had_failed = run.error is not None
         with self._restarting_by_force():
             self._run_tasks(runner)
             if (took_ms := self._chip.slice_ms()) >= SLOW_MS:
                 runner.note_blocking(self._node.clock_ms(), took_ms, self._chip.busy_at)
-            # sys.exit(), a reset and deep sleep end a run too, but are not failures.
-            if not had_failed and (run.violation or isinstance(run.error, Exception)):
+
+            # sys.exit(), a reset and deep sleep also set `run.error`, but are not failures.
+            has_failed = run.violation or isinstance(run.error, Exception)
+            if has_failed and not had_failed:
                 assert run.error is not None
                 stdlib.explain(run.error)
                 self._report_failure(run.error)
+
             if self._chip.held_us:
                 self._node.stall(self._chip.held_us / 1000)
                 self._chip.held_us = 0
@@ -193,7 +204,7 @@ class SimulatedPlatform:
         with self._restarting_by_force():
             # The error that has crashed the node may be raised again while the app stops.
             with contextlib.suppress(Exception, SystemExit):
-                while self._tasks or runner.supervise():
+                while self._app_thread or runner.supervise():
                     self._run_tasks(runner)
                     node.clock.begin_work(node.clock.began_us + self._chip.held_us + 1000 * STEP_MS)
             runner.confirm_stopped()
@@ -230,18 +241,18 @@ class SimulatedPlatform:
         self._runner = None
         self._is_boot = True
 
-    def _current_runner(self, own: dict[str, bytes]) -> Runner | None:
+    def _current_runner(self, builtin_app: dict[str, bytes]) -> Runner | None:
         """Return the Runner to step. It is replaced only after the previous app has stopped."""
         runner = self._runner
         if runner is not None:
-            if own != self._own and not self._node.apps.running_app:
+            if builtin_app != self._builtin_app and not self._node.apps.running_app:
                 runner.retire()  # The built-in app was edited in the browser.
             if runner.run or not runner.is_replaced():
                 return runner
 
-        self._own = own
+        self._builtin_app = builtin_app
         self._runner = None
-        if self._node.apps.running_app or own:
+        if self._node.apps.running_app or builtin_app:
             replica = recorded(self._world, self._node)
             self._runner = Runner(replica, self._node.apps, self, self._node.crashes, self._is_boot)
         else:
@@ -257,43 +268,43 @@ class SimulatedPlatform:
         run = runner.run
         assert run is not None
         self._chip.begin_step(self._modules.names, self._node.clock_ms())
-        if self._tasks is None:
+        if self._app_thread is None:
             run.backend.wake_tasks()
             is_due = self._loop.is_due(self._chip.ticks_us())
             if is_due and self._can_pause:
-                self._tasks = PausableCall(lambda: self._guarded(run, self._step_loop))
+                self._app_thread = PausableCall(lambda: self._call_guarded(run, self._step_loop))
             elif is_due:
-                self._guarded(run, self._step_loop)
+                self._call_guarded(run, self._step_loop)
 
         self._resume_tasks()
         if self._chip.interrupts:
             # Fail the run here, because the app may have caught the Blocked exception.
             run.fail(Blocked(), BLOCKED)
-        if self._tasks is None:
+        if self._app_thread is None:
             runner.check_locks()
 
     def _resume_tasks(self) -> None:
         """Run the app's thread, if there is one, until it sleeps or finishes its time slice."""
         is_sleeping = False
         try:
-            is_sleeping = self._tasks is not None and self._tasks.resume()
+            is_sleeping = self._app_thread is not None and self._app_thread.resume()
         finally:
             if not is_sleeping:
-                self._tasks = None
+                self._app_thread = None
 
     def _step_loop(self) -> None:
         self._chip.resume_counting()
         self._loop.step()
 
-    def _guarded(self, run: Run, call: Callable[[], object]) -> None:
-        """Call `call()`, and restore the trace function. An error of a handler fails the app."""
-        before = sys.gettrace()
+    def _call_guarded(self, run: Run, call: Callable[[], object]) -> None:
+        """Call `call()`, and fail `run` if it raises. Then restore the host's trace function."""
+        host_trace = sys.gettrace()
         try:
             call()
         except BaseException as error:
             run.fail(error, self.classify(error))
         finally:
-            sys.settrace(before)
+            sys.settrace(host_trace)
 
     def _sleep_ms(self, ms: int, library_calls: int = 0) -> None:
         """Implement time.sleep_ms as a board does.
@@ -307,22 +318,25 @@ class SimulatedPlatform:
         assert runner is not None
         assert runner.run is not None
         end_us = chip.ticks_us() + 1000 * operator.index(ms)
-        is_safe = not (chip.is_in_handler or chip.interrupts or chip.halted)
-        tasks = self._tasks
+        thread = self._app_thread
         run = runner.run
-        is_needed = must_serve(ms, chip.slice_ms())
-        if tasks and is_safe and is_needed and self._has_stack_for(ms, library_calls):
+        may_pause = not (chip.is_in_handler or chip.interrupts or chip.halted)
+        node_must_run = must_serve(ms, chip.slice_ms())
+
+        if thread and may_pause and node_must_run and self._has_stack_for(ms, library_calls):
             run.cancel_if_late(chip.now_ms())
             while True:
-                runner.check_sleep(chip.now_ms() + (end_us - chip.ticks_us()) // 1000)
-                tasks.pause()
+                remaining_ms = (end_us - chip.ticks_us()) // 1000
+                runner.check_sleep(chip.now_ms() + remaining_ms)
+                thread.pause()
                 if chip.halted is not None:
                     raise chip.halted
                 self._run_handlers(run)
                 if end_us - chip.ticks_us() < 1000 * STEP_MS:
                     break
 
-        chip.is_sleeping_in_handler = chip.is_in_handler and is_needed
+        # The rest of the sleep blocks the node.
+        chip.is_sleeping_in_handler = chip.is_in_handler and node_must_run
         try:
             chip.sleep_us(end_us - chip.ticks_us())
         finally:
@@ -349,9 +363,9 @@ class SimulatedPlatform:
         if not (self._chip.is_in_handler or self._chip.halted):
             for handler, handle in list(self._handlers.items()):
                 if handle.when() <= self._loop.time():
-                    self._guarded(run, handler)
+                    self._call_guarded(run, handler)
 
-    def _later(self, ms: float, call: Callable[[], object]) -> None:
+    def _schedule_handler(self, ms: float, call: Callable[[], object]) -> None:
         """Schedule a pin or timer handler. Unlike a task, it also runs while the app sleeps."""
 
         def handler() -> None:
@@ -387,9 +401,12 @@ class SimulatedPlatform:
         if number:
             self._sources = self._node.modules()
             app = app_files.load(files, number)
-            return list(self._sources), app_files.AppFileSystem(app).files_at < app.total
-        # Only the built-in app's data files are flashed: its source may be too large for a bundle.
-        self._sources, packed = split_app(self._own)
+            has_data_files = app_files.AppFileSystem(app).files_at < app.total
+            return list(self._sources), has_data_files
+
+        # Number 0 is the built-in app. Only its data files are written to flash, because its source
+        # may be too large for a bundle.
+        self._sources, packed = split_app(self._builtin_app)
         if packed:
             files.put(app_files.FLASHED, app_files.file_data(b"app 0\n" + packed))
         return list(self._sources), bool(packed)
@@ -436,7 +453,7 @@ class SimulatedPlatform:
             now_us=lambda: node.clock.began_us,
             uptime_us=node.clock.began_us - circuit.woke_us,
             unix_offset_us=lambda: node.world.unix_offset_us,
-            later=self._later,
+            later=self._schedule_handler,
             run_handlers=lambda: self._run_handlers(run),
             sleep_ms=self._sleep_ms,
             on_output=self._set_output,
@@ -454,12 +471,12 @@ class SimulatedPlatform:
         # never does, so they are unwound now, on a halted chip.
         self._chip.halted = GeneratorExit()
         self._chip.begin_step(self._modules.names, 0)
-        before = sys.gettrace()
+        host_trace = sys.gettrace()
         for unwind in (self._resume_tasks, self._step_loop):
             with contextlib.suppress(BaseException):
                 unwind()
 
-        sys.settrace(before)
+        sys.settrace(host_trace)
         self._loop.close()
         circuit = self._circuit
         parts = self._chip.parts

@@ -95,8 +95,8 @@ class Circuit:
         """Let the user's hardware see the outputs, and report the edges since the last call."""
         for pin in list(self.drivers):
             self.driven(pin)
-        for pin, (before, on_edge) in self._watchers.items():
-            if (level := self.level(pin)) != before:
+        for pin, (last_level, on_edge) in self._watchers.items():
+            if (level := self.level(pin)) != last_level:
                 self._watchers[pin] = level, on_edge
                 on_edge(level)
 

@@ -44,7 +44,7 @@ _LINE_US = 10  # A real chip executes about 100 lines per ms.
 # In each step, this much of the app's execution costs no simulated time, because it fits in the
 # interval between steps.
 _FREE_US = 10_000
-OURS = ("raftnow.raft.", "raftnow.firmware.")  # the parts of raftnow that a board has
+BOARD_PACKAGES = ("raftnow.raft.", "raftnow.firmware.")  # the parts of raftnow that a board has
 _CHECKPOINT = "__checkpoint__"  # the name of FakeChip.checkpoint in an app
 
 
@@ -125,7 +125,7 @@ class FakeChip:
             "uptime_us": node.uptime_us,
             "high_pins": [pin for pin, out in circuit.outputs.items() if out.get("level") == 1],
         }
-        self.words: dict = {}
+        self.words: dict = {}  # the contents of machine.mem32, which only virtual boards fill
         self.parts: dict[int, dict] = {}  # pin -> the peripheral (lamp, button, ...) at that pin
         self.held_us = 0  # how long this step has blocked the node
         self.interrupts = 0  # number of times that Blocked was raised during this step
@@ -138,10 +138,10 @@ class FakeChip:
         self.busy_at: list[tuple[str, int]] = []  # the app's `frames` when it was last checked
         self._slice_began_us = 0  # the value of `busy_us` when the time slice began
         self._timers: dict[int, Callable] = {}  # the number of a running timer -> its handler
-        self._waiting = 0  # the number of pin handlers that have not begun
+        self._pending_handlers = 0  # the number of pin handlers that have not begun
 
     def tell(self, message: dict) -> None:
-        """Handle a message from the fakes. Only changes of an output are recorded."""
+        """Record a fake's `message` that an output has changed. Other messages are ignored."""
         if "pin" not in message:
             return
         if "colours" in message:
@@ -150,44 +150,44 @@ class FakeChip:
             kind = "display"
         else:
             kind = "lamp"
-        self._put(kind, **message)
+        self._update_part(kind, **message)
         self.node.on_output(message)
 
-    def _put(self, kind: str, pin: int, **how: object) -> None:
-        """Record the state `how` of the part at `pin`. A part is named when it first appears."""
+    def _update_part(self, kind: str, pin: int, **state: object) -> None:
+        """Record the state `state` of the part at `pin`. A part is named when it first appears."""
         if pin in self.parts:
             name = self.parts[pin]["name"]
         elif kind == "display":
             name = kind  # The app's variable names the bus, not the display.
         else:
             name = name_in_caller(self.node.sources)
-        self.parts[pin] = {"kind": kind, "pin": pin, "name": name, **how}
+        self.parts[pin] = {"kind": kind, "pin": pin, "name": name, **state}
 
-    def read_input(self, pin: int, kind: str, usual: float) -> float:
-        """Register an input of this `kind` at `pin`. Return its value, by default `usual`."""
+    def read_input(self, pin: int, kind: str, default: float) -> float:
+        """Register an input of this `kind` at `pin`. Return its value, by default `default`."""
         if pin in self.circuit.drivers:
             value = self.circuit.driven(pin)
-            return usual if value is None else value
-        value = type(usual)(self.circuit.user_inputs.get(pin, usual))
-        self._put(kind, pin, value=value)
+            return default if value is None else value
+        value = type(default)(self.circuit.user_inputs.get(pin, default))
+        self._update_part(kind, pin, value=value)
         return value
 
     def set_pad(self, pin: int, output: float | None, pull: int) -> None:
         """Set a pin (Circuit.pads). As on a chip, the handlers that this triggers run at once."""
         self.circuit.pads[pin] = output, pull
         self.circuit.settle()
-        if self._waiting:
+        if self._pending_handlers:
             self.node.run_handlers()
 
     def interrupt(self, handler: Callable[[Any], object], pin: Any) -> None:
         """Schedule `handler(pin)`, unless the scheduler's queue is full."""
 
         def run() -> None:
-            self._waiting -= 1
+            self._pending_handlers -= 1
             handler(pin)
 
-        if self._waiting < _SCHEDULER_DEPTH:
-            self._waiting += 1
+        if self._pending_handlers < _SCHEDULER_DEPTH:
+            self._pending_handlers += 1
             self.node.later(0, run)
 
     def explain(self, text: str, advice: str) -> str:
@@ -195,22 +195,22 @@ class FakeChip:
         return f"{text}: {advice} {stdlib.HOW_TO_SUPPLY}"
 
     def start_timer(
-        self, number: int, period_ms: int, is_periodic: bool, callback: Callable, timer: object
+        self, timer_id: int, period_ms: int, is_periodic: bool, callback: Callable, timer: object
     ) -> None:
-        """Start or restart the timer `number`, which calls `callback(timer)` when it expires."""
+        """Start or restart the timer `timer_id`, which calls `callback(timer)` when it expires."""
 
-        def ring() -> None:
+        def expire() -> None:
             # Do nothing if the timer has been stopped or restarted since this call was scheduled.
-            if self._timers.get(number) is ring:
+            if self._timers.get(timer_id) is expire:
                 if is_periodic:
-                    self.node.later(period_ms, ring)
+                    self.node.later(period_ms, expire)
                 callback(timer)
 
-        self._timers[number] = ring
-        self.node.later(period_ms, ring)
+        self._timers[timer_id] = expire
+        self.node.later(period_ms, expire)
 
-    def stop_timer(self, number: int) -> None:
-        self._timers.pop(number, None)
+    def stop_timer(self, timer_id: int) -> None:
+        self._timers.pop(timer_id, None)
 
     def ticks_us(self) -> int:
         return self.node.now_us() + self.held_us
@@ -263,6 +263,7 @@ class FakeChip:
         return self._on_line if frame.f_code.co_filename in self._app_files else None
 
     def _on_line(self, frame: FrameType, event: str, argument: object) -> Callable:
+        """Charge the time of one line of the app. Beyond _FREE_US, that time blocks the node."""
         if self.busy_us >= _FREE_US:
             self.held_us += _LINE_US
         self._spend(_LINE_US)
@@ -284,9 +285,9 @@ class FakeChip:
 
     def _spend(self, us: int) -> None:
         """Let `us` pass in the step, and check the app as often as a board's timer does."""
-        is_due = us >= self._until_watch_us()
+        is_check_due = us >= self._until_watch_us()
         self.busy_us += us
-        if not is_due or self.runner is None:
+        if not is_check_due or self.runner is None:
             return
         if self.halted is not None:
             raise self.halted
@@ -319,11 +320,13 @@ class StandardOutput:
 
     def __init__(self, print_line: Callable[[str], object]) -> None:
         self._print_line = print_line
-        self._begun = ""
+        self._partial_line = ""
 
     def write(self, text: str | bytes) -> int:
-        self._begun += text if isinstance(text, str) else bytes(text).decode(errors="replace")
-        *lines, self._begun = self._begun.split("\n")
+        self._partial_line += (
+            text if isinstance(text, str) else bytes(text).decode(errors="replace")
+        )
+        *lines, self._partial_line = self._partial_line.split("\n")
         for line in lines:
             self._print_line(line)
         return len(text)
@@ -342,11 +345,11 @@ class Modules:
         self.names = {name + ".py" for name in self._sources}
         self._chip = chip
         self._stdout = StandardOutput(on_output)
-        self._supplied = chip.circuit.modules
+        self._user_fakes = chip.circuit.modules
         self._files = FileSystem(chip.node.files, chip.sleep_us, lambda: chip.halted is None)
-        own = {"__import__": self._import, "print": self._print, "open": self._files.open}
-        own[_CHECKPOINT] = chip.checkpoint
-        self._builtins = stdlib.builtins_of_app() | own | self._supplied_in(subset.BUILTINS)
+        overrides = {"__import__": self._import, "print": self._print, "open": self._files.open}
+        overrides[_CHECKPOINT] = chip.checkpoint
+        self._builtins = stdlib.builtins_of_app() | overrides | self._user_fakes_in(subset.BUILTINS)
         self._loaded: dict[str, Any] = {"_chip": chip}
         self._load_time()
 
@@ -372,22 +375,27 @@ class Modules:
         """Import and return the module `name`. Exceptions from its code propagate."""
         if name in subset.RADIO_MODULES:
             raise ImportError(NO_ESPNOW)
-        if name in self._supplied:
-            return self._supplied[name]
+        if name in self._user_fakes:
+            return self._user_fakes[name]
         if name in self._loaded:
             return self._loaded[name]
-        if self._is_own(name):
-            return self._load_own(name)
+        if self._is_app_module(name):
+            return self._load_app_module(name)
 
         fake_path = FAKES / f"{name}.py"
         if fake_path.exists():
-            return self._run(_module(name, **self._library(name)), _compile(fake_path))
-        if name == "raftnow" or (name + ".").startswith(OURS):
+            return self._run(_module(name, **self._library_contents(name)), _compile(fake_path))
+        if name == "raftnow" or (name + ".").startswith(BOARD_PACKAGES):
             return importlib.import_module(name)
         if (full_name := subset.module_named(name)) not in (None, name):
             return self.load(full_name)  # The app has used a legacy name, such as `ujson`.
 
-        names = self._library(name) | self._chip.networking.contents(name) | self._supplied_in(name)
+        # No file implements this module, so assemble it from single names.
+        names = (
+            self._library_contents(name)
+            | self._chip.networking.contents(name)
+            | self._user_fakes_in(name)
+        )
         if not (names or full_name):
             raise ImportError(stdlib.why_no_module(name))
         module = _module(name, **names)
@@ -397,7 +405,7 @@ class Modules:
             setattr(self.load(package), child, module)
         return module
 
-    def _library(self, name: str) -> dict[str, Any]:
+    def _library_contents(self, name: str) -> dict[str, Any]:
         """Return the contents of a module that needs no hardware, or {} if there is none."""
         if name == "framebuf":
             return stdlib.offered(name, vars(framebuf))
@@ -405,7 +413,7 @@ class Modules:
             new_wlan = partial(WLAN, self._chip.networking)
             return {"WLAN": runner.guard_wlan(new_wlan, self._chip.sleep_ms)}
         if name == "os":
-            names = {each: getattr(self._files, each) for each in dir(self._files)}
+            names = {attribute: getattr(self._files, attribute) for attribute in dir(self._files)}
             names |= {"urandom": self._chip.node.random.randbytes, "uname": lambda: stdlib.UNAME}
             return stdlib.offered(name, names)
 
@@ -417,17 +425,21 @@ class Modules:
     def _schedule(self, call: Callable[[Any], object], argument: object) -> None:
         self._chip.node.later(0, lambda: call(argument))
 
-    def _supplied_in(self, name: str) -> dict[str, Any]:
+    def _user_fakes_in(self, name: str) -> dict[str, Any]:
         """Return the user's fakes of single names in the module `name`."""
-        paths = {key.rpartition("."): fake for key, fake in self._supplied.items()}
-        return {child: fake for (parent, _, child), fake in paths.items() if parent == name}
+        fakes = {}
+        for dotted_name, fake in self._user_fakes.items():
+            module, _, attribute = dotted_name.rpartition(".")
+            if module == name:
+                fakes[attribute] = fake
+        return fakes
 
-    def _is_own(self, name: str) -> bool:
+    def _is_app_module(self, name: str) -> bool:
         """Return True if `name` is a module or a package of the app."""
         path = name.replace(".", "/") + "/"
         return any((source + "/").startswith(path) for source in self._sources)
 
-    def _load_own(self, name: str) -> ModuleType:
+    def _load_app_module(self, name: str) -> ModuleType:
         package, _, child = name.rpartition(".")
         parent = self.load(package) if package else None
         if name in self._loaded:  # Loading the package may have imported this module.
@@ -456,7 +468,7 @@ class Modules:
         except BaseException:
             del self._loaded[module.__name__]
             raise
-        vars(module).update(self._supplied_in(module.__name__))
+        vars(module).update(self._user_fakes_in(module.__name__))
         return module
 
     def _import(
@@ -482,8 +494,9 @@ class Modules:
         for child in fromlist:
             if hasattr(module, child):
                 continue
-            if self._is_own(name + "." + child) or subset.module_named(name + "." + child):
-                setattr(module, child, self.load(name + "." + child))
+            submodule = f"{name}.{child}"
+            if self._is_app_module(submodule) or subset.module_named(submodule):
+                setattr(module, child, self.load(submodule))
             elif stand_in := stdlib.stand_in(name, child):
                 setattr(module, child, stand_in)
         return module

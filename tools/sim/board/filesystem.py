@@ -88,7 +88,7 @@ class FileSystem:
             return _IS_FOLDER
         raise os_error(errno.ENOENT)
 
-    def _folder(self, name: str) -> str:
+    def _require_folder(self, name: str) -> str:
         """Return `name` if it is a folder, or else raise OSError."""
         if self._kind(name) != _IS_FOLDER:
             raise os_error(_NOT_FOLDER)
@@ -96,7 +96,7 @@ class FileSystem:
 
     def _is_new(self, name: str) -> bool:
         """Return True if `name` does not exist yet. Raises OSError if its folder is missing."""
-        self._folder(posixpath.dirname(name))
+        self._require_folder(posixpath.dirname(name))
         return name != "" and name not in self._files.contents and name not in self._files.folders
 
     def _save(self, name: str, data: bytes, written: int) -> None:
@@ -108,25 +108,26 @@ class FileSystem:
 
     def open(self, file: str, mode: str = "r", *ignored: object, **options: object) -> "File":
         name = self._name(file)
-        if not self._is_new(name):
-            if "x" in mode:
-                raise os_error(errno.EEXIST)
-            if self._kind(name) == _IS_FOLDER:
-                raise os_error(errno.EISDIR)
-        elif not set(mode) & set("wax"):
-            raise os_error(errno.ENOENT)
-        elif self._has_power():
-            self._files.put(name, b"")
+        if self._is_new(name):
+            may_create = any(letter in mode for letter in "wax")
+            if not may_create:
+                raise os_error(errno.ENOENT)
+            if self._has_power():
+                self._files.put(name, b"")
+        elif "x" in mode:
+            raise os_error(errno.EEXIST)
+        elif self._kind(name) == _IS_FOLDER:
+            raise os_error(errno.EISDIR)
         return File(self._files, name, mode, self._save)
 
     def getcwd(self) -> str:
         return self._cwd
 
     def chdir(self, path: str) -> None:
-        self._cwd = "/" + self._folder(self._name(path))
+        self._cwd = "/" + self._require_folder(self._name(path))
 
     def ilistdir(self, path: str = "") -> Iterator[tuple[str, int, int, int]]:
-        folder = self._folder(self._name(path))
+        folder = self._require_folder(self._name(path))
         files = self._files
         entries = []
         for name in sorted([*files.contents, *files.folders]):
@@ -140,12 +141,13 @@ class FileSystem:
 
     def stat(self, path: str) -> tuple[int, ...]:
         name = self._name(path)
-        return self._kind(name), 0, 0, 0, 0, 0, len(self._files.contents.get(name, b"")), 0, 0, 0
+        size = len(self._files.contents.get(name, b""))
+        return self._kind(name), 0, 0, 0, 0, 0, size, 0, 0, 0
 
     def statvfs(self, path: str) -> tuple[int, ...]:
-        total = self._files.capacity_kb // 4
-        free = max(0, self._files.space()) // _BLOCK
-        return _BLOCK, _BLOCK, total, free, free, 0, 0, 0, 0, 255
+        total_blocks = self._files.capacity_kb * 1024 // _BLOCK
+        free_blocks = max(0, self._files.space()) // _BLOCK
+        return _BLOCK, _BLOCK, total_blocks, free_blocks, free_blocks, 0, 0, 0, 0, 255
 
     def mkdir(self, path: str) -> None:
         if not self._is_new(self._name(path)):
@@ -172,7 +174,8 @@ class FileSystem:
             self.remove(new_path)
 
         def moved(name: str) -> str:
-            return new + name[len(old) :] if (name + "/").startswith(old + "/") else name
+            is_affected = name == old or name.startswith(old + "/")
+            return new + name.removeprefix(old) if is_affected else name
 
         for name in list(files.contents):
             files.contents[moved(name)] = files.contents.pop(name)
@@ -231,7 +234,8 @@ class File:
 
     def write(self, data: Any) -> int:
         data = data.encode() if isinstance(data, str) else bytes(memoryview(data))
-        if not set(self._mode) & set("wax+"):
+        is_writable = any(letter in self._mode for letter in "wax+")
+        if not is_writable:
             raise os_error(errno.EBADF)
         if self._written + len(data) > self._files.space():
             raise os_error(FULL)

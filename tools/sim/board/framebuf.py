@@ -66,7 +66,7 @@ class _Canvas:
             shift = 8 - self.bits - shift
         return y * self.row_bytes + offset, shift
 
-    def _stored(self, colour: int) -> int:
+    def _pixel_bits(self, colour: int) -> int:
         """Return the bits of a pixel with this `colour`."""
         if self.bits == 1:
             return 1 if colour else 0
@@ -84,7 +84,7 @@ class _Canvas:
         if not (0 <= x < self.width and 0 <= y < self.height):
             return
         at, shift = self._locate(x, y)
-        colour = self._stored(colour)
+        colour = self._pixel_bits(colour)
         if self.format == RGB565:
             self.data[at : at + 2] = colour.to_bytes(2, "little")
         else:
@@ -94,8 +94,9 @@ class _Canvas:
         columns = range(max(0, x), min(self.width, x + width))
         rows = range(max(0, y), min(self.height, y + height))
         # Apps often fill the whole buffer, so that case has a fast path.
-        if len(columns) * len(rows) * self.bits == 8 * self.size:
-            word = self._stored(colour)
+        covers_buffer = len(columns) * len(rows) * self.bits == 8 * self.size
+        if covers_buffer:
+            word = self._pixel_bits(colour)
             # The multiplication repeats the pixel's bits until they fill 16 bits.
             pattern = (word * (0xFFFF // self.mask)).to_bytes(2, "little")
             self.data[: self.size] = (pattern * self.size)[: self.size]
@@ -108,12 +109,12 @@ class _Canvas:
         """Draw Bresenham's line: at each step, the nearest pixel, with ties towards the end."""
         steps = max(abs(x2 - x1), abs(y2 - y1), 1)
 
-        def along(start: int, end: int, step: int) -> int:
+        def interpolate(start: int, end: int, step: int) -> int:
             distance = (2 * step * abs(end - start) + steps) // (2 * steps)
             return start + distance if end > start else start - distance
 
         for step in range(steps + 1):
-            self.put(along(x1, x2, step), along(y1, y2, step), colour)
+            self.put(interpolate(x1, x2, step), interpolate(y1, y2, step), colour)
 
 
 def _arc(a: int, b: int) -> list[tuple[int, int]]:
@@ -184,21 +185,23 @@ class FrameBuffer:
     def ellipse(
         self, x: int, y: int, xr: int, yr: int, c: int, f: bool = False, m: int = 15, /
     ) -> None:
+        """Draw an ellipse in colour `c`, filled if `f`. The bits of `m` select its quadrants."""
         x, y, xr, yr, c = map(index, (x, y, xr, yr, c))
         if xr or yr:
             points = _arc(xr, yr) + [(dx, dy) for dy, dx in _arc(yr, xr)]
         else:
             points = [(0, 0)]
 
-        for bit, (right, down) in enumerate(_QUADRANTS):
+        for bit, (x_sign, y_sign) in enumerate(_QUADRANTS):
             if not m & (1 << bit):
                 continue
             for dx, dy in points:
-                left = min(0, right * dx) if f else right * dx
+                left = min(0, x_sign * dx) if f else x_sign * dx
                 width = dx + 1 if f else 1
-                self._framebuf_canvas.fill_rect(x + left, y + down * dy, width, 1, c)
+                self._framebuf_canvas.fill_rect(x + left, y + y_sign * dy, width, 1, c)
 
     def poly(self, x: int, y: int, coords: Any, c: int, f: bool = False, /) -> None:
+        """Draw a polygon in colour `c`, filled if `f`. Its `coords` are relative to (x, y)."""
         canvas = self._framebuf_canvas
         numbers = memoryview(coords).tolist()
         x, y, c = map(index, (x, y, c))
@@ -217,9 +220,9 @@ class FrameBuffer:
                     # Compute the crossing in 1/32 of a pixel, and then round it.
                     fine = 32 * x1 + _divide(32 * (x2 - x1) * (row - y1), y2 - y1)
                     crossings.append(_divide(fine + 16, 32))
-                elif row == y1 == y2:
+                elif row == y1 == y2:  # The edge is horizontal.
                     canvas.line(x + x1, y + row, x + x2, y + row, c)
-                elif row == max(y1, y2):
+                elif row == max(y1, y2):  # The edge ends here: draw its lowest pixel.
                     canvas.put(x + (x1 if y1 > y2 else x2), y + row, c)
             crossings.sort()
             for left, right in zip(crossings[::2], crossings[1::2], strict=True):

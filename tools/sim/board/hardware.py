@@ -117,15 +117,17 @@ class Board:
                 "chip, call `board.set_chip` first"
             )
 
-    def _add_control(self, name: str, value: float, **how: object) -> Callable[[], float]:
+    def _add_control(self, name: str, value: float, **properties: object) -> Callable[[], float]:
         controls = self._circuit.controls
         user_inputs = self._circuit.user_inputs
         if not isinstance(name, str) or not name:
             raise TypeError(f"the name of a control must be a string, not {name!r}")
         if any(control["name"] == name for control in controls.values()):
             raise ValueError(f"{self.name} already has a control named {name!r}")
+
+        # A control has no real pin, so it gets the next negative number.
         pin = -1 - len(controls)
-        controls[pin] = {"pin": pin, "name": name, **how}
+        controls[pin] = {"pin": pin, "name": name, **properties}
         user_inputs[pin] = value
         return lambda: user_inputs[pin]
 

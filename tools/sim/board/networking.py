@@ -26,7 +26,7 @@ _ROUND_TRIPS_MS = 50
 _SOCKET_CALLS = 2
 _LIBRARY_CALLS = _SOCKET_CALLS + 2
 _NO_SUCH_HOST = -202
-_NOWHERE = ("0.0.0.0",) * 4
+_NO_ADDRESSES = ("0.0.0.0",) * 4
 _NETWORK = {
     "STA_IF": 0,
     "AP_IF": 1,
@@ -63,7 +63,7 @@ _SOCKET = {
 _SELECT = {"POLLIN": 1, "POLLOUT": 4, "POLLERR": 8, "POLLHUP": 16}
 
 
-def _nothing(*arguments: object, **options: object) -> None:
+def _do_nothing(*arguments: object, **options: object) -> None:
     pass
 
 
@@ -100,15 +100,18 @@ class Networking:
         return self.router is not None and self.router.has_address()
 
     def contents(self, module: str) -> dict[str, Any]:
-        """Return {name: value} of what `module` has for networks, except for `network.WLAN`."""
+        """Return the networking names of `module` as {name: value}, except for `network.WLAN`."""
         match module:
             case "network":
                 settings = {"hostname": "mpy-esp32", "country": "XX"}
                 return _NETWORK | {name: partial(_setting, settings, name) for name in settings}
             case "socket":
-                return _SOCKET | {"socket": self._bound(socket), "getaddrinfo": self._getaddrinfo}
+                return _SOCKET | {
+                    "socket": self._bind_class(socket),
+                    "getaddrinfo": self._getaddrinfo,
+                }
             case "select":
-                return _SELECT | {"poll": self._bound(poll), "select": self._select}
+                return _SELECT | {"poll": self._bind_class(poll), "select": self._select}
             case "asyncio":
                 return {"open_connection": self._open_connection, "start_server": _start_server}
             case "requests":
@@ -116,13 +119,13 @@ class Networking:
                 shortcuts = {method: partial(self._request, method) for method in methods}
                 return shortcuts | {"request": self._request}
             case "webrepl":
-                return {"start": _nothing, "stop": _nothing}
+                return {"start": _do_nothing, "stop": _do_nothing}
             case "umqtt.simple" | "umqtt.robust":
                 exception = type("MQTTException", (Exception,), {})
-                return {"MQTTClient": self._bound(MQTTClient), "MQTTException": exception}
+                return {"MQTTClient": self._bind_class(MQTTClient), "MQTTException": exception}
         return {}
 
-    def _bound(self, kind: type) -> type:
+    def _bind_class(self, kind: type) -> type:
         """Return a subclass of `kind` for this node, from which an app may derive its own."""
         return type(kind.__name__, (kind,), {"_network": self, "__module__": kind.__module__})
 
@@ -142,45 +145,48 @@ class Networking:
             return True
         return not (network.has_internet or _is_local(host))
 
-    def time_out(self, seconds: float | None, calls: int, is_limited: bool = True) -> NoReturn:
+    def time_out(
+        self, timeout_s: float | None, library_calls: int, is_limited: bool = True
+    ) -> NoReturn:
         """Wait on a socket that gets no answer, and then raise OSError.
 
-        `seconds` is the socket's timeout. With None, the wait never ends, unless `is_limited` is
-        set and the app holds a lock. `calls` is passed on to `sleep_ms`.
+        `timeout_s` is the socket's timeout. With None, the wait never ends, unless `is_limited` is
+        set and the app holds a lock. `library_calls` is passed on to `sleep_ms`.
         """
-        error = os_error(errno.EAGAIN if seconds == 0 else errno.ETIMEDOUT)
-        if seconds is None and is_limited and self.holds_lock():
+        error = os_error(errno.EAGAIN if timeout_s == 0 else errno.ETIMEDOUT)
+        if timeout_s is None and is_limited and self.holds_lock():
             error.strerror = NEEDS_TIMEOUT
-            self.sleep_ms(SOCKET_WAIT_MS, calls)
-        elif seconds is None:
-            self.sleep_ms(_FOREVER_US // 1000, calls)
-        elif seconds:
-            self.sleep_ms(math.ceil(1000 * seconds), calls)
+            self.sleep_ms(SOCKET_WAIT_MS, library_calls)
+        elif timeout_s is None:
+            self.sleep_ms(_FOREVER_US // 1000, library_calls)
+        elif timeout_s:
+            self.sleep_ms(math.ceil(1000 * timeout_s), library_calls)
         raise error
 
-    def look_up(self, host: str, calls: int) -> None:
-        """Wait and raise as a board does if `host` is a name, and DNS is silent."""
+    def look_up(self, host: str, library_calls: int) -> None:
+        """Imitate a DNS lookup of `host`. If the name server is unreachable, wait and raise."""
         if self.router is None or is_ip_address(host) or not self.is_silent(host):
             return
+        # If a test has silenced only this server, its name still resolves.
         if host not in self.router.network.silent_servers:
-            self.sleep_ms(DNS_TRIES * TRY_MS, calls)
+            self.sleep_ms(DNS_TRIES * TRY_MS, library_calls)
             raise os_error(_NO_SUCH_HOST)
 
-    def connect(self, host: str, seconds: float | None, calls: int) -> NoReturn:
-        """Fail to connect to `host`, with a timeout of `seconds`."""
-        self.look_up(host, calls)
+    def connect(self, host: str, timeout_s: float | None, library_calls: int) -> NoReturn:
+        """Fail to connect to `host`, with a timeout of `timeout_s`."""
+        self.look_up(host, library_calls)
         if not self.is_silent(host):
             self.refuse()
-        if seconds == 0:
+        if timeout_s == 0:
             raise os_error(errno.EINPROGRESS)
-        self.time_out(seconds, calls)
+        self.time_out(timeout_s, library_calls)
 
-    def ask_time_server(self, host: str, seconds: float) -> None:
+    def ask_time_server(self, host: str, timeout_s: float) -> None:
         """Wait for an NTP server, the only kind of server that answers. Raises OSError."""
         if not self.is_connected():
             raise os_error(errno.EHOSTUNREACH if is_ip_address(host) else _NO_SUCH_HOST)
         if self.is_silent(host):
-            self.connect(host, seconds, _LIBRARY_CALLS)
+            self.connect(host, timeout_s, _LIBRARY_CALLS)
         self.sleep_ms(_ROUND_TRIPS_MS, _LIBRARY_CALLS)
 
     def _getaddrinfo(self, host: str | bytes, port: int, *others: object) -> list[tuple]:
@@ -231,7 +237,7 @@ class WLAN:
     SEC_OPEN = 0
     SEC_WPA2 = 3
     SEC_WPA_WPA2 = 4
-    active = _nothing
+    active = _do_nothing
 
     def __init__(self, network: Networking, interface: int) -> None:
         self._network = network
@@ -248,6 +254,7 @@ class WLAN:
         self._addresses: tuple[str, ...] = ()  # the addresses that the app has set
 
     def config(self, *names: str, **values: Any) -> Any:
+        """Get one setting, as in `config("mac")`, or set several, as in `config(pm=0)`."""
         if not names:
             if self._network.router and not self._is_ap:
                 # The Wi-Fi driver raises an error if it is connecting.
@@ -267,13 +274,14 @@ class WLAN:
         if self._addresses:
             return self._addresses
         if not (self._is_ap or self._network.is_connected()):
-            return _NOWHERE
-        own = "192.168.4.1" if self._is_ap else f"10.0.0.{1 + self._network.mac[5]}"
-        return own, "255.255.255.0", "10.0.0.1", "10.0.0.1"
+            return _NO_ADDRESSES
+        address = "192.168.4.1" if self._is_ap else f"10.0.0.{1 + self._network.mac[5]}"
+        router = "10.0.0.1"  # The router is both the gateway and the name server.
+        return address, "255.255.255.0", router, router
 
     def ipconfig(self, *names: str, **values: object) -> Any:
-        own, mask, gateway, _ = self.ifconfig() or _NOWHERE
-        known = {"addr4": (own, mask), "gw4": gateway, "has_dhcp4": own != _NOWHERE[0]}
+        address, mask, gateway, _ = self.ifconfig() or _NO_ADDRESSES
+        known = {"addr4": (address, mask), "gw4": gateway, "has_dhcp4": address != _NO_ADDRESSES[0]}
         return known[names[0]] if names else None
 
     def isconnected(self) -> bool:
@@ -302,7 +310,7 @@ class socket:
     """A socket that never has a peer."""
 
     _network: Networking
-    bind = listen = setsockopt = close = _nothing
+    bind = listen = setsockopt = close = _do_nothing
 
     def __init__(self, family: int = 2, kind: int = 1, protocol: int = 0) -> None:
         self._is_udp = kind == _SOCKET["SOCK_DGRAM"]
@@ -339,7 +347,7 @@ class poll:
     """A poller for which nothing is ever ready."""
 
     _network: Networking
-    register = unregister = modify = _nothing
+    register = unregister = modify = _do_nothing
 
     def poll(self, ms: int = -1, flags: int = 0) -> list:
         self._network.wait(ms / 1000)
@@ -353,7 +361,7 @@ class MQTTClient:
 
     _network: Networking
     sock = None
-    set_callback = set_last_will = _nothing
+    set_callback = set_last_will = _do_nothing
 
     def __init__(self, client_id: object, server: str, *others: object, **options: object) -> None:
         self.server = server

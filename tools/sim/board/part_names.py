@@ -8,6 +8,7 @@ import ast
 import inspect
 from collections.abc import Mapping
 from functools import lru_cache
+from traceback import walk_stack
 
 from raftnow.tools.app.source import parse
 
@@ -18,8 +19,7 @@ def name_in_caller(sources: Mapping[str, bytes]) -> str:
     The app's running calls are searched from the innermost one outwards. `sources` is the app, as
     {module path: source}.
     """
-    frame = inspect.currentframe()
-    while frame := frame and frame.f_back:
+    for frame, _ in walk_stack(inspect.currentframe()):
         source = sources.get(frame.f_code.co_filename.removesuffix(".py"))
         if source is not None:
             # Find where the running call ends. `f_lasti` counts bytes, and an instruction has two.
@@ -37,12 +37,7 @@ def _call_names(source: bytes) -> dict[tuple[int | None, int | None], str]:
     # object rather than that of the assigned variable.
     for node in ast.walk(parse(source)):
         if isinstance(node, ast.Assign):
-            target = node.targets[0]
-            value = node.value
-            pairs = [(target, value)]
-            if isinstance(target, ast.Tuple) and isinstance(value, ast.Tuple):
-                pairs = zip(target.elts, value.elts, strict=False)
-            for target, value in pairs:
+            for target, value in _assigned_pairs(node):
                 for call in ast.walk(value):
                     if isinstance(call, ast.Call):
                         names[call.end_lineno, call.end_col_offset] = _name(target)
@@ -50,6 +45,15 @@ def _call_names(source: bytes) -> dict[tuple[int | None, int | None], str]:
             if node.func.attr.islower():  # This is a method, not a class like `machine.Pin`.
                 names[node.end_lineno, node.end_col_offset] = _name(node.func.value)
     return names
+
+
+def _assigned_pairs(assignment: ast.Assign) -> list[tuple[ast.expr, ast.expr]]:
+    """Return the (target, value) pairs of `assignment`. There are two in `a, b = x, y`."""
+    target = assignment.targets[0]
+    value = assignment.value
+    if isinstance(target, ast.Tuple) and isinstance(value, ast.Tuple):
+        return list(zip(target.elts, value.elts, strict=False))
+    return [(target, value)]
 
 
 def _name(node: ast.expr) -> str:

@@ -30,8 +30,8 @@ UNAME = collections.namedtuple("uname", "sysname nodename release version machin
 _FREE_HEAP = 100_000
 _LOG_LEVELS = ("NONE", "ERROR", "WARNING", "INFO", "DEBUG", "VERBOSE")
 # CPython's modules of these names behave as those of a board do.
-_ALIKE = ("array", "binascii", "cmath", "hashlib", "heapq", "io", "json", "math", "re")
-_ALIKE_IN_ASYNCIO = (
+_SAME_AS_CPYTHON = ("array", "binascii", "cmath", "hashlib", "heapq", "io", "json", "math", "re")
+_ASYNCIO_SAME_AS_CPYTHON = (
     "CancelledError",
     "TimeoutError",
     "Event",
@@ -70,7 +70,10 @@ def why_absent(owner: str, name: str) -> str | None:
     is_opaque = subset.module_named(owner) and not subset.names_in(owner)
     if name not in subset.names_in(owner) and not is_opaque:
         return None
-    return not_simulated(f"{owner}.{name}", "" if subset.module_named(owner) else owner)
+
+    # The user can supply a fake of one name in a module, but a class only as a whole.
+    path = f"{owner}.{name}"
+    return not_simulated(path, supplied=path if subset.module_named(owner) else owner)
 
 
 class _NotSimulated(type):
@@ -113,13 +116,17 @@ def why_no_module(name: str) -> str:
 
 
 def explain(error: BaseException | None) -> None:
-    """If an app has failed for lack of a name, make `error` say whether a board has that name."""
+    """If `error` is about a missing name, reword it to say whether a real board has that name."""
     why = None
     if isinstance(error, NameError) and hasattr(builtins, error.name or ""):
         why = why_absent(subset.BUILTINS, error.name or "")
     elif isinstance(error, AttributeError) and error.name:
         value = error.obj
-        owners = [value.__name__] if isinstance(value, ModuleType) else map(_owner, _classes(value))
+        owners = (
+            [value.__name__]
+            if isinstance(value, ModuleType)
+            else map(_name_in_subset, _classes(value))
+        )
         for owner in owners:
             why = why_absent(owner, error.name)
             if why:
@@ -133,7 +140,7 @@ def _classes(value: object) -> tuple[type, ...]:
     return (value if isinstance(value, type) else type(value)).__mro__
 
 
-def _owner(kind: type) -> str:
+def _name_in_subset(kind: type) -> str:
     """Return the name under which `subset` may list the class `kind`."""
     module = "machine" if kind.__module__ in ("_buses", "_pin") else kind.__module__
     if module.endswith(".networking"):
@@ -171,7 +178,9 @@ def contents(
     names: dict[str, Any]
     match name:
         case "asyncio":
-            names = {each: getattr(asyncio, each) for each in _ALIKE_IN_ASYNCIO} | _ASYNCIO
+            names = {
+                attribute: getattr(asyncio, attribute) for attribute in _ASYNCIO_SAME_AS_CPYTHON
+            } | _ASYNCIO
         case "builtins":
             names = dict(built_in)
         case "collections":
@@ -179,7 +188,7 @@ def contents(
         case "errno":
             names = vars(errno) | {"errorcode": dict(errno.errorcode)}
         case "esp":
-            names = {"osdebug": _nothing, "flash_size": lambda: partitions.MIN_FLASH_BYTES}
+            names = {"osdebug": _do_nothing, "flash_size": lambda: partitions.MIN_FLASH_BYTES}
             names |= {"LOG_" + level: number for number, level in enumerate(_LOG_LEVELS)}
         case "esp32":
             names = {"Partition": Partition, "HEAP_EXEC": 1, "HEAP_DATA": 4}
@@ -187,27 +196,30 @@ def contents(
             # The first temperature is in °C, and the second in °F.
             names |= {"mcu_temperature": lambda: 40, "raw_temperature": lambda: 104}
         case "gc":
-            names = dict.fromkeys(("collect", "disable", "enable", "threshold"), _nothing)
+            names = dict.fromkeys(("collect", "disable", "enable", "threshold"), _do_nothing)
             names |= dict.fromkeys(("mem_alloc", "mem_free"), lambda: _FREE_HEAP)
             names["isenabled"] = lambda: True
         case "machine":
-            names = {"idle": _nothing, "disable_irq": lambda: 0, "enable_irq": _nothing}
+            names = {"idle": _do_nothing, "disable_irq": lambda: 0, "enable_irq": _do_nothing}
         case "micropython":
             names = {"const": _unchanged, "schedule": schedule}
-            names |= dict.fromkeys(("alloc_emergency_exception_buf", "mem_info"), _nothing)
+            names |= dict.fromkeys(("alloc_emergency_exception_buf", "mem_info"), _do_nothing)
         case "random":
-            names = {each: getattr(random, each) for each in subset.names_in(name)}
+            names = {attribute: getattr(random, attribute) for attribute in subset.names_in(name)}
         case "struct":  # MicroPython's `unpack` accepts a longer buffer, and drivers rely on that
-            names = {each: _like_boards(getattr(struct, each)) for each in subset.STRUCT_FUNCTIONS}
+            names = {
+                attribute: _adapt_struct_function(getattr(struct, attribute))
+                for attribute in subset.STRUCT_FUNCTIONS
+            }
             names["unpack"] = names["unpack_from"]
         case "sys":
-            names = vars(sys) | _identity()
+            names = vars(sys) | _platform_identity()
             # The app gets its own `path` and `modules`, so that it cannot harm the host's.
             names |= {"path": [], "modules": {}}
             names["print_exception"] = lambda error, file=None: built_in["print"](
                 f"{type(error).__name__}: {error}", file=file
             )
-        case _ if name in _ALIKE:
+        case _ if name in _SAME_AS_CPYTHON:
             names = vars(importlib.import_module(name)) | {"open": built_in["open"]}
         case _:
             return {}
@@ -219,7 +231,7 @@ def offered(owner: str, names: Mapping[str, Any]) -> dict[str, Any]:
     return {name: names[name] for name in subset.names_in(owner) if name in names}
 
 
-def _identity() -> dict[str, object]:
+def _platform_identity() -> dict[str, object]:
     """Return the names in `sys` by which a library chooses its code for a board."""
     implementation = SimpleNamespace(name="micropython", version=(*subset.version(), ""))
     # These are the values in tests/golden/identity.txt.
@@ -237,11 +249,11 @@ def as_buffer(value: object) -> object:
     return value.encode() if isinstance(value, str) else value
 
 
-def _nothing(*arguments: object) -> None:
+def _do_nothing(*arguments: object) -> None:
     pass
 
 
-def _like_boards(function: Callable) -> Callable:
+def _adapt_struct_function(function: Callable) -> Callable:
     """Give a function of `struct` the formats, the sizes and the errors of a board."""
 
     def call(layout: str | bytes, *arguments: Any) -> Any:
@@ -274,11 +286,18 @@ class Partition:
 
     @classmethod
     def find(cls, type: int = TYPE_APP, subtype: int = 0xFF, label: str | None = None) -> list:
-        found = [one for one in cls._table.values() if subtype in (0xFF, one.subtype)]
-        return [cls(one.label) for one in found if one.type == type and label in (None, one.label)]
+        any_subtype = 0xFF
+        return [
+            cls(entry.label)
+            for entry in cls._table.values()
+            if entry.type == type
+            and subtype in (any_subtype, entry.subtype)
+            and label in (None, entry.label)
+        ]
 
     def info(self) -> tuple:
-        return *self._table[self._label], False
+        is_encrypted = False
+        return *self._table[self._label], is_encrypted
 
     def get_next_update(self) -> NoReturn:
         raise os_error(errno.ENOENT)  # The table has no partitions for updates.
@@ -292,7 +311,7 @@ class deque(collections.deque):
             raise TypeError(why)
         items, size, *flags = arguments
         super().__init__((), size)
-        self._is_checked = any(flag & 1 for flag in flags)
+        self._raises_when_full = any(flag & 1 for flag in flags)
         self.extend(items)
 
     def append(self, item: object, /) -> None:
@@ -308,7 +327,7 @@ class deque(collections.deque):
             self.append(item)
 
     def _check_room(self) -> None:
-        if self._is_checked and len(self) == self.maxlen:
+        if self._raises_when_full and len(self) == self.maxlen:
             raise IndexError("full")
 
 
@@ -369,9 +388,9 @@ async def _wait_for(aw: Any, timeout: float | None) -> Any:
         await asyncio.wait([task], timeout=timeout)
     finally:
         # `cancel` returns False if the task has already finished.
-        is_late = task.cancel()
+        has_timed_out = task.cancel()
 
-    if is_late:
+    if has_timed_out:
         await asyncio.wait([task])
         raise TimeoutError
     return task.result()
@@ -397,33 +416,33 @@ class Checks(ast.NodeTransformer):
     def visit_Attribute(self, node: ast.Attribute) -> ast.AST:
         self.generic_visit(node)
         if isinstance(node.ctx, ast.Load) and node.attr in subset.methods_of_hosts_only():
-            node.value = _tested(_ATTRIBUTE, node.value, node.attr)
+            node.value = _wrap_in_check(_ATTRIBUTE, node.value, node.attr)
         return node
 
     def visit_Call(self, node: ast.Call) -> ast.AST:
         self.generic_visit(node)
         keywords = [keyword.arg for keyword in node.keywords if keyword.arg]
         if keywords and isinstance(node.func, ast.Attribute):
-            node.func.value = _tested(_ATTRIBUTE, node.func.value, node.func.attr, *keywords)
+            node.func.value = _wrap_in_check(_ATTRIBUTE, node.func.value, node.func.attr, *keywords)
         if isinstance(node.func, ast.Name) and node.func.id == "memoryview":
-            node.args = [_tested(_BUFFER, value) for value in node.args]
+            node.args = [_wrap_in_check(_BUFFER, value) for value in node.args]
         return node
 
     def visit_AsyncFor(self, node: ast.AsyncFor) -> ast.AST:
         self.generic_visit(node)
-        node.iter = _tested(_ASYNC_FOR, node.iter)
+        node.iter = _wrap_in_check(_ASYNC_FOR, node.iter)
         return node
 
     def visit_Subscript(self, node: ast.Subscript) -> ast.AST:
         self.generic_visit(node)
         match node.slice:
             case ast.Slice(step=ast.Constant() | ast.UnaryOp(operand=ast.Constant()) as step):
-                node.value = _tested(_SLICE, node.value)
+                node.value = _wrap_in_check(_SLICE, node.value)
                 node.value.args.append(step)
         return node
 
 
-def _tested(test: str, value: ast.expr, *details: str) -> ast.Call:
+def _wrap_in_check(test: str, value: ast.expr, *details: str) -> ast.Call:
     """Return the expression `test(value, *details)`, which takes the place of `value`."""
     arguments = [value, *map(ast.Constant, details)]
     return ast.copy_location(ast.Call(ast.Name(test, ast.Load()), arguments, []), value)
@@ -434,22 +453,31 @@ def _check_attribute(value: object, name: str, *keywords: str) -> object:
 
     If the attribute is being called, `keywords` names the keyword arguments, which are checked too.
     """
-    for kind in _classes(value):
-        owner = subset.HOST_TYPES.get(kind)
-        if owner is not None:
-            # An app may have set an attribute of this name on an ordinary instance.
-            may_set = not isinstance(value, type | asyncio.BaseEventLoop)
-            is_own = may_set and name in getattr(value, "__dict__", ())
-            if is_own or not hasattr(kind, name):
-                break
-            if subset.lacks(owner, name):
-                raise AttributeError(subset.why_missing(owner, name))
-            if keywords and (why := subset.why_rejected(owner, name, None, keywords)):
-                raise TypeError(why)
-            break
-        if name in vars(kind):  # The app's own class defines the attribute.
-            break
+    kind = _builtin_class_providing(value, name)
+    if kind is None:
+        return value
+
+    owner = subset.HOST_TYPES[kind]
+    if subset.lacks(owner, name):
+        raise AttributeError(subset.why_missing(owner, name))
+    if keywords and (why := subset.why_rejected(owner, name, None, keywords)):
+        raise TypeError(why)
     return value
+
+
+def _builtin_class_providing(value: object, name: str) -> type | None:
+    """Return the class in subset.HOST_TYPES from which `value` gets the attribute `name`.
+
+    Return None if the attribute is the app's own, or does not exist.
+    """
+    for kind in _classes(value):
+        if kind in subset.HOST_TYPES:
+            is_plain_instance = not isinstance(value, type | asyncio.BaseEventLoop)
+            is_set_by_app = is_plain_instance and name in getattr(value, "__dict__", ())
+            return None if is_set_by_app or not hasattr(kind, name) else kind
+        if name in vars(kind):  # The app's own class defines the attribute.
+            return None
+    return None
 
 
 def _check_slice(value: object, step: object) -> object:

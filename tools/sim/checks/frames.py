@@ -17,7 +17,7 @@ _REPEATS_MAX = 40  # identical frames that a node may send per second: twice the
 # timeout.
 _ROUNDING_US = 2000
 _CLIENT_AGE_US = 2_000_000 + _ROUNDING_US  # the greatest age of an accepted client frame
-_KNOWN_US = 600_000_000  # how long a node relies on its estimate of a peer's clock
+_CLOCK_ESTIMATE_US = 600_000_000  # how long a node relies on its estimate of a peer's clock
 # A node may relay for this many heartbeats after a relay request. The request holds for 60, and the
 # node notices its expiry a little later.
 _RELAYS_BEATS = 70
@@ -37,7 +37,7 @@ _REPEAT_FIELDS = {
 }
 
 
-def _has_long_had_no_leader(node: SimulatedNode) -> bool:
+def _is_election_stuck(node: SimulatedNode) -> bool:
     """Return True if the election is stuck for `node`, which may then relay votes unasked."""
     silence_ms = node.clock_ms() - node.raft.leader_contact_ms
     return silence_ms > _STUCK_BEATS * node.config.settings.heartbeat_ms
@@ -54,9 +54,9 @@ class FrameChecks(Observer[SimulatedNode]):
         # This maps a node's id to the last frame that the node has accepted and not yet relayed.
         self._accepted = {}
         # This maps (node id, boot) to the node's clock when the node was last asked to relay.
-        self._asked_ms = {}
+        self._relay_requested_ms = {}
         self._jumped_us = 0  # sum of all clock jumps: a frame may appear newer by this much
-        self._lead_us = 0  # the most that a frame's `seq` was ahead of its sender's clock
+        self._seq_lead_us = 0  # the most that a frame's `seq` was ahead of its sender's clock
         self._second = 0
         self._reads = 0  # the number of reads since the first frame of this second
         self._repeat_counts = Counter()  # (node, type, contents) of the frames sent in this second
@@ -71,9 +71,9 @@ class FrameChecks(Observer[SimulatedNode]):
         # Receivers derive a frame's age from its `seq`. In a burst, `seq` runs ahead of the clock,
         # so frames look newer than they are. Record the largest lead as a tolerance.
         codec = node.running.transport.codec
-        self._lead_us = max(self._lead_us, 1000 * (codec.seq - codec.clock(codec.now_ms)))
+        self._seq_lead_us = max(self._seq_lead_us, 1000 * (codec.seq - codec.clock(codec.now_ms)))
         if original_of(frame) != frame:
-            self._check_copy(node, original_of(frame))
+            self._check_relaying(node, original_of(frame))
         elif message := self._world.message_of(frame):
             if message.type == HELLO:
                 self._checks.counts["hellos"] += 1
@@ -89,44 +89,51 @@ class FrameChecks(Observer[SimulatedNode]):
 
     def accepted(self, node: SimulatedNode, frame: bytes, message: Message) -> None:
         """Check that a `frame` accepted by `node` is neither too old nor a duplicate."""
+        # A frame that the checker no longer remembers counts as sent before the run began.
         sent_us, receivers = self._sent_at.get(frame, (-_CLIENT_AGE_US, set()))
-        # The age counts until the frame is read: the work after that can take any time.
-        age_us = self._world.real_us + node.radio.read_us - sent_us
-        # The sender's and the receiver's clocks may drift in opposite directions.
-        drift_us = 2 * self._drift_ppm * min(self._world.now_us, _KNOWN_US) // 1_000_000
-        if message.src >= FIRST_CLIENT_ID:
-            limit_us = _CLIENT_AGE_US
-        else:
-            limit_us = 1000 * node.config.settings.election_max_ms + _ROUNDING_US
-
-        tolerance_us = drift_us + self._jumped_us + self._lead_us
-        if age_us > limit_us + tolerance_us:
-            template = "node %d accepts a %s of node %d that is %d ms old"
-            facts = (node.id, TYPE_NAMES[message.type], message.src, age_us // 1000)
-            self._checks.broken("presence", template, *facts)
+        self._check_age(node, message, sent_us)
         if (node.id, node.boots) in receivers:
             template = "node %d accepts a %s of node %d twice"
             self._checks.broken(
                 "presence", template, node.id, TYPE_NAMES[message.type], message.src
             )
-
         receivers.add((node.id, node.boots))
-        self._accepted[node.id] = frame
-        is_stuck = message.type == VOTE_REQUEST and _has_long_had_no_leader(node)
-        if is_stuck or (message.type == RELAY_REQUEST and message.via == node.id):
-            self._asked_ms[node.id, node.boots] = node.clock_ms()
 
-    def _check_copy(self, node: SimulatedNode, frame: bytes) -> None:
-        """Check that `node` may pass a copy of `frame` to its radio."""
+        # Record what `_check_relaying` needs to know if the node goes on to relay a frame.
+        self._accepted[node.id] = frame
+        is_election_stuck = message.type == VOTE_REQUEST and _is_election_stuck(node)
+        is_asked_to_relay = message.type == RELAY_REQUEST and message.via == node.id
+        if is_election_stuck or is_asked_to_relay:
+            self._relay_requested_ms[node.id, node.boots] = node.clock_ms()
+
+    def _check_age(self, node: SimulatedNode, message: Message, sent_us: int) -> None:
+        """Check that `message`, which was sent at `sent_us`, is new enough for `node` to accept."""
+        # The age is taken when the node reads the frame, because handling it can take any time.
+        age_us = self._world.real_us + node.radio.read_us - sent_us
+        # The sender's and the receiver's clocks may drift in opposite directions.
+        drift_us = 2 * self._drift_ppm * min(self._world.now_us, _CLOCK_ESTIMATE_US) // 1_000_000
+        if message.src >= FIRST_CLIENT_ID:
+            limit_us = _CLIENT_AGE_US
+        else:
+            limit_us = 1000 * node.config.settings.election_max_ms + _ROUNDING_US
+
+        tolerance_us = drift_us + self._jumped_us + self._seq_lead_us
+        if age_us > limit_us + tolerance_us:
+            template = "node %d accepts a %s of node %d that is %d ms old"
+            facts = (node.id, TYPE_NAMES[message.type], message.src, age_us // 1000)
+            self._checks.broken("presence", template, *facts)
+
+    def _check_relaying(self, node: SimulatedNode, frame: bytes) -> None:
+        """Check that `node` is allowed to relay `frame`."""
         self._checks.counts["relayed"] += 1
         if self._accepted.pop(node.id, None) != frame:
             template = "node %d relays a frame of node %d that it has not just accepted"
             self._checks.broken("relaying", template, node.id, frame[SRC_AT])
-        if frame[TYPE_AT] in (VOTE_REQUEST, VOTE) and not _has_long_had_no_leader(node):
+        if frame[TYPE_AT] in (VOTE_REQUEST, VOTE) and not _is_election_stuck(node):
             self._checks.broken(
                 "relaying", "node %d relays a %s", node.id, TYPE_NAMES[frame[TYPE_AT]]
             )
-        asked_ms = self._asked_ms.get((node.id, node.boots))
+        asked_ms = self._relay_requested_ms.get((node.id, node.boots))
         limit_ms = _RELAYS_BEATS * node.config.settings.heartbeat_ms
         if asked_ms is None or node.clock_ms() - asked_ms > limit_ms:
             self._checks.broken("relaying", "node %d relays without a recent request", node.id)

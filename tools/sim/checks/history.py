@@ -46,11 +46,11 @@ class History:
 
         return answer
 
-    def begin_proposal(self, who: int, command: bytes) -> Proposal:
-        """Record that `who`, the id of a node or client, proposes `command`."""
-        proposal = Proposal(who, command, self.environment.now_us)
+    def begin_proposal(self, proposer_id: int, command: bytes) -> Proposal:
+        """Record that `proposer_id`, the id of a node or client, proposes `command`."""
+        proposal = Proposal(proposer_id, command, self.environment.now_us)
         self.proposals.append(proposal)
-        self.environment.add_to_hash(b"asked", who, command)
+        self.environment.add_to_hash(b"asked", proposer_id, command)
         for observer in self.environment.observers:
             observer.proposed(proposal)
         return proposal
@@ -72,6 +72,8 @@ class History:
 
     def forget_results(self) -> None:
         """Make all writes so far indeterminate, and forget the reads: a recovery loses entries."""
-        self.proposals = [Proposal(each.node, each.command, each.at_us) for each in self.proposals]
+        self.proposals = [
+            Proposal(write.node, write.command, write.at_us) for write in self.proposals
+        ]
         self.readings = []
         self._known_index = 0

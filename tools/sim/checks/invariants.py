@@ -84,8 +84,8 @@ from raftnow.tools.sim.environment import Environment
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer, Proposal, SimulatedRead
 
-# A restart may undo only the entries that the node applied in its last _FORGETS_MS of running.
-_FORGETS_MS = 5000
+# A restart may undo only the entries that the node applied in its last _RESTART_LOSS_MS of running.
+_RESTART_LOSS_MS = 5000
 _FRESH_TIMEOUTS = 4000 / 300  # the 4 s of the freshness rule, in longest election timeouts
 
 
@@ -97,7 +97,9 @@ class _SeenNode(Seen):
     applied_index: int = 0
     snapshot_index: int = 0
     base_index: int = 0
-    recent: deque = field(default_factory=deque)  # (node's ms, applied index) within _FORGETS_MS
+    recent: deque = field(
+        default_factory=deque
+    )  # (node's ms, applied index) within _RESTART_LOSS_MS
     restart_index: int = 0  # the applied index that a restart must preserve
 
 
@@ -169,7 +171,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         self._commands.append((node.raft.applied_index + 1, command))
 
     def sending(self, node: SimulatedNode, frame: bytes) -> None:
-        """Check that what `node` sends of its own state is durable."""
+        """Check that `node` has on its flash the term, vote or entries that `frame` reports."""
         message = self.world.message_of(frame)
         # Check only AppendEntries, Ack, RequestVote and Vote, and skip relayed copies.
         if message is None or message.type > VOTE or original_of(frame) != frame:
@@ -188,17 +190,18 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         elif kind == ACK:
             # Within one step, a node may ack an entry and then overwrite it for a newer leader, so
             # only acks of the current term are checked.
-            current = term == durable.term and message.flags & SUCCESS
-            if current and message.index > durable.last_index:
+            is_current_success = term == durable.term and message.flags & SUCCESS
+            if is_current_success and message.index > durable.last_index:
                 template = "node %d acknowledges entry %d, its flash ends at %d"
                 facts = (node.id, message.index, durable.last_index)
                 self.broken("durable before sent", template, *facts)
         elif kind == VOTE_REQUEST:
             if not message.flags & PRE_VOTE:
+                # A candidate votes for itself.
                 self._check_vote(node, term, message.sender, message.sender)
             if message.flags & TRANSFER:
                 self._transfer_targets[term] = node.id
-        elif message.flags & (GRANTED | PRE_VOTE) == GRANTED:
+        elif kind == VOTE and message.flags & GRANTED and not message.flags & PRE_VOTE:
             candidate = identity(message.dst, message.dst_incarnation)
             self._check_vote(node, term, message.sender, candidate)
 
@@ -212,13 +215,16 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             template = "node %d voted or wrote in term %d, but restarts in term %d"
             self.broken("monotonicity", template, node.id, min_term, node.raft.term)
 
-        floor = self._seen[node.id].restart_index if node.running.persistence.lost is None else 0
-        if node.raft.applied_index < floor:
+        has_kept_state = node.running.persistence.lost is None
+        min_applied = self._seen[node.id].restart_index if has_kept_state else 0
+        if node.raft.applied_index < min_applied:
             template = "node %d restarts at applied index %d, but had applied %d long before"
-            self.broken("fresh after restart", template, node.id, node.raft.applied_index, floor)
+            self.broken(
+                "fresh after restart", template, node.id, node.raft.applied_index, min_applied
+            )
 
         self._seen[node.id] = _SeenNode(
-            node.raft.term, snapshot_index=node.raft.snapshot.index, restart_index=floor
+            node.raft.term, snapshot_index=node.raft.snapshot.index, restart_index=min_applied
         )
         self._check(node)
 
@@ -239,8 +245,8 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         """Check `node` after a complete step, in which it could write to its flash."""
         self._check(node)
         seen = self._seen[node.id]
-        # A restart must preserve everything that the node applied more than _FORGETS_MS ago.
-        before_ms = node.clock.local_ms(node.clock.began_us) - _FORGETS_MS
+        # A restart must preserve everything that the node applied more than _RESTART_LOSS_MS ago.
+        before_ms = node.clock.local_ms(node.clock.began_us) - _RESTART_LOSS_MS
         while seen.recent and seen.recent[0][0] <= before_ms:
             _, seen.restart_index = seen.recent.popleft()
         if node.raft.applied_index < len(self._committed_us):
@@ -257,7 +263,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             self.broken("freshness", template, node.id, index + 1, lag_ms)
 
     def writing(self, node: SimulatedNode) -> None:
-        """Check that the commit index of `node` does not rely on the flash write it begins."""
+        """Check new commits before a flash write, which must not yet count towards a majority."""
         if node.raft.commit_index > self._seen[node.id].commit_index:
             self._check(node)
 
@@ -329,16 +335,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
     def _check_changes(self, node: SimulatedNode, raft: Raft, log: Log, seen: _SeenNode) -> None:
         """Run the checks that are needed only after a change of state, or a new result."""
         if log.base_index > seen.commit_index:
-            # A node may append or overwrite entries, commit them and compact them in a single step,
-            # if it is the only voter or has already overheard enough acks. Such entries are gone
-            # from its log, so take them from its journal writes.
-            for index, entry in node.durable.fresh:
-                if seen.commit_index < index <= log.base_index:
-                    if seen.entries[index - 1 : index] != [entry]:
-                        del seen.entries[index - 1 :]
-                    if index == len(seen.entries) + 1:
-                        seen.entries.append(entry)
-
+            self._recover_compacted_entries(node, log, seen)
         self._check_compaction(node, log, seen)
         self.check_step(node.id, raft, seen, node.durable.term)
         self._check_applied(node, raft, seen)
@@ -348,45 +345,63 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             seen.recent.append((node.clock_ms(), raft.applied_index))
         seen.applied_index = raft.applied_index
 
+    def _recover_compacted_entries(self, node: SimulatedNode, log: Log, seen: _SeenNode) -> None:
+        """Add to `seen` the entries that left the log before the checker could see them.
+
+        A node may write, commit and compact entries in a single step, if it is the only voter or
+        has already overheard enough acks. Only its journal writes still show such entries.
+        """
+        for index, entry in node.durable.fresh:
+            if not seen.commit_index < index <= log.base_index:
+                continue
+            if index <= len(seen.entries) and seen.entries[index - 1] != entry:
+                del seen.entries[index - 1 :]
+            if index == len(seen.entries) + 1:
+                seen.entries.append(entry)
+
     def _check_compaction(self, node: SimulatedNode, log: Log, seen: _SeenNode) -> None:
         """Check that a snapshot ends at a committed entry. The store digest checks its contents."""
         base = log.base_index
-        taken = node.raft.snapshot
-        if taken.index != seen.snapshot_index:
-            seen.snapshot_index = taken.index
-            if self._skips(seen.applied_index, taken.index):
+        snapshot = node.raft.snapshot
+        if snapshot.index != seen.snapshot_index:
+            seen.snapshot_index = snapshot.index
+            if self._has_skipped_commands(seen.applied_index, snapshot.index):
                 self.counts["installed"] += 1
             else:
                 self.counts["snapshots"] += 1
-            self._fresh_snapshots.append((node, taken))
+            self._fresh_snapshots.append((node, snapshot))
 
-        known = len(self.committed)
-        has_other_term = 0 < base <= known and log.base_term != self.committed[base - 1][0]
-        if has_other_term or base > max(known, len(seen.entries)):
+        commit_index = len(self.committed)
+        has_other_term = 0 < base <= commit_index and log.base_term != self.committed[base - 1][0]
+        covers_unknown_entries = base > max(commit_index, len(seen.entries))
+        if has_other_term or covers_unknown_entries:
             template = "node %d has a snapshot up to entry %d of term %d, but %d are committed"
-            self.broken("state machine safety", template, node.id, base, log.base_term, known)
+            self.broken(
+                "state machine safety", template, node.id, base, log.base_term, commit_index
+            )
         if base != seen.base_index:
             # Fill in the compacted entries that are known to be committed. Any others were in the
             # node's log before this event, so `seen` has them already.
             seen.base_index = base
-            seen.entries[: min(base, known)] = self.committed[: min(base, known)]
+            end = min(base, commit_index)
+            seen.entries[:end] = self.committed[:end]
 
-    def _skips(self, applied: int, index: int) -> bool:
+    def _has_skipped_commands(self, applied: int, index: int) -> bool:
         """Return True if the state machine skipped a command between `applied` and `index`.
 
         The node must then have installed another node's snapshot, instead of taking its own.
         """
-        given = [at for at, _ in self._commands]
-        executed = self._executions
-        return any(at in executed and at not in given for at in range(applied + 1, index + 1))
+        with_commands = {at for at in range(applied + 1, index + 1) if at in self._executions}
+        applied_in_step = {at for at, _ in self._commands}
+        return not with_commands.issubset(applied_in_step)
 
-    def _check_snapshot(self, node: SimulatedNode, taken: Snapshot) -> None:
+    def _check_snapshot(self, node: SimulatedNode, snapshot: Snapshot) -> None:
         """Check the snapshot's configuration and the sessions against the committed entries."""
-        expected = self._configurations[min(taken.index, len(self._configurations) - 1)]
-        assert taken.configuration is not None
-        if taken.configuration.members != expected.members:
+        expected = self._configurations[min(snapshot.index, len(self._configurations) - 1)]
+        assert snapshot.configuration is not None
+        if snapshot.configuration.members != expected.members:
             template = "node %d has a snapshot up to entry %d with the members %s, expected %s"
-            facts = (node.id, taken.index, taken.configuration.members, expected.members)
+            facts = (node.id, snapshot.index, snapshot.configuration.members, expected.members)
             self.broken("membership", template, *facts)
         digest = snapshot_digest(node.raft.sessions.snapshot_parts())
         if digest != self._session_digests[node.raft.applied_index]:
@@ -400,12 +415,12 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
                 self.counts["transfers"] += 1
         super().leads(term, node_id)
 
-    def _check_vote(self, node: SimulatedNode, term: int, who: int, candidate: int) -> None:
-        """Check that the identity `who` votes for only one candidate in `term`, and durably."""
-        first = self.votes.setdefault((term, who), candidate)
-        if first != candidate:
+    def _check_vote(self, node: SimulatedNode, term: int, voter: int, candidate: int) -> None:
+        """Check that the identity `voter` votes for only one candidate in `term`, and durably."""
+        first_choice = self.votes.setdefault((term, voter), candidate)
+        if first_choice != candidate:
             template = "node %d votes for %s and for %s in term %d"
-            facts = (node.id, format_identity(first), format_identity(candidate), term)
+            facts = (node.id, format_identity(first_choice), format_identity(candidate), term)
             self.broken("one vote per term", template, *facts)
         durable = node.durable
         if durable.term == term and durable.vote != candidate:
@@ -449,7 +464,8 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
     def continue_from(self, older: "Checks", raft: Raft) -> None:
         """Begin with the committed entries of `raft`, which a recovery has chosen.
 
-        `older` has checked the previous generation. The last entry changes all voters at once.
+        `older` is the checker from before the recovery. The last entry of `raft` changes all voters
+        at once, so it is exempt from the membership check.
         """
         self.proposal_counts = older.proposal_counts
         self.known_changes = older.known_changes | {(raft.log.last_index, raft.log.last_term)}
@@ -491,8 +507,8 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
                 self.broken("state machine safety", template, node.id, command.hex(), index, entry)
 
         self._commands.clear()
-        for owner, taken in self._fresh_snapshots:
-            self._check_snapshot(owner, taken)
+        for owner, snapshot in self._fresh_snapshots:
+            self._check_snapshot(owner, snapshot)
         self._fresh_snapshots.clear()
         if raft.applied_index > raft.commit_index:
             template = "node %d has applied up to %d and committed up to %d"

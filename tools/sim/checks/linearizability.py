@@ -53,7 +53,7 @@ _STORE_CODES = COMMITTED, MISMATCH, NOT_AN_INTEGER, OVERFLOW, FULL, NOT_OWNER, N
 _LOCK = decode_key(LOCK)
 _OWNER_OF = decode_key(OWNER_OF)
 _TTL_OF = decode_key(TTL_OF)
-_LEASES = (_LOCK, _OWNER_OF, _TTL_OF)
+_LEASE_PREFIXES = (_LOCK, _OWNER_OF, _TTL_OF)
 _LEVELS = {LINEARIZABLE: "linearizable", LEASE: "lease", STALE: "stale"}
 _STATES_SHOWN = 5
 
@@ -123,7 +123,7 @@ class Read:
         """Return the part of `store` that this read covers."""
         if self.key is not None:
             return {self.key: store[self.key]} if self.key in store else {}
-        visible = (key for key in store if not key.startswith(_LEASES))
+        visible = (key for key in store if not key.startswith(_LEASE_PREFIXES))
         return {key: store[key] for key in visible if key.startswith(self.prefix)}
 
     def __str__(self) -> str:
@@ -157,7 +157,7 @@ def check(history: OperationHistory) -> None:
         codes.append(code)
         totals.append(total)
 
-    for write, code, total in zip(_requests(history, codes), codes, totals, strict=True):
+    for write, code, total in zip(_match_writes(history, codes), codes, totals, strict=True):
         if write.code not in (code, INDETERMINATE):
             raise NotLinearizable(f"{write}: the result should be: {RESULT_TEXTS[code]}")
         if write.value not in (total or 0, None):
@@ -175,6 +175,8 @@ def execute(store: Values, command: bytes, bytes_max: int) -> tuple[Values, int,
     if parsed is None:
         return store, BAD_COMMAND, None
     kind, key, arguments = parsed
+
+    # Express every kind of command as new values and expected values. None is an absent key.
     changes: dict = {key: arguments[-1] if arguments else None}
     expect: dict = {}
     total = None
@@ -193,34 +195,46 @@ def execute(store: Values, command: bytes, bytes_max: int) -> tuple[Values, int,
         if not -(2**31) <= total < 2**31:
             return store, OVERFLOW, None
 
-    # Check in reverse: a lock is the last expectation, but its failure outranks a mismatch.
-    for key, value in reversed(expect.items()):
-        if store.get(key) != value:
-            expects_lock = key[0] == _LOCK and value is not None
-            code = NOT_HELD if expects_lock else MISMATCH
-            return store, code, None
+    if failure := _failed_expectation(store, expect):
+        return store, failure, None
 
     for key, value in list(changes.items()):
         changes |= _side_effects(store, command, key, value)
     after: Values = {key: value for key, value in (store | changes).items() if value is not None}
+
+    # A lock may use some space beyond the store's capacity.
     if any(key[0] == _LOCK for key in changes):
         bytes_max += LOCK_BYTES
-
-    keys_max = max(bytes_max // BYTES_PER_KEY, len(store))
-    size = _size(after)
-    grows_too_large = size > bytes_max and size > _size(store)
-    if len(after) > keys_max or grows_too_large:
+    if _outgrows_capacity(store, after, bytes_max):
         return store, FULL, None
     return after, COMMITTED, total
+
+
+def _failed_expectation(store: Values, expect: Values) -> int | None:
+    """Return the result code if `store` differs from the values in `expect`, or else None."""
+    # Check in reverse: a lock is the last expectation, but its failure outranks a mismatch.
+    for key, value in reversed(expect.items()):
+        if store.get(key) != value:
+            expects_lock = key[0] == _LOCK and value is not None
+            return NOT_HELD if expects_lock else MISMATCH
+    return None
+
+
+def _outgrows_capacity(before: Values, after: Values, bytes_max: int) -> bool:
+    """Return True if the store has grown, in keys or in bytes, and now exceeds that limit."""
+    has_too_many_keys = len(after) > bytes_max // BYTES_PER_KEY and len(after) > len(before)
+    size = _size(after)
+    has_too_many_bytes = size > bytes_max and size > _size(before)
+    return has_too_many_keys or has_too_many_bytes
 
 
 def _may_change(store: Values, command: bytes, changes: Values) -> bool:
     """Return False if one of the changed keys is ephemeral, and `command` is not its owner's."""
     lease = command[1 : 1 + LEASE_SIZE] if command[0] in (AS_OWNER, AS_EPHEMERAL) else b""
     for key in changes:
-        held = store.get(_OWNER_OF + key)
+        owner_lease = store.get(_OWNER_OF + key)
         # The command needs the key's lease, or a newer lease of the same node.
-        if held and (lease < held or lease[OWNER_ID_AT] != held[OWNER_ID_AT]):
+        if owner_lease and (lease < owner_lease or lease[OWNER_ID_AT] != owner_lease[OWNER_ID_AT]):
             return False
     return True
 
@@ -236,17 +250,22 @@ def _size(store: Values) -> int:
 def _side_effects(store: Values, command: bytes, key: str, value: Any) -> Values:
     """Return what else changes when `command` sets `key` to `value`."""
     header = command[1 : 1 + LEASE_SIZE]
-    if key.startswith(_LEASES):
+    if key.startswith(_LEASE_PREFIXES):
         # When a key's owner lease or timer ends, the key itself is deleted.
         has_ended = value is None and key in store
         return {key[1:]: None} if has_ended and key[0] != _LOCK else {}
     if value is None:
         return {_OWNER_OF + key: None, _TTL_OF + key: None}
-    owner = {_OWNER_OF + key: header} if command[0] == AS_EPHEMERAL else {}
-    return owner | {_TTL_OF + key: header if command[0] == WITH_TTL else None}
+
+    # Every write replaces or ends the key's timer, but only an ephemeral write sets its owner.
+    effects: Values = {}
+    if command[0] == AS_EPHEMERAL:
+        effects[_OWNER_OF + key] = header
+    effects[_TTL_OF + key] = header if command[0] == WITH_TTL else None
+    return effects
 
 
-def _requests(history: OperationHistory, codes: list[int]) -> list[Write]:
+def _match_writes(history: OperationHistory, codes: list[int]) -> list[Write]:
     """Return the write that caused each of `history.applied`, whose results should be `codes`.
 
     No write is returned twice.
@@ -254,27 +273,31 @@ def _requests(history: OperationHistory, codes: list[int]) -> list[Write]:
     waiting = defaultdict(list)  # command -> the writes that have not been applied yet
     for write in sorted(history.writes, key=attrgetter("called_us")):
         waiting[write.command].append(write)
-    found = []
+    causes = []
     for applied, code in zip(history.applied, codes, strict=True):
-        same = waiting[applied.command]
-        if not same and _changes_a_lease(applied.command):
-            same.append(Write(client="a node", command=applied.command, called_us=applied.at_us))
-        possible = [write for write in same if _may_cause(write, applied)]
+        same_command = waiting[applied.command]
+        if not same_command and _changes_a_lease(applied.command):
+            # Nodes change leases without a client's request, so make up a write for the change.
+            same_command.append(
+                Write(client="a node", command=applied.command, called_us=applied.at_us)
+            )
+        possible = [write for write in same_command if _may_cause(write, applied)]
         if not possible:
             text = f"{applied} is applied, but no such write is pending then"
             others = [write for write in history.writes if write.command == applied.command]
             raise NotLinearizable("\n  ".join(map(str, [text, *others[-_STATES_SHOWN:]])))
         # Among equal writes with the right result, choose the one that returns first: the others
         # can still explain later entries.
-        right = [write for write in possible if write.code in (code, INDETERMINATE)]
-        found.append(min(right or possible, key=_deadline_us))
-        same.remove(found[-1])
+        with_right_result = [write for write in possible if write.code in (code, INDETERMINATE)]
+        cause = min(with_right_result or possible, key=_deadline_us)
+        causes.append(cause)
+        same_command.remove(cause)
 
     for writes in waiting.values():
         for write in writes:
             if write.code in _STORE_CODES:
                 raise NotLinearizable(f"{write} was never applied")
-    return found
+    return causes
 
 
 def _changes_a_lease(command: bytes) -> bool:
@@ -282,7 +305,7 @@ def _changes_a_lease(command: bytes) -> bool:
     if parsed is None:
         return False
     kind, key, _ = parsed
-    return kind == "cas" and str(key).startswith(_LEASES)
+    return kind == "cas" and str(key).startswith(_LEASE_PREFIXES)
 
 
 def _deadline_us(write: Write) -> float:
@@ -303,25 +326,29 @@ def _check_reads(history: OperationHistory, states: list[Values]) -> None:
 
     `states[n]` is the store after n applied writes.
     """
-    moments = [applied.at_us for applied in history.applied]
+    apply_times_us = [applied.at_us for applied in history.applied]
     # A node's store never goes back within one boot. So for each boot, this table lists every read
     # as (its return time, the index of the oldest state that later reads may see).
     floors = defaultdict(lambda: [(-inf, 0)])
     for read in sorted(history.reads, key=attrgetter("returned_us")):
         earlier = floors[read.boot]
         # Only the reads that had returned when this read was called limit what it may see.
-        _, first = earlier[bisect_right(earlier, (read.called_us, inf)) - 1]
+        last_returned = bisect_right(earlier, (read.called_us, inf)) - 1
+        _, oldest = earlier[last_returned]
         if read.level != STALE:
-            first = max(first, bisect_left(moments, read.called_us))
-        possible = range(first, bisect_right(moments, read.returned_us) + 1)
+            state_at_call = bisect_left(apply_times_us, read.called_us)
+            oldest = max(oldest, state_at_call)
+        state_at_return = bisect_right(apply_times_us, read.returned_us)
+        possible = range(oldest, state_at_return + 1)
+
         # The oldest matching state leaves the most choices to later reads.
-        found = next((n for n in possible if _is_same(read.view(states[n]), read.values)), None)
-        if found is None:
+        match = next((n for n in possible if _is_same(read.view(states[n]), read.values)), None)
+        if match is None:
             lines = [f"{read} matches none of the states that it may see:"]
             lines += [repr(read.view(states[n])) for n in possible[-_STATES_SHOWN:]]
             raise NotLinearizable("\n  ".join(lines))
         _, floor = earlier[-1]
-        earlier.append((read.returned_us, max(found, floor)))
+        earlier.append((read.returned_us, max(match, floor)))
 
 
 def _is_same(one: Values, other: Values) -> bool:

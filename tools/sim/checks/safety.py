@@ -79,15 +79,15 @@ class SafetyChecks:
         leads = raft.role == LEADER
         still_leads = leads and seen.role == LEADER and raft.term == seen.term
         if raft.role == seen.role == CANDIDATE and raft.term == seen.term:
-            self._stable_candidate(node_id, raft, seen)
+            self._check_stable_candidate(node_id, raft, seen)
 
-        self._append_only(node_id, raft, seen, still_leads)
-        self._log_matching(node_id, raft, seen, durable_term)
+        self._check_append_only(node_id, raft, seen, still_leads)
+        self._check_log_matching(node_id, raft, seen, durable_term)
         if leads and not still_leads:
             self.leads(raft.term, node_id)
             for index, term in enumerate(self.committed_in, 1):
                 if term < raft.term:
-                    self._leader_completeness(node_id, raft, index)
+                    self._check_leader_completeness(node_id, raft, index)
         for index in range(seen.commit_index + 1, raft.commit_index + 1):
             self.commits(node_id, raft, seen, index)
 
@@ -102,10 +102,11 @@ class SafetyChecks:
             template = "nodes %d and %d both lead term %d"
             self.broken("election safety", template, self.leaders[term], node_id, term)
 
-    def _stable_candidate(self, node_id: int, raft: Raft, seen: Seen) -> None:
+    def _check_stable_candidate(self, node_id: int, raft: Raft, seen: Seen) -> None:
         """Check that a candidate keeps the log, and so the configuration, it campaigned with.
 
-        This fails long before election safety does, whose violation also needs two voter changes.
+        A bug of this kind breaks election safety only if two voter changes follow, which is rare.
+        This check finds the bug without them.
         """
         before = (len(seen.entries), seen.entries[-1][0] if seen.entries else 0)
         after = (raft.log.last_index, raft.log.last_term)
@@ -115,71 +116,78 @@ class SafetyChecks:
             )
             self.broken("stable candidate", template, node_id, before, raft.term, after)
 
-    def _append_only(self, node_id: int, raft: Raft, seen: Seen, still_leads: bool) -> None:
+    def _check_append_only(self, node_id: int, raft: Raft, seen: Seen, still_leads: bool) -> None:
         """Check that no node removes a committed entry, and that a leader removes none at all."""
         log = raft.log
-        keeps = len(seen.entries) if still_leads else seen.commit_index
+        protected_index = len(seen.entries) if still_leads else seen.commit_index
         name = "leader append-only" if still_leads else "state machine safety"
-        if log.last_index < keeps:
+        if log.last_index < protected_index:
             template = "%s %d shortens its log from %d to %d entries, commit index %d"
             facts = (ROLE_NAMES[raft.role], node_id, len(seen.entries), log.last_index)
             self.broken(name, template, *facts, raft.commit_index)
-        for index in range(max(seen.commit_index, log.base_index) + 1, keeps + 1):
+        for index in range(max(seen.commit_index, log.base_index) + 1, protected_index + 1):
             if log.entry(index) != seen.entries[index - 1]:
                 template = "leader %d replaces %s at index %d by %s"
                 self.broken(
                     name, template, node_id, seen.entries[index - 1], index, log.entry(index)
                 )
 
-    def _log_matching(self, node_id: int, raft: Raft, seen: Seen, durable_term: int) -> None:
+    def _check_log_matching(self, node_id: int, raft: Raft, seen: Seen, durable_term: int) -> None:
         """Check that index and term determine an entry and the preceding term.
 
         By induction they determine the entire prefix. Committed entries were checked earlier.
         """
         log = raft.log
         first = max(seen.commit_index, log.base_index) + 1
-        held = seen.entries[first - 1 :]
+        # The loop rebuilds the uncommitted part of `seen.entries` from the log.
+        old_tail = seen.entries[first - 1 :]
         del seen.entries[first - 1 :]
-        before = log.term_at(first - 1) or 0
+        prev_term = log.term_at(first - 1) or 0
         for index in range(first, log.last_index + 1):
             entry = log.entry(index)
             term, kind, _ = entry
-            known = (entry, before)
+            known = (entry, prev_term)
             if term <= durable_term:
                 # Record only entries whose term is durable. A power cut may still remove an entry
                 # of a newer term, which no other node has received.
                 known = self.entries.setdefault((index, term), known)
-            if known != (entry, before):
+            if known != (entry, prev_term):
                 template = "node %d holds %s after term %d at index %d, elsewhere it is %s after %d"
-                self.broken("log matching", template, node_id, entry, before, index, *known)
+                self.broken("log matching", template, node_id, entry, prev_term, index, *known)
             if kind == CONFIGURATION and (index, term) not in self.known_changes:
                 self.known_changes.add((index, term))
-                self._one_voter_changes(node_id, raft, index, entry)
-            if term > raft.term or term < before:
+                self._check_single_voter_change(node_id, raft, index, entry)
+            if term > raft.term or term < prev_term:
                 template = "node %d in term %d holds an entry of term %d after one of %d, index %d"
-                self.broken("log matching", template, node_id, raft.term, term, before, index)
-            before = term
+                self.broken("log matching", template, node_id, raft.term, term, prev_term, index)
+            prev_term = term
             seen.entries.append(entry)
-        if seen.entries[first - 1 : first - 1 + len(held)] != held:
+
+        new_tail = seen.entries[first - 1 :]
+        if new_tail[: len(old_tail)] != old_tail:
             self.counts["truncations"] += 1
 
-    def _one_voter_changes(self, node_id: int, raft: Raft, index: int, entry: Entry) -> None:
+    def _check_single_voter_change(
+        self, node_id: int, raft: Raft, index: int, entry: Entry
+    ) -> None:
         """Check that the configuration in `entry` adds or removes at most one voter."""
         _, previous = membership.find_newest(raft, index - 1)
         _, _, data = entry
         before = previous.voters
         after = membership.decode(data).voters
-        changed = [format_identity(who) for who in sorted(set(before) ^ set(after))]
+        changed = [format_identity(voter) for voter in sorted(set(before) ^ set(after))]
         if len(changed) > 1:
             template = "node %d has a configuration at index %d that changes the voters %s at once"
             self.broken("membership", template, node_id, index, changed)
 
-    def _leader_completeness(self, node_id: int, raft: Raft, index: int) -> None:
+    def _check_leader_completeness(self, node_id: int, raft: Raft, index: int) -> None:
         """Check that leader `raft` has entry `index`, committed in an earlier term (§5.4.3)."""
         log = raft.log
         entry = self.committed[index - 1]
-        if index > log.base_index and (log.last_index < index or log.entry(index) != entry):
-            held = log.entry(index) if index <= log.last_index else "nothing"
+        if index <= log.base_index:
+            return  # The entry is in the leader's snapshot.
+        held = log.entry(index) if index <= log.last_index else "nothing"
+        if held != entry:
             template = "node %d leads term %d with %s at index %d, but term %d committed %s"
             facts = (node_id, raft.term, held, index, self.committed_in[index - 1], entry)
             self.broken("leader completeness", template, *facts)
@@ -194,23 +202,23 @@ class SafetyChecks:
                 self.broken("state machine safety", template, *facts)
             return
 
-        self._durable_majority(node_id, raft, seen, index)
+        self._check_durable_majority(node_id, raft, seen, index)
         self.committed.append(entry)
         self.committed_in.append(raft.term)
-        for number, other in self.others():
+        for peer_id, peer in self.others():
             # A leader of a later term may exist already, and must hold this entry too.
-            if other.role == LEADER and other.term > raft.term:
-                self._leader_completeness(number, other, index)
+            if peer.role == LEADER and peer.term > raft.term:
+                self._check_leader_completeness(peer_id, peer, index)
 
-    def _durable_majority(self, node_id: int, raft: Raft, seen: Seen, index: int) -> None:
+    def _check_durable_majority(self, node_id: int, raft: Raft, seen: Seen, index: int) -> None:
         """Check that a majority of the voters has the entry at `index` on flash."""
         term, _, _ = seen.entries[index - 1]
         holders = self.holders(index, term)
         # One step may commit an entry and then change the configuration, so a majority of either
         # configuration suffices.
-        for counted in (seen.configuration, raft.configuration):
-            voters = [who for who in counted.voters if who in holders]
-            if counted.voters and len(voters) >= counted.majority:
+        for configuration in (seen.configuration, raft.configuration):
+            voters = [voter for voter in configuration.voters if voter in holders]
+            if configuration.voters and len(voters) >= configuration.majority:
                 return
 
         names = ", ".join(map(format_identity, holders)) if holders else "nobody"

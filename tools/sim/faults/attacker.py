@@ -24,7 +24,7 @@ class Attacker:
         self._ids = list(world.nodes)
 
     def keep_replaying(self, mean_ms: float) -> None:
-        """Replay a random frame to a random node, now and then about every `mean_ms`."""
+        """Replay a random frame to a random node, and repeat that about every `mean_ms`."""
         self._world.links.play_back(self._random.randrange(1 << 30), self._random.choice(self._ids))
         delay_us = 1 + int(1000 * self._random.expovariate(1 / mean_ms))
         self._later(delay_us, self.keep_replaying, mean_ms)

@@ -95,24 +95,24 @@ class MutatedSources(importlib.abc.Loader, importlib.abc.MetaPathFinder):
 def read_catalogue(path: Path) -> list[Mutant]:
     """Return the mutants in the file at `path`. Raises CatalogueError."""
     head, *parts = re.split(r"^== ", path.read_text("utf-8"), flags=re.MULTILINE)
-    number = 1 + head.count("\n")
-    found = {}
+    line_number = 1 + head.count("\n")
+    mutants = {}
     for part in parts:
-        read = _MUTANT.fullmatch(part)
-        location = f"{path}:{number}"
-        if read is None:
+        match = _MUTANT.fullmatch(part)
+        location = f"{path}:{line_number}"
+        if match is None:
             what = "a mutant needs a name, source, killers, and the lines 'in', '-' and '+'"
             raise CatalogueError(f"{location}: {what}")
-        name, source, killers, patch = read.group(1, 2, 3, 4)
-        if name in found:
+        name, source, killers, patch = match.group(1, 2, 3, 4)
+        if name in mutants:
             raise CatalogueError(f"{location}: there are two mutants '{name}': rename one")
         changes = [
-            (function, old, "\n".join(line[2:] for line in new.splitlines()))
+            (function, old, "\n".join(line.removeprefix("+ ") for line in new.splitlines()))
             for function, old, new in _CHANGE.findall(patch)
         ]
-        found[name] = Mutant(name, location, source, killers.split(", "), changes)
-        number += part.count("\n")
-    return list(found.values())
+        mutants[name] = Mutant(name, location, source, killers.split(", "), changes)
+        line_number += part.count("\n")
+    return list(mutants.values())
 
 
 def _edit(function: str, old: str, new: str) -> tuple[str, int, int, str]:
@@ -122,14 +122,14 @@ def _edit(function: str, old: str, new: str) -> tuple[str, int, int, str]:
         LookupError: `old` does not occur exactly once in `function`.
         SyntaxError: `new` cannot take its place.
     """
-    found = list(_occurrences(old, function))
-    if len(found) > 1:
-        raise LookupError(f"`{old}` is {len(found)} times in {function}: quote more of it")
-    if not found:
+    occurrences = list(_occurrences(old, function))
+    if len(occurrences) > 1:
+        raise LookupError(f"`{old}` is {len(occurrences)} times in {function}: quote more of it")
+    if not occurrences:
         places = ", ".join(sorted({name for _, name, _ in _occurrences(old)})) or "no function"
         raise LookupError(f"`{old}` is not in {function}, but in {places}")
 
-    [(file, _, node)] = found
+    [(file, _, node)] = occurrences
     if isinstance(node, ast.expr):
         ast.parse(new, mode="eval")
         code = f"({new})"
@@ -145,7 +145,10 @@ def _edit(function: str, old: str, new: str) -> tuple[str, int, int, str]:
 
 
 def _occurrences(code: str, function: str = "") -> Iterator[tuple[str, str, ast.expr | ast.stmt]]:
-    """Yield (file, function, node) for each occurrence of `code` in `function`, or else in any."""
+    """Yield (file, function, node) for each occurrence of `code` in `function`.
+
+    Without a `function`, all functions are searched.
+    """
     wanted = ast.unparse(ast.parse(code))
     definition = "def " + function.rpartition(".")[2]
     for file, text in _sources().items():
@@ -170,13 +173,15 @@ def _matches(tree: ast.AST, wanted: str) -> Iterator[ast.expr | ast.stmt]:
 def _offset(text: str, line: int, column: int) -> int:
     """Return the index in `text` of a position in a syntax tree, whose columns count bytes."""
     *before, last = text.split("\n")[:line]
-    return sum(len(each) + 1 for each in before) + len(last.encode()[:column].decode())
+    line_start = sum(len(earlier_line) + 1 for earlier_line in before)
+    characters_before_column = len(last.encode()[:column].decode())
+    return line_start + characters_before_column
 
 
 @functools.cache
 def _functions(text: str) -> list[tuple[str, ast.AST]]:
     """Return (`function` or `Class.method`, its syntax tree) for each function of a module."""
-    found = []
+    functions = []
     for node in ast.parse(text).body:
         if isinstance(node, ast.ClassDef):
             prefix = node.name + "."
@@ -186,8 +191,8 @@ def _functions(text: str) -> list[tuple[str, ast.AST]]:
             parts = [node]
         for part in parts:
             if isinstance(part, ast.FunctionDef | ast.AsyncFunctionDef):
-                found.append((prefix + part.name, part))
-    return found
+                functions.append((prefix + part.name, part))
+    return functions
 
 
 @functools.cache

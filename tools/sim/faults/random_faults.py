@@ -20,7 +20,7 @@ from raftnow.tools.sim.world import World
 # Each clock drifts by at most this much, so that the rates of two clocks differ by less than the
 # default `drift_percent` of 2.
 DRIFT_MAX_PPM = 9000
-_KIND = "kind_"  # prefix of the methods that define a kind of fault
+_KIND_PREFIX = "kind_"  # prefix of the methods that define a kind of fault
 # A run includes each kind of fault with this probability, unless _SHARES gives a lower one.
 _SHARE = 0.5
 _SHARES = {
@@ -49,15 +49,15 @@ _EDITS = (
 _JUMP_MAX_MS = 1500
 _SILENT_US = 400_000  # After this time, a leader knows that a node is silent.
 # An old leader is probed for this long, which covers its lease and the following election.
-_TEST_US = 500_000
+_PROBE_US = 500_000
 _DEPOSED_US = 1_000_000  # how long an unreachable leader may stay in its role
 _ELECTION_US = 600_000  # An election takes less time than this.
 # A lock holder is cut off for up to this long, which can exceed the TTL of its lock.
 _ISOLATION_US = 3_000_000
 _POLL_US = 2000
 _LEASE_US = 150_000  # approximate duration of a leader lease
-# `_test_old_leader` schedules this many reads, writes and late deliveries.
-_TESTS = 8
+# `_probe_old_leader` schedules this many reads, writes and late deliveries.
+_PROBES = 8
 _BURST_SIZES = (1, 1, 1, 2, 3, 20)  # burst sizes: writes that an app makes without waiting
 
 
@@ -98,23 +98,32 @@ class RandomFaults:
         self._heal_us = 0
         self._quiet_until_us = 0  # no random writes until this time
         self.kinds = []
+        self._start_kinds(only)
+
+        self._every(random.uniform(100, 3000), self._restart_a_dead_node)
+        self._every(random.uniform(20, 1000), self._write_on_any_node)
+        self._every(random.uniform(20, 1000), self._read)
+        world.note_links("faults: " + (", ".join(self.kinds) or "none"))
+
+    def _start_kinds(self, only: str) -> None:
+        """Choose the kinds of faults for this run, and start each with a random strength."""
+        random = self.random
         required = only.split(",") if only else ["replays", "jams", "successions", "locks"]
-        kinds = [name.removeprefix(_KIND) for name in vars(RandomFaults) if name.startswith(_KIND)]
+        kinds = [
+            name.removeprefix(_KIND_PREFIX)
+            for name in vars(RandomFaults)
+            if name.startswith(_KIND_PREFIX)
+        ]
         if not set(required) <= set(kinds):
             raise ValueError("unknown kind of fault; choose from: " + ",".join(kinds))
 
         for name in kinds:
             # Draw both numbers for every kind, so that omitting one kind does not affect others.
-            exists = random.random() < _SHARES.get(name, _SHARE)
+            is_drawn = random.random() < _SHARES.get(name, _SHARE)
             strength = random.random()
-            if name in required or (exists and not only):
+            if name in required or (is_drawn and not only):
                 self.kinds.append(name)
-                getattr(self, _KIND + name)(strength)
-
-        self._every(random.uniform(100, 3000), self._repair)
-        self._every(random.uniform(20, 1000), self._write_on_any_node)
-        self._every(random.uniform(20, 1000), self._read)
-        world.note_links("faults: " + (", ".join(self.kinds) or "none"))
+                getattr(self, _KIND_PREFIX + name)(strength)
 
     # The kinds of faults; `strength` is 0..1.
 
@@ -137,15 +146,18 @@ class RandomFaults:
         self._every(4000 - 3500 * strength, self._replace_leader)
 
     def kind_crashes(self, strength: float) -> None:
-        self._every(5000 - 4500 * strength, self.world.crash, self._victim)
+        self._every(5000 - 4500 * strength, self.world.crash, self._pick_victim)
 
     def kind_power_cuts(self, strength: float) -> None:
         for node_id in self._ids:
             if self.random.random() < 0.7:
                 self.world.hardware.tear(node_id)
-        writes = partial(self.random.randint, 1, 3)
+        draw_write_number = partial(self.random.randint, 1, 3)
         self._every(
-            4000 - 3500 * strength, self.world.hardware.crash_in_write, self._victim, writes
+            4000 - 3500 * strength,
+            self.world.hardware.crash_in_write,
+            self._pick_victim,
+            draw_write_number,
         )
 
     def kind_blackouts(self, strength: float) -> None:
@@ -189,8 +201,8 @@ class RandomFaults:
 
     def kind_changes(self, strength: float) -> None:
         """Remove, promote and demote members by admin request. The leader undoes the changes."""
-        role = partial(self.random.choice, (REMOVED, VOTER, LEARNER))
-        self._every(3000 - 2500 * strength, self.world.admin.change, role, self._any_node)
+        draw_role = partial(self.random.choice, (REMOVED, VOTER, LEARNER))
+        self._every(3000 - 2500 * strength, self.world.admin.change, draw_role, self._any_node)
 
     def kind_programs(self, strength: float) -> None:
         """Deploy new apps."""
@@ -233,8 +245,8 @@ class RandomFaults:
                 world.links.place(node_id, 90, 10 * node_id)
 
         if self.random.random() < 0.5:
-            ms = partial(self.random.randint, 10, 2000)
-            self._every(5000 - 4000 * strength, self.world.links.jam, ms)
+            draw_duration_ms = partial(self.random.randint, 10, 2000)
+            self._every(5000 - 4000 * strength, self.world.links.jam, draw_duration_ms)
         if self.random.random() < 0.5:
             self._every(5000 - 4000 * strength, self._move_node)
 
@@ -282,7 +294,7 @@ class RandomFaults:
 
     def kind_settings(self, strength: float) -> None:
         """Give one node after another an edited config, or its first config again."""
-        self._every(10_000 - 7000 * strength, self._roll_out)
+        self._every(10_000 - 7000 * strength, self._roll_out_settings)
 
     def kind_bare_majorities(self, strength: float) -> None:
         """End with a stuck election, after erasing every node that a majority can do without."""
@@ -309,7 +321,7 @@ class RandomFaults:
     def _others(self, node_id: int) -> list[int]:
         return [other for other in self._ids if other != node_id]
 
-    def _victim(self) -> int:
+    def _pick_victim(self) -> int:
         """Pick a node, with a bias towards the leader, whose failure does the most harm."""
         leader = self.world.leader()
         if leader is not None and self.random.random() < 0.4:
@@ -317,13 +329,13 @@ class RandomFaults:
         return self._any_node()
 
     def _cut(self) -> None:
-        a = self._victim()
+        a = self._pick_victim()
         b = self._any_node()
         if self.random.random() < 0.5:
             a, b = b, a
         if a != b:
             self.world.links.cut(a, b)
-            self._before_the_end(
+            self._later_unless_ended(
                 self.random.randrange(2 * self._heal_us), self.world.links.mend, a, b
             )
 
@@ -337,15 +349,15 @@ class RandomFaults:
         The other nodes can then elect a new leader before the old leader notices.
         """
         self._quiet_until_us = self.world.now_us + _LEASE_US + _ELECTION_US
-        self._before_the_end(_LEASE_US, self._isolate)
+        self._later_unless_ended(_LEASE_US, self._isolate_leader)
 
-    def _isolate(self) -> None:
+    def _isolate_leader(self) -> None:
         """Cut the leader off for longer than an election takes."""
         leader = self.world.leader()
         if leader is not None:
             isolate(self.world, leader)
-            self._await_rival(leader, self.world.now_us + _ELECTION_US)
-            self._before_the_end(
+            self._await_new_leader(leader, self.world.now_us + _ELECTION_US)
+            self._later_unless_ended(
                 _ELECTION_US + self.random.randrange(2 * self._heal_us), self._heal
             )
 
@@ -353,14 +365,14 @@ class RandomFaults:
         for holder in self.world.holders:
             if holder.token:
                 isolate(self.world, holder.node.id)
-                self._before_the_end(self.random.randrange(_ISOLATION_US), self._heal)
+                self._later_unless_ended(self.random.randrange(_ISOLATION_US), self._heal)
 
-    def _await_rival(self, leader: int, until_us: int) -> None:
+    def _await_new_leader(self, leader: int, until_us: int) -> None:
         """Poll until `leader` has been replaced, and then probe it for stale reads."""
         if self.world.leader() != leader:
-            self._test_old_leader(leader, self.random.choice((_LEASE_US, _DEPOSED_US)))
+            self._probe_old_leader(leader, self.random.choice((_LEASE_US, _DEPOSED_US)))
         elif self.world.now_us < until_us:
-            self._later(_POLL_US, self._await_rival, leader, until_us)
+            self._later(_POLL_US, self._await_new_leader, leader, until_us)
 
     def _split(self) -> None:
         """Partition the nodes into random groups for a while."""
@@ -383,8 +395,8 @@ class RandomFaults:
         leader = self.world.leader()
         self.world.links.partition([group for group in groups if group])
         if leader is not None:
-            self._test_old_leader(leader, _TEST_US)
-        self._before_the_end(self.random.randrange(2 * self._heal_us), self._heal)
+            self._probe_old_leader(leader, _PROBE_US)
+        self._later_unless_ended(self.random.randrange(2 * self._heal_us), self._heal)
 
     def _heal(self) -> None:
         self.world.links.heal()
@@ -393,10 +405,10 @@ class RandomFaults:
     def _later(self, delay_us: int, function: Callable[..., object], *arguments: object) -> None:
         self.world.after(delay_us, function, *arguments)
 
-    def _before_the_end(
+    def _later_unless_ended(
         self, delay_us: int, function: Callable[..., object], *arguments: object
     ) -> None:
-        """Like `_later`, but skip a call that would come after the faults, and disturb `settle`."""
+        """Like `_later`, but drop a call due after the faults end, which would disturb `settle`."""
         if self.world.now_us + delay_us < self._end_us:
             self.world.after(delay_us, function, *arguments)
 
@@ -409,7 +421,7 @@ class RandomFaults:
         x, y = self._random_position()
         self.world.links.place(self._any_node(), 2 * x, 2 * y)
 
-    def _roll_out(self) -> None:
+    def _roll_out_settings(self) -> None:
         """Restart most nodes, one after another, with the same random edits to their configs."""
         random = self.random
         edits = random.sample(_EDITS, random.choice((0, 0, 1, 1, 3)))
@@ -434,7 +446,7 @@ class RandomFaults:
         for node_id in self._ids:
             self.world.crash(node_id)
 
-    def _repair(self) -> None:
+    def _restart_a_dead_node(self) -> None:
         """Power on one of the nodes that are off."""
         dead = [node_id for node_id in self._ids if not self.world.nodes[node_id].alive]
         if dead:
@@ -474,17 +486,19 @@ class RandomFaults:
         for node in self.world.alive():
             if node.raft.role == CANDIDATE:
                 self._silence(node.id)
-                self._before_the_end(self.random.randrange(_LEASE_US), self._transfer_leadership)
+                self._later_unless_ended(
+                    self.random.randrange(_LEASE_US), self._transfer_leadership
+                )
                 return
         if self.world.now_us < until_us:
-            self._before_the_end(_POLL_US // 2, self._await_candidate, until_us)
+            self._later_unless_ended(_POLL_US // 2, self._await_candidate, until_us)
 
     def _silence(self, node_id: int) -> None:
         """Cut the node's outgoing links for a while. It still receives, and continues to write."""
         for other in self._others(node_id):
             self.world.links.cut(node_id, other)
-        self._later(self.random.randrange(_TEST_US), self._write, node_id)
-        self._before_the_end(self.random.randrange(2 * _ELECTION_US), self._heal)
+        self._later(self.random.randrange(_PROBE_US), self._write, node_id)
+        self._later_unless_ended(self.random.randrange(2 * _ELECTION_US), self._heal)
 
     def _propose(self, node_id: int) -> None:
         self._value += 1
@@ -501,7 +515,7 @@ class RandomFaults:
         self.world.read(node_id, LINEARIZABLE if is_unsafe else level)
 
     def _leave_bare_majority(self) -> None:
-        """Lose most frames, and erase as many nodes as leaves a majority of the voters intact."""
+        """Lose most frames, and erase nodes until only a bare majority of the voters is intact."""
         self.world.links.lose(0.9)
         for node_id in self.random.sample(self._ids, len(self._ids)):
             self._wipe(node_id)
@@ -529,26 +543,26 @@ class RandomFaults:
         world.wipe(node_id)
 
     def _pause(self) -> None:
-        node_id = self._victim()
+        node_id = self._pick_victim()
         ms = round(self.random.uniform(1, self._longest_pause_ms), 3)
         self.world.hardware.stall(node_id, ms)
         if node_id == self.world.leader():
-            self._test_old_leader(node_id, round(1000 * ms))
+            self._probe_old_leader(node_id, round(1000 * ms))
 
-    def _test_old_leader(self, leader: int, us: int) -> None:
-        """Probe for stale reads during the `us` in which `leader` may be deposed unawares.
+    def _probe_old_leader(self, leader: int, duration_us: int) -> None:
+        """Probe `leader` for stale reads during `duration_us`, in case it was deposed unawares.
 
         Other nodes write while the old leader is asked for reads. It gets few writes itself: after
         a write its reads would block (read index rule) and test nothing.
         """
-        self._quiet_until_us = self.world.now_us + us
+        self._quiet_until_us = self.world.now_us + duration_us
         if self.random.random() < 0.3:
             self._propose(leader)
-        for _ in range(_TESTS):
-            self._later(self.random.randrange(us), self._read_at, leader)
-            self._later(self.random.randrange(us), self._write_on_other_node, leader)
-            self._later(self.random.randrange(us), self._attacker.deliver_late, leader)
-        self._later(us - 1, self._read_at, leader)
+        for _ in range(_PROBES):
+            self._later(self.random.randrange(duration_us), self._read_at, leader)
+            self._later(self.random.randrange(duration_us), self._write_on_other_node, leader)
+            self._later(self.random.randrange(duration_us), self._attacker.deliver_late, leader)
+        self._later(duration_us - 1, self._read_at, leader)
 
     def _write_on_other_node(self, leader: int) -> None:
         others = [node.id for node in self.world.alive() if node.id != leader]
@@ -603,7 +617,7 @@ class AssumedFaults(RandomFaults):
             super()._pause()
 
     def _later(self, delay_us: int, function: Callable[..., object], *arguments: object) -> None:
-        self._before_the_end(delay_us, function, *arguments)
+        self._later_unless_ended(delay_us, function, *arguments)
 
     def _propose(self, node_id: int) -> None:
         pass

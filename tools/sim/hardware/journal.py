@@ -49,13 +49,13 @@ class SimulatedStorage(MemoryStorage):
         self._random = random
 
     def sync(self) -> None:
-        # If the power is cut, raw flash keeps what was programmed until then.
+        # In a torn write, the bytes that were programmed before the power cut stay on the flash.
         self._cut_if_due(len(self.pending) if self._faults.tears else 0)
         super().sync()
         self._take_time()
 
     def finish(self) -> None:
-        self._cut_if_due(0)
+        self._cut_if_due(torn_max=0)
         super().finish()
         self._take_time()
 
@@ -106,7 +106,7 @@ class DurableView:
     def last_index(self) -> int:
         return self.base + len(self.terms)
 
-    def belongs_to(self, member: int, incarnation: int) -> None:
+    def set_identity(self, member: int, incarnation: int) -> None:
         self.identity = identity(member, incarnation)
 
     def set_hard_state(self, term: int, vote: int) -> None:
@@ -142,44 +142,46 @@ class WatchedJournal(Journal):
         self._durable = durable
         self._on_write = on_write
         # Each (method of the view, *arguments) in this list is called after the next sync.
-        self._noted = []
+        self._unsynced_changes = []
 
     def recover(self) -> Recovered:
-        found = super().recover()
+        recovered = super().recover()
         view = self._durable
-        view.identity = identity(*found.identity[:2]) if found.identity else 0
-        view.set_hard_state(found.term, found.vote)
-        view.base = 0 if found.snapshot is None else found.snapshot.index
-        view.terms = [term for term, _, _ in found.entries]
-        return found
+        view.identity = identity(*recovered.identity[:2]) if recovered.identity else 0
+        view.set_hard_state(recovered.term, recovered.vote)
+        view.base = 0 if recovered.snapshot is None else recovered.snapshot.index
+        view.terms = [term for term, _, _ in recovered.entries]
+        return recovered
 
     def hard_state(self, term: int, vote: int) -> None:
         super().hard_state(term, vote)
-        self._noted.append((self._durable.set_hard_state, term, vote))
+        self._unsynced_changes.append((self._durable.set_hard_state, term, vote))
 
     def identity(self, member: int, incarnation: int, chip: int) -> None:
         super().identity(member, incarnation, chip)
-        self._noted.append((self._durable.belongs_to, member, incarnation))
+        self._unsynced_changes.append((self._durable.set_identity, member, incarnation))
 
     def entry(self, index: int, entry: Entry, applied_index: int = 0) -> None:
         super().entry(index, entry, applied_index)
         self._durable.fresh.append((index, entry))
         term, _, _ = entry
-        self._noted.append((self._durable.append, index, term))
+        self._unsynced_changes.append((self._durable.append, index, term))
 
     def snapshot(self, snapshot: Snapshot) -> None:
         super().snapshot(snapshot)
-        self._noted.append((self._durable.install_snapshot, snapshot.index, snapshot.term))
+        self._unsynced_changes.append(
+            (self._durable.install_snapshot, snapshot.index, snapshot.term)
+        )
 
     def sync(self) -> None:
         self._on_write()
         super().sync()
-        self._now_durable()
+        self._update_durable_view()
 
     def reset(self, member: int, incarnation: int, chip: int) -> None:
         super().reset(member, incarnation, chip)
         self._durable.clear()
-        self._now_durable()
+        self._update_durable_view()
 
     def rewrite(
         self, term: int, vote: int, snapshot: Snapshot, log: Log, applied_index: int = 0
@@ -187,11 +189,11 @@ class WatchedJournal(Journal):
         self._on_write()
         super().rewrite(term, vote, snapshot, log, applied_index)
         self._durable.clear()
-        self._now_durable()
+        self._update_durable_view()
 
-    def _now_durable(self) -> None:
+    def _update_durable_view(self) -> None:
         """Apply the changes noted since the last sync to the DurableView."""
         self._durable.writes += 1
-        for change, *what in self._noted:
-            change(*what)
-        self._noted.clear()
+        for change, *arguments in self._unsynced_changes:
+            change(*arguments)
+        self._unsynced_changes.clear()

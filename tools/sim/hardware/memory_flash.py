@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 SECTOR = 4096
 BURST = 64  # bytes that ESP-IDF writes at a time
 ERASED = b"\xff" * SECTOR
+_EIO = 5  # the errno of an I/O error
 
 # These are operations of a block device's `ioctl`.
 _BLOCK_COUNT = 4
@@ -84,18 +85,22 @@ class MemoryFlash:
         self.cut_at = 0
 
     def readblocks(self, sector: int, buffer: bytearray, offset: int = 0) -> None:
-        begin = self._range(sector, offset, len(buffer))
-        for touched in self.unreadable:
-            if begin < (touched + 1) * SECTOR and begin + len(buffer) > touched * SECTOR:
-                raise OSError(5)
-        buffer[:] = self.image[begin : begin + len(buffer)]
+        begin = self._address_of(sector, offset, len(buffer))
+        end = begin + len(buffer)
+        for bad_sector in self.unreadable:
+            overlaps = begin < (bad_sector + 1) * SECTOR and end > bad_sector * SECTOR
+            if overlaps:
+                raise OSError(_EIO)
+
+        buffer[:] = self.image[begin:end]
+        # Each weak bit reads as 0 or 1 at random.
         for at, bits in self.weak.items():
-            if begin <= at < begin + len(buffer):
+            if begin <= at < end:
                 assert self._rng is not None, "weak bits need an rng"
                 buffer[at - begin] &= ~(bits & self._rng.below(256))
 
     def writeblocks(self, sector: int, data: "Buffer", offset: int) -> None:
-        self._do((self._range(sector, offset, len(data)), bytes(data)))
+        self._perform((self._address_of(sector, offset, len(data)), bytes(data)))
 
     def ioctl(self, op: int, arg: int) -> int:
         if op == _BLOCK_COUNT:
@@ -105,18 +110,19 @@ class MemoryFlash:
         if op != _ERASE_BLOCK:  # The other operations (mount, unmount and sync) need no action.
             return 0
         if arg in self.bad:
-            raise OSError(5)
-        self._do((self._range(arg, 0, SECTOR), None))
+            raise OSError(_EIO)
+        self._perform((self._address_of(arg, 0, SECTOR), None))
         return 0
 
-    def _range(self, sector: int, offset: int, size: int) -> int:
+    def _address_of(self, sector: int, offset: int, size: int) -> int:
         """Return the address of an access. Raises OSError if it does not lie within the flash."""
         begin = sector * SECTOR + offset
         if not 0 <= begin <= len(self.image) - size:
             raise OSError(-260, "ESP_ERR_INVALID_SIZE")
         return begin
 
-    def _do(self, operation: "Operation") -> None:
+    def _perform(self, operation: "Operation") -> None:
+        """Count, log and apply a write or an erase. Raises FlashPowerCut if a cut is due."""
         if self.is_off:
             raise FlashPowerCut()
         _, data = operation
@@ -138,22 +144,22 @@ def do(image: bytearray, operation: "Operation", weak: "dict[int, int] | None" =
     """Apply an operation to `image` in full."""
     at, data = operation
     if weak:
-        _settle(weak, at, data)
+        _update_weak_bits(weak, at, data)
     if data is None:
         image[at : at + SECTOR] = ERASED
     elif image[at : at + len(data)] == ERASED[: len(data)]:
         image[at : at + len(data)] = data
     else:
-        old = _number(image[at : at + len(data)])
-        image[at : at + len(data)] = (old & _number(data)).to_bytes(len(data), "little")
+        old = _as_integer(image[at : at + len(data)])
+        image[at : at + len(data)] = (old & _as_integer(data)).to_bytes(len(data), "little")
 
 
-def _number(data: "Buffer") -> int:
+def _as_integer(data: "Buffer") -> int:
     """Return `data` as one integer, on which bit operations are far faster than byte by byte."""
     return int.from_bytes(data, "little")
 
 
-def _settle(weak: "dict[int, int]", at: int, data: "bytes | None") -> None:
+def _update_weak_bits(weak: "dict[int, int]", at: int, data: "bytes | None") -> None:
     """Update the weak bits after a complete operation."""
     for address in list(weak):
         if data is None:
@@ -176,17 +182,18 @@ def do_partly(image: bytearray, operation: "Operation", rng: "Rng", weak: "dict[
     if effect == _EVERYTHING:
         do(image, operation, weak)
     elif effect == _NEARLY_ALL:
-        _do_nearly(image, operation, rng, weak)
-    elif data is not None:
-        done = rng.below(len(data))
-        if effect == _RANDOM_BITS:
-            done -= done % BURST
-        do(image, (at, data[:done]), weak)
-        if effect == _RANDOM_BITS:
-            for i in range(done, min(done + BURST, len(data))):
-                image[at + i] &= data[i] | rng.below(256)
-    else:
+        _do_with_weak_bits(image, operation, rng, weak)
+    elif data is None:
         _erase_partly(image, at, effect, rng)
+    elif effect == _A_PART:
+        done = rng.below(len(data))
+        do(image, (at, data[:done]), weak)
+    else:
+        # Write some whole bursts, and then random bits of the next burst.
+        done = rng.below(len(data)) // BURST * BURST
+        do(image, (at, data[:done]), weak)
+        for i in range(done, min(done + BURST, len(data))):
+            image[at + i] &= data[i] | rng.below(256)
 
 
 def _erase_partly(image: bytearray, at: int, effect: int, rng: "Rng") -> None:
@@ -196,12 +203,12 @@ def _erase_partly(image: bytearray, at: int, effect: int, rng: "Rng") -> None:
         last = first + rng.below(at + SECTOR - first + 1)
         image[first:last] = ERASED[: last - first]
     else:
-        some = _number(rng.bytes(64) * (SECTOR // 64))
-        old = _number(image[at : at + SECTOR])
-        image[at : at + SECTOR] = (old | some).to_bytes(SECTOR, "little")
+        random_bits = _as_integer(rng.bytes(64) * (SECTOR // 64))
+        old = _as_integer(image[at : at + SECTOR])
+        image[at : at + SECTOR] = (old | random_bits).to_bytes(SECTOR, "little")
 
 
-def _do_nearly(
+def _do_with_weak_bits(
     image: bytearray, operation: "Operation", rng: "Rng", weak: "dict[int, int]"
 ) -> None:
     """Apply an operation except to a few bytes, in which up to two bits each become `weak`."""

@@ -41,7 +41,7 @@ class MemoryStorage(WearCounters):
         self.image = bytearray(image)
         self.pending = bytearray()
         self._at = 0
-        self._whole = 0  # the size of the image after the last compaction
+        self._compacted_size = 0  # the size of the image after the last compaction
         self.failing = False
 
     def find(self) -> None:
@@ -66,13 +66,13 @@ class MemoryStorage(WearCounters):
 
     def append(self, record: "Buffer", sequence: int) -> None:
         if self.failing:
-            raise OSError(28)
+            raise OSError(FULL)
         super().append(record, sequence)
         self.pending.extend(bytes(record))
 
     def sync(self) -> None:
         if self.failing:
-            raise OSError(5)
+            raise OSError(errno.EIO)
         self.image.extend(self.pending)
         self.pending = bytearray()
 
@@ -81,9 +81,9 @@ class MemoryStorage(WearCounters):
 
     def finish(self) -> None:
         if self.failing:
-            raise OSError(5)
+            raise OSError(errno.EIO)
         self.image = self.pending
-        self._whole = len(self.image)
+        self._compacted_size = len(self.image)
         self.pending = bytearray()
 
     def discard(self) -> None:
@@ -96,7 +96,8 @@ class MemoryStorage(WearCounters):
         return False
 
     def needs_compaction(self) -> bool:
-        return len(self.image) - self._whole > 24576
+        growth_bytes = len(self.image) - self._compacted_size
+        return growth_bytes > 24 * 1024
 
     def cut(self, at: int) -> None:
         self.image = bytearray(self.image[:at])
@@ -123,7 +124,7 @@ class MemoryFiles:
             if "/" in name:
                 self.make_folder(name.split("/")[0])
             kept = self.contents.get(name, b"") if mode == "ab" else b""
-            return _New(self.contents, name, kept)
+            return _WritableFile(self.contents, name, kept)
         if name not in self.contents:
             raise OSError(errno.ENOENT)
         return io.BytesIO(self.contents[name])
@@ -161,7 +162,7 @@ class MemoryFiles:
         raise OSError(FULL)
 
 
-class _New:
+class _WritableFile:
     """A file open for writing. Its contents become visible when it is closed."""
 
     def __init__(self, contents: "dict[str, bytes]", name: str, data: bytes) -> None:

@@ -70,7 +70,7 @@ class SimulatedRadio:
 
     def enqueue_frame(self, frame: bytes, rssi: int) -> None:
         """Add a frame to the receive buffer, or drop it if the buffer is full."""
-        if self.misses(frame) or self._has_moved_on():
+        if self.misses(frame) or self._wifi_has_changed_channel():
             return
         size = len(frame) + RXBUF_OVERHEAD
         if self._rxbuf_bytes + size > self.rxbuf_limit:
@@ -96,16 +96,16 @@ class SimulatedRadio:
         return max(self._world.now_us, self._clock.time_us)
 
     def _follow_wifi(self, channel: int) -> None:
-        """Change the channel once the work so far is done, which may have blocked for long."""
+        """Follow the Wi-Fi driver to `channel`, as soon as the node's work so far is done."""
         self.channel = channel
-        self._world.at(self._time_us(), self._arrive, self._power_cuts, channel)
+        self._world.at(self._time_us(), self._complete_channel_change, self._power_cuts, channel)
 
-    def _arrive(self, power_cuts: int, channel: int) -> None:
+    def _complete_channel_change(self, power_cuts: int, channel: int) -> None:
         """Complete a channel change, unless the power was cut since it was scheduled."""
         if power_cuts == self._power_cuts:
             self._world.air.station(self._mac, channel)
 
-    def _has_moved_on(self) -> bool:
+    def _wifi_has_changed_channel(self) -> bool:
         """Return True if the Wi-Fi driver has changed the channel by itself since the last call."""
         if self.router is None:
             return False
@@ -134,16 +134,16 @@ class SimulatedRadio:
 
     def send(self, view: Buffer) -> bool:
         """Transmit a frame once the work so far is done, unless the power is cut first."""
-        if not (self.is_mute() or self._has_moved_on()):
+        if not (self.is_mute() or self._wifi_has_changed_channel()):
             frame = bytes(view)
             self._on_send(frame)
             if self._clock.elapsed_us:
-                self._world.after(self._clock.elapsed_us, self._leave, self._power_cuts, frame)
+                self._world.after(self._clock.elapsed_us, self._transmit, self._power_cuts, frame)
             else:
-                self._leave(self._power_cuts, frame)
+                self._transmit(self._power_cuts, frame)
         return True
 
-    def _leave(self, power_cuts: int, frame: bytes) -> None:
+    def _transmit(self, power_cuts: int, frame: bytes) -> None:
         """Put `frame` on the air, unless the power was cut since it was scheduled."""
         if power_cuts == self._power_cuts:
             self._world.transmit(self._mac[-1], self._mac, frame)

@@ -39,12 +39,12 @@ _MARGIN_DB = 10  # capture threshold: a frame this much stronger survives a coll
 
 
 class Profile(NamedTuple):
-    """Medium access parameters."""
+    """Medium access parameters. Those of the "radio" profile follow 802.11g."""
 
-    difs_us: int  # The channel must be idle for this long before the backoff begins: 802.11g.
-    slots: int  # the longest backoff, in slots: 802.11g
-    blind_us: int  # A transmission is not sensed until this long after its start: one slot.
-    frame_us: int  # minimum interval between a radio's frames: measured at 54 Mbit/s
+    difs_us: int  # The channel must be idle for this long before the backoff begins.
+    slots: int  # the longest backoff, in slots
+    blind_us: int  # A transmission is not sensed until this long after its start.
+    frame_us: int  # minimum interval between a radio's frames, as measured at 54 Mbit/s
 
 
 PROFILES = {
@@ -112,12 +112,12 @@ class Air(Links):
         # Optional filter: reach(frame, stations) returns the stations that the frame may reach.
         self.reach: Callable | None = None
         self._media = {}  # channel -> _Medium
-        self._waiting = []  # stations that are contending for their channel
-        self._due_us = None  # earliest start time among _waiting
+        self._contending = []  # stations that are contending for their channel
+        self._due_us = None  # earliest start time among _contending
         self._events = []  # heap of (us, phase, serial, method, argument)
         self._serial = 0
         self._output = []  # what advance() returns next
-        self._jammed_us = 0  # All stations sense noise until this time.
+        self._jammed_until_us = 0  # All stations sense noise until this time.
         self._delay_us = (0, 0)  # shortest and longest extra delay
         self._duplicate = 0.0
         self._levels = {}  # (Station, Station) -> dBm, a cache
@@ -148,11 +148,11 @@ class Air(Links):
         if rate:
             station.rate = rate
 
-        before = station.medium
+        old_medium = station.medium
         station.medium = medium
         station.on = on
-        if before is not station.medium and station in self._waiting:
-            self._plan(station)
+        if old_medium is not station.medium and station in self._contending:
+            self._begin_backoff(station)
         return station
 
     def place(self, mac: bytes, position: tuple[float, float] | None) -> None:
@@ -241,15 +241,15 @@ class Air(Links):
 
     def _contend(self, station: Station) -> None:
         """Make `station` contend for its channel, to send the head of its queue."""
-        self._waiting.append(station)
-        self._plan(station)
+        self._contending.append(station)
+        self._begin_backoff(station)
 
-    def _plan(self, station: Station) -> None:
+    def _begin_backoff(self, station: Station) -> None:
         """Choose a random backoff, and calculate when it ends."""
         slots = self.profile.slots
         station.slots = self.rng.randrange(slots + 1) if slots else 0
-        station.idle_us = max(self._now_us, self._jammed_us)
-        self._count_down(station)
+        station.idle_us = max(self._now_us, self._jammed_until_us)
+        self._update_start_time(station)
         for frame in station.medium.active:
             self._defer(station, frame)
         self._schedule_start()
@@ -258,43 +258,44 @@ class Air(Links):
         """Postpone the start of `station` if it senses `frame`."""
         if frame.sender is not station:
             if station.start_us < frame.begin_us + self.profile.blind_us:
-                return
-            if self._level(frame.sender, station) < _SENSED_DBM:
-                return
+                return  # The station starts before it can sense the frame.
+            if self._signal_dbm(frame.sender, station) < _SENSED_DBM:
+                return  # The frame is too weak to be sensed.
+
         # The backoff pauses during the frame, and then resumes with the slots that remain.
         if station.slots:
             counted_us = max(0, frame.begin_us - station.idle_us - self.profile.difs_us)
             station.slots -= min(station.slots, counted_us // SLOT_US)
         station.idle_us = max(station.idle_us, frame.end_us)
-        self._count_down(station)
+        self._update_start_time(station)
 
-    def _count_down(self, station: Station) -> None:
+    def _update_start_time(self, station: Station) -> None:
         """Set when `station` may send: after DIFS and its backoff, and once its radio is ready."""
         start_us = station.idle_us + self.profile.difs_us + station.slots * SLOT_US
         station.start_us = max(start_us, station.ready_us)
 
     def _schedule_start(self) -> None:
-        """Schedule `_begins` for the earliest start time of a contending station."""
-        due_us = min([station.start_us for station in self._waiting])
+        """Schedule an event for the earliest start time of a contending station."""
+        due_us = min([station.start_us for station in self._contending])
         if self._due_us is None or due_us < self._due_us:
             self._due_us = due_us
-            self._at(due_us, _BEGINS, self._begins, due_us)
+            self._at(due_us, _BEGINS, self._start_due_transmissions, due_us)
 
-    def _begins(self, due_us: int) -> None:
+    def _start_due_transmissions(self, due_us: int) -> None:
         """Start the transmissions of all stations whose backoff ends at `due_us`."""
         if due_us != self._due_us:
             return  # This event is obsolete, because the next start time has changed since.
         self._due_us = None
-        ready = [station for station in self._waiting if station.start_us == due_us]
+        ready = [station for station in self._contending if station.start_us == due_us]
         for station in sorted(ready, key=lambda station: station.queue[0].order):
             # The station may have deferred to a frame that began earlier in this loop.
             if station.start_us == due_us:
-                self._waiting.remove(station)
-                self._start(station, station.queue[0])
-        if self._waiting:
+                self._contending.remove(station)
+                self._start_transmission(station, station.queue[0])
+        if self._contending:
             self._schedule_start()
 
-    def _start(self, station: Station, frame: Frame) -> None:
+    def _start_transmission(self, station: Station, frame: Frame) -> None:
         """Begin transmitting `frame` from `station`."""
         if frame.medium is not station.medium:
             self._find_listeners(frame)  # The sender has changed its channel.
@@ -310,7 +311,7 @@ class Air(Links):
                 other.overlapping.append(station)
 
         medium.active.append(frame)
-        for waiting in self._waiting:
+        for waiting in self._contending:
             if waiting.medium is medium:
                 self._defer(waiting, frame)
 
@@ -318,34 +319,34 @@ class Air(Links):
         station.airtime_us += end_us - now_us
         medium.busy_us += max(0, end_us - max(now_us, medium.busy_until_us))
         medium.busy_until_us = max(medium.busy_until_us, end_us)
-        self._at(end_us, _ENDS, self._ends, frame)
+        self._at(end_us, _ENDS, self._end_transmission, frame)
 
     # --- reception ---
 
-    def _ends(self, frame: Frame) -> None:
+    def _end_transmission(self, frame: Frame) -> None:
         """End the transmission of `frame`, deliver it, and let its sender contend again."""
         received = []
         for station in frame.listeners:
-            if not self._tuned(station, frame):
+            if not self._is_tuned(station, frame):
                 continue
-            level, reason = self._received(frame, station)
+            level, reason = self._try_to_receive(frame, station)
             if reason is None:
                 received.append((station, level))
             else:
                 self.lose(frame.sender.mac, station.mac, reason)
 
         frame.medium.active.remove(frame)
-        self._output.append((self._now_us, frame, self._delivered(frame, received), True))
+        self._output.append((self._now_us, frame, self._deliver(frame, received), True))
         sender = frame.sender
         sender.ready_us = frame.begin_us + self.profile.frame_us
         sender.queue.popleft()
         if sender.queue:
             self._contend(sender)
 
-    def _tuned(self, station: Station, frame: Frame) -> bool:
+    def _is_tuned(self, station: Station, frame: Frame) -> bool:
         return station.on and station.medium is frame.medium
 
-    def _delivered(
+    def _deliver(
         self, frame: Frame, received: list[tuple[Station, int]]
     ) -> list[tuple[bytes, int]]:
         """Return the immediate deliveries, and schedule the delayed ones."""
@@ -358,20 +359,20 @@ class Air(Links):
             for _ in range(copies):
                 delay_us = self.rng.randint(least_us, most_us)
                 if delay_us:
-                    late = frame, station, level
-                    self._at(self._now_us + delay_us, _ENDS, self._arrives, late)
+                    delivery = frame, station, level
+                    self._at(self._now_us + delay_us, _ENDS, self._deliver_delayed, delivery)
                 else:
                     deliveries.append((station.mac, level))
         return deliveries
 
-    def _arrives(self, late: tuple[Frame, Station, int]) -> None:
-        frame, station, level = late
-        if self._tuned(station, frame):
+    def _deliver_delayed(self, delivery: tuple[Frame, Station, int]) -> None:
+        frame, station, level = delivery
+        if self._is_tuned(station, frame):
             self._output.append((self._now_us, frame, [(station.mac, level)], False))
 
-    def _received(self, frame: Frame, station: Station) -> tuple[int, str | None]:
+    def _try_to_receive(self, frame: Frame, station: Station) -> tuple[int, str | None]:
         """Return (RSSI in dBm, reason for the loss), with reason None if `frame` is received."""
-        level = self._level(frame.sender, station)
+        level = self._signal_dbm(frame.sender, station)
         # Only radios in long range mode (below 1 Mbit/s) receive long range frames.
         lacks_long_range = frame.rate < 1 <= station.rate
         if level < RATES[frame.rate].dbm or lacks_long_range:
@@ -380,11 +381,11 @@ class Air(Links):
             if other is station:
                 # A radio cannot receive while it transmits.
                 return level, "deaf"
-            if self._level(other, station) > level - _MARGIN_DB:
+            if self._signal_dbm(other, station) > level - _MARGIN_DB:
                 return level, "collision"
         return level, None
 
-    def _level(self, sender: Station, station: Station) -> int:
+    def _signal_dbm(self, sender: Station, station: Station) -> int:
         """Return the signal strength of `sender` at `station`, rounded to integer dBm."""
         if sender.position is None or station.position is None:
             return _NEAR_DBM
@@ -409,13 +410,13 @@ class Air(Links):
     def jam(self, now_us: int, until_us: int) -> None:
         """Jam all channels until `until_us`: frames in flight are lost, and senders wait."""
         self._run(now_us)
-        self._jammed_us = until_us
+        self._jammed_until_us = until_us
         for medium in self._media.values():
             for frame in medium.active:
                 self.lost["jammed"] += len(frame.listeners)
                 frame.listeners = []
-        for station in self._waiting:
-            self._plan(station)
+        for station in self._contending:
+            self._begin_backoff(station)
 
     def calm(self, now_us: int) -> None:
         """Return to the plain profile, without positions, noise, loss, delay or duplication.
@@ -429,9 +430,9 @@ class Air(Links):
         self.set_delay(0, 0)
         self.set_duplicate(0.0)
         self._run(now_us)
-        self._jammed_us = 0
-        for station in self._waiting:
-            self._plan(station)
+        self._jammed_until_us = 0
+        for station in self._contending:
+            self._begin_backoff(station)
 
     # --- counters ---
 

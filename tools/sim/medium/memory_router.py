@@ -42,7 +42,7 @@ class MemoryNetwork(AccessPoint):
         """Return the access points that are on, and reach that node."""
         if not self.has_router:
             return []
-        return [each for each in [self] + self.repeaters if node_id not in each.out_of_range]
+        return [point for point in [self] + self.repeaters if node_id not in point.out_of_range]
 
     def connect(self, router: "MemoryRouter", host: str, port: int, is_udp: bool) -> "Stream":
         """Open a stream to a server, for the node that has `router`."""

@@ -103,22 +103,23 @@ class WifiDriver:
         self._since_ms: float = 0  # when the scan reached this channel, or the router answered
         self._remaining: list[int] = []  # the channels that the scan has yet to visit
         self._answering: AccessPoint | None = None
-        self._silent_ms: float | None = None  # since when the router has been missing
+        self._silent_since_ms: float | None = None  # since when the router has been missing
 
     # The methods of `network.WLAN`.
 
     def connect(self, ssid: "str | None" = None, key: "str | None" = None) -> None:
-        self._call(CALL_MS)
+        self._block_caller(CALL_MS)
         self._require_no_attempt()
         if ssid is not None:
             self.ssid = ssid
             self._key = key or ""
             self._first_channel = 1
+        # With reconnecting disabled, only the first attempt reports STAT_CONNECTING.
         self._status = STAT_IDLE if self.scans and not self._reconnects else STAT_CONNECTING
         self._scan(self._clock())
 
     def disconnect(self) -> None:
-        self._call(CALL_MS)
+        self._block_caller(CALL_MS)
         self._state = _IDLE
         self._status = STAT_IDLE
 
@@ -126,7 +127,7 @@ class WifiDriver:
         return self.status() == STAT_GOT_IP
 
     def status(self, name: str = "") -> int:
-        self._call(0)
+        self._block_caller(0)
         if name != "rssi":
             return self._status
         if self._state in (_IDLE, _SCANNING):
@@ -135,7 +136,7 @@ class WifiDriver:
 
     def config(self, name: str = "", **values: "Any") -> "int | None":
         """Get the channel, or set parameters. Only `channel` and `reconnects` have an effect."""
-        self._call(CALL_MS if "channel" in values else 0)
+        self._block_caller(CALL_MS if "channel" in values else 0)
         if name:
             return self.channel
         if "channel" in values:
@@ -147,7 +148,7 @@ class WifiDriver:
         self._reconnects = values.get("reconnects", self._reconnects)
         return None
 
-    def _call(self, ms: int) -> None:
+    def _block_caller(self, ms: int) -> None:
         """Block the caller for `ms`, and for KEY_MS more if a network's key must be derived."""
         self.advance()
         if self._derived != self._answered:
@@ -171,7 +172,7 @@ class WifiDriver:
     def has_link(self) -> bool:
         """Return True if packets reach the router. `isconnected` notices a loss much later."""
         self.advance()
-        return self._state == _CONNECTED and self._silent_ms is None
+        return self._state == _CONNECTED and self._silent_since_ms is None
 
     def tune(self, channel: int) -> None:
         """Put the radio on `channel`."""
@@ -187,7 +188,7 @@ class WifiDriver:
             if self._answering is not None:
                 self._state = _ASSOCIATED
                 self._since_ms = end_ms
-                self._silent_ms = None
+                self._silent_since_ms = None
                 self._answered = self.ssid, self._key
             elif self._remaining:
                 self._visit(self._remaining.pop(0), end_ms)
@@ -206,8 +207,8 @@ class WifiDriver:
     def _visit(self, channel: int, at_ms: float) -> None:
         self.tune(channel)
         self._since_ms = at_ms
-        found = self._access_point()
-        self._answering = None if found is None or found.misses_probe() else found
+        router = self._access_point()
+        self._answering = None if router is None or router.misses_probe() else router
 
     def _visit_end_ms(self) -> float:
         """Return when the scan of the current channel ends, with an answer or without one."""
@@ -215,24 +216,25 @@ class WifiDriver:
         if self._answering is None:
             return self._since_ms + (_PASSIVE_DWELL_MS if is_passive else _DWELL_MS)
         if is_passive:
+            # The router's next beacon ends the visit.
             return self._since_ms + _BEACON_MS - self._since_ms % _BEACON_MS
         return self._since_ms + _ANSWER_MS
 
     def _access_point(self) -> "AccessPoint | None":
-        for each in self._in_range():
-            if each.channel == self.channel and each.ssid in (None, self.ssid):
-                return each
+        for router in self._in_range():
+            if router.channel == self.channel and router.ssid in (None, self.ssid):
+                return router
         return None
 
     def _follow_router(self, now_ms: float) -> None:
         """Advance a connection: it gets an address, is rejected, or loses its router."""
         router = self._access_point()
-        if self._silent_ms is not None:
+        if self._silent_since_ms is not None:
             # Assumed: a router that comes back has forgotten its stations, and disconnects them.
-            if router is not None or now_ms - self._silent_ms >= LOSS_MS:
+            if router is not None or now_ms - self._silent_since_ms >= LOSS_MS:
                 self._fail(STAT_BEACON_TIMEOUT, now_ms)
         elif router is None:
-            self._silent_ms = now_ms
+            self._silent_since_ms = now_ms
         elif router.rejection or router.key not in (None, self._key):
             if now_ms - self._since_ms >= _REJECTION_MS:
                 self._fail(router.rejection or STAT_WRONG_PASSWORD, now_ms)

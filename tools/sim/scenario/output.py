@@ -93,13 +93,17 @@ class ScenarioOutput(ABC):
         `~` a pre-candidate, and `x` a powered-off node, whose flash is shown. Long logs are
         abbreviated as `1x40`.
         """
-        rows = [(node, *_terms(node)) for node in self.world.nodes.values()]
-        label = _runs if max(len(terms) for _, terms, _ in rows) > _LONG_LOG else _each
+        rows = [(node, *_terms_and_commit_index(node)) for node in self.world.nodes.values()]
+        format_terms = (
+            _abbreviate_terms
+            if max(len(terms) for _, terms, _ in rows) > _LONG_LOG
+            else _format_terms
+        )
         lines = []
         for node, terms, commit in rows:
             glyph = _GLYPHS[node.raft.role] if node.alive else "x"
-            committed = f"[{label(terms[:commit])}]" if commit else " "
-            line = f"{node.id} {glyph} {committed}{label(terms[commit:])}"
+            committed = f"[{format_terms(terms[:commit])}]" if commit else " "
+            line = f"{node.id} {glyph} {committed}{format_terms(terms[commit:])}"
             lines.append(line.rstrip())
         return lines
 
@@ -128,11 +132,12 @@ class ScenarioOutput(ABC):
         for node in self.world.nodes.values():
             role = NodeState(node.id, 0, **report_of(self.world, node).facts).role_name
             state = node.raft if node.alive else node.durable
-            terms, _ = _terms(node)
+            terms, _ = _terms_and_commit_index(node)
+            # The brackets enclose what the cluster has committed, even if this node is unaware.
             pairs = zip(terms, committed, strict=False)
             count = sum(1 for term, committed_term in pairs if term in ("s", committed_term))
-            log = f"[{_each(terms[:count])}]" if count else " "
-            log += _each(terms[count:])
+            log = f"[{_format_terms(terms[:count])}]" if count else " "
+            log += _format_terms(terms[count:])
             vote = _id_text(id_of(state.vote))
             lines.append(f"{node.id} {role:<14} {state.term:4}  {vote:>4}  {log}".rstrip())
         return lines
@@ -154,11 +159,11 @@ class ScenarioOutput(ABC):
     def results(self) -> list[str]:
         """Print the result of each proposal."""
         lines = []
-        for label, several in self.proposed:
-            counts = Counter(proposal.code for proposal in several)
+        for label, proposals in self.proposed:
+            counts = Counter(proposal.code for proposal in proposals)
             for code, count in counts.items():
                 share = f"{count} of them " if len(counts) > 1 else ""
-                lines.append(f"{label}: {share}{_result(code)}")
+                lines.append(f"{label}: {share}{_format_result(code)}")
         return lines or ["no proposals"]
 
     @form("reads")
@@ -166,9 +171,9 @@ class ScenarioOutput(ABC):
         """Print the result of each read."""
         lines = []
         for read in self.world.history.readings:
-            text = _result(read.code)
+            text = _format_result(read.code)
             if read.code == COMMITTED:
-                text = f"{_listed(read.values)}, entry {read.index} applied"
+                text = f"{_format_store(read.values)}, entry {read.index} applied"
             lines.append(f"{read.node}: {text}")
         return lines or ["no reads"]
 
@@ -177,13 +182,17 @@ class ScenarioOutput(ABC):
         """Print each node's configuration: voters, then learners in brackets. `3.2` is the second
         incarnation of node 3. `x`: the node is powered off; `!`: it has not joined.
         """
-        return _together((node.id, _members(node)) for node in self.world.nodes.values())
+        return _group_by_text(
+            (node.id, _format_members(node)) for node in self.world.nodes.values()
+        )
 
     @form("store")
     def store(self) -> list[str]:
         """Print the store of each running node: the values from key 0 up; `7=1` is key 7."""
         stores = self.world.stores()
-        return _together((node_id, _listed(values)) for node_id, values in stores.items())
+        return _group_by_text(
+            (node_id, _format_store(values)) for node_id, values in stores.items()
+        )
 
     @form("frames", "frames WORDS")
     def frames(self, kinds: Sequence[str] = ()) -> list[str]:
@@ -222,7 +231,7 @@ def _id_text(node_id: int) -> str:
     return str(node_id) if node_id else "-"
 
 
-def _listed(values: dict[str, object]) -> str:
+def _format_store(values: dict[str, object]) -> str:
     """Format a store. A key is left out if it equals the position of its value."""
     words = []
     for position, key in enumerate(sorted(values, key=natural_order)):
@@ -231,19 +240,19 @@ def _listed(values: dict[str, object]) -> str:
     return " ".join(words) or "empty"
 
 
-def _result(code: int | None) -> str:
+def _format_result(code: int | None) -> str:
     return "no answer yet" if code is None else RESULT_TEXTS[code]
 
 
-def _together(label: Iterable[tuple[int, str]]) -> list[str]:
+def _group_by_text(texts: Iterable[tuple[int, str]]) -> list[str]:
     """Format (node, text) pairs as lines like `1 2 3: text`, grouping nodes with equal text."""
     nodes = {}
-    for node_id, text in label:
+    for node_id, text in texts:
         nodes.setdefault(text, []).append(str(node_id))
     return [" ".join(ids) + ": " + text for text, ids in nodes.items()]
 
 
-def _members(node: SimulatedNode) -> str:
+def _format_members(node: SimulatedNode) -> str:
     if not node.alive:
         return "x"
     if node.running.persistence.lost:
@@ -255,7 +264,7 @@ def _members(node: SimulatedNode) -> str:
     return voters or "nobody"
 
 
-def _terms(node: SimulatedNode) -> tuple[list[int | str], int]:
+def _terms_and_commit_index(node: SimulatedNode) -> tuple[list[int | str], int]:
     """Return (entry terms, commit index) of the node's log, or of its flash if it is off.
 
     A compacted entry is "s".
@@ -267,11 +276,11 @@ def _terms(node: SimulatedNode) -> tuple[list[int | str], int]:
     return ["s" if term is None else term for term in terms], raft.commit_index
 
 
-def _each(terms: Sequence[int | str]) -> str:
+def _format_terms(terms: Sequence[int | str]) -> str:
     return " ".join(map(str, terms))
 
 
-def _runs(terms: Sequence[int | str]) -> str:
+def _abbreviate_terms(terms: Sequence[int | str]) -> str:
     """Format `terms` with repetitions abbreviated: 1 1 1 2 becomes `1x3 2`."""
     runs = [(term, len(list(run))) for term, run in groupby(terms)]
     return " ".join(f"{term}x{count}" if count > 1 else str(term) for term, count in runs)

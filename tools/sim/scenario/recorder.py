@@ -46,10 +46,10 @@ class Recorder(Observer[SimulatedNode]):
         self.live = Live(config.cluster, now_ms)
         for node_id, node in world.nodes.items():
             log = ObservedLog.segment(0, 0, node.durable.terms)
-            known = NodeState(node_id, now_ms, role=FOLLOWER, term=node.durable.term, log=log)
-            known.last_index = log.last
-            known.durable_index = log.last
-            self.live.model.nodes[node_id] = known
+            state = NodeState(node_id, now_ms, role=FOLLOWER, term=node.durable.term, log=log)
+            state.last_index = log.last
+            state.durable_index = log.last
+            self.live.model.nodes[node_id] = state
         self.live.checkpoints[0].model = self.live.model.copy()
         self._world = world
         world.observers.append(self)
@@ -85,15 +85,22 @@ class StateRecorder(Recorder):
             self.live.report(report_of(self._world, node))
 
 
+def _membership_role(world: World, node_id: int) -> int:
+    """Return the node's role, such as VOTER, according to the most up-to-date running node."""
+    rafts = [node.raft for node in world.alive() if node.raft.configuration.voters]
+    if not rafts:
+        return VOTER
+    newest = max(rafts, key=lambda raft: (raft.log.last_term, raft.log.last_index))
+    return newest.configuration.role_of(node_id)
+
+
 def report_of(world: World, node: SimulatedNode) -> Report:
     """Return the true state of `node`."""
     durable = node.durable
     now_ms = world.now_us // 1000
-    rafts = [one.raft for one in world.alive() if one.raft.configuration.voters]
-    newest = max(rafts, key=lambda raft: (raft.log.last_term, raft.log.last_index), default=None)
-    member = newest.configuration.role_of(node.id) if newest else VOTER
+    member = _membership_role(world, node.id)
     state = node.raft if node.alive else durable
-    known = partial(Report, now_ms, node.id, state.term, id_of(state.vote))
+    new_report = partial(Report, now_ms, node.id, state.term, id_of(state.vote))
     if not node.alive:
         if durable.base and durable.terms:
             # A DurableView lacks the snapshot's term, so the report begins at the next entry.
@@ -102,7 +109,7 @@ def report_of(world: World, node: SimulatedNode) -> Report:
         else:
             first = 0
             terms = [0, *durable.terms]
-        return known(first, terms, durable.last_index, member)
+        return new_report(first, terms, durable.last_index, member)
 
     raft = node.raft
     log = node.raft.log
@@ -111,7 +118,7 @@ def report_of(world: World, node: SimulatedNode) -> Report:
         term, _, _ = log.entry(index)
         terms.append(term)
 
-    return known(
+    return new_report(
         log.base_index,
         terms,
         durable.last_index,

@@ -38,8 +38,8 @@ from raftnow.tools.sim.world import World
 
 LIMIT_MS = 5000  # default timeout of `until`
 ELECTION_LIMIT_MS = 2000
-_OF_WORLD = ("seed", "boot_spread_ms", "drift_ppm")  # settings of the World, not of its nodes
-_FLASHED = r"(?:term (\d+) )?(?:vote (\d+) )?log((?: \d+(?:x\d+)?)*)"
+_WORLD_OPTIONS = ("seed", "boot_spread_ms", "drift_ppm")  # settings of the World, not of its nodes
+_FLASH_SYNTAX = r"(?:term (\d+) )?(?:vote (\d+) )?log((?: \d+(?:x\d+)?)*)"
 _CHANGES = {"set": set_command, "add": add_command, "cas": cas_command}
 
 
@@ -50,19 +50,19 @@ def run_line(runner: "ScenarioRunner", line: str) -> list[str]:
         known = ", ".join(sorted(COMMANDS))
         raise CommandError(f"unknown command '{name}'; there are {known}")
 
-    node_ids = None if runner.given is None else list(runner.given.nodes)
-    command, found = find(COMMANDS[name], line, node_ids)
+    node_ids = None if runner.created_world is None else list(runner.created_world.nodes)
+    command, argument_lists = find(COMMANDS[name], line, node_ids)
     target = _ACTIONS[command](runner.world) if command in _ACTIONS else runner
     printed = []
-    for arguments in found:
+    for arguments in argument_lists:
         try:
-            text = command(target, *arguments)
+            result = command(target, *arguments)
         except (TypeError, ValueError) as error:
             raise CommandError(str(error))
-        if text is False:
+        if result is False:
             printed.append("rejected")
-        elif isinstance(text, list):
-            printed += text
+        elif isinstance(result, list):
+            printed += result
     return runner.events.take() + printed
 
 
@@ -90,6 +90,7 @@ class _Events(Observer[SimulatedNode]):
         if role == CANDIDATE:
             self._lines.append(campaign_line)
         elif role == LEADER:
+            # A campaign that is won within the same command needs no line of its own.
             if campaign_line in self._lines:
                 self._lines.remove(campaign_line)
             self._lines.append(f"{node.id} leads term {term}")
@@ -115,7 +116,7 @@ class _Rule:
     dst: int | None
     count: int | None = None
 
-    def takes(self, frame: SentFrame, node_id: int) -> bool:
+    def intercepts(self, frame: SentFrame, node_id: int) -> bool:
         return (
             self.count != 0
             and frame.fits(self.kind)
@@ -166,16 +167,27 @@ def _has_role(node: SimulatedNode, role: int) -> bool:
 def _all_equal(world: World) -> bool:
     """Return True if there is a leader, and all running nodes have applied the same whole log."""
     rafts = [node.raft for node in world.alive()]
-    ends = {(r.log.last_index, r.log.last_term, r.applied_index) for r in rafts}
+    ends = {(raft.log.last_index, raft.log.last_term, raft.applied_index) for raft in rafts}
     equal = len(ends) == 1 and rafts[0].applied_index == rafts[0].log.last_index
     return equal and world.leader() is not None
+
+
+def _parse_terms(text: str) -> list[int]:
+    """Parse the terms of a log: `1 2x3` is [1, 2, 2, 2]. Raises CommandError if they decrease."""
+    terms = []
+    for word in text.split():
+        term, _, times = word.partition("x")
+        terms += [int(term)] * int(times or 1)
+    if terms != sorted(terms):
+        raise CommandError("terms in a log must not decrease: sort them")
+    return terms
 
 
 class ScenarioRunner(ScenarioOutput):
     """The nodes of one scenario, and its commands."""
 
     def __init__(self) -> None:
-        self.given = None  # the World; its nodes may not have started yet
+        self.created_world = None  # the World; its nodes may not have started yet
         self.events = _Events()
         self._frames = []
         self._shown = 0  # how many of _frames the command `frames` has printed
@@ -196,9 +208,9 @@ class ScenarioRunner(ScenarioOutput):
     @property
     def _world(self) -> World:
         """The World, whose nodes may not have started yet."""
-        if self.given is None:
+        if self.created_world is None:
             raise CommandError("there are no nodes yet: begin with 'nodes 5'")
-        return self.given
+        return self.created_world
 
     # The nodes.
 
@@ -212,14 +224,14 @@ class ScenarioRunner(ScenarioOutput):
         check_size(count)
         joined = "blank" not in words[:1]
         settings = read_settings(words if joined else words[1:])
-        given = {name: settings.pop(name) for name in _OF_WORLD if name in settings}
-        given = {"seed": 1, "boot_spread_ms": 0, **given}
+        world_options = {name: settings.pop(name) for name in _WORLD_OPTIONS if name in settings}
+        world_options = {"seed": 1, "boot_spread_ms": 0, **world_options}
         if "mhz" in settings:
-            given["timing"] = Timing(settings.pop("mhz"), has_partition=False)
-        self.given = World(
-            **given, nodes=count, settings=settings, joined=joined, observers=[self.events]
+            world_options["timing"] = Timing(settings.pop("mhz"), has_partition=False)
+        self.created_world = World(
+            **world_options, nodes=count, settings=settings, joined=joined, observers=[self.events]
         )
-        self.given.air.reach = self._reached
+        self.created_world.air.reach = self._filter_receivers
 
     @form("flash A WORDS")
     def flash(self, node_id: int, words: Sequence[str]) -> None:
@@ -229,17 +241,12 @@ class ScenarioRunner(ScenarioOutput):
         node = self._world.nodes[node_id]
         if node.boots:
             raise CommandError(f"node {node_id} has started: put 'flash' right after 'nodes'")
-        match = re.fullmatch(_FLASHED, " ".join(words))
+        match = re.fullmatch(_FLASH_SYNTAX, " ".join(words))
         if match is None:
             raise CommandError("write 'flash A [term T] [vote V] log' and the terms of the entries")
 
         term_text, vote_text, log_text = match.groups()
-        terms = []
-        for word in log_text.split():
-            term, _, times = word.partition("x")
-            terms += [int(term)] * int(times or 1)
-        if terms != sorted(terms):
-            raise CommandError("terms in a log must not decrease: sort them")
+        terms = _parse_terms(log_text)
 
         journal = Journal(node.open_storage())
         journal.recover()
@@ -247,6 +254,7 @@ class ScenarioRunner(ScenarioOutput):
         given_term = int(term_text) if term_text else 0
         journal.hard_state(max([given_term, *terms]), vote)
         for index, term in enumerate(terms, 1):
+            # The command is arbitrary, but equal on all nodes for the same index and term.
             command = set_command(index % 5, 1000 * term + index)
             journal.entry(index, (term, COMMAND, command))
             # The linearizability check needs a proposal for every entry.
@@ -288,13 +296,13 @@ class ScenarioRunner(ScenarioOutput):
         return ["yes" if self._condition(words)() else "no", *self.picture()]
 
     def _condition(self, words: Sequence[str]) -> Callable[[], object]:
-        condition, (found,) = find(_CONDITIONS, " ".join(words), list(self.world.nodes))
-        return lambda: condition(self, *found)
+        condition, (arguments,) = find(_CONDITIONS, " ".join(words), list(self.world.nodes))
+        return lambda: condition(self, *arguments)
 
     @form("elect A")
     def elect(self, node_id: int) -> list[str] | None:
         """Make A the leader by expiring only its election timer. Waits at most 2 s."""
-        chosen = self._alive(node_id)
+        chosen = self._running_node(node_id)
         for node in self.world.alive():
             self.timer(node.id, 0 if node is chosen else ELECTION_LIMIT_MS)
         if not self.world.run_until_true(lambda: _has_role(chosen, LEADER), ELECTION_LIMIT_MS):
@@ -310,7 +318,7 @@ class ScenarioRunner(ScenarioOutput):
         """Set the node's election timer to expire after this time, unless it is reset."""
 
         self.world.admin.touch(
-            self._alive(node_id).id, lambda raft: raft.set_election_timer(int(ms))
+            self._running_node(node_id).id, lambda raft: raft.set_election_timer(int(ms))
         )
 
     # Clients.
@@ -331,7 +339,7 @@ class ScenarioRunner(ScenarioOutput):
             numbers = [span[0] + step if len(span) > 1 else span[0] for span in spans]
             commands.append(new_command(*numbers))
 
-        text = f"{self._alive(node_id).id}, " + " ".join(words)
+        text = f"{self._running_node(node_id).id}, " + " ".join(words)
         self.proposed.append((text, [self.world.propose(node_id, command) for command in commands]))
 
     @form("write A WORDS")
@@ -367,20 +375,20 @@ class ScenarioRunner(ScenarioOutput):
         settle(self.world)
 
     @form("drop KIND FROM -> TO", "drop COUNT KIND FROM -> TO")
-    def drop(self, *frames: Any) -> None:
+    def drop(self, *selector: Any) -> None:
         """`drop Ack 3 -> 1`, `drop next Ack 3 -> *`, `drop next 2 Ack * -> *`: drop the matching
         frames. `*` matches any kind or any node.
         """
-        self._rule(False, *frames)
+        self._add_rule(selector, keep=False)
 
     @form("hold KIND FROM -> TO", "hold COUNT KIND FROM -> TO")
-    def hold(self, *frames: Any) -> None:
+    def hold(self, *selector: Any) -> None:
         """Hold the matching frames until `release`. The syntax is that of `drop`."""
-        self._rule(True, *frames)
+        self._add_rule(selector, keep=True)
 
-    def _rule(self, keep: bool, *frames: Any) -> None:
-        """Add a _Rule. `frames` is (kind, src, dst), with an optional count in front."""
-        *count, kind, src, dst = frames
+    def _add_rule(self, selector: tuple, keep: bool) -> None:
+        """Add a _Rule. `selector` is (kind, src, dst), with an optional count in front."""
+        *count, kind, src, dst = selector
         check_kind(kind)
         self._rules.append(_Rule(keep, kind, src, dst, *count))
 
@@ -400,31 +408,31 @@ class ScenarioRunner(ScenarioOutput):
             self.world.links.deliver(node_id, frame.raw)
 
     @form("play back KIND FROM -> TO", "play back WHICH KIND FROM -> TO")
-    def play_back(self, *frames: Any) -> None:
+    def play_back(self, *selector: Any) -> None:
         """`play back Ack 3 -> 1`: replay the last Ack from node 3 to node 1. `play back all * * ->
         *`: replay all frames to all nodes.
         """
-        *which, kind, src, dst = frames
+        *which, kind, src, dst = selector
         check_kind(kind)
-        found = [f for f in self._frames if f.fits(kind) and src in (None, f.src)]
-        if not found:
+        matching = [sent for sent in self._frames if sent.fits(kind) and src in (None, sent.src)]
+        if not matching:
             raise CommandError("no such frame was sent yet")
         selection = which[0] if which else LAST
         receivers = [dst] if dst else self.world.nodes
-        for frame in found[selection]:
+        for frame in matching[selection]:
             for node_id in receivers:
                 if node_id != frame.src:
                     self.world.links.deliver(node_id, frame.raw)
 
     # Helpers
 
-    def _alive(self, node_id: int) -> SimulatedNode:
+    def _running_node(self, node_id: int) -> SimulatedNode:
         node = self.world.nodes[node_id]
         if not node.alive:
             raise CommandError(f"node {node_id} has no power: 'restart {node_id}' first")
         return node
 
-    def _reached(self, sent: Frame, stations: list[Station]) -> list[Station]:
+    def _filter_receivers(self, sent: Frame, stations: list[Station]) -> list[Station]:
         """Record a node's frame, apply `drop` and `hold`, and return the remaining receivers."""
         nodes = {node.mac: node for node in self._world.nodes.values()}
         if sent.sender.mac not in nodes:
@@ -434,13 +442,17 @@ class ScenarioRunner(ScenarioOutput):
         frame = SentFrame(sent.token, message)
         self._frames.append(frame)
         for rule in self._rules:
-            taken = [s for s in stations if s.mac in nodes and rule.takes(frame, nodes[s.mac].id)]
-            if taken:
+            intercepted = [
+                station
+                for station in stations
+                if station.mac in nodes and rule.intercepts(frame, nodes[station.mac].id)
+            ]
+            if intercepted:
                 if rule.count:
                     rule.count -= 1
-                stations = [station for station in stations if station not in taken]
+                stations = [station for station in stations if station not in intercepted]
                 if rule.keep:
-                    self._held += [(frame, nodes[station.mac].id) for station in taken]
+                    self._held += [(frame, nodes[station.mac].id) for station in intercepted]
         return stations
 
 
@@ -461,9 +473,9 @@ METHODS = [*_commands_of(ScenarioRunner), *_ACTIONS, *_commands_of(ScenarioOutpu
 def _commands() -> dict[str, dict[str, Callable]]:
     """Return {command: {form: method}}. Forms with WORDS match any line, so they come last."""
     commands = {}
-    found = [(written, method) for method in METHODS for written in method.forms]
-    for written, method in sorted(found, key=lambda one: "WORDS" in one[0]):
-        commands.setdefault(written.split()[0], {})[written] = method
+    pairs = [(syntax, method) for method in METHODS for syntax in method.forms]
+    for syntax, method in sorted(pairs, key=lambda pair: "WORDS" in pair[0]):
+        commands.setdefault(syntax.split()[0], {})[syntax] = method
     return commands
 
 

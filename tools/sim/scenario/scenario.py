@@ -32,7 +32,7 @@ class ScenarioError(ValueError):
     """A scenario failed. The message begins with the file and line."""
 
 
-def found(name: str) -> pathlib.Path:
+def path_of(name: str) -> pathlib.Path:
     """Return the path of the lesson `name`, or `name` itself as a path if there is none."""
     scenario = LESSONS_FOLDER / (name + ".txt")
     return scenario if scenario.exists() else pathlib.Path(name)
@@ -40,7 +40,7 @@ def found(name: str) -> pathlib.Path:
 
 def run_scenario(name: str) -> Live:
     """Return the `Scenario.frames_and_events` of the lesson or file `name`."""
-    return Scenario(found(name)).frames_and_events()
+    return Scenario(path_of(name)).frames_and_events()
 
 
 class Scenario:
@@ -61,15 +61,15 @@ class Scenario:
 
     def _header_field(self, head: str) -> str:
         """Return the header field `head`, joined with its indented continuation lines."""
-        found = re.search(rf"^# {head}: (.+(?:\n#   .+)*)", self.text, re.M)
-        return re.sub(r"\n# +", " ", found[1]) if found else ""
+        match = re.search(rf"^# {head}: (.+(?:\n#   .+)*)", self.text, re.M)
+        return re.sub(r"\n# +", " ", match[1]) if match else ""
 
     @property
     def answer(self) -> str:
         """The recorded answer to the lesson's question: `Yes` or `No`."""
-        found = re.search(r"^(yes|no)$", self.text, re.M)
-        assert found is not None, "the scenario has no answer"
-        return found[1].capitalize()
+        match = re.search(r"^(yes|no)$", self.text, re.M)
+        assert match is not None, "the scenario has no answer"
+        return match[1].capitalize()
 
     def played(self, before: Callable[[ScenarioRunner, str], None] | None = None) -> str:
         """Run the scenario and return the file's text with the actual output.
@@ -81,20 +81,20 @@ class Scenario:
             ScenarioError: A line is invalid, or a property is violated.
         """
         runner = ScenarioRunner()
-        made = []
+        new_lines = []
         output = []
-        expected = False
+        is_in_expected_output = False
         for number, line in enumerate(self.text.splitlines(), 1):
-            if expected and line:
+            if is_in_expected_output and line:
                 continue  # The actual output replaces the expected output.
-            expected = False
-            made.append(line)
+            is_in_expected_output = False
+            new_lines.append(line)
             if before is not None and line != _DIVIDER:
                 before(runner, line)
             if line == _DIVIDER:
-                made += output or ["ok"]
+                new_lines += output or ["ok"]
                 output = []
-                expected = True
+                is_in_expected_output = True
             elif line and not line.startswith("#"):
                 output += self._run_line(runner, number, line)
 
@@ -103,7 +103,7 @@ class Scenario:
                 f"{self._location(number)}: the last command prints something: "
                 f"add a line '{_DIVIDER}'"
             )
-        return "\n".join(made) + "\n"
+        return "\n".join(new_lines) + "\n"
 
     def rewrite(self) -> None:
         """Update the expected output in the file. On ScenarioError, the file is unchanged."""
@@ -128,7 +128,11 @@ class Scenario:
         def before_line(runner: ScenarioRunner, line: str) -> None:
             """Record a line's events. Recording begins once the nodes are created and flashed."""
             nonlocal recorder
-            if recorder is None and runner.given is not None and not line.startswith("flash"):
+            if (
+                recorder is None
+                and runner.created_world is not None
+                and not line.startswith("flash")
+            ):
                 recorder = StateRecorder(runner.world)
                 recorder.note(self.title)
                 recorder.note(SHOWS + " ".join(self.shows))

@@ -88,9 +88,9 @@ class Costs:
         role costs as much as an AppendEntries.
         """
         names = [
-            cost_name(kind, each, role)
-            for each in (frame_type, APPEND)
-            for role in (is_leader, not is_leader)
+            cost_name(kind, measured_type, as_leader)
+            for measured_type in (frame_type, APPEND)
+            for as_leader in (is_leader, not is_leader)
         ]
         points = next(self.work[name] for name in names if name in self.work)
         above = bisect(points, [size])
@@ -170,6 +170,7 @@ class Processor:
         probes.attach(driver, self._mark)
 
     def _mark(self, move: int, kind: str | None, frame_type: int, size: int) -> None:
+        """Charge the work that a probe reports, and count the frames read, sent and relayed."""
         if kind is not None:
             if kind in ("skip", "out", "copy"):
                 self._frames += 1
@@ -243,7 +244,9 @@ class Processor:
 
     def notices_us(self, at_us: int) -> int:
         """Return when the waiting loop notices something that happens at `at_us`."""
-        phase_us = self._driver.raft.id * 3819  # This factor spreads the nodes' ticks evenly.
+        # Round up to the node's next poll. The factor, the golden section of a tick, spreads the
+        # polls of different nodes evenly.
+        phase_us = self._driver.raft.id * 3819
         return at_us + (phase_us - at_us) % self._poll_us
 
 

@@ -190,7 +190,10 @@ def _attach_spool(spool: "Spool", mark: "Mark") -> None:
 
 
 def _attach_leases(replica: "Replica", mark: "Mark") -> None:
-    """Attach to the node's Leases, which may be added later. An import would load them."""
+    """Attach to the node's Leases service, now or when it is added.
+
+    The class is recognised by its name, because importing it would cost a board memory.
+    """
     add = replica.add
 
     def attach_to(leases: "Any") -> None:

@@ -19,7 +19,7 @@ _BLOCK = 4096  # littlefs erases a block when a file first grows into it.
 _CACHE = 128
 # littlefs appends each change of a folder to a log, and compacts the log after this many commits.
 _COMMITS_MAX = 61
-# These operations scan a folder. `_scan` scales their reads by its numbers of files and commits.
+# These operations scan a folder. Each value is the `reads_per_record` of `_charge_scan`.
 _LIST_READS = 2.4
 _RENAME_READS = 3.6
 _COMPACT_READS = 10
@@ -38,7 +38,7 @@ class TimedFiles(MemoryFiles):
         self._commits: Counter[str] = Counter()
 
     def names(self) -> list[str]:
-        self._scan(APP_FOLDER, _LIST_READS)
+        self._charge_scan(APP_FOLDER, _LIST_READS)
         return super().names()
 
     def size(self, name: str) -> int:
@@ -52,7 +52,7 @@ class TimedFiles(MemoryFiles):
         return _TimedFile(self, name, super().open(name, mode), mode)
 
     def rename(self, name: str, new: str) -> None:
-        self._scan(dirname(name), _RENAME_READS)
+        self._charge_scan(dirname(name), _RENAME_READS)
         self.charge_commit(name)
         super().rename(name, new)
 
@@ -74,17 +74,18 @@ class TimedFiles(MemoryFiles):
     def charge_erase(self) -> None:
         self._clock.elapsed_us += ERASE_US
 
-    def _scan(self, folder: str, reads: float) -> None:
-        """Charge a pass over `folder`: for each file, `reads` per file and commit in its log."""
+    def _charge_scan(self, folder: str, reads_per_record: float) -> None:
+        """Charge a pass over `folder`, which reads the folder's whole log once for each file."""
         files = sum(1 for name in self.contents if dirname(name) == folder)
-        self.charge_read(reads * files * (files + self._commits[folder]))
+        log_records = files + self._commits[folder]
+        self.charge_read(reads_per_record * files * log_records)
 
     def charge_commit(self, name: str) -> None:
         """Charge one change to the folder of the file `name`, and a compaction if one is due."""
         folder = dirname(name)
         self._commits[folder] += 1
         if self._commits[folder] == _COMMITS_MAX:
-            self._scan(folder, _COMPACT_READS)
+            self._charge_scan(folder, _COMPACT_READS)
             self.charge_erase()
             self._commits[folder] = 0
         self.charge_program(1)

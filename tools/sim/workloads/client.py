@@ -23,7 +23,7 @@ from raftnow.tools.sim.world import World
 
 # A written value has a counter in this many low bits and the client's id above them, so that values
 # are unique across clients.
-_OWN_VALUES = 12
+_COUNTER_BITS = 12
 _POLL_US = 20_000  # A client does its work this often.
 
 
@@ -64,7 +64,7 @@ class SimulatedClient:
         self.keeps_running = True
         self._result_timeout_ms = result_timeout_ms
         self._workload = Workload(world.nodes[1].config.new_state_machine())
-        self._value = node_id << _OWN_VALUES
+        self._value = node_id << _COUNTER_BITS
         self._restart_share = random.choice((0.0, 0.0, 0.3))
         self._request = 0
         self._proposal: Proposal | None = None  # the write in flight
@@ -79,7 +79,7 @@ class SimulatedClient:
         epoch = 1 + self.random.randrange(1 << 23)
         self._codec = codec_of(self.world.nodes[1].config, self.me, incarnation, epoch)
         self._commands = Commands(
-            self._codec, self._send, self._new_request, lambda *_: self._some_node()
+            self._codec, self._send, self._new_request, lambda *_: self._random_node()
         )
         self._handshake = Handshake(self._codec, self._send, self._commands.introduced)
 
@@ -103,17 +103,19 @@ class SimulatedClient:
         self._commands.note_commit(len(self.world.checks.committed), self._now_ms)
         self._commands.tick(self._now_ms)
         self._take_finished()
-        if self._proposal is None:
-            if not self.keeps_running:
-                return
-            if self.random.random() < self._restart_share:
-                self._start()
-            self._value += 1
-            data = self._workload.command(self.random, self._value)
-            # Half of the commands rotate through all nodes.
-            self.write(None if self._value % 2 else self._some_node(), data)
-        else:
+        if self._proposal is not None:
             self.world.after(_POLL_US, self._advance)
+        elif self.keeps_running:
+            self._begin_random_write()
+
+    def _begin_random_write(self) -> None:
+        if self.random.random() < self._restart_share:
+            self._start()
+        self._value += 1
+        data = self._workload.command(self.random, self._value)
+        # Every second command names no node, so that its retries may go to any node.
+        node_id = None if self._value % 2 else self._random_node()
+        self.write(node_id, data)
 
     def write(self, node_id: int | None, data: bytes) -> Proposal:
         """Send the command `data` to a node, or to any. Raises ValueError if one is in flight."""
@@ -128,7 +130,7 @@ class SimulatedClient:
         self.world.after(_POLL_US, self._advance)
         return self._proposal
 
-    def _some_node(self) -> int:
+    def _random_node(self) -> int:
         return self.random.choice(list(self.world.nodes))
 
     def _overhear(self, frame: bytes) -> None:
@@ -140,8 +142,8 @@ class SimulatedClient:
         if message is None:
             return
         if self._handshake.drop_reason(message, self._now_ms) is None and message.type == RESULT:
-            to = message.dst_incarnation, message.dst_epoch
-            if to == (self._codec.incarnation, self._codec.epoch):
+            addressee = message.dst_incarnation, message.dst_epoch
+            if addressee == (self._codec.incarnation, self._codec.epoch):
                 self._commands.result(message, self._now_ms)
                 self._take_finished()
 
@@ -150,7 +152,7 @@ class SimulatedClient:
         for command in self._commands.finished():
             if command.state == STATE_INDETERMINATE and self.random.random() < 0.9:
                 try:
-                    self._commands.retry(command, self._some_node(), self._now_ms)
+                    self._commands.retry(command, self._random_node(), self._now_ms)
                     continue
                 except ValueError:
                     pass  # The command's session is closed, so it cannot be retried.

@@ -32,7 +32,7 @@ class _Proxy:
         return getattr(self._target, name)
 
 
-def _both(first: Callable, second: Callable) -> Callable:
+def _chain(first: Callable, second: Callable) -> Callable:
     def call_both(*arguments: object) -> None:
         first(*arguments)
         second(*arguments)
@@ -49,10 +49,10 @@ def recorded(world: World, node: SimulatedNode) -> Replica:
     def propose(command: bytes, answer: Answer, *fence: bytes) -> PendingCommand | None:
         proposal = world.history.begin_proposal(node.id, command)
         record = partial(world.history.end_proposal, proposal)
-        return replica.propose(command, _both(record, answer), *fence)
+        return replica.propose(command, _chain(record, answer), *fence)
 
     def read(done: Callable[[int], object], level: int = LINEARIZABLE) -> None:
-        replica.read(_both(world.history.begin_read(node, level), done), level)
+        replica.read(_chain(world.history.begin_read(node, level), done), level)
 
     return cast(Replica, _Proxy(replica, propose=propose, read=read))
 
@@ -61,8 +61,8 @@ def history_of(world: World) -> OperationHistory:
     """Return the OperationHistory of all writes and reads in `world` so far."""
     return OperationHistory(
         list(world.checks.applied),
-        [_write(proposal) for proposal in world.history.proposals],
-        [_read(reading) for reading in world.history.readings if reading.code == COMMITTED],
+        [_as_write(proposal) for proposal in world.history.proposals],
+        [_as_read(reading) for reading in world.history.readings if reading.code == COMMITTED],
         world.nodes[1].config.new_state_machine().bytes_max,
     )
 
@@ -75,7 +75,7 @@ def check_linearizability(world: World) -> None:
         raise world.violation(LINEARIZABILITY, str(error)) from None
 
 
-def _write(proposal: Proposal) -> Write:
+def _as_write(proposal: Proposal) -> Write:
     """Convert `proposal` to a Write, which is indeterminate unless committed or rejected."""
     client = f"node {proposal.node}"
     code = proposal.code
@@ -93,7 +93,7 @@ def _write(proposal: Proposal) -> Write:
     )
 
 
-def _read(reading: SimulatedRead) -> Read:
+def _as_read(reading: SimulatedRead) -> Read:
     assert reading.answered_us is not None
     return Read(
         client=f"node {reading.node}",

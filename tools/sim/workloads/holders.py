@@ -56,31 +56,31 @@ class _Retention(Observer[SimulatedNode]):
     def __init__(self, world: World) -> None:
         self._world = world
         self._boots = {node.id: node.boots for node in world.nodes.values()}
-        self._off_us: dict[int, int] = {}  # node id -> when it was last seen off or restarted
-        self._led_us: dict[int, int] = {}  # node id -> when it was last seen as a leader
+        self._last_off_us: dict[int, int] = {}  # node id -> when it was last seen off or restarted
+        self._last_leading_us: dict[int, int] = {}  # node id -> when it was last seen as a leader
         self._returning: set[int] = set()  # ids of the nodes that have yet to find the channel
-        self._watch()
+        self._sample_periodically()
 
-    def _watch(self) -> None:
-        self._look()
-        self._world.after(1000 * CHECK_MS, self._watch)
+    def _sample_periodically(self) -> None:
+        self._sample_nodes()
+        self._world.after(1000 * CHECK_MS, self._sample_periodically)
 
-    def _look(self) -> None:
+    def _sample_nodes(self) -> None:
         """Note which nodes are off, and which nodes lead, at this moment."""
         channel = self._world.checks.metadata[CHANNEL]
         for node in self._world.nodes.values():
             if not node.alive or node.boots != self._boots.get(node.id):
                 self._boots[node.id] = node.boots
-                self._off_us[node.id] = self._world.now_us
+                self._last_off_us[node.id] = self._world.now_us
                 self._returning.add(node.id)
             elif node.id in self._returning and channel not in (0, node.channels.home):
                 # The node has missed a channel change, and counts as off until it finds its
                 # cluster.
-                self._off_us[node.id] = self._world.now_us
+                self._last_off_us[node.id] = self._world.now_us
             else:
                 self._returning.discard(node.id)
             if node.alive and node.raft.role == LEADER:
-                self._led_us[node.id] = self._world.now_us
+                self._last_leading_us[node.id] = self._world.now_us
 
     def _blocked_by_wifi(self, since_us: int) -> set[int]:
         """Return the ids of the nodes that have derived a Wi-Fi key since then."""
@@ -93,12 +93,12 @@ class _Retention(Observer[SimulatedNode]):
 
     def lock_lost(self, node: SimulatedNode, claim: LockClaim) -> None:
         """Raise a Violation unless a fault explains that `node` has just lost the lock."""
-        self._look()
+        self._sample_nodes()
         world = self._world
         configuration = node.raft.configuration
         since_us = node.clock.world_us(claim.renewed_ms) - _RECOVERY_US
-        off = {node_id for node_id, at_us in self._off_us.items() if at_us >= since_us}
-        leaders = {node_id for node_id, at_us in self._led_us.items() if at_us >= since_us}
+        off = {node_id for node_id, at_us in self._last_off_us.items() if at_us >= since_us}
+        leaders = {node_id for node_id, at_us in self._last_leading_us.items() if at_us >= since_us}
         # The default TTL outlasts an election, so a leader's power cut does not excuse losing the
         # lock. With a shorter TTL it does, and so does a node that its Wi-Fi driver has blocked.
         if claim.ttl_ms >= default_ttl_ms(node.raft.settings):
@@ -106,6 +106,7 @@ class _Retention(Observer[SimulatedNode]):
         else:
             off |= self._blocked_by_wifi(since_us)
 
+        # The loss has no cause if any one majority was free of faults.
         for majority in combinations(map(id_of, configuration.voters), configuration.majority):
             group = sorted({node.id, *majority, *leaders})
             links = permutations([world.nodes[node_id].mac for node_id in group], 2)
@@ -141,7 +142,7 @@ class Holder:
         self.valid_us = 0  # when the app last found its lease valid, on `real_us`
         self._leave_us = 0  # when the app will leave the lock, on `real_us`
         self._is_lost = False
-        world.at(world.now_us, self._poll, True)
+        world.at(world.now_us, lambda: self._poll(repeats=True))
 
     @property
     def token(self) -> int:
@@ -154,7 +155,7 @@ class Holder:
         return 0
 
     def _wake(self) -> None:
-        self._world.at(self.node.clock.time_us, self._poll, False)
+        self._world.at(self.node.clock.time_us, lambda: self._poll(repeats=False))
 
     def _poll(self, repeats: bool) -> None:
         """Run the app once its node is free. With `repeats`, do so again every CHECK_MS."""
@@ -170,7 +171,7 @@ class Holder:
                 # The node has work to do now. An empty change makes it run a step.
                 world.admin.touch(node.id, lambda raft: None)
         if repeats and self.keeps_running:
-            world.after(1000 * CHECK_MS, self._poll, True)
+            world.after(1000 * CHECK_MS, self._poll, repeats)
 
     def _run(self, leases: Leases) -> None:
         """Take the app's next step: claim the lock, enter it, write under it, or leave it."""
@@ -185,7 +186,7 @@ class Holder:
             self._is_lost = False
         elif not claim.token:
             if leases.enter(claim):
-                self._check_entry()
+                self._check_mutual_exclusion()
                 self.valid_us = now_us
                 self._leave_us = now_us + int(1e6 * self._random.expovariate(1 / self.hold_mean_s))
         elif now_us >= self._leave_us:
@@ -214,16 +215,17 @@ class Holder:
         )
         recorded(self._world, self.node).propose(command, lambda *result: None)
 
-    def _check_entry(self) -> None:
+    def _check_mutual_exclusion(self) -> None:
         """Check that every other holder has left, or was paused for longer than the margin."""
         world = self._world
         checks = self._world.checks
         checks.counts["locks"] += 1
         highest = checks.token
         checks.token = max(checks.token, self.token)
-        # Skip the check for twice the longest TTL after a clock jump.
-        if world.now_us < checks.clocks_wrong_until_us + 2000 * max(TTLS_MS):
-            return  # A clock jump violates the bound on drift.
+        # Leases rely on bounded clock drift, so they guarantee nothing shortly after a clock jump.
+        longest_ttl_us = 1000 * max(TTLS_MS)
+        if world.now_us < checks.clocks_wrong_until_us + 2 * longest_ttl_us:
+            return
         if self.token <= highest:
             template = "node %d enters with token %d, after a holder with token %d"
             checks.broken(MUTUAL_EXCLUSION, template, self.node.id, self.token, highest)

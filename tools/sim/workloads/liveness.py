@@ -19,7 +19,7 @@ def settle(world: World) -> None:
     """
     world.repair()
 
-    def quiet() -> object:
+    def has_converged() -> object:
         return world.leader() and world.checks.all_equal()
 
     if any(holder.keeps_running for holder in world.holders):
@@ -28,14 +28,14 @@ def settle(world: World) -> None:
             holder.keeps_running = False
         demand(world, lambda: not world.checks.store.has_leases(), "the end of all leases")
 
-    demand(world, quiet, "a leader, equal logs")
+    demand(world, has_converged, "a leader, equal logs")
     demand(world, _committed_everywhere(world), "a write on every node")
 
-    def one_app() -> object:
+    def all_run_one_app() -> object:
         # Agreeing on the app takes one more entry, which may not be on all nodes yet.
-        return len({node.apps.running_app for node in world.alive()}) == 1 and quiet()
+        return len({node.apps.running_app for node in world.alive()}) == 1 and has_converged()
 
-    demand(world, one_app, "one app")
+    demand(world, all_run_one_app, "one app")
     world.checks.finish()
 
 
@@ -51,7 +51,7 @@ def _committed_everywhere(world: World) -> Callable[[], bool]:
             return world.nodes[last.node].boots != boots[-1]
         return last.code != COMMITTED
 
-    def done() -> bool:
+    def retry_and_check() -> bool:
         if not tries or has_failed():
             leader = world.leader()
             if leader is None:
@@ -61,7 +61,7 @@ def _committed_everywhere(world: World) -> Callable[[], bool]:
             tries.append(world.propose(leader, command))
         return tries[-1].code == COMMITTED and world.checks.all_equal()
 
-    return done
+    return retry_and_check
 
 
 def demand(

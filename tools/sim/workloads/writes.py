@@ -26,28 +26,31 @@ class Workload:
     def command(self, random: Random, value: int) -> bytes:
         """Return a random command. `value` must not have been used before."""
         key = random.choice(self._keys)
-        made = random.choice(
+        new_value = random.choice(
             (value, value, value, f"text {value}", b"%d" % value, value % 4096 + 0.5)
         )
-        kind = random.random()
-        if kind < 0.4:
-            return set_command(key, made)
-        if kind < 0.5:
-            changes = {random.choice(self._keys): random.choice((made, None, True)), key: made}
+        draw = random.random()
+        if draw < 0.4:
+            return set_command(key, new_value)
+        if draw < 0.5:
+            changes = {
+                random.choice(self._keys): random.choice((new_value, None, True)),
+                key: new_value,
+            }
             expected = random.choice((None, None, 1))
             return update_command(changes, {random.choice(self._keys): expected})
 
-        if kind < 0.7:
+        if draw < 0.7:
             return add_command(key, value)
-        if kind < 0.75:
+        if draw < 0.75:
             return delete_command(key)
-        if kind < 0.93:
+        if draw < 0.93:
             expected = random.choice((None, random.randrange(value + 1)))
-            return cas_command(key, expected, made)
-        if kind < 0.95:
+            return cas_command(key, expected, new_value)
+        if draw < 0.95:
             return add_command(key, 0x7FFFFFFF - value)  # A second such addition overflows.
 
-        if kind < 0.99:
+        if draw < 0.99:
             # Values of the greatest length fill the store.
             return set_command(key, (f"{value} " * VALUE_MAX_BYTES)[:VALUE_MAX_BYTES])
         # The remaining commands are random bytes, and mostly malformed.

@@ -19,7 +19,7 @@ _UART_FIFO = 128  # bytes
 _displays = {}  # SDA pin -> the display on that bus
 
 
-def _number(pin: Pin | int) -> int:
+def _pin_number(pin: Pin | int) -> int:
     return number_of(pin if isinstance(pin, Pin) else Pin(pin))
 
 
@@ -42,9 +42,9 @@ class SoftI2C:
     def init(
         self, scl: Pin | int, sda: Pin | int, *, freq: int = 400000, timeout: int = 50000
     ) -> None:
-        _number(scl)  # This raises ValueError if the pin does not exist.
+        _pin_number(scl)  # This raises ValueError if the pin does not exist.
         self._hz = freq
-        pin = _number(sda)
+        pin = _pin_number(sda)
         self._display = _displays.setdefault(pin, SSD1306(pin))
 
     def _transfer(self, address: int, count: int) -> object:
@@ -118,8 +118,10 @@ class I2C(SoftI2C):
     ) -> None:
         if id not in range(len(MODEL.i2c)):
             raise ValueError("I2C(%d) doesn't exist" % id)
-        usual_scl, usual_sda = MODEL.i2c[id]
-        self.init(usual_scl if scl is None else scl, usual_sda if sda is None else sda, freq=freq)
+        default_scl, default_sda = MODEL.i2c[id]
+        self.init(
+            default_scl if scl is None else scl, default_sda if sda is None else sda, freq=freq
+        )
 
 
 class SoftSPI:
@@ -207,7 +209,9 @@ class UART:
         count = len(_bytes_of(buf))
         backlog_us = self._backlog_us() + count * self._byte_us
         self._sent_at_us = time.time_ns() // 1000 + backlog_us
-        time.sleep_us(max(0, backlog_us - (self._txbuf + _UART_FIFO) * self._byte_us))
+        # Block until the unsent bytes fit in the buffers.
+        buffered_us = (self._txbuf + _UART_FIFO) * self._byte_us
+        time.sleep_us(max(0, backlog_us - buffered_us))
         return count
 
     def txdone(self) -> bool:

@@ -58,15 +58,38 @@ _NEWER_BUS = (9, 8)
 
 MODELS = {
     "ESP32": Peripherals(
-        "0-23 25-27 32-39", "32-39", 4, (_BUS, (25, 26)), input_only="34-39", ext0=_RTC, ext1=_RTC
+        pins="0-23 25-27 32-39",
+        analog="32-39",
+        timers=4,
+        i2c=(_BUS, (25, 26)),
+        input_only="34-39",
+        ext0=_RTC,
+        ext1=_RTC,
     ),
     "ESP32-S2": Peripherals(
-        "0-21 33-46", "1-20", 4, (_BUS, _NEWER_BUS), input_only="46", ext0="0-21", ext1="0-21"
+        pins="0-21 33-46",
+        analog="1-20",
+        timers=4,
+        i2c=(_BUS, _NEWER_BUS),
+        input_only="46",
+        ext0="0-21",
+        ext1="0-21",
     ),
     "ESP32-S3": Peripherals(
-        "0-21 33-48", "1-20", 4, (_NEWER_BUS, _NEWER_BUS), ext0="0-21", ext1="0-21"
+        pins="0-21 33-48",
+        analog="1-20",
+        timers=4,
+        i2c=(_NEWER_BUS, _NEWER_BUS),
+        ext0="0-21",
+        ext1="0-21",
     ),
-    "ESP32-C3": Peripherals("0-13 20-21", "0-4", 2, (_NEWER_BUS,), gpio="0-5"),
-    "ESP32-C5": Peripherals("0-12 23-28", "1-6", 2, (_BUS,), ext1=_SHARED_RTC, gpio="0-6"),
-    "ESP32-C6": Peripherals("0-11 14-23", "0-6", 2, (_BUS,), ext1=_SHARED_RTC, gpio="0-7"),
+    "ESP32-C3": Peripherals(
+        pins="0-13 20-21", analog="0-4", timers=2, i2c=(_NEWER_BUS,), gpio="0-5"
+    ),
+    "ESP32-C5": Peripherals(
+        pins="0-12 23-28", analog="1-6", timers=2, i2c=(_BUS,), ext1=_SHARED_RTC, gpio="0-6"
+    ),
+    "ESP32-C6": Peripherals(
+        pins="0-11 14-23", analog="0-6", timers=2, i2c=(_BUS,), ext1=_SHARED_RTC, gpio="0-7"
+    ),
 }

@@ -74,15 +74,18 @@ class Pin:
             raise ValueError("pin can only be input")
         if mode is None and pull == -1 and value is None:
             return
+
         if mode == Pin.IN and self._mode in _OUTPUTS:
+            # An output that becomes an input switches its lamp off.
             _chip.tell({"pin": self._id, "level": 0})
         if mode is not None:
             self._mode = mode
-
         if pull != -1:
             self._pull = pull
         if value is not None:
             self._level = 1 if value else 0
+
+        # Register the pin as a part of the board: an output is a lamp, and an input is a button.
         if self._mode in _OUTPUTS:
             _chip.tell({"pin": self._id, "level": self._level})
         elif mode is not None:
@@ -114,6 +117,7 @@ class Pin:
         if level is not None:
             return self._set(1 if level else 0)
         if self._mode is None:
+            # Reading a pin that has no mode registers the pin as a button.
             _chip.read_input(self._id, "button", 0)
         return _chip.read_pin(self._id)
 
@@ -133,7 +137,10 @@ class Pin:
         wake: int | None = None,
         **options: object,
     ) -> None:
-        """Call `handler(pin)` on the edges that `trigger` selects, or set the pin of ext0."""
+        """Call `handler(pin)` on the edges that `trigger` selects.
+
+        With `wake` and a level as the `trigger`, make this pin the ext0 wake-up source instead.
+        """
         ext0_pins, _ = _chip.wake_sources.get("ext0", ((), False))
         if wake is not None and trigger in (Pin.WAKE_LOW, Pin.WAKE_HIGH):
             if self._id not in MODEL.ext0:

@@ -12,7 +12,7 @@ _HORIZONTAL, _VERTICAL, _BY_PAGE = range(3)
 # These are the bits of a control byte.
 _ONE_BYTE_FOLLOWS = 0x80
 _IS_DATA = 0x40
-# The number of bytes that follow a command, if any.
+# This maps each command that has arguments to the number of their bytes.
 _ARGUMENTS = {0x21: 2, 0x22: 2, 0xA3: 2, 0x26: 6, 0x27: 6, 0x29: 5, 0x2A: 5}
 for _command in b"\x20\x81\x8d\xa8\xad\xd3\xd5\xd9\xda\xdb":
     _ARGUMENTS[_command] = 1
@@ -48,7 +48,11 @@ class SSD1306:
         return bytes([0 if self._is_on else 0x40]) * count
 
     def write(self, data: bytes) -> None:
-        """Handle one transfer. A control byte covers the next byte, or all the rest (8.1.5)."""
+        """Handle one I2C transfer (datasheet, 8.1.5).
+
+        A control byte says whether data or commands follow. It applies either to the next byte
+        only, or to the rest of the transfer.
+        """
         at = 0
         while at < len(data):
             control = data[at]
@@ -81,9 +85,9 @@ class SSD1306:
 
     def _execute(self, command: int, first: int = 0, second: int = 0, *others: int) -> None:  # noqa: C901
         """Execute a command of the datasheet's command table. Unknown commands are ignored."""
-        if command < 0x10:
+        if command < 0x10:  # the low four bits of the column
             self._column = self._column & 0x70 | command
-        elif command < 0x20:
+        elif command < 0x20:  # the high three bits of the column
             self._column = self._column & 0x0F | (command & 7) << 4
         elif command == 0x20:
             self._mode = first & 3

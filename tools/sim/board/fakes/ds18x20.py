@@ -16,7 +16,7 @@ class DS18X20:
     def __init__(self, onewire: OneWire) -> None:
         self.ow = onewire
         self._celsius = _AT_POWER_ON
-        self._next = _AT_POWER_ON  # the result of the conversion that has begun
+        self._next_celsius = _AT_POWER_ON  # the result of the conversion that has begun
         self._begun_ms = None
         self._settings = b"\x4b\x46\x7f"  # two alarm limits, and the resolution: 12 bits
         # The first reading registers the sensor as a part of the board.
@@ -41,8 +41,8 @@ class DS18X20:
 
     def convert_temp(self) -> None:
         """Start a conversion, which takes 750 ms at the full resolution."""
-        steps = 16 >> self._dropped_bits()
-        self._next = round(self._ambient_celsius() * steps) / steps
+        steps_per_degree = 16 >> self._dropped_bits()
+        self._next_celsius = round(self._ambient_celsius() * steps_per_degree) / steps_per_degree
         self._begun_ms = time.ticks_ms()
 
     def read_temp(self, rom: bytes) -> float:
@@ -50,5 +50,5 @@ class DS18X20:
         if self._begun_ms is not None:
             conversion_ms = _CONVERSION_MS >> self._dropped_bits()
             if time.ticks_diff(time.ticks_ms(), self._begun_ms) >= conversion_ms:
-                self._celsius = self._next
+                self._celsius = self._next_celsius
         return self._celsius

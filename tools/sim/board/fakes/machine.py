@@ -34,7 +34,7 @@ _CPU_MHZ = (20, 40, 80, 160, 240)
 _cpu_hz = 160_000_000
 _PWM_HZ = 5000
 _PWM_HZ_MAX = 40000000
-_FULL = 65535
+_U16_MAX = 65535
 _ADC_UV = 1100000  # full scale without attenuation, in microvolts
 _BUSES = ("I2C", "SoftI2C", "SPI", "SoftSPI", "UART")
 
@@ -122,8 +122,8 @@ class WDT:
         return "<WDT>"
 
     def feed(self) -> None:
-        # The firmware feeds the watchdog in every loop iteration, so the messages to the
-        # supervisor are rate-limited.
+        # The firmware feeds the watchdog in every loop iteration. To save messages, tell the chip
+        # at most 8 times per timeout.
         now = time.ticks_ms()
         if time.ticks_diff(now, WDT._reported_ms) * 8 >= WDT._timeout_ms:
             WDT._reported_ms = now
@@ -241,11 +241,12 @@ def time_pulse_us(pin: Pin | int, pulse_level: int, timeout_us: int = 1000000) -
 
 
 def _wait_for_level(pin: Pin, level: int, timeout_us: int) -> int | None:
-    """Block until `pin` has `level`. Return the time in us, to 0.5 %, or None after the timeout."""
+    """Block until `pin` has `level`. Return the microseconds waited, or None after the timeout."""
     waited_us = 0
     while pin.value() != level:
         if waited_us >= timeout_us:
             return None
+        # The steps grow with the wait, which saves time and keeps the error within 0.5 %.
         step_us = min(1 + waited_us // 200, timeout_us - waited_us)
         time.sleep_us(step_us)
         waited_us += step_us
@@ -259,7 +260,7 @@ class PWM:
         self._pin = _pin.number_of(dest if isinstance(dest, Pin) else Pin(dest, Pin.OUT))
         if self._pin in _pin.MODEL.input_only:
             raise ValueError("invalid pin")
-        self._duty = _FULL // 2 + 1
+        self._duty = _U16_MAX // 2 + 1
         self._hz = 0
         self.init(freq, **duty)
 
@@ -278,13 +279,13 @@ class PWM:
                 raise ValueError("frequency must be from 1Hz to 40MHz")
             self._hz = freq
         if duty is not None:
-            duty_u16 = _within(duty, 1023) * _FULL // 1023
+            duty_u16 = _check_duty(duty, 1023) * _U16_MAX // 1023
         if duty_ns is not None:
-            duty_u16 = duty_ns * self._hz * _FULL // 1000000000
+            duty_u16 = duty_ns * self._hz * _U16_MAX // 1000000000
         if duty_u16 is not None:
-            self._duty = _within(duty_u16, _FULL)
-        _chip.tell({"pin": self._pin, "level": self._duty / _FULL, "hz": self._hz})
-        _chip.set_pad(self._pin, self._duty / _FULL, 0)
+            self._duty = _check_duty(duty_u16, _U16_MAX)
+        _chip.tell({"pin": self._pin, "level": self._duty / _U16_MAX, "hz": self._hz})
+        _chip.set_pad(self._pin, self._duty / _U16_MAX, 0)
 
     def deinit(self) -> None:
         _chip.tell({"pin": self._pin, "level": 0})
@@ -296,7 +297,7 @@ class PWM:
     def duty(self, duty: int | None = None) -> int | None:
         if duty is not None:
             return self.init(duty=duty)
-        return (self._duty * 1023 + _FULL // 2) // _FULL
+        return (self._duty * 1023 + _U16_MAX // 2) // _U16_MAX
 
     def duty_u16(self, duty: int | None = None) -> int | None:
         return self._duty if duty is None else self.init(duty_u16=duty)
@@ -304,12 +305,12 @@ class PWM:
     def duty_ns(self, duty: int | None = None) -> int | None:
         if duty is not None:
             return self.init(duty_ns=duty)
-        return self._duty * 1000000000 // _FULL // self._hz
+        return self._duty * 1000000000 // _U16_MAX // self._hz
 
 
-def _within(duty: int, most: int) -> int:
-    if not 0 <= duty <= most:
-        raise ValueError("duty must be from 0 to %d" % most)
+def _check_duty(duty: int, maximum: int) -> int:
+    if not 0 <= duty <= maximum:
+        raise ValueError("duty must be from 0 to %d" % maximum)
     return duty
 
 
@@ -331,12 +332,12 @@ class ADC:
             raise _pin.pin_error("invalid pin", self._pin, "has no ADC that works with the radio")
         self._bits = ADC.WIDTH_12BIT
         # The first reading registers the slider as a part of the board.
-        self._share()
+        self._read_slider()
 
     def __repr__(self) -> str:
         return "ADC(Pin(%d))" % self._pin
 
-    def _share(self) -> float:
+    def _read_slider(self) -> float:
         """Return the slider's position, from 0 to 1."""
         share = _chip.read_input(self._pin, "slider", 0.5)
         if not 0 <= share <= 1:
@@ -352,10 +353,10 @@ class ADC:
         self._bits = bits
 
     def read(self) -> int:
-        return round(self._share() * ((1 << self._bits) - 1))
+        return round(self._read_slider() * ((1 << self._bits) - 1))
 
     def read_u16(self) -> int:
-        return round(self._share() * _FULL)
+        return round(self._read_slider() * _U16_MAX)
 
     def read_uv(self) -> int:
-        return round(self._share() * _ADC_UV)
+        return round(self._read_slider() * _ADC_UV)
