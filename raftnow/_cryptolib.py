@@ -15,7 +15,7 @@ _Buffer = bytes | bytearray | memoryview
 
 
 @lru_cache(maxsize=256)
-def _blocks(key: bytes) -> tuple[Callable[[_Buffer], bytes], Callable[[_Buffer], bytes]]:
+def _ecb_functions(key: bytes) -> tuple[Callable[[_Buffer], bytes], Callable[[_Buffer], bytes]]:
     """Return the ECB (encrypt, decrypt) functions for `key`."""
     from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
@@ -29,10 +29,10 @@ def _xor(left: _Buffer, right: _Buffer) -> bytes:
 
 
 @lru_cache(maxsize=256)
-def _encrypted(key: bytes, iv: bytes | None, data: bytes) -> bytes:
+def _encrypt(key: bytes, iv: bytes | None, data: bytes) -> bytes:
     """Encrypt `data` with CBC or, without an `iv`, with ECB."""
     _check_length(data)
-    encrypt, _ = _blocks(key)
+    encrypt, _ = _ecb_functions(key)
     if iv is None:
         return encrypt(data)
     blocks = []
@@ -43,10 +43,10 @@ def _encrypted(key: bytes, iv: bytes | None, data: bytes) -> bytes:
 
 
 @lru_cache(maxsize=256)
-def _decrypted(key: bytes, iv: bytes | None, data: bytes) -> bytes:
-    """Undo `_encrypted`."""
+def _decrypt(key: bytes, iv: bytes | None, data: bytes) -> bytes:
+    """Undo `_encrypt`."""
     _check_length(data)
-    _, decrypt = _blocks(key)
+    _, decrypt = _ecb_functions(key)
     if iv is None:
         return decrypt(data)
     previous_blocks = (iv + data)[:-_BLOCK]
@@ -77,7 +77,7 @@ class aes:  # noqa: N801  its name in MicroPython
         Raises:
             ValueError: The length of `data` is not a multiple of 16.
         """
-        encrypted = _encrypted(self._key, self._iv, bytes(data))
+        encrypted = _encrypt(self._key, self._iv, bytes(data))
         out[: len(encrypted)] = encrypted
         if self._iv and encrypted:
             self._iv = encrypted[-_BLOCK:]
@@ -85,7 +85,7 @@ class aes:  # noqa: N801  its name in MicroPython
     def decrypt(self, data: _Buffer, out: bytearray | memoryview) -> None:
         """Decrypt `data` into `out`, with the same requirements as `encrypt`."""
         encrypted = bytes(data)
-        out[: len(encrypted)] = _decrypted(self._key, self._iv, encrypted)
+        out[: len(encrypted)] = _decrypt(self._key, self._iv, encrypted)
         if self._iv and encrypted:
             self._iv = encrypted[-_BLOCK:]
 

@@ -129,7 +129,7 @@ class SimulationNode:
     def displays(self, text: str) -> bool:
         """Return True if `text` is anywhere on the display, as `framebuf` draws it on black."""
         rows = self.display()
-        wanted = _drawn(text)
+        wanted = _render_text(text)
         tops = range(len(rows) - _FONT_HEIGHT + 1)
         return any(_contains(rows[top : top + _FONT_HEIGHT], wanted) for top in tops)
 
@@ -181,7 +181,7 @@ class SimulationNode:
         self._node.set_input(number, value)
 
 
-def _drawn(text: str) -> list[str]:
+def _render_text(text: str) -> list[str]:
     """Return the rows of pixels that show `text`, in the format of `SimulationNode.display`."""
     columns = text_columns(text)
     rows = []
@@ -223,7 +223,7 @@ class _Watcher(Observer[AppNode]):
         self.applied: dict[int, int] = {}  # node id -> its applied index
         self.storages: dict[int, set[WearCounters]] = {}  # node id -> the storage of each boot
 
-    def fail(self, reason: str) -> SimulationFailure:
+    def new_failure(self, reason: str) -> SimulationFailure:
         """Return a failure with `reason`, the seed, the time and the latest output."""
         head = f"{reason} (seed {self._simulation.seed}, at {self._simulation.now:.3f} s)"
         return SimulationFailure("\n  ".join([head, *self._console[-_LINES_SHOWN:]]))
@@ -231,7 +231,7 @@ class _Watcher(Observer[AppNode]):
     def record(self, reason: str, cause: BaseException | None = None) -> None:
         """Keep a failure, unless there has been one before."""
         if self.failure is None:
-            self.failure = self.fail(reason)
+            self.failure = self.new_failure(reason)
             self.failure.__cause__ = cause
 
     def check_conditions(self) -> None:
@@ -332,10 +332,18 @@ class Simulation:
     ) -> None:
         voters = _settings_of("nodes", nodes)
         non_voters = _settings_of("learners", learners, vote=False)
-        own = dict(enumerate(voters + non_voters, 1))  # {node id: the node's own settings}
+        node_settings = dict(
+            enumerate(voters + non_voters, 1)
+        )  # {node id: the node's own settings}
         check_size(len(voters))
-        check_size(len(own))
-        check_names({node_id: own[node_id]["name"] for node_id in own if "name" in own[node_id]})
+        check_size(len(node_settings))
+        check_names(
+            {
+                node_id: node_settings[node_id]["name"]
+                for node_id in node_settings
+                if "name" in node_settings[node_id]
+            }
+        )
 
         footprint = Footprint(Path(app))
         self.seed: int = seed
@@ -349,14 +357,14 @@ class Simulation:
 
         self._world = World(
             seed,
-            len(own),
+            len(node_settings),
             voters=min(len(voters), VOTERS_MAX),
             kind=AppNode,
             settings={
                 "zone_rules": encode_zone(timezone).hex(),
                 "app_wifi": bool(footprint.wifi_import),
             },
-            own_settings=own,
+            own_settings=node_settings,
             observers=[self._watcher],
             drift_ppm=DRIFT_MAX_PPM,
             replay="the same test",
@@ -379,7 +387,7 @@ class Simulation:
     def __exit__(self, kind: type[BaseException] | None, *details: object) -> None:
         try:
             if kind is None:
-                self._do(check_linearizability, self._world)
+                self._call_checked(check_linearizability, self._world)
                 self._warn_of_wear()
         finally:
             self._world.close()
@@ -391,6 +399,7 @@ class Simulation:
         if app_entries < _ENTRIES_MIN:
             return
 
+        # Take the node that has written most, and count only the app's share of its writes.
         most_bytes = 0
         for storages in self._watcher.storages.values():
             most_bytes = max(most_bytes, sum(storage.written for storage in storages))
@@ -463,16 +472,16 @@ class Simulation:
                 self._own_writes += 1
                 return
             if code == FULL:
-                raise self._watcher.fail("the write was " + RESULT_TEXTS[FULL])
+                raise self._watcher.new_failure("the write was " + RESULT_TEXTS[FULL])
             self.run(0.05)
-        raise self._watcher.fail(
+        raise self._watcher.new_failure(
             f"the write was not committed within {timeout:g} s: is there a quorum?"
         )
 
     def _propose(self, command: bytes, end: float) -> int | None:
         """Propose `command` to the leader. Return its result code, if there is one by `end`."""
         leader = self._world.nodes[self._world.leader() or 0]
-        proposal = self._do(self._world.propose, leader.id, command)
+        proposal = self._call_checked(self._world.propose, leader.id, command)
         self._run(lambda: proposal.code or not leader.alive, end - self.now)
         return proposal.code
 
@@ -506,8 +515,8 @@ class Simulation:
 
         self._date = datetime.fromtimestamp(when, self._zone).date()
         if self._world.now_ms < BOOT_SPREAD_MS:
-            self._do(self._world.run_until, BOOT_SPREAD_MS)
-        self._do(self._world.admin.set_time, when)
+            self._call_checked(self._world.run_until, BOOT_SPREAD_MS)
+        self._call_checked(self._world.admin.set_time, when)
 
     def always(self, condition: Callable[[], object]) -> None:
         """Require `condition()` to be true now, and whenever a pin, a store or the power changes.
@@ -516,7 +525,7 @@ class Simulation:
         """
         _check_callable(condition)
         self._watcher.conditions.append(condition)
-        self._do(self._watcher.check_conditions)
+        self._call_checked(self._watcher.check_conditions)
 
     def run(self, seconds: float) -> None:
         """Run for `seconds` of simulated time."""
@@ -530,7 +539,9 @@ class Simulation:
         """
         _check_callable(condition)
         if not self._run(condition, timeout):
-            raise self._watcher.fail(f"{_describe(condition)} is still false after {timeout:g} s")
+            raise self._watcher.new_failure(
+                f"{_describe(condition)} is still false after {timeout:g} s"
+            )
 
     def chaos(self, seconds: float) -> None:
         """Run for `seconds` under random faults, then heal all links and restart all dead nodes.
@@ -543,18 +554,18 @@ class Simulation:
         self._chaos_calls += 1
         AssumedFaults(self._world, seconds, self._chaos_calls)
         self.run(seconds)
-        self._do(self._world.repair)
+        self._call_checked(self._world.repair)
 
     # Faults
 
     def kill(self, node: _Which) -> None:
         """Cut the node's power until `restart`."""
-        self._do(self._world.nodes[self.node(node).id].kill)
+        self._call_checked(self._world.nodes[self.node(node).id].kill)
 
     def restart(self, node: _Which) -> None:
         """Power the node on. If it is running or asleep, cut its power first."""
         self.kill(node)
-        self._do(self._world.nodes[self.node(node).id].start)
+        self._call_checked(self._world.nodes[self.node(node).id].start)
 
     def partition(self, *groups: _Which | Iterable[_Which]) -> None:
         """Split the network into `groups`, each of which is a node or a list of nodes.
@@ -632,13 +643,13 @@ class Simulation:
         def must_stop() -> object:
             return self._watcher.failure or condition()
 
-        if self._do(world.run_until_true, must_stop, 1000 * seconds):
+        if self._call_checked(world.run_until_true, must_stop, 1000 * seconds):
             return True
         # No event is left before the end, so this only advances the clock.
         world.run_until(end_ms)
         return bool(condition())
 
-    def _do(self, action: Callable[..., Any], *arguments: object) -> Any:
+    def _call_checked(self, action: Callable[..., Any], *arguments: object) -> Any:
         """Return `action(*arguments)`, or raise the first failure that the watcher has recorded."""
         __tracebackhide__ = True  # pytest leaves this function out of its tracebacks.
         result = None

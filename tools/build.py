@@ -120,7 +120,7 @@ def _inlined(sources: tuple[tuple[str, bytes], ...], mentioned: frozenset[str]) 
 
         An imported firmware module appears as a namespace that holds its own constants.
         """
-        found: dict = {"const": lambda value: value}
+        namespace: dict = {"const": lambda value: value}
         for node in trees[path].body if path in trees else ():
             if isinstance(node, ast.ImportFrom):
                 package = "/" + str(node.module).replace(".", "/")
@@ -128,28 +128,29 @@ def _inlined(sources: tuple[tuple[str, bytes], ...], mentioned: frozenset[str]) 
                     name = alias.asname or alias.name
                     module = f"{package}/{alias.name}.py"
                     if module in trees:
-                        found[name] = SimpleNamespace(**constants(module))
+                        namespace[name] = SimpleNamespace(**constants(module))
                     elif alias.name in constants(package + ".py"):
-                        found[name] = constants(package + ".py")[alias.name]
+                        namespace[name] = constants(package + ".py")[alias.name]
             elif name := _defined_constant(node):
                 # If the host cannot evaluate the value, the board computes it at run time.
                 with contextlib.suppress(NameError, AttributeError):
-                    value = eval(ast.unparse(node).split(" = ", 1)[1], {"__builtins__": {}}, found)
+                    _, expression = ast.unparse(node).split(" = ", 1)
+                    value = eval(expression, {"__builtins__": {}}, namespace)
                     if _is_literal(value):
-                        found[name] = value
-        return found
+                        namespace[name] = value
+        return namespace
 
     kept = set(mentioned)
     for path, tree in trees.items():
         _check_names(path, tree, constants(path))
-        kept.update(_looked_up(tree, constants(path)))
+        kept.update(_runtime_lookups(tree, constants(path)))
     inlined = dict(sources)
     for path, tree in trees.items():
         inlined[path] = _inline(path, inlined[path], tree, constants(path), kept)
     return inlined
 
 
-def _looked_up(tree: ast.Module, constants: dict) -> Iterator[str]:
+def _runtime_lookups(tree: ast.Module, constants: dict) -> Iterator[str]:
     """Yield the names that a module may look up in other modules at run time.
 
     Only an import at the top level is inlined, not one inside a function.
@@ -227,8 +228,8 @@ def _check_names(path: str, tree: ast.Module, constants: dict) -> None:
 
 def _attributes(scope: ast.AST, name: str) -> set[str]:
     """Return each `name.attribute` that occurs in `scope`."""
-    found = (ast.unparse(node) for node in ast.walk(scope) if isinstance(node, ast.Attribute))
-    return {text for text in found if text.startswith(name + ".")}
+    expressions = (ast.unparse(node) for node in ast.walk(scope) if isinstance(node, ast.Attribute))
+    return {text for text in expressions if text.startswith(name + ".")}
 
 
 def _inline(path: str, source: bytes, tree: ast.Module, constants: dict, kept: set[str]) -> bytes:
@@ -242,11 +243,11 @@ def _inline(path: str, source: bytes, tree: ast.Module, constants: dict, kept: s
         match node:
             case ast.Name(id=name, ctx=ast.Load()):
                 value = constants.get(name)
-                used.update(() if isinstance(value, _LITERALS) else [name])
+                if not isinstance(value, _LITERALS):
+                    used.add(name)
             case ast.Attribute(value=ast.Name(id=name), attr=attribute, ctx=ast.Load()):
-                value = (
-                    getattr(constants.get(name), attribute, None) if attribute.isupper() else None
-                )
+                if attribute.isupper():
+                    value = getattr(constants.get(name), attribute, None)
         if isinstance(value, _LITERALS):
             edits.append((node, f"({value!r})"))
         else:
@@ -266,21 +267,25 @@ def _inline(path: str, source: bytes, tree: ast.Module, constants: dict, kept: s
     has_table = len(public) >= _TABLE_MIN
     for name, node in public.items():
         edits.append((node, "" if has_table else f"{name} = {constants[name]!r}"))
-    # Remove the imports that inlining has made unnecessary.
-    unused = constants.keys() - used
-    for node in tree.body:
-        if isinstance(node, ast.ImportFrom):
-            names = [alias for alias in node.names if (alias.asname or alias.name) not in unused]
-            shortened = ast.ImportFrom(node.module, names, 0)
-            edits.append((node, ast.unparse(shortened) if names else ""))
-    source = _edited(source, edits)
+
+    edits += _import_edits(tree, unused=constants.keys() - used)
+    source = _apply_edits(source, edits)
     if has_table:
         table = tuple((name, constants[name]) for name in public)
         source += (_TABLE % (table,)).encode()
     return source
 
 
-def _edited(source: bytes, edits: list) -> bytes:
+def _import_edits(tree: ast.Module, unused: set[str]) -> Iterator[tuple[ast.stmt, str]]:
+    """Yield the edits that remove the `unused` names from a module's top-level imports."""
+    for node in tree.body:
+        if isinstance(node, ast.ImportFrom):
+            names = [alias for alias in node.names if (alias.asname or alias.name) not in unused]
+            shortened = ast.ImportFrom(node.module, names, level=0)
+            yield node, ast.unparse(shortened) if names else ""
+
+
+def _apply_edits(source: bytes, edits: list) -> bytes:
     """Return `source` with each (node, text) of `edits` applied. No line changes its number."""
     lines = source.splitlines(keepends=True)
     # Edit from the end, so that the positions of the remaining edits stay valid.
@@ -289,7 +294,8 @@ def _edited(source: bytes, edits: list) -> bytes:
         last = node.end_lineno - 1
         before = lines[first][: node.col_offset]
         after = lines[last][node.end_col_offset :]
-        lines[first : last + 1] = [before + text.encode() + after] + [b"\n"] * (last - first)
+        blank_lines = [b"\n"] * (last - first)
+        lines[first : last + 1] = [before + text.encode() + after, *blank_lines]
     return b"".join(lines)
 
 
@@ -312,7 +318,7 @@ def compiled(name: str, source: bytes, level: str = _LEVEL) -> bytes:
         out = pathlib.Path(folder, "module.mpy")
         path.write_bytes(source)
         command = [mpy_cross.mpy_cross, level, "-s", name, "-o", out, path]
-        done = subprocess.run(command, capture_output=True, text=True)
-        if done.returncode:
-            raise ValueError(done.stderr.strip().replace(str(path), name))
+        result = subprocess.run(command, capture_output=True, text=True)
+        if result.returncode:
+            raise ValueError(result.stderr.strip().replace(str(path), name))
         return out.read_bytes()

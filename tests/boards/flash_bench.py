@@ -99,7 +99,7 @@ class Bench(contextlib.ExitStack):
         patch.setattr(Chip, "mac", lambda chip: chip._esp._port.device.board.virtual.mac.hex())
 
         before(ConsoleReporter, "info", lambda _, port, text: self._read(port, text))
-        for owner, name in (Chip, "_write"), (SerialBoard, "run"), (SerialBoard, "_compare"):
+        for owner, name in (Chip, "_write"), (SerialBoard, "run"), (SerialBoard, "_verify_digest"):
             before(owner, name, lambda *_: self._count_step())
 
     def add(self, kind=UsbBoard, holds_boot=False, used=b"", **options) -> UsbBoard:

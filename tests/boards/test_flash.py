@@ -621,14 +621,14 @@ def test_invalid_setting_is_rejected_before_any_board_is_provisioned(file):
     board = provision.BoardIdentity("0123456789ab", "")
 
     with pytest.raises(ClusterError, match="cluster.toml: led must be an integer from"):
-        flash.Flasher(file, FakeReporter())._assign([board])
+        flash.Flasher(file, FakeReporter())._register_boards([board])
     assert file.read_bytes() == before
 
 
 def test_new_clusters_get_distinct_names_and_ssids(tmp_path):
     board = provision.BoardIdentity("0123456789ab", "")
     mine, other = (
-        flash.Flasher(tmp_path / name, FakeReporter())._assign([board])
+        flash.Flasher(tmp_path / name, FakeReporter())._register_boards([board])
         for name in ("mine", "other")
     )
 
@@ -694,7 +694,10 @@ def test_new_board_does_not_get_the_id_of_a_member_that_the_cluster_file_lacks(r
         demo.sleep(3)
         flasher = flash.Flasher(demo.cluster.path, reporter)
 
-        assert flasher._assign([provision.BoardIdentity("0123456789ac", "")]).boards[-1].id == 5
+        assert (
+            flasher._register_boards([provision.BoardIdentity("0123456789ac", "")]).boards[-1].id
+            == 5
+        )
 
     assert "lacks node 4" in reporter.lines[-1]
 
@@ -776,13 +779,13 @@ def test_brief_disconnect_does_not_mark_a_board_as_wiped(boards, file, port, rep
 def test_board_swapped_at_a_port_is_not_provisioned_as_the_original(boards, file, port, reporter):
     other = plug_in(boards, "board2")
     run = flash.Flasher(file, reporter)
-    assign = run._assign
+    assign = run._register_boards
 
     def swap(identities, ports):
         port.name = other.name
         return assign(identities)
 
-    run._assign = swap
+    run._register_boards = swap
     assert not run.run([port])
     assert "another board is at" in reporter.lines[-1]
 
@@ -803,8 +806,8 @@ def test_path_traversal_in_a_board_backup_is_rejected(tmp_path):
 
 def test_flash_sets_name_and_vote_and_keeps_them(file):
     one, other = (provision.BoardIdentity(f"0123456789a{n}", "") for n in (1, 2))
-    flash.Flasher(file, FakeReporter(), name="shed", vote=False)._assign([one])
-    cluster = flash.Flasher(file, FakeReporter())._assign([one, other])
+    flash.Flasher(file, FakeReporter(), name="shed", vote=False)._register_boards([one])
+    cluster = flash.Flasher(file, FakeReporter())._register_boards([one, other])
     assert [cluster.own_settings(node) for node in (1, 2)] == [{"name": "shed", "vote": False}, {}]
 
     config = Config(ClusterConfig.load(file).node_config(1))
@@ -820,11 +823,11 @@ def test_capacity_can_be_chosen_only_when_the_cluster_is_created(file):
     board = provision.BoardIdentity("0123456789ab", "")
     flasher = flash.Flasher(file, FakeReporter(), bytes_max=6000)
     flasher.chips = {board.chip}
-    cluster = flasher._save_entry(flasher._assign([board]).boards[0])
+    cluster = flasher._save_entry(flasher._register_boards([board]).boards[0])
 
     assert Config(cluster.node_config(1)).bytes_max == 6000
     with pytest.raises(ClusterError, match="cannot be changed, so leave it at 6000"):
-        flash.Flasher(file, FakeReporter(), bytes_max=4500)._assign([board])
+        flash.Flasher(file, FakeReporter(), bytes_max=4500)._register_boards([board])
     assert ClusterConfig.load(file).bytes_max == 6000
 
 
@@ -839,9 +842,9 @@ def test_capacity_can_be_chosen_only_when_the_cluster_is_created(file):
 )
 def test_flash_rejects_bad_names_and_too_many_nodes(file, name, boards, error):
     first, *others = (provision.BoardIdentity(f"{n:012x}", "") for n in (1, *boards))
-    flash.Flasher(file, FakeReporter(), name="shed")._assign([first])
+    flash.Flasher(file, FakeReporter(), name="shed")._register_boards([first])
     before = file.read_bytes()
 
     with pytest.raises((BoardError, ClusterError), match=error):
-        flash.Flasher(file, FakeReporter(), name=name)._assign(others)
+        flash.Flasher(file, FakeReporter(), name=name)._register_boards(others)
     assert file.read_bytes() == before

@@ -148,7 +148,7 @@ def test_slow_boot_is_not_mistaken_for_an_unresponsive_board(boards):
 
 
 def test_late_responses_to_an_earlier_attempt_are_discarded(boards, monkeypatch):
-    monkeypatch.setattr(serial, "_ATTEMPTS", (False,))
+    monkeypatch.setattr(serial, "_SOFT_RESET_BY_ATTEMPT", (False,))
     monkeypatch.setattr(serial, "_STOPPED_S", 0)
     with SerialBoard(boards.port("board")) as board:
         board.run("import time; from micropython import kbd_intr")

@@ -403,8 +403,8 @@ def growth(turn, times):
             turn()
         # Clear these caches before measuring. They are bounded, but their size varies by 8 KB with
         # the lengths of the frames.
-        _cryptolib._encrypted.cache_clear()
-        _cryptolib._decrypted.cache_clear()
+        _cryptolib._encrypt.cache_clear()
+        _cryptolib._decrypt.cache_clear()
         gc.collect()
         held.append(tracemalloc.get_traced_memory()[0])
 

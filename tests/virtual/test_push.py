@@ -158,7 +158,7 @@ def test_no_app_disables_a_node_permanently(site):
         admin.request(link, ADMIN_RUN, bad.number, WAIT_S)
 
         def is_back():
-            found = apps.read_running(link, list(members)).values()
+            found = apps.read_app_statuses(link, list(members)).values()
             if not found or not all(found):
                 return False
             return all(one.name == "example.py" and one.desired_app != bad.number for one in found)
@@ -170,7 +170,7 @@ def test_no_app_disables_a_node_permanently(site):
 @pytest.mark.parametrize("dies", ["client", "collector"])
 def test_push_succeeds_although_an_earlier_one_has_died(site, monkeypatch, dies):
     """One push dies in the middle of the transfer, and another when it activates the app."""
-    monkeypatch.setattr(apps, "FAILS_S", 0.2)
+    monkeypatch.setattr(apps, "ERROR_WAIT_S", 0.2)
     send = Client._send
     left = []
 

@@ -35,17 +35,17 @@ _ATTEMPTS = (("default-reset", 4), ("no-reset", 1))
 _AUTOMATIC_ATTEMPTS = 4
 _TIMEOUT_S = 3
 # esptool's packet reader is a generator, so it raises StopIteration once the port has failed.
-_LOST = (*PORT_ERRORS, StopIteration)
+_CONNECTION_ERRORS = (*PORT_ERRORS, StopIteration)
 _FAST_BAUD = 460800
 _CHUNK = 0x10000
 _SECTOR = 4096
 _LITTLEFS_MAGIC_OFFSET = 8  # littlefs SPEC.md, "LFS_TYPE_SUPERBLOCK"
 # This mark occupies the partition table's sector while everything else is written. The board cannot
 # boot in that state, and an interrupted run can resume without asking again.
-_MARK = b"raftnow writes this board, run it again "
+_IN_PROGRESS_MARK = b"raftnow writes this board, run it again "
 # Only this many bytes are erased at the start of each data partition. MicroPython and raftnow look
 # no further to decide that a partition is blank.
-_BLANK = 0x40000
+_BLANKED_BYTES = 0x40000
 _PRESS_BOOT = (
     "does not enter its bootloader: hold the board's BOOT button, press RESET, and release BOOT,"
     f" within {BUTTON_S} s"
@@ -84,7 +84,7 @@ class Chip:
             self._connect()
             if os.environ.get("ESPTOOL_BAUD") != "115200":
                 self._speed_up()
-            size = self._call(esptool.detect_flash_size)
+            size = self._call_with_retry(esptool.detect_flash_size)
             self.flash_bytes = flash_size_bytes(size) or 0
             if self.flash_bytes < partitions.MIN_FLASH_BYTES:
                 self._reject(f"{size} of flash, and 4MB are needed")
@@ -115,16 +115,18 @@ class Chip:
     def _detect(self, mode: str, resets: int) -> esptool.ESPLoader | None:
         """Open the port anew. Return None if no bootloader answers, or the port vanishes."""
         self.close()
-        line: Any = serial_of(self._opened.enter_context(self._port.opened(_TIMEOUT_S, _TIMEOUT_S)))
-        line.open = _refuse_to_reopen
+        serial_port: Any = serial_of(
+            self._opened.enter_context(self._port.opened(_TIMEOUT_S, _TIMEOUT_S))
+        )
+        serial_port.open = _refuse_to_reopen
         try:
             # Remove the timeout that mpremote has set.
-            line.inter_byte_timeout = None
-            return esptool.detect_chip(line, connect_mode=mode, connect_attempts=resets)
+            serial_port.inter_byte_timeout = None
+            return esptool.detect_chip(serial_port, connect_mode=mode, connect_attempts=resets)
         except esptool.FatalError as error:
             if "Failed to autodetect" in str(error):
                 raise
-        except _LOST:
+        except _CONNECTION_ERRORS:
             pass
         return None
 
@@ -142,7 +144,7 @@ class Chip:
         try:
             self._esp.change_baud(_FAST_BAUD)
             self._is_fast = True
-        except (esptool.FatalError, *_LOST):
+        except (esptool.FatalError, *_CONNECTION_ERRORS):
             self._slow_down()
 
     def _slow_down(self) -> None:
@@ -150,7 +152,7 @@ class Chip:
         self._is_fast = False
         self._connect()
 
-    def _call(self, action: Callable[[esptool.ESPLoader], _Result]) -> _Result:
+    def _call_with_retry(self, action: Callable[[esptool.ESPLoader], _Result]) -> _Result:
         """Run an idempotent `action`, and retry at 115200 baud if it fails at high speed.
 
         Some adapters accept a baud rate and then lose all data, or only long packets.
@@ -175,7 +177,7 @@ class Chip:
     def __exit__(self, *_: object) -> None:
         # Ignore errors, because the port may vanish in the middle of the reset. The caller finds
         # out anyway whether the chip starts.
-        with self._opened, contextlib.suppress(esptool.FatalError, *_LOST):
+        with self._opened, contextlib.suppress(esptool.FatalError, *_CONNECTION_ERRORS):
             self._reset()
 
     def _reset(self) -> None:
@@ -202,32 +204,32 @@ class Chip:
 
     def mac(self) -> str:
         """Return the Wi-Fi MAC address in hex."""
-        octets = self._call(lambda esp: esp.read_mac("BASE_MAC"))
+        octets = self._call_with_retry(lambda esp: esp.read_mac("BASE_MAC"))
         return bytes(octets).hex() if octets else ""
 
     def psram(self) -> str:
         """Return esptool's description of embedded PSRAM, or "". External PSRAM is not detected."""
         # Each chip's class has this method, but their base class does not declare it.
-        features = self._call(methodcaller("get_chip_features"))
+        features = self._call_with_retry(methodcaller("get_chip_features"))
         return next((text for text in features if text.startswith("Embedded PSRAM")), "")
 
     def read(self, address: int, size: int) -> bytes:
         """Read `size` bytes of flash at `address`."""
-        return self._call(lambda esp: esp.read_flash(address, size, None))
+        return self._call_with_retry(lambda esp: esp.read_flash(address, size, None))
 
     def holds(self, address: int, data: bytes) -> bool:
         """Return whether the flash contains `data` at `address`."""
-        digest = self._call(lambda esp: esp.flash_md5sum(address, len(data)))
+        digest = self._call_with_retry(lambda esp: esp.flash_md5sum(address, len(data)))
         return digest == hashlib.md5(data).hexdigest()
 
     def is_free(self) -> bool:
         """Return True if the flash may be overwritten without asking the user.
 
-        Either the flash is blank, or it has the _MARK of an interrupted run.
+        Either the flash is blank, or it has the _IN_PROGRESS_MARK of an interrupted run.
         """
         starts = (self.kind.offset, TABLE_ADDRESS)
         is_blank = all(self.read(at, 64) == b"\xff" * 64 for at in starts)
-        return is_blank or self.read(TABLE_ADDRESS, len(_MARK)) == _MARK
+        return is_blank or self.read(TABLE_ADDRESS, len(_IN_PROGRESS_MARK)) == _IN_PROGRESS_MARK
 
     def can_mount(self) -> bool:
         """Return whether MicroPython can mount the file system under the raftnow partition table.
@@ -256,11 +258,11 @@ class Chip:
         parts = [image.bootloader, image.application]
         if not keep_data:
             blanks = [
-                (partition.address, b"\xff" * min(partition.size, _BLANK))
+                (partition.address, b"\xff" * min(partition.size, _BLANKED_BYTES))
                 for partition in partitions.with_file_system(partitions.RAFTNOW)
                 if partition.type == partitions.TYPE_DATA
             ]
-            parts = [(TABLE_ADDRESS, _MARK), *blanks, *parts, image.table]
+            parts = [(TABLE_ADDRESS, _IN_PROGRESS_MARK), *blanks, *parts, image.table]
 
         chunks = [
             (address + at, data[at : at + _CHUNK])
@@ -275,7 +277,7 @@ class Chip:
         # Only the bootloader's header stores the flash size. `force` skips esptool's compatibility
         # checks, which we have already made.
         options = {"flash_size": "detect", "force": True, "compress": True}
-        self._call(
+        self._call_with_retry(
             lambda esp: esptool.write_flash(esp, [(address, data)], skip_flashed=True, **options)
         )
 
@@ -288,7 +290,7 @@ class Chip:
             first = str(error).strip().splitlines()[0]
             advice = _NO_STUB if "write to target RAM" in first else "run this again"
             raise BoardError(f"the board at {self.port}: {first}; {advice}") from None
-        except _LOST:
+        except _CONNECTION_ERRORS:
             raise BoardError(gone(self.port)) from None
 
 

@@ -46,7 +46,7 @@ def lock_out(
     flasher = Flasher(path, reporter)
     plugged = {flasher.mac_at(port): port for port in ports}
     stolen = [board for board in cluster.boards if board.chip not in plugged and is_stolen(board)]
-    cluster = _without(cluster, stolen)
+    cluster = _exclude_stolen(cluster, stolen)
     if not any(board.role == NODE for board in cluster.boards):
         raise BoardError("no node would be left, so nothing was changed: plug in your nodes")
 
@@ -74,7 +74,7 @@ def _with_old_secret(cluster: ClusterConfig) -> list[BoardEntry]:
     return cluster.without_newest_secret(NODE) + cluster.without_newest_secret(COLLECTOR)
 
 
-def _without(cluster: ClusterConfig, stolen: list[BoardEntry]) -> ClusterConfig:
+def _exclude_stolen(cluster: ClusterConfig, stolen: list[BoardEntry]) -> ClusterConfig:
     """Return `cluster` without the `stolen` boards, and with a secret that none of them has."""
     cluster = replace(cluster, boards=[board for board in cluster.boards if board not in stolen])
     is_leaked = any(board.secret_number == cluster.secret_number for board in stolen)

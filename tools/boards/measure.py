@@ -57,11 +57,11 @@ def measure_board(port: Port) -> dict:
         BoardError: The board does not respond, or lacks the raftnow firmware.
     """
     with SerialBoard(port) as board:
-        about = _prepare(board)
-        about |= _compare_work(board) | _compare_flash(board)
+        figures = _prepare(board)
+        figures |= _compare_work(board) | _compare_flash(board)
     with SerialBoard(port) as board:
         board.run(_START_NODE)
-        return about | {what: _ask(board, call) for what, call in FIGURES.items()}
+        return figures | {what: _evaluate(board, call) for what, call in FIGURES.items()}
 
 
 def flash_mhz(header: bytes) -> int | None:
@@ -87,13 +87,13 @@ def _compare_work(board: SerialBoard) -> dict:
     The result also has the board's processor clock and flash clock.
     """
     board.run(pathlib.Path(probes.__file__).read_text("utf-8"))
-    answer = _ask(board, "mhz(), image_header(), work_us(attach)")
+    answer = _evaluate(board, "mhz(), image_header(), work_us(attach)")
     if isinstance(answer, str):
         return {"processor time": answer}
 
     mhz, header, measured = answer
     speed = flash_mhz(bytes(header))
-    found = {"MHz": mhz, "flash MHz": speed or f"unknown; the model assumes {model.FLASH_MHZ}"}
+    figures = {"MHz": mhz, "flash MHz": speed or f"unknown; the model assumes {model.FLASH_MHZ}"}
 
     for (kind, frame_type, is_leader, size), time_us in sorted(measured.items()):
         if kind == "sync":
@@ -105,13 +105,13 @@ def _compare_work(board: SerialBoard) -> dict:
             unit = probes.KINDS[kind][1]
             label += f" ({unit}: {size})"
         model_us = model.duration_us(instructions, misses, mhz, speed or model.FLASH_MHZ)
-        found[label] = _side_by_side(time_us, model_us)
-    return found
+        figures[label] = _side_by_side(time_us, model_us)
+    return figures
 
 
 def _compare_flash(board: SerialBoard) -> dict:
     """Return {flash operation: its time on the board and in the timing model}."""
-    answer = _ask(board, f"flash_us({_RECORD_BYTES})")
+    answer = _evaluate(board, f"flash_us({_RECORD_BYTES})")
     if isinstance(answer, str):
         return {"flash": answer}
     erase_us, write_us = answer
@@ -131,18 +131,18 @@ def listen(sender: Port, receiver: Port) -> dict:
     Returns:
         {label: the figures for one rate}, with error messages as in `measure_board`.
     """
-    found = {}
+    figures = {}
     with SerialBoard(sender) as first, SerialBoard(receiver) as second:
         for board in (first, second):
             _prepare(board)
             board.run("start_radio()")
         for rate in _RATES:
-            _ask(second, "receive()")  # This call empties the receive buffer.
-            found[f"{_FRAMES} frames at {rate}"] = {
-                "ms": _ask(first, f"send('RATE_{rate}', {_FRAMES}, {_FRAME_BYTES})"),
-                "received, lost in a full buffer, dBm": _ask(second, "receive()"),
+            _evaluate(second, "receive()")  # This call empties the receive buffer.
+            figures[f"{_FRAMES} frames at {rate}"] = {
+                "ms": _evaluate(first, f"send('RATE_{rate}', {_FRAMES}, {_FRAME_BYTES})"),
+                "received, lost in a full buffer, dBm": _evaluate(second, "receive()"),
             }
-    return found
+    return figures
 
 
 def save(report: dict, folder: str = SAVED) -> pathlib.Path:
@@ -160,10 +160,10 @@ def _prepare(board: SerialBoard) -> dict:
         )
     board.run(CODE.read_text("utf-8"))
     kind = identity.machine if identity.number is not None else "a virtual board"
-    return {"board": kind, "MicroPython": _ask(board, "repr(os.uname().version)")}
+    return {"board": kind, "MicroPython": _evaluate(board, "repr(os.uname().version)")}
 
 
-def _ask(board: SerialBoard, call: str) -> Any:
+def _evaluate(board: SerialBoard, call: str) -> Any:
     """Evaluate the expression `call` on the board. If that fails, return the error message."""
     try:
         return ast.literal_eval(board.run(f"print(({call}))").strip())

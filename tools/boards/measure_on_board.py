@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.driver import Driver
     from raftnow.raft.core import Raft
 
-_TIMES = 15  # samples per median
+_SAMPLES = 15  # samples per median
 _ERASE = 6  # the ioctl that erases a block
 _MARK = b"raftnow measure"
 # The receive buffer holds all frames of one `send`, so the receiver need not keep pace.
@@ -35,7 +35,7 @@ _RXBUF_BYTES = 16_384
 _QUEUE_MAX = 16  # frames in the transmit queue
 # The board waits this long for a stalled radio, which is less than the host waits for the board.
 _STALLED_MS = 8000
-_OWN = {"cluster": "measure", "secret": "00" * 16, "voters": [1, 2]}
+_CONFIG = {"cluster": "measure", "secret": "00" * 16, "voters": [1, 2]}
 # The clock that the two nodes share advances in steps of this length.
 _STEP_MS = 10
 # tools.sim.timing.probes passes these numbers to `_Stopwatch.mark`, as its `move`.
@@ -55,7 +55,7 @@ class _NoSpool:
         raise OSError("a measured node needs a snapshot")
 
 
-class _Forgetful(WearCounters):
+class _NullStorage(WearCounters):
     """A journal storage that discards everything."""
 
     spool = _NoSpool()
@@ -142,6 +142,7 @@ class _Stopwatch:
         self._since_us = time.ticks_us()
 
     def mark(self, move: int, kind: "str | None", frame_type: int, size: int) -> None:
+        """Add the time since the last mark to the innermost work, and then apply `move`."""
         stack = self._stack
         stack[-1][1] += time.ticks_diff(time.ticks_us(), self._since_us)
         key = (kind, frame_type, self._raft.role == LEADER, size) if kind else None
@@ -149,10 +150,11 @@ class _Stopwatch:
             finished, took_us = stack.pop()
             if finished:
                 times_us = self.samples.get(finished, []) + [took_us]
-                self.samples[finished] = times_us[-_TIMES:]
+                self.samples[finished] = times_us[-_SAMPLES:]
         if move in (_ENTER, _SWITCH):
             stack.append([key, 0])
         elif move != _LEAVE:
+            # The move is probes.LABEL, which only names the innermost work.
             stack[-1][0] = key
         self._since_us = time.ticks_us()
 
@@ -169,7 +171,7 @@ class _Hardware:
     def __init__(self, radio: _Loopback, clock_ms: "Callable[[], int]") -> None:
         self.radio = radio
         self.clock_ms = clock_ms
-        self.open_storage = _Forgetful
+        self.open_storage = _NullStorage
         self.random_bytes = os.urandom
         self.random_below = random_below
 
@@ -178,7 +180,7 @@ class _Hardware:
 
 
 def _new_driver(node_id: int, radio: _Loopback, clock_ms: "Callable[[], int]") -> "Driver":
-    return assemble(Config(dict(_OWN, id=node_id)), _Hardware(radio, clock_ms))
+    return assemble(Config(dict(_CONFIG, id=node_id)), _Hardware(radio, clock_ms))
 
 
 def work_us(attach: "Callable[[Driver, Callable], object]") -> dict:
@@ -210,13 +212,13 @@ def work_us(attach: "Callable[[Driver, Callable], object]") -> dict:
             # Without any output, the host would give up on a slow board.
             print(end=" ")
 
-    collect_us = _median([_time_us(gc.collect) for _ in range(_TIMES)])
-    found = {("collect", 0, False, 0): collect_us}
+    collect_us = _median([_time_us(gc.collect) for _ in range(_SAMPLES)])
+    medians_us = {("collect", 0, False, 0): collect_us}
     for stopwatch in stopwatches:
         for key, times_us in stopwatch.samples.items():
-            if len(times_us) == _TIMES:
-                found[key] = _median(times_us)
-    return found
+            if len(times_us) == _SAMPLES:
+                medians_us[key] = _median(times_us)
+    return medians_us
 
 
 def mhz() -> int:
@@ -279,12 +281,12 @@ def send(name: str, count: int, size: int) -> int:
     return time.ticks_diff(time.ticks_ms(), began_ms)
 
 
-def _wait_for_queue(most: int) -> None:
-    """Wait until at most `most` frames are in the transmit queue."""
+def _wait_for_queue(limit: int) -> None:
+    """Wait until at most `limit` frames are in the transmit queue."""
     began_ms = time.ticks_ms()
     while True:
         queued, sent = radio.espnow.stats()[:2]
-        if queued - sent <= most:
+        if queued - sent <= limit:
             return
         if time.ticks_diff(time.ticks_ms(), began_ms) >= _STALLED_MS:
             raise OSError("the radio sends nothing")

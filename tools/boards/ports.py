@@ -27,18 +27,18 @@ def choose(named: list[str] | None, want_all: bool, cluster: str = "") -> list[P
     """
     virtual = sorted(pathlib.Path(cluster).parent.glob("*/port")) if cluster else []
     available = [_virtual(path) for path in virtual] if virtual else ports.find()
-    found = {port.name: port for port in available}
+    by_name = {port.name: port for port in available}
 
     if named:
-        return [found.get(name) or Port.named(name) for name in named]
-    if not found:
+        return [by_name.get(name) or Port.named(name) for name in named]
+    if not by_name:
         raise BoardError(
             "no board found: plug one in with a USB cable that carries data, as many only charge."
             " If that does not help, see 'If no board is found' in docs/tutorial/first-boards.md"
         )
-    if len(found) > 1 and not want_all:
+    if len(by_name) > 1 and not want_all:
         raise BoardError(
-            f"there are {len(found)} boards ({', '.join(found)}): pass --all, or select one with"
-            " --port"
+            f"there are {len(by_name)} boards ({', '.join(by_name)}): pass --all, or select one"
+            " with --port"
         )
-    return list(found.values())
+    return list(by_name.values())

@@ -68,7 +68,7 @@ print(json.dumps([
 ]))
 """
 # This script prints the 32 bytes at (block, offset) of the running application.
-_END = """
+_READ_DIGEST = """
 import binascii, esp32
 end = bytearray(32)
 esp32.Partition(esp32.Partition.RUNNING).readblocks(%d, end, %d)
@@ -155,22 +155,22 @@ def identify(board: SerialBoard) -> BoardIdentity:
 def runs(board: SerialBoard, application: bytes) -> bool:
     """Return whether the board runs `application`, by comparing the trailing SHA-256."""
     block, offset = divmod(len(application) - _DIGEST_BYTES, _BLOCK_BYTES)
-    digest_on_board = board.run(_END % (block, offset)).strip()
+    digest_on_board = board.run(_READ_DIGEST % (block, offset)).strip()
     return digest_on_board == application[-_DIGEST_BYTES:].hex()
 
 
 def config_of(board: SerialBoard) -> dict:
     """Return the board's config, or {} if missing or invalid. Raise BoardError if unreadable."""
-    return _table(board, CONFIG) if CONFIG in board.files() else {}
+    return _read_json_object(board, CONFIG) if CONFIG in board.files() else {}
 
 
 def pushed_revision(board: SerialBoard) -> int:
     """Return the highest revision of the settings that were pushed to a board, or 0."""
     paths = [path for path in board.files() if re.fullmatch(_PUSHED + r"/\d+\.json", path)]
-    return max((_table(board, path).get("revision", 0) for path in paths), default=0)
+    return max((_read_json_object(board, path).get("revision", 0) for path in paths), default=0)
 
 
-def _table(board: SerialBoard, path: str) -> dict:
+def _read_json_object(board: SerialBoard, path: str) -> dict:
     """Return the JSON object in the board's file `path`, or {} if the file holds none."""
     try:
         values = json.loads(board.read(path))
@@ -240,14 +240,14 @@ def logs(port: Port) -> dict[str, str]:
     """
     with SerialBoard(port) as board:
         present = board.files()
-        noted = {
+        texts = {
             path: board.read(path).decode(errors="replace") for path in _LOGS if path in present
         }
         board.restart()
         # The board may crash again. Its logs are wanted all the same.
         with contextlib.suppress(BoardError):
             board.wait_for(_UP, _UP_S)
-        return noted
+        return texts
 
 
 def provision(board: SerialBoard, files: Files, config: dict) -> int:

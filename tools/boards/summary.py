@@ -38,19 +38,19 @@ def report(cluster: ClusterConfig, chips: Collection[str], say: Callable[[str], 
         with Link.to(cluster) as link:
             _wait_until_joined(link, nodes - set(cluster.sleepers))
             heard = set(link.client.nodes)
-            found = status.collect(cluster) if link.leader() else None
+            health = status.collect(cluster) if link.leader() else None
     except LinkError as error:
         say(f"The boards have started, but this host cannot watch them: {error}")
         return True
 
-    if found is None or found["leader"] is None:
+    if health is None or health["leader"] is None:
         say(f"There is no leader after {_FORM_S} s. {_likely_reason(cluster, heard, nodes)}")
         say("'raftnow status' looks again.")
         return nodes != cluster.node_ids
 
-    say(f"The leader is {_labels(cluster, [found['leader']])}, as seen through {found['via']}.")
-    say(_tolerance(cluster, found))
-    for problem in found["problems"]:
+    say(f"The leader is {_labels(cluster, [health['leader']])}, as seen through {health['via']}.")
+    say(_tolerance(cluster, health))
+    for problem in health["problems"]:
         say(f"! {problem['what']}: {problem['do']}")
     say(_next_command(cluster))
     if not cluster.has_collector:
@@ -73,10 +73,10 @@ def _labels(cluster: ClusterConfig, nodes: Collection[int]) -> str:
     return ", ".join(node_label(node, cluster.names.get(node)) for node in sorted(nodes))
 
 
-def _tolerance(cluster: ClusterConfig, found: dict) -> str:
-    """Return a sentence on how many voters may fail. `found` is a result of `status.collect`."""
-    if found["may_fail"]:
-        return f"{found['may_fail']} of the {found['voters']} voters may fail."
+def _tolerance(cluster: ClusterConfig, health: dict) -> str:
+    """Return a sentence on how many voters may fail. `health` is a result of `status.collect`."""
+    if health["may_fail"]:
+        return f"{health['may_fail']} of the {health['voters']} voters may fail."
     if len(cluster.node_ids) - len(cluster.sleepers) < 3:
         return "No voter may fail: surviving a failure takes three boards."
     return "No voter may fail at present."

@@ -61,7 +61,7 @@ def rolling(link: Link, boards: Iterable[Target], on_progress: Callable[[str], o
     waiting = list(boards)
     done = []
     while waiting:
-        _check(link, voters)
+        _require_all_voters(link, voters)
         leader = link.wait_leader(LEADER_S)
         # Choose the leader's board only if no other board is left.
         board = next((board for board in waiting if board.node != leader), waiting[0])
@@ -72,7 +72,7 @@ def rolling(link: Link, boards: Iterable[Target], on_progress: Callable[[str], o
             successors += [node for node in voters if node != leader]
         may_be_leader = board.node in (leader, None) and leader not in done
         if may_be_leader and successors:
-            _relieve(link, leader, successors, on_progress)
+            _transfer_leadership(link, leader, successors, on_progress)
 
         boots = {node: seen.boot for node, seen in link.client.nodes.items()}
         committed = link.read(link.wait_leader(LEADER_S), READ_S).applied_index
@@ -84,12 +84,12 @@ def rolling(link: Link, boards: Iterable[Target], on_progress: Callable[[str], o
             link.wait_leader(BACK_S)
             continue
         on_progress(f"{link.client.label(node)} restarts")
-        _wait_for(link, node, boots.get(node), committed)
+        _wait_until_back(link, node, boots.get(node), committed)
         on_progress(f"{link.client.label(node)} is back, and has caught up")
         done.append(node)
 
 
-def _relieve(
+def _transfer_leadership(
     link: Link, leader: int, successors: list[int], on_progress: Callable[[str], object]
 ) -> None:
     """Transfer leadership to the first of `successors` that can lead.
@@ -105,7 +105,7 @@ def _relieve(
     on_progress("no other node takes over, so writes pause while the leader restarts")
 
 
-def _check(link: Link, voters: list[int]) -> None:
+def _require_all_voters(link: Link, voters: list[int]) -> None:
     """Raise BoardError unless all voters are reachable, since each restart takes one down."""
 
     def is_silent(node: int) -> bool:
@@ -122,15 +122,17 @@ def _check(link: Link, voters: list[int]) -> None:
         )
 
 
-def _wait_for(link: Link, node: int, before: tuple[int, int] | None, committed: int) -> None:
-    """Wait until `node` reports a later boot than `before`, and has applied index `committed`."""
+def _wait_until_back(
+    link: Link, node: int, old_boot: tuple[int, int] | None, committed: int
+) -> None:
+    """Wait until `node` reports a later boot than `old_boot`, and has applied index `committed`."""
 
     def is_back() -> bool:
         seen = link.client.nodes.get(node)
         if seen is None or seen.store is None:
             return False
         applied_index = seen.store[0]
-        has_restarted = before is None or seen.boot > before
+        has_restarted = old_boot is None or seen.boot > old_boot
         return has_restarted and applied_index >= committed
 
     if not link.run(is_back, BACK_S):

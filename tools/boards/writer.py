@@ -63,7 +63,9 @@ class ImageWriter:
         if provision.runs(board, application):
             return True
 
-        if not file and identity.machine.encode() not in image.data:
+        # Each image contains the name of the hardware for which it was built.
+        has_other_variant = identity.machine.encode() not in image.data
+        if has_other_variant and not file:
             self._reporter.confirm(
                 f"The board at {board.port} has another MicroPython ({identity.machine}), which"
                 " only --image can keep. Replace it with the usual one?"
@@ -173,7 +175,9 @@ class ImageWriter:
             self._reporter.info(port.name, "crashes: restoring the official MicroPython")
             image = images.get(*self._written.pop(port))
             with Chip(port, partial(self._reporter.info, port.name)) as chip:
-                chip.write(image, True, partial(self._reporter.progress, port.name))
+                chip.write(
+                    image, keep_data=True, progress=partial(self._reporter.progress, port.name)
+                )
 
             # The name has a prefix, because Windows 10 reserves names like COM3.txt.
             name = f"port-{pathlib.Path(port.name).name}.txt"
@@ -202,7 +206,7 @@ class ImageWriter:
         # A script may run the command twice within a second.
         while folder.exists():
             count += 1
-            folder = parent / (f"{stamp}-{count}")
+            folder = parent / f"{stamp}-{count}"
 
         try:
             for path, data in contents.items():

@@ -36,9 +36,9 @@ group.add_typer(commands, name="app")
 ANSWER_S = 10
 DEPLOY_TRIES = 3
 # Most errors in a new app appear within this time.
-FAILS_S = 4
-# After a switch of apps, the nodes are polled up to this many times, with a wait of FAILS_S before
-# each poll. The total time lets a crashed node restart.
+ERROR_WAIT_S = 4
+# After a switch of apps, the nodes are polled up to this many times, with a wait of ERROR_WAIT_S
+# before each poll. The total time lets a crashed node restart.
 POLLS = 3
 
 
@@ -55,7 +55,7 @@ def show(context: typer.Context, cluster: ClusterName = "", as_json: Json = Fals
         return
 
     with connect(find_cluster(cluster)) as link:
-        reports = read_running(link, list(link.present()))
+        reports = read_app_statuses(link, list(link.present()))
     if as_json:
         echo(json.dumps({node: _as_json(status) for node, status in reports.items()}))
     else:
@@ -115,7 +115,7 @@ def rollback(cluster: ClusterFile = "") -> None:
     """Roll back to the previous app. Run it again to undo the rollback."""
     with connect(cluster) as link:
         members = link.present()
-        reports = read_running(link, list(members))
+        reports = read_app_statuses(link, list(members))
         status = reports[link.wait_leader(ANSWER_S)]
         if status is None or status.before == status.desired_app:
             fail("there is no previous app: use 'raftnow app push' to run another one")
@@ -142,8 +142,8 @@ def restart(nodes: Nodes = None, cluster: ClusterFile = "") -> None:
         for request in failed:
             progress(f"{client.label(request.node or 0)}: {request.text}")
 
-        link.run(lambda: False, FAILS_S)
-        reports = read_running(link, chosen)
+        link.run(lambda: False, ERROR_WAIT_S)
+        reports = read_app_statuses(link, chosen)
 
     echo("\n".join(lines(reports, link.client.names)))
     is_healthy = all(status and not status.error for status in reports.values())
@@ -161,11 +161,11 @@ def await_switch(link: Link, members: dict[int, int], holders: list[int], number
     expected = [node for node in holders if members[node] == VOTER]
     reports: dict[int, AppStatus | None] = {}
     for _ in range(POLLS):
-        link.run(lambda: False, FAILS_S)
+        link.run(lambda: False, ERROR_WAIT_S)
         # Keep the last error of a node that no longer answers, because its failed app may be
         # blocking the node again.
         failed = {node: report for node, report in reports.items() if report and report.error}
-        latest = read_running(link, list(members))
+        latest = read_app_statuses(link, list(members))
         reports = {node: report or failed.get(node) for node, report in latest.items()}
         if _runs_another_app(link, reports, number):
             _fail_as_replaced(reports, number, link.client.names)
@@ -213,7 +213,7 @@ def _fail_as_replaced(
     fail("the new app failed on most nodes, so all nodes went back to the previous app")
 
 
-def read_running(link: Link, members: list[int]) -> dict[int, AppStatus | None]:
+def read_app_statuses(link: Link, members: list[int]) -> dict[int, AppStatus | None]:
     """Return {id: the node's AppStatus, or None if it does not respond}."""
     readings = [link.client.read(node, link.now_ms(), STALE, APP_STATUS) for node in members]
     link.run(lambda: all(reading.finished for reading in readings), ANSWER_S)

@@ -43,9 +43,9 @@ def status(cluster: ClusterFile = "", as_json: Json = False) -> None:
     """
     from raftnow.tools.cluster import status as cluster_status
 
-    found = cluster_status.collect(ClusterConfig.load(cluster))
-    echo(json.dumps(found) if as_json else "\n".join(cluster_status.lines(found)))
-    raise typer.Exit(cluster_status.EXIT_CODES[found["state"]])
+    report = cluster_status.collect(ClusterConfig.load(cluster))
+    echo(json.dumps(report) if as_json else "\n".join(cluster_status.lines(report)))
+    raise typer.Exit(cluster_status.EXIT_CODES[report["state"]])
 
 
 @group.command()
@@ -57,8 +57,8 @@ def radio(
     """Show the radio link quality between nodes, and how to improve it."""
     from raftnow.tools.cluster import radio as radios
 
-    found = radios.listen(ClusterConfig.load(cluster), seconds)
-    echo(json.dumps(found) if as_json else "\n".join(radios.lines(found)))
+    report = radios.listen(ClusterConfig.load(cluster), seconds)
+    echo(json.dumps(report) if as_json else "\n".join(radios.lines(report)))
 
 
 @group.command()
@@ -96,8 +96,8 @@ def set_time(cluster: ClusterFile = "") -> None:
             node_id = admin.set_time(link, ADMIN_TIMEOUT_S)
         except ValueError as error:
             fail(error)
-        found = ask_time(link, node_id, ClusterConfig.load(cluster).timezone)
-    echo(time_line(found, link.client.names) if found else "the time is set")
+        node_time = ask_time(link, node_id, ClusterConfig.load(cluster).timezone)
+    echo(time_line(node_time, link.client.names) if node_time else "the time is set")
 
 
 @members.command()
@@ -133,9 +133,9 @@ def set_channel(
     cluster: ClusterFile = "",
 ) -> None:
     """Move all nodes and collectors to another radio channel."""
-    loaded = ClusterConfig.load(cluster)
-    has_collector = any(board.role == COLLECTOR for board in loaded.boards)
-    if has_collector and loaded.link == ACCESS_POINT and channel > ACCESS_POINT_CHANNELS:
+    config = ClusterConfig.load(cluster)
+    has_collector = any(board.role == COLLECTOR for board in config.boards)
+    if has_collector and config.link == ACCESS_POINT and channel > ACCESS_POINT_CHANNELS:
         fail(
             f"the collector cannot open its network on channel {channel}, so you would lose the"
             f" cluster: choose a channel from 1 to {ACCESS_POINT_CHANNELS}"
@@ -159,19 +159,20 @@ def recover(
     """
     from raftnow.tools.boards import ports, recovery, serial
 
-    loaded = ClusterConfig.load(cluster)
-    found = recovery.examine(loaded)
-    for text in recovery.warnings(found, loaded.names):
+    config = ClusterConfig.load(cluster)
+    survivors = recovery.examine(config)
+    for text in recovery.warnings(survivors, config.names):
         progress(text)
 
-    chosen = ports.choose(port, False, cluster)[0]
+    chosen = ports.choose(port, want_all=False, cluster=cluster)[0]
     ConsoleReporter(yes).confirm(
-        f"Are the others permanently lost, and should node {found.seed_id} continue without them?"
+        f"Are the others permanently lost, and should node {survivors.seed_id} continue"
+        " without them?"
     )
 
     with serial.SerialBoard(chosen) as board:
-        fresh = recovery.recover(loaded, cluster, found, board)
-    progress(f"node {found.seed_id} leads generation {fresh.generation} of the cluster")
+        recovered = recovery.recover(config, cluster, survivors, board)
+    progress(f"node {survivors.seed_id} leads generation {recovered.generation} of the cluster")
 
 
 @members.command()
@@ -197,14 +198,14 @@ def rotate_secret(
     boards. The cluster is unavailable until most voting nodes have the new
     secret. For a board that has merely died, use 'raftnow cluster remove'.
     """
-    module = import_extra("raftnow.tools.boards.flash")
+    flashing = import_extra("raftnow.tools.boards.flash")
     from raftnow.tools.boards import ports
     from raftnow.tools.boards.lock_out import lock_out
     from raftnow.tools.boards.secret_rotation import run_rotation
     from raftnow.tools.boards.update import UsbTarget
 
-    loaded = ClusterConfig.load(cluster)
-    chosen = ports.choose(port, True, cluster)
+    config = ClusterConfig.load(cluster)
+    chosen = ports.choose(port, want_all=True, cluster=cluster)
     reporter = ConsoleReporter(yes)
 
     def is_stolen(board: BoardEntry) -> bool:
@@ -212,12 +213,12 @@ def rotate_secret(
         return stolen and reporter.ask(question)
 
     with reporter:
-        if stolen or loaded.is_compromised:
+        if stolen or config.is_compromised:
             lock_out(cluster, chosen, reporter, is_stolen)
         else:
-            run = module.Flasher(cluster, reporter)
-            boards = [UsbTarget(port, loaded, run.update) for port in chosen]
-            run_rotation(cluster, boards, lambda text: reporter.info(loaded.name, text))
+            flasher = flashing.Flasher(cluster, reporter)
+            boards = [UsbTarget(port, config, flasher.update) for port in chosen]
+            run_rotation(cluster, boards, lambda text: reporter.info(config.name, text))
 
 
 @members.command()
@@ -230,7 +231,7 @@ def destroy(
     cluster: ClusterFile = "",
 ) -> None:
     """Delete a cluster: its data on the boards on USB, and its file."""
-    module = import_extra("raftnow.tools.boards.flash")
+    flashing = import_extra("raftnow.tools.boards.flash")
     from raftnow.tools.boards import ports
 
     name = ClusterConfig.load(cluster).name
@@ -240,7 +241,7 @@ def destroy(
             f"Delete cluster {name}: its store, apps and settings on {len(chosen)} boards, and"
             f" then {cluster} with the secret?"
         )
-        left = module.destroy(cluster, reporter, chosen)
+        left = flashing.destroy(cluster, reporter, chosen)
 
     if left and force:
         pathlib.Path(cluster).unlink()

@@ -30,30 +30,30 @@ def push(yes: Yes = False, cluster: ClusterFile = "") -> None:
     """
     config = ClusterConfig.load(cluster)
     with Link.to(config) as link:
-        found = settings.plan(link, config)
-        if found.usb_changes:
-            _show(config, found, found.usb_changes)
+        plan = settings.plan(link, config)
+        if plan.usb_changes:
+            _show(config, plan, plan.usb_changes)
             fail("nothing was changed, because that needs USB: undo it, or run 'raftnow flash'")
-        if not found.changes and not found.silent:
+        if not plan.changes and not plan.silent:
             echo("all nodes have the settings of the file. A collector's settings need USB")
             return
 
-        _show(config, found, found.changes)
-        if found.silent:
-            silent = settings.labels(config, found.silent)
+        _show(config, plan, plan.changes)
+        if plan.silent:
+            silent = settings.labels(config, plan.silent)
             echo(f"no answer from {silent}: differences there are unknown, and are applied later")
-        for text in settings.warnings(config, found):
+        for text in settings.warnings(config, plan):
             echo(WARNING + text)
 
         ConsoleReporter(yes).confirm("Restart the nodes with these settings, one at a time?")
-        _report(config, settings.push(link, config, found, progress))
+        _report(config, settings.push(link, config, plan, progress))
         if config.gateway:
             _check_gateway(link, config)
 
 
-def _show(config: ClusterConfig, found: settings.Plan, changes: dict[str, list[int]]) -> None:
+def _show(config: ClusterConfig, plan: settings.Plan, changes: dict[str, list[int]]) -> None:
     for text, nodes in changes.items():
-        echo(f"{text}  ({settings.labels(config, nodes, len(found.members))})")
+        echo(f"{text}  ({settings.labels(config, nodes, len(plan.members))})")
 
 
 def _report(config: ClusterConfig, outcome: settings.Outcome) -> None:

@@ -5,6 +5,7 @@ from typing import Annotated
 import typer
 
 from raftnow.host_ui.client.faults import KINDS, POWER, Fault, FaultError, FaultInjector, parse
+from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.printing import echo
 from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.tools.cli.common import ClusterFile, connect, fail
@@ -54,12 +55,8 @@ def fault(
         except FaultError as error:
             fail(error)
 
-        if wanted.kind == "start" and _has_switched(simulated, wanted):
-            echo(f"{wanted}: already on; 'raftnow status' shows which nodes are off")
-        elif wanted.kind in POWER:
-            if not link.run(lambda: _has_switched(simulated, wanted), WAIT_S):
-                fail(f"the demo has not confirmed '{wanted}': it may or may not be in effect")
-            echo(f"{wanted}: {KINDS[wanted.kind][0]}")
+        if wanted.kind in POWER:
+            _await_power_change(link, simulated, wanted)
         link.run(lambda: all(command.finished for command in commands), WAIT_S)
 
     for command in commands:
@@ -70,8 +67,19 @@ def fault(
     raise typer.Exit(0 if all(command.state == "committed" for command in commands) else 1)
 
 
+def _await_power_change(link: Link, simulated: SimulationControl, fault: Fault) -> None:
+    """Wait until the demo confirms a `kill` or a `start`, and print the result."""
+    if fault.kind == "start" and _has_switched(simulated, fault):
+        echo(f"{fault}: already on; 'raftnow status' shows which nodes are off")
+        return
+    if not link.run(lambda: _has_switched(simulated, fault), WAIT_S):
+        fail(f"the demo has not confirmed '{fault}': it may or may not be in effect")
+    description = KINDS[fault.kind][0]
+    echo(f"{fault}: {description}")
+
+
 def _has_switched(simulated: SimulationControl, fault: Fault) -> bool:
-    """Return whether the demo reports the nodes of `fault` off after a kill, or else on."""
+    """Return whether the demo reports the fault's nodes as off (`kill`) or as on (`start`)."""
     state = simulated.state
     if state is None:
         return False

@@ -42,8 +42,8 @@ def for_arguments(words: list[str], command: Any) -> list[str] | None:
     """Guess what `words` mean if they give `command` too many or too few arguments."""
     context = command.context_class(command, resilient_parsing=True, **command.context_settings)
     context.help_option_names = ["--help", "-h"]
-    given, extra, _ = command.make_parser(context).parse_args(words[1:])
-    if given.get("help"):
+    parsed, extra, _ = command.make_parser(context).parse_args(words[1:])
+    if parsed.get("help"):
         return None
     if extra:
         return _for_extra_argument(words, command, extra[0])
@@ -52,9 +52,10 @@ def for_arguments(words: list[str], command: Any) -> list[str] | None:
         return None
 
     required = [parameter.name for parameter in command.params if parameter.required]
-    missing = [name for name in required if given.get(name) is None]
+    missing = [name for name in required if parsed.get(name) is None]
     if missing == ["value"] and "=" in words[-1]:
-        return [*words[:-1], *words[-1].split("=", 1)]
+        key, value = words[-1].split("=", 1)
+        return [*words[:-1], key, value]
     if missing and all(name in SAMPLES for name in missing):
         return words + [SAMPLES[name] for name in missing]
     return None

@@ -56,10 +56,10 @@ def logs(
         expected = named or _awake_members(link, config)
 
         # Show crash logs first, as they are the oldest. The sort keeps each node's lines in order.
-        lines = _read_kept(link, follower, expected, are_all=not named)
+        lines = _read_stored_lines(link, follower, expected, discover_others=not named)
         _show(link, sorted(lines, key=lambda line: (not line.is_crash_log, line.at_ms)))
 
-        asked = named or _all(link, expected)
+        asked = named or _expected_and_heard(link, expected)
         silent = [node for node in asked if not follower.is_complete(node)]
         for node in silent:
             progress(
@@ -78,15 +78,15 @@ def _awake_members(link: Link, config: ClusterConfig) -> list[int]:
     return [node for node in members if members[node] != REMOVED and node not in config.sleepers]
 
 
-def _all(link: Link, expected: Collection[int]) -> list[int]:
+def _expected_and_heard(link: Link, expected: Collection[int]) -> list[int]:
     """Return the `expected` nodes, and all others from which a frame has arrived."""
     return sorted({*expected, *link.client.nodes})
 
 
-def _read_kept(
-    link: Link, follower: LogFollower, expected: Collection[int], are_all: bool
+def _read_stored_lines(
+    link: Link, follower: LogFollower, expected: Collection[int], discover_others: bool
 ) -> list[Line]:
-    """Return the stored lines of the `expected` nodes. With `are_all`, wait for other nodes too."""
+    """Return the stored lines of the `expected` nodes and, with `discover_others`, of all."""
     lines: list[Line] = []
     began_ms = link.now_ms()
 
@@ -95,14 +95,14 @@ def _read_kept(
         silent_ms = link.now_ms() - (seen.last_seen_ms if seen else began_ms)
         return follower.is_complete(node) or silent_ms > SILENT_MS
 
-    def are_done() -> bool:
+    def poll() -> bool:
         lines.extend(follower.tick(link.now_ms()))
-        if not are_all:
+        if not discover_others:
             return all(map(is_done, expected))
         are_all_discovered = link.now_ms() - began_ms > NODES_SPEAK_MS
-        return are_all_discovered and all(map(is_done, _all(link, expected)))
+        return are_all_discovered and all(map(is_done, _expected_and_heard(link, expected)))
 
-    link.run(are_done, READ_S * len(_all(link, expected)))
+    link.run(poll, READ_S * len(_expected_and_heard(link, expected)))
     return lines
 
 
@@ -118,8 +118,8 @@ def _read_by_usb(port: list[str] | None, every: bool, cluster: str) -> None:
     chosen = ports.choose(port, every, cluster)
     progress("the boards restart now, one after another, so that the cluster keeps working")
     for board in chosen:
-        found = provision.logs(board)
-        note = "" if found else "this board has never crashed"
+        crash_logs = provision.logs(board)
+        note = "" if crash_logs else "this board has never crashed"
         echo(f"== {board.name}: {note}")
-        for text in found.values():
+        for text in crash_logs.values():
             echo(text)

@@ -57,12 +57,12 @@ Through = Annotated[
 def run(cluster: str, node: str | None, action: Callable[[Connection], Awaitable[T]]) -> T:
     """Connect, and return the result of `action`. Exit with a message if it fails."""
 
-    async def connected() -> T:
+    async def connect_and_run() -> T:
         async with raftnow.connect(cluster, timeout=ANSWER_S, node=node) as store:
             return await action(store)
 
     try:
-        return asyncio.run(connected())
+        return asyncio.run(connect_and_run())
     except (raftnow.Error, ValueError) as error:
         fail(error)
 
@@ -87,20 +87,20 @@ def get(
     def read(action: Callable[[Connection], Awaitable[T]]) -> T:
         """Run `action`, and warn if a stale read was answered by a node without a quorum."""
 
-        async def checked(store: Connection) -> T:
+        async def read_and_warn(store: Connection) -> T:
             result = await action(store)
             if stale and not await store.reaches_quorum():
                 progress("this may be out of date: the node that answered reaches no quorum")
             return result
 
-        return run(cluster, node, checked)
+        return run(cluster, node, read_and_warn)
 
     if key:
         value = read(lambda store: store.get(key, stale=stale))
         if value is None:
             items = run(cluster, node, lambda store: store.items(stale=True))
             keys = [name for name, _ in items]
-            fail(f"there is no key {value_text(key)}: {_other_keys(key, keys)}")
+            fail(f"there is no key {value_text(key)}: {_suggest_keys(key, keys)}")
         echo(json.dumps(value, default=to_json) if as_json else format_text(value))
         return
 
@@ -115,12 +115,12 @@ def get(
         progress("the store is empty")
 
 
-def _other_keys(missing: str, keys: list[str]) -> str:
+def _suggest_keys(missing: str, keys: list[str]) -> str:
     """Return a hint that names the `keys` which the user may have meant by `missing`."""
     keys = sorted((key for key in keys if key != missing), key=natural_order)
-    if below := [printable(key) for key in keys if key.startswith(missing)]:
-        listed = ", ".join(below[:SHOWN])
-        if len(below) > SHOWN:
+    if with_prefix := [printable(key) for key in keys if key.startswith(missing)]:
+        listed = ", ".join(with_prefix[:SHOWN])
+        if len(with_prefix) > SHOWN:
             listed += ", ..."
         return f"these begin with it: {listed}"
     if close := difflib.get_close_matches(missing, keys, 1):
@@ -193,13 +193,13 @@ def delete(key: Key, node: Through = None, cluster: ClusterFile = "") -> None:
 def change(cluster: str, node: str | None, write: Callable[[Connection], Awaitable]) -> None:
     """Perform a `write`, and print the log entry that it became."""
 
-    async def written(store: Connection) -> str:
+    async def write_and_describe(store: Connection) -> str:
         await write(store)
         assert store.last_write is not None
         return store.last_write.text
 
     try:
-        echo(run(cluster, node, written))
+        echo(run(cluster, node, write_and_describe))
     except KeyboardInterrupt:
         fail("interrupted: the change may or may not be committed. 'raftnow get' tells which")
 
@@ -249,11 +249,11 @@ def backup(
     Two kinds of keys are left out: keys that expire, and ephemeral keys, which
     exist only while the node that set them is running.
     """
-    loaded = ClusterConfig.load(cluster)
+    config = ClusterConfig.load(cluster)
     with connect(cluster) as link:
-        taken = backups.take(link, loaded)
-    backups.save(taken, file)
-    progress(f"{len(taken['values'])} values saved in {file}")
+        contents = backups.take(link, config)
+    backups.save(contents, file)
+    progress(f"{len(contents['values'])} values saved in {file}")
 
 
 @group.command()

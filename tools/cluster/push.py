@@ -25,11 +25,11 @@ def send(
         UserError: The push timed out, or did not reach a majority.
     """
     learners = [node for node, role in members.items() if role == LEARNER]
-    pushed = Push(link.client, app.number, app.bundle, list(members), what, learners)
-    if not link.run(lambda: pushed.step(link.now_ms()), PUSH_S):
+    transfer = Push(link.client, app.number, app.bundle, list(members), what, learners)
+    if not link.run(lambda: transfer.step(link.now_ms()), PUSH_S):
         raise UserError(
             f"the nodes did not receive {what} within {PUSH_S} s; nothing has changed: try again"
         )
-    if pushed.problem:
-        raise UserError("nothing has changed: " + pushed.problem)
-    return pushed.holds
+    if transfer.problem:
+        raise UserError("nothing has changed: " + transfer.problem)
+    return transfer.holds

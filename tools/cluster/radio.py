@@ -56,21 +56,23 @@ def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
 
     with Link.to(cluster, count) as link:
         nodes = list(link.present())
-        first = {node: _table(link, node) for node in nodes}
+        tables_before = {node: _read_neighbours(link, node) for node in nodes}
         used_us = 0
         since_ms = link.now_ms()
         link.run(lambda: False, seconds)
         airtime = used_us / 1000 / (link.now_ms() - since_ms)
-        second = {node: _table(link, node) for node in nodes}
+        tables_after = {node: _read_neighbours(link, node) for node in nodes}
         channel = link.client.subscription.channel
         names = sorted((node, name) for node, name in link.client.names.items() if name)
 
-    links = [item for to in nodes for item in _links(to, first[to], second[to], nodes)]
-    silent = [node for node in nodes if second[node] is None]
+    links = [
+        item for to in nodes for item in _links(to, tables_before[to], tables_after[to], nodes)
+    ]
+    silent = [node for node in nodes if tables_after[node] is None]
     heard = {sender for sender, _, _, loss in links if loss is not None}
     # A node that has answered neither request, but that other nodes still receive, is working
     # outside the host's range.
-    distant = [node for node in silent if first[node] is None and node in heard]
+    distant = [node for node in silent if tables_before[node] is None and node in heard]
     return {
         "channel": channel,
         "airtime": round(airtime, 4),
@@ -90,7 +92,7 @@ def _labeller(names: Names) -> Callable[[int], str]:
     return lambda node: node_label(node, dict(names).get(node))
 
 
-def _table(link: Link, node: int) -> Neighbours | None:
+def _read_neighbours(link: Link, node: int) -> Neighbours | None:
     """Return the neighbour table of `node`, or None if the node does not answer."""
     return link.read(node, READ_S, STALE, NEIGHBOURS).values_as(dict)
 
@@ -147,11 +149,13 @@ def advice(
         else:
             yield f"{label(node)} does not answer: switch it on, or move it closer"
 
-    bad = [(sender, to, dbm, loss) for sender, to, dbm, loss in links if loss and loss > LOSS_HIGH]
-    strong = [dbm for _, _, dbm, _ in bad if dbm > LOUD_DBM]
-    if len(strong) > len(bad) / 2:
+    lossy = [
+        (sender, to, dbm, loss) for sender, to, dbm, loss in links if loss and loss > LOSS_HIGH
+    ]
+    lossy_but_strong = [dbm for _, _, dbm, _ in lossy if dbm > LOUD_DBM]
+    if len(lossy_but_strong) > len(lossy) / 2:
         yield _interference_advice(channel)
-    for sender, to, rssi, loss in bad:
+    for sender, to, rssi, loss in lossy:
         if rssi <= LOUD_DBM:
             yield (
                 f"{label(to)} misses {round(100 * loss)} % of the frames from {label(sender)}"
@@ -168,40 +172,40 @@ def _interference_advice(channel: int | None) -> str:
     return f"strong frames are lost to interference on channel {present}: move to channel {choice}"
 
 
-def lines(found: dict) -> Iterator[str]:
+def lines(report: dict) -> Iterator[str]:
     """Format the result of `listen`, with a row per receiver and a column per sender."""
-    channel = found["channel"] or "-"
-    yield f"radio channel {channel}: the cluster uses {100 * found['airtime']:.1f} % of it"
+    channel = report["channel"] or "-"
+    yield f"radio channel {channel}: the cluster uses {100 * report['airtime']:.1f} % of it"
     yield (
-        f"the fastest rate that works here is '{found['allows']}';"
-        f" cluster.toml sets '{found['rate']}'"
+        f"the fastest rate that works here is '{report['allows']}';"
+        f" cluster.toml sets '{report['rate']}'"
     )
     yield ""
 
-    quality = {(sender, to): (rssi, loss) for sender, to, rssi, loss in found["links"]}
-    label = _labeller(found.get("names", ()))
-    rows = [["", *map(label, found["nodes"])]]
-    for to in found["nodes"]:
-        cells = [_cell(quality.get((sender, to)), sender == to) for sender in found["nodes"]]
+    quality = {(sender, to): (rssi, loss) for sender, to, rssi, loss in report["links"]}
+    label = _labeller(report.get("names", ()))
+    rows = [["", *map(label, report["nodes"])]]
+    for to in report["nodes"]:
+        cells = [_cell(quality.get((sender, to)), sender == to) for sender in report["nodes"]]
         rows.append(["received by " + label(to), *cells])
     yield from table(rows)
     yield ""
 
-    relays = found.get("relays", ())
+    relays = report.get("relays", ())
     for far, via in relays:
         yield f"{label(far)} has no good link to the leader, and is served via {label(via)}"
-    if found["advice"]:
-        yield from found["advice"]
+    if report["advice"]:
+        yield from report["advice"]
     elif relays:
         yield "all direct links are good"
     else:
         yield "all links are good"
 
 
-def _cell(known: tuple[int, float | None] | None, is_itself: bool) -> str:
+def _cell(quality: tuple[int, float | None] | None, is_itself: bool) -> str:
     """Format a link's (RSSI, loss rate) for the table. `is_itself` is True on the diagonal."""
-    if known is None:
+    if quality is None:
         return "" if is_itself else "-"
-    rssi, loss = known
+    rssi, loss = quality
     percent = "" if loss is None else f"{round(100 * loss)}%"
     return f"{rssi} dBm {percent:>3}"

@@ -32,7 +32,7 @@ def remove_node(path: str | PathLike, node: str, confirm: Callable[[str], None])
     """
     cluster = ClusterConfig.load(path)
     report = status.collect(cluster)
-    node_id = _find(node, cluster, report)
+    node_id = _resolve_node_id(node, cluster, report)
     label = node_label(node_id, cluster.names.get(node_id))
     if report["leader"] is None:
         raise UserError("there is no leader, so nothing was changed: see 'raftnow status'")
@@ -72,7 +72,7 @@ def remove_member(link: Link, node_id: int) -> None:
         raise LinkError(f"node {node_id} is still a voter")
 
 
-def _find(node: str, cluster: ClusterConfig, report: dict) -> int:
+def _resolve_node_id(node: str, cluster: ClusterConfig, report: dict) -> int:
     """Return the id of `node`, which must be in the file or in the status `report`."""
     names = {each["id"]: each["name"] or "" for each in report["nodes"]}
     names |= cluster.names

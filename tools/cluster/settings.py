@@ -21,7 +21,7 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.host_ui.client.node_names import node_names
 from raftnow.host_ui.client.node_settings import SettingsStatus, bundle_of
-from raftnow.raft.message import COUNTER_LIMIT, LINEARIZABLE, STALE, VOTER
+from raftnow.raft.message import COUNTER_LIMIT, LINEARIZABLE, NOBODY, STALE, VOTER
 from raftnow.tools.app import packing
 from raftnow.tools.app.budget import Target
 from raftnow.tools.cluster.push import send
@@ -85,7 +85,8 @@ def read_reports(link: Link, nodes: Iterable[int], timeout_s: float) -> dict[int
     """Return {id: SettingsStatus} of those `nodes` that answer in time."""
     readings = [link.client.read(node, link.now_ms(), STALE, SETTINGS_STATUS) for node in nodes]
     link.run(lambda: all(reading.finished for reading in readings), timeout_s)
-    return {each.node: report for each in readings if (report := each.values_as(SettingsStatus))}
+    reports = {reading.node: reading.values_as(SettingsStatus) for reading in readings}
+    return {node: report for node, report in reports.items() if report}
 
 
 def problems(cluster: ClusterConfig, reports: dict[int, SettingsStatus]) -> list[tuple[str, str]]:
@@ -95,27 +96,27 @@ def problems(cluster: ClusterConfig, reports: dict[int, SettingsStatus]) -> list
         return []
 
     configs = {node: cluster.node_config(node) for node in reports if reports[node].digest}
-    pushable = [node for node in configs if reports[node].digest != configs[node]["digest"]]
-    fixed = [node for node in configs if reports[node].usb_digest != configs[node]["usb_digest"]]
+    need_push = [node for node in configs if reports[node].digest != configs[node]["digest"]]
+    need_usb = [node for node in configs if reports[node].usb_digest != configs[node]["usb_digest"]]
 
-    found = []
-    if pushable:
-        what = f"the settings of {labels(cluster, pushable)} differ from the cluster file"
-        do = "'raftnow config push' shows the differences, and applies them"
+    findings = []
+    if need_push:
+        what = f"the settings of {labels(cluster, need_push)} differ from the cluster file"
+        advice = "'raftnow config push' shows the differences, and applies them"
         # A negative `trial` means that pushed settings have failed on the node.
         if failed := [node for node in reports if reports[node].trial < 0]:
             what += ", and a push has failed on " + labels(cluster, failed)
-            do = "'raftnow logs' says why; correct the file, then run 'raftnow config push'"
-        elif any(reports[node].running != reports[node].desired for node in pushable):
-            do = "wait: a push is in progress"
+            advice = "'raftnow logs' says why; correct the file, then run 'raftnow config push'"
+        elif any(reports[node].running != reports[node].desired for node in need_push):
+            advice = "wait: a push is in progress"
         elif _is_outdated(cluster, reports):
-            do = f"{_OUTDATED}, so use that copy"
-        found.append((what, do))
-    if fixed:
+            advice = f"{_OUTDATED}, so use that copy"
+        findings.append((what, advice))
+    if need_usb:
         names = f"{', '.join(USB_ONLY[:-1])} or {USB_ONLY[-1]}"
-        what = f"the cluster file has another {names} than {labels(cluster, fixed)}"
-        found.append((what, "these settings need USB: run 'raftnow flash'"))
-    return found
+        what = f"the cluster file has another {names} than {labels(cluster, need_usb)}"
+        findings.append((what, "these settings need USB: run 'raftnow flash'"))
+    return findings
 
 
 def plan(link: Link, cluster: ClusterConfig) -> Plan:
@@ -131,72 +132,72 @@ def plan(link: Link, cluster: ClusterConfig) -> Plan:
     except LinkError as error:
         raise LinkError(f"{error}. A new secret or cluster name cannot be pushed: it needs USB")
 
-    found = Plan(members, read_reports(link, members, ANSWER_S))
-    if text := cluster.lacks(found.reports):
+    push_plan = Plan(members, read_reports(link, members, ANSWER_S))
+    if text := cluster.lacks(push_plan.reports):
         raise UserError(f"{text}: use the file with which that node was flashed")
-    if any(report.revision == COUNTER_LIMIT - 1 for report in found.reports.values()):
+    if any(report.revision == COUNTER_LIMIT - 1 for report in push_plan.reports.values()):
         raise UserError(
             "somebody with the secret has pushed the last possible revision:"
             " run 'raftnow cluster rotate-secret --stolen'"
         )
-    if not _may_vote(cluster, members):
+    if not _eligible_voters(cluster, members):
         raise UserError("no node could vote: remove vote = false from the sections of some boards")
 
-    for node in found.reports:
-        _add_differences(found, link, cluster, node)
-    return found
+    for node in push_plan.reports:
+        _add_differences(push_plan, link, cluster, node)
+    return push_plan
 
 
-def _add_differences(found: Plan, link: Link, cluster: ClusterConfig, node: int) -> None:
-    """Add to `found` how one node differs from the cluster file."""
-    report = found.reports[node]
+def _add_differences(push_plan: Plan, link: Link, cluster: ClusterConfig, node: int) -> None:
+    """Add to `push_plan` how one node differs from the cluster file."""
+    report = push_plan.reports[node]
     config = cluster.node_config(node)
     needs_push = report.digest != config["digest"]
     needs_usb = report.usb_digest != config["usb_digest"]
     if not needs_push and not needs_usb:
         if report.running != report.desired:
             # The node matches the file, but has yet to try the last push, or has failed with it.
-            found.changes.setdefault("withdraw the last push", []).append(node)
+            push_plan.changes.setdefault("withdraw the last push", []).append(node)
         return
 
-    new = _flat(comparable(config))
+    new = _flatten(comparable(config))
     # If the node cannot report its values, no difference can be named.
     old = _read_values(link, cluster, node) or new
     if any(new.get(name) and not old.get(name) for name in ("gateway.wifi", "app_wifi")):
-        found.with_less_heap.append(node)
+        push_plan.with_less_heap.append(node)
 
     changes = dict(_differences(old, new))
     usb_changes = [changes.pop(name) for name in USB_ONLY if name in changes]
     if needs_push:
         unknown = "the rules of the time zone, or settings that the node could not report"
         for text in changes.values() or [unknown]:
-            found.changes.setdefault(text, []).append(node)
+            push_plan.changes.setdefault(text, []).append(node)
     if needs_usb:
         unknown = "one of " + ", ".join(USB_ONLY)
         for text in usb_changes or [unknown]:
-            found.usb_changes.setdefault(text, []).append(node)
+            push_plan.usb_changes.setdefault(text, []).append(node)
 
 
-def warnings(cluster: ClusterConfig, found: Plan) -> Iterator[str]:
+def warnings(cluster: ClusterConfig, push_plan: Plan) -> Iterator[str]:
     """Yield the consequences of a push that neither its differences nor its trial would reveal."""
-    if _is_outdated(cluster, found.reports):
+    if _is_outdated(cluster, push_plan.reports):
         yield _OUTDATED
 
-    voters = [node for node, role in found.members.items() if role == VOTER]
-    up_during_restart = len(found.reports.keys() & voters) - 1
+    voters = [node for node, role in push_plan.members.items() if role == VOTER]
+    up_during_restart = len(push_plan.reports.keys() & voters) - 1
     if up_during_restart <= len(voters) // 2:
         yield "the cluster cannot spare a voter, so writes pause and locks are lost in each restart"
 
-    able = _may_vote(cluster, found.members)
-    if len(able) < min(len(voters), 3):
-        yield f"only {labels(cluster, able)} may vote, so the cluster stops if one voter fails"
+    eligible = _eligible_voters(cluster, push_plan.members)
+    if len(eligible) < min(len(voters), 3):
+        yield f"only {labels(cluster, eligible)} may vote, so the cluster stops if one voter fails"
 
-    for node in found.with_less_heap:
+    for node in push_plan.with_less_heap:
         target = Target.of(cluster, node)
         yield f"an app may then hold only {target.app_kb} on {target}  ({labels(cluster, [node])})"
 
 
-def _may_vote(cluster: ClusterConfig, nodes: Iterable[int]) -> list[int]:
+def _eligible_voters(cluster: ClusterConfig, nodes: Iterable[int]) -> list[int]:
     return [node for node in nodes if cluster.own_settings(node).get("vote", True)]
 
 
@@ -206,25 +207,26 @@ def _is_outdated(cluster: ClusterConfig, reports: dict[int, SettingsStatus]) -> 
 
 
 def _read_values(link: Link, cluster: ClusterConfig, node: int) -> dict | None:
-    """Return the `_flat` settings of a node, or None if it cannot report them."""
+    """Return the `_flatten` settings of a node, or None if it cannot report them."""
     sealed = link.read(node, ANSWER_S, STALE, SETTINGS_VALUES).values_as(bytes)
     try:
-        return _flat(unseal(cluster.secret, sealed or b""))
+        return _flatten(unseal(cluster.secret, sealed or b""))
     except ValueError:
         return None
 
 
-def _flat(table: dict, prefix: str = "") -> dict:
+def _flatten(table: dict, prefix: str = "") -> dict:
     """Return {dotted name, as in the cluster file: value} of nested settings."""
     flat = {}
     if prefix == "gateway.entities.":
         table = {name: entities.readable(entry) for name, entry in table.items()}
     for name, value in table.items():
         if isinstance(value, dict) and value:
-            flat |= _flat(value, prefix + name + ".")
+            flat |= _flatten(value, prefix + name + ".")
         elif prefix:
             flat[prefix + name] = value
         else:
+            # A node's top-level `gateway_x` is `x` in the cluster file's table `gateway`.
             flat[name.replace("gateway_", "gateway.")] = value
     return flat
 
@@ -246,14 +248,14 @@ def _differences(old: dict, new: dict) -> Iterator[tuple[str, str]]:
 
 
 def push(
-    link: Link, cluster: ClusterConfig, found: Plan, on_progress: Callable[[str], object]
+    link: Link, cluster: ClusterConfig, push_plan: Plan, on_progress: Callable[[str], object]
 ) -> Outcome:
     """Send the file's settings to all nodes, and wait until they have them or have rolled back.
 
     Raises:
         UserError: The push could not be started, or the cluster has become unreachable.
     """
-    revisions = [report.revision for report in found.reports.values()]
+    revisions = [report.revision for report in push_plan.reports.values()]
     cluster.revision = max([cluster.revision, *revisions]) + 1
     bundle = bundle_of({node: cluster.node_config(node) for node in sorted(cluster.node_ids)})
     if len(bundle) > packing.SIZE_MAX:
@@ -268,34 +270,34 @@ def push(
     latest.save(cluster.path)
 
     packed = packing.PackedApp("settings", bundle, number_of(hashlib.sha256(bundle).digest()))
-    on_progress(f"sending the settings to {len(found.members)} nodes")
-    _activate(link, packed, found)
+    on_progress(f"sending the settings to {len(push_plan.members)} nodes")
+    _activate(link, packed, push_plan)
     try:
-        return _follow(link, cluster, found, packed.number, on_progress)
+        return _follow_rollout(link, cluster, push_plan, packed.number, on_progress)
     except LinkError as error:
         raise LinkError(f"{error}. The nodes continue on their own: see 'raftnow status'")
 
 
-def _activate(link: Link, packed: packing.PackedApp, found: Plan) -> None:
+def _activate(link: Link, packed: packing.PackedApp, push_plan: Plan) -> None:
     """Send the bundle, and wait until the switch to it is committed.
 
     Acceptance is not enough, because a leader may fail after it has accepted a request.
     """
     for _ in range(TRIES):
-        send(link, packed, found.members, "the settings")
+        send(link, packed, push_plan.members, "the settings")
         try:
             admin.request(link, ADMIN_CONFIGURE, packed.number, ANSWER_S)
         except LinkError:
             continue  # Send the settings again, because a new leader may have missed the transfer.
-        if _is_committed(link, packed.number, found):
+        if _is_committed(link, packed.number, push_plan):
             return
     raise UserError("no leader has confirmed the settings: see 'raftnow status', and try again")
 
 
-def _is_committed(link: Link, number: int, found: Plan) -> bool:
+def _is_committed(link: Link, number: int, push_plan: Plan) -> bool:
     """Poll a few times, and return True once a node wants or has tried the settings `number`."""
     for _ in range(TRIES):
-        reports = read_reports(link, found.reports, POLL_S).values()
+        reports = read_reports(link, push_plan.reports, POLL_S).values()
         # A node negates `trial` if the settings have failed on it.
         if any(number in (report.desired, abs(report.trial)) for report in reports):
             return True
@@ -303,8 +305,8 @@ def _is_committed(link: Link, number: int, found: Plan) -> bool:
     return False
 
 
-def _follow(
-    link: Link, cluster: ClusterConfig, found: Plan, number: int, on_progress: Callable
+def _follow_rollout(
+    link: Link, cluster: ClusterConfig, push_plan: Plan, number: int, on_progress: Callable
 ) -> Outcome:
     """Report the rollout of the settings `number` until it ends or stalls, and return the result.
 
@@ -313,21 +315,20 @@ def _follow(
     settings are the previous ones.
     """
     # Wait for each voter that answered before the push, but not for learners, which may sleep.
-    voters = {node for node in found.reports if found.members[node] == VOTER}
+    voters = {node for node in push_plan.reports if push_plan.members[node] == VOTER}
     reports: dict[int, SettingsStatus] = {}
-    # This set holds the nodes whose restart has been announced. It starts with 0, the value of
-    # `turn` that means "no node", so that 0 is never announced.
-    announced = {0}
+    announced: set[int] = set()  # the nodes whose restart has been reported
     desired = number
-    turn = 0
+    turn = NOBODY
     progress_ms = link.now_ms()
     while link.now_ms() - progress_ms < 1000 * STALLED_S:
-        answers = read_reports(link, found.members, POLL_S)
+        answers = read_reports(link, push_plan.members, POLL_S)
         reports |= answers
         if current := _leaders_report(link):
             if current.desired != desired:
                 on_progress("the cluster gives up these settings")
-            if current.turn not in (0, turn):
+            if current.turn not in (NOBODY, turn):
+                # A new turn has begun. After a rollback, its node restarts for a second time.
                 announced.discard(current.turn)
                 progress_ms = link.now_ms()
 
@@ -335,21 +336,26 @@ def _follow(
             # finished.
             restarted = [node for node, answer in answers.items() if answer.running == number]
             for node in (*restarted, current.turn):
-                if node not in announced:
+                if node != NOBODY and node not in announced:
                     announced.add(node)
                     on_progress(f"{labels(cluster, [node])} restarts")
 
             desired = current.desired
             turn = current.turn
-            able = [node for node, answer in answers.items() if not _has_failed(answer, desired)]
-            are_voters_back = voters <= answers.keys()
-            if not turn and are_voters_back and not _late(able, answers, desired):
+            if turn == NOBODY and _have_settled(answers, voters, desired):
                 break
         link.run(lambda: False, POLL_S / 4)
 
     failed = [node for node, report in reports.items() if report.trial == -number]
-    late = _late(found.members.keys() - failed, reports, desired)
+    late = _pending_nodes(push_plan.members.keys() - failed, reports, desired)
     return Outcome(desired == number, failed, late)
+
+
+def _have_settled(answers: dict[int, SettingsStatus], voters: set[int], desired: int) -> bool:
+    """Return True if all `voters` answer, and each answering node runs `desired` or has failed."""
+    are_voters_back = voters <= answers.keys()
+    not_failed = [node for node, answer in answers.items() if not _has_failed(answer, desired)]
+    return are_voters_back and not _pending_nodes(not_failed, answers, desired)
 
 
 def _leaders_report(link: Link) -> SettingsStatus | None:
@@ -364,9 +370,13 @@ def _has_failed(report: SettingsStatus, number: int) -> bool:
     return number > 0 and report.trial == -number
 
 
-def _late(nodes: Iterable[int], reports: dict[int, SettingsStatus], desired: int) -> list[int]:
-    """Return the `nodes` that are not known to run the settings `desired` with no trial open."""
-    done = [node for node, each in reports.items() if each.running == desired and each.trial <= 0]
+def _pending_nodes(
+    nodes: Iterable[int], reports: dict[int, SettingsStatus], desired: int
+) -> list[int]:
+    """Return the `nodes` that do not answer, lack the settings `desired`, or still test them."""
+    done = [
+        node for node, report in reports.items() if report.running == desired and report.trial <= 0
+    ]
     return [node for node in nodes if node not in done]
 
 

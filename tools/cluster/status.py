@@ -53,8 +53,8 @@ RESTARTS_HIGH = 5
 WEAK_DBM = -85  # Slightly below this RSSI, most of the leader's frames are lost.
 LOSS_HIGH = 0.2  # Above this loss rate, a node starts spurious elections.
 LOSS_FRAMES = 40  # With fewer frames than this, the loss rate is not assessed.
-BEHIND = 16  # In a busy cluster, a healthy node may lag by this many entries.
-CLOSE_S = 3  # A smaller difference from this host's clock is not worth mentioning.
+LAG_MAX_ENTRIES = 16  # In a busy cluster, a healthy node may lag by this many entries.
+CLOCK_TOLERANCE_S = 3  # A smaller difference from this host's clock is not worth mentioning.
 
 HEALTHY = "healthy"
 DEGRADED = "degraded"
@@ -65,7 +65,7 @@ Problem = tuple[str, str]  # what is wrong, and what to do
 
 
 class _Voters(NamedTuple):
-    """The voters of a cluster, as results of `_node`. Each list is a subset of the one above."""
+    """The voters of a cluster, as results of `_node_status`. Each list includes the next."""
 
     all: list[dict]
     reachable: list[dict]
@@ -95,19 +95,19 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
     model = Model()
     hellos: dict[tuple[int, int], int] = {}  # {(node id, chip id): its latest join state}
 
-    def take(received: ReceivedFrame) -> None:
+    def on_frame(received: ReceivedFrame) -> None:
         observe.frame(model, received)
         if received.message is not None and received.message.type == HELLO:
             hellos[received.message.src, received.message.chip] = received.message.state
 
-    with Link.to(cluster, take) as link:
+    with Link.to(cluster, on_frame) as link:
         _wait_for_reports(link, model, seconds)
         leader = _leader(link, model)
-        members = _members(link, leader)
+        members = _read_members(link, leader)
         if _leader(link, model) != leader:
             # The leader has stepped down while its members were being read.
             leader = _leader(link, model)
-            members = _members(link, leader)
+            members = _read_members(link, leader)
         facts = _general_facts(link, cluster, leader, members)
 
         reachable = [node_id for node_id, node in sorted(model.nodes.items()) if not node.silent]
@@ -126,11 +126,11 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
         if leader:
             # Reading the store gives the model the locks and the ephemeral keys.
             link.read(leader, READ_S, STALE)
-            missing = _missing(members, reachable, facts)
-            if missing and (distant := _reaching(link, leader, missing)):
+            missing = _missing_members(members, reachable, facts)
+            if missing and (distant := _heard_by_leader(link, leader, missing)):
                 facts["distant"] = distant
         facts["differences"] = [{"what": what, "do": do} for what, do in differences]
-        facts["waiting"] = _waiting(link, leader, hellos)
+        facts["waiting"] = _waiting_to_join(link, leader, hellos)
         facts["dropped_frames"] = _dropped_frames(link, model)
         now_ms = link.now_ms()
 
@@ -182,7 +182,7 @@ def _general_facts(
     return facts
 
 
-def _missing(members: dict[int, int], reachable: list[int], facts: dict) -> list[int]:
+def _missing_members(members: dict[int, int], reachable: list[int], facts: dict) -> list[int]:
     """Return the members that are silent without a known reason."""
     # A node that may sleep never counts as missing. Otherwise, it would be reported as out of range
     # after a brief wake-up.
@@ -198,31 +198,31 @@ def ask_time(link: Link, node_id: int, zone: str) -> dict | None:
     `local` (the time as text in `zone`), and `ahead_s` (by how much it is ahead of this host).
     """
     reading = link.read(node_id, READ_S, STALE, TIME)
-    found = reading.values_as(NodeTime)
-    if found is None:
+    node_time = reading.values_as(NodeTime)
+    if node_time is None:
         return {"unix_s": None} if reading.state == DONE else None
 
-    moment = datetime.fromtimestamp(found.unix_s, UTC).astimezone(zone_named(zone))
+    moment = datetime.fromtimestamp(node_time.unix_s, UTC).astimezone(zone_named(zone))
     local = moment.strftime("%Y-%m-%d %H:%M:%S %Z")
-    return found._asdict() | {"local": local, "ahead_s": round(found.unix_s - time.time())}
+    return node_time._asdict() | {"local": local, "ahead_s": round(node_time.unix_s - time.time())}
 
 
-def time_line(found: dict, names: dict[int, str]) -> str:
+def time_line(node_time: dict, names: dict[int, str]) -> str:
     """Format the result of `ask_time` as one sentence. `names` is {node id: name}."""
-    if found["unix_s"] is None:
+    if node_time["unix_s"] is None:
         return "the time of day is unknown: 'raftnow time set' sets it"
 
-    source = found["source"]
+    source = node_time["source"]
     if source == "host":
         source = "a host"
     elif source == "app":
-        source = "the app of " + node_label(found["node"] or 0, names.get(found["node"]))
-    age = timedelta(seconds=round(found["age_s"]))
-    text = f"the time is {found['local']}, set by {source} {age} ago"
+        source = "the app of " + node_label(node_time["node"] or 0, names.get(node_time["node"]))
+    age = timedelta(seconds=round(node_time["age_s"]))
+    text = f"the time is {node_time['local']}, set by {source} {age} ago"
 
-    difference_s = abs(found["ahead_s"])
-    if difference_s > CLOSE_S:
-        side = "ahead of" if found["ahead_s"] > 0 else "behind"
+    difference_s = abs(node_time["ahead_s"])
+    if difference_s > CLOCK_TOLERANCE_S:
+        side = "ahead of" if node_time["ahead_s"] > 0 else "behind"
         text += f", and {timedelta(seconds=difference_s)} {side} this host's"
     return text
 
@@ -235,7 +235,9 @@ def _leader(link: Link, model: Model) -> int | None:
     return None
 
 
-def _waiting(link: Link, leader: int | None, hellos: dict[tuple[int, int], int]) -> list[dict]:
+def _waiting_to_join(
+    link: Link, leader: int | None, hellos: dict[tuple[int, int], int]
+) -> list[dict]:
     """Return the id of each node that asks to join, and why the leader has not admitted it."""
     if leader is None or LOST not in hellos.values():
         return []
@@ -245,18 +247,22 @@ def _waiting(link: Link, leader: int | None, hellos: dict[tuple[int, int], int])
     waiting = []
     for node_id, chip in sorted(board for board, state in hellos.items() if state == LOST):
         what = "is waiting to join"
-        do = "wait a moment; if it goes on, switch on all voters, and move it closer to the leader"
+        remedy = (
+            "wait a moment; if it goes on, switch on all voters, and move it closer to the leader"
+        )
         members_chip = chips.get(node_id, 0)  # 0 if unknown
         if members_chip and members_chip != chip:
             what = "cannot join, because another board has its id"
-            do = (
+            remedy = (
                 f"if that one is gone, run 'raftnow cluster remove {node_id}';"
                 " otherwise flash the new one again, with the newest cluster file"
             )
         elif node_id not in chips and len(chips) >= NODES_MAX:
             what = f"cannot join, because the cluster has {NODES_MAX} nodes already"
-            do = "switch off one that you can spare, and remove it with 'raftnow cluster remove'"
-        waiting.append({"id": node_id, "what": what, "do": do})
+            remedy = (
+                "switch off one that you can spare, and remove it with 'raftnow cluster remove'"
+            )
+        waiting.append({"id": node_id, "what": what, "do": remedy})
     return waiting
 
 
@@ -273,7 +279,7 @@ def _dropped_frames(link: Link, model: Model) -> int:
     return subscription.dropped
 
 
-def _members(link: Link, leader: int | None) -> dict[int, int]:
+def _read_members(link: Link, leader: int | None) -> dict[int, int]:
     """Return {id: role} from the leader or, without a leader, from any node that responds."""
     if not leader:
         return link.known_members()
@@ -281,7 +287,7 @@ def _members(link: Link, leader: int | None) -> dict[int, int]:
     return {member: role for member, _, role, _ in members}
 
 
-def _reaching(link: Link, leader: int, node_ids: list[int]) -> list[int]:
+def _heard_by_leader(link: Link, leader: int, node_ids: list[int]) -> list[int]:
     """Return the `node_ids` whose frames reach the leader now.
 
     The leader's neighbour table counts frames, so such a node's row changes between two readings.
@@ -317,6 +323,7 @@ def build_summary(
     names = names or {}
     nodes = _all_nodes(model, members, facts, now_ms, names, restarts or {})
     agreed = _agreed_settings(nodes, leader)
+    # Hide former members. A node that was refused for its settings stays, to explain that problem.
     nodes = [node for node in nodes if not _has_left(node) or _is_refused(node, agreed)]
     _explain_silence(nodes, facts)
     voters = _voters(model, nodes, leader, agreed, facts)
@@ -369,7 +376,7 @@ def _all_nodes(
     """Return the status of each node that is a member, has sent a frame, or is switched off."""
     nodes = []
     for node_id in sorted({*model.nodes, *members, *facts.get("switched_off", ())}):
-        node = _node(model, members, node_id, now_ms)
+        node = _node_status(model, members, node_id, now_ms)
         seen = model.nodes.get(node_id)
         if seen and facts.get("dropped_frames"):
             # The host's own link has dropped frames, so the radio's loss rate cannot be known.
@@ -427,7 +434,7 @@ def _leader_problems(
     if leader is None and not voters.all:
         yield "no node answers", facts.get("advice", "switch the nodes on")
     elif leader is None:
-        yield _no_leader(voters)
+        yield _describe_no_leader(voters)
     elif not voters.all:
         what = f"{_label(nodes, leader)} is the leader, but did not report the membership"
         yield what, "run this again in a moment"
@@ -442,7 +449,7 @@ def _problems_by_node(
         if node_id in facts.get("switched_off", ()):
             yield f"{label} is switched off", f"'raftnow fault start {node_id}' switches it on"
         elif agreed and _is_refused(node, agreed):
-            yield _other_settings(node, agreed)
+            yield _describe_refusal(node, agreed)
         elif node_id in facts.get("distant", ()):
             what = f"{label} works, but is out of this host's range"
             yield what, "to see its details, watch through a board nearer to it"
@@ -454,7 +461,7 @@ def _absent_boards(nodes: list[dict], names: dict[int, str], facts: dict) -> lis
     """Describe the flashed boards that should be awake, but are not among `nodes`."""
     expected = set(facts.get("flashed", ())) - set(facts.get("may_sleep", ()))
     absent = expected - {node["id"] for node in nodes}
-    return [_no_member(node_id, names) for node_id in sorted(absent)]
+    return [_describe_non_member(node_id, names) for node_id in sorted(absent)]
 
 
 def _joining_problems(nodes: list[dict], agreed: dict | None, facts: dict) -> Iterator[Problem]:
@@ -481,7 +488,7 @@ def _cluster_file_problems(agreed: dict | None, facts: dict) -> Iterator[Problem
 def _store_and_app_problems(nodes: list[dict], facts: dict) -> Iterator[Problem]:
     diverged = facts.get("diverged", ())
     for node_id in diverged:
-        yield _diverged(nodes, node_id)
+        yield _describe_divergence(nodes, node_id)
 
     app_errors = {}
     for node in nodes:
@@ -538,7 +545,7 @@ def _general_problems(model: Model, facts: dict) -> Iterator[Problem]:
         yield what, "'raftnow cluster rotate-secret' lists them"
 
 
-def _node(model: Model, members: dict[int, int], node_id: int, now_ms: int) -> dict:
+def _node_status(model: Model, members: dict[int, int], node_id: int, now_ms: int) -> dict:
     """Return the status of one node, as it appears under `nodes` in the result of `collect`."""
     node = model.nodes.get(node_id)
     role = members.get(node_id, REMOVED)
@@ -591,7 +598,7 @@ def _agreed_settings(nodes: list[dict], leader: int | None) -> dict | None:
     return max(settings, key=settings.count, default=None)
 
 
-def _other_settings(node: dict, agreed: dict) -> Problem:
+def _describe_refusal(node: dict, agreed: dict) -> Problem:
     """Describe a node that the others reject, because its settings differ from theirs."""
     differences = [
         f"{name} = {value} instead of {agreed[name]}"
@@ -605,7 +612,7 @@ def _other_settings(node: dict, agreed: dict) -> Problem:
     )
 
 
-def _no_member(node_id: int, names: dict[int, str]) -> Problem:
+def _describe_non_member(node_id: int, names: dict[int, str]) -> Problem:
     """Describe a board that has never joined, or has not rejoined after a recovery."""
     label = node_label(node_id, names.get(node_id))
     return (
@@ -614,7 +621,7 @@ def _no_member(node_id: int, names: dict[int, str]) -> Problem:
     )
 
 
-def _diverged(nodes: list[dict], node_id: int) -> Problem:
+def _describe_divergence(nodes: list[dict], node_id: int) -> Problem:
     """Describe a node that has failed the corruption check."""
     label = _label(nodes, node_id)
     is_only_voter = [node["id"] for node in nodes if node["member"] == "voter"] == [node_id]
@@ -626,7 +633,7 @@ def _diverged(nodes: list[dict], node_id: int) -> Problem:
     )
 
 
-def _no_leader(voters: _Voters) -> Problem:
+def _describe_no_leader(voters: _Voters) -> Problem:
     what = (
         f"no leader: {len(voters.reachable)} of {len(voters.all)} voters are reachable,"
         f" {voters.majority} are needed"
@@ -641,17 +648,17 @@ def _node_problems(node: dict, leader: int | None) -> Iterator[Problem]:
     name = node_label(node["id"], node["name"])
     if node["silent"]:
         if node["member"] in ("voter", "learner"):
-            do = "check its power, or move it closer"
+            remedy = "check its power, or move it closer"
             if leader:
-                do += f"; if it is permanently lost: 'raftnow cluster remove {node['id']}'"
-            yield f"{name}, a {node['member']}, is silent", do
+                remedy += f"; if it is permanently lost: 'raftnow cluster remove {node['id']}'"
+            yield f"{name}, a {node['member']}, is silent", remedy
         return
 
     if leader and not node["is_led"]:
         # A node follows a leader only after a two-way handshake (firmware.node.peers).
         what = f"{name} follows no leader: its frames do not reach the others"
         yield what, "move it closer, or restart it"
-    if node["behind"] is not None and node["behind"] > BEHIND:
+    if node["behind"] is not None and node["behind"] > LAG_MAX_ENTRIES:
         yield f"{name} is {node['behind']} entries behind", "if that persists, move it closer"
     if node["via"] is None and node["leader_rssi"] and node["leader_rssi"] < WEAK_DBM:
         what = f"{name} has a weak signal from the leader ({node['leader_rssi']} dBm)"
@@ -662,8 +669,10 @@ def _node_problems(node: dict, leader: int | None) -> Iterator[Problem]:
             f"{name} restarts often: {node['restarts']} times in a row, it lost power or crashed"
             f" within {STABLE_MS // 60_000} minutes"
         )
-        do = "unless 'raftnow logs' shows crashes, use another cable or supply, or a lower txpower"
-        yield what, do
+        remedy = (
+            "unless 'raftnow logs' shows crashes, use another cable or supply, or a lower txpower"
+        )
+        yield what, remedy
     if node["is_low_on_memory"]:
         advice = "use fewer tasks or less data, or move code into flash with 'raftnow flash --app'"
         yield LOW_MEMORY % (name, node["lowest_free_kb"]), advice
