@@ -48,6 +48,51 @@ def simulate(tmp_path):
     return start
 
 
+@pytest.mark.parametrize(
+    "rate", ["period=500", "freq=2", "period=5, tick_hz=10", "period=7, freq=2.0, hard=False"]
+)
+def test_timer_takes_a_period_in_any_unit_or_a_frequency(simulate, rate):
+    """Each rate means 500 ms. As on a board, `freq` overrides `period`."""
+    body = f"""
+    timer = machine.Timer(0, {rate}, callback=lambda timer: print("expired"))
+    await asyncio.sleep_ms(1200)
+    timer.deinit()
+    print(timer)
+    """
+    with simulate(body) as sim:
+        sim.run(3)
+
+    assert sim.node(1).output == ["expired", "expired", "Timer(0, mode=PERIODIC, period=500)"]
+
+
+@pytest.mark.parametrize("arguments", ["", "callback=None", "callback=print"])
+def test_timer_restarted_without_a_period_does_not_expire(simulate, arguments):
+    body = f"""
+    timer = machine.Timer(0, period=100, callback=print)
+    timer.init({arguments})
+    await asyncio.sleep(1)
+    print("done")
+    """
+    with simulate(body) as sim:
+        sim.run(3)
+
+    assert sim.node(1).output == ["done"]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "error"),
+    [
+        ("period=100, callback=None", "'NoneType' object is not callable"),
+        ("period=100, callback=print, hard=True", "hard Timers are not implemented"),
+    ],
+)
+def test_timer_raises_the_errors_of_a_board(simulate, arguments, error):
+    body = f"machine.Timer(0, {arguments}); await asyncio.sleep(1)"
+
+    with pytest.raises(SimulationFailure, match=error), simulate(body) as sim:
+        sim.run(3)
+
+
 @pytest.fixture
 def output(simulate):
     """Return a function that runs a body of `main` on one node, and returns its output."""

@@ -149,7 +149,7 @@ class Timer:
             cls._timers[id] = timer
             timer._id = id
             timer._mode = 0
-            timer._period = 0
+            timer._period_ms = 0
         return cls._timers[id]
 
     def __init__(self, id: int, **options: object) -> None:
@@ -158,14 +158,37 @@ class Timer:
 
     def __repr__(self) -> str:
         mode = ("ONE_SHOT", "PERIODIC")[self._mode]
-        return "Timer(%d, mode=%s, period=%d)" % (self._id, mode, self._period)
+        return "Timer(%d, mode=%s, period=%d)" % (self._id, mode, self._period_ms)
 
     def init(
-        self, *, mode: int = PERIODIC, period: int = -1, callback: Callable | None = None
+        self,
+        *,
+        mode: int = PERIODIC,
+        callback: Callable | None = None,
+        period: int = -1,
+        tick_hz: int = 1000,
+        freq: float | None = None,
+        hard: bool = False,
     ) -> None:
+        """Restart the timer, at `freq` Hz or else with a `period` in ticks of `tick_hz`.
+
+        This follows ports/esp32/machine_timer.c, but rounds the period to milliseconds. A chip
+        calls even a `callback` of None, which raises TypeError.
+        """
+        self.deinit()
+        if hard:
+            raise ValueError("hard Timers are not implemented")
+
         self._mode = mode
-        self._period = period
-        _chip.start_timer(self._id, period, mode == Timer.PERIODIC, callback, self)
+        if freq is not None:
+            self._period_ms = max(1, round(1000 / freq))
+        elif period >= 0:
+            self._period_ms = max(1, round(1000 * period / tick_hz))
+        else:
+            # A chip reads a negative period as a huge unsigned number, so the timer never expires.
+            self._period_ms = period
+            return
+        _chip.start_timer(self._id, self._period_ms, mode == Timer.PERIODIC, callback, self)
 
     def deinit(self) -> None:
         _chip.stop_timer(self._id)
