@@ -34,7 +34,7 @@ if not needs.missing("qt"):
 
 
 def pytest_configure():
-    """Reject a mistyped MICROPYTHON, for which the tests would merely be skipped."""
+    """Reject a mistyped MICROPYTHON variable, which would otherwise just skip its tests."""
     try:
         if path := interpreter.chosen():
             # Store the absolute path, because some tests change the working directory.
@@ -63,7 +63,8 @@ def _fail_if_skipped_in_ci(report):
     """CI has everything installed, so a skip there is a test that no longer runs."""
     if report.skipped and os.environ.get("CI") and not hasattr(report, "wasxfail"):
         report.outcome = "failed"
-        report.longrepr = f"no test may be skipped in CI. {report.longrepr[2]}"
+        _, _, reason = report.longrepr
+        report.longrepr = f"no test may be skipped in CI. {reason}"
     return report
 
 
@@ -127,8 +128,8 @@ def broker(tmp_path):
 def cluster():
     from tests.support.demo_cluster import DemoCluster
 
-    with DemoCluster() as one:
-        yield one
+    with DemoCluster() as demo:
+        yield demo
 
 
 @pytest.fixture

@@ -13,13 +13,14 @@ from tests.support.app_folder import MAIN, write
 from tests.support.cli import run_cli
 
 ESP32 = chips.MODELS[chips.ESP32]
-MOST_KB = ESP32.app_kb().ordinary
-# This data takes no heap if it is frozen.
-FONT = f"DATA = b'{'x' * 1024 * MOST_KB}'"
-FUNCTIONS = "".join(f"def f{number}(): pass\n" for number in range(30 * MOST_KB))
+APP_BUDGET_KB = ESP32.app_kb().ordinary
+GATEWAY_BUDGET_KB = ESP32.app_kb(may_be_gateway=True)
+# Both modules exceed the budget. Freezing helps only FONT, because frozen data takes no heap.
+FONT = f"DATA = b'{'x' * 1024 * APP_BUDGET_KB}'"
+FUNCTIONS = "".join(f"def f{number}(): pass\n" for number in range(30 * APP_BUDGET_KB))
 
 
-def test_push_is_judged_by_the_chip_and_the_frozen_modules_of_each_node(tmp_path):
+def test_heap_estimate_depends_on_the_chip_and_the_frozen_modules_of_each_node(tmp_path):
     write(tmp_path, {"lamp.py": "import font\n" + MAIN, "lib/font.py": FONT})
     flashed_modules = provision.modules_of(provision.compiled_app(tmp_path))
     frozen = " ".join(packing.digests(flashed_modules).values())
@@ -31,31 +32,32 @@ def test_push_is_judged_by_the_chip_and_the_frozen_modules_of_each_node(tmp_path
         BoardEntry("5", "node", 5, model="ESP32", frozen=frozen),
     ]
     cluster = ClusterConfig.create("garden", [1], boards=boards, gateway={"nodes": [5]})
+    # After this edit, only font.py still matches its frozen copy.
     write(tmp_path, {"lamp.py": "import font\n" + MAIN + "    print(1)\n"})
 
     lines = Footprint(tmp_path).describe_nodes(cluster, range(1, 6))
 
-    flashed, plain, warning, large, gateway = lines
-    assert flashed.startswith("nodes 1, 2: the code of lamp.py takes about 0.3 KB of heap")
-    assert plain.startswith("node 3: ")
+    flashed_line, unflashed_line, warning, c6_line, gateway_line = lines
+    assert flashed_line.startswith("nodes 1, 2: the code of lamp.py takes about 0.3 KB of heap")
+    assert unflashed_line.startswith("node 3: ")
 
     ordinary_kb, worst_kb = ESP32.app_kb()
-    assert f"hold {ordinary_kb} KB ({worst_kb} KB in the worst case) on" in plain
+    assert f"hold {ordinary_kb} KB ({worst_kb} KB in the worst case) on" in unflashed_line
     assert re.match(r"node 3: warning: .* because of font.py \(\d+\.\d KB\), lamp.py", warning)
     assert "'raftnow flash --app' reduces that to 0.2 KB" in warning
 
     ordinary_kb, worst_kb = chips.MODELS["ESP32-C6"].app_kb()
-    assert f"hold {ordinary_kb} KB ({worst_kb} KB in the worst case) on an ESP32-C6" in large
-    assert f"{ESP32.app_kb(True)} on an ESP32 that may be the gateway" in gateway
+    assert f"hold {ordinary_kb} KB ({worst_kb} KB in the worst case) on an ESP32-C6" in c6_line
+    assert f"{GATEWAY_BUDGET_KB} on an ESP32 that may be the gateway" in gateway_line
 
 
-def test_code_that_fits_only_in_an_ordinary_cluster_is_told_so(tmp_path):
-    # Once it is loaded, data of this size takes 1 KB too much.
-    size = (ESP32.app_kb(True).worst + 1) * 1024 * 2 // 3
+def test_app_that_exceeds_only_the_worst_case_budget_gets_a_note(tmp_path):
+    # Loaded data counts as 1.5 times its size, so this much is 1 KB over the budget.
+    size = (GATEWAY_BUDGET_KB.worst + 1) * 1024 * 2 // 3
     write(tmp_path, {"lamp.py": f"DATA = b'{'x' * size}'\n" + MAIN})
     _, note = Footprint(tmp_path).describe(Target(may_be_gateway=True))
 
-    assert note.startswith(f"that exceeds the {ESP32.app_kb(True).worst} KB of the worst case")
+    assert note.startswith(f"that exceeds the {GATEWAY_BUDGET_KB.worst} KB of the worst case")
 
 
 @pytest.mark.parametrize("command", ["demo --plain --seconds 0.1 --port 0", "flash --dry-run"])
@@ -83,7 +85,7 @@ def test_simulation_warns_only_if_flashing_does_not_help(tmp_path, capsys):
 
 
 @pytest.mark.parametrize(
-    "main, library, where",
+    "main, library, location",
     [
         ("\nimport ssl\n", "", "lamp.py, line 2"),
         ("def f():\n    from tls import SSLContext\n", "", "lamp.py, line 2"),
@@ -93,20 +95,22 @@ def test_simulation_warns_only_if_flashing_does_not_help(tmp_path, capsys):
         ("import web\n", "def https():\n    import ssl\n", None),
     ],
 )
-def test_app_that_needs_tls_is_told_where_that_cannot_work(tmp_path, main, library, where):
+def test_use_of_tls_gets_a_warning_on_a_chip_with_too_little_memory(
+    tmp_path, main, library, location
+):
     footprint = Footprint(write(tmp_path, {"lamp.py": main + MAIN, "lib/web.py": library}))
     _, *warnings = footprint.describe(Target("ESP32-C3"))
-    told = f"{where}: an ESP32-C3 has too little memory for TLS: use an ESP32-S3"
-    if where:
+    expected = f"{location}: an ESP32-C3 has too little memory for TLS: use an ESP32-S3"
+    if location:
         (warning,) = warnings
-        assert told in warning
+        assert expected in warning
     else:
         assert warnings == []
 
     assert len([*footprint.describe(Target("ESP32-S2 with PSRAM"))]) == 1
 
 
-def test_app_is_warned_of_its_watchdog_and_of_wifi_without_its_setting(tmp_path):
+def test_watchdog_scan_and_wifi_without_app_wifi_each_get_a_warning(tmp_path):
     code = "import machine, network\nmachine.WDT()\nnetwork.WLAN().connect(network.WLAN().scan())\n"
     footprint = Footprint(write(tmp_path, {"lamp.py": code + MAIN}))
     _, watchdog, scan, wifi = footprint.describe(Target())

@@ -19,10 +19,10 @@ from raftnow.tools.sim.world import World
 from tests.support.app_folder import MAIN, write
 from tests.support.worlds import settled
 
-FOLDER = "a.json b.json www/a.html www/en/b.css data/c.bin data/.hidden .env lib/README".split()
+FILE_NAMES = "a.json b.json www/a.html www/en/b.css data/c.bin data/.hidden .env lib/README".split()
 
 
-def sent(folder) -> set[str]:
+def sent_files(folder) -> set[str]:
     return {name[1:] for name in packing.sources(folder) if name.startswith("/")}
 
 
@@ -36,9 +36,9 @@ def sent(folder) -> set[str]:
         ("lambda name: f'/www/en/{name}'", "www/en/b.css"),
     ],
 )
-def test_file_is_sent_if_it_is_named_or_in_data(tmp_path, code, files):
-    write(tmp_path, dict.fromkeys(FOLDER, "x") | {"main.py": f"NAMES = {code}\n" + MAIN})
-    assert sent(tmp_path) == {"data/c.bin", *files.split()}
+def test_file_is_sent_if_the_code_names_it_or_it_is_in_the_data_folder(tmp_path, code, files):
+    write(tmp_path, dict.fromkeys(FILE_NAMES, "x") | {"main.py": f"NAMES = {code}\n" + MAIN})
+    assert sent_files(tmp_path) == {"data/c.bin", *files.split()}
 
 
 def test_linked_folder_is_sent_once_even_if_it_links_back(tmp_path):
@@ -46,13 +46,13 @@ def test_linked_folder_is_sent_once_even_if_it_links_back(tmp_path):
     (tmp_path / "app/www").symlink_to(tmp_path / "pages")
     (tmp_path / "pages/again").symlink_to(tmp_path / "pages")
 
-    assert sent(tmp_path / "app") == {"www/a.html"}
+    assert sent_files(tmp_path / "app") == {"www/a.html"}
 
 
-def test_copy_of_a_board_is_never_sent_whatever_the_name_of_the_cluster_file(tmp_path):
+def test_board_backup_is_never_sent_whatever_the_name_of_the_cluster_file(tmp_path):
     names = "garden.toml", "saved/a0b1c2d3e4f5/2026-01-01-120000/wifi.dat", "saved/goal"
     write(tmp_path, dict.fromkeys(names, "x") | {"main.py": "print('saved')\n" + MAIN})
-    assert sent(tmp_path) == {"saved/goal"}
+    assert sent_files(tmp_path) == {"saved/goal"}
 
     forecast = "\n".join(Footprint(tmp_path).forecast())
     assert "(0.1 KB): saved/goal\nleft out: garden.toml." in forecast
@@ -80,7 +80,7 @@ def test_secret_and_the_files_of_the_firmware_are_never_sent(folder, root, inden
         (app / folder / "link").symlink_to(app / "garden.toml")
 
         expected = set() if "raftnow" in folder else {folder + "page"}
-        assert sent(app) == expected
+        assert sent_files(app) == expected
 
 
 def test_tools_explain_a_file_that_cannot_be_sent(tmp_path):
@@ -93,7 +93,7 @@ def test_tools_explain_a_file_that_cannot_be_sent(tmp_path):
         Simulation(tmp_path / "main.py")
 
 
-SAVES = """
+SAVING_APP = """
 import asyncio, json, os
 async def main(cluster):
     with open("config.json") as file:
@@ -110,8 +110,8 @@ async def main(cluster):
 """
 
 
-def test_each_node_keeps_what_it_saves_and_gets_a_missing_file_again(tmp_path):
-    write(tmp_path, {"main.py": SAVES, "config.json": '{"starts": 0}', "data/gone": "back"})
+def test_restart_keeps_the_saved_files_of_a_node_and_restores_deleted_ones(tmp_path):
+    write(tmp_path, {"main.py": SAVING_APP, "config.json": '{"starts": 0}', "data/gone": "back"})
     with Simulation(tmp_path, nodes=2) as sim:
         sim.run(2)
         sim.restart(2)
@@ -123,7 +123,7 @@ def test_each_node_keeps_what_it_saves_and_gets_a_missing_file_again(tmp_path):
     assert second.files["log"] == b"flushed flushed "
 
 
-READS = """
+READING_APP = """
 import os
 async def main(cluster):
     print(%r, [open(name).read(3) for name in ("data/page", "data/goal", "data/same")])
@@ -132,47 +132,52 @@ async def main(cluster):
 """
 
 
-def app(version: str, size: int = 5000) -> bytes:
-    contents = {"app": READS % version, "/data/page": version * size, "/data/goal": version * 3}
+def make_bundle(version: str, size: int = 5000) -> bytes:
+    """Return an app whose files depend on `version`, except for data/same, which it overwrites."""
+    contents = {
+        "app": READING_APP % version,
+        "/data/page": version * size,
+        "/data/goal": version * 3,
+    }
     contents["/data/same"] = "new"
     return packing.pack({name: text.encode() for name, text in contents.items()}).bundle
 
 
-def with_an_app(nodes: int, **options) -> tuple[World, list]:
+def world_running_app_a(nodes: int, **options) -> tuple[World, list]:
     """Return a world that runs app "a", and a list of what its nodes print from now on."""
     output = Output()
     world = settled(1, nodes, kind=AppNode, observers=[output], **options)
-    world.admin.push(app("a"))
+    world.admin.push(make_bundle("a"))
     assert world.run_until_true(lambda: len(output.lines) == nodes, 10_000)
     output.lines.clear()
     return world, output.lines
 
 
-@pytest.mark.parametrize("then", "ab")
+@pytest.mark.parametrize("final_version", "ab")
 @pytest.mark.costly(fast_cases=1)
-def test_power_cut_at_any_time_of_a_push_leaves_an_app_with_its_own_files(then):
+def test_power_cut_at_any_time_of_a_push_leaves_an_app_with_its_own_files(final_version):
     """While the node is off, the cluster may go back to the old app."""
-    for ms in range(0, 1000, 50):
-        world, lines = with_an_app(1)
+    for cut_after_ms in range(0, 1000, 50):
+        world, lines = world_running_app_a(1)
 
-        world.admin.push(app("b"))
-        world.run(ms)
+        world.admin.push(make_bundle("b"))
+        world.run(cut_after_ms)
         world.crash(1)
         world.restart(1)
-        world.admin.push(app(then))
+        world.admin.push(make_bundle(final_version))
         world.run(2000)
 
         texts = [text for _, text in lines]
-        assert set(texts) <= {"a ['aaa', 'aaa', 'own']", "b ['bbb', 'bbb', 'own']"}, ms
-        assert texts[-1][0] == then
+        assert set(texts) <= {"a ['aaa', 'aaa', 'own']", "b ['bbb', 'bbb', 'own']"}, cut_after_ms
+        assert texts[-1][0] == final_version
         world.close()
 
     assert len(texts) > 1, "the last cut came after the push"
 
 
 def test_writing_the_largest_files_causes_no_election():
-    world, lines = with_an_app(3, timing=Timing())
-    world.admin.push(app("b", 50_000))
+    world, lines = world_running_app_a(3, timing=Timing())
+    world.admin.push(make_bundle("b", 50_000))
 
     assert world.run_until_true(lambda: len(lines) == 3, 20_000)
     assert len(world.checks.leaders) == 1

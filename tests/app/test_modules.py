@@ -18,13 +18,15 @@ from raftnow.tools.boards import provision
 from tests.support.app_folder import FILES, MAIN, PRINTS, write
 from tests.support.cli import run_cli
 
-USED = """main crc drivers/bus drivers/sensor rooms/names web/__init__ web/defaults
+IMPORTED_MODULES = """main crc drivers/bus drivers/sensor rooms/names web/__init__ web/defaults
     web/util/__init__ web/util/numbers web/web web/wsgi""".split()
 
 
 @pytest.mark.parametrize("compiled", [(), "lib/"])
 def test_only_imported_modules_are_bundled(tmp_path, compiled):
-    assert [module.name for module in modules.find(write(tmp_path, FILES, compiled))] == USED
+    assert [
+        module.name for module in modules.find(write(tmp_path, FILES, compiled))
+    ] == IMPORTED_MODULES
 
 
 def test_each_simulated_node_has_its_own_instances_of_the_modules(tmp_path):
@@ -45,20 +47,22 @@ def test_library_that_blocks_a_simulated_node_is_stopped(tmp_path):
 
 def test_flashed_app_is_read_like_a_pushed_one(tmp_path, monkeypatch):
     # With a module name of this length, the bundle's header spans several chunks.
-    long = "x" * APP_CHUNK_MAX
-    app = write(tmp_path, {"a.py": f"import p.{long}\n" + MAIN, f"lib/p/{long}.py": "x = 1"})
+    long_name = "x" * APP_CHUNK_MAX
+    app = write(
+        tmp_path, {"a.py": f"import p.{long_name}\n" + MAIN, f"lib/p/{long_name}.py": "x = 1"}
+    )
     ((path, data),) = provision.compiled_app(app).items()
     monkeypatch.chdir(tmp_path)
     (tmp_path / path[1:]).write_bytes(data)
-    folder = AppFileSystem(open_app(Files(), 0))
-    assert folder.names == ["a", "p/" + long]
-    assert folder.stat("/p")[0] == stat.S_IFDIR
+    file_system = AppFileSystem(open_app(Files(), 0))
+    assert file_system.names == ["a", "p/" + long_name]
+    assert file_system.stat("/p")[0] == stat.S_IFDIR
 
     for module in modules.find(app):
         buffer = bytearray(1000)
-        size = folder.open(f"/{module.name}.mpy", "rb").readinto(buffer)
+        size = file_system.open(f"/{module.name}.mpy", "rb").readinto(buffer)
         assert buffer[:size] == module.compiled()
-    folder.umount()
+    file_system.umount()
 
 
 @pytest.mark.parametrize("command", ["demo --plain --seconds 1 --port 0", "flash --dry-run"])
@@ -139,7 +143,7 @@ def test_header_of_an_mpy_file_is_checked(tmp_path, header, why):
     ],
     ids=lambda value: value[-30:],
 )
-def test_what_cannot_work_is_explained_on_the_host(tmp_path, main, library, why):
+def test_app_that_cannot_run_on_a_board_is_rejected_with_a_reason(tmp_path, main, library, why):
     with pytest.raises(UserError, match=why):
         load(write(tmp_path, {"main.py": main, "lib/p/x.py": library}))
 

@@ -1,4 +1,4 @@
-"""What published programs do. Only what must fail on a board is an error."""
+"""Idioms from published MicroPython programs. The app check rejects only certain failures."""
 
 import pytest
 
@@ -11,8 +11,8 @@ from tests.support.app_folder import write
 LOCKED = "async with cluster.lock('pump'): "
 
 
-def app(folder, line, files=None):
-    """Write an app whose `main` is `line`, which is line 3."""
+def write_app(folder, line, files=None):
+    """Write an app whose `main` has the body `line`. The body begins at line 3 of a.py."""
     main = f"import machine, os, sys\nasync def main(cluster):\n    {line}\n"
     return write(folder, {"a.py": main, **(files or {})})
 
@@ -37,7 +37,7 @@ def warnings_of(folder):
     ],
 )
 def test_what_works_on_a_board_runs_without_a_warning(tmp_path, line, files):
-    assert warnings_of(app(tmp_path, line, files)) == []
+    assert warnings_of(write_app(tmp_path, line, files)) == []
     with Simulation(tmp_path, nodes=1) as sim:
         sim.run_until(lambda: sim.nodes[0].output == ["1"])
 
@@ -45,13 +45,13 @@ def test_what_works_on_a_board_runs_without_a_warning(tmp_path, line, files):
 @pytest.mark.parametrize(
     "statement", ["import numpy", "import espnow", "format(1)", "_thread.start_new_thread(id, ())"]
 )
-def test_what_cannot_work_is_an_error_only_if_something_calls_it(tmp_path, statement):
+def test_unsupported_statement_is_an_error_only_if_its_function_is_called(tmp_path, statement):
     files = {"b.py": f"import _thread\ndef inner():\n    {statement}\ndef outer():\n    inner()"}
-    [warning] = warnings_of(app(tmp_path, "import b", files))
+    [warning] = warnings_of(write_app(tmp_path, "import b", files))
 
     assert "b.py, line 3" in warning
     with pytest.raises(UserError, match="b.py, line 3"):
-        modules.find(app(tmp_path, "import b; b.outer()", files))
+        modules.find(write_app(tmp_path, "import b; b.outer()", files))
 
 
 @pytest.mark.parametrize(
@@ -66,25 +66,27 @@ def test_what_cannot_work_is_an_error_only_if_something_calls_it(tmp_path, state
     ],
 )
 def test_hazard_gets_a_warning_with_its_line(tmp_path, line, why):
-    [warning] = warnings_of(app(tmp_path, line))
+    [warning] = warnings_of(write_app(tmp_path, line))
 
     assert "a.py, line 3" in warning
     assert why in warning
 
 
 def test_settings_of_webrepl_are_sent(tmp_path):
-    found = modules.find(app(tmp_path, "import webrepl", {"webrepl_cfg.py": "PASS = 'abcd'"}))
-    assert [module.name for module in found] == ["a", "webrepl_cfg"]
+    bundled = modules.find(
+        write_app(tmp_path, "import webrepl", {"webrepl_cfg.py": "PASS = 'abcd'"})
+    )
+    assert [module.name for module in bundled] == ["a", "webrepl_cfg"]
 
 
 def test_package_that_hides_a_module_of_the_image_is_explained(tmp_path):
     with pytest.raises(UserError, match="copy umqtt.simple into it"):
-        modules.find(app(tmp_path, "import umqtt.simple", {"umqtt/more.py": ""}))
+        modules.find(write_app(tmp_path, "import umqtt.simple", {"umqtt/more.py": ""}))
 
 
 def test_import_of_espnow_that_the_check_cannot_see_raises(tmp_path):
     with pytest.raises(SimulationFailure, match="ESP-NOW belongs to the node"):
-        with Simulation(app(tmp_path, "__import__('espnow')"), nodes=1) as sim:
+        with Simulation(write_app(tmp_path, "__import__('espnow')"), nodes=1) as sim:
             sim.run(1)
 
 
@@ -96,7 +98,7 @@ def test_task_that_outlives_its_lock_gets_one_warning(tmp_path, cleanup, count):
             task = asyncio.create_task(asyncio.Event().wait())
             await asyncio.sleep(1.5)
             {cleanup}"""
-    with Simulation(app(tmp_path, lines), nodes=1) as sim:
+    with Simulation(write_app(tmp_path, lines), nodes=1) as sim:
         sim.run(7)
     warnings = [line.partition(":")[0] for line in sim.nodes[0].output]
 

@@ -17,10 +17,10 @@ from tests.support.app_folder import MAIN, write
 from tests.support.cli import run_cli
 
 SECTIONS = snippets.load()
-ALL = [*sum(SECTIONS.values(), []), *(each.snippet for each in snippets.DIFFERENCES)]
+ALL_SNIPPETS = [*sum(SECTIONS.values(), []), *(each.snippet for each in snippets.DIFFERENCES)]
 # An import like this causes only a warning in the app check, so no snippet is rejected before it
 # runs.
-OPTIONAL = """\
+SNIPPET_RUNNER = """\
 try:
     import cases
 except ImportError:
@@ -33,26 +33,27 @@ async def main(cluster):
 @pytest.fixture(scope="module")
 def on_board():
     """{snippet: its outcome on the official image}"""
-    printed = subset_table.Emulator().run(snippets.module(ALL) + "asyncio.run(main(None))")
-    return dict(zip(ALL, snippets.outcomes(printed.splitlines()), strict=True))
+    printed = subset_table.Emulator().run(snippets.module(ALL_SNIPPETS) + "asyncio.run(main(None))")
+    return dict(zip(ALL_SNIPPETS, snippets.outcomes(printed.splitlines()), strict=True))
 
 
 @pytest.fixture(scope="module")
 def simulated(tmp_path_factory):
     """{snippet: its outcome on a simulated node}"""
     app = write(
-        tmp_path_factory.mktemp("app"), {"a.py": OPTIONAL, "lib/cases.py": snippets.module(ALL)}
+        tmp_path_factory.mktemp("app"),
+        {"a.py": SNIPPET_RUNNER, "lib/cases.py": snippets.module(ALL_SNIPPETS)},
     )
     with warnings.catch_warnings(action="ignore"), Simulation(app, nodes=1) as sim:
         sim.run(seconds=5)
-    return dict(zip(ALL, snippets.outcomes(sim.nodes[0].output), strict=True))
+    return dict(zip(ALL_SNIPPETS, snippets.outcomes(sim.nodes[0].output), strict=True))
 
 
 def verdict(folder, files):
     """Return the check's error or its warnings, as one text."""
     try:
-        _, found = modules.checked(write(folder, files))
-        return "".join("warning: " + text for text in found)
+        _, warning_texts = modules.checked(write(folder, files))
+        return "".join("warning: " + text for text in warning_texts)
     except UserError as error:
         return f"error: {error}"
 
@@ -65,39 +66,49 @@ class TestOnBoth:
         compared = [text for name in SECTIONS.keys() - {"rejected"} for text in SECTIONS[name]]
 
         assert len(compared) >= 100
-        pairs = {text: (on_board[text], simulated[text]) for text in compared}
-        assert {text: pair for text, pair in pairs.items() if pair[0] != pair[1]} == {}
+        mismatches = {
+            text: (on_board[text], simulated[text])
+            for text in compared
+            if on_board[text] != simulated[text]
+        }
+        assert mismatches == {}
 
     @pytest.mark.parametrize("section", SECTIONS)
     def test_only_the_snippets_that_work_raise_nothing(self, section, on_board):
         outcomes = {text: on_board[text] for text in SECTIONS[section]}
-        raising = {text: out for text, out in outcomes.items() if out.endswith(("Error", "ption"))}
+        raising = {
+            text: outcome
+            for text, outcome in outcomes.items()
+            if outcome.endswith(("Error", "Exception"))
+        }
 
         assert raising == ({} if section == "works" else outcomes)
 
     def test_known_differences_are_as_documented(self, on_board, simulated):
-        found = [
-            each._replace(board=on_board[each.snippet], simulated=simulated[each.snippet])
-            for each in snippets.DIFFERENCES
+        observed = [
+            difference._replace(
+                board=on_board[difference.snippet], simulated=simulated[difference.snippet]
+            )
+            for difference in snippets.DIFFERENCES
         ]
 
-        assert found == snippets.DIFFERENCES
-        assert all(each.board != each.simulated for each in found)
+        assert observed == snippets.DIFFERENCES
+        assert all(difference.board != difference.simulated for difference in observed)
 
 
 @pytest.mark.parametrize("section", SECTIONS)
-def test_check_of_each_snippet(section, tmp_path):
+def test_app_check_gives_each_snippet_the_verdict_of_its_section(section, tmp_path):
     expected = {"error": "error", "rejected": "error", "warning": "warning"}.get(section, "")
-    found = {
-        text: verdict(tmp_path, {"a.py": snippets.module([text])}) for text in SECTIONS[section]
-    }
 
-    assert {text: why for text, why in found.items() if why.partition(":")[0] != expected} == {}
+    for snippet in SECTIONS[section]:
+        message = verdict(tmp_path, {"a.py": snippets.module([snippet])})
+        severity, _, _ = message.partition(":")
+        assert severity == expected, (snippet, message)
 
 
 @pytest.mark.slow
 @pytest.mark.needs("images")
-def test_table_is_that_of_the_official_images():
+def test_table_of_modules_matches_the_official_images():
     assert subset.TABLE.read_text() == subset_table.text(), "run `make regen`"
 
 
@@ -105,22 +116,25 @@ def test_fakes_have_no_function_class_or_method_that_boards_lack():
     chip = FakeChip(bytes(6), Circuit(), Surroundings())
     load = Modules(chip, print).load
 
-    found = set()
+    # Collect (module, name) for what each fake defines, and (class, method) for its classes.
+    faked = set()
     for name in (file.stem for file in FAKES.glob("[!_]*.py")):
         module = load(name)
-        defined = {key for key, v in vars(module).items() if getattr(v, "__module__", "") == name}
-        found |= {(name, key) for key in defined}
+        defined = {
+            key for key, value in vars(module).items() if getattr(value, "__module__", "") == name
+        }
+        faked |= {(name, key) for key in defined}
 
         for key in subset.names_in(name):
             if isinstance(kind := getattr(module, key, None), type):
-                found |= {(f"{name}.{key}", method) for method in dir(kind)}
+                faked |= {(f"{name}.{key}", method) for method in dir(kind)}
 
-    assert len(found) > 100
-    public = {(owner, name) for owner, name in found if not name.startswith("_")}
+    assert len(faked) > 100
+    public = {(owner, name) for owner, name in faked if not name.startswith("_")}
     assert {pair for pair in public if subset.lacks(*pair)} == set()
 
 
-def test_replacements_are_for_what_boards_lack():
+def test_replacements_are_suggested_only_for_names_that_boards_lack():
     for path in " ".join(subset.REPLACEMENTS).split():
         owner, _, name = path.rpartition(".")
         assert not subset.module_named(path), path
@@ -176,7 +190,9 @@ ONLY_ON_BOARDS = [
 
 @pytest.mark.parametrize("file", ["b.py", "lib/b.py"])
 @pytest.mark.parametrize("text", ONLY_ON_BOARDS)
-def test_coroutines_and_generators_are_the_same_on_a_board(tmp_path, file, text):
+def test_code_that_mixes_coroutines_and_generators_can_be_pushed_but_not_simulated(
+    tmp_path, file, text
+):
     app = write(tmp_path, {"a.py": "import b\n" + MAIN, file: text})
 
     assert packing.load(app).name == "a.py"
@@ -243,7 +259,7 @@ def test_correct_program_passes_without_a_warning(tmp_path, files):
     assert verdict(tmp_path, files | {"a.py": files["a.py"] + MAIN}) == ""
 
 
-def test_function_of_a_library_is_not_an_error_because_it_may_never_be_called(tmp_path):
+def test_missing_name_in_a_library_is_only_a_warning_if_its_line_may_never_run(tmp_path):
     files = {"a.py": "import b\n" + MAIN, "lib/b.py": "import time\ndef f():\n    time.monotonic()"}
 
     assert verdict(tmp_path, files).startswith("warning: ")
@@ -289,7 +305,7 @@ def test_every_module_of_a_board_can_be_imported(tmp_path):
         ("import machine; machine.UART(1).irq", "machine.UART.irq", "machine.UART"),
     ],
 )
-def test_what_is_not_simulated_says_how_to_supply_it(tmp_path, line, path, supplied):
+def test_error_about_an_unsimulated_api_says_how_to_supply_a_fake(tmp_path, line, path, supplied):
     app = write(tmp_path, {"a.py": MAIN + f"    {line}\n    print('ran')\n"})
     with pytest.raises(SimulationFailure) as raised, Simulation(app, nodes=1) as sim:
         sim.run(seconds=1)
@@ -302,7 +318,7 @@ def test_what_is_not_simulated_says_how_to_supply_it(tmp_path, line, path, suppl
     assert sim.nodes[0].output == ["ran"]
 
 
-def test_calls_that_only_inform_need_no_fake(tmp_path):
+def test_diagnostic_calls_work_without_a_fake_from_the_user(tmp_path):
     lines = """
 import esp, esp32, machine, micropython
 from esp32 import Partition

@@ -42,14 +42,14 @@ def test_benchmark_runs_and_saves_its_rows(name, tmp_path):
 
 @pytest.mark.slow
 def test_app_push_and_crash_log_do_not_silence_a_busy_leader():
-    for row in housekeeping.file_writes(4, 3):
+    for row in housekeeping.file_writes(times=4, nodes=3):
         assert 50 < row["longest_gap"] <= 130, row
         assert not row["elections"], row
 
 
 @pytest.mark.slow
 def test_no_lock_is_lost_to_readers_a_push_and_a_missing_router():
-    (row,) = housekeeping.router_off(0.25)
+    (row,) = housekeeping.router_off(minutes=0.25)
 
     assert row["probes"] > 2, row
     assert row["reads"] > 500, row
@@ -57,8 +57,8 @@ def test_no_lock_is_lost_to_readers_a_push_and_a_missing_router():
 
 
 @pytest.mark.costly
-def test_sleeping_node_commits_soon_even_if_the_cluster_has_moved():
-    quiet, behind, moved = housekeeping.wake_up(2, 3)
+def test_sleeping_node_commits_within_2_s_of_waking_even_after_a_channel_change():
+    quiet, behind, moved = housekeeping.wake_up(wakes=2, voters=3)
     assert quiet["commit_median"] < behind["commit_median"] < moved["commit_median"] < 2000
 
 
@@ -80,17 +80,17 @@ def test_node_fetches_an_app_while_all_others_write_without_a_pause():
 
 
 def test_concurrent_tasks_commit_more_writes():
-    few, many = chip.throughput((1, 8), 1, 3)
+    one_task, eight_tasks = chip.throughput(tasks=(1, 8), seconds=1, nodes=3)
 
-    assert 0 < few["committed"] < many["committed"]
-    assert many["airtime_share"] <= 1
-    assert 0 <= few["fairness"] <= 1
+    assert 0 < one_task["committed"] < eight_tasks["committed"]
+    assert eight_tasks["airtime_share"] <= 1
+    assert 0 <= one_task["fairness"] <= 1
 
 
 @pytest.mark.slow
 def test_largest_cluster_keeps_the_leader_that_it_elects_at_power_up():
     """Regression: votes, HELLOs and acks kept all processors busy, and so caused more of them."""
-    (row,) = chip.power_up(1, [(NODES_MAX, VOTERS_MAX)])
+    (row,) = chip.power_up(starts=1, sizes=[(NODES_MAX, VOTERS_MAX)])
 
     assert row["elections"] == 0
     assert row["deposed"] <= 1
@@ -123,13 +123,13 @@ def test_largest_cluster_settles_after_each_failover():
 
 
 def test_writes_continue_during_a_leadership_transfer():
-    (row,) = benchmarks.hand_over(10, 5, (0.0,))
+    (row,) = benchmarks.hand_over(times=10, nodes=5, losses=(0.0,))
     assert row["stays_median"] < row["leaves_median"] < row["stays_median"] + 150, (
-        "no election timeout"
+        "the transfer must not cost an election timeout"
     )
 
 
-def calls_for(writes):
+def calls_per_write(writes):
     """Return the function calls per write, when a single node makes `writes` concurrent writes."""
     testbed = Testbed(1)
     testbed.boot(1)
@@ -158,7 +158,7 @@ def calls_for(writes):
 
 def test_concurrent_writes_are_cheaper_than_single_ones():
     """Regression: each write scanned all pending writes, and had a log entry of its own."""
-    assert calls_for(32) < calls_for(16) < 50
+    assert calls_per_write(32) < calls_per_write(16) < 50
 
 
 def test_two_nodes_share_the_chunks_of_a_snapshot():
@@ -168,8 +168,8 @@ def test_two_nodes_share_the_chunks_of_a_snapshot():
         cluster.write(cluster.leader(), set_command(f"text {number}", "x" * VALUE_MAX_BYTES))
 
     # Two followers miss so many writes that they need a snapshot.
-    off = [node_id for node_id in cluster.world.nodes if node_id != cluster.world.leader()][:2]
-    for node_id in off:
+    lagging = [node_id for node_id in cluster.world.nodes if node_id != cluster.world.leader()][:2]
+    for node_id in lagging:
         cluster.world.crash(node_id)
     for _ in range(100):
         cluster.write(cluster.world.leader())
@@ -179,7 +179,7 @@ def test_two_nodes_share_the_chunks_of_a_snapshot():
     frames = []
     cluster.world.add_listener(lambda frame: frames.append((frame[TYPE_AT], len(frame))))
 
-    for node_id in off:
+    for node_id in lagging:
         cluster.world.restart(node_id)
     cluster.settled()
     # Wait for the last acks, which follow the flash writes.
@@ -187,24 +187,24 @@ def test_two_nodes_share_the_chunks_of_a_snapshot():
 
     kinds = [kind for kind, _ in frames]
     long_appends = [size for kind, size in frames if kind == APPEND and size > 100]
-    assert chunks <= kinds.count(SNAPSHOT) <= chunks + BURST + len(off)
-    assert len(long_appends) <= 3 * len(off)
+    assert chunks <= kinds.count(SNAPSHOT) <= chunks + BURST + len(lagging)
+    assert len(long_appends) <= 3 * len(lagging)
 
 
 @pytest.mark.slow
-def test_only_relaying_serves_five_in_a_row_and_a_dead_relay_node_is_replaced():
-    row, dense = relay.relaying(2, ("5 in a row", "5, two to each side"))
+def test_chain_of_five_nodes_needs_relaying_and_a_dead_relay_node_is_replaced():
+    chain, dense = relay.relaying(starts=2, topologies=("5 in a row", "5, two to each side"))
 
-    assert row["served"] == dense["served"] == 2
-    assert row["unrelayed"] == 0
-    assert 0 < row["one_relay"]
-    assert 0 < row["direct"]
+    assert chain["served"] == dense["served"] == 2
+    assert chain["unrelayed"] == 0
+    assert 0 < chain["one_relay"]
+    assert 0 < chain["direct"]
     assert dense["relay_dies"] > dense["one_relay"]
 
 
 @pytest.mark.slow
 def test_lock_survives_the_death_of_the_leader_but_not_a_partition():
-    (row,) = locks.lock_retention(0.05, 2, losses=(0.0,))
+    (row,) = locks.lock_retention(minutes=0.05, deaths=2, losses=(0.0,))
     assert row["lost_idle"] == row["lost_in_deaths"] == 0
 
     cluster = locks.Contest(3, 0.0)
@@ -240,7 +240,7 @@ def test_results_reach_the_page_the_readme_and_reproducible_plots(tmp_path):
 
 
 def test_a_jammed_channel_loses_no_committed_writes():
-    (row,) = benchmarks.jam(2, 3, 1)
+    (row,) = benchmarks.jam(runs=2, nodes=3, seconds=1)
 
     assert row["lost"] == 0
     assert row["committed"] > 0
@@ -253,34 +253,35 @@ def test_writes_stay_within_the_airtime_limit():
 
     A burst may use one more second's share, so a run of 4 s may use the share of 5 s.
     """
-    (narrow,) = chip.throughput((32,), 4, 5)
-    assert narrow["airtime_share"] < 0.30 * 5 / 4 + 0.02
-    assert narrow["elections"] == 0
+    burst_factor = 5 / 4
+    (row,) = chip.throughput(tasks=(32,), seconds=4, nodes=5)
+    assert row["airtime_share"] < 0.30 * burst_factor + 0.02
+    assert row["elections"] == 0
 
     # The first cluster sends at 1 Mbit/s. The second has four ESP32-C6 boards, which always send at
     # that rate, and one faster node, which assumes that all nodes are as fast as itself.
-    for share, settings in ((10, {"rate": FAR}), (30, {"slow": (1, 2, 3, 4)})):
-        few = BenchCluster(5, airtime_percent=share, **settings)
-        few.warm_up()
-        few.world.run(2000)
-        before_us = few.busy_us()
-        few.flood(400, 4)
-        used_share = (few.busy_us() - before_us) / 4e6
-        assert used_share < share / 100 * 5 / 4 + 0.06
+    for limit_percent, settings in ((10, {"rate": FAR}), (30, {"slow": (1, 2, 3, 4)})):
+        cluster = BenchCluster(5, airtime_percent=limit_percent, **settings)
+        cluster.warm_up()
+        cluster.world.run(2000)
+        before_us = cluster.busy_us()
+        cluster.flood(400, 4)
+        used_share = (cluster.busy_us() - before_us) / 4e6
+        assert used_share < limit_percent / 100 * burst_factor + 0.06
 
 
 def test_reads_stay_within_the_airtime_limit():
     cluster = BenchCluster(5, rate=FARTHEST)
 
-    def ask(seconds):
+    def read_every_40_ms(seconds):
         for number in range(25 * seconds):
             cluster.world.read(number % 5 + 1)
             cluster.world.run(40)
 
     # The first seconds are not measured, because a burst may exceed the limit.
-    ask(3)
+    read_every_40_ms(3)
     before_us = cluster.busy_us()
-    ask(6)
+    read_every_40_ms(6)
 
     assert (cluster.busy_us() - before_us) / 6e6 < 0.33
 

@@ -32,27 +32,27 @@ def test_published_memory_figures_met_their_limits():
 
 @pytest.mark.needs("images")
 def test_heap_in_use_is_as_published():
-    found = measure.idle_memory(lambda text: None) | measure.task_memory()
+    measured = measure.idle_memory(lambda text: None) | measure.task_memory()
 
-    published = {name: HEAP["basics"][name] for name in found}
-    assert found == pytest.approx(published, abs=HEAP_SLACK_BYTES), "run 'make ram'"
+    published = {name: HEAP["basics"][name] for name in measured}
+    assert measured == pytest.approx(published, abs=HEAP_SLACK_BYTES), "run 'make ram'"
 
 
 @pytest.mark.needs("images")
 def test_store_operations_take_as_long_as_published():
-    found = {name + "_ms": time_ms for name, time_ms in store_times().items()}
+    measured = {name + "_ms": time_ms for name, time_ms in store_times().items()}
 
-    published = {name: HEAP["basics"][name] for name in found}
-    assert found == pytest.approx(published, rel=TIME_SLACK, abs=0.3), "run 'make ram'"
+    published = {name: HEAP["basics"][name] for name in measured}
+    assert measured == pytest.approx(published, rel=TIME_SLACK, abs=0.3), "run 'make ram'"
 
 
 @pytest.mark.needs("images")
 def test_idle_load_of_the_emulated_chip_is_that_of_the_cost_table():
     table = costs().observed
-    found = Everyday(table["mhz"], lambda text: None).observed
+    measured = Everyday(table["mhz"], lambda text: None).observed
 
-    published = {name: table[name] for name in found}
-    assert found == pytest.approx(published, rel=LOAD_SLACK), "run 'make costs'"
+    published = {name: table[name] for name in measured}
+    assert measured == pytest.approx(published, rel=LOAD_SLACK), "run 'make costs'"
 
 
 def test_write_latency_is_as_published():
@@ -62,6 +62,6 @@ def test_write_latency_is_as_published():
     five_nodes = next(row for row in rows if row[0] == "5")
     published = dict(zip(head, map(float, five_nodes), strict=True))
 
-    (found,) = chip.latency(nodes=(5,))
+    (measured,) = chip.latency(nodes=(5,))
     for name in "leader_median", "follower_median", "leader_idle", "follower_idle":
-        assert found[name] == pytest.approx(published[name], rel=0.03), "run 'make bench'"
+        assert measured[name] == pytest.approx(published[name], rel=0.03), "run 'make bench'"

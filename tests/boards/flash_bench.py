@@ -78,7 +78,7 @@ class Bench(contextlib.ExitStack):
         self._install(self.enter_context(pytest.MonkeyPatch.context()))
 
     def _install(self, patch: pytest.MonkeyPatch) -> None:
-        def before(owner, name, call):
+        def call_before(owner, name, call):
             """Make the method `name` of the class `owner` first pass its arguments to `call`."""
             method = getattr(owner, name)
 
@@ -98,9 +98,11 @@ class Bench(contextlib.ExitStack):
         # instead.
         patch.setattr(Chip, "mac", lambda chip: chip._esp._port.device.board.virtual.mac.hex())
 
-        before(ConsoleReporter, "info", lambda _, port, text: self._read(port, text))
+        call_before(
+            ConsoleReporter, "info", lambda _, port, text: self._react_to_output(port, text)
+        )
         for owner, name in (Chip, "_write"), (SerialBoard, "run"), (SerialBoard, "_verify_digest"):
-            before(owner, name, lambda *_: self._count_step())
+            call_before(owner, name, lambda *_: self._count_step())
 
     def add(self, kind=UsbBoard, holds_boot=False, used=b"", **options) -> UsbBoard:
         """Plug in a board called board1, board2 and so on.
@@ -108,8 +110,9 @@ class Bench(contextlib.ExitStack):
         Args:
             kind: A class of usb_boards.
             holds_boot: Whether the person holds BOOT meanwhile.
-            used: The start of other firmware in its flash.
-            **options: Passed to VirtualBoards.add. If there are any, `used` counts as MicroPython.
+            used: The first bytes of the firmware that the board has already, or b"" if it is blank.
+            **options: Passed to VirtualBoards.add. With any option, that earlier firmware behaves
+                as MicroPython. Without options, it is silent.
         """
         name = f"board{len(self.usb) + 1}"
         virtual = self.boards.add(name, **options)
@@ -167,8 +170,8 @@ class Bench(contextlib.ExitStack):
         if self._steps_left == 0:
             self.bus.on_use = die
 
-    def _read(self, port: str, text: str) -> None:
-        """Let the person read a line of the command's output."""
+    def _react_to_output(self, port: str, text: str) -> None:
+        """Record a line of the command's output, and press the buttons that it asks for."""
         self._command_output.append(text)
         if "RESET" in text and "within" in text:
             self.requests.append(text)
@@ -178,11 +181,16 @@ class Bench(contextlib.ExitStack):
                     self.bus.after(self.random.uniform(1, 10), press)
 
     def _load(self, name: str, is_used: bool, had_micropython: bool, board: UsbBoard):
-        """Prepare a virtual board from its flash: see UsbBoard."""
+        """Prepare a virtual board from its flash.
+
+        Returns:
+            None if MicroPython starts, or else what the chip prints at each attempt to boot.
+        """
         flash = board.flash.data
         table = bytes(flash[partitions.TABLE_ADDRESS :][: partitions.TABLE_BYTES])
         is_table_erased = table.startswith(b"\xff\xff")
         if is_table_erased and is_used:
+            # The board has not been flashed yet, so its earlier firmware starts.
             return None if had_micropython else b""
         if not table.startswith(_TABLE_MAGIC):
             return _NO_IMAGE
@@ -216,14 +224,14 @@ def _kind_of(board: UsbBoard) -> images.Kind:
     return by_chip[board.chip]
 
 
-def parallel_map(do, items):
+def parallel_map(function, items):
     """Like tools.boards.flash._parallel_map, with threads that take part in simulated time."""
     results = {}
     errors = []
 
     def run(position, item):
         try:
-            results[position] = do(item)
+            results[position] = function(item)
         except BaseException as error:
             errors.append(error)
 

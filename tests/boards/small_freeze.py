@@ -10,19 +10,19 @@ _CHIP_NUMBER_AT = 12
 _NAMES_SIZE = 100
 
 
-def application(held: bytes, chip_number: int) -> bytes:
-    """Return an application image with one segment that starts with `held`."""
-    held = held.ljust(_SIZE - _HEADER_SIZE, b"\0")
+def application(payload: bytes, chip_number: int) -> bytes:
+    """Return an application image with one segment that starts with `payload`."""
+    payload = payload.ljust(_SIZE - _HEADER_SIZE, b"\0")
     # The header has the magic byte, the number of segments, the chip, and the flag for a digest.
     header = b"\xe9\1" + bytes(10) + bytes([chip_number]) + bytes(10) + b"\1"
-    data = header + bytes(4) + len(held).to_bytes(4, "little") + held
+    data = header + bytes(4) + len(payload).to_bytes(4, "little") + payload
     # Padding and one byte for the checksum fill the image up to a multiple of 16 bytes.
     data += bytes(-(len(data) + 1) % 16 + 1)
     return data + hashlib.sha256(data).digest()
 
 
 def freeze(official: bytes, modules: dict[str, bytes]) -> bytes:
-    """Return an application with a digest of raftnow's `modules`, and the text of an app's."""
+    """Return an application that holds a digest of raftnow's modules, and the app's in full."""
     ours = [data for path, data in sorted(modules.items()) if path.startswith("raftnow/")]
     digest = hashlib.sha256(b"".join(ours)).digest()
     app = {path: data for path, data in modules.items() if path.startswith("raftnow_app/")}
@@ -32,5 +32,5 @@ def freeze(official: bytes, modules: dict[str, bytes]) -> bytes:
 
 def frozen_app(data: bytes) -> dict[str, bytes]:
     """Return the modules of the app that `freeze` has put into the application `data`."""
-    found = re.search(rb"app: ({[ -~]*})\0", data)
-    return ast.literal_eval(found[1].decode()) if found else {}
+    match = re.search(rb"app: ({[ -~]*})\0", data)
+    return ast.literal_eval(match[1].decode()) if match else {}

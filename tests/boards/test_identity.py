@@ -24,8 +24,8 @@ def batch(tmp_path):
 
 
 def test_boards_of_one_batch_have_different_identities(batch):
-    said = {batch.ask(name, "import machine; machine.unique_id()") for name in MACS}
-    assert len(said) == 1, "the fake must reproduce the chip's duplicate ids"
+    unique_ids = {batch.ask(name, "import machine; machine.unique_id()") for name in MACS}
+    assert len(unique_ids) == 1, "the fake must reproduce the chip's duplicate ids"
     line = "from raftnow.firmware.board.identity import ChipIdentity; ChipIdentity().chip"
     assert len({batch.ask(name, line) for name in MACS}) == 2
 

@@ -37,16 +37,20 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
     assert "failed" not in text
 
     first, second, radio = json.loads(text).values()
-    for about in (first, second):
-        assert about["flash MHz"] == "unknown; the model assumes 40", "virtual boards have no image"
-        assert float(about["erasing a flash sector"].split()[0]) >= ERASE_US / 1000
+    for board_report in (first, second):
+        assert board_report["flash MHz"] == "unknown; the model assumes 40", (
+            "virtual boards have no image"
+        )
+        assert float(board_report["erasing a flash sector"].split()[0]) >= ERASE_US / 1000
         for work in ("step", "in Ack leader", "out AppendEntries leader", "command", "collect"):
-            figures = [value for what, value in about.items() if what.startswith(work)]
+            figures = [value for label, value in board_report.items() if label.startswith(work)]
             assert figures
             assert all(value.endswith("ms in the model") for value in figures)
+
+    # For each radio rate, the report has the time to send 100 frames, and the receiver's counts.
     by_rate = [list(rate.values()) for rate in radio.values()]
-    slow_ms, _ = by_rate[0]
-    assert slow_ms >= 100 * airtime_us(100) // 1000
+    slowest_rate_ms, _ = by_rate[0]
+    assert slowest_rate_ms >= 100 * airtime_us(100) // 1000
     for _, (received, lost, _) in by_rate:
         assert received > 90
         assert not lost

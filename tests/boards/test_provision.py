@@ -11,15 +11,16 @@ from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.provision import CONFIG, compiled_app, provision
 from rigs.interpreter import micropython
 
-START = {"/boot.py": b"begin()", "/main.py": b"start()"}
+START_FILES = {"/boot.py": b"begin()", "/main.py": b"start()"}
+UNLIMITED = -1
 
 
-class Cable:
+class FakeBoard:
     """A fake SerialBoard with the files `content`, which is unplugged after `steps` changes."""
 
     port = "cable"
 
-    def __init__(self, content, steps=-1):
+    def __init__(self, content, steps=UNLIMITED):
         self.content = content
         self.steps = steps
 
@@ -41,18 +42,21 @@ class Cable:
 
 
 def test_config_is_written_only_after_all_other_files(app_file):
-    files = START | compiled_app(app_file("async def main(cluster):\n    assert cluster\n"))
+    files = START_FILES | compiled_app(app_file("async def main(cluster):\n    assert cluster\n"))
+
+    # Pull the cable one step later each time, until provisioning succeeds.
     for steps in range(10):
-        board = Cable({"/app.py": b"older", "/notes.txt": b"mine"}, steps)
+        board = FakeBoard({"/app.py": b"older", "/notes.txt": b"mine"}, steps)
         try:
             provision(board, files, {"id": 1})
             break
         except BoardError:
-            assert CONFIG not in board.content or board.content.keys() >= files.keys()
+            if CONFIG in board.content:
+                assert board.content.keys() >= files.keys()
     assert steps == 5
     assert board.content.keys() == {*files, CONFIG, "/notes.txt"}
 
-    board.steps = -1
+    board.steps = UNLIMITED
     assert provision(board, files, {"id": 2}) == 1, "only changed files are sent"
     assert json.loads(board.content[CONFIG]) == {"id": 2}
 
@@ -60,7 +64,7 @@ def test_config_is_written_only_after_all_other_files(app_file):
 @pytest.mark.needs("virtual boards")
 @pytest.mark.real_time
 def test_micropython_reads_an_emoji_in_the_config_unchanged():
-    board = Cable({})
+    board = FakeBoard({})
     provision(board, {}, {"ssid": "Café 🏠"})
 
     code = f"import json; print(json.loads({board.content[CONFIG]!r})['ssid'])"

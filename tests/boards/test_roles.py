@@ -39,7 +39,7 @@ def members(desk):
         (3, "3 nodes: node 1, node 2, node 3.", "1 of the 3 voters may fail"),
     ],
 )
-def test_flash_ends_with_what_it_made(tmp_path, count, nodes, tolerance):
+def test_flash_ends_with_a_summary_of_the_cluster(tmp_path, count, nodes, tolerance):
     with desk_with(count, tmp_path) as desk:
         output = desk.run("flash", "--all")
         with desk.link() as link:
@@ -78,7 +78,7 @@ def test_with_one_cable_the_only_voter_does_not_become_the_collector(tmp_path):
     assert "the cluster's only voter" in error
 
 
-def test_board_that_is_no_node_becomes_the_collector_and_is_preferred(desk):
+def test_spare_board_becomes_the_collector_and_is_preferred_to_usb(desk):
     boots = desk.boots()
     collector = desk.add()
 
@@ -121,7 +121,7 @@ def test_node_becomes_the_collector_after_a_warning_and_then_a_node_again(desk, 
 
 
 @pytest.mark.parametrize("board", [1, 2])
-def test_one_of_two_voters_leaves_a_working_cluster(tmp_path, board):
+def test_cluster_of_two_keeps_working_when_either_voter_becomes_the_collector(tmp_path, board):
     with desk_with(2, tmp_path) as desk:
         desk.run("flash", "--all")
 
@@ -131,7 +131,7 @@ def test_one_of_two_voters_leaves_a_working_cluster(tmp_path, board):
         assert members(desk) == {other: VOTER}
 
 
-def test_channel_without_an_access_point_is_refused_or_reported(desk):
+def test_channel_that_the_access_point_cannot_use_is_rejected_or_reported(desk):
     # A cluster gets to this channel by following a router.
     desk.run("cluster", "set-channel", 12)
     desk.add()
@@ -144,7 +144,8 @@ def test_channel_without_an_access_point_is_refused_or_reported(desk):
 
 
 @pytest.mark.parametrize("channel", [6, 11])
-def test_station_fetches_the_cluster_and_does_not_move_it_by_restarting(desk, channel):
+def test_station_collector_calls_the_cluster_to_its_channel_only_once(desk, channel):
+    """A channel change is a log entry, so the collector's restart must not advance the index."""
     collector = desk.add(wifi=ROUTER | {"channel": channel})
     desk.edit(link="station", ssid=ROUTER["ssid"], password=ROUTER["key"])
     desk.unplug(1, 2, 3, keeps_power=True)

@@ -25,18 +25,18 @@ class BackgroundWriter(Thread):
     def __init__(self, cluster):
         super().__init__(target=self._write)
         self._cluster = cluster
-        self._over = threading.Event()
-        self.written = []  # the time of each commit
+        self._should_stop = threading.Event()
+        self.commit_times_s = []
 
     def _write(self):
         with Link.to(self._cluster) as link:
-            while not self._over.is_set():
+            while not self._should_stop.is_set():
                 try:
-                    command = link.set(link.wait_leader(WAIT_S), 0, len(self.written), 5)
+                    command = link.set(link.wait_leader(WAIT_S), 0, len(self.commit_times_s), 5)
                 except LinkError:
                     continue
                 if command.state == "committed":
-                    self.written.append(time.monotonic())
+                    self.commit_times_s.append(time.monotonic())
                 time.sleep(0.05)
 
     def __enter__(self):
@@ -44,7 +44,7 @@ class BackgroundWriter(Thread):
         return self
 
     def __exit__(self, *_):
-        self._over.set()
+        self._should_stop.set()
         self.join()
 
 
@@ -66,17 +66,17 @@ def test_secret_is_rotated_without_downtime():
 
         old.save(file)
         with BackgroundWriter(ClusterConfig.load(file)) as writer:
-            for ports, left in (
+            for ports, remaining_work in (
                 (["node1"], "new secret yet: node 2, node 3."),
                 (["node2", "node3"], "plug in the collector"),
             ):
-                assert left in rotate_secret(demo, *ports, code=1)
+                assert remaining_work in rotate_secret(demo, *ports, code=1)
                 with Link.to(old) as link:
                     assert link.set(link.wait_leader(WAIT_S), 1, 6, WAIT_S).state == "committed"
             assert "all boards use the new secret" in rotate_secret(demo, "collector")
 
-            changed = time.monotonic()
-            wait_until(lambda: writer.written[-1] > changed + 1)
+            rotated_s = time.monotonic()
+            wait_until(lambda: writer.commit_times_s[-1] > rotated_s + 1)
         with Link(old.host, old.port, old.network_name, old.secret) as link:
             with pytest.raises(LinkError, match="wrong secret"):
                 link.wait_leader(10)
@@ -96,27 +96,27 @@ def test_nothing_that_a_thief_has_pushed_survives_or_sees_the_new_secret(tmp_pat
     with VirtualCluster("stolen", 3) as demo:
         boards = demo.boards
         file = demo.boards.directory / "cluster.toml"
-        own = ClusterConfig.load(file)
+        owner_config = ClusterConfig.load(file)
 
         # The thief pushes settings with a very high revision, and an app that spies.
-        replace(own, revision=2**30 - 2, settings={"ephemeral_s": 9}).save(file)
+        replace(owner_config, revision=2**30 - 2, settings={"ephemeral_s": 9}).save(file)
         output_of("config", "push", "--yes", on=demo)
-        own.save(file)
+        owner_config.save(file)
         output_of("app", "push", tmp_path / "spy.py", on=demo)
 
         # The stolen node 3 may also have the secret of an unfinished rotation.
-        own.begin_secret_rotation()
-        own.boards[2].name = "shed"
+        owner_config.begin_secret_rotation()
+        owner_config.boards[2].name = "shed"
         # The owner has pushed settings on top of the thief's.
-        own.revision = 2**30 - 1
-        own.save(file)
+        owner_config.revision = 2**30 - 1
+        owner_config.save(file)
         assert "new secret yet: node 2," in rotate_secret(demo, "node1", is_stolen=True, code=1)
 
         # Give the other nodes time to send the thief's app to node 1, if they can.
         time.sleep(5)
         rotate_secret(demo, "node2", "collector")
         cluster = ClusterConfig.load(file)
-        assert cluster.secret not in (own.secret, own.next_secret)
+        assert cluster.secret not in (owner_config.secret, owner_config.next_secret)
         assert not cluster.is_compromised
 
         with Link.to(cluster) as link:

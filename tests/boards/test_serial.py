@@ -20,7 +20,8 @@ from tests.harness.waiting import WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
-UP = "node 1, up"
+BOOT_MESSAGE = "node 1, up"
+ENTER_RAW_REPL = b"\x01"  # Ctrl-A
 
 
 @pytest.fixture(scope="module")
@@ -29,7 +30,7 @@ def boards(tmp_path_factory):
         config = ClusterConfig.create("alone", [1]).node_config(1)
         boards.add("board", config, files=start_files(), modules=modules())
         boards.start("board")
-        boards.wait_for("board", UP)
+        boards.wait_for("board", BOOT_MESSAGE)
         yield boards
 
 
@@ -39,15 +40,15 @@ def mpremote(boards, *words):
 
 def test_mpremote_can_soft_reset_and_hard_reset(boards):
     mpremote(boards, "exec", "import machine; machine.RTC().memory(b'kept')")
-    begin = boards.log("board").stat().st_size
+    log_offset = boards.log("board").stat().st_size
     assert mpremote(boards, "soft-reset").returncode == 0
     # The board stops at the prompt, because mpremote keeps main.py from running.
-    boards.wait_for("board", PROMPT, start=begin)
-    assert UP not in boards.wait_for("board", PROMPT, start=begin)
+    boards.wait_for("board", PROMPT, start=log_offset)
+    assert BOOT_MESSAGE not in boards.wait_for("board", PROMPT, start=log_offset)
 
-    begin = boards.log("board").stat().st_size
+    log_offset = boards.log("board").stat().st_size
     assert mpremote(boards, "reset").returncode == 0
-    boards.wait_for("board", UP, start=begin)
+    boards.wait_for("board", BOOT_MESSAGE, start=log_offset)
 
     done = mpremote(boards, "exec", "import machine; print(machine.RTC().memory())")
     assert "b'kept'" in done.stdout
@@ -69,12 +70,12 @@ def test_files_can_be_written_listed_read_and_deleted(boards):
             board.run("1/0")
 
         board.restart()
-        assert UP in board.wait_for(UP)
+        assert BOOT_MESSAGE in board.wait_for(BOOT_MESSAGE)
 
         board.files()
-        begin = boards.log("board").stat().st_size
+        log_offset = boards.log("board").stat().st_size
     # Leaving the block has restarted the firmware.
-    boards.wait_for("board", UP, start=begin)
+    boards.wait_for("board", BOOT_MESSAGE, start=log_offset)
 
 
 def test_a_boot_message_is_seen_although_the_port_was_reopened_too_late(boards, monkeypatch):
@@ -83,11 +84,11 @@ def test_a_boot_message_is_seen_although_the_port_was_reopened_too_late(boards, 
     with SerialBoard(str(boards.log("board").with_name("port"))) as board:
         board.restart()
         # Consume the boot message, as if nobody had received it.
-        board.wait_for(UP, WAIT_S)
+        board.wait_for(BOOT_MESSAGE, WAIT_S)
 
         # Native USB disconnects during a reset.
         boards.unplug("board")
-        assert UP in board.wait_for(UP, WAIT_S)
+        assert BOOT_MESSAGE in board.wait_for(BOOT_MESSAGE, WAIT_S)
 
 
 def test_full_flash_is_reported_and_keeps_the_old_file(boards):
@@ -155,7 +156,7 @@ def test_late_responses_to_an_earlier_attempt_are_discarded(boards, monkeypatch)
         # The board ignores Ctrl-C for a second, so it responds late.
         board._transport.exec_raw_no_follow("kbd_intr(-1); time.sleep(1); kbd_intr(3)")
         board._is_stopped = False
-        board._transport.serial.write(b"\r\x01")
+        board._transport.serial.write(b"\r" + ENTER_RAW_REPL)
 
         assert board.run("print(1 + 1)") == "2\n"
 
@@ -168,13 +169,13 @@ def test_blank_chip_is_probed_only_once():
     received = []
     is_over = threading.Event()
 
-    def start():
+    def answer_like_the_rom():
         while not is_over.is_set():
             if select.select([chip], [], [], 0.05)[0]:
                 received.append(os.read(chip, 100))
                 os.write(chip, b"invalid header: 0xffffffff\r\n")
 
-    rom = Thread(target=start)
+    rom = Thread(target=answer_like_the_rom)
     rom.start()
     try:
         with pytest.raises(serial.NotRunning, match="no firmware on the board"):
@@ -183,4 +184,4 @@ def test_blank_chip_is_probed_only_once():
         is_over.set()
         rom.join()
 
-    assert b"".join(received).count(b"\x01") == 1
+    assert b"".join(received).count(ENTER_RAW_REPL) == 1

@@ -54,8 +54,10 @@ def assert_each_board_has_its_own_identity(bench, file):
 def test_boards_are_flashed_twice_updated_and_watched(bench, flash, file, app_file, kind):
     random = bench.random
     kinds = [kind] if kind in KINDS else [NativeS3, *random.choices(KINDS, k=2)]
-    for each in kinds:
-        bench.add(each, holds_boot=random.random() < 0.5, used=random.choice([b"", b"factory"]))
+    for board_class in kinds:
+        bench.add(
+            board_class, holds_boot=random.random() < 0.5, used=random.choice([b"", b"factory"])
+        )
 
     flash("--app", app_file(APP % 1))
     flash("--app", app_file(APP % 2))
@@ -101,6 +103,7 @@ def test_image_stays_on_a_board_that_is_not_seen_to_crash(bench, flash, output, 
 
     assert advice in error
     assert "bug report" not in error
+    # small_freeze puts this text into our image, and the official image lacks it.
     assert b"app: {}" in board.flash.data[partitions.APPLICATION.address :]
 
 

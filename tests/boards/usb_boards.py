@@ -18,8 +18,9 @@ from tests.boards.usb_bus import Bus, Device
 _ESPRESSIF = 0x303A
 _HOST_BUFFER_BYTES = 4096  # N_TTY_BUF_SIZE in Linux
 _USB_PACKET_BYTES = 64
+_COMMAND_HEADER_BYTES = 8  # in the bootloader's protocol
 _WATCHDOG_ENABLE = 1 << 31
-_LOOP_S = 0.3  # the time between two starts of a chip that cannot boot
+_BOOT_LOOP_S = 0.3  # the time between two starts of a chip that cannot boot
 
 
 class Mode(enum.Enum):
@@ -136,7 +137,7 @@ class UsbBoard:
             self._stop()
         elif had_rts and not had_dtr:
             # A capacitor delays the start, and BOOT is sampled only then.
-            self._unless_stopped(0.005, lambda: self._start(self.dtr and not self.rts))
+            self._call_later(0.005, lambda: self._start(self.dtr and not self.rts))
 
     def receive(self, data: bytes) -> bool:
         """Take the host's bytes. Return False if its write blocks."""
@@ -165,14 +166,14 @@ class UsbBoard:
             self._bootloader = Bootloader(self.chip, self.flash)
         elif (output := self._load(self)) is None:
             self.mode = Mode.MICROPYTHON
-            self._unless_stopped(self._bus.random.uniform(0.3, 1.2), self.virtual.start)
+            self._call_later(self._bus.random.uniform(0.3, 1.2), self.virtual.start)
         else:
             self.mode = Mode.OTHER
             self._repeat(output)
 
     def _repeat(self, output: bytes) -> None:
         self._send(output)
-        self._unless_stopped(_LOOP_S, lambda: self._repeat(output))
+        self._call_later(_BOOT_LOOP_S, lambda: self._repeat(output))
 
     def _on_virtual_reset(self, cause: str) -> None:
         if cause != "soft":
@@ -181,7 +182,7 @@ class UsbBoard:
     def _on_own_reset(self) -> None:
         """Handle `machine.reset()`, which a USB-to-serial chip does not notice."""
 
-    def _unless_stopped(self, seconds: float, call: Callable[[], object]) -> None:
+    def _call_later(self, seconds: float, call: Callable[[], object]) -> None:
         """Call `call` after `seconds`, unless the chip is stopped or restarted before then."""
         stops = self._stops
 
@@ -267,8 +268,8 @@ class JtagC3(UsbBoard):
     stalls = 0
     _was_boot_held = False
     _selects_bootloader = False
-    _was_read = False
-    _unread_input = 0
+    _was_host_reading = False
+    _unread_writes = 0
 
     def press_reset(self, holds_boot: bool = False) -> None:
         self._was_boot_held = holds_boot
@@ -280,10 +281,10 @@ class JtagC3(UsbBoard):
 
     def _reconnect(self) -> None:
         self._detach()
-        self._was_read = False
+        self._was_host_reading = False
         random = self._bus.random
         away_s = random.choice([0.2, 1, 4]) * random.uniform(0.5, 1.5)
-        self._unless_stopped(away_s, lambda: self._attach(random.uniform(0, 0.3)))
+        self._call_later(away_s, lambda: self._attach(random.uniform(0, 0.3)))
 
     def _description(self) -> tuple[int, int, str | None, str]:
         return _ESPRESSIF, 0x1001, self.virtual.mac.hex(":").upper(), f"{self.location}:1.0"
@@ -299,34 +300,38 @@ class JtagC3(UsbBoard):
 
     def receive(self, data: bytes) -> bool:
         if self.mode == Mode.OTHER:
-            self._unread_input += 1
-            return self._unread_input == 1
+            # The first write fills the chip's buffer, and all later writes block.
+            self._unread_writes += 1
+            return self._unread_writes == 1
         if self._bootloader and len(data) < _USB_PACKET_BYTES:
             for frame in server.slip_decode_frames(data):
                 if frame[:2] == bytes([0, protocol.CMD_WRITE_REG]):
-                    self._on_register(*struct.unpack_from("<II", frame, 8))
+                    address, value = struct.unpack_from("<II", frame, _COMMAND_HEADER_BYTES)
+                    self._on_register(address, value)
         return super().receive(data)
 
     def _on_register(self, address: int, value: int) -> None:
+        """Handle a write to a register: esptool resets the chip by enabling its watchdog."""
         is_watchdog = address == CHIP_DEFS[self.chip].RTC_CNTL_WDTCONFIG0_REG
         if is_watchdog and value & _WATCHDOG_ENABLE:
-            self._unless_stopped(0.015, self.press_reset)
+            self._call_later(0.015, self.press_reset)
 
-    def _is_read(self) -> bool:
+    def _is_host_reading(self) -> bool:
         device = self.device
         return bool(device and device.is_open and len(device.unread) < _HOST_BUFFER_BYTES)
 
     def _blocked_ms(self) -> int:
-        return 200 if self._was_read else 0
+        """Return how long a write blocks the board if the host is not reading."""
+        return 200 if self._was_host_reading else 0
 
     def write(self, data: bytes) -> None:
-        is_read = self._is_read()
-        if is_read:
+        is_host_reading = self._is_host_reading()
+        if is_host_reading:
             super().write(data)
         elif self._blocked_ms():
             self.stalls += 1
             self.virtual.stall(1000 * self._blocked_ms())
-        self._was_read = is_read
+        self._was_host_reading = is_host_reading
 
 
 class JtagC6(JtagC3):
@@ -355,11 +360,15 @@ class NativeS3(JtagC3):
     def _on_lines(self, had_dtr: bool, had_rts: bool) -> None:
         if self.mode != Mode.MICROPYTHON:
             super()._on_lines(had_dtr, had_rts)
-        elif (had_dtr, had_rts, self.dtr, self.rts) == (False, True, True, False):
-            self._unless_stopped(self._bus.random.uniform(0.25, 0.4), self._enter_bootloader)
+            return
+
+        had_rts_alone = had_rts and not had_dtr
+        has_dtr_alone = self.dtr and not self.rts
+        if had_rts_alone and has_dtr_alone:
+            self._call_later(self._bus.random.uniform(0.25, 0.4), self._enter_bootloader)
 
     def _enter_bootloader(self) -> None:
-        self._start(True)
+        self._start(into_bootloader=True)
         self._reconnect()
 
     def _reset_by_usb(self) -> None:
@@ -390,7 +399,11 @@ class NativeS2(NativeS3):
     def _on_lines(self, had_dtr: bool, had_rts: bool) -> None:
         if self.mode == Mode.MICROPYTHON:
             super()._on_lines(had_dtr, had_rts)
-        elif had_rts and not self.rts and not self.dtr and not self._was_boot_held:
+            return
+
+        is_reset_released = had_rts and not self.rts
+        stays_in_bootloader = self.dtr or self._was_boot_held
+        if is_reset_released and not stays_in_bootloader:
             self.press_reset()
 
 

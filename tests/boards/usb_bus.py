@@ -137,7 +137,7 @@ class BusSerial(serial.SerialBase):
         self._bus.open_ports.append(self)
         device.unread.clear()
         # Linux raises both lines when a port is opened (tty_port_block_til_ready).
-        device.board.set_lines(True, True)
+        device.board.set_lines(dtr=True, rts=True)
 
     def close(self) -> None:
         if self.is_open:
@@ -146,12 +146,12 @@ class BusSerial(serial.SerialBase):
             self._bus.open_ports.remove(self)
             if self.device in self._bus.devices:
                 # Linux drops both lines when a port is closed (HUPCL).
-                self.device.board.set_lines(False, False)
+                self.device.board.set_lines(dtr=False, rts=False)
 
     def fileno(self) -> int:
         return self._descriptor
 
-    def _board(self, error: type[Exception]):
+    def _board_or_raise(self, error: type[Exception]):
         """Return the board, or raise `error` if the port has vanished."""
         self._bus.on_use(self.device.board)
         if self.device not in self._bus.devices:
@@ -160,13 +160,13 @@ class BusSerial(serial.SerialBase):
 
     @property
     def in_waiting(self) -> int:
-        self._board(OSError)
+        self._board_or_raise(OSError)
         return len(self.device.unread)
 
     def read(self, size: int = 1) -> bytes:
         end_s = time.monotonic() + self.timeout
         unread = self.device.unread
-        while self._board(serial.SerialException) and len(unread) < size:
+        while self._board_or_raise(serial.SerialException) and len(unread) < size:
             if time.monotonic() >= end_s:
                 break
             time.sleep(_POLL_S)
@@ -176,42 +176,42 @@ class BusSerial(serial.SerialBase):
         return data
 
     def write(self, data: bytes) -> int:
-        if not self._board(serial.SerialException).receive(bytes(data)):
+        if not self._board_or_raise(serial.SerialException).receive(bytes(data)):
             time.sleep(self.write_timeout)
             raise serial.SerialTimeoutException("Write timeout")
         return len(data)
 
     def reset_input_buffer(self) -> None:
-        self._board(termios.error)
+        self._board_or_raise(termios.error)
         self.device.unread.clear()
 
     def reset_output_buffer(self) -> None:
-        self._board(termios.error)
+        self._board_or_raise(termios.error)
 
     def _reconfigure_port(self) -> None:
-        self._board(termios.error)
+        self._board_or_raise(termios.error)
 
     def _update_dtr_state(self) -> None:
-        board = self._board(OSError)
+        board = self._board_or_raise(OSError)
         board.set_lines(self.dtr, board.rts)
 
     def _update_rts_state(self) -> None:
-        board = self._board(OSError)
+        board = self._board_or_raise(OSError)
         board.set_lines(board.dtr, self.rts)
 
     def ioctl(self, request: int, argument: bytes) -> bytes:
-        board = self._board(OSError)
+        board = self._board_or_raise(OSError)
         bits = 0
         if board.dtr:
             bits |= termios.TIOCM_DTR
         if board.rts:
             bits |= termios.TIOCM_RTS
 
-        (given,) = struct.unpack("I", argument)
+        (requested_bits,) = struct.unpack("I", argument)
         if request == termios.TIOCMSET:
-            bits = given
+            bits = requested_bits
         elif request == termios.TIOCMBIC:
-            bits &= ~given
+            bits &= ~requested_bits
 
         board.set_lines(bool(bits & termios.TIOCM_DTR), bool(bits & termios.TIOCM_RTS))
         return struct.pack("I", bits)

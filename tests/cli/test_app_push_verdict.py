@@ -15,18 +15,18 @@ NEW = 22
 ROLES = {1: VOTER, 2: VOTER, 3: LEARNER}
 
 
-def report(running_app, desired_app, error="", failed=""):
+def app_status(running_app, desired_app, error="", failed=""):
     return AppStatus(running_app, desired_app, OLD, 0, frozenset(), 0, 0, "app.py", error, failed)
 
 
-WORKS = report(NEW, NEW)
+RUNS_NEW = app_status(NEW, NEW)
 
 
 def verdict(capsys, answers, current=NEW, holders=(1, 2, 3)):
     """Return (exit code, output) when the nodes give `answers` and the cluster runs `current`."""
 
     def read(node, time, level, part):
-        values = report(current, current) if level == LINEARIZABLE else answers[node - 1]
+        values = app_status(current, current) if level == LINEARIZABLE else answers[node - 1]
         return Reading(0, node, 0, state=DONE, values=values)
 
     link = SimpleNamespace(
@@ -42,14 +42,18 @@ def verdict(capsys, answers, current=NEW, holders=(1, 2, 3)):
 
 
 def test_a_node_that_has_just_restarted_does_not_prove_a_rollback(capsys):
-    code, output = verdict(capsys, [WORKS, report(NEW, 0), WORKS])
+    code, output = verdict(capsys, [RUNS_NEW, app_status(NEW, 0), RUNS_NEW])
 
     assert code == 0
     assert "went back" not in output
 
 
 def test_a_rollback_shows_only_the_errors_of_the_new_app(capsys):
-    answers = [report(OLD, OLD, "old error", "new error"), report(OLD, OLD, "old error"), None]
+    answers = [
+        app_status(OLD, OLD, "old error", "new error"),
+        app_status(OLD, OLD, "old error"),
+        None,
+    ]
 
     code, output = verdict(capsys, answers, current=OLD)
 
@@ -60,17 +64,21 @@ def test_a_rollback_shows_only_the_errors_of_the_new_app(capsys):
 
 
 def test_a_lost_request_is_not_called_a_rollback(capsys):
-    code, output = verdict(capsys, 3 * [report(OLD, OLD)], current=OLD)
+    code, output = verdict(capsys, 3 * [app_status(OLD, OLD)], current=OLD)
 
     assert code == 1
     assert "went back" not in output
     assert "try again" in output
 
 
-@pytest.mark.parametrize("answer", [None, report(OLD, NEW)])
+@pytest.mark.parametrize("answer", [None, app_status(OLD, NEW)])
 def test_a_voter_that_goes_silent_or_keeps_the_old_app_is_a_failure(capsys, answer):
-    assert verdict(capsys, [WORKS, answer, WORKS])[0] == 1
+    code, _ = verdict(capsys, [RUNS_NEW, answer, RUNS_NEW])
+
+    assert code == 1
 
 
 def test_a_learner_that_sleeps_and_a_voter_that_was_off_are_no_failure(capsys):
-    assert verdict(capsys, [WORKS, None, None], holders=(1, 3))[0] == 0
+    code, _ = verdict(capsys, [RUNS_NEW, None, None], holders=(1, 3))
+
+    assert code == 0

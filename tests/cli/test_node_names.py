@@ -54,7 +54,7 @@ def test_cluster_file_with_a_duplicate_name_is_rejected(tmp_path):
         ClusterConfig.load(tmp_path / "cluster.toml")
 
 
-def test_name_that_a_node_tells_overrules_an_outdated_cluster_file():
+def test_name_reported_by_a_node_overrides_an_outdated_cluster_file():
     with DemoCluster(3, names=["house", "shed"]) as demo:
         demo.cluster.boards[1].name = ""
         demo.cluster.boards[2].name = "shed"

@@ -51,8 +51,8 @@ class FakeNode:
         """Return the response to a first poll, for a store whose `values` fit into one page."""
         store = holding(values)
         (page,) = pages.reply(store, b"")
-        given = {"applied_index": 7, "digest": store.digest(), **fields}
-        return self.says(STATUS, to, request=request, total=len(page), data=page, **given)
+        all_fields = {"applied_index": 7, "digest": store.digest(), **fields}
+        return self.says(STATUS, to, request=request, total=len(page), data=page, **all_fields)
 
 
 def welcome(client, ticks_ms=1):

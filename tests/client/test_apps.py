@@ -25,7 +25,7 @@ from tests.portable.network import make_message
 from tests.portable.testbed import SECRET, Testbed
 
 SIZE = 20_000
-CHUNKS_A_SECTOR = 4096 // app_files.APP_CHUNK_MAX
+CHUNKS_PER_SECTOR = 4096 // app_files.APP_CHUNK_MAX
 ERASE_MS = 60
 
 
@@ -40,7 +40,7 @@ class DeployTestbed(Testbed):
         # Without a collector, the client is cut off from the nodes.
         self.has_collector = True
         self.from_client = []
-        self.erased_ms = {}  # {node: when its flash sector erase ends}
+        self.erase_end_ms = {}  # {node: when its flash sector erase ends}
         self.batch = protocol.Batch()
         self.client = Client("demo", SECRET, lambda size: bytes([7] * size))
         self.boot(*self.nodes)
@@ -60,7 +60,7 @@ class DeployTestbed(Testbed):
         for _ in range(ms // self.step_ms):
             self.now_ms += self.step_ms
             for node in self.on():
-                if self.now_ms >= self.erased_ms.get(node.number, 0):
+                if self.now_ms >= self.erase_end_ms.get(node.number, 0):
                     node.driver.step()
 
             self.client.tick(self.now_ms)
@@ -99,7 +99,7 @@ class DeployTestbed(Testbed):
                 yield True
             yield False
 
-    def pushes(self, bundle):
+    def push_and_activate(self, bundle):
         """Push and activate `bundle`; yields like `activate`."""
         push = self.push(bundle)
         while not push.step(self.now_ms):
@@ -110,7 +110,7 @@ class DeployTestbed(Testbed):
     def deploy(self, *bundles):
         """Push and activate each bundle in turn, and wait until all nodes that are on run it."""
         for bundle in bundles:
-            assert self.run(9000, self.pushes(bundle).__next__)
+            assert self.run(9000, self.push_and_activate(bundle).__next__)
             assert self.run(500, self.has_converged)
 
     def apps(self):
@@ -133,21 +133,21 @@ NEW = bundle_of(b"b", 500)
 @pytest.fixture
 def make_testbed(monkeypatch):
     take = Download.take
-    made = []
+    testbeds = []
 
-    def slow(incoming, offset, data):
+    def take_with_erase(download, offset, data):
         """Model the sector erase before a write, during which the node is blocked."""
-        if incoming.needs_chunk(offset) and incoming.saved_chunks % CHUNKS_A_SECTOR == 0:
-            testbed = made[-1]
-            number = next(node.number for node in testbed.on() if node.files is incoming._files)
-            testbed.erased_ms[number] = testbed.now_ms + ERASE_MS
-        return take(incoming, offset, data)
+        if download.needs_chunk(offset) and download.saved_chunks % CHUNKS_PER_SECTOR == 0:
+            testbed = testbeds[-1]
+            number = next(node.number for node in testbed.on() if node.files is download._files)
+            testbed.erase_end_ms[number] = testbed.now_ms + ERASE_MS
+        return take(download, offset, data)
 
     def make(**options):
-        made.append(DeployTestbed(**options))
-        return made[-1]
+        testbeds.append(DeployTestbed(**options))
+        return testbeds[-1]
 
-    monkeypatch.setattr(Download, "take", slow)
+    monkeypatch.setattr(Download, "take", take_with_erase)
     return make
 
 
@@ -156,34 +156,31 @@ def testbed(make_testbed):
     return make_testbed(n=3)
 
 
-def test_20_kb_reach_five_nodes_in_seconds_while_a_client_writes(make_testbed):
-    """One frame in ten is lost in each direction."""
+def test_20_kb_app_reaches_five_nodes_in_seconds_during_writes(make_testbed):
+    """One frame in ten is lost in each direction, and node 2 writes every 200 ms."""
     testbed = make_testbed(loss=0.1)
     bundle = bundle_of(b"a")
     push = testbed.push(bundle)
     began_ms = testbed.now_ms
-    took_ms = []
+    writes = 0
+
+    def assert_committed(code, index, term, output):
+        assert code == COMMITTED
 
     def step():
-        if len(took_ms) < (testbed.now_ms - began_ms) // 200:
-            asked_ms = testbed.now_ms
-            took_ms.append(None)
-            position = len(took_ms) - 1
-
-            def answer(code, index, term, output):
-                assert code == COMMITTED
-                took_ms[position] = testbed.now_ms - asked_ms
-
-            testbed[2].driver.replica.propose(set_command(0, position), answer)
+        nonlocal writes
+        if writes < (testbed.now_ms - began_ms) // 200:
+            testbed[2].driver.replica.propose(set_command(0, writes), assert_committed)
+            writes += 1
         return push.step(testbed.now_ms)
 
     testbed.frames.clear()
     assert testbed.run(10_000, step)
 
     statuses = [status for status in testbed.messages(STATUS, 2) if status.part == APP_STATUS]
-    shares = [AppStatus.read(status.data).share(SIZE) for status in statuses]
-    assert shares[-1] is None
-    assert any(share and 0.3 < share < 0.8 for share in shares)
+    progress = [AppStatus.read(status.data).share(SIZE) for status in statuses]
+    assert progress[-1] is None
+    assert any(share and 0.3 < share < 0.8 for share in progress)
     assert sorted(push.holds) == [1, 2, 3, 4, 5]
     assert not push.problem
     assert testbed.run(2000, testbed.activate(bundle).__next__)
@@ -197,8 +194,8 @@ def test_push_without_a_majority_names_the_silent_nodes(testbed):
     push = testbed.push(bundle_of(b"a"))
 
     assert testbed.run(20_000, lambda: push.step(testbed.now_ms))
-    what = "only 1 of 3 nodes have the app, and nodes 1, 2 do not answer: are they on?"
-    assert push.problem == what
+    expected = "only 1 of 3 nodes have the app, and nodes 1, 2 do not answer: are they on?"
+    assert push.problem == expected
 
 
 def test_push_needs_no_learner_that_is_asleep(testbed):
@@ -234,40 +231,42 @@ def test_write_latency_during_a_push_is_bounded_by_one_erase(make_testbed):
 def test_nodes_converge_on_one_app_after_any_power_loss(make_testbed):
     """Cut a follower, the leader, all nodes, the client or the collector, at twenty points."""
     testbed = make_testbed(n=3, loss=0.05)
-    before = 0
-    ended = []
+    app_before = 0
+    was_activated = []
 
     for moment in range(20):
         bundle = bundle_of(bytes([ord("A") + moment]), 2000)
-        pushing = testbed.pushes(bundle)
+        pushing = testbed.push_and_activate(bundle)
         testbed.run(30 * moment, pushing.__next__)
         leader = testbed.leader().number
         follower = leader % 3 + 1
 
         victim = ("follower", "leader", "all nodes", "client", "collector")[moment % 5]
-        cut = {"follower": [follower], "leader": [leader], "all nodes": [1, 2, 3]}.get(victim, [])
+        powered_off = {"follower": [follower], "leader": [leader], "all nodes": [1, 2, 3]}.get(
+            victim, []
+        )
         has_client = victim != "client"
         testbed.has_collector = victim != "collector"
 
-        for number in cut:
+        for number in powered_off:
             testbed[number].off()
         outage_ms = 100 * moment % 700
         testbed.run(outage_ms, pushing.__next__ if has_client else lambda: False)
-        testbed.boot(*cut)
+        testbed.boot(*powered_off)
         testbed.has_collector = True
 
         if has_client:
             assert testbed.run(30_000, pushing.__next__), moment
         assert testbed.run(20_000, testbed.has_converged), moment
 
-        after = testbed.apps().pop()
-        assert after in (before, number_of(bundle)), moment
+        app_after = testbed.apps().pop()
+        assert app_after in (app_before, number_of(bundle)), moment
 
-        ended.append(after == number_of(bundle))
-        before = after
+        was_activated.append(app_after == number_of(bundle))
+        app_before = app_after
 
-    assert ended.count(True) >= 15
-    assert not all(ended)
+    assert was_activated.count(True) >= 15
+    assert not all(was_activated)
 
 
 @pytest.mark.costly
@@ -411,10 +410,10 @@ def test_three_apps_sent_at_once_all_arrive(make_testbed):
     """The apps are sent in turn. A complete app is kept until its client has activated it."""
     testbed = make_testbed(n=3, loss=0.05)
     bundles = [bundle_of(b"a"), bundle_of(b"b"), bundle_of(b"c")]
-    waiting = [testbed.pushes(bundle) for bundle in bundles]
+    waiting = [testbed.push_and_activate(bundle) for bundle in bundles]
 
     def are_done():
-        waiting[:] = [one for one in waiting if not next(one)]
+        waiting[:] = [push for push in waiting if not next(push)]
         return not waiting
 
     assert testbed.run(60_000, are_done)
@@ -427,6 +426,7 @@ def test_fetch_moves_on_from_a_peer_with_a_corrupt_copy(testbed):
     bundle = bundle_of(b"a", 2000)
     testbed.deploy(bundle)
     damaged = testbed[2].files.open(f"raftnow-pushed/{number_of(bundle)}", "wb")
+    # The content is wrong, but the trailer ends with the right size.
     damaged.write(bytes(2100) + bytes(range(10)) + (2000).to_bytes(2, "little"))
     damaged.close()
     testbed.boot(1)
@@ -490,14 +490,14 @@ def test_corrupt_app_file_does_not_crash_a_node(testbed):
     """The file's trailer locates the chunks, and may hold any bytes."""
     testbed.deploy(bundle_of(b"a", 2000))
     (number,) = app_files.numbers(testbed[2].files)
-    for end in (b"", b"\0", b"\xff\xff", b"\xff\xff\xff" + (500).to_bytes(2, "little")):
+    for trailer in (b"", b"\0", b"\xff\xff", b"\xff\xff\xff" + (500).to_bytes(2, "little")):
         file = testbed[2].files.open(f"raftnow-pushed/{number}", "wb")
-        file.write(end)
+        file.write(trailer)
         file.close()
 
         for offset in (0, 1 << 15):
-            asked = make_message(CHUNK_REQUEST, 1, digest=number, offset=offset)
-            testbed[2].apps.deployment().on_chunk_request(asked)
+            request = make_message(CHUNK_REQUEST, 1, digest=number, offset=offset)
+            testbed[2].apps.deployment().on_chunk_request(request)
 
 
 class FailingFile(io.BytesIO):
@@ -552,6 +552,7 @@ def test_node_survives_and_reports_an_error_of_its_file_system(testbed, operatio
     def fail(*arguments):
         raise OSError(5)
 
+    # The file system of node 2 works for the first push, and fails from the second on.
     for letter in (b"a", b"b", b"c", b"d"):
         if letter == b"b":
             setattr(testbed[2].files, operation, fail)
@@ -568,8 +569,8 @@ def test_node_serves_chunks_at_a_limited_rate(testbed):
     testbed.deploy(bundle)
     testbed.frames.clear()
     for _ in range(100):
-        asked = make_message(CHUNK_REQUEST, 1, digest=number_of(bundle), offset=0)
-        testbed[2].apps.deployment().on_chunk_request(asked)
+        request = make_message(CHUNK_REQUEST, 1, digest=number_of(bundle), offset=0)
+        testbed[2].apps.deployment().on_chunk_request(request)
         testbed.run(5)
 
     assert 0 < len(testbed.recorded(APP_CHUNK)) <= 20
@@ -585,7 +586,7 @@ def test_node_frees_an_idle_deployment_but_still_serves_a_peer_that_asks_rarely(
 
     testbed.frames.clear()
     for _ in range(2):
-        asked = make_message(CHUNK_REQUEST, 1, digest=number_of(bundle), offset=0)
-        testbed[2].apps._on_chunk_request(asked)
+        request = make_message(CHUNK_REQUEST, 1, digest=number_of(bundle), offset=0)
+        testbed[2].apps._on_chunk_request(request)
         testbed.run(5200)
     assert testbed.recorded(APP_CHUNK)

@@ -39,16 +39,16 @@ from tests.portable.network import holding
 
 def result(node, client, command, code, index=0, term=0, **fields):
     """Return the datagram with which `node` answers the client's `command` with `code`."""
-    given = {
+    all_fields = {
         "dst_incarnation": client.codec.incarnation,
         "dst_epoch": client.codec.epoch,
         "request": command.request,
         **fields,
     }
-    return node.says(RESULT, client.id, code=code, index=index, entry_term=term, **given)
+    return node.says(RESULT, client.id, code=code, index=index, entry_term=term, **all_fields)
 
 
-def opened(client, node, session=6, now_ms=0):
+def open_session(client, node, session=6, now_ms=0):
     """Open a session through `node` by sending a first command."""
     command = client.set(node.codec.src, 4, 1, now_ms)
     (forward,) = sent(client)
@@ -84,7 +84,11 @@ def test_subscription_renews_each_second_and_faster_before_the_first_response(cl
         if now_ms == 120:
             client.datagram(welcome(client), now_ms)
         client.tick(now_ms)
-        times += [now_ms for d in client.outgoing() if protocol.kind_of(d) == protocol.SUBSCRIBE]
+        times += [
+            now_ms
+            for datagram in client.outgoing()
+            if protocol.kind_of(datagram) == protocol.SUBSCRIBE
+        ]
 
     assert times == [0, 50, 100, 150, 1150, 2150, 3150]
 
@@ -98,7 +102,7 @@ def test_command_passes_handshake_and_session_setup_and_commits():
     assert opening.data == client_name(client.id, client.codec.incarnation, client.codec.epoch)
     assert "open a session" in command.text
 
-    client.datagram(node.greets(client, 20, True), 20)
+    client.datagram(node.greets(client, 20, asks=True), 20)
     hello, again = sent(client)
     assert hello.type == HELLO
     assert find_echo(hello, node.codec) == (node.codec.seq, 0)
@@ -122,7 +126,7 @@ def test_command_passes_handshake_and_session_setup_and_commits():
 
 def test_command_is_retransmitted_until_its_result_arrives(client, node):
     """ACCEPTED only means that the command is in the log; it is not the result."""
-    opened(client, node)
+    open_session(client, node)
     command = client.set(3, 0, 1, 0)
     sent(client)
 
@@ -131,7 +135,7 @@ def test_command_is_retransmitted_until_its_result_arrives(client, node):
         if now_ms == 800:
             client.datagram(result(node, client, command, ACCEPTED, 5, 1), now_ms)
         client.tick(now_ms)
-        times += [now_ms for m in sent(client) if m.type == FORWARD]
+        times += [now_ms for message in sent(client) if message.type == FORWARD]
 
     assert times == [250, 500, 750, 1000, 1250, 1500, 1750]
 
@@ -141,16 +145,16 @@ def test_a_command_that_no_node_accepted_is_certainly_rejected(client):
     command = client.set(3, 0, 1, 0)
     admin_request = client.admin_request(4, ADMIN_TRANSFER, 5, 0)
     client._introduced(3, 1, 10)
-    late = client.admin_request(3, ADMIN_TRANSFER, 4, 10)
+    after_handshake = client.admin_request(3, ADMIN_TRANSFER, 4, 10)
     client.tick(5010)
 
     assert command.state == admin_request.state == requests.STATE_REJECTED
     assert "nothing was changed" in command.text
-    assert late.state == requests.STATE_INDETERMINATE
+    assert after_handshake.state == requests.STATE_INDETERMINATE
 
 
 def test_an_unanswered_command_is_indeterminate(client, node):
-    opened(client, node)
+    open_session(client, node)
     command = client.set(3, 0, 1, 0)
     client.tick(5000)
     assert command.state == requests.STATE_INDETERMINATE
@@ -165,7 +169,7 @@ def test_retried_indeterminate_command_keeps_its_sequence_number():
     """The first node may have applied the command, and the session prevents a second time."""
     client = make_client()
     nodes = {3: FakeNode(3), 4: FakeNode(4)}
-    opened(client, nodes[3])
+    open_session(client, nodes[3])
 
     command = client.set(3, 0, 1, 0)
     (first,) = sent(client)
@@ -205,12 +209,16 @@ def test_write_for_any_node_fails_over_between_nodes():
     (first,) = sent(client)
     client.datagram(nodes[4].says(ACK, 3, term=1), 200)
     client.tick(270)
-    again = [m for m in sent(client) if m.type == FORWARD]
-    assert [(m.dst, m.data) for m in again] == [(4, first.data)], "node 3 has not responded"
+    again = [message for message in sent(client) if message.type == FORWARD]
+    assert [(message.dst, message.data) for message in again] == [(4, first.data)], (
+        "node 3 has not responded"
+    )
 
     client.datagram(nodes[5].says(APPEND, EVERYONE, term=2), 300)
-    again = [m for m in sent(client) if m.type == FORWARD]
-    assert [(m.dst, m.data) for m in again] == [(5, first.data)], "a new leader gets it at once"
+    again = [message for message in sent(client) if message.type == FORWARD]
+    assert [(message.dst, message.data) for message in again] == [(5, first.data)], (
+        "a new leader gets it at once"
+    )
 
     client.datagram(result(nodes[4], client, command, COMMITTED, 9, 2), 310)
     assert command.text == "committed as entry 9 in 310 ms", (
@@ -222,14 +230,14 @@ def test_write_accepted_by_the_leader_does_not_fail_over():
     client = make_client()
     nodes = {node: FakeNode(node) for node in (3, 4)}
     client.datagram(nodes[3].says(APPEND, EVERYONE, term=1), 0)
-    opened(client, nodes[3])
+    open_session(client, nodes[3])
 
     command = client.set(None, 0, 1, 0)
     for now_ms in range(0, 1000, 250):
         client.datagram(result(nodes[3], client, command, ACCEPTED, 9, 1), now_ms + 10)
         client.datagram(nodes[4].says(ACK, 3, term=1), now_ms + 20)
         client.tick(now_ms + 250)
-        assert [m.dst for m in sent(client) if m.type == FORWARD][-1] == 3
+        assert [message.dst for message in sent(client) if message.type == FORWARD][-1] == 3
 
 
 def test_write_goes_through_a_follower_if_the_leader_is_out_of_range(client, node):
@@ -243,14 +251,14 @@ def test_write_goes_through_a_follower_if_the_leader_is_out_of_range(client, nod
 
 def test_write_for_any_node_waits_for_a_leader(client, node):
     client.datagram(node.says(APPEND, EVERYONE, term=1), 0)
-    opened(client, node)
+    open_session(client, node)
     command = client.set(None, 0, 1, 2000)
     for now_ms in range(2000, 7001, 100):
         client.datagram(node.says(POLL, 4, request=1, offset=0), now_ms)
         client.tick(now_ms)
 
     assert command.text == "rejected: there was no leader within 5 s, nothing was changed"
-    assert not [m for m in sent(client) if m.type == FORWARD]
+    assert not [message for message in sent(client) if message.type == FORWARD]
 
 
 def test_if_a_restarted_node_rejects_a_command_the_result_is_indeterminate(client, node):
@@ -263,24 +271,24 @@ def test_if_a_restarted_node_rejects_a_command_the_result_is_indeterminate(clien
     client.datagram(result(node, client, command, BUSY), 30)
     assert command.state == requests.STATE_INDETERMINATE
 
-    first = client.set(3, 0, 2, 40)
-    client.datagram(result(node, client, first, BUSY), 50)
-    assert first.state == requests.STATE_REJECTED
+    after_restart = client.set(3, 0, 2, 40)
+    client.datagram(result(node, client, after_restart, BUSY), 50)
+    assert after_restart.state == requests.STATE_REJECTED
 
 
 def test_session_retains_the_result_of_a_retryable_command(client, node):
-    opened(client, node)
+    open_session(client, node)
     client.set(3, 0, 1, 0)
     client.tick(5000)
     sent(client)
     client.set(3, 0, 2, 6000)
 
     (forward,) = sent(client)
-    assert forward.data[:9] == commands_entry(6, 3, 1)
+    assert forward.data.startswith(commands_entry(session=6, sequence=3, waiting=1))
 
 
 def test_expired_session_is_reopened_and_the_command_resent(client, node):
-    opened(client, node)
+    open_session(client, node)
     command = client.set(3, 0, 7, 0)
     sent(client)
     client.datagram(result(node, client, command, NO_SESSION), 10)
@@ -299,7 +307,8 @@ def test_expired_session_is_reopened_and_the_command_resent(client, node):
 def test_retransmitted_command_gets_a_new_session_only_if_it_cannot_have_been_applied(used_index):
     client = make_client()
     node = FakeNode(3)
-    opened(client, node)
+    open_session(client, node)
+    # The command is created after index 30, so it can only have been applied at a later index.
     client.datagram(node.says(ACK, 1, applied_index=30), 0)
     command = client.set(3, 0, 7, 0)
     client.tick(RESEND_MS)
@@ -323,14 +332,14 @@ def test_retransmitted_command_gets_a_new_session_only_if_it_cannot_have_been_ap
 
 
 def test_commands_in_flight_are_limited_to_the_session_window(client, node):
-    opened(client, node)
+    open_session(client, node)
     commands = [client.set(3, 0, n, 0) for n in range(WINDOW + 3)]
     assert len(sent(client)) == WINDOW
 
     client.datagram(result(node, client, commands[0], COMMITTED, 9, 1), 10)
     client.tick(260)
-    numbers = {m.data[4] for m in sent(client) if m.type == FORWARD}
-    assert max(numbers) == WINDOW + 2, (
+    sequence_numbers = {message.data[4] for message in sent(client) if message.type == FORWARD}
+    assert max(sequence_numbers) == WINDOW + 2, (
         "the window holds WINDOW commands, and the first command opened the session"
     )
 
@@ -344,7 +353,7 @@ def test_commands_in_flight_are_limited_to_the_session_window(client, node):
     ],
 )
 def test_final_result_codes_finish_the_command(client, node, code, state):
-    opened(client, node)
+    open_session(client, node)
     command = client.set(3, 500, 1, 0)
     client.datagram(result(node, client, command, code), 10)
 
@@ -353,7 +362,7 @@ def test_final_result_codes_finish_the_command(client, node, code, state):
 
 
 def test_result_carries_the_output_of_the_command(client, node):
-    opened(client, node)
+    open_session(client, node)
     command = client.change(3, add_command("ticket", -2), 0)
     client.datagram(result(node, client, command, COMMITTED, 7, 1, data=b"\xfe\xff\xff\xff"), 10)
 
@@ -363,7 +372,7 @@ def test_result_carries_the_output_of_the_command(client, node):
 
 @pytest.mark.parametrize("fields", [{"dst_epoch": 77}, {"request": 5}, {"dst_incarnation": 1}])
 def test_result_for_another_client_is_ignored(client, node, fields):
-    opened(client, node)
+    open_session(client, node)
     command = client.set(3, 0, 1, 0)
     client.datagram(result(node, client, command, COMMITTED, 9, 4, **fields), 10)
     assert command.state == requests.SENT
@@ -384,13 +393,13 @@ def test_a_number_out_of_range_is_explained_and_not_sent(client, node, key, valu
 
 def test_id_collision_makes_the_client_pick_a_new_id(client, node):
     """A write continues in its session, and a pending admin request becomes indeterminate."""
-    opened(client, node)
-    before = client.id
+    open_session(client, node)
+    old_id = client.id
     command = client.set(3, 0, 1, 0)
     admin_request = client.admin_request(3, ADMIN_TRANSFER, 4, 0)
-    other = FakeNode(before, incarnation=client.codec.incarnation ^ 1)
-    client.datagram(other.says(POLL, 1, request=1, offset=0), 10)
-    assert client.id != before
+    other_client = FakeNode(old_id, incarnation=client.codec.incarnation ^ 1)
+    client.datagram(other_client.says(POLL, 1, request=1, offset=0), 10)
+    assert client.id != old_id
     assert admin_request.state == requests.STATE_INDETERMINATE
     assert command.state == requests.SENT
 
@@ -435,7 +444,9 @@ def test_polls_use_only_their_share_of_the_airtime(client):
             client.datagram(status, now_ms + 3)
             used_us += airtime_us(34, FAR) + airtime_us(len(status) - 20, FAR)
 
-    assert 0.7 * 0.02 < used_us / 20e6 <= 0.02
+    allowed_share = 0.02
+    used_share = used_us / 20e6
+    assert 0.7 * allowed_share < used_share <= allowed_share
 
 
 def test_no_polls_without_a_collector(client, node):
@@ -454,15 +465,15 @@ def test_node_with_a_changed_store_is_polled_first():
     for node in nodes.values():
         client.datagram(node.says(ACK, 1, applied_index=7, digest=digest), now_ms)
 
-    asked = []
+    polled = []
     for _ in range(12):
         now_ms += 300
         poll = poll_in(client, now_ms)
-        asked.append((poll.dst, poll.part))
+        polled.append((poll.dst, poll.part))
         client.datagram(nodes[poll.dst].status(client.id, poll.request, [0] * 5), now_ms)
 
-    assert {part for _, part in asked[:3]} == {STORE}
-    assert set(asked) == {(node_id, part) for node_id in nodes for part in (STORE, *TURNS)}
+    assert {part for _, part in polled[:3]} == {STORE}
+    assert set(polled) == {(node_id, part) for node_id in nodes for part in (STORE, *TURNS)}
     assert poll_in(client, now_ms + 200) is None
 
     client.datagram(nodes[2].says(ACK, 1, applied_index=8, digest=6), now_ms)
@@ -470,7 +481,7 @@ def test_node_with_a_changed_store_is_polled_first():
     assert (poll.dst, poll.part) == (2, STORE)
 
 
-def answer(client, node, values, **fields):
+def read_store(client, node, values, **fields):
     """Read from `node`, which responds with `values`."""
     client.read(node.codec.src, 0, STALE)
     poll = sent(client)[-1]
@@ -481,7 +492,7 @@ def test_replayed_frames_do_not_look_like_a_live_cluster():
     """This includes old responses to an earlier client that had the same id."""
     client = make_client(skips_handshake=False)
     node = FakeNode(3)
-    recorded = [node.says(APPEND, EVERYONE, term=1), node.greets(make_client(2), 0, False)]
+    recorded = [node.says(APPEND, EVERYONE, term=1), node.greets(make_client(2), 0, asks=False)]
     for now_ms in range(0, 10_000, 50):
         client.datagram(recorded[now_ms // 50 % 2], now_ms)
         client.tick(now_ms)
@@ -497,22 +508,22 @@ def test_frames_that_are_two_seconds_late_are_ignored():
     node = FakeNode(3)
     node.ahead_ms = 777_000
 
-    def receives(term, said_ms, now_ms):
-        node.codec.now_ms = said_ms + node.ahead_ms
+    def deliver_heartbeat(term, sent_ms, now_ms):
+        node.codec.now_ms = sent_ms + node.ahead_ms
         client.datagram(node.says(APPEND, EVERYONE, term=term), now_ms)
 
-    receives(1, 100, 100)
-    (question,) = sent(client)
-    assert question.type == HELLO
-    assert question.dst == 3
+    deliver_heartbeat(term=1, sent_ms=100, now_ms=100)
+    (hello,) = sent(client)
+    assert hello.type == HELLO
+    assert hello.dst == 3
     assert client.leader is None
 
-    client.datagram(node.greets(client, 110, False), 115)
-    receives(1, 5000, 6900)
-    assert client.leader == (1, 3), "the network may be slow"
+    client.datagram(node.greets(client, 110, asks=False), 115)
+    deliver_heartbeat(term=1, sent_ms=5000, now_ms=6900)
+    assert client.leader == (1, 3), "a delay of 1.9 s is tolerated"
 
-    receives(2, 8000, 10_100)
-    assert client.leader == (1, 3), "but not that slow"
+    deliver_heartbeat(term=2, sent_ms=8000, now_ms=10_100)
+    assert client.leader == (1, 3), "a frame that is 2.1 s late is ignored"
 
 
 def test_leader_is_known_as_soon_as_its_handshake_completes():
@@ -522,13 +533,13 @@ def test_leader_is_known_as_soon_as_its_handshake_completes():
     client.datagram(node.says(APPEND, EVERYONE, term=4), 10)
     assert client.leader is None
 
-    client.datagram(node.greets(client, 20, False, term=4), 20)
+    client.datagram(node.greets(client, 20, asks=False, term=4), 20)
     assert client.leader == (4, 3)
 
 
 def test_status_for_another_client_is_ignored(client, node):
     recorded = node.status(client.id, 77, [6, 6, 6])
-    answer(client, node, [1, 2, 3])
+    read_store(client, node, [1, 2, 3])
     client.datagram(recorded, 10)
     client.datagram(node.status(client.id + 1, 1, [6, 6, 6]), 20)
 
@@ -536,7 +547,7 @@ def test_status_for_another_client_is_ignored(client, node):
 
 
 def test_node_restart_discards_its_cached_store(client, node):
-    answer(client, node, [1, 2, 3])
+    read_store(client, node, [1, 2, 3])
     node.codec.epoch = 2
     client.datagram(node.says(ACK, 1, applied_index=1), 10)
 
@@ -544,7 +555,7 @@ def test_node_restart_discards_its_cached_store(client, node):
 
 
 def test_a_store_with_a_wrong_digest_is_rejected(client, node):
-    answer(client, node, [1, 2, 3], digest=12345)
+    read_store(client, node, [1, 2, 3], digest=12345)
     assert client.stores() == {}
 
 
@@ -555,6 +566,7 @@ def test_gaps_between_datagrams_count_as_lost_but_not_after_a_restart(client, no
     # Datagrams 2 and 3 are skipped, 3 arrives late, and then 5 to 149 are skipped.
     assert client.subscription.lost == 2 - 1 + 145
 
+    # The collector's clock jumps back, which shows that it has restarted.
     for ticks_ms in (9000, 50):
         client.subscription.subscribe()
         client.datagram(welcome(client, ticks_ms), 0)
@@ -572,6 +584,7 @@ def test_rejected_frames_are_counted_and_explained(client):
 
 
 def test_the_old_version_of_a_node_is_forgotten_after_its_update(client, node):
+    # This frame from node 3 has another protocol version.
     frame = bytes([(VERSION + 1) << 4, 1, *cluster_hash(NAME).to_bytes(2, "little"), 3]) + bytes(40)
     node.batch.add(1, -50, b"\2\0\0\0\0\1", frame, len(frame))
     client.datagram(bytes(node.batch.take()), 0)

@@ -67,22 +67,28 @@ VALID = {
         },
     },
 }
+# These words show that a message comes from a Python exception instead of from our checks.
 PYTHON_ERROR = re.compile(
     r"argument|object|operand|literal|fromhex|indices|supported|NoneType|not a cluster file"
 )
 
 
 def paths(table, prefix=()):
+    """Yield the path of each setting and table, like ("gateway", "port")."""
     for name, value in table.items():
         yield (*prefix, name)
         if isinstance(value, dict):
             yield from paths(value, (*prefix, name))
 
 
+def is_named_by_the_user(path):
+    """Return whether `path` ends in a MAC address, a store key or a Home Assistant option."""
+    parents = path[:-1]
+    return "entities" in parents or parents[-1:] == ("boards",)
+
+
 PATHS = list(paths(VALID))
-# These paths leave out the names that users choose: MAC addresses, keys of the store, and Home
-# Assistant options.
-FIXED_PATHS = [path for path in PATHS if "entities" not in path[:-1] and path[-2:-1] != ("boards",)]
+FIXED_PATHS = [path for path in PATHS if not is_named_by_the_user(path)]
 WRONG_VALUES = [
     "",
     "x",
@@ -147,7 +153,7 @@ def test_a_misspelled_name_gets_a_suggestion(load, path):
 
 @pytest.mark.parametrize("path", PATHS, ids=".".join)
 @pytest.mark.slow
-def test_a_wrong_or_missing_value_is_named_or_harmless(load, path):
+def test_wrong_or_missing_value_is_either_accepted_or_named_in_the_error(load, path):
     for value in (*WRONG_VALUES, DELETE):
         error = load({path: value})
         if error:
@@ -196,12 +202,12 @@ def test_later_planned_voters_does_not_change_the_initial_configuration():
 def test_only_a_possible_gateway_gets_its_settings(load):
     gateway = {"wifi": "attic", "broker": "10.0.0.1"}
     cluster = ClusterConfig.create("garden", [1, 2], gateway=gateway | {"nodes": [2]})
-    other = cluster.node_config(1)
-    named = cluster.node_config(2)
+    plain_config = cluster.node_config(1)
+    gateway_config = cluster.node_config(2)
 
-    assert "gateway" not in other
-    assert named["gateway"] == gateway
-    assert other["gateway_nodes"] == named["gateway_nodes"] == [2]
+    assert "gateway" not in plain_config
+    assert gateway_config["gateway"] == gateway
+    assert plain_config["gateway_nodes"] == gateway_config["gateway_nodes"] == [2]
     assert "IP address" in load({("gateway", "nodes"): [9], ("gateway", "broker"): "nas"})
 
 
@@ -225,6 +231,7 @@ toml_values = st.recursive(
 @given(st.sampled_from(PATHS), st.none() | names, toml_values)
 @settings(max_examples=200, deadline=None)
 def test_any_edit_gives_a_usable_file_or_a_clear_error(load, path, new_name, value):
+    """The assertions are in the fixture `load`."""
     if new_name is not None:
         path = (*path[:-1], new_name)
     load({path: value})

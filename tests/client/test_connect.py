@@ -20,9 +20,9 @@ from tests.support.demo_cluster import DemoCluster, is_forward
 @pytest.fixture
 def demo(monkeypatch):
     """Three nodes, whose cluster.toml is in the working directory. Node 1 is the leader."""
-    with DemoCluster(nodes=3) as one:
-        monkeypatch.chdir(one.cluster.path.parent)
-        yield one
+    with DemoCluster(nodes=3) as demo:
+        monkeypatch.chdir(demo.cluster.path.parent)
+        yield demo
 
 
 def run(script, **options):
@@ -80,6 +80,8 @@ def test_script_that_has_lost_its_session_during_a_pause_writes_exactly_once(dem
     async def script(cluster):
         assert await cluster.add("n") == 1
         demo.sleep(6)
+
+        # Other clients open so many sessions that the script's session is evicted.
         for number in range(SESSIONS_MAX):
             name = client_name(FIRST_CLIENT_ID, number, 1)
             demo.world.admin.touch(1, lambda raft, name=name: raft.propose(name, OPEN_SESSION))
@@ -92,10 +94,9 @@ def test_script_that_has_lost_its_session_during_a_pause_writes_exactly_once(dem
 
 
 @as_script
-async def test_script_is_told_what_only_an_app_can_do(cluster, demo):
-    app_only = {name for name in dir(raftnow.Cluster) if not name.startswith("_")} - set(
-        dir(cluster)
-    )
+async def test_app_only_api_raises_a_clear_error_in_a_script(cluster, demo):
+    app_api = {name for name in dir(raftnow.Cluster) if not name.startswith("_")}
+    app_only = app_api - set(dir(cluster))
 
     assert {"lock", "time"} <= app_only
     for name in app_only:
@@ -120,7 +121,7 @@ def test_get_costs_one_frame_and_does_not_wait_for_a_dead_node(demo):
 
     run(script)
     # Broadcasts of the time of day are not counted.
-    assert len([one for one in statuses if one.dst != EVERYONE]) == 1
+    assert len([message for message in statuses if message.dst != EVERYONE]) == 1
 
 
 @as_script
@@ -168,13 +169,16 @@ def test_calls_use_only_the_chosen_node(demo):
         assert cluster.last_write.node == 3
 
     run(script, node=3)
-    assert {one.src for one in results + statuses if FIRST_CLIENT_ID <= one.dst < EVERYONE} == {3}
+    to_clients = [
+        message for message in results + statuses if FIRST_CLIENT_ID <= message.dst < EVERYONE
+    ]
+    assert {message.src for message in to_clients} == {3}
 
 
 @as_script
 async def test_cancelled_write_is_not_sent_again(cluster, demo):
     write = asyncio.create_task(cluster.set("lamp", 1))
-    # Let the write start, and wait for its session.
+    # Let the write run until it waits for its session.
     await asyncio.sleep(0)
     write.cancel()
     await cluster.sleep(1)
@@ -279,4 +283,4 @@ async def test_script_reads_the_nodes_and_the_holder_of_a_lock(cluster, demo):
     assert holder == nodes[1]
     assert holder.online
     facts = [(node.id, node.name, node.voter, node.online) for node in nodes]
-    assert facts == [(n, f"node{n}", True, n != 3) for n in (1, 2, 3)]
+    assert facts == [(1, "node1", True, True), (2, "node2", True, True), (3, "node3", True, False)]

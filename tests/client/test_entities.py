@@ -1,4 +1,4 @@
-"""What the entries of `entities` in cluster.toml become, from the host through a gateway."""
+"""How the host and the gateway turn `entities` in cluster.toml into Home Assistant entities."""
 
 import json
 import tomllib
@@ -19,16 +19,16 @@ def entries(toml: str) -> dict:
     return expand(tomllib.loads(toml))
 
 
-def started(toml: str) -> Home:
+def start_home(toml: str) -> Home:
     home = Home(entries(toml))
     home.run(1000)
     return home
 
 
 def discovered(home: Home) -> dict:
-    """Return {"component/id": discovery message} of the entities of keys."""
+    """Return {"component/id": discovery message} for the entities that show store keys."""
 
-    def unique(pairs: list) -> dict:
+    def reject_duplicates(pairs: list) -> dict:
         assert len(dict(pairs)) == len(pairs), "an option is given twice"
         return dict(pairs)
 
@@ -38,23 +38,25 @@ def discovered(home: Home) -> dict:
         if "/store_" in topic:
             component = topic.split("/")[1]
             entity_id = topic.split("/store_")[1].removesuffix("/config")
-            messages[f"{component}/{entity_id}"] = json.loads(text, object_pairs_hook=unique)
+            messages[f"{component}/{entity_id}"] = json.loads(
+                text, object_pairs_hook=reject_duplicates
+            )
     return messages
 
 
 @pytest.mark.parametrize("has_all", [False, True])
 def test_each_option_replaces_the_default_of_the_gateway(has_all):
-    given = each_component(has_all)
-    for kind, entry in given.items():
-        entry |= dict.fromkeys(["name", "device", *COMPONENTS[kind].options.split()], ["mine"])
-    for name, config in discovered(Home(expand(given))).items():
-        kind = name.split("/")[0]
-        named = readable({"options": json.dumps(config)[1:]})
-        assert all(named[option] == ["mine"] for option in COMPONENTS[kind].options.split())
+    unchecked = each_component(has_all)
+    for component, entry in unchecked.items():
+        entry |= dict.fromkeys(["name", "device", *COMPONENTS[component].options.split()], ["mine"])
+    for name, config in discovered(Home(expand(unchecked))).items():
+        component = name.split("/")[0]
+        options = readable({"options": json.dumps(config)[1:]})
+        assert all(options[option] == ["mine"] for option in COMPONENTS[component].options.split())
         assert not [value for value in config.values() if str(value).endswith("~")]
-        del given[kind]
+        del unchecked[component]
 
-    assert not given
+    assert not unchecked
 
 
 @pytest.mark.parametrize(
@@ -72,15 +74,15 @@ def test_each_option_replaces_the_default_of_the_gateway(has_all):
     ],
 )
 def test_new_key_gets_the_type_of_its_entity(options, texts, value):
-    home = started(f"k = {{ {options} }}")
+    home = start_home(f"k = {{ {options} }}")
     for text in texts:
         home.command("k", text)
 
     assert repr(home.store.get("k")) == repr(value)
 
 
-def test_keys_of_an_entity_have_no_default_entity_until_it_is_removed():
-    home = started("")
+def test_keys_lose_their_default_entities_while_a_configured_entity_uses_them():
+    home = start_home("")
     for key, value in ("goal", 21), ("mode", "off"), ("temp/hall", 19.5):
         home.set(key, value)
     defaults = discovered(home).keys()
@@ -95,7 +97,7 @@ def test_keys_of_an_entity_have_no_default_entity_until_it_is_removed():
 
 
 def test_entity_follows_a_key_that_is_ephemeral_or_expires():
-    home = started(HEATING.replace(" }", ", ttl = 60 }"))
+    home = start_home(HEATING.replace(" }", ", ttl = 60 }"))
     config = discovered(home)["climate/heating"]
     assert (config["curr_temp_t"], config["temp_stat_t"]) == ("~/+/temp%2Fhall", "~/+/goal")
 
@@ -110,9 +112,9 @@ def test_entity_follows_a_key_that_is_ephemeral_or_expires():
     assert discovered(home) == {"climate/heating": config}
 
 
-def test_key_of_an_entity_keeps_a_configured_entity_and_overrules_an_excluded_prefix():
+def test_key_used_by_an_entity_is_not_excluded_by_a_prefix_and_keeps_its_own_entity():
     others = '"*".exclude = true\n"temp/*".component = "sensor"\ngoal.component = "number"\n'
-    home = started(HEATING + others + f"again = {{ {CLIMATE} }}")
+    home = start_home(HEATING + others + f"again = {{ {CLIMATE} }}")
 
     assert home.command("mode", "off").endswith("committed")
     names = {"climate/heating", "climate/again", "number/goal", "sensor/temp_2f_hall"}
@@ -136,10 +138,10 @@ def test_numeric_sensor_gets_a_state_class(options, expected):
     assert readable(entry).get("state_class") == expected
 
 
-def test_key_that_names_a_node_belongs_to_its_device():
+def test_key_that_contains_a_node_name_belongs_to_the_device_of_that_node():
     boards = [BoardEntry("0" * 12, "node", 1, name="shed")]
     cluster = ClusterConfig.create("demo", [1], boards=boards, gateway={"wifi": "a"})
-    home = started("")
+    home = start_home("")
     home.connect({}, names=cluster.node_config(1)["gateway"]["names"])
     for key in ("t/shed", "shed/door/open", "sheds"):
         home.set(key, 1)

@@ -97,7 +97,8 @@ def test_in_a_partition_each_node_ignores_the_other_groups():
     FaultInjector(client).do(parse("partition 1 2 | 3 4 5"), 0)
 
     ignored = {1: (3, 4, 5), 2: (3, 4, 5), 3: (1, 2), 4: (1, 2), 5: (1, 2)}
-    assert client.faults == [(node, KINDS["deafen"][1], 100, ignored[node]) for node in ignored]
+    deafen_code = KINDS["deafen"][1]
+    assert client.faults == [(node, deafen_code, 100, ignored[node]) for node in ignored]
 
 
 @pytest.mark.parametrize("text", ["partition 1 2 / 3 4", "cut 1 to 2", "deafen 2 30%"])
@@ -112,7 +113,7 @@ def test_a_client_cannot_switch_real_boards_off():
 
 
 # A client that injects a fault and is killed immediately afterwards.
-GONE = """
+DYING_CLIENT = """
 import os, signal, sys
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.faults import FaultInjector, parse
@@ -129,18 +130,18 @@ with Link.to(ClusterConfig.load(sys.argv[1])) as link:
 @pytest.mark.slow
 @pytest.mark.needs("virtual boards")
 def test_a_mute_leader_is_replaced_and_recovers_without_the_client(tmp_path):
-    with VirtualCluster("faults", 3) as running, Link.to(running.cluster) as link:
+    with VirtualCluster("faults", 3) as demo, Link.to(demo.cluster) as link:
         old = link.wait_leader(WAIT_S)
-        path = str(running.boards.directory / "cluster.toml")
-        (tmp_path / "gone.py").write_text(GONE)
+        path = str(demo.boards.directory / "cluster.toml")
+        (tmp_path / "gone.py").write_text(DYING_CLIENT)
         environment = os.environ | {"PYTHONPATH": str(tmp_path)}
         done = run_python("gone", path, f"mute {old} for 2 s", env=environment)
         assert done.stdout == f"node {old}: done\n", done.stderr
         assert link.wait_leader(WAIT_S, other_than=old) != old
-        seen = link.client.nodes[old]
-        muted_ms = seen.last_seen_ms
-        assert link.run(lambda: seen.last_seen_ms > muted_ms + 1000, WAIT_S)
-        assert running.boards.boots(running.board(old)) == 1
+        old_state = link.client.nodes[old]
+        muted_ms = old_state.last_seen_ms
+        assert link.run(lambda: old_state.last_seen_ms > muted_ms + 1000, WAIT_S)
+        assert demo.boards.boots(demo.board(old)) == 1
 
-        output_of("fault", "reboot", old, on=running)
-        assert link.run(lambda: running.boards.boots(running.board(old)) == 2, WAIT_S)
+        output_of("fault", "reboot", old, on=demo)
+        assert link.run(lambda: demo.boards.boots(demo.board(old)) == 2, WAIT_S)

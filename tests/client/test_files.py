@@ -18,7 +18,7 @@ boards.cc = {{role = "collector", id = 0}}
 boards.c3 = {{role = "node", id = 2}}
 boards.c6 = {{role = "collector", id = 0}}
 """
-NOTED = f"""\
+COMMENTED = f"""\
 # My garden. Do not lose the secret!
 name = "garden" # as the cat is called
 settings = {{led = 2}} # the blue one
@@ -27,7 +27,7 @@ settings = {{led = 2}} # the blue one
 [boards.bb] # by the pond
 [boards.cc] # indoors
 {STATE}"""
-TABLES = f"""\
+OTHER_LAYOUT = f"""\
 name = "garden"
 [boards]
 aa = {{vote = true}} # under the roof
@@ -44,20 +44,20 @@ def comments_of(text):
 
 @pytest.fixture
 def file(tmp_path):
-    (tmp_path / "cluster.toml").write_text(NOTED)
+    (tmp_path / "cluster.toml").write_text(COMMENTED)
     return tmp_path / "cluster.toml"
 
 
 def test_file_saved_by_notepad_is_read(file):
-    file.write_bytes(b"\xef\xbb\xbf" + NOTED.replace("\n", "\r\n").encode())
+    file.write_bytes(b"\xef\xbb\xbf" + COMMENTED.replace("\n", "\r\n").encode())
     assert ClusterConfig.load(file).name == "garden"
 
-    file.write_bytes(NOTED.encode("utf-16"))
+    file.write_bytes(COMMENTED.encode("utf-16"))
     with pytest.raises(ClusterError, match="save it as"):
         ClusterConfig.load(file)
 
 
-@pytest.mark.parametrize("text", [NOTED, TABLES])
+@pytest.mark.parametrize("text", [COMMENTED, OTHER_LAYOUT])
 def test_saving_preserves_comments(file, text):
     file.write_text(text)
     cluster = ClusterConfig.load(file)
@@ -65,12 +65,12 @@ def test_saving_preserves_comments(file, text):
     cluster.boards.append(BoardEntry("dd", "node", 7))
     cluster.settings["led"] = 8
     cluster.save(file)
-    own = comments_of(text)
-    assert [comment for comment in comments_of(file.read_text()) if comment in own] == own
+    original = comments_of(text)
+    assert [comment for comment in comments_of(file.read_text()) if comment in original] == original
 
-    again = ClusterConfig.load(file)
-    assert [vars(board) for board in again.boards] == [vars(board) for board in cluster.boards]
-    assert again.settings == {"led": 8}
+    reloaded = ClusterConfig.load(file)
+    assert [vars(board) for board in reloaded.boards] == [vars(board) for board in cluster.boards]
+    assert reloaded.settings == {"led": 8}
 
 
 def test_new_file_has_the_users_settings_first_and_the_state_last(tmp_path):
@@ -84,11 +84,11 @@ def test_new_file_has_the_users_settings_first_and_the_state_last(tmp_path):
 
     cluster.save(file)
 
-    first, last = file.read_text().split("raftnow maintains everything below this line.")
-    assert tomllib.loads("#" + last).keys() == {"state"}
-    assert tomllib.loads(first)["boards"]["aa"] == {"name": "shed", "vote": True}
-    assert "[boards.aa] # node 1" in first
-    assert cluster.secret.hex() not in first
+    user_part, state_part = file.read_text().split("raftnow maintains everything below this line.")
+    assert tomllib.loads("#" + state_part).keys() == {"state"}
+    assert tomllib.loads(user_part)["boards"]["aa"] == {"name": "shed", "vote": True}
+    assert "[boards.aa] # node 1" in user_part
+    assert cluster.secret.hex() not in user_part
     assert ClusterConfig.load(file) == cluster
 
 
@@ -126,7 +126,7 @@ def test_saving_preserves_a_symbolic_link(file, tmp_path):
 
 def test_a_router_may_have_no_password(file):
     """An empty password stays empty. Only a missing one gets a default."""
-    file.write_text('link = "station"\nssid = "cafe"\npassword = ""\n' + NOTED)
+    file.write_text('link = "station"\nssid = "cafe"\npassword = ""\n' + COMMENTED)
     cluster = ClusterConfig.load(file)
     cluster.begin_secret_rotation()
     cluster = cluster.with_next_secret()
@@ -135,12 +135,12 @@ def test_a_router_may_have_no_password(file):
     assert Config(cluster.collector_config()).collector.password == ""
 
 
-def test_settings_of_one_board_overrule_those_for_all(file):
-    text = NOTED.replace("{led = 2}", "{led = 2, led_low = true, txpower = 19}")
-    own = "[boards.c3] # node 2\ntxpower = 8\nled = 8\nled_low = false\nbutton = -1\n"
-    file.write_text(text + own + "[boards.c6]\ntxpower = 11\n")
+def test_settings_of_a_board_override_the_cluster_wide_settings(file):
+    text = COMMENTED.replace("{led = 2}", "{led = 2, led_low = true, txpower = 19}")
+    board_section = "[boards.c3] # node 2\ntxpower = 8\nled = 8\nled_low = false\nbutton = -1\n"
+    file.write_text(text + board_section + "[boards.c6]\ntxpower = 11\n")
     ClusterConfig.load(file).save(file)
-    assert own in file.read_text()
+    assert board_section in file.read_text()
 
     cluster = ClusterConfig.load(file)
     names = "txpower", "led", "led_low", "button"
@@ -170,8 +170,8 @@ def test_a_default_password_cannot_be_guessed_and_changes_with_the_secret(file):
     "text, why",
     [
         ("a." * 40_000 + "b = 1", "a line with too many dots"),
-        (NOTED.replace("00" * 32, "00"), "secret must be 16 to 64 bytes"),
-        (TABLES.replace("nodes = [1, 2]", "nodes = 'many'"), "'nodes' .* must be a list"),
+        (COMMENTED.replace("00" * 32, "00"), "secret must be 16 to 64 bytes"),
+        (OTHER_LAYOUT.replace("nodes = [1, 2]", "nodes = 'many'"), "'nodes' .* must be a list"),
     ],
 )
 def test_a_malicious_file_is_rejected_at_once(file, text, why):

@@ -1,4 +1,4 @@
-"""Whatever follows the store on a host notices when it has fallen behind, in simulated time."""
+"""Watchers, commands and viewers notice when their view of the store is out of date."""
 
 import asyncio
 
@@ -17,36 +17,37 @@ from tests.support.demo_cluster import DemoCluster
 HOST = 0
 
 
-def apart(ones, others):
-    """Return the links in both directions between each of `ones` and each of `others`."""
-    return [link for one in ones for other in others for link in ((one, other), (other, one))]
+def links_between(nodes, others):
+    """Return the links in both directions between each of `nodes` and each of `others`."""
+    return [link for node in nodes for other in others for link in ((node, other), (other, node))]
 
 
 # {situation: the (from, to) links that are cut}. Node 1 leads, and commits with node 2.
+# The host's view must count as out of date in the BEHIND situations, but not in the CURRENT ones.
 BEHIND = {
-    "minority": apart((HOST, 3), (1, 2)),
-    "unheard node": apart((HOST,), (1, 2)) + [(3, 1), (3, 2)],
+    "minority": links_between((HOST, 3), (1, 2)),
+    "unheard node": links_between((HOST,), (1, 2)) + [(3, 1), (3, 2)],
     "unheard host": [(HOST, 1), (HOST, 2), (HOST, 3)],
-    "no node": apart((HOST,), (1, 2, 3)),
+    "no node": links_between((HOST,), (1, 2, 3)),
 }
 CURRENT = {
     "healthy": [],
-    "far leader": apart((HOST,), (1,)),
-    "far leader and a deaf node": apart((HOST,), (1,)) + [(1, 3), (2, 3)],
+    "far leader": links_between((HOST,), (1,)),
+    "far leader and a deaf node": links_between((HOST,), (1,)) + [(1, 3), (2, 3)],
 }
-LINKS = BEHIND | CURRENT
+CUT_LINKS = BEHIND | CURRENT
 
 
 @pytest.fixture
 def demo():
-    with DemoCluster(nodes=3, relay=False) as one:
-        yield one
+    with DemoCluster(nodes=3, relay=False) as demo:
+        yield demo
 
 
-def cut(demo, situation):
+def cut_and_write(demo, situation):
     """Cut the links of `situation`, and then set key 0 to 1."""
-    demo.live.radio.unheard = {src for src, dst in LINKS[situation] if dst == HOST}
-    for link in LINKS[situation]:
+    demo.live.radio.unheard = {src for src, dst in CUT_LINKS[situation] if dst == HOST}
+    for link in CUT_LINKS[situation]:
         demo.world.air.cut(*(OUTSIDER if end == HOST else mac_of(end) for end in link))
     demo.world.propose(1, set_command(0, 1))
 
@@ -56,7 +57,7 @@ def heal(demo):
     demo.world.air.heal()
 
 
-@pytest.mark.parametrize("situation", LINKS)
+@pytest.mark.parametrize("situation", CUT_LINKS)
 @pytest.mark.costly(fast_cases=1)
 def test_watch_raises_within_its_timeout_only_if_it_is_behind(demo, situation):
     async def script():
@@ -64,7 +65,7 @@ def test_watch_raises_within_its_timeout_only_if_it_is_behind(demo, situation):
             watcher = cluster.watch(0)
             assert await anext(watcher) == ("0", 0)
 
-            cut(demo, situation)
+            cut_and_write(demo, situation)
             seen = []
 
             async def follow():
@@ -91,7 +92,7 @@ def test_script_that_blocks_is_not_told_that_its_watch_is_behind(demo):
         async with raftnow.connect(demo.cluster.path, timeout=5) as cluster:
             watcher = cluster.watch(0)
             await anext(watcher)
-            cut(demo, "healthy")
+            cut_and_write(demo, "healthy")
             demo.sleep(8)
 
             assert await anext(watcher) == ("0", 1)
@@ -101,7 +102,7 @@ def test_script_that_blocks_is_not_told_that_its_watch_is_behind(demo):
 
 @pytest.mark.costly
 def test_watch_command_says_when_it_falls_behind_and_when_it_catches_up(demo):
-    demo.world.after(1_000_000, cut, demo, "minority")
+    demo.world.after(1_000_000, cut_and_write, demo, "minority")
     demo.world.after(12_000_000, heal, demo)
 
     done = run_cli("watch", "0", "--seconds", "16", on=demo)
@@ -114,7 +115,7 @@ def test_watch_command_says_when_it_falls_behind_and_when_it_catches_up(demo):
 
 @pytest.mark.parametrize("situation", ["minority", "unheard node", "far leader"])
 def test_stale_get_command_warns_if_its_node_has_no_quorum(demo, situation):
-    cut(demo, situation)
+    cut_and_write(demo, situation)
 
     done = run_cli("get", "0", "--stale", on=demo)
 
@@ -122,7 +123,7 @@ def test_stale_get_command_warns_if_its_node_has_no_quorum(demo, situation):
     assert ("may be out of date" in done.stderr) == (situation in BEHIND)
 
 
-@pytest.mark.parametrize("situation", LINKS)
+@pytest.mark.parametrize("situation", CUT_LINKS)
 @pytest.mark.costly(fast_cases=1)
 def test_viewers_warn_within_five_seconds_only_if_they_are_behind(demo, situation):
     with Watch(demo.cluster) as watching:
@@ -138,7 +139,7 @@ def test_viewers_warn_within_five_seconds_only_if_they_are_behind(demo, situatio
 
         assert warnings_after(2) == [False, False]
 
-        cut(demo, situation)
+        cut_and_write(demo, situation)
         is_behind = situation in BEHIND
         assert warnings_after(5.1 if is_behind else 8) == [is_behind, is_behind]
         warning_events = [text for text in events if "may be out of date" in text]

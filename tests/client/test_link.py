@@ -20,8 +20,8 @@ from tests.support.demo_cluster import is_forward
 
 @pytest.fixture
 def link(cluster):
-    with cluster.link() as one:
-        yield one
+    with cluster.link() as link:
+        yield link
 
 
 def test_write_commits_and_reaches_all_stores(link):
@@ -29,8 +29,8 @@ def test_write_commits_and_reaches_all_stores(link):
     command = link.set(4, 2, 34, 5)
     assert command.state == requests.DONE
     assert command.log_index == 5
-    same = [(5, {"0": 0, "1": 0, "2": 34, "3": 0, "4": 0})] * 5
-    assert link.run(lambda: list(link.stores().values()) == same, 5)
+    expected = [(5, {"0": 0, "1": 0, "2": 34, "3": 0, "4": 0})] * 5
+    assert link.run(lambda: list(link.stores().values()) == expected, 5)
 
 
 def test_wait_leader_returns_a_leader_that_falls_silent_right_after_it_was_seen(monkeypatch):
@@ -62,24 +62,26 @@ def test_clock_keeps_running_while_the_host_is_suspended(monkeypatch):
 
 
 def test_queued_frames_are_not_backdated_before_the_last_poll():
-    """Cases: the first frame was delayed, and the collector's clock restarted at 0."""
-    for ticks, times in (
-        ((100, 900, 1900), (3210, 4000, 5000)),
-        ((9000, 50, 60), (3210, 4990, 5000)),
+    last_poll_ms = 3210
+    for collector_ticks, expected_ms in (
+        # The first frame was delayed.
+        ((100, 900, 1900), (last_poll_ms, 4000, 5000)),
+        # The collector's clock restarted at 0.
+        ((9000, 50, 60), (last_poll_ms, 4990, 5000)),
         # The client's own frame has no ticks.
         ((None, 50, 60), (4990, 5000, 5000)),
     ):
-        frames = [ReceivedFrame(5000, b"", None, ticks_ms=each) for each in ticks]
-        link_module._date_back(frames, 3210)
-        assert tuple(one.at_ms for one in frames) == times
+        frames = [ReceivedFrame(5000, b"", None, ticks_ms=ticks) for ticks in collector_ticks]
+        link_module._date_back(frames, last_poll_ms)
+        assert tuple(frame.at_ms for frame in frames) == expected_ms
 
 
-@pytest.mark.parametrize("is_first", [True, False])
-def test_write_fails_over_when_the_leader_dies(cluster, link, is_first):
+@pytest.mark.parametrize("is_first_write", [True, False])
+def test_write_fails_over_when_the_leader_dies(cluster, link, is_first_write):
     """The write is applied only once, although it was sent to two nodes."""
     link.wait_leader(5)
     # An earlier write gives the client a session.
-    if not is_first:
+    if not is_first_write:
         assert link.set(None, 0, 1, 5).state == requests.DONE
 
     cluster.kill(1)
@@ -137,7 +139,7 @@ def test_write_whose_response_is_lost_is_reported_as_indeterminate(cluster, link
         link.change(None, add_command(2, 34), 5)
 
 
-def test_a_collector_that_had_no_time_to_answer_is_not_silent(cluster, link, monkeypatch):
+def test_collector_is_not_reported_as_silent_after_the_host_has_paused(cluster, link, monkeypatch):
     """The host was busy at startup, or was suspended later."""
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 1200)
     for _ in range(2):
@@ -195,7 +197,7 @@ def test_queued_frames_are_backdated_to_their_reception_time(cluster, link):
     link.wait_leader(5)
     before_ms = link.now_ms()
     cluster.sleep(0.6)
-    times = [one.at_ms for one in link.poll() if one.mac is not None]
+    times = [frame.at_ms for frame in link.poll() if frame.mac is not None]
     assert times == sorted(times)
     assert times[0] >= before_ms - 50
 

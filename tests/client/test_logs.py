@@ -17,7 +17,7 @@ from tests.support.cli import output_of, run_cli
 from tests.support.demo_cluster import DemoCluster
 
 # This app prints lines of 40 characters: a random number for each boot, and a count.
-COUNTS = """
+COUNTING_APP = """
 import asyncio, random
 async def main(cluster):
     boot = random.getrandbits(24)
@@ -25,7 +25,7 @@ async def main(cluster):
         print("%%08d %%-31d" %% (boot, number))
         await asyncio.sleep(%s)
 """
-FLOODS = """
+FLOODING_APP = """
 import asyncio
 async def main(cluster):
     async with cluster.lock(cluster.node.name):
@@ -41,7 +41,7 @@ async def main(cluster):
 TIME = r"\d\d:\d\d:\d\d  "
 
 
-class Follower(Viewer):
+class LogReader(Viewer):
     """A host that runs `raftnow logs --follow`. `lines` has what it would print."""
 
     def __init__(self, world) -> None:
@@ -56,23 +56,25 @@ class Follower(Viewer):
         self._world.at(self._world.now_us + POLL_US, self._follow, None)
 
 
-def followed(seed: int, nodes: int = 3) -> tuple[World, Follower, list[tuple[int, str]]]:
+def world_with_log_reader(
+    seed: int, nodes: int = 3
+) -> tuple[World, LogReader, list[tuple[int, str]]]:
     """Return a world with a leader, a host that follows it, and all that its nodes print."""
     output = Output()
     world = World(seed, nodes, kind=AppNode, observers=[output])
     assert world.run_until_true(world.leader, 5000)
-    follower = Follower(world)
+    reader = LogReader(world)
     world.run(2000)
-    return world, follower, output.lines
+    return world, reader, output.lines
 
 
-def texts_of(follower: Follower, node: int) -> list[str]:
-    return [line.text for line in follower.lines if line.node == node and not line.is_crash_log]
+def texts_of(reader: LogReader, node: int) -> list[str]:
+    return [line.text for line in reader.lines if line.node == node and not line.is_crash_log]
 
 
 def check_shown(shown: list[str], printed: list[str]) -> None:
-    """All that is shown was printed, in that order and once; a mark precedes each omission."""
-    places = {text: place for place, text in enumerate(printed)}
+    """Check that `shown` has the `printed` lines in order, with a marker for each omission."""
+    positions = {text: position for position, text in enumerate(printed)}
     last = -1
     is_marked = False
     for text in shown:
@@ -83,17 +85,17 @@ def check_shown(shown: list[str], printed: list[str]) -> None:
             assert any(line.endswith(text[1:]) for line in printed[last + 1 :])
         else:
             if is_marked:
-                assert places[text] > last, text
+                assert positions[text] > last, text
             else:
-                assert places[text] == last + 1, text
-            last = places[text]
+                assert positions[text] == last + 1, text
+            last = positions[text]
             is_marked = False
 
     assert last == len(printed) - 1, "the newest line always arrives"
 
 
-def stop(world: World) -> None:
-    """End the apps, and let the follower catch up."""
+def stop_apps(world: World) -> None:
+    """End the apps, and let the log reader catch up."""
     world.own_app = {}
     world.links.lose(0)
     world.run(3000)
@@ -102,23 +104,23 @@ def stop(world: World) -> None:
 @pytest.mark.parametrize("seed", slow_except([0], range(4)))
 @pytest.mark.costly
 def test_no_line_is_lost_at_five_lines_a_second(seed):
-    world, follower, printed = followed(seed, nodes=5)
+    world, reader, printed = world_with_log_reader(seed, nodes=5)
     world.links.lose(Random(seed).choice((0.05, 0.1)))
     world.links.duplicate(0.1)
-    world.own_app = {"app": (COUNTS % 0.2).encode()}
+    world.own_app = {"app": (COUNTING_APP % 0.2).encode()}
     world.run(12_000)
-    stop(world)
+    stop_apps(world)
 
     for node in world.nodes:
-        assert texts_of(follower, node) == [text for at, text in printed if at == node]
-        assert len(texts_of(follower, node)) >= 55
+        assert texts_of(reader, node) == [text for source, text in printed if source == node]
+        assert len(texts_of(reader, node)) >= 55
 
 
-def test_output_is_skipped_also_for_a_node_that_the_host_has_not_received_yet():
-    world, first, _ = followed(1)
-    world.own_app = {"app": (COUNTS % 60).encode()}
+def test_skip_to_works_for_a_node_that_the_host_has_not_seen_yet():
+    world, first, _ = world_with_log_reader(1)
+    world.own_app = {"app": (COUNTING_APP % 60).encode()}
     world.run(2000)
-    late = Follower(world)
+    late = LogReader(world)
     late.logs.skip_to({3: world.nodes[3].console.end})
     world.run(3000)
 
@@ -130,10 +132,10 @@ def test_output_is_skipped_also_for_a_node_that_the_host_has_not_received_yet():
 @pytest.mark.parametrize("seed", slow_except([0], range(8)))
 @pytest.mark.costly
 def test_gaps_are_marked_and_no_line_is_repeated_or_out_of_order(seed):
-    world, follower, printed = followed(seed)
+    world, reader, printed = world_with_log_reader(seed)
     random = Random(seed)
     pause = "random.choice((0, 0.01, 0.01, 0.02, 0.05, 0.05, 0.6))"
-    world.own_app = {"app": (COUNTS % pause).encode()}
+    world.own_app = {"app": (COUNTING_APP % pause).encode()}
     world.links.duplicate(0.1)
 
     for _ in range(6):
@@ -142,21 +144,21 @@ def test_gaps_are_marked_and_no_line_is_repeated_or_out_of_order(seed):
         world.run(random.uniform(500, 2500))
         random.choice(list(world.nodes.values())).kill(random.uniform(0.01, 0.4))
     world.run(2000)
-    stop(world)
+    stop_apps(world)
 
     for node in world.nodes:
-        check_shown(texts_of(follower, node), [text for at, text in printed if at == node])
-        times = [line.at_ms for line in follower.lines if line.node == node]
+        check_shown(texts_of(reader, node), [text for source, text in printed if source == node])
+        times = [line.at_ms for line in reader.lines if line.node == node]
         assert times == sorted(times)
 
-    assert {logs.GAP, logs.RESTARTED} <= {line.text for line in follower.lines}
+    assert {logs.GAP, logs.RESTARTED} <= {line.text for line in reader.lines}
 
 
 @pytest.mark.parametrize("seed", slow_except([0], range(3)))
 @pytest.mark.costly
 def test_app_that_prints_without_a_pause_costs_no_election_no_lock_and_no_flash_write(seed):
-    world, follower, printed = followed(seed)
-    world.own_app = {"app": FLOODS.encode()}
+    world, reader, printed = world_with_log_reader(seed)
+    world.own_app = {"app": FLOODING_APP.encode()}
     assert world.run_until_true(lambda: [text for _, text in printed].count("enters") == 3, 5000)
 
     # Wait until the applied index of the locks' entries is durable.
@@ -175,20 +177,21 @@ def test_app_that_prints_without_a_pause_costs_no_election_no_lock_and_no_flash_
     assert wear() == before
     assert len(world.checks.leaders) == terms
     assert "leaves" not in {text for _, text in printed}
-    count = len([one for one in replies if one.type == STATUS and one.part == LOGS])
-    assert 0 < count <= 1.5 * 3 * 5000 / logs.ROUND_MS, "it is polled as rarely as an idle node"
-    stop(world)
+    count = len([reply for reply in replies if reply.type == STATUS and reply.part == LOGS])
+    idle_count = len(world.nodes) * 5000 / logs.ROUND_MS
+    assert 0 < count <= 1.5 * idle_count, "a flooding node is polled as rarely as an idle one"
+    stop_apps(world)
 
 
 def test_restart_before_the_first_answer_is_marked():
     world = World(1, 3, kind=AppNode)
     world.run(2000)
-    follower = Follower(world)
-    assert world.run_until_true(lambda: 1 in follower.client.nodes, 3000)
+    reader = LogReader(world)
+    assert world.run_until_true(lambda: 1 in reader.client.nodes, 3000)
 
     world.nodes[1].kill(0.1)
     world.run(3000)
-    assert texts_of(follower, 1) == [logs.RESTARTED]
+    assert texts_of(reader, 1) == [logs.RESTARTED]
 
 
 def test_admission_of_a_node_is_not_marked_as_a_restart():
@@ -198,28 +201,29 @@ def test_admission_of_a_node_is_not_marked_as_a_restart():
     world.nodes[3].start()
     # Without a leader, the host sees node 3 before that node has an incarnation.
     world.nodes[1].kill(2)
-    follower = Follower(world)
+    reader = LogReader(world)
     world.run(6000)
 
-    assert follower.client.nodes[3].boot[0] > 1
-    assert texts_of(follower, 3) == []
+    incarnation = reader.client.nodes[3].boot[0]
+    assert incarnation > 1
+    assert texts_of(reader, 3) == []
 
 
 def test_new_epoch_without_a_restart_repeats_no_line():
-    world, follower, printed = followed(1)
+    world, reader, printed = world_with_log_reader(1)
     node = next(node for node in world.alive() if node.id != world.leader())
     node.kill()
     node.epoch_left_ms = 6000
     node.start()
     world.run(2000)
-    follower.lines.clear()
+    reader.lines.clear()
 
-    world.own_app = {"app": (COUNTS % 0.5).encode()}
+    world.own_app = {"app": (COUNTING_APP % 0.5).encode()}
     world.run(6000)
-    stop(world)
+    stop_apps(world)
 
     assert node.running.transport.codec.epoch > node.boot_epoch
-    assert texts_of(follower, node.id) == [text for at, text in printed if at == node.id]
+    assert texts_of(reader, node.id) == [text for source, text in printed if source == node.id]
 
 
 def test_node_that_is_followed_sends_its_last_lines_before_a_deep_sleep():
@@ -234,12 +238,12 @@ async def main(cluster):
     output = Output()
     options = {"voters": 3, "own_settings": {4: {"vote": False}}}
     world = World(1, 4, kind=AppNode, observers=[output], **options)
-    follower = Follower(world)
+    reader = LogReader(world)
     world.run(3000)
     world.own_app = {"app": source.encode()}
 
     assert world.run_until_true(lambda: world.nodes[4].boots == 7, 20_000)
-    assert texts_of(follower, 4).count("sleeps") == output.lines.count((4, "sleeps")) == 6
+    assert texts_of(reader, 4).count("sleeps") == output.lines.count((4, "sleeps")) == 6
 
 
 def test_line_has_the_time_at_which_it_was_printed_and_needs_no_newline():
@@ -248,23 +252,23 @@ def test_line_has_the_time_at_which_it_was_printed_and_needs_no_newline():
     world.nodes[1].print("früh")
     world.run(10_000)
     world.nodes[1].console.write(b"...")
-    follower = Follower(world)
+    reader = LogReader(world)
     world.run(2000)
 
-    early, dots = follower.lines
+    early, dots = reader.lines
     assert (early.text, dots.text) == ("früh", "...")
     assert abs(early.at_ms - 2000) <= 1000
 
 
-def test_follower_shows_the_crash_log_entry_of_a_restart_but_no_older_ones():
+def test_follow_shows_the_crash_log_entry_of_a_restart_but_no_older_ones():
     world = World(1, 1, kind=AppNode)
     list(crashes.write(world.nodes[1].files, "long ago"))
-    follower = Follower(world)
+    reader = LogReader(world)
     world.run(3000)
     world.reset(1, "for a test")
     world.run(3000)
 
-    assert {line.text for line in follower.lines} == {
+    assert {line.text for line in reader.lines} == {
         logs.RESTARTED,
         "crash log: restarts: for a test",
     }
@@ -306,7 +310,7 @@ def test_logs_names_the_nodes_that_do_not_answer_or_are_unknown(demo):
 
 
 def test_follow_shows_new_lines_of_the_named_node_only(demo):
-    demo.world.own_app = {"app": (COUNTS % 0.2).encode()}
+    demo.world.own_app = {"app": (COUNTING_APP % 0.2).encode()}
 
     lines = run_cli("logs", "-f", "--seconds", "4", "shed", on=demo).stdout.splitlines()
 

@@ -25,6 +25,10 @@ from raftnow.tools.cluster import backup
 from tests.client.fake_node import FakeNode, make_client, poll_in, sent
 from tests.support.demo_cluster import DemoCluster
 
+# The space that a page needs for a key like "room/00100" with its integer, and for its deletion.
+ITEM_BYTES = 16
+DELETION_BYTES = 12
+
 
 class StoreNode(FakeNode):
     """Node 3 with a full store. `states` has its contents at each applied index."""
@@ -42,7 +46,7 @@ class StoreNode(FakeNode):
         self.bytes_sent = 0
 
     @property
-    def moment(self):
+    def applied_state(self):
         return {"applied_index": len(self.states) - 1, "digest": self.store.digest()}
 
     def apply(self, command):
@@ -57,7 +61,7 @@ class StoreNode(FakeNode):
     def answer(self, poll):
         """Return the datagrams of the reply to `poll`."""
         reply = pages.reply(self.store, bytes(poll.data))
-        fields = {"request": poll.request, "total": sum(map(len, reply)), **self.moment}
+        fields = {"request": poll.request, "total": sum(map(len, reply)), **self.applied_state}
         self.bytes_sent += fields["total"]
 
         datagrams = []
@@ -72,12 +76,12 @@ def polls(client):
     return [message for message in sent(client) if message.type == POLL]
 
 
-def serve(client, node, between=lambda: None, now_ms=0):
+def serve(client, node, before_reply=lambda: None, now_ms=0):
     """Answer the client's polls until it sends no more, and return them."""
     answered = []
     while waiting := polls(client):
         for poll in waiting:
-            between()
+            before_reply()
             for datagram in node.answer(poll):
                 client.datagram(datagram, now_ms)
         answered += waiting
@@ -92,7 +96,7 @@ def test_reading_one_key_sends_one_key():
     serve(client, node)
 
     assert reading.values == {"room/00100": 1000}
-    assert node.bytes_sent == pages.PAGE_HEAD_SIZE + 16
+    assert node.bytes_sent == pages.PAGE_HEAD_SIZE + ITEM_BYTES
     assert client.stores() == {}, "a range is not the node's store"
 
 
@@ -122,13 +126,13 @@ def test_background_polls_transfer_only_the_changes():
 
     node.apply(set_command("room/00007", 2000))
     node.apply(delete_command("room/00200"))
-    client.datagram(node.says(ACK, 1, **node.moment), 10)
+    client.datagram(node.says(ACK, 1, **node.applied_state), 10)
     (datagram,) = node.answer(poll_in(client, 10))
     client.datagram(datagram, 10)
 
     assert client.stores() == {3: (2, dict(node.store.items()))}
     assert [frame.store for frame in client.received() if frame.store][-1] == node.states[-1]
-    assert node.bytes_sent == pages.PAGE_HEAD_SIZE + 16 + 12
+    assert node.bytes_sent == pages.PAGE_HEAD_SIZE + ITEM_BYTES + DELETION_BYTES
 
 
 def test_late_replies_to_retransmitted_polls_cause_no_further_polls():
@@ -143,8 +147,8 @@ def test_late_replies_to_retransmitted_polls_cause_no_further_polls():
     for poll in waiting:
         for datagram in node.answer(poll):
             client.datagram(datagram, 3000)
-    replies = len(node.store.buffer) / (pages.PAGES_MAX * (STATUS_DATA_MAX - 21))
-    assert len(serve(client, node, now_ms=3000)) < replies
+    replies_for_whole_store = len(node.store.buffer) / (pages.PAGES_MAX * (STATUS_DATA_MAX - 21))
+    assert len(serve(client, node, now_ms=3000)) < replies_for_whole_store
     assert reading.state == DONE
 
 
@@ -167,19 +171,19 @@ def test_read_that_cannot_catch_up_ends_and_says_why():
 
 @pytest.mark.parametrize("seed", range(30))
 @pytest.mark.costly(fast_cases=2)
-def test_every_read_is_the_range_at_one_moment_despite_writes_loss_and_restarts(seed):
+def test_every_read_is_a_consistent_snapshot_despite_writes_loss_and_restarts(seed):
     rng = random.Random(seed)
     client = make_client()
     node = StoreNode("x" * 40)
     reading = None
     in_flight = []
-    done = 0
+    completed_reads = 0
 
     for now_ms in range(0, 20_000, 50):
         if reading is None:
             prefix = rng.choice(("", "room/000", "room/000", "room/0001", "none"))
             reading = client.read(3, now_ms, keys=key_range(None, prefix))
-            began = len(node.states) - 1
+            index_at_start = len(node.states) - 1
 
         is_burst = rng.random() <= 0.01
         writes = 60 if is_burst else rng.choice((0, 1, 3))
@@ -207,15 +211,15 @@ def test_every_read_is_the_range_at_one_moment_despite_writes_loss_and_restarts(
                 client.datagram(datagram, now_ms)
 
         if reading.state == DONE:
-            then = KeyValueStore()
-            then.restore([node.states[reading.applied_index]])
-            assert reading.applied_index >= began
-            assert reading.values == dict(then.items(prefix))
-            done += 1
+            store_at_read = KeyValueStore()
+            store_at_read.restore([node.states[reading.applied_index]])
+            assert reading.applied_index >= index_at_start
+            assert reading.values == dict(store_at_read.items(prefix))
+            completed_reads += 1
         if reading.finished:
             reading = None
 
-    assert done
+    assert completed_reads
 
 
 # Each node moves amounts between the first and the last keys, whose sum is therefore constant.
@@ -265,7 +269,7 @@ async def main(cluster):
 """
 
 
-def test_a_host_sees_who_holds_what_but_backup_and_restore_leave_it_out():
+def test_host_sees_locks_and_ephemeral_keys_but_backup_and_restore_ignore_them():
     demo = DemoCluster(nodes=3)
     demo.world.own_app = {"holder": HOLDER}
     with demo, demo.link() as link:

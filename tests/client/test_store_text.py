@@ -38,7 +38,7 @@ def test_text_of_the_wrong_type_is_rejected_with_advice():
         read_values("set", 21, "warm")
 
 
-def test_nothing_is_a_missing_key_only_in_a_cas():
+def test_the_word_nothing_means_a_missing_key_only_in_a_cas():
     assert read_values("set", None, "nothing") == ["nothing"]
     assert read_values("cas", 21, "21", "nothing") == [21, None]
     assert read_values("cas", "off", "nothing", "on") == ["nothing", "on"]
@@ -72,7 +72,7 @@ def test_invalid_key_is_explained():
 
 
 @pytest.mark.parametrize(
-    "what,key,values,text",
+    "operation,key,values,text",
     [
         ("set", "2", (34,), "set key 2 to 34"),
         ("set", "lamp", ("on",), 'set "lamp" to "on"'),
@@ -85,10 +85,10 @@ def test_invalid_key_is_explained():
         ("delete", "lamp", (), 'delete "lamp"'),
     ],
 )
-def test_commands_are_encoded_parsed_and_formatted(what, key, values, text):
-    command = CHANGES[what](key, *values)
+def test_commands_are_encoded_parsed_and_formatted(operation, key, values, text):
+    command = CHANGES[operation](key, *values)
 
-    assert parsed_command(command) == (what, key, values)
+    assert parsed_command(command) == (operation, key, values)
     assert command_text(command) == entry_text(COMMAND, command) == text
 
 

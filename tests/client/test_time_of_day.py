@@ -23,16 +23,17 @@ ZONES = """
 
 @pytest.mark.parametrize("name", ZONES.split())
 @pytest.mark.costly(fast_cases=3)
-def test_local_time_of_a_node_is_that_of_zoneinfo(name):
+def test_local_time_of_a_node_matches_zoneinfo(name):
     rules = Config(ClusterConfig.create("garden", [1], timezone=name).node_config(1)).zone_rules
     service = TimeOfDay(Mock(), Mock(), Mock(), rules, Mock())
     zone = ZoneInfo(name)
     moments = [FIRST_S, END_S - 1, *random.Random(name).sample(range(FIRST_S, END_S), 500)]
-    # Each rule has three bytes, of which the first two are its duration in quarters of an hour.
-    change = FIRST_S
+    # Add the second before and after each transition. A rule has three bytes, of which the first
+    # two are its duration in quarters of an hour.
+    transition_s = FIRST_S
     for at in range(0, len(rules) - 3, 3):
-        change += 900 * int.from_bytes(rules[at : at + 2])
-        moments += [change - 1, change]
+        transition_s += 900 * int.from_bytes(rules[at : at + 2])
+        moments += [transition_s - 1, transition_s]
 
     for unix_s in moments:
         assert service.localtime(unix_s) == datetime.fromtimestamp(unix_s, zone).timetuple()[:8]

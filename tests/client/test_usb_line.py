@@ -30,7 +30,8 @@ def test_encoded_record_has_no_byte_that_stops_a_board_or_runs_a_line(record):
 
 @given(st.lists(frames), st.integers(1, 120), st.text("ab}\n\r"))
 def test_frames_arrive_whatever_an_app_prints_between_the_chunks(sent, size, printed):
-    stream = b"".join(usb_tap.encode(b"\xc4" + frame) for frame in sent)
+    rssi = struct.pack("b", -60)
+    stream = b"".join(usb_tap.encode(rssi + frame) for frame in sent)
     line = Line(0)
 
     for at in range(0, len(stream), size):

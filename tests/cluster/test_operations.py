@@ -59,7 +59,7 @@ def demo():
         yield running
 
 
-def saved(demo, path, values):
+def save_backup(demo, path, values):
     """Put `values` into the store, save a backup at `path`, and return `path`."""
     with demo.link() as link:
         backup.restore(link, values, lambda: None)
@@ -68,16 +68,16 @@ def saved(demo, path, values):
 
 
 def test_a_backup_is_read_back(demo, tmp_path):
-    path = saved(demo, tmp_path / "x", VALUES)
+    path = save_backup(demo, tmp_path / "x", VALUES)
 
     assert repr(sorted(backup.load(path).items())) == repr(sorted(VALUES.items()))
     assert path.stat().st_mode & 0o777 == 0o600
     with pytest.raises(UserError, match="already exists: choose another name"):
-        saved(demo, path, VALUES)
+        save_backup(demo, path, VALUES)
 
 
 def test_damaged_backup_is_rejected(demo, tmp_path):
-    path = saved(demo, tmp_path / "x", {"0": 1, "1": 2, "2": 3})
+    path = save_backup(demo, tmp_path / "x", {"0": 1, "1": 2, "2": 3})
     whole = path.read_text()
     for broken in (
         whole[: len(whole) // 2],
@@ -162,18 +162,18 @@ def test_status_does_not_advise_to_give_a_stolen_board_the_new_secret():
 
 
 def test_a_healthy_cluster_has_no_problems():
-    found = status_of()
+    summary = status_of()
 
-    assert found["state"] == status.HEALTHY
-    assert found["problems"] == []
-    assert (found["voters"], found["voters_reachable"], found["may_fail"]) == (3, 3, 1)
-    assert [node["id"] for node in found["nodes"]] == [1, 2, 3, 4], "5 was removed, and is gone"
-    text = "\n".join(status.lines(found))
+    assert summary["state"] == status.HEALTHY
+    assert summary["problems"] == []
+    assert (summary["voters"], summary["voters_reachable"], summary["may_fail"]) == (3, 3, 1)
+    assert [node["id"] for node in summary["nodes"]] == [1, 2, 3, 4], "5 was removed, and is gone"
+    text = "\n".join(status.lines(summary))
     assert "node 1 leads, term 7, 3 of 3 voters reachable, 1 more may fail" in text
 
 
 @pytest.mark.parametrize(
-    "known,what",
+    "overrides,what",
     [
         ({"applied_index": 10}, "node 2 is 90 entries behind"),
         ({"leader_rssi": -91}, "node 2 has a weak signal from the leader (-91 dBm)"),
@@ -181,34 +181,39 @@ def test_a_healthy_cluster_has_no_problems():
         ({"app_error": "app.py line 6: NameError: x"}, "node 2: app.py line 6: NameError: x"),
     ],
 )
-def test_problems_of_a_node_are_reported(known, what):
-    found = status_of(node2=known)
+def test_problems_of_a_node_are_reported(overrides, what):
+    summary = status_of(node2=overrides)
 
-    assert found["state"] == status.DEGRADED
-    assert [problem["what"][: len(what)] for problem in found["problems"]] == [what]
-    assert json.loads(json.dumps(found)) == found
-    assert what in "\n".join(status.lines(found))
+    assert summary["state"] == status.DEGRADED
+    assert [problem["what"][: len(what)] for problem in summary["problems"]] == [what]
+    assert json.loads(json.dumps(summary)) == summary
+    assert what in "\n".join(status.lines(summary))
 
 
 def test_an_error_of_an_app_is_reported_once_for_all_nodes():
-    name, key = ({"app_error": f"app.py line 6: {error}"} for error in ("NameError", "KeyError"))
-    for nodes, what in (
-        ({1: name, 2: name, 3: name, 4: name}, ["all nodes: app.py line 6: NameError"]),
+    name_error, key_error = (
+        {"app_error": f"app.py line 6: {error}"} for error in ("NameError", "KeyError")
+    )
+    for nodes, expected in (
         (
-            {1: name, 3: name, 4: key},
+            {1: name_error, 2: name_error, 3: name_error, 4: name_error},
+            ["all nodes: app.py line 6: NameError"],
+        ),
+        (
+            {1: name_error, 3: name_error, 4: key_error},
             ["nodes 1, 3: app.py line 6: NameError", "node 4: app.py line 6: KeyError"],
         ),
     ):
-        overrides = {f"node{node}": known for node, known in nodes.items()}
+        overrides = {f"node{node}": fields for node, fields in nodes.items()}
         problems = status_of(**overrides)["problems"]
-        assert [problem["what"] for problem in problems] == what
+        assert [problem["what"] for problem in problems] == expected
 
 
-def test_frames_that_the_usb_link_drops_are_shown_and_are_no_problem_of_a_node():
-    found = status_of(counts=COUNTS | {"dropped_frames": 60}, node2={"missed": 60})
+def test_frames_dropped_by_the_usb_link_are_shown_but_not_blamed_on_a_node():
+    summary = status_of(counts=COUNTS | {"dropped_frames": 60}, node2={"missed": 60})
 
-    assert found["state"] == status.HEALTHY
-    assert "the USB link dropped 60 overheard frames" in "\n".join(status.lines(found))
+    assert summary["state"] == status.HEALTHY
+    assert "the USB link dropped 60 overheard frames" in "\n".join(status.lines(summary))
 
 
 def test_node_that_restarts_often_is_named(demo):
@@ -232,30 +237,32 @@ def test_a_flash_that_wears_out_is_reported():
 
 
 @pytest.mark.parametrize(
-    "known,what",
+    "overrides,what",
     [
         ({"silent": True}, "node 2, a voter, is silent"),
         ({"leader": NOBODY}, "node 2 follows no leader: its frames do not reach the others"),
     ],
 )
-def test_unavailable_voter_leaves_no_fault_tolerance(known, what):
-    found = status_of(node2=known)
+def test_unavailable_voter_leaves_no_fault_tolerance(overrides, what):
+    summary = status_of(node2=overrides)
 
-    whats = [problem["what"] for problem in found["problems"]]
-    assert whats[0] == what
-    assert "one more failure loses the quorum" in whats[1]
-    assert found["state"] == status.DEGRADED
-    assert found["may_fail"] == 0
+    descriptions = [problem["what"] for problem in summary["problems"]]
+    assert descriptions[0] == what
+    assert "one more failure loses the quorum" in descriptions[1]
+    assert summary["state"] == status.DEGRADED
+    assert summary["may_fail"] == 0
 
 
 def test_status_lists_switched_off_simulated_nodes_when_no_node_answers():
-    found = status.build_summary(Model(), None, {}, COUNTS | {"switched_off": [1, 2]}, 0)
-    assert "! node 2 is switched off: 'raftnow fault start 2' switches it on" in status.lines(found)
+    summary = status.build_summary(Model(), None, {}, COUNTS | {"switched_off": [1, 2]}, 0)
+    assert "! node 2 is switched off: 'raftnow fault start 2' switches it on" in status.lines(
+        summary
+    )
 
 
 def test_status_explains_how_to_start_a_switched_off_simulated_node():
-    found = status_of(counts=COUNTS | {"switched_off": [2]}, node2={"silent": True})
-    assert found["problems"][0] == {
+    summary = status_of(counts=COUNTS | {"switched_off": [2]}, node2={"silent": True})
+    assert summary["problems"][0] == {
         "what": "node 2 is switched off",
         "do": "'raftnow fault start 2' switches it on",
     }
@@ -270,10 +277,10 @@ def test_a_voter_that_follows_an_old_leader_does_not_count():
 
 
 def test_cluster_without_a_quorum_is_down():
-    found = status_of(None, node2={"silent": True}, node3={"silent": True})
+    summary = status_of(None, node2={"silent": True}, node3={"silent": True})
 
-    assert found["state"] == status.DOWN
-    problem = found["problems"][0]
+    assert summary["state"] == status.DOWN
+    problem = summary["problems"][0]
     assert "1 of 3 voters are reachable, 2 are needed" in problem["what"]
     assert "cluster recover" in problem["do"]
 
@@ -282,10 +289,10 @@ def test_leader_that_has_lost_its_followers_is_not_reported_as_leader(demo):
     demo.world.at(demo.world.now_us + 300_000, demo.kill, 2)
     demo.kill(3)
 
-    found = status.collect(demo.cluster)
+    summary = status.collect(demo.cluster)
 
-    assert (found["state"], found["leader"]) == (status.DOWN, None)
-    assert "1 of 3 voters are reachable, 2 are needed" in found["problems"][0]["what"]
+    assert (summary["state"], summary["leader"]) == (status.DOWN, None)
+    assert "1 of 3 voters are reachable, 2 are needed" in summary["problems"][0]["what"]
 
 
 def test_a_recording_is_not_mistaken_for_nodes(demo, monkeypatch):
@@ -298,7 +305,7 @@ def test_a_recording_is_not_mistaken_for_nodes(demo, monkeypatch):
 
     with demo.link() as link:
         link.run(lambda: False, 2)
-    recording = [one for one in sent if protocol.kind_of(one) == protocol.FRAMES]
+    recording = [datagram for datagram in sent if protocol.kind_of(datagram) == protocol.FRAMES]
     demo.kill(*demo.nodes)
     demo.sleep(1)
 
@@ -309,45 +316,46 @@ def test_a_recording_is_not_mistaken_for_nodes(demo, monkeypatch):
 
     unplayed = list(recording)
     play(unplayed)
-    found = status.collect(demo.cluster, 0.5)
+    summary = status.collect(demo.cluster, 0.5)
     assert len(unplayed) < len(recording) - 10
-    assert found["state"] == status.DOWN
-    assert found["leader"] is None
-    assert found["nodes"] == []
-    assert found["problems"][0]["what"] == "no node answers"
+    assert summary["state"] == status.DOWN
+    assert summary["leader"] is None
+    assert summary["nodes"] == []
+    assert summary["problems"][0]["what"] == "no node answers"
 
 
 def test_a_cluster_that_does_not_report_its_members_is_degraded():
-    found = status_of(members={})
+    summary = status_of(members={})
 
-    assert found["state"] == status.DEGRADED
-    assert "did not report the membership" in found["problems"][0]["what"]
+    assert summary["state"] == status.DEGRADED
+    assert "did not report the membership" in summary["problems"][0]["what"]
 
 
 # --- radio ---
 
 
 def test_radio_report_gives_advice():
+    # A link is (sender, receiver, RSSI, loss).
     links = [(1, 2, -50, 0.0), (2, 1, -88, 0.4), (3, 1, -60, None)]
     output = list(radio.advice(links, [4], 0.3, 6))
     assert [text[:11] for text in output] == ["node 4 does", "node 1 miss", "the cluster"]
 
-    loud = list(radio.advice([(1, 2, -50, 0.3)], [], 0.1, 6))
-    assert len(loud) == 1
-    assert "move to channel 1 or 11" in loud[0]
+    interference_advice = list(radio.advice([(1, 2, -50, 0.3)], [], 0.1, 6))
+    assert len(interference_advice) == 1
+    assert "move to channel 1 or 11" in interference_advice[0]
 
-    found = {
+    report = {
         "channel": 6,
         "airtime": 0.1,
         "nodes": [1, 2],
         "links": links,
-        "advice": loud,
+        "advice": interference_advice,
         "rate": "fast",
         "allows": radio.allowed_rate(links),
     }
-    shown = "\n".join(radio.lines(found))
+    shown = "\n".join(radio.lines(report))
     assert "-88 dBm 40%" in shown
-    assert loud[0] in shown
+    assert interference_advice[0] in shown
     assert "works here is 'far'; cluster.toml sets 'fast'" in shown
 
 
@@ -380,8 +388,8 @@ def write_and_read(demo):
 
 @pytest.mark.slow
 @pytest.mark.needs("virtual boards")
-def test_backup_destroy_restore(tmp_path):
-    """A backup of one cluster is restored on another."""
+def test_backup_of_one_cluster_is_restored_on_another(tmp_path):
+    """The same virtual boards also test `status`, `update`, `logs` and `radio`."""
     saved = tmp_path / "saved.json"
     with VirtualCluster("operations", 3) as demo:
         with Link.to(demo.cluster) as link:
@@ -415,24 +423,24 @@ def test_backup_destroy_restore(tmp_path):
         assert json.loads(output_of("status", "--json", on=demo))["voters_reachable"] == 3
 
         demo.boards.air.call("set_loss", 0.5, *map(demo.boards.mac, ("node2", "node3")))
-        found = json.loads(run_cli("radio", "--seconds", "5", "--json", on=demo).stdout)
-    losses = {(sender, to): loss for sender, to, _, loss in found["links"]}
-    assert losses[2, 3] > 0.2, found
-    assert losses[3, 2] < 0.1, found
-    assert 0 < found["airtime"] < 0.2
-    assert "interference on channel 1" in found["advice"][0]
-    assert found["rate"] == found["allows"] == "fast"
+        report = json.loads(run_cli("radio", "--seconds", "5", "--json", on=demo).stdout)
+    losses = {(sender, to): loss for sender, to, _, loss in report["links"]}
+    assert losses[2, 3] > 0.2, report
+    assert losses[3, 2] < 0.1, report
+    assert 0 < report["airtime"] < 0.2
+    assert "interference on channel 1" in report["advice"][0]
+    assert report["rate"] == report["allows"] == "fast"
 
 
 def test_recovery_requires_the_node_with_the_most_up_to_date_log(tmp_path):
     cluster = ClusterConfig("garden", b"k" * 32, [1, 2, 3])
-    found = recovery.Survivors({2: (7, 12)}, (2, 1, 99), [1, 2, 3])
-    assert found.missing == [1, 3]
+    survivors = recovery.Survivors({2: (7, 12)}, (2, 1, 99), [1, 2, 3])
+    assert survivors.missing == [1, 3]
 
     for config in ({"id": 1, "cluster": "garden"}, {"id": 2, "cluster": "house"}):
         board = Mock(**{"read.return_value": json.dumps(config).encode()})
         with pytest.raises(BoardError, match="connect node 2"):
-            recovery.recover(cluster, tmp_path / "file", found, board)
+            recovery.recover(cluster, tmp_path / "file", survivors, board)
     assert not (tmp_path / "file").exists(), "no generation was used up"
 
 
@@ -451,65 +459,71 @@ def test_cluster_recovers_from_the_loss_of_its_majority():
         for node in (1, 2, 3):
             demo.boards.kill(demo.board(node))
         time.sleep(1.5)
-        found = recovery.examine(demo.cluster)
-        assert found.missing == [1, 2, 3]
-        assert len(list(recovery.warnings(found, {}))) == 4
+        survivors = recovery.examine(demo.cluster)
+        assert survivors.missing == [1, 2, 3]
+        assert len(list(recovery.warnings(survivors, {}))) == 4
 
-        seed = found.seed[0]
-        port = demo.boards.port(demo.board(seed))
+        seed_node = survivors.seed[0]
+        port = demo.boards.port(demo.board(seed_node))
         done = run_cli("cluster", "recover", "--yes", "--port", port, on=demo)
         assert done.exit_code == 0, done.stderr
         assert "leads generation 2" in done.stderr, done.stderr
 
         cluster = ClusterConfig.load(path)
         overheard = []
-        old = Link.to(demo.cluster, overheard.append)
-        with old, Link.to(cluster) as link:
-            assert link.wait_leader(WAIT_S) == seed
+        old_generation = Link.to(demo.cluster, overheard.append)
+        with old_generation, Link.to(cluster) as link:
+            assert link.wait_leader(WAIT_S) == seed_node
             backup.restore(link, VALUES | {"2": 6}, lambda: None)
             for node in (1, 2, 3):
                 demo.boards.start(demo.board(node))
 
             def all_joined():
-                old.poll()
+                old_generation.poll()
                 stores = {node: values for node, (_, values) in link.stores().items()}
                 return all(stores.get(node) == VALUES | {"2": 6} for node in range(1, 6))
 
             assert link.run(all_joined, WAIT_S), link.stores()
-            assert link.leader() == seed
-            members = link.read(seed, WAIT_S, part=MEMBERS).values
+            assert link.leader() == seed_node
+            members = link.read(seed_node, WAIT_S, part=MEMBERS).values
         listed = {node: (incarnation, role) for node, incarnation, role, _ in members}
-        assert listed == dict.fromkeys(range(1, 6), (2, LEARNER)) | {seed: (1, VOTER)}
-        types = {one.message.type for one in overheard if one.message is not None and not one.ours}
+        assert listed == dict.fromkeys(range(1, 6), (2, LEARNER)) | {seed_node: (1, VOTER)}
+        types = {
+            frame.message.type
+            for frame in overheard
+            if frame.message is not None and not frame.ours
+        }
         assert APPEND not in types, "the old generation must not have a leader"
 
 
 @pytest.mark.parametrize(
-    ("is_wiped", "word", "difference"),
+    ("is_wiped", "setting", "difference"),
     [
         (True, "bytes_max=6000", "bytes_max = 6000 instead of 4500"),
         (False, "drift_percent=0", "drift_percent = 0 instead of 2"),
     ],
 )
-def test_status_says_why_the_others_refuse_a_node(demo, is_wiped, word, difference):
+def test_status_says_why_the_others_refuse_a_node(demo, is_wiped, setting, difference):
     if is_wiped:
         demo.world.wipe(3)
-    demo.world.configure(3, [word])
+    demo.world.configure(3, [setting])
     demo.world.restart(3)
 
-    found = status.collect(demo.cluster)
+    summary = status.collect(demo.cluster)
 
-    assert found["state"] == status.DEGRADED
-    assert found["may_fail"] == 0
-    assert found["problems"][0]["what"] == "the others refuse node 3, because it has " + difference
+    assert summary["state"] == status.DEGRADED
+    assert summary["may_fail"] == 0
+    assert (
+        summary["problems"][0]["what"] == "the others refuse node 3, because it has " + difference
+    )
 
 
 @pytest.mark.slow
 def test_status_says_why_a_21st_node_cannot_join():
-    with DemoCluster(NODES_MAX) as cluster:
-        cluster.world.join(NODES_MAX + 1)
-        cluster.sleep(1)
-        [problem] = status.collect(cluster.cluster)["problems"]
+    with DemoCluster(NODES_MAX) as demo:
+        demo.world.join(NODES_MAX + 1)
+        demo.sleep(1)
+        [problem] = status.collect(demo.cluster)["problems"]
 
     assert problem["what"] == "node 21 cannot join, because the cluster has 20 nodes already"
     assert "'raftnow cluster remove'" in problem["do"]
@@ -522,15 +536,15 @@ def test_status_says_why_a_new_board_cannot_take_the_id_of_a_dead_one(demo):
     demo.world.restart(3)
     demo.sleep(2)
 
-    found = status.collect(demo.cluster)
+    summary = status.collect(demo.cluster)
 
-    assert found["problems"][0]["what"] == "node 3 cannot join, because another board has its id"
-    assert "'raftnow cluster remove 3'" in found["problems"][0]["do"]
-    assert found["may_fail"] == 0
+    assert summary["problems"][0]["what"] == "node 3 cannot join, because another board has its id"
+    assert "'raftnow cluster remove 3'" in summary["problems"][0]["do"]
+    assert summary["may_fail"] == 0
 
 
 def test_cluster_file_of_twenty_founders_accepts_a_replacement(tmp_path):
-    boards = [BoardEntry(f"{each:012x}", "node", each) for each in range(2, NODES_MAX + 2)]
+    boards = [BoardEntry(f"{node:012x}", "node", node) for node in range(2, NODES_MAX + 2)]
     ClusterConfig.create("big", range(1, NODES_MAX + 1), boards=boards).save(tmp_path / "file")
 
     assert len(ClusterConfig.load(tmp_path / "file").boards) == NODES_MAX
@@ -544,65 +558,65 @@ def test_status_says_that_the_capacity_in_the_cluster_file_is_not_in_effect(demo
 
 
 def test_status_names_a_diverged_node_and_the_command_that_repairs_it():
-    with DemoCluster(3, names=["hall", "shed"]) as cluster:
-        store = cluster.nodes[2].running.state_machine
+    with DemoCluster(3, names=["hall", "shed"]) as demo:
+        store = demo.nodes[2].running.state_machine
         store.apply(set_command("damage", True))
-        cluster.sleep(3)
-        [problem] = status.collect(cluster.cluster)["problems"]
+        demo.sleep(3)
+        [problem] = status.collect(demo.cluster)["problems"]
         assert "the store of shed differs" in problem["what"]
         assert "'raftnow cluster repair 2'" in problem["do"]
         assert store.get("damage")
 
-        wrong = run_cli("cluster", "repair", "hall", "--yes", on=cluster)
+        wrong = run_cli("cluster", "repair", "hall", "--yes", on=demo)
         assert "shed does, so nothing was changed" in str(wrong.exception)
 
-        done = run_cli("cluster", "repair", "shed", "--yes", on=cluster)
+        done = run_cli("cluster", "repair", "shed", "--yes", on=demo)
         assert done.stdout == "shed is repaired\n"
-        assert cluster.world.stores()[2] == cluster.world.stores()[1]
-        assert status.collect(cluster.cluster)["problems"] == []
+        assert demo.world.stores()[2] == demo.world.stores()[1]
+        assert status.collect(demo.cluster)["problems"] == []
 
 
-def test_diverged_copy_is_chosen_only_if_there_is_no_other():
-    with DemoCluster(5) as cluster:
-        cluster.nodes[2].running.state_machine.apply(set_command("damage", True))
-        cluster.sleep(3)
-        cluster.kill(1, 4, 5)
-        cluster.sleep(2)
-        assert "damage" not in json.loads(run_cli("get", "--stale", "--json", on=cluster).stdout)
-        assert recovery.examine(cluster.cluster).seed[0] == 3
+def test_reads_and_recovery_prefer_a_healthy_copy_to_a_diverged_one():
+    with DemoCluster(5) as demo:
+        demo.nodes[2].running.state_machine.apply(set_command("damage", True))
+        demo.sleep(3)
+        demo.kill(1, 4, 5)
+        demo.sleep(2)
+        assert "damage" not in json.loads(run_cli("get", "--stale", "--json", on=demo).stdout)
+        assert recovery.examine(demo.cluster).seed[0] == 3
 
-        cluster.kill(3)
-        found = recovery.examine(cluster.cluster)
+        demo.kill(3)
+        survivors = recovery.examine(demo.cluster)
 
-    assert found.seed[0] == 2
-    assert "has diverged" in " ".join(recovery.warnings(found, {}))
+    assert survivors.seed[0] == 2
+    assert "has diverged" in " ".join(recovery.warnings(survivors, {}))
 
 
 def test_repair_does_not_discard_a_healthy_copy_while_the_leader_has_diverged():
-    with DemoCluster(1, learners=["hall", "shed"]) as cluster:
-        cluster.nodes[1].running.state_machine.apply(set_command("damage", True))
-        cluster.sleep(3)
+    with DemoCluster(1, learners=["hall", "shed"]) as demo:
+        demo.nodes[1].running.state_machine.apply(set_command("damage", True))
+        demo.sleep(3)
 
-        done = run_cli("cluster", "repair", "shed", "--yes", on=cluster)
+        done = run_cli("cluster", "repair", "shed", "--yes", on=demo)
 
         assert "the leader's store has diverged" in str(done.exception)
-        assert not cluster.nodes[3].running.replica.is_diverged
+        assert not demo.nodes[3].running.replica.is_diverged
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("founders", [[1], [7, 8, 9]])
-def test_commands_do_not_take_the_founders_for_the_members(founders):
-    with DemoCluster(3, learners=["asleep"]) as cluster:
-        cluster.cluster.nodes = founders
-        cluster.cluster.save(cluster.cluster.path)
-        cluster.kill(4)
+def test_commands_use_the_current_members_and_not_the_initial_voters(founders):
+    with DemoCluster(3, learners=["asleep"]) as demo:
+        demo.cluster.nodes = founders
+        demo.cluster.save(demo.cluster.path)
+        demo.kill(4)
         for words in ("transfer 3", "logs", "app", "set x 1", "radio --seconds 1"):
-            assert run_cli(*words.split(), on=cluster).exit_code == 0, words
-        assert all(node["uptime_s"] for node in status.collect(cluster.cluster)["nodes"][:3])
+            assert run_cli(*words.split(), on=demo).exit_code == 0, words
+        assert all(node["uptime_s"] for node in status.collect(demo.cluster)["nodes"][:3])
 
-        cluster.kill(2)
-        cluster.sleep(1)
-        assert "node 2 does not answer" in run_cli("logs", on=cluster).stderr
+        demo.kill(2)
+        demo.sleep(1)
+        assert "node 2 does not answer" in run_cli("logs", on=demo).stderr
 
 
 def test_learners_are_found_after_the_loss_of_all_voters():

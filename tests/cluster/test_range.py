@@ -20,26 +20,26 @@ def test_status_and_radio_name_the_relay_node():
         demo.world.links.cut_link(1, 3)
         assert link.run(lambda: demo.world.relays() and demo.world.nodes[3].raft.leader, 10)
 
-        found = radio.listen(demo.cluster, 1.2)
+        report = radio.listen(demo.cluster, 1.2)
         (row,) = [line for line in status.lines(status.collect(demo.cluster)) if "via" in line]
 
     assert row.split()[0] == "3"
     assert "via node 2" in row
     assert "dBm" not in row
-    assert sorted(link[:2] for link in found["links"]) == [(1, 2), (2, 1), (2, 3), (3, 2)]
-    assert "node 3 has no good link to the leader, and is served via node 2" in radio.lines(found)
+    assert sorted(link[:2] for link in report["links"]) == [(1, 2), (2, 1), (2, 3), (3, 2)]
+    assert "node 3 has no good link to the leader, and is served via node 2" in radio.lines(report)
 
 
-def test_node_that_only_the_collector_cannot_receive_is_not_silent():
+def test_node_outside_the_range_of_the_collector_is_not_reported_as_silent():
     with DemoCluster(nodes=3) as demo:
         demo.live.radio.unheard.add(3)
-        found = status.collect(demo.cluster, 1)
+        summary = status.collect(demo.cluster, 1)
         (advice,) = radio.listen(demo.cluster, 2)["advice"]
 
     assert advice.startswith("node 3 works, but is out of this host's range")
-    assert found["voters_reachable"] == 3
-    assert found["may_fail"] == 1
-    problems = [problem["what"] for problem in found["problems"]]
+    assert summary["voters_reachable"] == 3
+    assert summary["may_fail"] == 1
+    problems = [problem["what"] for problem in summary["problems"]]
     assert problems == ["node 3 works, but is out of this host's range"]
 
 
@@ -47,31 +47,31 @@ def test_node_that_only_the_collector_cannot_receive_is_not_silent():
 def test_topology_view_crosses_out_a_silent_node_only_if_the_leader_misses_it_too():
     with DemoCluster(nodes=4) as demo, Watch(demo.cluster) as watching:
 
-        def shown(seconds):
+        def nodes_after(seconds):
             for _ in range(20 * seconds):
                 demo.sleep(0.05)
                 watching.poll()
             return SceneBuilder().show(watching.live.model, demo.world.now_ms).nodes
 
-        shown(1)
+        nodes_after(1)
         demo.live.radio.unheard.add(3)
         demo.world.nodes[4].kill()
         # Wait for three neighbour tables, because the first may predate the silence.
-        nodes = shown(7)
+        nodes = nodes_after(7)
         assert nodes[3].style != GONE
         assert nodes[3].word == "far from host"
         assert nodes[4].style == GONE
 
         demo.world.restart(4)
         demo.world.nodes[3].kill()
-        assert shown(5)[3].style == GONE
+        assert nodes_after(5)[3].style == GONE
 
         demo.world.restart(3)
-        assert shown(5)[3].style != GONE
+        assert nodes_after(5)[3].style != GONE
 
         demo.world.nodes[1].kill()
         demo.world.nodes[3].kill()
-        assert shown(6)[3].style == GONE, "there is no leader to confirm it"
+        assert nodes_after(6)[3].style == GONE, "there is no leader to confirm it"
 
 
 @pytest.mark.parametrize("option", ["--row", "--cut 1-3", "--cut a-b-c --nodes a-b,b,c"])

@@ -36,15 +36,15 @@ class Garden(DemoCluster):
         change(cluster)
         cluster.save(self.cluster.path)
 
-    def each(self, name):
+    def values_of(self, name):
         """Return the setting `name` of each node."""
         return [getattr(node.config, name) for node in self.nodes.values()]
 
 
 @pytest.fixture
 def garden():
-    with Garden(nodes=3, names=["shed"]) as one:
-        yield one
+    with Garden(nodes=3, names=["shed"]) as garden:
+        yield garden
 
 
 @pytest.mark.costly
@@ -60,19 +60,20 @@ def test_differences_are_shown_and_applied_only_after_confirmation(garden, monke
 
     output = garden.preview()
     assert "--yes" in output
-    assert garden.each("pushed") == [0, 0, 0]
+    assert garden.values_of("pushed") == [0, 0, 0]
     assert 'name: "shed" -> "barn"  (barn)' in output
     assert '-> "Asia/Tokyo"  (all nodes)' in output
     assert "txpower: (not set) -> 8  (node 2)" in output
 
-    # The command polls so rarely that it misses the turns of some nodes.
+    # Poll so rarely that some nodes restart between two polls. All three must still be reported.
     monkeypatch.setattr("raftnow.tools.cluster.settings.POLL_S", 5)
     output = garden.push()
     assert output.endswith("all nodes have the new settings\n")
     assert output.count(" restarts\n") == 3
-    assert garden.each("txpower") == [20, 8, 20]
-    assert garden.each("name") == ["barn", "", ""]
-    assert garden.each("zone_rules") == [b"\0\0\x24"] * 3
+    assert garden.values_of("txpower") == [20, 8, 20]
+    assert garden.values_of("name") == ["barn", "", ""]
+    tokyo_rules = b"\0\0\x24"  # always 36 quarters of an hour ahead of UTC
+    assert garden.values_of("zone_rules") == [tokyo_rules] * 3
 
     output_of("status", on=garden)
     assert "all nodes have the settings of the file" in garden.push()
@@ -124,14 +125,14 @@ def test_owner_is_warned_of_fewer_voters_and_of_less_memory_for_the_app(garden):
     assert garden.nodes[1].boots == 1
 
 
-def test_edit_during_the_question_is_not_overwritten(garden, monkeypatch):
+def test_edit_made_during_the_confirmation_prompt_is_not_overwritten(garden, monkeypatch):
     def confirm(reporter, question):
         garden.edit(lambda cluster: cluster.settings.update(led=2))
 
     monkeypatch.setattr(ConsoleReporter, "confirm", confirm)
     garden.edit(lambda cluster: cluster.settings.update(led=4))
     garden.push()
-    assert garden.each("led") == [4, 4, 4]
+    assert garden.values_of("led") == [4, 4, 4]
 
     saved = ClusterConfig.load(garden.cluster.path)
     assert (saved.settings["led"], saved.revision) == (2, 1)
@@ -162,7 +163,7 @@ def test_failure_of_one_node_is_reported(garden):
     garden.edit(lambda cluster: setattr(cluster.boards[0], "txpower", 2))
 
     assert "failed on shed, so the nodes went back" in garden.push(code=1)
-    assert garden.each("pushed") == [0, 0, 0]
+    assert garden.values_of("pushed") == [0, 0, 0]
     assert "a push has failed on shed" in garden.problems()
 
 
@@ -171,13 +172,13 @@ def test_push_that_fails_after_its_trial_names_the_node_and_can_be_withdrawn(gar
     world = garden.world
     merged = settings_files._merged
 
-    def merged_badly(flashed, files, number):
+    def merged_with_invalid_txpower(flashed, files, number):
         values = merged(flashed, files, number)
         if values["id"] == 3 and values.get("led") == 4:
             return values | {"txpower": 99}
         return values
 
-    monkeypatch.setattr(settings_files, "_merged", merged_badly)
+    monkeypatch.setattr(settings_files, "_merged", merged_with_invalid_txpower)
     monkeypatch.setattr(ConsoleReporter, "confirm", lambda *_: world.nodes[3].kill(25))
     garden.edit(lambda cluster: setattr(cluster.boards[2], "led", 4))
     assert "failed on node 3, so only the others have them" in garden.push(code=1)
@@ -185,7 +186,7 @@ def test_push_that_fails_after_its_trial_names_the_node_and_can_be_withdrawn(gar
 
     garden.edit(lambda cluster: setattr(cluster.boards[2], "led", None))
     assert "withdraw the last push  (node 3)" in garden.push()
-    assert len(set(garden.each("pushed"))) == 1
+    assert len(set(garden.values_of("pushed"))) == 1
 
 
 @pytest.mark.costly
@@ -195,11 +196,11 @@ def test_single_node_keeps_new_settings_only_if_the_host_reaches_it():
         for txpower, code in (8, 0), (2, 1):
             garden.edit(lambda cluster, dbm=txpower: cluster.settings.update(txpower=dbm))
             garden.push(code)
-            assert garden.each("txpower") == [8]
+            assert garden.values_of("txpower") == [8]
 
 
 @pytest.mark.slow
-def test_sleeping_node_stays_awake_for_its_change(garden):
+def test_sleeping_node_stays_awake_until_it_has_applied_pushed_settings(garden):
     garden.world.own_app = {
         "app": b"import machine\nasync def main(cluster):\n"
         b"    if cluster.node.id == 3:\n        machine.deepsleep(40_000)\n"
@@ -240,7 +241,7 @@ def test_wrong_wifi_password_is_kept_and_reported_but_never_shown(garden, monkey
         return drained
 
     monkeypatch.setattr(Client, "received", drain_and_record)
-    garden.world.network.rejection = 202
+    garden.world.network.rejection = 202  # Wi-Fi's code for a wrong password
     monkeypatch.setattr(settings, "GATEWAY_S", 8)
     gateway = gateway_settings("10.0.0.1", 1883, user="me", password="hunter2", ntp_server="")
     gateway["entities"] = {"t": {"component": "sensor", "unit_of_measurement": "°C"}}
@@ -250,7 +251,7 @@ def test_wrong_wifi_password_is_kept_and_reported_but_never_shown(garden, monkey
     assert "the router rejects the password" in output
     # This line comes from a node's console.
     assert "the Wi-Fi home rejects the password" in output
-    assert [each.wifi_password for each in garden.each("gateway")] == ["at the door"] * 3
+    assert [config.wifi_password for config in garden.values_of("gateway")] == ["at the door"] * 3
 
     # A node's settings take several frames. Let the store change between those frames.
     def write(_):
@@ -285,7 +286,7 @@ def test_every_setting_of_a_node_can_be_pushed_or_needs_usb():
     assert config.keys() - {*PUSHED, *USB_ONLY} == managed | {"usb_digest"}
 
 
-def test_sealed_settings_need_their_secret_and_every_bit():
+def test_unseal_rejects_a_wrong_secret_and_any_damaged_byte():
     sealed = seal(b"1" * 16, '{"ä": 1}'.encode())
     assert unseal(b"1" * 16, sealed) == {"ä": 1}
 

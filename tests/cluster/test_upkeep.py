@@ -8,7 +8,7 @@ from tests.support.home import Home
 pytestmark = pytest.mark.costly
 
 DEGRADED = 3
-STOLEN = "cluster rotate-secret --stolen"
+LOCK_OUT_COMMAND = "cluster rotate-secret --stolen"
 
 
 @pytest.fixture
@@ -23,7 +23,7 @@ def test_dead_voter_is_reported_until_a_person_removes_it(home):
     assert "3 of 3 voters" in report
     assert "cellar, a learner, is silent" in report
 
-    home.run("cluster remove cellar", "y")
+    home.run("cluster remove cellar", answers="y")
     assert "cellar" not in home.run("status")
 
 
@@ -31,7 +31,7 @@ def test_secret_is_rotated_after_a_death_without_deleting_files(home):
     home.lose(4)
     assert "'raftnow cluster remove'" in home.run("cluster rotate-secret", code=1)
 
-    home.run("cluster remove shed", "y")
+    home.run("cluster remove shed", answers="y")
     assert "all boards use the new secret" in home.run("cluster rotate-secret")
     assert home.with_saved_file() == [1, 2, 3]
 
@@ -44,7 +44,7 @@ def test_removal_of_a_wrong_node_changes_nothing(home, node, reason):
     home.lose(4)
 
     before = home.cluster
-    assert reason in home.run(f"cluster remove {node}", "n", code=1)
+    assert reason in home.run(f"cluster remove {node}", answers="n", code=1)
     assert home.cluster == before
     assert "shed, a learner, is silent" in home.run("status", code=DEGRADED)
 
@@ -54,10 +54,10 @@ def test_replacement_with_the_same_id_and_name_is_neither_removed_nor_locked_out
     new = home.buy()
     assert "'raftnow cluster remove'" in home.run("flash --name shed", usb=[new], code=1)
 
-    home.run("cluster remove shed", "y")
+    home.run("cluster remove shed", answers="y")
     home.run("flash --name shed", usb=[new])
     assert "shed is running" in home.run("cluster remove 4 --yes", code=1)
-    assert "lock it out" not in home.run(STOLEN, "y")
+    assert "lock it out" not in home.run(LOCK_OUT_COMMAND, answers="y")
     assert "4 shed" in home.run("status")
 
 
@@ -71,7 +71,7 @@ def test_removal_keeps_the_section_of_a_new_board_that_waits_for_the_id(home):
         node.raft.settings.replace_ms = 600_000
     assert "another board has its id" in home.run("flash", usb=[new])
 
-    home.run("cluster remove 4", "y")
+    home.run("cluster remove 4", answers="y")
     home.world.run(3000)
     assert home.cluster.boards[4].chip == new.mac
     assert "4 shed" in home.run("status")
@@ -81,51 +81,55 @@ def test_declined_lock_out_changes_nothing(home):
     home.lose(4)
 
     before = home.cluster
-    assert "all other files of hall, attic, cellar" in home.run(STOLEN, "yn", code=1)
+    assert "all other files of hall, attic, cellar" in home.run(
+        LOCK_OUT_COMMAND, answers="yn", code=1
+    )
     assert home.cluster == before
     assert home.with_saved_file() == [1, 2, 3]
 
 
 def test_lock_out_with_one_cable_asks_before_each_deletion(home):
     hall, attic, cellar, _ = home.boards
-    assert "new secret yet: attic, cellar" in home.run(STOLEN, "nnnyy", [hall], code=1)
+    assert "new secret yet: attic, cellar" in home.run(
+        LOCK_OUT_COMMAND, answers="nnnyy", usb=[hall], code=1
+    )
     for command in "flash", "cluster rotate-secret":
-        assert "all other files of attic" in home.run(command, "n", [attic], code=1)
+        assert "all other files of attic" in home.run(command, answers="n", usb=[attic], code=1)
     assert home.with_saved_file() == [2, 3, 4]
 
     secret = home.cluster.secret
-    home.run(STOLEN + " --yes", usb=[attic, cellar, home.collector])
+    home.run(LOCK_OUT_COMMAND + " --yes", usb=[attic, cellar, home.collector])
     assert home.cluster.secret == secret
     assert home.cluster.node_ids == {1, 2, 3}
 
 
 def test_theft_of_a_board_with_the_new_secret_begins_the_lock_out_again(home):
     home.lose(4)
-    home.run(STOLEN, "nyy", home.boards, code=1)
+    home.run(LOCK_OUT_COMMAND, answers="nyy", usb=home.boards, code=1)
     secret = home.cluster.secret
     home.lose(3)
-    home.run(STOLEN, "yy")
+    home.run(LOCK_OUT_COMMAND, answers="yy")
 
     assert home.cluster.secret != secret
 
 
 def test_stolen_majority_is_locked_out_before_the_recovery(home):
     home.lose(2, 3)
-    assert "'raftnow cluster recover'" in home.run(STOLEN, "yyy", code=1)
+    assert "'raftnow cluster recover'" in home.run(LOCK_OUT_COMMAND, answers="yyy", code=1)
 
-    home.run("cluster recover", "y")
+    home.run("cluster recover", answers="y")
     assert "all boards use the new secret" in home.run("cluster rotate-secret")
 
 
 def test_boards_that_a_recovery_leaves_behind_are_reported_until_they_are_removed(home):
     home.lose(3, 4)
-    home.run("cluster remove 3", "y")
+    home.run("cluster remove 3", answers="y")
     home.lose(2)
-    assert "changes that reached only attic" in home.run("cluster recover", "y")
+    assert "changes that reached only attic" in home.run("cluster recover", answers="y")
     assert "shed is in the cluster file" in home.run("status", code=DEGRADED)
 
-    home.run("cluster remove attic", "y")
-    home.run("cluster remove shed", "y")
+    home.run("cluster remove attic", answers="y")
+    home.run("cluster remove shed", answers="y")
     home.run("status")
 
 
@@ -134,7 +138,7 @@ def test_flash_asks_before_it_deletes_the_source_of_an_app(home, app_file):
     hall = home.boards[0]
     hall.files.put("app.py", b"# the only copy")
 
-    assert "Delete it?" in home.run(f"flash --app {app}", "n", [hall], code=1)
+    assert "Delete it?" in home.run(f"flash --app {app}", answers="n", usb=[hall], code=1)
     assert "app.py" in hall.files.contents
 
 
@@ -145,11 +149,11 @@ def test_restore_names_every_key_that_it_deletes(home, tmp_path):
         home.world.propose(1, set_command(key, 1))
         home.world.run(100)
 
-    output = home.run(f"restore {tmp_path}/empty.json", "n", code=1)
+    output = home.run(f"restore {tmp_path}/empty.json", answers="n", code=1)
 
     assert [key for key in keys if key not in output] == []
 
 
 def test_destroy_says_that_it_deletes_the_secret(home):
-    assert "with the secret" in home.run("cluster destroy --force", "n", code=1)
+    assert "with the secret" in home.run("cluster destroy --force", answers="n", code=1)
     assert home.file.exists()

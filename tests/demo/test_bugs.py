@@ -16,6 +16,7 @@ def test_cluster_is_restored_after_a_failed_attempt(tmp_path):
     leaders = []
 
     def show(scene):
+        """Abort the first attempt, and record the leader that the second attempt finds."""
         if leaders:
             leaders.append(scene.link.wait_leader(WAIT_S))
             return

@@ -84,7 +84,7 @@ def test_cli_controls_power_even_if_all_nodes_are_off(demo):
         assert "there is no node 9" in output_of("fault", "kill", "9", on=demo, code=1)
 
 
-def test_cli_does_not_claim_a_power_cut_that_was_lost(demo, monkeypatch):
+def test_cli_does_not_claim_a_power_cut_if_its_request_was_lost(demo, monkeypatch):
     wait_until(lambda: demo.world.nodes[1].alive)
     monkeypatch.setattr("raftnow.tools.cli.faults.WAIT_S", 0.5)
     monkeypatch.setattr(SimulationControl, "__bool__", lambda _: True)
@@ -133,10 +133,10 @@ def test_web_ui_reports_a_rejected_fault(demo):
         assert [kind for kind, _ in presenter.view_state()["notices"]] in (["bad"], ["warn"])
 
 
-@pytest.mark.parametrize(("alive", "whose"), [(3, "all nodes"), (2, "nodes 1, 2")])
-def test_identical_output_is_merged(demo, alive, whose):
+@pytest.mark.parametrize(("alive_count", "prefix"), [(3, "all nodes"), (2, "nodes 1, 2")])
+def test_identical_output_is_merged(demo, alive_count, prefix):
     wait_until(lambda: len(demo.world.alive()) == 3)
-    for node in demo.world.alive()[alive:]:
+    for node in demo.world.alive()[alive_count:]:
         # The node dies before the host has received a frame from it.
         node.kill()
     with Watch(demo.cluster, with_output=True) as watching:
@@ -146,13 +146,13 @@ def test_identical_output_is_merged(demo, alive, whose):
             watching.poll()
 
         watching.poll()
-        wait_until(lambda: len(watching.link.client.nodes) == alive, step=poll)
+        wait_until(lambda: len(watching.link.client.nodes) == alive_count, step=poll)
 
         demo.world.own_app = {"app": b"print('hello')\nx = nix"}
         wait_until(lambda: watching.live.output.count >= 5, step=poll)
         shown = [event.text for event in watching.live.model.events if event.kind == "note"]
 
-    assert [line.partition(f"  {whose}: ")[2] for line in shown[:5]] == [
+    assert [line.partition(f"  {prefix}: ")[2] for line in shown[:5]] == [
         "hello",
         "Traceback (most recent call last):",
         '  File "app.py", line 2',

@@ -35,15 +35,15 @@ def test_demo_resumes_after_a_suspension(monkeypatch, suspended_ms, monotonic_st
         clock.monotonic_ms += suspended_ms
     run(1500)
     before_ms = demo._link.now_ms()
-    first = demo._link.leader()
-    assert first is not None
+    first_leader = demo._link.leader()
+    assert first_leader is not None
 
-    demo.execute(json.dumps(["fault", f"kill {first}"]))
+    demo.execute(json.dumps(["fault", f"kill {first_leader}"]))
     command = demo._link.client.set(None, "lamp", 1, before_ms)
     run(2000)
     assert demo._link.now_ms() - before_ms == pytest.approx(2000, abs=200)
     assert command.state == "committed"
-    assert demo._link.leader() not in (first, None)
+    assert demo._link.leader() not in (first_leader, None)
 
 
 @pytest.mark.parametrize("step_ms", [700, 1600, 2600])
@@ -64,12 +64,13 @@ def test_slow_device_shows_no_error_and_sees_the_first_write(monkeypatch, step_m
         if not events:
             events = state["events"]
 
-    assert events[0][4].endswith("is online")
+    first_event_text = events[0][4]
+    assert first_event_text.endswith("is online")
     assert str(state["logs"]).count("'text': 'lamp = true'") == browser_demo.NODES
 
 
 def test_clock_does_not_jump_after_a_script_has_paused():
-    """The states that waited in the socket are old, so the next one is far ahead of them."""
+    """The first state read after the pause is stale, so the next is 26 s ahead of it."""
     host = SimpleNamespace(ms=0)
     clock = SimulationClock(lambda: host.ms)
     times_ms = []

@@ -27,7 +27,9 @@ def number_in(output: str, pattern: str) -> int:
 
 
 @pytest.mark.parametrize("run", slow_except([0], range(8)))
-def test_tour_ends_in_agreement_and_its_figures_are_those_of_the_air(run, no_screen, monkeypatch):
+def test_tour_ends_in_agreement_and_its_figures_match_the_transmitted_frames(
+    run, no_screen, monkeypatch
+):
     sent = []
 
     def record(live, node_id, frame):
@@ -43,6 +45,8 @@ def test_tour_ends_in_agreement_and_its_figures_are_those_of_the_air(run, no_scr
     assert output.count("cut off   [0, 34, 55, 0, 0]") == 1
     assert output.partition("\n5. ")[2].count("[0, 34, 55, 0, 89]") == 5
     assert number_in(output, r"(\d+) of the 250 bytes") == max(len(frame) for *_, frame in sent)
+
+    # The failover lasts from the old leader's last frame to the new leader's first APPEND.
     old, new = map(int, re.findall(r"node (\d) leads", output))
     led_ms = min(ms for ms, node, frame in sent if node == new and frame[TYPE_AT] == APPEND)
     died_ms = max(ms for ms, node, _ in sent if node == old and ms < led_ms)
@@ -64,7 +68,7 @@ def test_tour_fails_if_a_copy_differs(no_screen, monkeypatch):
     ("ignored", "error"),
     [("part", "without a majority"), ("heal", "do not agree"), ("start", "do not agree")],
 )
-def test_tour_fails_if_a_step_does_not_go_as_it_says(ignored, error, no_screen, monkeypatch):
+def test_tour_fails_if_a_step_has_no_effect(ignored, error, no_screen, monkeypatch):
     monkeypatch.setattr(LiveCluster, ignored, lambda *_: None)
     assert error in output_of("demo", code=1)
 

@@ -14,20 +14,20 @@ from tests.support.app_worlds import LEADER_MS, live_cluster, lives
 CONTAINERS = list, dict, set, deque, bytearray
 
 
-def order(seed, nodes=3):
+def election_order(seed, nodes=3):
     """Return the node ids, sorted by election timeout."""
     random_range = random_ranges(nodes, seed)
     return sorted(range(1, nodes + 1), key=lambda node: random_range[node - 1])
 
 
 def test_different_seeds_give_different_leaders():
-    assert len({tuple(order(seed)) for seed in range(20)}) == 6
+    assert len({tuple(election_order(seed)) for seed in range(20)}) == 6
     assert random_ranges(3, None) == []
 
 
 @pytest.mark.parametrize("seed", range(6))
 def test_seed_determines_the_order_of_leaders(seed):
-    first, second, _ = order(seed)
+    first, second, _ = election_order(seed)
     world, _ = lives(seed=seed)
     assert world.run_until_true(world.leader, LEADER_MS) == first
 
@@ -46,7 +46,8 @@ def test_collector_does_not_follow_a_node_that_visits_another_channel():
     world.find(CollectorRadio).send(bytes(40))
     world.run(10)
 
-    assert sum(leader.running.transport.codec.drops.values()) == 1, "it has received the frame"
+    # The leader has dropped the invalid frame, so the collector has sent on the leader's channel.
+    assert sum(leader.running.transport.codec.drops.values()) == 1
 
 
 def test_clock_follows_the_caller_without_catching_up_after_a_gap():
@@ -110,17 +111,17 @@ def test_memory_use_is_bounded():
     sizes = []
     for _ in range(2):
         world.run(8000)
-        sizes.append(sum(map(len, held(world))))
+        sizes.append(sum(map(len, containers_of(world))))
 
     assert sizes[1] < 1.5 * sizes[0], sizes
 
 
-def held(world):
+def containers_of(world):
     """Yield the containers that the world and its nodes hold."""
     nodes = world.nodes.values()
     storages = [node.durable for node in nodes]
-    for thing in (world, *nodes, *storages):
-        yield from (value for value in vars(thing).values() if isinstance(value, CONTAINERS))
+    for owner in (world, *nodes, *storages):
+        yield from (value for value in vars(owner).values() if isinstance(value, CONTAINERS))
 
 
 @pytest.mark.parametrize("name", EXAMPLES)
@@ -192,7 +193,7 @@ def test_parts_are_named_after_the_variables_of_the_app():
     assert not live.example
 
 
-def test_first_values_do_not_return_if_the_user_deletes_them_at_once():
+def test_initial_values_do_not_return_if_the_user_deletes_them_at_once():
     world, _ = lives()
     assert world.run_until_true(lambda: any(world.stores().values()), LEADER_MS)
 

@@ -9,9 +9,9 @@ DOCUMENTS = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md"))]
 
 
 def python_files(document: Path) -> dict[str, str]:
-    """Return {file name: source} for the Python and titled JSON blocks, and for diffs as applied.
+    """Return {file name: source} for a document's Python, diff and titled JSON blocks.
 
-    A block's name is its `title`.
+    The file name is the block's `title`. For a diff, the source is the text after the change.
     """
     blocks = re.findall(
         r'^ *```(python|diff|json(?= title))(?: title="(.*?)")?\n(.*?)^ *```',

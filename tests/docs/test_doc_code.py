@@ -18,10 +18,10 @@ from tests.docs.documents import DOCUMENTS, python_files
 from tests.support.demo_cluster import DemoCluster
 
 # This page needs a driver, so test_real_project.py tests it.
-ELSEWHERE = "a-real-project.md"
-PAGES = [page for page in DOCUMENTS if python_files(page) and page.name != ELSEWHERE]
+TESTED_ELSEWHERE = "a-real-project.md"
+PAGES = [page for page in DOCUMENTS if python_files(page) and page.name != TESTED_ELSEWHERE]
 # Each documented app that has no test of its own sets one of these keys.
-WRITTEN = "lamp", "visitors", "presses", "online/node1"
+EXPECTED_KEYS = "lamp", "visitors", "presses", "online/node1"
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
@@ -33,24 +33,36 @@ def test_every_python_block_runs(page, tmp_path, monkeypatch):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(source)
 
-    tested = "".join(source for name, source in files.items() if name.startswith("test_"))
+    test_sources = "".join(source for name, source in files.items() if name.startswith("test_"))
     for name, source in files.items():
         app_name = name.split("/")[0]
         if name.startswith("test_"):
-            defined = runpy.run_path(name)
-            tests = [value for key, value in defined.items() if key.startswith("test_")]
-            assert tests
-            for test in tests:
-                test()
+            run_tests_in(name)
         elif "raftnow.connect(" in source:
-            with DemoCluster(nodes=3) as demo:
-                shutil.copy(demo.cluster.path or "", "cluster.toml")
-                runpy.run_path(name)
-        elif f'"{app_name}"' not in tested:
-            with Simulation(name, nodes=1) as sim:
-                sim.run_until(lambda: sim.leader)
-                sim.nodes[0].press(0)
-                sim.run_until(lambda: any(sim.get(key) for key in WRITTEN), timeout=2)
+            run_host_script(name)
+        elif f'"{app_name}"' not in test_sources:
+            run_untested_app(name)
+
+
+def run_tests_in(file):
+    defined = runpy.run_path(file)
+    tests = [value for key, value in defined.items() if key.startswith("test_")]
+    assert tests
+    for test in tests:
+        test()
+
+
+def run_host_script(file):
+    with DemoCluster(nodes=3) as demo:
+        shutil.copy(demo.cluster.path or "", "cluster.toml")
+        runpy.run_path(file)
+
+
+def run_untested_app(file):
+    with Simulation(file, nodes=1) as sim:
+        sim.run_until(lambda: sim.leader)
+        sim.nodes[0].press(0)
+        sim.run_until(lambda: any(sim.get(key) for key in EXPECTED_KEYS), timeout=2)
 
 
 def test_example_cluster_file_is_valid(tmp_path):
@@ -63,6 +75,7 @@ def test_example_cluster_file_is_valid(tmp_path):
 def test_test_vector_follows_from_the_documented_steps():
     """This is a second implementation of the page, which uses none of our code."""
     block = tables.WIRE_PROTOCOL.read_text().split("network name    garden\n")[1].split("```")[0]
+    # Each entry has a name in 16 columns, and hex data that may continue on indented lines.
     vector = {
         name.strip(): bytes.fromhex(data)
         for name, data in re.findall(r"^(\w.{15})(.*\n(?: .*\n)*)", block, re.M)

@@ -29,9 +29,9 @@ def test_the_generated_parts_are_up_to_date(path):
     assert tables.rewritten(path, text) == text, "run 'make regen' and read the diff"
 
     for table in tables.DOCUMENTS[path]().values():
-        other = text.replace(table, "something else\n", 1)
-        assert other != text
-        assert tables.rewritten(path, other) == text
+        outdated = text.replace(table, "something else\n", 1)
+        assert outdated != text
+        assert tables.rewritten(path, outdated) == text
 
 
 def test_document_without_a_generated_section_is_rejected():
@@ -52,19 +52,19 @@ def test_every_rule_names_a_function_and_a_test_that_exist(function, test):
 def test_every_documented_make_target_exists():
     targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.M))
     for document in DOCUMENTS:
-        named = set(re.findall(r"`make ([a-z-]+)", document.read_text()))
-        assert named <= targets, (document.name, named - targets)
+        documented = set(re.findall(r"`make ([a-z-]+)", document.read_text()))
+        assert documented <= targets, (document.name, documented - targets)
 
 
 def test_new_cluster_file_accepts_every_documented_setting(tmp_path):
     """A reader either edits an existing line, or adds one below [settings]."""
     file = tmp_path / "cluster.toml"
-    named = set()
+    documented = set()
     for document in (ROOT / "docs").rglob("*.md"):
-        named |= set(re.findall(r"`([a-z_]+) = ([^`]+)`", document.read_text()))
-    assert {"led", "txpower", "button", "faults"} <= {name for name, _ in named}
+        documented |= set(re.findall(r"`([a-z_]+) = ([^`]+)`", document.read_text()))
+    assert {"led", "txpower", "button", "faults"} <= {name for name, _ in documented}
 
-    for name, value in named:
+    for name, value in documented:
         ClusterConfig.create("garden", [1], boards=[BoardEntry("ab", "node", 1)]).save(file)
         line = f"{name} = {value}"
         text, count = re.subn(rf"(?m)^{name} = .*$", line, file.read_text())
@@ -78,19 +78,19 @@ def test_new_cluster_file_accepts_every_documented_setting(tmp_path):
 def test_contributing_lists_all_layers_in_their_order():
     layout = (ROOT / "CONTRIBUTING.md").read_text().split("Within `firmware/`")[0]
     rows = re.findall(r"^\| (`.*?) \|", layout, re.M)
-    named = [name.replace("/", ".") for name in re.findall(r"`([^`]+)`", " ".join(rows))]
+    documented = [name.replace("/", ".") for name in re.findall(r"`([^`]+)`", " ".join(rows))]
     linter = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]
 
     layers = linter["contracts"][0]["layers"]
-    assert named == [layer.removeprefix("raftnow.") for layer in reversed(layers)]
+    assert documented == [layer.removeprefix("raftnow.") for layer in reversed(layers)]
 
 
 def test_the_changelog_begins_with_this_version_and_its_protocols():
     newest = (ROOT / "CHANGELOG.md").read_text().split("\n## ")[1]
 
     assert newest.startswith(raftnow.__version__)
-    spoken = f"Radio protocol {wire.VERSION}, collector protocol {protocol.VERSION}."
-    assert spoken in newest
+    versions = f"Radio protocol {wire.VERSION}, collector protocol {protocol.VERSION}."
+    assert versions in newest
 
 
 def test_links_in_documents_work():
@@ -123,15 +123,15 @@ def test_no_file_names_a_machine_or_a_package_host():
     tracked = subprocess.run(
         ["git", "ls-files", "-z"], cwd=ROOT, capture_output=True, text=True, check=True
     ).stdout.split("\0")
-    wrong = re.compile(r"(?<!\w)/(work|root|home|tmp)/\w|pypi\.org|deb\.debian|npmjs", re.I)
+    forbidden = re.compile(r"(?<!\w)/(work|root|home|tmp)/\w|pypi\.org|deb\.debian|npmjs", re.I)
     for name in filter(None, tracked):
         path = ROOT / name
         is_binary = path.suffix in (".png", ".gif", ".bin")
         is_this_test = name == "tests/docs/test_docs.py"
         if is_binary or is_this_test or not path.is_file():
             continue
-        found = wrong.search(path.read_text())
-        assert found is None, (name, found)
+        match = forbidden.search(path.read_text())
+        assert match is None, (name, match)
 
 
 @pytest.mark.slow
@@ -143,8 +143,8 @@ def test_site_builds_with_working_links_and_no_external_resources():
     assert len(pages) > 20
 
     for page in pages:
-        loads = r"<(?:script|link|img|iframe)[^>]*(?:src|href)=.https?:[^>]*>"
-        assert re.findall(loads, page.read_text()) == []
+        external_resource = r"<(?:script|link|img|iframe)[^>]*(?:src|href)=.https?:[^>]*>"
+        assert re.findall(external_resource, page.read_text()) == []
     for style in (ROOT / "build" / "site").rglob("*.css"):
         assert not re.search(r"url\(.?(https?:)?//", style.read_text())
     assert broken_links([page for page in pages if page.name != "404.html"]) == set()
@@ -187,7 +187,7 @@ def test_readme_links_to_the_pages_that_only_the_website_has(tmp_path):
     assert "](try/index.html)" in index
 
 
-def test_every_setting_has_a_meaning_for_the_reference():
+def test_every_setting_has_a_description_for_the_reference():
     for table in cluster_schema._TABLES:
         assert [name for name, (_, meaning) in table.settings.items() if not meaning] == []
 

@@ -30,23 +30,24 @@ CLUSTERLESS = {"replay", "check", "export", "play", "lesson"}
 DEGRADED = 3  # the exit code of `status` if a node is off
 
 
-def blocks(page):
+def commands_in_blocks(page):
     """Return the commands in a page's code blocks, in order, as lists of words."""
     text = "".join(re.findall(r"```sh\n(.*?) *```", (ROOT / page).read_text(), re.S))
     return [shlex.split(line, comments=True) for line in text.splitlines()]
 
 
-def check(words):
+def check_command(words):
     """Raise an error if the command does not exist, or does not accept these arguments."""
     if words[0] == "make":
         done = subprocess.run(
             ["make", "-n", *words[1:]], cwd=ROOT, capture_output=True, text=True, check=True
         )
         for line in re.findall(r"bin/(?:python -m )?((?:raftnow|rigs) .*)", done.stdout):
-            check(shlex.split(line))
+            check_command(shlex.split(line))
     elif words[0] in ("raftnow", "rigs"):
         command = typer.main.get_command(cli.app if words[0] == "raftnow" else rigs.group)
         name, *words = words
+        # Descend through the command groups, and let the last command parse the remaining words.
         while words and hasattr(command, "commands"):
             name, *words = words
             command = command.get_command(None, name)
@@ -65,10 +66,10 @@ def test_commands_exist_and_take_these_arguments(page, tmp_path, monkeypatch):
         (tmp_path / "build" / name).mkdir(parents=True)
     (tmp_path / "examples").symlink_to(ROOT / "examples")
 
-    within = re.findall(r"`((?:make|raftnow) [^`]+)`", (ROOT / page).read_text())
-    commands = [*blocks(page), *map(shlex.split, within)]
+    inline_commands = re.findall(r"`((?:make|raftnow) [^`]+)`", (ROOT / page).read_text())
+    commands = [*commands_in_blocks(page), *map(shlex.split, inline_commands)]
     for words in commands:
-        check(words)
+        check_command(words)
 
 
 @pytest.mark.parametrize(
@@ -84,15 +85,15 @@ def test_commands_exist_and_take_these_arguments(page, tmp_path, monkeypatch):
 @pytest.mark.slow
 def test_tutorial_commands_succeed(page, tmp_path, monkeypatch, simulated_time):
     """The commands run in order, against the demo that the page starts."""
-    commands = blocks(f"docs/{page}.md")
+    commands = commands_in_blocks(f"docs/{page}.md")
     monkeypatch.chdir(tmp_path)
     file = str(tmp_path / "demo.toml")
 
     with Demo(file=Path(file)) as demo:
         with Link.to(demo.cluster) as link:
             link.wait_leader(30)
-        for first, *words in commands:
-            if first != "raftnow" or re.match(NOT_RUN, " ".join(words)):
+        for program, *words in commands:
+            if program != "raftnow" or re.match(NOT_RUN, " ".join(words)):
                 continue
 
             options = ["--cluster", file] if words[0] not in CLUSTERLESS else []
@@ -100,11 +101,11 @@ def test_tutorial_commands_succeed(page, tmp_path, monkeypatch, simulated_time):
             if words[:2] == ["cluster", "repair"]:
                 options.append("--yes")
             done = CliRunner().invoke(cli.app, [*words, *options], input="y\n")
-            fine = (0, DEGRADED) if words[0] == "status" else (0,)
-            assert done.exit_code in fine, (words, done.output)
+            allowed_codes = (0, DEGRADED) if words[0] == "status" else (0,)
+            assert done.exit_code in allowed_codes, (words, done.output)
 
 
 @pytest.mark.parametrize("line", ["raftnow gets", "raftnow get --bord 3", "make demos"])
 def test_a_wrong_command_is_noticed(line):
     with pytest.raises((KeyError, TyperException, subprocess.CalledProcessError)):
-        check(line.split())
+        check_command(line.split())

@@ -24,7 +24,7 @@ FAN = 4
 pytestmark = pytest.mark.needs("libraries")
 
 
-def block(language: str) -> str:
+def first_code_block(language: str) -> str:
     return TEXT.split(f"```{language}\n")[1].split("```")[0]
 
 
@@ -33,18 +33,20 @@ def project(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     for name in ("build", "examples"):
         Path(name).symlink_to(ROOT / name)
-    subprocess.run(block("sh").removeprefix("make libraries\n"), shell=True, check=True)
+    subprocess.run(first_code_block("sh").removeprefix("make libraries\n"), shell=True, check=True)
     for name, source in python_files(PAGE).items():
         Path(name).write_text(source)
 
 
 @pytest.mark.costly
-def test_its_test_passes():
+def test_the_test_shown_in_the_tutorial_passes():
     runpy.run_path("test_cellar.py")["test_fan_runs_by_day_while_the_cellar_is_damp"]()
 
 
-def test_its_gateway_settings_are_valid(tmp_path):
-    ClusterConfig.create("cellar", [1], gateway=tomllib.loads(block("toml"))).save(tmp_path / "a")
+def test_gateway_settings_of_the_tutorial_are_valid(tmp_path):
+    ClusterConfig.create("cellar", [1], gateway=tomllib.loads(first_code_block("toml"))).save(
+        tmp_path / "a"
+    )
     assert "humidity/*" in ClusterConfig.load(tmp_path / "a").gateway["entities"]
 
 
@@ -61,17 +63,17 @@ def test_logs_show_the_fault_and_the_pushed_fix_ends_it(simulated_time):
         assert done.exit_code == 0, done.output
         return done.stdout
 
-    def fan_at(percent: int) -> int:
+    def fan_level_at_humidity(percent: int) -> int:
         east.set_input(slider, percent)
         time.sleep(6.5)
         return fan.output_level(FAN)
 
     with demo:
-        assert [fan_at(percent) for percent in (66, 64, 66)] == [1, 0, 1]
+        assert [fan_level_at_humidity(percent) for percent in (66, 64, 66)] == [1, 0, 1]
         clock = re.compile(r"\d\d:\d\d:\d\d")
-        assert clock.sub("", block("text")) in clock.sub("", run("logs"))
+        assert clock.sub("", first_code_block("text")) in clock.sub("", run("logs"))
 
         app = Path("cellar", "cellar.py")
-        app.write_text(re.sub(r" *is_damp = .*\n", block("py"), app.read_text()))
+        app.write_text(re.sub(r" *is_damp = .*\n", first_code_block("py"), app.read_text()))
         run("app", "push", "cellar")
-        assert [fan_at(percent) for percent in (66, 65, 60)] == [1, 1, 0]
+        assert [fan_level_at_humidity(percent) for percent in (66, 65, 60)] == [1, 1, 0]

@@ -24,8 +24,8 @@ def test_siren_sounds_only_for_an_intruder_or_a_fire(tmp_path, seed):
                 panel.click(key)
                 sim.run(0.1)
 
-        has_cause = False
-        sim.always(lambda: has_cause or not siren.pin(HORN))
+        may_sound = False
+        sim.always(lambda: may_sound or not siren.pin(HORN))
         for operate, state in (door.press, "open"), (door.release, "shut"):
             operate("open")
             sim.run_until(lambda state=state: sim.get("door") == state and door.asleep)
@@ -33,7 +33,7 @@ def test_siren_sounds_only_for_an_intruder_or_a_fire(tmp_path, seed):
         sim.chaos(2)
         assert sim.get("state") == "armed"
 
-        has_cause = True
+        may_sound = True
         door.press("open")
         sim.chaos(2)
         sim.run_until(lambda: siren.pin(HORN), timeout=15)
@@ -46,9 +46,9 @@ def test_siren_sounds_only_for_an_intruder_or_a_fire(tmp_path, seed):
         enter("1234#")
         sim.run_until(lambda: not siren.pin(HORN))
 
-        has_cause = False
+        may_sound = False
         kitchen.set_sensor("celsius", 49)
         sim.run(1.5)
-        has_cause = True
+        may_sound = True
         kitchen.set_sensor("celsius", 51)
         sim.run_until(lambda: siren.pin(HORN))

@@ -11,9 +11,14 @@ from raftnow.testing import Simulation
 EXAMPLES = Path(__file__).parents[2] / "examples"
 BUTTON = 0
 LAMP = 2
+BUZZER = 4
+PUMP = 4
+THERMOMETER = 4
+PIXELS = 5
+KNOB = 34
 
 
-def started(name, **options):
+def start_example(name, **options):
     sim = Simulation(EXAMPLES / (name + ".py"), **options)
     sim.run_until(lambda: sim.leader)
     sim.run(0.5)
@@ -25,7 +30,7 @@ def levels(sim, pin=LAMP):
 
 
 def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
-    with started("lamp") as sim:
+    with start_example("lamp") as sim:
         assert levels(sim) == [0, 0, 0]
         sim.node(2).click(BUTTON)
         sim.run_until(lambda: levels(sim) == [1, 1, 1], timeout=1)
@@ -41,7 +46,7 @@ def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
 
 @pytest.mark.costly
 def test_wall_switch_works_alone_and_the_others_follow_when_the_quorum_is_back():
-    with started("wall_switch") as sim:
+    with start_example("wall_switch") as sim:
         sim.partition([1])
         for expected in (1, 0, 1):
             sim.node(1).click(BUTTON, 0.05)
@@ -57,36 +62,36 @@ def test_wall_switch_works_alone_and_the_others_follow_when_the_quorum_is_back()
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.costly(fast_cases=1)
 def test_only_one_quiz_buzzer_sounds_when_all_are_pressed_at_once(seed):
-    with started("buzzer", seed=seed) as sim:
+    with start_example("buzzer", seed=seed) as sim:
         for _ in range(2):
             for node in sim.nodes:
                 node.press(BUTTON)
             sim.run(0.5)
-            assert [node.name for node in sim.nodes if node.pin(4)] == [sim.get("winner")]
+            assert [node.name for node in sim.nodes if node.pin(BUZZER)] == [sim.get("winner")]
             sim.run(1)
-            assert levels(sim, 4) == [0, 0, 0]
+            assert levels(sim, BUZZER) == [0, 0, 0]
             sim.delete("winner")
 
 
 def test_greenhouse_nodes_measure_report_and_ventilate():
-    with started(
+    with start_example(
         "greenhouse", nodes=["fan", "display", "east", "west"], allow=raftnow.Error
     ) as sim:
-        fan, log, _, bed = sim.nodes
-        assert sorted(log.output) == ["temp/east 21.0", "temp/west 21.0"]
+        fan, display, _, west = sim.nodes
+        assert sorted(display.output) == ["temp/east 21.0", "temp/west 21.0"]
         assert not fan.pin(LAMP)
 
-        bed.set_sensor(4, 28.1)
+        west.set_sensor(THERMOMETER, 28.1)
         sim.run_until(lambda: fan.pin(LAMP), timeout=6)
 
         sim.set("limit", 28.1)
         sim.run_until(lambda: not fan.pin(LAMP), timeout=1)
-        assert log.output[-1] == "temp/west 28.1"
+        assert display.output[-1] == "temp/west 28.1"
 
         sim.set("limit", 25)
         sim.run_until(lambda: fan.pin(LAMP), timeout=1)
 
-        sim.kill(bed)
+        sim.kill(west)
         # The last value of the dead node no longer counts.
         sim.run_until(lambda: not fan.pin(LAMP), timeout=10)
 
@@ -96,11 +101,11 @@ def test_greenhouse_nodes_measure_report_and_ventilate():
 
 
 def test_knob_of_any_thermostat_sets_the_goal_of_all():
-    with started("thermostat") as sim:
+    with start_example("thermostat") as sim:
         sim.run(2)
         assert levels(sim) == [0, 0, 0]
 
-        sim.node(1).set_sensor(34, 1)
+        sim.node(1).set_sensor(KNOB, 1)
         sim.run_until(lambda: levels(sim) == [1, 1, 1], timeout=3)
         sim.run_until(lambda: sim.get("mode") == "heat" and sim.get("temperature/node2"))
         assert sim.get("goal") == 30
@@ -110,19 +115,19 @@ def test_knob_of_any_thermostat_sets_the_goal_of_all():
 
 
 def test_rooms_of_the_house_reach_the_goal():
-    with started("house") as sim:
+    with start_example("house") as sim:
         sim.set("goal", 18.5)
         sim.run_until(lambda: [sim.get(f"room {node.id}") for node in sim.nodes] == 3 * [18.5])
 
 
 def test_rainbow_visits_every_node():
-    with started("rainbow") as sim:
+    with start_example("rainbow") as sim:
         for node in sim.nodes:
-            sim.run_until(lambda node=node: any(map(any, node.pixels(5))), timeout=3)
+            sim.run_until(lambda node=node: any(map(any, node.pixels(PIXELS))), timeout=3)
 
 
 def test_every_display_shows_the_presses_of_all_buttons():
-    with started("counter") as sim:
+    with start_example("counter") as sim:
         assert all(node.displays(node.name) and node.displays("count 0") for node in sim.nodes)
         for node in sim.nodes:
             node.click(BUTTON)
@@ -151,45 +156,45 @@ def test_sleeper_shows_what_it_has_missed_and_voters_stay_awake(app_file):
         assert all("this node is a voter, so it stays awake" in node.output for node in voters)
 
 
-def pumping(sim):
-    return [node for node in sim.nodes if node.pin(4)]
+def pumping_nodes(sim):
+    return [node for node in sim.nodes if node.pin(PUMP)]
 
 
 def test_one_pump_runs_at_a_time():
-    with started("pump") as sim:
-        sim.always(lambda: len(pumping(sim)) <= 1)
+    with start_example("pump") as sim:
+        sim.always(lambda: len(pumping_nodes(sim)) <= 1)
         for fault in (sim.kill, lambda node: sim.partition([node])):
-            [holder] = pumping(sim)
+            [holder] = pumping_nodes(sim)
             fault(holder)
-            sim.run_until(lambda holder=holder: pumping(sim) not in ([], [holder]), timeout=3)
+            sim.run_until(lambda holder=holder: pumping_nodes(sim) not in ([], [holder]), timeout=3)
             sim.heal()
             sim.restart(holder)
             sim.run(1)
 
         sim.chaos(10)
-        sim.run_until(lambda: pumping(sim))
+        sim.run_until(lambda: pumping_nodes(sim))
 
 
-def test_pump_keeps_running_when_another_node_dies_as_the_leader():
-    with started("pump", nodes=5) as sim:
-        while pumping(sim) == [sim.leader]:
+def test_pump_keeps_running_when_a_leader_that_does_not_hold_its_lock_dies():
+    with start_example("pump", nodes=5) as sim:
+        while pumping_nodes(sim) == [sim.leader]:
             sim.restart(sim.leader)
-            sim.run_until(lambda: sim.leader and pumping(sim))
-        [holder] = pumping(sim)
-        sim.always(lambda: pumping(sim) == [holder])
+            sim.run_until(lambda: sim.leader and pumping_nodes(sim))
+        [holder] = pumping_nodes(sim)
+        sim.always(lambda: pumping_nodes(sim) == [holder])
         sim.kill(sim.leader)
         sim.run(3)
 
 
 def test_standby_takes_over_and_the_count_never_goes_down():
-    with started("standby") as sim:
+    with start_example("standby") as sim:
         counts = [0]
 
-        def is_rising():
+        def count_has_not_fallen():
             counts.append(sim.get("measurements", 0))
             return counts[-1] >= counts[-2]
 
-        sim.always(is_rising)
+        sim.always(count_has_not_fallen)
         sim.chaos(5)
         for node in sim.nodes:
             sim.kill(node)
@@ -198,7 +203,7 @@ def test_standby_takes_over_and_the_count_never_goes_down():
             sim.restart(node)
 
 
-ENDS = """
+ENDING_APP = """
 import asyncio
 from machine import Pin
 
@@ -215,7 +220,7 @@ async def hold(cluster):
 async def main(cluster):
     if cluster.node.id == 1:
         if await cluster.add("runs", 1) > 1:
-            await asyncio.Event().wait()  # it must not simply get the locks again
+            await asyncio.Event().wait()  # The restarted app must not take the locks again.
         asyncio.create_task(hold(cluster))
         await asyncio.sleep(2)
         %s
@@ -236,54 +241,56 @@ async def main(cluster):
 )
 @pytest.mark.costly(fast_cases=1)
 def test_leases_end_with_their_app_long_before_the_ttl(app_file, ending, timeout):
-    with Simulation(app_file(ENDS % ending), allow=BaseException) as sim:
-        sim.always(lambda: len(pumping(sim)) <= 1)
+    with Simulation(app_file(ENDING_APP % ending), allow=BaseException) as sim:
+        sim.always(lambda: len(pumping_nodes(sim)) <= 1)
         sim.run(1.9)
-        assert pumping(sim) == [sim.node(1)]
+        assert pumping_nodes(sim) == [sim.node(1)]
         assert sim.get("here")
-        sim.run_until(lambda: pumping(sim) not in ([], [sim.node(1)]), timeout)
+        sim.run_until(lambda: pumping_nodes(sim) not in ([], [sim.node(1)]), timeout)
         assert sim.get("here") is None
 
 
 @pytest.mark.costly
 def test_checkup_shows_what_the_hardware_checklist_says():
     wears_out = pytest.warns(UserWarning, match="wears out")
-    with wears_out, started("checkup", allow=BaseException) as sim:
+    with wears_out, start_example("checkup", allow=BaseException) as sim:
         sim.always(lambda: sum(levels(sim)) <= 1)
 
-        def lit():
+        def lit_node():
             return next((node for node in sim.nodes if node.pin(LAMP)), None)
 
-        sim.run_until(lambda: lit() and any(line.startswith("count ") for line in lit().output))
+        sim.run_until(
+            lambda: lit_node() and any(line.startswith("count ") for line in lit_node().output)
+        )
 
-        unplugged = lit()
+        unplugged = lit_node()
         sim.kill(unplugged)
-        sim.run_until(lit, timeout=3)
+        sim.run_until(lit_node, timeout=3)
 
         sim.restart(unplugged)
         sim.run(2)
 
-        hung = lit()
+        hung = lit_node()
         hung.click(BUTTON, 0.5)
-        sim.run_until(lambda: lit() not in (None, hung), timeout=3)
+        sim.run_until(lambda: lit_node() not in (None, hung), timeout=3)
 
         sim.run(2)
         assert "did not leave the lock 'led' in time" in "".join(hung.output)
 
-        holder = lit()
+        holder = lit_node()
         count = sim.get("count")
         for node in sim.nodes:
             if node != holder:
                 sim.kill(node)
-        sim.run_until(lambda: not lit(), timeout=2)
+        sim.run_until(lambda: not lit_node(), timeout=2)
 
         for node in sim.nodes:
             sim.restart(node)
-        sim.run_until(lambda: lit() and lit().get("count", 0) > count)
+        sim.run_until(lambda: lit_node() and lit_node().get("count", 0) > count)
 
 
 def test_all_nodes_blink_in_sync_including_a_restarted_one():
-    with started("blink") as sim:
+    with start_example("blink") as sim:
         sim.restart(next(node for node in sim.nodes if node != sim.leader))
         sim.run(2.2)
         for level in (0, 1, 0):

@@ -14,7 +14,7 @@ CHECK_S = 5  # the time between two checks of the app
 
 @pytest.fixture
 def app(app_file):
-    """The example, which waters for a second and checks five times as often."""
+    """The example, changed to water for one second and to check every second."""
     source = APP.read_text().replace("WATER_S = 60", "WATER_S = 1").replace("sleep(5)", "sleep(1)")
     return app_file(source, "irrigation.py")
 
@@ -24,7 +24,7 @@ def waterings(sim):
     return sorted(line.split()[-1] for line in lines if line.startswith("watering"))
 
 
-def valves(sim):
+def open_valves(sim):
     return sum(node.pin(VALVE) for node in sim.nodes)
 
 
@@ -36,18 +36,20 @@ def test_irrigation_is_at_six_on_each_day_around_a_change_of_daylight_saving_tim
     app, month, day, utc_hours
 ):
     with Simulation(app, timezone="Europe/Berlin") as sim:
-        sim.always(lambda: valves(sim) <= 1)
-        for days, six in enumerate(utc_hours):
-            for hour in range(six - 1, six + 2):
-                sim.set_time(datetime(2026, month, day + days, hour, tzinfo=UTC))
+        sim.always(lambda: open_valves(sim) <= 1)
+        for days_passed, six_in_utc in enumerate(utc_hours):
+            for hour in range(six_in_utc - 1, six_in_utc + 2):
+                sim.set_time(datetime(2026, month, day + days_passed, hour, tzinfo=UTC))
                 sim.run(2.2)
-                expected = days + 1 if hour >= six else days
+                expected = days_passed + 1 if hour >= six_in_utc else days_passed
                 assert len(waterings(sim)) == expected
 
-        assert waterings(sim) == [f"2026-{month:02d}-{day + days}" for days in range(3)]
+        assert waterings(sim) == [
+            f"2026-{month:02d}-{day + days_passed}" for days_passed in range(3)
+        ]
 
 
-def test_irrigation_is_not_repeated_in_an_hour_that_is(app):
+def test_irrigation_runs_once_in_the_hour_that_repeats_when_clocks_go_back(app):
     app.write_text(app.read_text().replace("HOUR = 6", "HOUR = 2"))
     with Simulation(app, timezone="Europe/Berlin") as sim:
         for when in "2026-10-25 02:00+02:00", "2026-10-25 02:00+01:00", "2026-10-24 02:00":
@@ -57,7 +59,7 @@ def test_irrigation_is_not_repeated_in_an_hour_that_is(app):
         assert waterings(sim) == ["2026-10-25"]
 
 
-OUTAGE_ON_THE_SECOND = """
+OUTAGE_ON_2_JUNE = """
 async def main(cluster, main=main):
     async def cas(key, last, claim, cas=cluster.cas):
         if claim.startswith("2026-06-02"):
@@ -70,7 +72,7 @@ async def main(cluster, main=main):
 
 
 def test_irrigation_is_not_repeated_after_a_failed_claim_while_the_date_was_wrong(app):
-    app.write_text(app.read_text() + OUTAGE_ON_THE_SECOND)
+    app.write_text(app.read_text() + OUTAGE_ON_2_JUNE)
     with Simulation(app) as sim:
         for day in 1, 2, 1:
             sim.set_time(f"2026-06-{day:02d} 06:00")
@@ -81,9 +83,9 @@ def test_irrigation_is_not_repeated_after_a_failed_claim_while_the_date_was_wron
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
-def test_irrigation_is_missed_only_if_its_winner_dies_although_leaders_die_at_six(app, seed):
+def test_leader_death_at_six_skips_irrigation_only_if_the_leader_had_claimed_the_day(app, seed):
     with Simulation(app, seed=seed) as sim:
-        sim.always(lambda: valves(sim) <= 1)
+        sim.always(lambda: open_valves(sim) <= 1)
         for day, delay_ms in enumerate((-200, 0, 0.5, 1, 1.5, 2, 3, 5, 20), 11):
             today = f"2026-06-{day}"
             sim.run_until(lambda: sim.leader)
@@ -142,7 +144,7 @@ def test_irrigation_waits_for_the_time_after_a_power_cut_of_all_nodes_and_says_w
             assert "raftnow time set" in line
 
         sim.set_time("06:20")
-        sim.run_until(lambda: valves(sim) == 1, timeout=CHECK_S + 1)
+        sim.run_until(lambda: open_valves(sim) == 1, timeout=CHECK_S + 1)
 
 
 SLEEPER = """
@@ -158,14 +160,15 @@ async def main(cluster):
 """
 
 
-def test_node_that_has_slept_asks_again_and_its_rtc_is_utc_from_2000(app_file):
+def test_node_fetches_the_time_again_after_deep_sleep_and_keeps_its_rtc_in_utc(app_file):
     with Simulation(app_file(SLEEPER), learners=["probe"], timezone="Asia/Kolkata") as sim:
         sim.set_time("2026-06-01 12:00")
         output = sim.node("probe").output
         sim.run_until(lambda: len(output) == 4, timeout=15)
 
-        known = "time (12, 0) (6, 30) 946684800"
-        assert output == ["boot None 2000", known, "boot None 2026", known]
+        # The app prints the local time, the RTC's time, and the seconds from 1970 to 2000.
+        time_line = "time (12, 0) (6, 30) 946684800"
+        assert output == ["boot None 2000", time_line, "boot None 2026", time_line]
 
 
 GPS = """
@@ -180,7 +183,7 @@ async def main(cluster):
 """
 
 
-def test_node_passes_its_setting_on_although_it_sleeps_at_once(app_file):
+def test_time_set_by_a_node_reaches_the_cluster_although_the_node_sleeps_at_once(app_file):
     with Simulation(app_file(GPS), nodes=1, learners=["gps"]) as sim:
         sim.run_until(lambda: sim.leader)
         sim.set("x", 1)

@@ -1,4 +1,4 @@
-"""A pytest plugin that sums up each test's simulated frames and their times, to compare two runs.
+"""A pytest plugin that hashes each test's simulated frames and their times, to compare two runs.
 
 make test ARGS="-p tests.harness.frame_digests --frame-digests FILE"
 """

@@ -60,6 +60,7 @@ def pytest_configure():
         suppress_health_check=[hypothesis.HealthCheck.too_slow],
     )
     hypothesis.settings.load_profile("repeatable")
+    # The constants have no setting, so replace a private function, after checking that it exists.
     assert providers._get_local_constants
     providers._get_local_constants = providers.Constants
 
@@ -99,11 +100,11 @@ def isolated_test(request):
     if hypothesis.is_hypothesis_test(request.function):
         hypothesis.seed(seed)(request.function)
 
-    is_real = test.get_closest_marker("real_time") or not runs_like_a_fast_test(test)
-    threads = threading.enumerate()
+    keeps_real_time = test.get_closest_marker("real_time") or not runs_like_a_fast_test(test)
+    threads_before = threading.enumerate()
     # From now on, the garbage collector sees only what this test creates.
     gc.freeze()
-    time_source = contextlib.nullcontext() if is_real else _without_real_time()
+    time_source = contextlib.nullcontext() if keeps_real_time else _without_real_time()
     with _closing_nodes(), time_source:
         yield
 
@@ -112,8 +113,8 @@ def isolated_test(request):
     # This collection fails the test if it finds an unclosed object: the object warns, and
     # pyproject.toml turns warnings into errors.
     gc.collect()
-    leaks = [one for one in gc.get_objects() if _is_open(one)]
-    for thread in set(threading.enumerate()) - set(threads):
+    leaks = [resource for resource in gc.get_objects() if _is_open(resource)]
+    for thread in set(threading.enumerate()) - set(threads_before):
         if not isinstance(thread, clock.Thread):
             thread.join(_EXIT_S)
         if thread.is_alive():
@@ -123,18 +124,18 @@ def isolated_test(request):
         pytest.fail("the test has leaked " + ", ".join(map(repr, leaks)), pytrace=False)
 
 
-def _is_open(one: object) -> bool:
-    kind = type(one)
+def _is_open(resource: object) -> bool:
+    kind = type(resource)
     if kind is socket.socket:
-        return one.fileno() >= 0
+        return resource.fileno() >= 0
     if kind is io.FileIO:
-        return not one.closed and one.closefd
-    return asyncio.BaseEventLoop in kind.__mro__ and not one.is_closed()
+        return not resource.closed and resource.closefd
+    return asyncio.BaseEventLoop in kind.__mro__ and not resource.is_closed()
 
 
 @contextlib.contextmanager
 def _closing_nodes() -> Iterator[None]:
-    """Close each AppNode that is created in the block, at its end."""
+    """At the end of the block, close each AppNode that was created in it."""
     create = AppNode.__init__
 
     def create_and_remember(node, *arguments, **options):
@@ -148,7 +149,7 @@ def _closing_nodes() -> Iterator[None]:
 
 @contextlib.contextmanager
 def _without_real_time() -> Iterator[None]:
-    """Enter simulated time, and reject a thread that would run beside it."""
+    """Enter simulated time, and fail the test if it starts a thread that keeps real time."""
     start = threading.Thread.start
 
     def start_participant(thread):

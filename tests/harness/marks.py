@@ -12,19 +12,19 @@ def slow_except(fast: Iterable, cases: Iterable) -> list:
 
 def defer_costly(items: Iterable[pytest.Item]) -> None:
     """Mark each `costly` test as slow, except for `fast_cases` of its cases, evenly spread."""
-    tests: dict[str, list[pytest.Item]] = {}
+    cases_by_function: dict[str, list[pytest.Item]] = {}
     for item in items:
         if item.get_closest_marker("costly") and not item.get_closest_marker("slow"):
             function, _, _ = item.nodeid.partition("[")
-            tests.setdefault(function, []).append(item)
+            cases_by_function.setdefault(function, []).append(item)
 
-    for cases in tests.values():
-        count = cases[0].get_closest_marker("costly").kwargs.get("fast_cases", 0)
+    for cases in cases_by_function.values():
+        fast_count = cases[0].get_closest_marker("costly").kwargs.get("fast_cases", 0)
         last_position = len(cases) - 1
-        gaps = max(1, count - 1)
-        fast = {number * last_position // gaps for number in range(count)}
+        gaps = max(1, fast_count - 1)
+        fast_positions = {number * last_position // gaps for number in range(fast_count)}
         for position, case in enumerate(cases):
-            if position not in fast:
+            if position not in fast_positions:
                 case.add_marker(pytest.mark.slow(is_only_costly=True))
 
 

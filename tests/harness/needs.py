@@ -15,7 +15,7 @@ from rigs.docs.browsing import CHROMIUM
 from rigs.interpreter import InterpreterMissing, library, micropython
 
 
-def _qt() -> str | None:
+def _check_qt() -> str | None:
     try:
         importlib.import_module("PyQt6.QtWidgets")
     except ImportError as error:
@@ -23,7 +23,7 @@ def _qt() -> str | None:
     return None
 
 
-def _interpreter(find: Callable[[], object]) -> str | None:
+def _check_interpreter(find: Callable[[], object]) -> str | None:
     try:
         find()
     except InterpreterMissing as error:
@@ -31,46 +31,51 @@ def _interpreter(find: Callable[[], object]) -> str | None:
     return None
 
 
-def _virtual_boards() -> str | None:
-    return _interpreter(library) if sys.platform == "linux" else "needs Linux, for virtual boards"
+def _check_virtual_boards() -> str | None:
+    return (
+        _check_interpreter(library)
+        if sys.platform == "linux"
+        else "needs Linux, for virtual boards"
+    )
 
 
-def _images() -> str | None:
+def _check_images() -> str | None:
     if all(map(images.is_cached, images.KINDS.values())):
         return None
     return "needs the official MicroPython images: build/venv/bin/python -m rigs.official_images"
 
 
-def _other_images() -> str | None:
+def _check_other_images() -> str | None:
     return "needs more MicroPython images: make images" if official_images.missing() else None
 
 
-def _libraries() -> str | None:
+def _check_libraries() -> str | None:
     return None if libraries.are_fetched() else "needs MicroPython libraries: make libraries"
 
 
-def _program(path: str | None, package: str) -> str | None:
+def _check_program(path: str | None, package: str) -> str | None:
     return None if path else "needs a system package: install " + package
 
 
-def _browser() -> str | None:
+def _check_browser() -> str | None:
     if importlib.util.find_spec("playwright") is None:
         return "needs playwright: 'make test-all' installs it"
-    return _program(CHROMIUM, "chromium")
+    return _check_program(CHROMIUM, "chromium")
 
 
+# Each check returns an installation hint, or None if the dependency is available.
 _CHECKS = {
-    "qt": _qt,
-    "micropython": lambda: _interpreter(micropython),
-    "virtual boards": _virtual_boards,
-    "images": _images,
-    "other images": _other_images,
-    "libraries": _libraries,
-    "browser": _browser,
-    "broker": lambda: _program(
+    "qt": _check_qt,
+    "micropython": lambda: _check_interpreter(micropython),
+    "virtual boards": _check_virtual_boards,
+    "images": _check_images,
+    "other images": _check_other_images,
+    "libraries": _check_libraries,
+    "browser": _check_browser,
+    "broker": lambda: _check_program(
         shutil.which("mosquitto") or shutil.which("mosquitto", path="/usr/sbin"), "mosquitto"
     ),
-    "xvfb": lambda: _program(shutil.which("xvfb-run"), "xvfb"),
+    "xvfb": lambda: _check_program(shutil.which("xvfb-run"), "xvfb"),
 }
 
 

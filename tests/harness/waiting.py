@@ -10,7 +10,7 @@ from pathlib import Path
 WAIT_S = 30  # seconds of simulated time
 # This is the default timeout of `wait_until`. tests/conftest.py shortens it for fast tests.
 CONDITION_S = WAIT_S
-# This timeout is for a program with a clock of its own.
+# This timeout is for an external program, which runs in real time.
 REAL_WAIT_S = 120
 
 
@@ -19,7 +19,7 @@ def wait_until(
     timeout_s: float | None = None,
     step: Callable[[], object] = lambda: time.sleep(0.01),
 ) -> None:
-    """Call `step` until `condition` is true. After `timeout_s`, fail with what it has seen."""
+    """Call `step` until `condition` is true. After `timeout_s`, fail and show its operands."""
     __tracebackhide__ = True
     timeout_s = timeout_s or CONDITION_S
     end_s = time.monotonic() + timeout_s

@@ -27,9 +27,16 @@ def test_constants_are_inlined_without_moving_a_line(root):
     )
 
     assert build.inlined_sources(root)["/raftnow/raft/b.py"].decode().split("\n") == [
-        *("", "from raftnow.raft.a import f", "", "", ""),
-        *("", "", "_SIZE = len(('éé'))"),
-        *("x = 'é', (-2)**2, ('éé'), _SIZE, (-2)", ""),
+        "",
+        "from raftnow.raft.a import f",
+        "",
+        "",
+        "",
+        "",
+        "",
+        "_SIZE = len(('éé'))",
+        "x = 'é', (-2)**2, ('éé'), _SIZE, (-2)",
+        "",
     ]
 
 
@@ -56,7 +63,9 @@ def test_tuples_are_inlined_only_if_they_hold_nothing_but_literals(root):
 
 
 @pytest.mark.parametrize("name, first_line", [("a", "locals().clear()"), ("__init__", '"Doc."')])
-def test_classes_and_modules_but_no_packages_forget_their_names(root, name, first_line):
+def test_docstring_becomes_locals_clear_in_classes_and_modules_but_not_in_packages(
+    root, name, first_line
+):
     (root / "firmware" / (name + ".py")).write_text('"Doc."\nclass A:\n    """Doc.\n"""\n    x = 1')
     lines = build.inlined_sources(root)[f"/raftnow/firmware/{name}.py"].decode().split("\n")
 
@@ -76,7 +85,7 @@ def test_classes_and_modules_but_no_packages_forget_their_names(root, name, firs
         "from raftnow import a\na.N = 6",
     ],
 )
-def test_build_fails_if_an_inlined_name_has_another_meaning(tmp_path, monkeypatch, source):
+def test_build_fails_if_an_inlined_name_is_shadowed_or_reassigned(tmp_path, monkeypatch, source):
     (tmp_path / "a.py").write_text("N = 5\n")
     (tmp_path / "b.py").write_text(source)
     files = {"/raftnow/" + path.name: path for path in tmp_path.iterdir()}

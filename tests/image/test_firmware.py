@@ -48,25 +48,32 @@ def test_builds_for_psram_and_of_the_next_release_are_frozen_alike():
 
 
 def check_freezing(release, modules=None):
-    """Return `release` with the firmware, and check what that has changed."""
+    """Freeze the firmware into `release`, check what has changed, and return the new image."""
     image = firmware_image(release, modules)
-    old, new = (Application(one.application[1]) for one in (release, image))
-    changed = 0
+    old = Application(release.application[1])
+    new = Application(image.application[1])
+
+    changed_words = 0
     for address, data in old.segments.items():
-        form = f"<{len(data) // 4}I"
-        words = zip(struct.unpack_from(form, data), new.read(address, form), strict=True)
-        changed += sum(1 for before, after in words if before != after)
+        word_format = f"<{len(data) // 4}I"
+        words = zip(
+            struct.unpack_from(word_format, data), new.read(address, word_format), strict=True
+        )
+        changed_words += sum(1 for before, after in words if before != after)
 
     # Only the last qstr pool, the memory map and the code that loads the module lists may change.
     pool_words = 4
     memory_map_words = 2
     code_words = 2 if release.kind.name in XTENSA else 8
-    assert changed <= pool_words + memory_map_words + code_words
-    found = Interpreter(old)
-    assert new.read(found.pool + 8, "<2I") == (0, 0), "MicroPython would write strings into flash"
-    taken = new.read(found.region, "<I")[0] - old.read(found.region, "<I")[0]
+    assert changed_words <= pool_words + memory_map_words + code_words
+
+    interpreter = Interpreter(old)
+    pool_capacity_and_length = new.read(interpreter.pool + 8, "<2I")
+    assert pool_capacity_and_length == (0, 0), "MicroPython would write strings into flash"
+
+    reserved_bytes = new.read(interpreter.region, "<I")[0] - old.read(interpreter.region, "<I")[0]
     added_pages = new.end // PAGE_BYTES - old.end // PAGE_BYTES
-    assert taken // PAGE_BYTES >= added_pages, "ESP-IDF would reuse the added pages"
+    assert reserved_bytes // PAGE_BYTES >= added_pages, "ESP-IDF would reuse the added pages"
     return image
 
 
@@ -95,7 +102,7 @@ def test_fast_flash_in_the_cluster_file_changes_only_the_flash_clock(tmp_path, m
 
 
 @functools.cache
-def tables():
+def esp32_interpreter():
     """Return the Interpreter of the ESP32 image."""
     return Interpreter(Application(official("ESP32").application[1]))
 
@@ -131,9 +138,12 @@ def with_two_applications(data):
             "its regions of memory differ",
             lambda _: firmware_image(official("ESP32")).data,
         ),
-        ("its frozen modules differ", lambda data: altered(tables().pool + 12, b"\1")),
-        ("its frozen modules differ", lambda data: altered(tables().names, b"x")),
-        ("its regions of memory differ", lambda data: altered(tables().region + 8, bytes(4))),
+        ("its frozen modules differ", lambda data: altered(esp32_interpreter().pool + 12, b"\1")),
+        ("its frozen modules differ", lambda data: altered(esp32_interpreter().names, b"x")),
+        (
+            "its regions of memory differ",
+            lambda data: altered(esp32_interpreter().region + 8, bytes(4)),
+        ),
     ],
 )
 @pytest.mark.slow

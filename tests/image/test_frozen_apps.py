@@ -22,7 +22,7 @@ from tests.support.emulated_chip import STUB_MODULES
 pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
 
 BUNDLE_AT = 0x20000000
-# What a board does before and after it runs the app at BUNDLE_AT. `%s` is what happens meanwhile.
+# This script mounts the app at BUNDLE_AT as a board does, runs the code in `%s`, and unmounts it.
 SCRIPT = f"""
 import array, asyncio, framebuf, gc, io, json, machine, re, sys, uctypes
 from raftnow.firmware.board import app_mount, board_runner
@@ -39,6 +39,7 @@ for name in set(sys.modules) - loaded:
     del sys.modules[name]
 app_mount.unmount(path)
 """
+# This script prints {module: [its version, whether it is frozen]}.
 IMPORTS_ALL = f"""
 found = {{}}
 for name in {MODULES!r}:
@@ -49,7 +50,7 @@ for name in {MODULES!r}:
         pass
 print(json.dumps(found))
 """
-WEIGHS = """
+MEASURES_HEAP = """
 gc.collect()
 before = gc.mem_alloc()
 __import__(names[0])
@@ -91,25 +92,27 @@ def compiled(sources: dict[str, str]) -> dict[str, bytes]:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_board_never_runs_a_mixture_and_loads_only_what_differs(seed):
-    """Modules change, appear and disappear. One that is only frozen must not be importable."""
+def test_frozen_copy_of_a_package_is_used_only_if_the_whole_package_is_unchanged(seed):
+    """Modules change, appear and disappear. The frozen copy of a removed one must not import."""
 
     def package(app, name):
-        return {other: app[other] for other in app if other.split("/")[0] == name.split("/")[0]}
+        """Return {module: version} for the top-level package that contains the module `name`."""
+        top_level = name.split("/")[0]
+        return {module: app[module] for module in app if module.split("/")[0] == top_level}
 
     random = Random(seed)
     flashed = random_app(random)
-    places = set()
+    frozen_flags = set()
     with board_with(compiled(versioned(flashed)), IMPORTS_ALL) as board:
         for app in [flashed] + [random_app(random, flashed) for _ in range(30)]:
-            found = run(board, compiled(versioned(app)))
-            assert found == {
+            imported = run(board, compiled(versioned(app)))
+            assert imported == {
                 name: [version, package(app, name) == package(flashed, name)]
                 for name, version in app.items()
             }
-            places |= {is_frozen for _, is_frozen in found.values()}
+            frozen_flags |= {is_frozen for _, is_frozen in imported.values()}
 
-    assert places == {True, False}
+    assert frozen_flags == {True, False}
 
 
 def test_tracebacks_name_the_file_and_line_of_frozen_and_pushed_modules():
@@ -130,9 +133,9 @@ def modules_of(folder: Path) -> dict[str, bytes]:
     return provision.modules_of(provision.compiled_app(folder))
 
 
-def weigh(flashed: dict[str, bytes], app: dict[str, bytes]) -> tuple[int, list[str]]:
+def measure_import(flashed: dict[str, bytes], app: dict[str, bytes]) -> tuple[int, list[str]]:
     """Return the heap that importing `app` takes, and its plain modules that are not frozen."""
-    with board_with(flashed, WEIGHS) as board:
+    with board_with(flashed, MEASURES_HEAP) as board:
         return run(board, app)
 
 
@@ -144,8 +147,8 @@ def test_estimates_are_close_and_frozen_code_takes_little_heap(tmp_path, library
     app = modules_of(folder)
     footprint = Footprint(folder)
 
-    flashed, _ = weigh(app, app)
-    pushed, _ = weigh({}, app)
+    flashed, _ = measure_import(app, app)
+    pushed, _ = measure_import({}, app)
 
     assert flashed < 0.4 * pushed
     assert footprint.flashed_bytes == pytest.approx(flashed, rel=0.15)
@@ -158,8 +161,8 @@ def test_only_the_edited_module_of_the_weather_station_is_loaded_into_the_heap(t
     station = tmp_path / "station.py"
     station.write_text(station.read_text().replace("PERIOD_S = 10", "PERIOD_S = 60"))
 
-    before, pushed_before = weigh(flashed, flashed)
-    after, pushed_after = weigh(flashed, modules_of(tmp_path))
+    before, pushed_before = measure_import(flashed, flashed)
+    after, pushed_after = measure_import(flashed, modules_of(tmp_path))
 
     assert pushed_before == []
     assert pushed_after == ["station"]

@@ -18,41 +18,44 @@ C3 = images.KINDS["ESP32-C3"]
 
 
 def test_an_image_can_be_a_file(tmp_path):
-    assert images.get(C3, FOR_C3).bootloader[0] == 0
+    bootloader_address, _ = images.get(C3, FOR_C3).bootloader
+    assert bootloader_address == 0
+
     with pytest.raises(ImageError, match="cannot read .*none"):
         images.get(ESP32, tmp_path / "none")
 
 
 @pytest.fixture
-def online(monkeypatch, tmp_path):
+def network(monkeypatch, tmp_path):
     """A fake network, as {URL: bytes or OSError}, with an empty cache."""
-    there = {}
+    responses = {}
 
     def urlopen(url, timeout):
-        found = there.get(url, OSError("no such host"))
-        if isinstance(found, OSError):
-            raise found
-        return io.BytesIO(found)
+        response = responses.get(url, OSError("no such host"))
+        if isinstance(response, OSError):
+            raise response
+        return io.BytesIO(response)
 
     monkeypatch.setattr(images.urllib.request, "urlopen", urlopen)
     monkeypatch.setattr(images, "CACHE", tmp_path / "cache")
-    return there
+    return responses
 
 
-def test_a_dry_run_needs_no_network(online):
+def test_a_dry_run_needs_no_network(network):
     output = output_of("flash", "--all", "--dry-run")
     for kind in images.KINDS:
         assert f"{kind}: would fetch MicroPython v1.27.0 from micropython.org" in output
 
 
-def test_the_official_release_is_downloaded_once(online):
+def test_the_official_release_is_downloaded_once(network):
     url = images.URL + IMAGE.name
-    online[url] = IMAGE.read_bytes()
+    network[url] = IMAGE.read_bytes()
     assert images.get(ESP32).data == IMAGE.read_bytes()
 
-    online[url] = b"a page of the hotel's Wi-Fi"
+    network[url] = b"a page of the hotel's Wi-Fi"
     assert images.get(ESP32).data == IMAGE.read_bytes()
 
+    # A damaged cache causes another download, which now yields the hotel's page.
     (images.CACHE / IMAGE.name).write_bytes(IMAGE.read_bytes()[:-1])
     with pytest.raises(
         ImageError, match="download ESP32_GENERIC-.* release, and put it in .*cache"
@@ -61,18 +64,18 @@ def test_the_official_release_is_downloaded_once(online):
 
     text = "[SSL: CERTIFICATE_VERIFY_FAILED] certificate verify failed: unable to get local issuer"
     # This error is common on Macs.
-    online[url] = URLError(ssl.SSLCertVerificationError(1, text))
+    network[url] = URLError(ssl.SSLCertVerificationError(1, text))
     with pytest.raises(ImageError, match="local issuer.*open 'Install Certificates.command'"):
         images.get(ESP32)
 
 
-def test_building_the_images_offline_ends_with_advice(online):
+def test_building_the_images_offline_ends_with_advice(network):
     with pytest.raises(SystemExit, match="go online"):
         firmware.main(["raftnow"])
 
 
-def test_download_succeeds_even_if_the_cache_is_not_writable(online, monkeypatch, tmp_path):
-    online[images.URL + IMAGE.name] = IMAGE.read_bytes()
+def test_download_succeeds_even_if_the_cache_is_not_writable(network, monkeypatch, tmp_path):
+    network[images.URL + IMAGE.name] = IMAGE.read_bytes()
     (tmp_path / "file").touch()
     monkeypatch.setattr(images, "CACHE", tmp_path / "file" / "cache")
 

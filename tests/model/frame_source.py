@@ -23,14 +23,14 @@ class FrameSource:
         header = {"dst": dst, "seq": self.seq[src], "count": self.seq[src]}
         message = make_message(kind, src, term, **(header | fields))
         received = ReceivedFrame(
-            self.now_ms, b"", message, None, 1, -50, b"\2\0\0\0\0\1", False, store
+            self.now_ms, b"", message, ticks_ms=1, rssi=-50, mac=b"\2\0\0\0\0\1", store=store
         )
         observe.frame(self.model, received)
         return message
 
     def status(self, src, values, index, term=1, role=FOLLOWER, **fields):
         store = holding(values)
-        given = {
+        all_fields = {
             "applied_index": index,
             "digest": store.digest(),
             "commit_index": index,
@@ -39,7 +39,7 @@ class FrameSource:
             "store": store.snapshot(),
             **fields,
         }
-        return self.says(src, STATUS, term, FIRST_CLIENT_ID, role=role, **given)
+        return self.says(src, STATUS, term, FIRST_CLIENT_ID, role=role, **all_fields)
 
     def append(self, src, term=1, prev=0, prev_term=0, entries=(), commit=0, **fields):
         return self.says(
@@ -56,4 +56,4 @@ class FrameSource:
 
     def texts(self, kind=None):
         """Return the texts of the model's events: all of them, or those of one `kind`."""
-        return [e.text for e in self.model.events if kind in (None, e.kind)]
+        return [event.text for event in self.model.events if kind in (None, event.kind)]

@@ -6,7 +6,7 @@ from raftnow.host_ui.model.timeline import Live, apply
 from tests.support.random_recording import CLUSTER
 
 
-def straight(items):
+def model_after(items):
     """Return a model that has processed `items` directly."""
     model = Model()
     for item in items:

@@ -19,7 +19,7 @@ WALL_MS = 1_700_000_000_000
 MAC = bytes.fromhex("020000000007")
 
 
-def recording(path, items):
+def write_recording(path, items):
     RecordingWriter(path, [header(cluster_hash(CLUSTER), WALL_MS), *map(pack, items)]).close()
     return str(path)
 
@@ -29,13 +29,13 @@ def items():
     return RandomRecording(6).items(400)
 
 
-def rows(path, items):
-    chunks = export.frames_csv(Recording(recording(path, items)))
+def exported_rows(path, items):
+    chunks = export.frames_csv(Recording(write_recording(path, items)))
     return list(csv.DictReader(b"".join(chunks).decode().splitlines()))
 
 
 def test_each_frame_and_note_has_a_line(tmp_path, items):
-    table = rows(tmp_path / "a.raftlog", items)
+    table = exported_rows(tmp_path / "a.raftlog", items)
     assert len(table) == len(items)
 
     for row, item in zip(table, items, strict=True):
@@ -62,7 +62,7 @@ def test_row_contains_entries_and_timestamps(tmp_path):
     frame.at_ms = 1500
     frame.rssi = -61
     frame.mac = MAC
-    [row] = rows(tmp_path / "a.raftlog", [frame])
+    [row] = exported_rows(tmp_path / "a.raftlog", [frame])
 
     assert row["entries"] == "3:0: 4:1:abcd"
     assert row["mac"] == "02:00:00:00:00:07"
@@ -70,7 +70,7 @@ def test_row_contains_entries_and_timestamps(tmp_path):
 
 
 def test_export_and_replay_commands_print_every_item(tmp_path, items):
-    path = recording(tmp_path / "a.raftlog", items)
+    path = write_recording(tmp_path / "a.raftlog", items)
     assert len(run_cli("export", path).stdout.splitlines()) == 1 + len(items)
 
     lines = run_cli("replay", path, "--plain").stdout.splitlines()

@@ -18,7 +18,7 @@ LINE = {"type": "RequestVote", "node": [4, 255], "term": 7, "rssi": -40, "droppe
 
 
 @pytest.mark.parametrize(
-    "text, holds",
+    "text, is_match",
     [
         ("", True),
         ("type:vote node:4 term>3", True),
@@ -35,8 +35,8 @@ LINE = {"type": "RequestVote", "node": [4, 255], "term": 7, "rssi": -40, "droppe
         ("term:x", False),
     ],
 )
-def test_filter_matches_fields_and_text(text, holds):
-    assert Filter(text, LINE).matches("Hello World", LINE.get) is holds
+def test_filter_matches_fields_and_text(text, is_match):
+    assert Filter(text, LINE).matches("Hello World", LINE.get) is is_match
 
 
 @pytest.mark.parametrize(
@@ -61,10 +61,12 @@ def history():
 
 
 def test_reverse_iteration_yields_each_item_once_in_order(history):
-    back = list(history.before(1800))
+    newest_first = list(history.before(1800))
 
-    assert [number for number, _ in back] == list(range(1800, 0, -1))
-    assert [pack(item) for _, item in reversed(back)] == [pack(item) for item in history.items()]
+    assert [number for number, _ in newest_first] == list(range(1800, 0, -1))
+    assert [pack(item) for _, item in reversed(newest_first)] == [
+        pack(item) for item in history.items()
+    ]
     assert [number for number, _ in history.before(700)][:2] == [700, 699]
 
 
@@ -93,15 +95,15 @@ def test_unknown_hello_state_is_shown_as_a_number():
 
 def test_search_follows_the_playback_position(history):
     filter = Filter("type:append", frames.NAMES)
-    whole = frames.Search(history, filter, most=10_000)
-    whole.go(history.count, lambda: True)
-    wanted = [record[0] for record in whole.found]
-    assert len(wanted) > 100
+    full_search = frames.Search(history, filter, most=10_000)
+    full_search.go(history.count, lambda: True)
+    all_matches = [record[0] for record in full_search.found]
+    assert len(all_matches) > 100
 
     search = frames.Search(history, filter, most=50)
     for number in (900, 905, 1100, 1100, 1500, 1800, 300):
         search.go(number, lambda: True)
-        expected = [n for n in wanted if n <= number][:50]
+        expected = [n for n in all_matches if n <= number][:50]
         assert [record[0] for record in search.found] == expected
 
 
@@ -114,9 +116,9 @@ def test_interrupted_search_resumes(history):
         return next(calls) % 7 != 6
 
     search.go(1800, has_time)
-    first = len(search.found)
+    found_at_first = len(search.found)
     for _ in range(400):
         search.go(1800, has_time)
 
-    assert first < 7
+    assert found_at_first < 7
     assert len(search.found) > 100

@@ -15,16 +15,16 @@ pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("simulated_time")]
 @pytest.mark.parametrize("name", bugs.BUGS)
 def test_bug_in_one_node_is_detected_live_and_in_the_recording(name, tmp_path):
     record = str(tmp_path / "x.raftlog")
-    with bugs.BrokenDemo(name, file=tmp_path / "cluster.toml") as running:
-        with Watch(running.cluster, record) as watching:
+    with bugs.BrokenDemo(name, file=tmp_path / "cluster.toml") as demo:
+        with Watch(demo.cluster, record) as watching:
             end = time.monotonic() + 60
             while not watching.live.model.alarms and time.monotonic() < end:
                 watching.poll()
                 time.sleep(POLL_S)
             alarms = watching.live.model.checker.alarms
-            happened = [event.text for event in watching.live.model.events]
+            event_texts = [event.text for event in watching.live.model.events]
 
-    assert alarms, "\n".join(happened[-60:])
+    assert alarms, "\n".join(event_texts[-60:])
     assert alarms[0].property == bugs.BUGS[name].property
     assert load_history(record).model.checker.alarms == alarms
 

@@ -28,38 +28,40 @@ def appended(log, prev, entries):
 def test_observed_log_never_contradicts_the_real_log(seed):
     """Even when some segments are missed, no wrong term is inferred."""
     rng = Rng(seed)
-    node = []
-    known = None
-    leader = []
+    real_log = []
+    observed = None
+    leader_log = []
     term = 0
 
     for _ in range(60):
         # A new leader has the node's log, or a prefix of that log.
         if rng.one_in(6) or not term:
             term += 1 + rng.below(2)
-            leader = node[: rng.below(len(node) + 1)] if rng.one_in(2) else list(node)
-        leader += [term] * rng.below(4)
+            leader_log = (
+                real_log[: rng.below(len(real_log) + 1)] if rng.one_in(2) else list(real_log)
+            )
+        leader_log += [term] * rng.below(4)
 
         # The leader sends a segment that begins where the two logs still match.
-        prev = rng.below(min(len(leader), len(node)) + 1)
-        while prev and node[prev - 1] != leader[prev - 1]:
+        prev = rng.below(min(len(leader_log), len(real_log)) + 1)
+        while prev and real_log[prev - 1] != leader_log[prev - 1]:
             prev -= 1
-        segment = leader[prev : prev + rng.below(5)]
-        node = appended(node, prev, segment)
+        segment = leader_log[prev : prev + rng.below(5)]
+        real_log = appended(real_log, prev, segment)
 
         if rng.one_in(4):
             # The observer misses this frame.
             continue
-        prev_term = leader[prev - 1] if prev else 0
+        prev_term = leader_log[prev - 1] if prev else 0
         received = ObservedLog.segment(prev, prev_term, segment)
-        known = received if known is None else known.with_segment(received)
+        observed = received if observed is None else observed.with_segment(received)
         for index in range(max(1, prev), prev + len(segment) + 1):
-            assert known.term_at(index) == node[index - 1]
+            assert observed.term_at(index) == real_log[index - 1]
 
         if rng.one_in(3):
-            known = known.ending(len(node), node[-1] if node else 0)
-            assert known.last == len(node)
-            assert all(known.term_at(at) in (None, term) for at, term in enumerate(node, 1))
+            observed = observed.ending(len(real_log), real_log[-1] if real_log else 0)
+            assert observed.last == len(real_log)
+            assert all(observed.term_at(at) in (None, term) for at, term in enumerate(real_log, 1))
 
 
 def test_a_gap_within_a_term_is_filled():

@@ -37,18 +37,18 @@ def test_live_player_shows_the_newest_state(player, live, items):
 def test_playback_resumes_where_it_was_paused(player, live, items):
     player.advance(0)
     player.toggle()
-    held_ms = player.at_ms
+    paused_ms = player.at_ms
     before = state(player.model)
     play(live, items[1000:])
     for clock_ms in (500, 1000):
         player.advance(clock_ms)
     assert not player.live
-    assert player.at_ms == held_ms
+    assert player.at_ms == paused_ms
     assert state(player.model) == before
 
     player.toggle()
     player.advance(1200)
-    assert player.at_ms == held_ms + 200
+    assert player.at_ms == paused_ms + 200
 
     player.advance(10**9)
     assert player.live
@@ -93,7 +93,7 @@ def test_fractions_of_a_ms_add_up(player, live):
     assert player.at_ms == pytest.approx(begin_ms + 10, abs=0.001)
 
 
-def test_steps_and_jumps_pause(player, live, items):
+def test_stepping_and_jumping_to_an_event_pause_playback(player, live, items):
     player.step(-1)
     assert not player.live
     assert not player.playing

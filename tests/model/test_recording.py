@@ -24,7 +24,7 @@ from raftnow.host_ui.model.timeline import apply, load_history
 from raftnow.host_ui.watch import watch
 from raftnow.raft.wire import FIELDS, HEADER_FIELDS
 from rigs.fuzz import campaign, runs
-from tests.model.playback import live_after, play, straight
+from tests.model.playback import live_after, model_after, play
 from tests.support.demo_cluster import DemoCluster
 from tests.support.random_recording import CLUSTER, RandomRecording, state
 
@@ -46,50 +46,50 @@ def file(tmp_path, items):
 
 
 def test_random_recording_covers_all_event_kinds(items):
-    model = straight(items)
+    model = model_after(items)
 
     kinds = {event.kind for event in model.events}
     assert {"role", "election", "commit", "reboot", "silent", "back", "alarm", "note"} <= kinds
-    assert any(b.store and b.store.values for b in model.nodes.values())
+    assert any(node.store and node.store.values for node in model.nodes.values())
     assert len({item.reason for item in items if isinstance(item, ReceivedFrame)}) > 3
 
 
 def test_state_does_not_depend_on_tick_frequency(items):
     model = Model()
-    often = Model()
+    ticked_model = Model()
     now_ms = items[0].at_ms
 
     for item in items:
         for at_ms in range(now_ms, item.at_ms, 70):
-            often.tick(at_ms)
+            ticked_model.tick(at_ms)
         now_ms = item.at_ms
         apply(model, item)
-        apply(often, item)
+        apply(ticked_model, item)
 
     assert any(event.kind == "silent" for event in model.events)
-    assert state(often) == state(model)
+    assert state(ticked_model) == state(model)
 
 
 def test_recording_round_trips(file, items):
     assert file.stat().st_mode & 0o777 == 0o600, "only its owner may read it"
     recording = Recording(file)
-    back = list(recording.items())
+    loaded_items = list(recording.items())
     assert (recording.cluster, recording.wall_ms) == (HASH, 77)
-    assert len(back) == len(items)
+    assert len(loaded_items) == len(items)
 
-    for one, other in zip(items, back, strict=True):
-        assert type(one) is type(other)
-        assert one.at_ms == other.at_ms
-        if isinstance(one, Note):
-            assert one == other
+    for original, loaded in zip(items, loaded_items, strict=True):
+        assert type(original) is type(loaded)
+        assert original.at_ms == loaded.at_ms
+        if isinstance(original, Note):
+            assert original == loaded
             continue
         for name in ("frame", "reason", "rssi", "mac", "ours", "store"):
-            assert getattr(one, name) == getattr(other, name), name
-        if one.message is not None:
-            for name, *_ in (*HEADER_FIELDS[3:], *FIELDS[one.message.type]):
-                assert getattr(one.message, name) == getattr(other.message, name), name
-            assert one.message.entries == other.message.entries
-    assert state(load_history(file).model) == state(straight(items))
+            assert getattr(original, name) == getattr(loaded, name), name
+        if original.message is not None:
+            for name, *_ in (*HEADER_FIELDS[3:], *FIELDS[original.message.type]):
+                assert getattr(original.message, name) == getattr(loaded.message, name), name
+            assert original.message.entries == loaded.message.entries
+    assert state(load_history(file).model) == state(model_after(items))
 
 
 @pytest.mark.costly
@@ -100,7 +100,7 @@ def test_live_recording_includes_earlier_and_later_items(tmp_path, items):
     writer.close()
     history = load_history(writer.path)
 
-    assert state(history.model) == state(straight(items)) == state(live.model)
+    assert state(history.model) == state(model_after(items)) == state(live.model)
     assert history.wall_ms == live.wall_ms
     assert history.count == live.count
 
@@ -112,26 +112,34 @@ def test_corruption_loses_only_the_affected_lines(items, tmp_path):
     path = tmp_path / "damaged.raftlog"
     for cut in range(len(HEADER), len(whole), 97):
         path.write_bytes(whole[:cut])
-        assert load_history(path).count == whole[: cut + 1].count(b"\n") - 1
+        # A line that lacks only its newline is complete. The header line is not an item.
+        complete_lines = whole[: cut + 1].count(b"\n")
+        assert load_history(path).count == complete_lines - 1
+
+        # A corrupt byte loses its line, or two lines if it replaces the newline between them.
         path.write_bytes(whole[:cut] + b"\xff" + whole[cut + 1 :])
         assert len(items[:40]) - 2 <= load_history(path).count < len(items[:40])
 
 
-odd = st.recursive(
+json_values = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=9),
     lambda inner: st.lists(inner, max_size=3) | st.dictionaries(st.text(), inner, max_size=3),
     max_leaves=4,
 )
-GOOD = [json.loads(pack(item)) for item in RandomRecording(1).items(60)]
+VALID_LINES = [json.loads(pack(item)) for item in RandomRecording(1).items(60)]
 
 
 @settings(max_examples=150, deadline=None)
-@given(st.sampled_from(GOOD), st.sampled_from(("at_ms", "frame", "mac", "text", "x")), odd)
+@given(
+    st.sampled_from(VALID_LINES),
+    st.sampled_from(("at_ms", "frame", "mac", "text", "x")),
+    json_values,
+)
 @pytest.mark.slow
-def test_arbitrary_line_content_does_not_crash(good, name, value):
-    line = json.dumps(good | {name: value}).encode() + b"\n"
+def test_arbitrary_line_content_does_not_crash(valid_line, name, value):
+    line = json.dumps(valid_line | {name: value}).encode() + b"\n"
     with contextlib.suppress(ValueError):
-        straight([Unpacker(HASH).unpack(line)])
+        model_after([Unpacker(HASH).unpack(line)])
 
 
 @pytest.mark.parametrize(
@@ -218,13 +226,13 @@ def test_recording_does_not_change_a_run_of_the_simulator(tmp_path, monkeypatch)
     assert history.last_ms / 1000 == pytest.approx(recorded["virtual_seconds"], abs=1)
     assert history.model.alarms == 0
     assert history.model.leader() is not None
-    elected = [e for e in history.events if e.kind == "role"]
+    elected = [event for event in history.events if event.kind == "role"]
     assert 0 < len(elected) <= recorded["elections"]
 
-    def broken(world):
+    def raise_violation(world):
         raise world.violation("a property", "facts")
 
-    monkeypatch.setattr(runs, "settle", broken)
+    monkeypatch.setattr(runs, "settle", raise_violation)
     assert not campaign.run(1, 3, 1, record=tmp_path / "broken.raftlog")["ok"]
 
     events = load_history(tmp_path / "broken.raftlog").events

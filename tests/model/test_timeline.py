@@ -9,12 +9,12 @@ from raftnow.host_ui.model.events import SILENT
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.recording import RecordingWriter
 from raftnow.host_ui.model.timeline import Cursor, Live, apply, load_history
-from tests.model.playback import live_after, play, straight
+from tests.model.playback import live_after, model_after, play
 from tests.support.random_recording import CLUSTER, RandomRecording, state
 
 
 @pytest.fixture(autouse=True)
-def many_copies(monkeypatch):
+def frequent_checkpoints(monkeypatch):
     """Checkpoint as often as a long history would, although there are few items."""
     monkeypatch.setattr(timeline, "CHECKPOINT_EVERY", 20)
     monkeypatch.setattr(timeline, "CHECKPOINTS_MAX", 15)
@@ -37,9 +37,9 @@ def replay(tmp_path, live):
     return load_history(path)
 
 
-def at(items, at_ms):
+def model_at(items, at_ms):
     """Build the model at `at_ms` directly from all earlier items."""
-    model = straight([item for item in items if item.at_ms <= at_ms])
+    model = model_after([item for item in items if item.at_ms <= at_ms])
     model.tick(at_ms)
     return model
 
@@ -48,33 +48,33 @@ def at(items, at_ms):
 @pytest.mark.costly(fast_cases=1)
 def test_cursor_rebuilds_the_state_at_any_time(request, items, kind):
     history = request.getfixturevalue(kind)
-    moments = random.Random(1)
+    rng = random.Random(1)
     cursor = Cursor(history)
     span = items[0].at_ms, items[-1].at_ms
-    wanted = [moments.randrange(*span) for _ in range(10)]
-    wanted += [items[n].at_ms for n in (0, 499, 500, 501, 899)]
-    for at_ms in wanted:
+    times_ms = [rng.randrange(*span) for _ in range(10)]
+    times_ms += [items[n].at_ms for n in (0, 499, 500, 501, 899)]
+    for at_ms in times_ms:
         cursor.go(at_ms)
         assert cursor.at_ms == at_ms
-        assert state(cursor.model) == state(at(items, at_ms))
+        assert state(cursor.model) == state(model_at(items, at_ms))
 
-    assert state(history.model) == state(straight(items))
+    assert state(history.model) == state(model_after(items))
 
 
 def test_cursor_steps_forward_and_back(live, items):
     cursor = Cursor(live)
     model = Model()
-    hashes = [state(model)]
+    states = [state(model)]
     for number, item in enumerate(items[:60], 1):
         apply(model, item)
-        hashes.append(state(model))
+        states.append(state(model))
         cursor.step(1)
         assert (cursor.number, cursor.at_ms) == (number, item.at_ms)
-        assert state(cursor.model) == hashes[-1]
+        assert state(cursor.model) == states[-1]
 
     for number in (59, 58, 41, 40, 39, 0):
         cursor.step(number - cursor.number)
-        assert (cursor.number, state(cursor.model)) == (number, hashes[number])
+        assert (cursor.number, state(cursor.model)) == (number, states[number])
 
     cursor.step(-5)
     assert cursor.number == 0
@@ -95,7 +95,7 @@ def test_step_back_undoes_silence(live, items):
     assert any(node.silent for node in cursor.model.nodes.values())
 
     cursor.step(-1)
-    assert state(cursor.model) == state(straight(items[: gap - 1]))
+    assert state(cursor.model) == state(model_after(items[: gap - 1]))
 
 
 def test_cursor_is_unaffected_by_new_live_items(items):
@@ -107,7 +107,7 @@ def test_cursor_is_unaffected_by_new_live_items(items):
     assert state(cursor.model) == before
 
     cursor.go(live.last_ms)
-    assert state(cursor.model) == state(live.model) == state(straight(items))
+    assert state(cursor.model) == state(live.model) == state(model_after(items))
 
 
 def test_cursor_skips_evicted_items(items):
@@ -122,7 +122,7 @@ def test_cursor_skips_evicted_items(items):
 
     cursor.go(0)
     assert cursor.at_ms == live.first_ms
-    assert state(cursor.model) == state(at(items, live.first_ms))
+    assert state(cursor.model) == state(model_at(items, live.first_ms))
     assert live.events[0].at_ms >= live.first_ms
 
 
@@ -147,19 +147,19 @@ def test_memory_is_bounded(monkeypatch, keep_ms):
 def test_events_are_found_in_both_directions(live):
     events = list(live.events)
     times = sorted({event.at_ms for event in events})
-    found = []
+    forward = []
     at_ms = 0
     while event := live.next_event(at_ms):
-        found.append(event.at_ms)
+        forward.append(event.at_ms)
         at_ms = event.at_ms
-    assert found == times
-    assert len(found) > 30
+    assert forward == times
+    assert len(forward) > 30
 
-    back = []
+    backward = []
     while event := live.next_event(at_ms, back=True):
-        back.append(event.at_ms)
+        backward.append(event.at_ms)
         at_ms = event.at_ms
-    assert back == found[-2::-1]
+    assert backward == list(reversed(forward[:-1]))
     assert live.next_event(0) is events[0]
     assert live.next_event(live.last_ms + 1) is None
 

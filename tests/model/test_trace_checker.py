@@ -33,13 +33,13 @@ from tests.support.random_recording import CLUSTER
 
 
 def votes(src, term, candidate, **fields):
-    given = {"dst": candidate, "dst_incarnation": 1, "flags": GRANTED}
-    return src, VOTE, term, {**given, **fields}
+    defaults = {"dst": candidate, "dst_incarnation": 1, "flags": GRANTED}
+    return src, VOTE, term, {**defaults, **fields}
 
 
 def status(src, term, index=0, **fields):
-    given = {"dst": CLIENT_ID, "applied_index": index, "digest": index, "commit_index": index}
-    return src, STATUS, term, {**given, "role": FOLLOWER, **fields}
+    defaults = {"dst": CLIENT_ID, "applied_index": index, "digest": index, "commit_index": index}
+    return src, STATUS, term, {**defaults, "role": FOLLOWER, **fields}
 
 
 CONFIRM = (1, RESULT, 3, {"dst": CLIENT_ID, "code": COMMITTED, "index": 5, "entry_term": 3})
@@ -48,6 +48,7 @@ SET = (3, COMMAND, b"set it to 1")
 OTHER = (3, COMMAND, b"set it to 2")
 
 # {case: (invariant, frames of which the last one violates it, frames that nearly do)}
+# `appends` takes the sender, term, previous index, previous term, entries, commit index.
 CASES = {
     "two leaders": (
         trace_checker.ELECTION,
@@ -164,17 +165,17 @@ CASES = {
 }
 
 
-def taken(received):
+def check_frames(received):
     """Check the frames with a new checker. Return it, and the alarms of each frame."""
     checker = TraceChecker()
-    return checker, [list(checker.take(one)) for one in received]
+    return checker, [list(checker.take(frame)) for frame in received]
 
 
 @pytest.mark.parametrize("case", CASES)
 def test_violation_raises_an_alarm_immediately(case):
     name, breaking, _ = CASES[case]
 
-    checker, alarms = taken(FrameSequence(breaking).received)
+    checker, alarms = check_frames(FrameSequence(breaking).received)
 
     assert not any(alarms[:-1])
     assert [alarm.property for alarm in alarms[-1]] == [name]
@@ -189,7 +190,7 @@ def test_violation_raises_an_alarm_immediately(case):
 def test_near_violation_raises_no_alarm(case):
     _, _, nearly_breaking = CASES[case]
 
-    _, alarms = taken(FrameSequence(nearly_breaking).received)
+    _, alarms = check_frames(FrameSequence(nearly_breaking).received)
 
     assert not any(alarms)
 
@@ -207,7 +208,7 @@ def test_simulator_uses_the_same_invariant_names():
 def test_replayed_frames_raise_no_alarm():
     case = FrameSequence([appends(1, 3, 0, 0, [3], 1), votes(3, 4, 2), appends(2, 4, 1, 3, [4], 1)])
 
-    _, alarms = taken(case.received * 2)
+    _, alarms = check_frames(case.received * 2)
 
     assert not any(alarms)
 
@@ -239,7 +240,7 @@ def test_faults_alone_cause_no_alarm(seed, timing, until_ms):
 
 @pytest.mark.parametrize("case", ("two leaders", "an old read"))
 def test_a_recording_is_checked_when_it_is_opened(case, tmp_path):
-    """The exit code is 1, with both sides of the contradiction, or else 0."""
+    """`raftnow check` exits with 1 if the recording violates an invariant, and else with 0."""
     name, breaking, near = CASES[case]
     for frames, code in ((breaking, 1), (near, 0)):
         path = tmp_path / (f"{code}.raftlog")
@@ -248,7 +249,9 @@ def test_a_recording_is_checked_when_it_is_opened(case, tmp_path):
         live.record(path).close()
         result = run_cli("check", path)
         assert result.exit_code == code, result.output
-        assert (f"✘ {name}: node " in result.stdout) == (f"✔ {name} " not in result.stdout)
+        is_shown_violated = f"✘ {name}: node " in result.stdout
+        is_shown_intact = f"✔ {name} " in result.stdout
+        assert is_shown_violated != is_shown_intact
 
 
 def test_entries_that_contradict_each_other_are_shown_as_text():
@@ -256,7 +259,7 @@ def test_entries_that_contradict_each_other_are_shown_as_text():
     one, other = (set_command("lamp", value) for value in ("on", "off"))
     case = [appends(1, 3, 0, 0, [(3, COMMAND, one)]), appends(2, 3, 0, 0, [(3, COMMAND, other)])]
 
-    _, alarms = taken(FrameSequence(case).received)
+    _, alarms = check_frames(FrameSequence(case).received)
 
     alarm = next(alarm for alarm in alarms[-1] if alarm.property == trace_checker.MATCHING)
     assert 'set "lamp" to "on" (' in alarm.one.text

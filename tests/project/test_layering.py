@@ -31,7 +31,7 @@ FIRMWARE_ONLY = {
     "uctypes",
     "vfs",
 }
-CHIP = BUILT_INS | FIRMWARE_ONLY | FOR_TYPE_CHECKERS
+ALLOWED_IN_FIRMWARE = BUILT_INS | FIRMWARE_ONLY | FOR_TYPE_CHECKERS
 BOARD_FILES = [ROOT / "boot.py"] + sorted(
     path
     for folder in FOLDERS
@@ -64,7 +64,7 @@ def foreign_imports(text: str, allowed: set[str]) -> set[str]:
 
 @pytest.mark.parametrize("path", BOARD_FILES, ids=lambda path: str(path.relative_to(ROOT)))
 def test_board_code_imports_only_what_a_board_has(path):
-    allowed = BUILT_INS if path.parent.name == "raft" else CHIP
+    allowed = BUILT_INS if path.parent.name == "raft" else ALLOWED_IN_FIRMWARE
     assert foreign_imports(path.read_text(), allowed) == set()
 
 
@@ -80,7 +80,7 @@ def test_board_modules_have_no_import_cycle():
 
 @pytest.mark.parametrize("module", ["interfaces", "raw_node"])
 @pytest.mark.costly(fast_cases=1)
-def test_boards_neither_have_nor_import_the_interfaces_or_the_library(module):
+def test_host_only_modules_of_the_core_are_neither_frozen_nor_imported_by_board_code(module):
     assert "/raftnow/raft/core.py" in firmware_files()
     assert f"/raftnow/raft/{module}.py" not in firmware_files()
     for path in BOARD_FILES:

@@ -37,20 +37,22 @@ importlib.import_module(sys.argv[1])
 """
 
 
-def python(*arguments: str, cwd=ROOT) -> str:
+def run_python(*arguments: str, cwd=ROOT) -> str:
     done = subprocess.run([sys.executable, *arguments], cwd=cwd, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
 
-def locked(name: str) -> set[str]:
+def pinned_packages(name: str) -> set[str]:
     """Return the packages that requirements/`name`.txt pins with a hash."""
     text = (ROOT / "requirements" / (name + ".txt")).read_text()
     return set(re.findall(r"^([\w.-]+)==.*\n +--hash=", text, re.M))
 
 
 def test_core_imports_nothing_from_the_other_packages():
-    modules = python("-c", "import sys; from raftnow.raft import *; print(*sys.modules)").split()
+    modules = run_python(
+        "-c", "import sys; from raftnow.raft import *; print(*sys.modules)"
+    ).split()
     ours = {name.split(".")[1] for name in modules if name.startswith("raftnow.")}
 
     assert ours == {"raft"}
@@ -66,13 +68,13 @@ def test_clone_without_symbolic_links_can_be_imported(tmp_path):
     shutil.copytree(ROOT / "raft", tmp_path / "raft")
 
     code = "import raftnow.raft.core as core; print(core.__file__)"
-    assert python("-c", code, cwd=tmp_path).strip() == str(tmp_path / "raft" / "core.py")
+    assert run_python("-c", code, cwd=tmp_path).strip() == str(tmp_path / "raft" / "core.py")
 
 
 @pytest.mark.parametrize("name", DECLARED)
 def test_lock_file_pins_every_declared_dependency(name):
     declared = {canonicalize_name(Requirement(line).name) for line in DECLARED[name]}
-    assert declared - locked(name) == set(), "run 'make lock'"
+    assert declared - pinned_packages(name) == set(), "run 'make lock'"
 
 
 @pytest.mark.slow
@@ -83,7 +85,7 @@ def test_make_target_installs_everything_that_its_command_imports(target):
     recipe = subprocess.check_output(command, cwd=ROOT, text=True)
     installed = {"raftnow"}
     for name in re.findall(r"requirements/(\w+)\.txt", recipe):
-        installed |= locked(name)
+        installed |= pinned_packages(name)
     missing = [
         module
         for module, packages in metadata.packages_distributions().items()
@@ -92,7 +94,7 @@ def test_make_target_installs_everything_that_its_command_imports(target):
 
     # None of these targets installs the site generator, so this shows that `missing` is filled.
     assert "zensical" in missing
-    python("-c", IMPORT_WITHOUT, IMPORTS[target], *missing)
+    run_python("-c", IMPORT_WITHOUT, IMPORTS[target], *missing)
 
 
 def write_program(path, commands: str) -> None:

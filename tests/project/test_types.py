@@ -35,7 +35,8 @@ time.monotonic()
 
 
 def assert_marked_lines_are_found(clone, config, folders, source):
-    """Check a copy of the repository's layout that has `source` in each of `folders`."""
+    """Type-check `source` in each of `folders`. Exactly the lines marked "# error" must fail."""
+    # Give `clone` the layout of the repository.
     for link in (ROOT / "raftnow").iterdir():
         if link.is_symlink():
             (clone / link.name).mkdir(exist_ok=True)
@@ -53,12 +54,14 @@ def assert_marked_lines_are_found(clone, config, folders, source):
     command = [sys.executable, "-m", "basedpyright", "--project", clone / config, "--outputjson"]
     report = json.loads(subprocess.run(command, capture_output=True, text=True).stdout)
 
-    found = set()
+    reported = set()
     for diagnostic in report["generalDiagnostics"]:
         if diagnostic["file"].endswith("wrong.py"):
-            found.add((diagnostic["file"], diagnostic["range"]["start"]["line"]))
+            reported.add((diagnostic["file"], diagnostic["range"]["start"]["line"]))
     marked = [number for number, line in enumerate(source.split("\n")) if line.endswith("# error")]
-    assert found == {(str(clone / one / "wrong.py"), line) for one in folders for line in marked}
+    assert reported == {
+        (str(clone / folder / "wrong.py"), line) for folder in folders for line in marked
+    }
 
 
 def test_board_code_is_checked_against_micropython(tmp_path):

@@ -26,7 +26,7 @@ def test_correct_firmware_passes_reproducibly(profile, only, seed):
     assert campaign.run(seed, 3, 10, only=only, profile=profile)["hash"] == result["hash"]
 
 
-def test_events_that_are_counted_by_repeating_an_add_are_detected(monkeypatch):
+def test_double_counting_by_a_retried_add_is_detected(monkeypatch):
     recipe = expiry_runs.recipe()
     naive = {"count_event": lambda cluster, key: recipe["retry"](cluster.add, key)}
     monkeypatch.setattr(expiry_runs, "recipe", lambda: recipe | naive)

@@ -20,17 +20,17 @@ def run(budget, **options):
 
 def states_of(budget, steps):
     """Yield (StateSpace, state) along a random walk of `steps` steps."""
-    explored = StateSpace(budget)
-    state = load(explored.initial())
-    dice = Random(1)
+    space = StateSpace(budget)
+    state = load(space.initial())
+    rng = Random(1)
     for _ in range(steps):
-        actions = explored.actions(state)
+        actions = space.actions(state)
         deliveries = [action for action in actions if action[0] == "deliver"]
-        prefers_delivery = deliveries and dice.random() < 0.9
-        action = dice.choice(deliveries if prefers_delivery else actions)
-        successor = explored.successors(state, action)[0][1]
+        prefers_delivery = deliveries and rng.random() < 0.9
+        action = rng.choice(deliveries if prefers_delivery else actions)
+        _, successor = space.successors(state, action)[0]
         state = load(dump(successor))
-        yield explored, state
+        yield space, state
 
 
 @pytest.mark.costly
@@ -39,11 +39,11 @@ def test_packed_state_captures_the_entire_core():
     budget = dict.fromkeys(model.KINDS, 200)
     roles = set()
 
-    for explored, state in states_of(budget, 400):
+    for space, state in states_of(budget, 400):
         fresh = StateSpace(budget)
-        explored.check_progress(state)
+        space.check_progress(state)
         for action in fresh.actions(state):
-            assert explored.successors(state, action) == fresh.successors(state, action), action
+            assert space.successors(state, action) == fresh.successors(state, action), action
         for raft, (packed, durable) in zip(fresh.cores.values(), state[0], strict=True):
             model.unpack(raft, packed, durable)
             assert model.pack(raft) == packed
@@ -83,7 +83,7 @@ def test_a_forgotten_vote_is_found_with_its_path(monkeypatch):
     assert len(path) <= 12
 
 
-def caught(what, budget, **options):
+def assert_violation_is_found(what, budget, **options):
     """Assert that an exploration finds a violation whose text contains `what`."""
     result = run(budget, **options)
     assert not result["ok"], result
@@ -92,13 +92,13 @@ def caught(what, budget, **options):
 
 @pytest.mark.real_time
 @pytest.mark.costly
-def test_caught_voting_twice(monkeypatch):
+def test_voting_twice_is_found(monkeypatch):
     inject("a node votes twice in one term", monkeypatch)
-    caught("election safety", {"timeout": 2})
+    assert_violation_is_found("election safety", {"timeout": 2})
 
 
 @pytest.mark.slow
-def test_caught_deleting_without_a_conflict(monkeypatch):
+def test_truncation_without_a_conflict_is_found(monkeypatch):
     inject("the log is truncated without a conflict", monkeypatch)
     budget = {"timeout": 1, "propose": 2, "duplicate": 1}
 
@@ -108,12 +108,12 @@ def test_caught_deleting_without_a_conflict(monkeypatch):
 
 
 @pytest.mark.real_time
-def test_caught_a_follower_that_is_never_brought_up_to_date(monkeypatch):
+def test_follower_that_is_never_brought_up_to_date_is_found(monkeypatch):
     inject("a leader ignores a valid rejection", monkeypatch)
-    caught("progress: leader 1 does not bring node", {"timeout": 1})
+    assert_violation_is_found("progress: leader 1 does not bring node", {"timeout": 1})
 
 
-def logs():
+def all_short_logs():
     """Yield every log with terms 1 to 3 and up to five entries after the first."""
     first = (1, CONFIGURATION, StateSpace({}).cores[1].configuration.encode())
     for count in range(6):
@@ -121,29 +121,29 @@ def logs():
             yield first, *[(term, COMMAND, b"") for term in terms]
 
 
-def match(one, other):
+def satisfy_log_matching(one, other):
     """Return True if two logs satisfy the log matching property (§5.3)."""
-    equal = [a[0] == b[0] for a, b in zip(one, other, strict=False)]
+    terms_equal = [a[0] == b[0] for a, b in zip(one, other, strict=False)]
     # Once the terms have differed at one index, they must differ at all later ones.
-    return equal == sorted(equal, reverse=True)
+    return terms_equal == sorted(terms_equal, reverse=True)
 
 
-@pytest.mark.parametrize("free", [12, APPEND_DATA_MAX], ids=["small frames", "frames"])
+@pytest.mark.parametrize("frame_capacity", [12, APPEND_DATA_MAX], ids=["small frames", "frames"])
 @pytest.mark.slow
-def test_a_leader_brings_any_log_up_to_date(monkeypatch, free):
+def test_a_leader_brings_any_log_up_to_date(monkeypatch, frame_capacity):
     """With small frames a retransmission takes several, and only the last requests an ack."""
-    monkeypatch.setattr(replication, "APPEND_DATA_MAX", free)
-    explored = StateSpace({})
-    leader = explored.cores[1]
-    follower = explored.cores[2]
-    for one, other in product(logs(), repeat=2):
-        if match(one, other):
+    monkeypatch.setattr(replication, "APPEND_DATA_MAX", frame_capacity)
+    space = StateSpace({})
+    leader = space.cores[1]
+    follower = space.cores[2]
+    for leader_log, follower_log in product(all_short_logs(), repeat=2):
+        if satisfy_log_matching(leader_log, follower_log):
             nodes = []
-            for raft, term, log in ((leader, 3, one), (follower, 3, other)):
+            for raft, term, log in ((leader, 3, leader_log), (follower, 3, follower_log)):
                 durable = term, NOBODY, log
                 model.unpack(raft, model._BLANK, durable)
                 if raft is leader:
                     raft.become_candidate()
                     raft.become_leader()
                 nodes.append((model.pack(raft), (raft.term, NOBODY, model._entries(raft))))
-            explored.check_progress((tuple(nodes),))
+            space.check_progress((tuple(nodes),))

@@ -15,15 +15,15 @@ from rigs.fuzz.household.house import Board
 from rigs.fuzz.shrink import shrink
 
 
-def played(only, seed=1, seconds=5):
+def play_household(only, seed=1, seconds=5):
     """Play a household run that is limited to the names in `only`, and return its result."""
     return campaign.run(seed, 1, seconds, only=only, profile="household")
 
 
 @pytest.mark.slow
 def test_run_is_reproducible():
-    first = played("locks,add,rotate,push_app", seconds=15)
-    again = played("locks,add,rotate,push_app", seconds=15)
+    first = play_household("locks,add,rotate,push_app", seconds=15)
+    again = play_household("locks,add,rotate,push_app", seconds=15)
 
     assert first["ok"]
     assert (first["hash"], first["diary"]) == (again["hash"], again["diary"])
@@ -39,27 +39,31 @@ def test_rejected_command_with_an_effect_is_detected_and_shrunk(monkeypatch):
     monkeypatch.setattr(run, "FAULTS", ["router"])
     monkeypatch.setattr(run, "ACTIONS", ["back_up"])
     for seed in range(20):
-        found = played("", seed, 15)
-        if not found["ok"]:
+        result = play_household("", seed, 15)
+        if not result["ok"]:
             break
-    assert found["violation"]["property"] == "rejected command"
+    assert result["violation"]["property"] == "rejected command"
 
     house, command, failure, _, replay = shrink(seed, 1, 15, profile="household").splitlines()
     assert house.endswith("features: none")
     assert "raftnow backup" in command
-    assert played(replay.partition("ONLY=")[2], seed, 15)["diary"] == [house, command, failure]
+    assert play_household(replay.partition("ONLY=")[2], seed, 15)["diary"] == [
+        house,
+        command,
+        failure,
+    ]
 
 
 @pytest.mark.slow
 def test_command_that_deletes_files_unasked_is_detected(monkeypatch):
     monkeypatch.setattr(flash.Flasher, "confirm_deletion", lambda *_: None)
-    assert played("spare,lock_out")["violation"]["property"] == "data loss"
+    assert play_household("spare,lock_out")["violation"]["property"] == "data loss"
 
 
 @pytest.mark.slow
 def test_node_that_never_tries_other_channels_is_detected(monkeypatch):
     monkeypatch.setitem(run.SHORT_TIMERS, station, {"_HOME_PROBES": 1 << 29})
-    results = (played("gateway,router", seed) for seed in range(1, 20))
+    results = (play_household("gateway,router", seed) for seed in range(1, 20))
 
     violation = next(result["violation"] for result in results if not result["ok"])
     assert "a change from the broker" in violation["facts"]

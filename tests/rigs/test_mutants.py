@@ -11,7 +11,7 @@ HEAD = """== %s
 source: here
 killers: %s
 """
-COUNTED = """in commit_if_majority
+COMMITS_OLD_TERMS = """in commit_if_majority
 - self.log.term_at(index) != self.term
 + False
 """
@@ -21,14 +21,14 @@ ENDLESS = SORT + "+ while matched:\n+     matched.sort()\n"
 
 
 @pytest.fixture
-def given(monkeypatch, tmp_path):
+def set_catalogue(monkeypatch, tmp_path):
     """Return a function that replaces the catalogue with the given text."""
 
-    def give(text):
+    def write_catalogue(text):
         (tmp_path / "catalogue.txt").write_text(text)
         monkeypatch.setattr(campaign, "CATALOGUES", [tmp_path / "catalogue.txt"])
 
-    return give
+    return write_catalogue
 
 
 def run_mutants(only=""):
@@ -45,16 +45,22 @@ def test_each_mutant_applies_and_its_killers_exist(mutant):
 
 
 @pytest.mark.parametrize("killer", ["nothing", "test_nothing", "fuzz nothing (store)"])
-def test_unknown_killer_is_an_error_and_no_kill(killer):
+def test_unknown_killer_raises_instead_of_counting_as_a_kill(killer):
     with pytest.raises(LookupError):
         Killer.parse(killer).run()
 
 
 @pytest.mark.real_time
 @pytest.mark.costly
-def test_mutant_survives_unless_every_killer_detects_it(given):
+def test_mutant_survives_unless_every_killer_detects_it(set_catalogue):
     killers = "figure_8_not_committed, first_start"
-    given(HEAD % ("counted", killers) + COUNTED + "\n" + HEAD % ("sorted", "first_start") + NEUTRAL)
+    set_catalogue(
+        HEAD % ("counted", killers)
+        + COMMITS_OLD_TERMS
+        + "\n"
+        + HEAD % ("sorted", "first_start")
+        + NEUTRAL
+    )
 
     result, lines = run_mutants("counted")
 
@@ -68,7 +74,7 @@ def test_mutant_survives_unless_every_killer_detects_it(given):
 @pytest.mark.parametrize(
     "killer, change",
     [
-        ("figure_8_not_committed (election safety)", COUNTED),
+        ("figure_8_not_committed (election safety)", COMMITS_OLD_TERMS),
         ("first_start", SORT + "+ renamed.sort()\n"),
         (
             "test_overheard_acks_do_not_commit_an_entry_of_an_older_term",
@@ -77,15 +83,15 @@ def test_mutant_survives_unless_every_killer_detects_it(given):
     ],
     ids=["another property", "unknown name", "unknown attribute"],
 )
-def test_failure_for_another_reason_is_no_kill(given, killer, change):
-    given(HEAD % ("a", killer) + change)
+def test_failure_for_another_reason_is_no_kill(set_catalogue, killer, change):
+    set_catalogue(HEAD % ("a", killer) + change)
     assert run_mutants()[0]["survivors"] == ["a"]
 
 
 @pytest.mark.slow
-def test_mutant_that_hangs_is_killed(given, monkeypatch):
+def test_mutant_that_hangs_is_killed(set_catalogue, monkeypatch):
     monkeypatch.setattr(campaign, "LIMIT_S", 3)
-    given(HEAD % ("endless", "stale_tail") + ENDLESS)
+    set_catalogue(HEAD % ("endless", "stale_tail") + ENDLESS)
 
     result, lines = run_mutants()
 
@@ -94,8 +100,8 @@ def test_mutant_that_hangs_is_killed(given, monkeypatch):
 
 
 @pytest.mark.real_time
-def test_killer_that_fails_on_the_unmodified_core_fails_the_campaign(given, monkeypatch):
-    given(HEAD % ("counted", "stale_tail") + COUNTED)
+def test_killer_that_fails_on_the_unmodified_core_fails_the_campaign(set_catalogue, monkeypatch):
+    set_catalogue(HEAD % ("counted", "stale_tail") + COMMITS_OLD_TERMS)
 
     def tried(work):
         trial = campaign.Trial(work[0])
@@ -112,9 +118,9 @@ def test_killer_that_fails_on_the_unmodified_core_fails_the_campaign(given, monk
 
 
 @pytest.mark.real_time
-def test_hang_of_the_unmodified_core_fails_the_campaign(given, monkeypatch):
+def test_hang_of_the_unmodified_core_fails_the_campaign(set_catalogue, monkeypatch):
     """Such a hang would make each mutant hang too, and so look killed."""
-    given(HEAD % ("counted", "stale_tail") + COUNTED)
+    set_catalogue(HEAD % ("counted", "stale_tail") + COMMITS_OLD_TERMS)
     monkeypatch.setattr(campaign, "_tried", lambda work: campaign.Trial(work[0], hangs=True))
 
     result, lines = run_mutants()
@@ -123,7 +129,7 @@ def test_hang_of_the_unmodified_core_fails_the_campaign(given, monkeypatch):
     assert lines[0] == "the real core: hangs"
 
 
-MOVED = """
+SAMPLE_SOURCE = """
 class Log:
     def cut(self, index):
         if index:
@@ -136,12 +142,12 @@ class Log:
 
 
 @pytest.fixture
-def mutated(given, monkeypatch):
-    """Return a function that applies changes to MOVED."""
-    monkeypatch.setattr(mutants, "_sources", lambda: {"firmware/new/place.py": MOVED})
+def mutated(set_catalogue, monkeypatch):
+    """Return a function that applies changes to SAMPLE_SOURCE."""
+    monkeypatch.setattr(mutants, "_sources", lambda: {"firmware/new/place.py": SAMPLE_SOURCE})
 
     def mutate(changes):
-        given(HEAD % ("a", "first_start") + changes)
+        set_catalogue(HEAD % ("a", "first_start") + changes)
         return catalogue()[0].texts()["firmware/new/place.py"]
 
     return mutate

@@ -28,7 +28,7 @@ class MarksFirst(RingStorage):
         self._flash.writeblocks(sector, data, at)
 
 
-class LeavesNothing(RingStorage):
+class OmitsClosedMark(RingStorage):
     """Does not mark a full sector, so that the next one is not found."""
 
     def _mark(self, sector, at):
@@ -47,9 +47,9 @@ class ErasesAtOnce(RingStorage):
 
 
 @pytest.mark.parametrize(
-    "storage,says", [(MarksFirst, "damaged"), (LeavesNothing, "not "), (ErasesAtOnce, "not ")]
+    "storage,expected", [(MarksFirst, "damaged"), (OmitsClosedMark, "not "), (ErasesAtOnce, "not ")]
 )
 @pytest.mark.costly(fast_cases=1)
-def test_faulty_storage_is_detected(storage, says):
-    lost = [powercuts.check_run(storage, seed)[2] or "" for seed in range(1, 9)]
-    assert any(says in text for text in lost), lost
+def test_faulty_storage_is_detected(storage, expected):
+    errors = [powercuts.check_run(storage, seed)[2] or "" for seed in range(1, 9)]
+    assert any(expected in text for text in errors), errors

@@ -38,7 +38,7 @@ def votes_for_any_log(monkeypatch):
     inject("a vote is granted to a shorter log", monkeypatch)
 
 
-def first_broken():
+def first_failing_run():
     """Return (seed, property) of the first short run that shows the bug."""
     for seed in range(5, 60):
         result = campaign.run(seed, NODES, SECONDS)
@@ -52,13 +52,13 @@ def test_failing_seed_shrinks_to_a_scenario_with_the_same_violation(
     votes_for_any_log, monkeypatch, tmp_path
 ):
     progress = []
-    seed, broken = first_broken()
+    seed, violated = first_failing_run()
 
     text = shrink(seed, NODES, SECONDS, LIMIT_S, progress.append)
-    before = int(progress[0].split()[0])
-    after = int(progress[-1].split()[0])
-    assert after < before / 2
-    with pytest.raises(ScenarioError, match="broken: " + broken):
+    size_before = int(progress[0].split()[0])
+    size_after = int(progress[-1].split()[0])
+    assert size_after < size_before / 2
+    with pytest.raises(ScenarioError, match="broken: " + violated):
         written(tmp_path, text).played()
 
     monkeypatch.undo()
@@ -68,7 +68,7 @@ def test_failing_seed_shrinks_to_a_scenario_with_the_same_violation(
 @pytest.mark.costly
 def test_the_command_line_shrinks_and_plays(votes_for_any_log, tmp_path):
     path = tmp_path / "scenario.txt"
-    seed, _ = first_broken()
+    seed, _ = first_failing_run()
     options = ("--nodes", NODES, "--seconds", SECONDS, "--limit", 1)
     done = CliRunner().invoke(rigs.group, [str(word) for word in ("shrink", seed, *options)])
     assert done.exit_code == 0, done.output

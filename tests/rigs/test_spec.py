@@ -26,27 +26,31 @@ def test_published_results_are_for_the_current_bounds_and_controls():
     controls = {}
 
     for part, group in campaign.SEARCHES.items():
-        assert published(part) == {name: (str(each.bounds), None) for name, each in group.items()}
-        controls |= {name: (str(each.bounds), each.control) for name, each in group.items()}
+        assert published(part) == {
+            name: (str(search.bounds), None) for name, search in group.items()
+        }
+        controls |= {name: (str(search.bounds), search.control) for name, search in group.items()}
 
     assert published("controls") == controls
     guards = searches.NECESSARY | searches.NOT_SHOWN
     assert published("guards") == {guard: (str(bounds), None) for guard, bounds in guards.items()}
 
 
-def _is_taken(action, bounds):
+def _is_explored(action, bounds):
     return isinstance(bounds, searches.RaftBounds) and action not in bounds.omitted.split()
 
 
 def test_make_spec_proposes_a_client_write():
-    quick = [each.bounds for each in searches.QUICK.values()]
-    assert any(_is_taken("Propose", bounds) and bounds.index > 1 for bounds in quick)
+    quick = [search.bounds for search in searches.QUICK.values()]
+    assert any(_is_explored("Propose", bounds) and bounds.index > 1 for bounds in quick)
 
 
 def test_one_search_combines_membership_changes_with_overheard_commit_and_catch_up():
     actions = ("ChangeVoters", "OverheardCommit", "AcceptCatchUp")
-    quick = [each.bounds for each in searches.QUICK.values()]
-    changing = [bounds for bounds in quick if all(_is_taken(action, bounds) for action in actions)]
+    quick = [search.bounds for search in searches.QUICK.values()]
+    changing = [
+        bounds for bounds in quick if all(_is_explored(action, bounds) for action in actions)
+    ]
 
     assert any(bounds.changes for bounds in changing)
 
@@ -72,7 +76,7 @@ def test_table_of_rules_names_every_action_and_only_what_is_specified():
 def test_tracer_observes_every_action_that_a_trace_can_contain():
     traces = validation.record(campaign.SCENARIOS)
     assert [trace["error"] for trace in traces] == [None] * len(traces)
-    assert {event["action"] for t in traces for event in t["events"]} == _actions("Traced")
+    assert {event["action"] for trace in traces for event in trace["events"]} == _actions("Traced")
 
 
 @pytest.mark.slow

@@ -14,34 +14,34 @@ from raftnow.tools.sim.faults.mutants import Mutant
 from rigs.mutants.campaign import catalogue
 
 
-def _named(name: str) -> Mutant:
+def _find_mutant(name: str) -> Mutant:
     return {mutant.name: mutant for mutant in catalogue()}[name]
 
 
 def inject(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Apply the mutant `name` to the board code of this process, until the test ends."""
-    mutant = _named(name)
+    mutant = _find_mutant(name)
     changed = {function.rpartition(".")[2] for function, _, _ in mutant.changes}
     for file, text in mutant.texts().items():
         module = importlib.import_module("raftnow." + file.removesuffix(".py").replace("/", "."))
-        for code in _nested(compile(text, file, "exec")):
+        for code in _nested_code(compile(text, file, "exec")):
             if code.co_name in changed:
                 monkeypatch.setattr(operator.attrgetter(code.co_qualname)(module), "__code__", code)
 
 
-def _nested(code: CodeType) -> Iterator[CodeType]:
+def _nested_code(code: CodeType) -> Iterator[CodeType]:
     """Yield the code of all functions and classes that `code` defines, at any depth."""
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
             yield constant
-            yield from _nested(constant)
+            yield from _nested_code(constant)
 
 
 def mutated_firmware(name: str, folder: Path) -> Path:
     """Copy the firmware to `folder` with the mutant `name` applied, and return `folder`."""
-    for each in FOLDERS:
-        shutil.copytree(ROOT / each, folder / each)
+    for package in FOLDERS:
+        shutil.copytree(ROOT / package, folder / package)
     shutil.copy(ROOT / "boot.py", folder)
-    for file, text in _named(name).texts().items():
+    for file, text in _find_mutant(name).texts().items():
         (folder / file).write_text(text, "utf-8")
     return folder

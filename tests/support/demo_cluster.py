@@ -94,7 +94,7 @@ class LossySocket:
 
 
 class DemoCluster(Demo):
-    """`nodes` nodes whose configs have `settings`. They are a rigs.clock.Task, not a thread."""
+    """A demo of `nodes` nodes with `settings`. It runs as a rigs.clock.Task, not in a thread."""
 
     def __init__(self, nodes: int = 5, names=(), learners=(), **settings):
         self._folder = tempfile.TemporaryDirectory()

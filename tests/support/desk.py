@@ -43,15 +43,15 @@ class Desk:
 
     def comports(self) -> list[ListPortInfo]:
         """List the ports as pyserial does. All are CP2102s, which share one serial number."""
-        found = []
+        ports = []
         for board, socket in self.sockets.items():
             port = ListPortInfo(self.port(board))
             port.vid = 0x10C4
             port.pid = 0xEA60
             port.serial_number = "0001"
             port.location = socket
-            found.append(port)
-        return found
+            ports.append(port)
+        return ports
 
     def plug(self, board: int, socket: str = "") -> None:
         self.sockets[board] = socket or f"1-{board}"

@@ -22,9 +22,11 @@ class FrameSequence:
     def says(self, src, kind, term, /, **fields):
         """Build a frame from node `src`. `lost` is the number of frames missed before it."""
         self.now_ms += 10
-        who = src, fields.pop("incarnation", 1)
+        identity = src, fields.pop("incarnation", 1)
         secrets = SecretRing(SECRET)
-        codec = self._codecs.setdefault(who, Codec(cluster_hash(CLUSTER), secrets, *who, 1))
+        codec = self._codecs.setdefault(
+            identity, Codec(cluster_hash(CLUSTER), secrets, *identity, 1)
+        )
         boot = fields.pop("boot", codec.epoch)
         if boot != codec.epoch:
             codec.epoch = boot
@@ -37,8 +39,8 @@ class FrameSequence:
         message = make_message(kind, src, term, **fields)
         frame = bytearray(FRAME_MAX)
         length = codec.encode(message, frame)
-        clear = decrypted_frame(secrets, bytes(frame[:length]))
-        return ReceivedFrame(self.now_ms, clear, message, None, ours=src >= CLIENT_ID)
+        plaintext = decrypted_frame(secrets, bytes(frame[:length]))
+        return ReceivedFrame(self.now_ms, plaintext, message, None, ours=src >= CLIENT_ID)
 
 
 def appends(src, term, prev=0, prev_term=0, entries=(), commit=0, **fields):

@@ -44,12 +44,14 @@ class Home(House):
         return [node.id for node in self.nodes() if _SAVED in node.board.files.contents]
 
     def lose(self, *node_ids: int) -> None:
+        """Switch these nodes off for good, as if their boards had died or been stolen."""
         for node_id in node_ids:
             self.world.nodes[node_id].stop()
             self.boards.remove(self.world.nodes[node_id].board)
         self.world.run(2000)
 
     def buy(self) -> Board:
+        """Add a new board to the house, and return it."""
         self.boards.append(self.new_board())
         return self.boards[-1]
 

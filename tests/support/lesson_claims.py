@@ -12,8 +12,8 @@ from raftnow.raft.message import FIRST_CLIENT_ID
 
 
 def _number_in(text: str, pattern: str) -> int | None:
-    found = re.search(pattern, text)
-    return int(found[1]) if found else None
+    match = re.search(pattern, text)
+    return int(match[1]) if match else None
 
 
 class Entry(NamedTuple):
@@ -59,71 +59,71 @@ class Picture(NamedTuple):
     stores: dict[str, list[str]] | None = None
     headline: str | None = None
 
-    def having(self, role: str) -> list[int]:
+    def with_role(self, role: str) -> list[int]:
         return [node_id for node_id, node in self.nodes.items() if node.role == role]
 
-    def at(self, index: int) -> dict[int, Entry]:
+    def entries_at(self, index: int) -> dict[int, Entry]:
         """Return {node: its entry at `index`}."""
         return {n: node.log[index - 1] for n, node in self.nodes.items() if index <= len(node.log)}
 
     def holders(self, index: int, term: int) -> list[int]:
-        return [node_id for node_id, entry in self.at(index).items() if entry.term == term]
+        return [node_id for node_id, entry in self.entries_at(index).items() if entry.term == term]
 
     def committed(self, index: int) -> set[int]:
         """Return the terms of the entries at `index` that are shown as committed."""
-        return {entry.term for entry in self.at(index).values() if entry.is_committed}
+        return {entry.term for entry in self.entries_at(index).values() if entry.is_committed}
 
-    def says(self, index: int, words: str) -> bool:
+    def tips_contain(self, index: int, words: str) -> bool:
         """Return True if the tooltips of all entries at `index` contain `words`."""
-        tips = [entry.tip for entry in self.at(index).values()]
+        tips = [entry.tip for entry in self.entries_at(index).values()]
         return bool(tips) and all(tip is None or words in tip for tip in tips)
 
-    def flies(self, sign: str, senders: list[int]) -> bool:
+    def is_in_flight(self, sign: str, senders: list[int]) -> bool:
         """Return True if frames of `sign` are in flight, and only from `senders`."""
         if self.in_flight is None:
             return True
-        flying = {sender for one, sender, _ in self.in_flight if one == sign}
-        return bool(flying) and flying <= set(senders)
+        actual_senders = {sender for frame_sign, sender, _ in self.in_flight if frame_sign == sign}
+        return bool(actual_senders) and actual_senders <= set(senders)
 
 
-def _each(check: Callable[..., bool]) -> Callable[..., bool]:
+def _for_each_node(check: Callable[..., bool]) -> Callable[..., bool]:
     """Make `check(node, ...)` a claim about each of a list of nodes."""
 
     def claim(shown: Picture, ids: list[int], *rest) -> bool:
-        return all(one in shown.nodes and check(shown.nodes[one], *rest) for one in ids)
+        return all(node_id in shown.nodes and check(shown.nodes[node_id], *rest) for node_id in ids)
 
     return claim
 
 
-def _each_index(check: Callable[..., bool]) -> Callable[..., bool]:
+def _for_each_index(check: Callable[..., bool]) -> Callable[..., bool]:
     """Make `check(picture, index, ...)` a claim about each of a list of log indexes."""
-    return lambda shown, indexes, *rest: all(check(shown, one, *rest) for one in indexes)
+    return lambda shown, indexes, *rest: all(check(shown, index, *rest) for index in indexes)
 
 
-def _held(shown: Picture, ids: list[int], indexes: list[int], term: int) -> set[bool]:
-    """Return {True} if all the nodes hold all the entries, and {False} if none holds any."""
-    return {one in shown.holders(index, term) for one in ids for index in indexes}
+def _held(shown: Picture, ids: list[int], indexes: list[int], term: int) -> list[bool]:
+    """Return, for each pair of a node and an index, whether the node has that entry of `term`."""
+    return [node_id in shown.holders(index, term) for node_id in ids for index in indexes]
 
 
-def _votes(shown: Picture, ids: list[int], count: int, total: int) -> bool:
+def _have_votes(shown: Picture, ids: list[int], count: int, total: int) -> bool:
     """Return whether each of the nodes `ids` has `count` of `total` votes."""
     votes = [node.vote for node in shown.nodes.values()]
-    return len(votes) == total and all(votes.count(one) == count for one in ids)
+    return len(votes) == total and all(votes.count(node_id) == count for node_id in ids)
 
 
-def _longer(shown: Picture, one: list[int], other: list[int]) -> bool:
-    return len(shown.nodes[one[0]].log) > len(shown.nodes[other[0]].log)
+def _has_longer_log(shown: Picture, ids: list[int], other_ids: list[int]) -> bool:
+    return len(shown.nodes[ids[0]].log) > len(shown.nodes[other_ids[0]].log)
 
 
-def _stores(shown: Picture, key: int, value: int, ids: list[int]) -> bool:
+def _is_stored_on(shown: Picture, key: int, value: int, ids: list[int]) -> bool:
     """Return whether `key` has `value` on the nodes `ids`, and on no other node."""
     if shown.stores is None:
         return True
     return [n for n, text in enumerate(shown.stores[str(key)], 1) if text == str(value)] == ids
 
 
-def _timers(shown: Picture, ids: list[int], low_ms: int, high_ms: int) -> bool:
-    timers = [shown.nodes[one].timer_ms for one in ids]
+def _are_timers_within(shown: Picture, ids: list[int], low_ms: int, high_ms: int) -> bool:
+    timers = [shown.nodes[node_id].timer_ms for node_id in ids]
     if shown.in_flight is None:
         # A UI that shows no frames shows no timers either.
         return True
@@ -143,79 +143,97 @@ def _are_logs_equal(shown: Picture) -> bool:
 
 def _voters(shown: Picture) -> list[int]:
     """Return the followers that have voted for a current candidate."""
-    candidates = shown.having("candidate")
-    return [one for one in shown.having("follower") if shown.nodes[one].vote in candidates]
+    candidates = shown.with_role("candidate")
+    return [
+        node_id
+        for node_id in shown.with_role("follower")
+        if shown.nodes[node_id].vote in candidates
+    ]
 
 
 _IS = "(?:is|are)(?: still)?"
 # {phrase: whether it is true of a picture}. NODES and ENTRIES are lists, and N is a number.
 CLAIMS: dict[str, Callable[..., bool]] = {
-    "NODES leads term N": _each(lambda node, term: (node.role, node.term) == ("leader", term)),
-    f"NODES {_IS}(?: an?| the)? ROLE": _each(lambda node, role: node.role == role),
-    f"NODES {_IS}(?: an? ROLE| ROLE)? in term N": _each(lambda node, *rest: node.term == rest[-1]),
-    "NODES ha(?:s|ve) crashed": _each(lambda node: node.role == "crashed"),
-    "all nodes have crashed": lambda shown: shown.having("crashed") == list(shown.nodes),
-    "there is no leader": lambda shown: not shown.having("leader"),
-    "NODES ha(?:s|ve) voted for node N": _each(lambda node, vote: node.vote == vote),
-    r"NODES have voted for node \d+ in term N": _each(lambda node, term: node.term == term),
+    "NODES leads term N": _for_each_node(
+        lambda node, term: (node.role, node.term) == ("leader", term)
+    ),
+    f"NODES {_IS}(?: an?| the)? ROLE": _for_each_node(lambda node, role: node.role == role),
+    f"NODES {_IS}(?: an? ROLE| ROLE)? in term N": _for_each_node(
+        lambda node, *rest: node.term == rest[-1]
+    ),
+    "NODES ha(?:s|ve) crashed": _for_each_node(lambda node: node.role == "crashed"),
+    "all nodes have crashed": lambda shown: shown.with_role("crashed") == list(shown.nodes),
+    "there is no leader": lambda shown: not shown.with_role("leader"),
+    "NODES ha(?:s|ve) voted for node N": _for_each_node(lambda node, vote: node.vote == vote),
+    r"NODES have voted for node \d+ in term N": _for_each_node(
+        lambda node, term: node.term == term
+    ),
     "each has voted for itself": lambda shown: all(
-        shown.nodes[one].vote == one for one in shown.having("candidate")
+        shown.nodes[node_id].vote == node_id for node_id in shown.with_role("candidate")
     ),
-    "NODES have N of N votes each": _votes,
-    "vote requests are in flight": lambda shown: shown.flies(
-        "vote request", shown.having("candidate")
+    "NODES have N of N votes each": _have_votes,
+    "vote requests are in flight": lambda shown: shown.is_in_flight(
+        "vote request", shown.with_role("candidate")
     ),
-    "votes are in flight": lambda shown: shown.flies("vote", _voters(shown)),
-    "(?:write|result) is in flight": lambda shown: shown.flies(
-        "write or its result", [FIRST_CLIENT_ID, *shown.having("leader")]
+    "votes are in flight": lambda shown: shown.is_in_flight("vote", _voters(shown)),
+    "(?:write|result) is in flight": lambda shown: shown.is_in_flight(
+        "write or its result", [FIRST_CLIENT_ID, *shown.with_role("leader")]
     ),
-    "entry is in flight": lambda shown: shown.flies("entry", shown.having("leader")),
-    "acks are in flight": lambda shown: shown.flies("ack", shown.having("follower")),
-    "key N is N on NODES": _stores,
-    "NODES times out in N ms": lambda shown, ids, ms: _timers(shown, ids, ms, ms),
-    "timeout between N and N ms": lambda shown, *span: _timers(shown, list(shown.nodes), *span),
+    "entry is in flight": lambda shown: shown.is_in_flight("entry", shown.with_role("leader")),
+    "acks are in flight": lambda shown: shown.is_in_flight("ack", shown.with_role("follower")),
+    "key N is N on NODES": _is_stored_on,
+    "NODES times out in N ms": lambda shown, ids, ms: _are_timers_within(shown, ids, ms, ms),
+    "timeout between N and N ms": lambda shown, *span: _are_timers_within(
+        shown, list(shown.nodes), *span
+    ),
     "a partition separates NODES from": _is_side_of_partition,
     "the partition has healed": lambda shown: not shown.groups,
     "all logs are equal": _are_logs_equal,
-    "logs? of NODES ends? with term N": _each(lambda node, term: node.log[-1].term == term),
-    "NODES has a longer log than NODES": _longer,
-    "NODES has ENTRIES of term N": lambda *words: _held(*words) == {True},
-    "NODES lacks ENTRIES of term N": lambda *words: _held(*words) == {False},
-    "no node has ENTRIES of term N": _each_index(lambda shown, *entry: not shown.holders(*entry)),
-    f"ENTRIES of term N {_IS}(?: only)? on NODES": _each_index(
+    "logs? of NODES ends? with term N": _for_each_node(
+        lambda node, term: node.log[-1].term == term
+    ),
+    "NODES has a longer log than NODES": _has_longer_log,
+    "NODES has ENTRIES of term N": lambda *words: all(_held(*words)),
+    "NODES lacks ENTRIES of term N": lambda *words: not any(_held(*words)),
+    "no node has ENTRIES of term N": _for_each_index(
+        lambda shown, *entry: not shown.holders(*entry)
+    ),
+    f"ENTRIES of term N {_IS}(?: only)? on NODES": _for_each_index(
         lambda shown, index, term, ids: shown.holders(index, term) == ids
     ),
     "NODES, which are a majority": lambda shown, ids: 2 * len(ids) > len(shown.nodes),
-    f"ENTRIES {_IS}(?: a)? committed": _each_index(Picture.committed),
-    "ENTRIES of term N is committed": _each_index(
+    f"ENTRIES {_IS}(?: a)? committed": _for_each_index(Picture.committed),
+    "ENTRIES of term N is committed": _for_each_index(
         lambda shown, index, term: shown.committed(index) == {term}
     ),
-    "ENTRIES of term N is not committed": _each_index(
+    "ENTRIES of term N is not committed": _for_each_index(
         lambda shown, index, term: shown.holders(index, term) and term not in shown.committed(index)
     ),
-    f"ENTRIES {_IS}(?: a)?(?: committed)? write": _each_index(
-        lambda shown, index: shown.says(index, "set key")
+    f"ENTRIES {_IS}(?: a)?(?: committed)? write": _for_each_index(
+        lambda shown, index: shown.tips_contain(index, "set key")
     ),
-    "ENTRIES lists the members": _each_index(lambda shown, index: shown.says(index, "members")),
-    "ENTRIES opens the app's session": _each_index(
-        lambda shown, index: shown.says(index, "session")
+    "ENTRIES lists the members": _for_each_index(
+        lambda shown, index: shown.tips_contain(index, "members")
+    ),
+    "ENTRIES opens the app's session": _for_each_index(
+        lambda shown, index: shown.tips_contain(index, "session")
     ),
 }
 _LIST = r"(\d+(?:(?:, | and | to )\d+)*)"
-_PARTS = {
+_PLACEHOLDERS = {
     "NODES": "nodes? " + _LIST,
     "ENTRIES": "entr(?:y|ies) " + _LIST,
     "N": r"(\d+)",
     "ROLE": "(follower|pre-candidate|candidate|leader|learner|joining|crashed|removed)s?",
 }
-_PART = re.compile("|".join(_PARTS))
+_PLACEHOLDER = re.compile("|".join(_PLACEHOLDERS))
 
 
-def _read(part: str, text: str | None) -> object:
+def _parse_placeholder(part: str, text: str | None) -> object:
     """Return the value of `text`, which has matched the placeholder `part` of a phrase."""
     if text is None or part == "ROLE":
         return text
-    numbers = [int(one) for one in re.findall(r"\d+", text)]
+    numbers = [int(digits) for digits in re.findall(r"\d+", text)]
     if " to " in text:
         return list(range(numbers[0], numbers[1] + 1))
     return numbers[0] if part == "N" else numbers
@@ -226,30 +244,30 @@ def disagreements(text: str, shown: Picture) -> list[str]:
     statements = re.sub(r"[^.?]*\?", "", text)
     # Each character that a claim covers is replaced by "_" in this list.
     unchecked = list(statements)
-    wrong = []
+    problems = []
 
     for phrase, is_true in CLAIMS.items():
-        pattern = _PART.sub(lambda part: _PARTS[part[0]], phrase)
-        for found in re.finditer(pattern, statements, re.IGNORECASE):
-            unchecked[found.start() : found.end()] = "_" * len(found[0])
-            arguments = map(_read, _PART.findall(phrase), found.groups())
+        pattern = _PLACEHOLDER.sub(lambda part: _PLACEHOLDERS[part[0]], phrase)
+        for match in re.finditer(pattern, statements, re.IGNORECASE):
+            unchecked[match.start() : match.end()] = "_" * len(match[0])
+            arguments = map(_parse_placeholder, _PLACEHOLDER.findall(phrase), match.groups())
             if not is_true(shown, *arguments):
-                wrong.append("not shown: " + found[0])
+                problems.append("not shown: " + match[0])
 
     if "_" not in unchecked:
-        wrong.append("no checkable claim")
+        problems.append("no checkable claim")
     elif any(letter.isdigit() for letter in unchecked):
-        wrong.append("a number is not checked: " + "".join(unchecked))
-    return wrong + _misleading_frames(shown)
+        problems.append("a number is not checked: " + "".join(unchecked))
+    return problems + _misleading_frames(shown)
 
 
 def _misleading_frames(shown: Picture) -> list[str]:
     """Return the vote requests and votes in flight that contradict the table of the nodes."""
-    wrong = []
+    problems = []
     for sign, sender, addressee in shown.in_flight or ():
         node = shown.nodes.get(sender)
         if sign == "vote request" and not node.role.endswith("candidate"):
-            wrong.append(f"node {sender} does not campaign, but its vote request is in flight")
+            problems.append(f"node {sender} does not campaign, but its vote request is in flight")
         if sign == "vote" and node.vote != addressee:
-            wrong.append(f"node {sender} has not voted for {addressee}, but its vote flies")
-    return wrong
+            problems.append(f"node {sender} has not voted for {addressee}, but its vote flies")
+    return problems

@@ -63,23 +63,23 @@ class RandomRecording:
             self.now_ms += 2000
 
         # Each of the four rare kinds of item has a chance of 1 in 40.
-        how = rng.below(40)
-        if how == _NOTE:
+        kind = rng.below(40)
+        if kind == _NOTE:
             return Note(self.now_ms, rng.pick((None, 1)), f"a note: ♛ {rng.below(9)}")
-        if how == _DAMAGED_FRAME:
+        if kind == _DAMAGED_FRAME:
             return self._received(rng.damaged(self._frames.some())[:FRAME_MAX])
-        if how == _OWN_POLL:
+        if kind == _OWN_POLL:
             frame = self._frames.some(type=POLL, src=0xE0)
             return ReceivedFrame.by(self._codecs[0], self.now_ms, frame, ours=True)
-        if how == _ARBITRARY_FRAME:
+        if kind == _ARBITRARY_FRAME:
             codec = self._codecs[NODES]
             codec.seq += 1
             header = {"src": NODES, "incarnation": 1, "epoch": codec.epoch, "seq": codec.seq}
             header |= {"term": self._term, "commit_index": 1, "applied_index": 1}
             return self._received(self._frames.some(**header))
-        return self._of_node(1 + rng.below(NODES))
+        return self._next_frame_of(1 + rng.below(NODES))
 
-    def _of_node(self, node):
+    def _next_frame_of(self, node):
         rng = self._rng
         codec = self._codecs[node]
         if rng.one_in(10):

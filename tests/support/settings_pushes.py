@@ -23,7 +23,10 @@ def marks_of(revision: int) -> dict:
 
 
 def push_settings(world: World, revision: int, own: dict[int, dict] | None = None) -> None:
-    """Push the first settings, changed by `own`, {node id: values}, and marked with `revision`."""
+    """Push each node's initial settings, marked with `revision`.
+
+    `own` is {node id: settings to override on that node}.
+    """
     if own is None:
         own = {}
     configs = {
@@ -37,8 +40,10 @@ def revision_of(node: SimulatedNode) -> int:
     """Return the revision with which `node` has booted. Raises Violation if it has a mixture."""
     config = node.config
     revision = node.config.stamp[0]
-    marks = config.ephemeral_s == 10 + revision, config.name == f"push {revision}"
-    if marks != (revision > 0, revision > 0):
+    is_pushed = revision > 0
+    has_pushed_lease = config.ephemeral_s == 10 + revision
+    has_pushed_name = config.name == f"push {revision}"
+    if has_pushed_lease != is_pushed or has_pushed_name != is_pushed:
         facts = f"node {node.id} has only a part of revision {revision}"
         raise node.world.violation("settings change as a whole", facts)
     return revision

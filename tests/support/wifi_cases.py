@@ -23,7 +23,7 @@ def _raises(kind, call):
     return False
 
 
-def _has_answer(board):
+def _has_router_answered(board):
     return not _raises(OSError, lambda: board.wlan.status("rssi"))
 
 
@@ -44,7 +44,7 @@ def _time_until(board, is_done):
     return board.now_ms() - began_ms
 
 
-def driver_moves_on_by_itself(board):
+def scan_continues_on_other_channels(board):
     _probe(board, 9, ("absent", "password"))
     assert 100 <= _time_until(board, lambda: board.wlan.config("channel") != 9) <= 150
     assert board.wlan.config("channel") == 1
@@ -65,8 +65,8 @@ def connect_with_arguments_forgets_the_channel(board):
 def only_the_first_answer_for_a_password_blocks(board):
     for password, blocked_ms in ("first one", 235), ("first one", 0), ("second one", 235):
         _probe(board, 6, ("home", password))
-        assert not _has_answer(board)
-        assert 10 <= _time_until(board, lambda: _has_answer(board)) - blocked_ms <= 60
+        assert not _has_router_answered(board)
+        assert 10 <= _time_until(board, lambda: _has_router_answered(board)) - blocked_ms <= 60
         board.wlan.disconnect()
 
 
@@ -88,7 +88,7 @@ def settings_are_refused_while_connecting_and_the_channel_while_connected(board)
 def wrong_password_fails_after_four_seconds_on_the_same_channel(board):
     _probe(board, 6, ("home", "wrong password"))
     assert 4000 <= _time_until(board, lambda: board.wlan.status() == _HANDSHAKE_TIMEOUT) <= 4100
-    assert not _has_answer(board)
+    assert not _has_router_answered(board)
     assert board.wlan.config("channel") == 6
 
 
@@ -102,7 +102,7 @@ def lost_router_is_noticed_late_and_without_a_scan(board):
 
 
 CASES = (
-    driver_moves_on_by_itself,
+    scan_continues_on_other_channels,
     driver_waits_longer_on_a_passive_channel,
     connect_with_arguments_forgets_the_channel,
     only_the_first_answer_for_a_password_blocks,

@@ -104,8 +104,8 @@ async def test_everything_fits_in_80_by_24_characters(pilot, app, cluster):
     shown = lines(app)
     assert len(shown) == 24
     assert "♛ node 1 leads term 1  ·  5 of 5 nodes follow" in shown[0]
-    heads = "node role term vote last flash commit apply [0] [1] [2] [3] [4]"
-    assert shown[1].split() == heads.split()
+    headers = "node role term vote last flash commit apply [0] [1] [2] [3] [4]"
+    assert shown[1].split() == headers.split()
     assert [row.split()[:3] for row in shown[2:4]] == [
         ["♛", "1", "leader"],
         ["●", "2", "follower"],
@@ -119,7 +119,7 @@ async def test_everything_fits_in_80_by_24_characters(pilot, app, cluster):
     assert app.app_focus
 
 
-def put(cluster, **values):
+def replace_store(cluster, **values):
     """Replace the store's contents with `values`, so that all columns fit on a line."""
     with cluster.link() as link:
         for key in range(5):
@@ -132,7 +132,7 @@ def put(cluster, **values):
 @on_screen(5)
 async def test_each_key_has_a_column(pilot, app, cluster):
     values = {"lamp": "on", "a very long name": "x" * 40}
-    put(cluster, **values)
+    replace_store(cluster, **values)
     await until(pilot, lambda: lines(app)[1].endswith("[a very long…] [lamp]"))
     await until(pilot, lambda: lines(app)[2].split()[-1] == "on")
 
@@ -140,7 +140,7 @@ async def test_each_key_has_a_column(pilot, app, cluster):
 @on_screen(5)
 async def test_control_characters_from_nodes_are_escaped(pilot, app, cluster):
     app._watching.live.note(app._watching.link.now_ms(), None, "a note \x1b[2J")
-    put(cluster, **{"\x1b[31m": "\x9b2J"})
+    replace_store(cluster, **{"\x1b[31m": "\x9b2J"})
     await until(pilot, lambda: "[\\u001b[31m]" in lines(app)[1])
     await until(pilot, lambda: "\\u009b2J" in lines(app)[2])
     await until(pilot, lambda: any("a note \\u001b[2J" in row for row in lines(app)))
@@ -247,25 +247,27 @@ def demo(tmp_path):
 @pytest.mark.parametrize("key", [b"q", b"\x03"], ids=["q", "ctrl+c"])
 @pytest.mark.slow
 def test_watch_shows_the_terminal_ui_until_a_quit_key(demo, key):
-    ours, its = pty.openpty()
-    fcntl.ioctl(its, termios.TIOCSWINSZ, struct.pack("HHHH", 24, 80, 0, 0))
+    controller, child_tty = pty.openpty()
+    fcntl.ioctl(child_tty, termios.TIOCSWINSZ, struct.pack("HHHH", 24, 80, 0, 0))
     environment = {**os.environ, "TERM": "xterm-256color"}
     command = [*RAFTNOW, "watch", "--cluster", demo.cluster.path]
-    child = subprocess.Popen(command, cwd=ROOT, env=environment, stdin=its, stdout=its, stderr=its)
-    os.close(its)
+    child = subprocess.Popen(
+        command, cwd=ROOT, env=environment, stdin=child_tty, stdout=child_tty, stderr=child_tty
+    )
+    os.close(child_tty)
 
     shown = b""
     end = time.monotonic() + REAL_WAIT_S
     while b"leads term" not in shown and time.monotonic() < end:
-        if select.select([ours], [], [], 0.2)[0]:
-            shown += os.read(ours, 65536)
+        if select.select([controller], [], [], 0.2)[0]:
+            shown += os.read(controller, 65536)
 
     # Keep reading after the key, or a full terminal would block the child.
-    os.write(ours, key)
+    os.write(controller, key)
     while child.poll() is None and time.monotonic() < end:
-        if select.select([ours], [], [], 0.2)[0]:
+        if select.select([controller], [], [], 0.2)[0]:
             try:
-                os.read(ours, 65536)
+                os.read(controller, 65536)
             except OSError:
                 # The child has closed the terminal.
                 break
@@ -273,26 +275,26 @@ def test_watch_shows_the_terminal_ui_until_a_quit_key(demo, key):
     assert child.wait(REAL_WAIT_S) == 0
     assert b"leads term" in shown
     assert b"\x1b[" in shown
-    os.close(ours)
+    os.close(controller)
 
 
 @pytest.mark.slow
 def test_closed_pipe_is_not_an_error(demo):
-    watching = subprocess.Popen(
+    child = subprocess.Popen(
         [*RAFTNOW, "watch", "--plain", "--cluster", demo.cluster.path],
         cwd=ROOT,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
     )
-    assert watching.stdout.readline().endswith(b"\n")
+    assert child.stdout.readline().endswith(b"\n")
 
-    watching.stdout.close()
+    child.stdout.close()
     # Make the command print another line, which has no reader.
     with Link.to(demo.cluster) as link:
         leader = link.wait_leader(REAL_WAIT_S)
         SimulationControl(link).kill(leader)
-    with watching.stderr:
-        assert (watching.wait(REAL_WAIT_S), watching.stderr.read()) == (0, b"")
+    with child.stderr:
+        assert (child.wait(REAL_WAIT_S), child.stderr.read()) == (0, b"")
 
 
 def test_only_the_viewer_needs_qt():

@@ -64,7 +64,7 @@ def qtbot(qtbot, simulated_time, monkeypatch):
 
 @pytest.fixture
 def simulated(monkeypatch):
-    """Make a window take its cluster for a simulation, and return the mock of its controls."""
+    """Make a window treat its cluster as simulated, and return the mock of its controls."""
     controls = mock.MagicMock(state=None)
     monkeypatch.setattr("raftnow.host_ui.viewer.feed.SimulationControl", lambda link: controls)
     return controls
@@ -76,7 +76,7 @@ def open_window(qapp, qtbot, tmp_path):
     from raftnow.host_ui.viewer import theme
     from raftnow.host_ui.viewer.window import Window
 
-    def opened(demo=None, look=theme.DARK, **options):
+    def open_focused(demo=None, look=theme.DARK, **options):
         link = links.enter_context(Link.to(demo.cluster)) if demo else None
         options |= {"run_scenario": run_scenario, "recordings": tmp_path / "recordings"}
         window = Window(link, "raftnow", look, **options)
@@ -87,7 +87,7 @@ def open_window(qapp, qtbot, tmp_path):
         return window
 
     with contextlib.ExitStack() as links:
-        yield opened
+        yield open_focused
     # Delete the windows that are left, or each later change of the theme would restyle them.
     while Window.others:
         Window.others.pop().deleteLater()
@@ -96,7 +96,12 @@ def open_window(qapp, qtbot, tmp_path):
 @pytest.fixture
 def window(open_window, cluster, qtbot):
     """Return the window of `cluster`, once it shows the five values of each node."""
-    one = open_window(cluster)
-    qtbot.waitUntil(lambda: one.model.leader() == 1 and one.isActiveWindow())
-    qtbot.waitUntil(lambda: (last := one.panels.store.item(4, 4)) and last.text() == "0")
-    return one
+    window = open_window(cluster)
+
+    def is_last_cell_filled():
+        cell = window.panels.store.item(4, 4)
+        return cell is not None and cell.text() == "0"
+
+    qtbot.waitUntil(lambda: window.model.leader() == 1 and window.isActiveWindow())
+    qtbot.waitUntil(is_last_cell_filled)
+    return window

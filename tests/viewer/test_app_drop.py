@@ -10,7 +10,7 @@ from raftnow.host_ui.viewer.app_drop import AppDrop
 from raftnow.tools.cli.view import load
 from raftnow.tools.demo.demo import Demo
 from tests.support.demo_cluster import DemoCluster
-from tests.viewer.user import boxes, node_fact
+from tests.viewer.user import message_boxes, node_fact
 
 
 def drop(window, path):
@@ -18,8 +18,8 @@ def drop(window, path):
     data.setUrls([QUrl.fromLocalFile(str(path))])
     copy = Qt.DropAction.CopyAction
     left = Qt.MouseButton.LeftButton
-    none = Qt.KeyboardModifier(0)
-    window.dropEvent(QDropEvent(QPointF(9, 9), copy, data, left, none))
+    no_modifier = Qt.KeyboardModifier(0)
+    window.dropEvent(QDropEvent(QPointF(9, 9), copy, data, left, no_modifier))
 
 
 @pytest.mark.slow
@@ -32,7 +32,7 @@ def test_dropped_app_runs_until_an_example_is_chosen(open_window, qtbot, tmp_pat
 
         app.write_text("x = = 1\n")
         drop(window, app)
-        assert "count.py, line 1: SyntaxError" in boxes(window)[0]
+        assert "count.py, line 1: SyntaxError" in message_boxes(window)[0]
         qtbot.waitUntil(lambda: node_fact(window, 1, "app") == "–")
 
         lines = "async def main(cluster):\n    await cluster.add(0, 1)\n"
@@ -55,7 +55,7 @@ def test_dropped_app_runs_until_an_example_is_chosen(open_window, qtbot, tmp_pat
 
 
 @pytest.mark.parametrize("is_dropped_first", [False, True])
-def test_dropped_app_does_not_wait_in_silence_for_a_leader(is_dropped_first):
+def test_dropping_an_app_reports_a_missing_leader(is_dropped_first):
     with DemoCluster(nodes=3) as cluster, Watch(cluster.cluster) as watching:
         link = watching.link
         texts = []

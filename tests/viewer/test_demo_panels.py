@@ -10,7 +10,7 @@ from raftnow.host_ui.viewer.docks import is_seen
 from raftnow.host_ui.viewer.keys import NODE
 from raftnow.tools.demo.demo import Demo
 from tests.support.demo_cluster import DemoCluster
-from tests.viewer.user import LEFT, click, column, node_fact, written
+from tests.viewer.user import LEFT, click, column, drawn_texts, node_fact
 
 
 @pytest.fixture
@@ -22,11 +22,11 @@ def window(open_window, qtbot, tmp_path):
     with demo:
         window = open_window(demo, offers_examples=True)
         window.resize(1366, 768)
-        qtbot.waitUntil(lambda: writes(window) == [["lamp = true ✓"]] * 5)
+        qtbot.waitUntil(lambda: log_texts(window) == [["lamp = true ✓"]] * 5)
         yield window
 
 
-def writes(window):
+def log_texts(window):
     """Return the texts in each row of the Log panel."""
     rows = []
     for cells in window.panels.logs.cells:
@@ -34,29 +34,29 @@ def writes(window):
     return rows
 
 
-def switch(window, qtbot, node):
+def click_power_switch(window, qtbot, node):
     qtbot.mouseClick(window.topology, LEFT, pos=window.topology.switches[node].center().toPoint())
 
 
-def test_first_screen_says_one_thing_to_do_and_that_works(window, qtbot):
+def test_first_screen_has_few_controls_and_its_hint_works(window, qtbot):
     controls = filter(is_seen, window.findChildren((QPushButton, QToolButton, QLineEdit, QMenuBar)))
-    assert sorted(one.text() for one in controls) == ["Details", "Examples ▾", "Lessons ▾"]
+    assert sorted(control.text() for control in controls) == ["Details", "Examples ▾", "Lessons ▾"]
     assert ABOUT in window.demo.label.text()
     assert EXAMPLES[FIRST].hint in window.demo.label.text()
     assert not any("session" in event.text for event in window.panels.events.model.rows)
     qtbot.waitUntil(lambda: not list(window.topology.marks_in_flight()))
 
     click(window, qtbot, 2, "button", 0)
-    qtbot.waitUntil(lambda: writes(window) == [["lamp = true ✓", "lamp = false ✓"]] * 5)
+    qtbot.waitUntil(lambda: log_texts(window) == [["lamp = true ✓", "lamp = false ✓"]] * 5)
 
     leader = window.model.leader()
-    switch(window, qtbot, leader)
+    click_power_switch(window, qtbot, leader)
     qtbot.waitUntil(lambda: "4 of 5 nodes follow the leader" in window.header.label.text())
 
-    switch(window, qtbot, leader)
+    click_power_switch(window, qtbot, leader)
     qtbot.waitUntil(lambda: "has restarted" in window.panels.output.toPlainText())
     assert not window.panels.output.isVisible()
-    assert len(writes(window)[0]) == 2
+    assert len(log_texts(window)[0]) == 2
 
 
 @pytest.mark.costly
@@ -70,11 +70,11 @@ def test_a_student_needs_three_clicks_at_most(window, qtbot):
     window.panels.store.cellClicked.emit(1, 2)
     qtbot.keyClicks(window.focusWidget(), "34")
     qtbot.keyClick(window.focusWidget(), Qt.Key.Key_Return)
-    qtbot.waitUntil(lambda: all(row[-1] == "[1] = 34 ✓" for row in writes(window)))
+    qtbot.waitUntil(lambda: all(row[-1] == "[1] = 34 ✓" for row in log_texts(window)))
     assert window.panels.form.command.node == 3
 
-    at = window.topology.boxes[window.model.leader()].center().toPoint()
-    qtbot.mouseClick(window.topology, Qt.MouseButton.RightButton, pos=at)
+    leader_position = window.topology.boxes[window.model.leader()].center().toPoint()
+    qtbot.mouseClick(window.topology, Qt.MouseButton.RightButton, pos=leader_position)
     qtbot.keyClick(window.commands.menus[NODE], "p")
     qtbot.waitUntil(lambda: "4 of 5 nodes follow the leader" in window.header.label.text())
 
@@ -82,7 +82,9 @@ def test_a_student_needs_three_clicks_at_most(window, qtbot):
     qtbot.waitUntil(lambda: "5 of 5 nodes follow the leader" in window.header.label.text())
 
     qtbot.mouseClick(window.header.buttons["Details"], LEFT)
-    qtbot.waitUntil(lambda: any(not one.mark.loaded for one in window.topology.marks_in_flight()))
+    qtbot.waitUntil(
+        lambda: any(not flight.mark.loaded for flight in window.topology.marks_in_flight())
+    )
     assert all(map(is_seen, window.docks.buttons))
     qtbot.waitUntil(lambda: node_fact(window, 1, "term") == str(window.model.term))
 
@@ -105,7 +107,7 @@ def test_write_makes_one_event_and_escape_leaves_the_form(window, qtbot):
     qtbot.waitUntil(lambda: not window.panels.form.isVisible())
 
 
-def journey(window, qtbot):
+def follow_marks(window, qtbot):
     """Return the captions of the marks in the order of their appearance, until all have arrived."""
     stages = []
     painted = set()
@@ -116,7 +118,7 @@ def journey(window, qtbot):
             stages.append(new)
         # A caption is left out while it would overlap a node's card, as it can at the start.
         if captions - painted:
-            painted.update(text for text, *_ in written(window.topology))
+            painted.update(text for text, *_ in drawn_texts(window.topology))
         return {"ack"} in stages and not captions
 
     qtbot.waitUntil(has_ended)
@@ -127,15 +129,15 @@ def journey(window, qtbot):
 @pytest.mark.costly
 def test_write_and_election_travel_hop_by_hop_and_each_node_shows_its_term(window, qtbot):
     # Let the journey of the demo's first value end.
-    journey(window, qtbot)
+    follow_marks(window, qtbot)
     leader = window.model.leader()
     click(window, qtbot, leader % 5 + 1, "button", 0)
-    assert journey(window, qtbot) == [{"write"}, {"entry"}, {"ack"}]
+    assert follow_marks(window, qtbot) == [{"write"}, {"entry"}, {"ack"}]
 
-    switch(window, qtbot, leader)
-    assert journey(window, qtbot) == [{"vote request"}, {"vote"}, {"entry"}, {"ack"}]
+    click_power_switch(window, qtbot, leader)
+    assert follow_marks(window, qtbot) == [{"vote request"}, {"vote"}, {"entry"}, {"ack"}]
 
-    texts = [text for text, *_ in written(window.topology)]
+    texts = [text for text, *_ in drawn_texts(window.topology)]
     assert texts.count(f"leader, term {window.model.term}") == 1
     assert texts.count(f"follower, term {window.model.term}") == 3
 
@@ -147,9 +149,10 @@ def test_titles_of_a_partition_stay_on_their_sides_in_a_small_window(window, qtb
     qtbot.waitUntil(lambda: window.topology.scene.titles)
 
     half = window.topology.width() / 2
-    titles = [one for one in written(window.topology) if "majority" in one.text]
-    for side, (_, left, _, wide, _) in zip((0, 1), titles, strict=True):
-        assert side * half + 4 < left < left + wide < (side + 1) * half - 4
+    margin = 4
+    titles = [label for label in drawn_texts(window.topology) if "majority" in label.text]
+    for side_left, (_, left, _, width, _) in zip((0, half), titles, strict=True):
+        assert side_left + margin < left < left + width < side_left + half - margin
 
 
 def test_example_replaces_the_users_app_and_its_output(open_window, qtbot, tmp_path):
@@ -182,4 +185,4 @@ def test_output_and_app_errors_of_real_boards_are_shown(open_window, qtbot):
         )
         qtbot.waitUntil(lambda: "shed: app.py line 2: Zero" in window.error_banner.label.text())
 
-        assert [one.text for one in written(window.topology)].count("⚠ app error") == 1
+        assert [label.text for label in drawn_texts(window.topology)].count("⚠ app error") == 1

@@ -12,7 +12,7 @@ from raftnow.host_ui.model.active_faults import active_faults
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.recording import FAULT
 from raftnow.host_ui.viewer.keys import NODE
-from tests.viewer.user import acts, boxes
+from tests.viewer.user import injected_faults, message_boxes
 
 pytestmark = pytest.mark.usefixtures("simulated")
 
@@ -34,11 +34,11 @@ def test_shortcuts_inject_faults_into_selected_node_and_heal_them(window, qtbot,
         ("P", "partition 4 / 1 2 3 5"),
     ):
         press(qtbot, window, keys)
-        qtbot.waitUntil(lambda wanted=wanted: acts(window)[-1:] == [wanted])
+        qtbot.waitUntil(lambda wanted=wanted: injected_faults(window)[-1:] == [wanted])
     qtbot.waitUntil(lambda: "partition 4" in window.faults.label.text())
 
     press(qtbot, window, "P")
-    qtbot.waitUntil(lambda: acts(window)[-1] == "heal")
+    qtbot.waitUntil(lambda: injected_faults(window)[-1] == "heal")
     qtbot.waitUntil(window.faults.isHidden)
     assert {name for name, _, _ in simulated.method_calls} == {"heal"}
 
@@ -50,7 +50,7 @@ def test_node_menu_cuts_one_link_in_both_directions(window, qtbot):
     assert list(links) == ["node 1", "node 3", "node 4", "node 5"]
 
     links["node 4"].trigger()
-    qtbot.waitUntil(lambda: sorted(acts(window)) == ["cut 2 to 4", "cut 4 to 2"])
+    qtbot.waitUntil(lambda: sorted(injected_faults(window)) == ["cut 2 to 4", "cut 4 to 2"])
 
 
 def test_rejected_fault_is_not_shown_as_active(window, qtbot, cluster):
@@ -63,7 +63,7 @@ def test_rejected_fault_is_not_shown_as_active(window, qtbot, cluster):
         return [event for event in window.model.events if rejected.match(event.text)]
 
     qtbot.waitUntil(lambda: len(matching_events()) == 5)
-    assert acts(window) == []
+    assert injected_faults(window) == []
     assert window.topology.scene.groups == []
 
 
@@ -86,16 +86,16 @@ def test_fault_needs_a_selected_node_if_there_is_no_leader(window, qtbot, cluste
     qtbot.waitUntil(lambda: window.model.leader() is None)
 
     press(qtbot, window, "UP")
-    assert acts(window) == []
-    assert len(boxes(window)) == 2
-    assert all("Select a node first" in text for text in boxes(window))
+    assert injected_faults(window) == []
+    assert len(message_boxes(window)) == 2
+    assert all("Select a node first" in text for text in message_boxes(window))
 
 
 def test_typing_in_a_field_does_not_trigger_shortcuts(window, qtbot):
     window.panels.form.value.setFocus()
     qtbot.keyClicks(window.panels.form.value, "k p")
 
-    assert acts(window) == []
+    assert injected_faults(window) == []
     assert window.panels.form.value.text() == "k p"
 
 
@@ -137,17 +137,17 @@ def test_nodes_keep_their_positions_when_the_leader_dies(window, qtbot, cluster,
     if is_injected:
         window.faults.inject("kill 1")
     cluster.kill(1)
-    seen = []
+    layouts = []
 
     def is_replaced():
-        seen.append(positions(window))
+        layouts.append(positions(window))
         return window.model.nodes[1].silent and window.model.leader() == 2
 
     qtbot.waitUntil(is_replaced)
 
     # Give an unwanted movement time to start.
     qtbot.wait(500)
-    assert all(one == before for one in [*seen, positions(window)])
+    assert all(layout == before for layout in [*layouts, positions(window)])
 
 
 @pytest.mark.costly
@@ -158,10 +158,10 @@ def test_partition_groups_are_drawn_apart(window, qtbot, cluster):
 
     middle = topology.width() / 2
 
-    def sides():
+    def nodes_on_the_left():
         return [node for node, at in positions(window).items() if at.x() < middle]
 
-    qtbot.waitUntil(lambda: sorted(sides()) == [1, 4])
+    qtbot.waitUntil(lambda: sorted(nodes_on_the_left()) == [1, 4])
     qtbot.waitUntil(lambda: "3 of 5 nodes follow the leader" in window.header.label.text())
     assert window.faults.isVisible()
 
@@ -176,30 +176,30 @@ def test_partition_groups_are_drawn_apart(window, qtbot, cluster):
     qtbot.waitUntil(lambda: topology.scene.groups == [[1, 2], [3, 4, 5]])
 
 
-def choice(window):
+def open_fault_dialog(window):
     """Open and return the fault dialog."""
     window.commands.by_name["fault"].trigger()
-    return next(one for one in window.findChildren(QDialog) if one.isVisible())
+    return next(dialog for dialog in window.findChildren(QDialog) if dialog.isVisible())
 
 
-def listed(box):
+def listed_faults(box):
     return [box.list.topLevelItem(row).text(0) for row in range(box.list.topLevelItemCount())]
 
 
 def test_fault_dialog_lists_all_faults_and_injects_the_selected_one(window, qtbot):
     press(qtbot, window, "4")
-    box = choice(window)
-    words = listed(box)
+    box = open_fault_dialog(window)
+    words = listed_faults(box)
     assert [text.split()[0] for text in words] == list(KINDS)
     assert {"mute 4", "cut 4 to 1", "partition 4 / 1 2 3 5", "heal", "kill 4"} <= set(words)
 
     qtbot.keyClick(box.list, Qt.Key.Key_Down)
     qtbot.keyClick(box.list, Qt.Key.Key_Return)
-    qtbot.waitUntil(lambda: acts(window) == ["deafen 4"])
+    qtbot.waitUntil(lambda: injected_faults(window) == ["deafen 4"])
 
 
 def test_fault_dialog_accepts_typed_faults_and_stays_open_on_error(window, qtbot):
-    box = choice(window)
+    box = open_fault_dialog(window)
     box.line.setText("mutee 3")
     qtbot.keyClick(box.line, Qt.Key.Key_Return)
     assert "no such fault" in box.wrong.text()
@@ -207,15 +207,17 @@ def test_fault_dialog_accepts_typed_faults_and_stays_open_on_error(window, qtbot
 
     box.line.setText("mute 3 for 5 s")
     qtbot.keyClick(box.line, Qt.Key.Key_Return)
-    qtbot.waitUntil(lambda: acts(window) == ["mute 3 for 5 s"])
-    assert not [one for one in window.findChildren(QDialog) if one.isVisible()]
+    qtbot.waitUntil(lambda: injected_faults(window) == ["mute 3 for 5 s"])
+    assert not [dialog for dialog in window.findChildren(QDialog) if dialog.isVisible()]
 
 
 def test_power_faults_are_not_offered_for_real_boards(window, simulated):
     simulated.__bool__.return_value = False
-    box = choice(window)
+    box = open_fault_dialog(window)
 
-    assert [text.split()[0] for text in listed(box)] == [one for one in KINDS if one not in POWER]
+    assert [text.split()[0] for text in listed_faults(box)] == [
+        kind for kind in KINDS if kind not in POWER
+    ]
 
 
 def test_faults_on_real_boards_need_confirmation(window, qtbot, simulated, monkeypatch):
@@ -224,21 +226,21 @@ def test_faults_on_real_boards_need_confirmation(window, qtbot, simulated, monke
     answers = [buttons.No, buttons.Yes]
     monkeypatch.setattr(QMessageBox, "question", lambda *_: answers.pop(0))
     press(qtbot, window, "4U")
-    assert acts(window) == []
+    assert injected_faults(window) == []
 
     press(qtbot, window, [Qt.Key.Key_U, Qt.Key.Key_K])
     wanted = ["pause 4 2000 ms", "reboot 4"]
-    qtbot.waitUntil(lambda: acts(window) == wanted)
+    qtbot.waitUntil(lambda: injected_faults(window) == wanted)
     assert answers == []
 
 
-def test_action_in_the_past_says_why_it_does_nothing(window, qtbot):
+def test_actions_explain_that_they_need_live_mode(window, qtbot):
     window.player.toggle()
     for name in ("power", "heal", "write", "menu"):
         window.commands.by_name[name].trigger()
 
-    assert ["press End" in text for text in boxes(window)] == [True] * 4
-    assert acts(window) == []
+    assert ["press End" in text for text in message_boxes(window)] == [True] * 4
+    assert injected_faults(window) == []
 
 
 @pytest.mark.slow

@@ -6,7 +6,7 @@ from PyQt6.QtWidgets import QLabel, QToolTip
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import COMMAND
 from tests.support.frame_sequence import FrameSequence, appends, applied
-from tests.viewer.user import boxes, column, fill
+from tests.viewer.user import column, fill, message_boxes
 
 
 def deliver(window, frames):
@@ -47,8 +47,8 @@ def test_each_alarm_shows_both_conflicting_claims_until_dismissed(window):
     assert "violated: election safety" in invariants.summary.text()
 
     invariants.summary.click()
-    assert "node 7 leads term 90" in boxes(window)[0]
-    assert "a confirmed change is never lost" in boxes(window)[0]
+    assert "node 7 leads term 90" in message_boxes(window)[0]
+    assert "a confirmed change is never lost" in message_boxes(window)[0]
 
 
 def test_strings_from_nodes_are_not_interpreted_as_html(window, qtbot):
@@ -74,7 +74,7 @@ def test_strings_from_nodes_are_not_interpreted_as_html(window, qtbot):
     texts.append(window.panels.events.model.index(row).data(Qt.ItemDataRole.ToolTipRole))
 
     def hover():
-        """The new panel may still move the node, and a poll may replace its app's name."""
+        """Hover over node 1. This is repeated, as the node may move or a poll may reset `app`."""
         qtbot.mouseMove(window.topology, QPoint(1, 1))
         window.model.nodes[1].app = evil
         qtbot.mouseMove(window.topology, window.topology.boxes[1].center().toPoint())
@@ -83,7 +83,7 @@ def test_strings_from_nodes_are_not_interpreted_as_html(window, qtbot):
     qtbot.waitUntil(hover)
 
     texts.append(QToolTip.text())
-    assert boxes(window)
+    assert message_boxes(window)
     assert {window.panels.form.result, window.invariants.label} <= set(labels)
     for text in texts:
         assert "&lt;img" in text

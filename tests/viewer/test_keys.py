@@ -6,32 +6,32 @@ from PyQt6.QtWidgets import QApplication, QDialog, QFileDialog
 
 from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.keys import PANELS
-from tests.viewer.user import acts, boxes
+from tests.viewer.user import injected_faults, message_boxes
 
 
-def at(window):
+def playback_position(window):
     return window.player.at_ms, window.player.number, window.player.live
 
 
 # Action name -> a function that reads the state that the action changes.
-CHANGES = {
-    "open": lambda w: w.asked,
-    "save": lambda w: w.asked,
+STATE_READERS = {
+    "open": lambda w: w.file_dialogs,
+    "save": lambda w: w.file_dialogs,
     "theme": lambda w: theme.look.name,
     "bigger": lambda w: w.appearance.percent,
     "smaller": lambda w: w.appearance.percent,
     "whole": lambda w: w.isFullScreen(),
     "details": lambda w: w.topology.moving.beats,
     "pause": lambda w: w.player.playing,
-    **dict.fromkeys(("back", "step", "before", "next", "first", "live"), at),
+    **dict.fromkeys(("back", "step", "before", "next", "first", "live"), playback_position),
     "slower": lambda w: w.player.speed_text,
     "faster": lambda w: w.player.speed_text,
     "menu": lambda w: QApplication.activePopupWidget() is not None,
-    **dict.fromkeys(("power", "split", "stall", "lead", "heal"), acts),
+    **dict.fromkeys(("power", "split", "stall", "lead", "heal"), injected_faults),
     "fault": lambda w: any(one.isVisible() for one in w.findChildren(QDialog)),
     "write": lambda w: w.focusWidget().accessibleName(),
-    **dict.fromkeys(("invariants", "slow", "still", "press"), boxes),
-    "help": boxes,
+    **dict.fromkeys(("invariants", "slow", "still", "press"), message_boxes),
+    "help": message_boxes,
     "quit": lambda w: w.isVisible(),
     **{name: lambda w, name=name: w.docks.docks[name].isVisible() for name, *_ in PANELS},
 }
@@ -62,10 +62,10 @@ def prepare(window, name):
 @pytest.mark.costly
 def test_every_shortcut_triggers_its_action(open_window, cluster, simulated, qtbot, monkeypatch):
     window = open_window(cluster, offers_examples=True)
-    window.asked = 0
+    window.file_dialogs = 0
 
     def ask_path(*_, **options):
-        window.asked += 1
+        window.file_dialogs += 1
         return "", ""
 
     monkeypatch.setattr(QFileDialog, "getSaveFileName", ask_path)
@@ -74,7 +74,7 @@ def test_every_shortcut_triggers_its_action(open_window, cluster, simulated, qtb
 
     rows = [(row.name, key) for row in window.commands.rows for key in row.keys.split("; ") if key]
     rows += [(name, key) for name, _, key in PANELS]
-    shortcuts = [key.toString() for one in window.actions() for key in one.shortcuts()]
+    shortcuts = [key.toString() for action in window.actions() for key in action.shortcuts()]
     shortcuts = [key for key in shortcuts if key]
     assert len(shortcuts) == len(set(shortcuts)), "Qt ignores a key with two actions"
 
@@ -86,12 +86,12 @@ def test_every_shortcut_triggers_its_action(open_window, cluster, simulated, qtb
         # The previous shortcut may have stopped the leader, so wait until there is a leader again.
         qtbot.waitUntil(lambda: window.history.model.leader() is not None)
 
-        before = CHANGES[name](window)
+        before = STATE_READERS[name](window)
         pressed = QKeySequence(key)[0]
         qtbot.keyClick(window, pressed.key(), pressed.keyboardModifiers())
 
         def has_changed(name=name, before=before):
-            return CHANGES[name](window) != before
+            return STATE_READERS[name](window) != before
 
         qtbot.waitUntil(has_changed)
 

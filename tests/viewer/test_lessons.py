@@ -22,28 +22,28 @@ def open_lesson(name, open_window):
     return window
 
 
-def next_step(window, qtbot):
+def wait_for_step(window, qtbot):
     """Wait until the lesson has paused, and the panels show that moment."""
     qtbot.waitUntil(lambda: not window.player.playing)
     qtbot.wait(3 * TEXT_MS)
 
 
 def picture(window):
-    """Read the panels and the topology view, and check what does not depend on the text."""
+    """Return the Picture that the window shows. No visible table may need scrolling."""
     logs = window.panels.logs
     store = window.panels.store
     nodes = {}
-    for one in filter(is_seen, (store, logs)):
-        assert one.horizontalScrollBar().maximum() == one.verticalScrollBar().maximum() == 0
+    for table in filter(is_seen, (store, logs)):
+        assert table.horizontalScrollBar().maximum() == table.verticalScrollBar().maximum() == 0
 
-    for at, (node_id, seen) in enumerate(window.topology.scene.nodes.items()):
-        cells = filter(None, logs.cells[at]) if is_seen(logs) else ()
+    for position, (node_id, card) in enumerate(window.topology.scene.nodes.items()):
+        cells = filter(None, logs.cells[position]) if is_seen(logs) else ()
         log = [Entry(cell.term, cell.is_committed, cell.tip) for cell in cells]
-        nodes[node_id] = Node.on_card(seen.lines, log)
+        nodes[node_id] = Node.on_card(card.lines, log)
 
     stores = {}
-    for at in range(store.columnCount()):
-        for key, text in column(window, at).items():
+    for position in range(store.columnCount()):
+        for key, text in column(window, position).items():
             stores.setdefault(key, []).append(text)
 
     marks = [flight.mark for flight in window.topology.marks_in_flight()]
@@ -62,9 +62,9 @@ def test_viewer_shows_what_each_step_says(name, open_window, qtbot):
     banner = window.lesson
     heights = set()
     texts = []
-    _, yes, _, resume, following = banner.buttons.values()
+    _, yes, _, resume, next_lesson = banner.buttons.values()
     for number in range(1, len(banner.lesson.steps) + 1):
-        next_step(window, qtbot)
+        wait_for_step(window, qtbot)
         title, _, text = banner.label.text().partition("<br>")
         texts.append(text)
         assert f"step {number} of {len(banner.lesson.steps)}" in title
@@ -74,14 +74,14 @@ def test_viewer_shows_what_each_step_says(name, open_window, qtbot):
         heights.add(window.topology.height())
         if not banner.lesson.is_over:
             assert window.focusWidget() in (yes, resume)
-            assert not following.isVisible()
+            assert not next_lesson.isVisible()
             window.focusWidget().click()
     verdict = "✓ Right." if scenario.answer == "Yes" else "✗ Not quite."
     assert f"<b>{verdict}</b> The answer is {scenario.answer.lower()}. {scenario.moral}" in texts
     assert window.model.alarms == 0
     assert len(heights) == 1
     assert not resume.isVisible()
-    assert following.isVisible() == (name != list(LESSONS)[-1])
+    assert next_lesson.isVisible() == (name != list(LESSONS)[-1])
     assert is_seen(window.panels.logs) == (name != "split_vote")
 
 
@@ -95,12 +95,12 @@ def test_text_is_shown_only_at_its_step_and_the_question_cannot_be_skipped(open_
     assert not lesson.asks
 
     player.go_live()
-    next_step(window, qtbot)
+    wait_for_step(window, qtbot)
     assert lesson.asks
     assert window.model.leader() is None
 
     player.toggle()
-    next_step(window, qtbot)
+    wait_for_step(window, qtbot)
     assert lesson.asks
 
 
@@ -110,7 +110,7 @@ def test_back_shows_each_earlier_step_as_it_was_and_asks_again(open_window, qtbo
     back = window.lesson.buttons["&Back"]
 
     def shown():
-        next_step(window, qtbot)
+        wait_for_step(window, qtbot)
         return window.lesson.label.text(), window.lesson.lesson.asks, picture(window)
 
     steps = [shown()]
@@ -124,7 +124,7 @@ def test_back_shows_each_earlier_step_as_it_was_and_asks_again(open_window, qtbo
 
     # This moment is between two steps.
     window.player.go(window.player.at_ms + 5)
-    next_step(window, qtbot)
+    wait_for_step(window, qtbot)
     back.click()
     assert shown() == steps[0]
 

@@ -34,19 +34,19 @@ def demo():
         yield cluster
 
 
-def pumping(demo: DemoCluster) -> int:
+def pumping_node(demo: DemoCluster) -> int:
     """Return the id of the node whose output is on."""
     (node,) = [n for n, parts in demo.live.parts().items() if parts and parts[0]["level"]]
     return node
 
 
 def test_status_names_the_holder_and_the_owners(demo):
-    found = status.collect(demo.cluster)
+    summary = status.collect(demo.cluster)
 
-    assert found["locks"] == {"pump": pumping(demo)}
-    assert found["ephemeral_keys"] == {"up/house": 1, "up/shed": 2, "up/gate": 3}
-    lines = list(status.lines(found))
-    assert f"{NAMES[pumping(demo) - 1]} holds the lock pump" in lines
+    assert summary["locks"] == {"pump": pumping_node(demo)}
+    assert summary["ephemeral_keys"] == {"up/house": 1, "up/shed": 2, "up/gate": 3}
+    lines = list(status.lines(summary))
+    assert f"{NAMES[pumping_node(demo) - 1]} holds the lock pump" in lines
     assert "ephemeral keys of shed: up/shed" in lines
 
 
@@ -55,12 +55,12 @@ def test_views_follow_a_lock_to_its_next_holder(demo):
     live = Live(demo.cluster.name, 0)
     with Link.to(demo.cluster, lambda received: live.take((received,))) as link:
         link.run(lambda: False, 2)
-        first = pumping(demo)
+        first = pumping_node(demo)
         assert live.model.lock_holders() == {"pump": first}
 
         demo.kill(first)
         link.run(lambda: len(live.model.ephemeral_owners()) == 2, 15)
-        holder = NAMES[pumping(demo) - 1]
+        holder = NAMES[pumping_node(demo) - 1]
         dead = NAMES[first - 1]
         assert f"{holder} holds pump" in terminal._state(live, link)
 

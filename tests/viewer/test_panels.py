@@ -16,14 +16,14 @@ from raftnow.host_ui.viewer import events, theme
 from raftnow.host_ui.viewer.keys import PANELS
 from raftnow.host_ui.viewer.preferences import Preferences
 from tests.support.random_recording import CLUSTER, RandomRecording
-from tests.viewer.user import do, node_fact
+from tests.viewer.user import node_fact, submit
 
 LEFT = Qt.MouseButton.LeftButton
-AT_FIRST = {"store", "logs", "events"}
+DEFAULT_PANELS = {"store", "logs", "events"}
 
 
 @pytest.fixture
-def kept(tmp_path):
+def load_preferences(tmp_path):
     """Return a function that loads the preferences, always from the same file."""
     path = str(tmp_path / "viewer.ini")
     yield lambda: Preferences(QSettings(path, QSettings.Format.IniFormat))
@@ -34,40 +34,42 @@ def open_panels(window):
     return {name for name, dock in window.docks.docks.items() if not dock.isHidden()}
 
 
-def test_the_window_remembers_its_layout_and_settings(open_window, qtbot, cluster, kept):
-    one = open_window(cluster, preferences=kept())
-    qtbot.waitUntil(lambda: one.model.leader() == 1)
-    assert open_panels(one) == AT_FIRST
+def test_the_window_remembers_its_layout_and_settings(
+    open_window, qtbot, cluster, load_preferences
+):
+    window = open_window(cluster, preferences=load_preferences())
+    qtbot.waitUntil(lambda: window.model.leader() == 1)
+    assert open_panels(window) == DEFAULT_PANELS
 
-    one.docks.buttons[1].click()
-    one.docks.show("events")
-    one.docks.docks["events"].setFloating(True)
+    window.docks.buttons[1].click()
+    window.docks.show("events")
+    window.docks.docks["events"].setFloating(True)
     for name in ("theme", "bigger", "details"):
-        one.commands.by_name[name].trigger()
-    one.close()
-    again = open_window(cluster, look=None, preferences=kept())
-    assert open_panels(again) == {"store", "nodes", "events"}
-    assert again.docks.docks["events"].isFloating()
+        window.commands.by_name[name].trigger()
+    window.close()
+    reopened = open_window(cluster, look=None, preferences=load_preferences())
+    assert open_panels(reopened) == {"store", "nodes", "events"}
+    assert reopened.docks.docks["events"].isFloating()
     assert theme.look == theme.LIGHT
-    assert again.appearance.percent == 110
-    assert again.header.buttons["Details"].isChecked()
+    assert reopened.appearance.percent == 110
+    assert reopened.header.buttons["Details"].isChecked()
 
-    again.commands.by_name["layout"].trigger()
-    assert open_panels(again) == AT_FIRST
+    reopened.commands.by_name["layout"].trigger()
+    assert open_panels(reopened) == DEFAULT_PANELS
 
 
-def test_corrupt_preferences_are_ignored(open_window, cluster, kept):
-    memory = kept()
-    with open(memory._settings.fileName(), "wb") as file:
+def test_corrupt_preferences_are_ignored(open_window, cluster, load_preferences):
+    preferences = load_preferences()
+    with open(preferences._settings.fileName(), "wb") as file:
         file.write(b"[General]\nlayout=\x00\xff[[[\ngeometry={{\nletters=x")
-    window = open_window(cluster, preferences=kept())
+    window = open_window(cluster, preferences=load_preferences())
 
-    assert open_panels(window) == AT_FIRST
+    assert open_panels(window) == DEFAULT_PANELS
     assert window.appearance.percent == 100
 
 
 def test_click_on_a_log_entry_shows_its_frame(window, qtbot):
-    do(window, qtbot, "set", 2, 34)
+    submit(window, qtbot, "set", 2, 34)
     window.commands.by_name["details"].trigger()
     last = 4
     qtbot.waitUntil(lambda: window.panels.logs.columnCount() == last + 1)
@@ -85,14 +87,16 @@ def test_click_on_a_log_entry_shows_its_frame(window, qtbot):
 
 def test_frame_search_after_a_click_is_time_limited(qtbot, monkeypatch):
     history = Live(CLUSTER, 0)
-    read = []
+    read_numbers = []
     now_s = count(0, 0.001)
-    history.take(one for one in RandomRecording(3).items(900) if isinstance(one, ReceivedFrame))
-    item = history.item
+    history.take(
+        frame for frame in RandomRecording(3).items(900) if isinstance(frame, ReceivedFrame)
+    )
+    read_item = history.item
 
     def record_and_read(number):
-        read.append(number)
-        return item(number)
+        read_numbers.append(number)
+        return read_item(number)
 
     monkeypatch.setattr(history, "item", record_and_read)
     monkeypatch.setattr(events, "time", SimpleNamespace(perf_counter=lambda: next(now_s)))
@@ -100,8 +104,8 @@ def test_frame_search_after_a_click_is_time_limited(qtbot, monkeypatch):
     qtbot.addWidget(panel)
     panel.show_only("src:99", 800)
 
-    assert read[0] == 800
-    assert 100 < len(read) < 300
+    assert read_numbers[0] == 800
+    assert 100 < len(read_numbers) < 300
 
 
 def test_invalid_filter_shows_an_error_and_valid_filter_applies(window, qtbot):
@@ -141,7 +145,9 @@ def test_a_click_on_a_mark_shows_its_frame(window, qtbot):
     topology = window.topology
     window.commands.by_name["details"].trigger()
     qtbot.waitUntil(lambda: len(list(topology.marks_in_flight())) > 5)
-    assert not any(topology.mark_at(at) for _, at, *_ in topology.marks_in_flight()), "too fast"
+    assert not any(topology.mark_at(at) for _, at, *_ in topology.marks_in_flight()), (
+        "marks are not clickable at full speed"
+    )
 
     window.player.toggle()
     qtbot.waitUntil(lambda: topology.are_marks_clickable)
@@ -174,20 +180,22 @@ def test_mouse_and_keyboard_select_nodes_and_keys(window, qtbot):
 
 def test_screen_readers_get_the_text_of_each_label(window):
     """An accessible name would replace the label's text for screen readers."""
-    assert [one.text() for one in window.findChildren(QLabel) if one.accessibleName()] == []
+    assert [
+        widget.text() for widget in window.findChildren(QLabel) if widget.accessibleName()
+    ] == []
 
 
 @pytest.mark.parametrize("look", [theme.DARK, theme.LIGHT])
 def test_text_has_enough_contrast(look):
     """WCAG 2 requires a contrast ratio of 4.5 to 1 for text."""
-    grounds = [look.window, look.panel, look.field, look.differs, look.fresh]
-    grounds += [getattr(look, f"term_{term}_ground") for term in range(len(style.TERMS))]
-    pairs = [(look.text, ground) for ground in grounds]
-    pairs += [(look.dim, ground) for ground in (look.window, look.panel, look.field)]
+    backgrounds = [look.window, look.panel, look.field, look.differs, look.fresh]
+    backgrounds += [getattr(look, f"term_{term}_ground") for term in range(len(style.TERMS))]
+    pairs = [(look.text, background) for background in backgrounds]
+    pairs += [(look.dim, background) for background in (look.window, look.panel, look.field)]
     pairs += [(colour, look.panel) for colour in (look.good, look.bad, look.warn, look.accent)]
-    for text, ground in [*pairs, (look.on_accent, look.accent)]:
-        light, dark = sorted((luminance(text), luminance(ground)), reverse=True)
-        assert (light + 0.05) / (dark + 0.05) >= 4.5, (text, ground)
+    for text, background in [*pairs, (look.on_accent, look.accent)]:
+        light, dark = sorted((luminance(text), luminance(background)), reverse=True)
+        assert (light + 0.05) / (dark + 0.05) >= 4.5, (text, background)
 
 
 def luminance(colour):
@@ -200,14 +208,14 @@ def luminance(colour):
 def assert_nothing_is_cut_off(window):
     """No label or button is clipped, and no table hides a row. Only lists and logs scroll."""
     assert (window.width(), window.height()) == (1366, 768)
-    for one in window.findChildren((QLabel, QPushButton, QToolButton)):
-        if one.isVisible():
-            wants = one.sizeHint()
-            if isinstance(one, QLabel) and one.wordWrap():
-                wants = QSize(one.width(), one.heightForWidth(one.width()))
-            shown = one.visibleRegion().boundingRect()
-            assert shown.width() >= wants.width() - 2, (one.text(), shown, wants)
-            assert shown.height() >= wants.height() - 2, (one.text(), shown, wants)
+    for widget in window.findChildren((QLabel, QPushButton, QToolButton)):
+        if widget.isVisible():
+            needed = widget.sizeHint()
+            if isinstance(widget, QLabel) and widget.wordWrap():
+                needed = QSize(widget.width(), widget.heightForWidth(widget.width()))
+            shown = widget.visibleRegion().boundingRect()
+            assert shown.width() >= needed.width() - 2, (widget.text(), shown, needed)
+            assert shown.height() >= needed.height() - 2, (widget.text(), shown, needed)
 
     for table in (window.panels.store, window.panels.nodes, window.panels.logs):
         if table.isVisible():
@@ -236,7 +244,7 @@ def test_nothing_is_cut_off_on_a_small_laptop(open_window, cluster, qtbot):
     qtbot.waitUntil(lambda: window.model.leader() == 1 and len(window.model.keys()) == 5)
     qtbot.waitUntil(lambda: len(window.model.nodes) == 5)
 
-    do(window, qtbot, "set", 2, 34)
+    submit(window, qtbot, "set", 2, 34)
     window.commands.by_name["details"].trigger()
     for panel, _, _ in PANELS:
         window.docks.show(panel)
@@ -270,7 +278,7 @@ def test_plot_shows_the_values_of_the_clicked_key_over_a_time_axis(window, qtbot
     curve = window.panels.plot.curve
     for row, value in ((3, 7), (2, 34), (2, -5)):
         window.panels.store.cellClicked.emit(row, 0)
-        do(window, qtbot, "set", row, value)
+        submit(window, qtbot, "set", row, value)
         qtbot.waitUntil(lambda value=value: curve.steps()[-1][2] == value)
     assert [value for _, _, value in curve.steps()] == [0, 34, -5]
     assert window.panels.plot.choice.currentText() == "2"
@@ -289,20 +297,20 @@ def test_plot_shows_the_values_of_the_clicked_key_over_a_time_axis(window, qtbot
 
 @pytest.mark.slow
 def test_theme_toggles_and_follows_the_system_unless_overridden(
-    open_window, cluster, kept, monkeypatch
+    open_window, cluster, load_preferences, monkeypatch
 ):
-    def have(scheme):
+    def set_system_scheme(scheme):
         hints = SimpleNamespace(colorScheme=lambda: scheme)
         monkeypatch.setattr(theme, "QGuiApplication", SimpleNamespace(styleHints=lambda: hints))
 
-    have(Qt.ColorScheme.Light)
-    window = open_window(cluster, look=None, preferences=kept())
+    set_system_scheme(Qt.ColorScheme.Light)
+    window = open_window(cluster, look=None, preferences=load_preferences())
     seen = [theme.look.name]
     for _ in range(2):
         window.commands.by_name["theme"].trigger()
         seen.append(theme.look.name)
     assert seen == ["light", "dark", "light"]
 
-    have(Qt.ColorScheme.Dark)
+    set_system_scheme(Qt.ColorScheme.Dark)
     window.appearance.follow_system()
     assert theme.look == theme.DARK, "the theme of the system is not saved as a choice"

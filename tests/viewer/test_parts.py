@@ -7,6 +7,7 @@ from raftnow.tools.demo.demo import Demo
 from tests.viewer.user import areas, click
 
 SHIFT = Qt.KeyboardModifier.ShiftModifier
+PARTS_PER_NODE = 7
 ALL_PARTS = b"""
 import asyncio, dht, neopixel
 from machine import ADC, I2C, PWM, Pin
@@ -30,22 +31,22 @@ def window(open_window, tmp_path, qtbot):
         window = open_window(demo)
         # In a window of this size, seven parts are drawn large enough to aim at.
         window.resize(1920, 1080)
-        qtbot.waitUntil(lambda: len(areas(window)) == 21)
+        qtbot.waitUntil(lambda: len(areas(window)) == 3 * PARTS_PER_NODE)
         # Let the nodes move to their positions.
         qtbot.wait(300)
         yield window
 
 
-def shown(window, node, kind, pin, what):
-    """Return the field `what` of a part that the window shows."""
+def part_field(window, node, kind, pin, field):
+    """Return the field `field` of a part that the window shows."""
     _, part = areas(window)[node, kind, pin]
-    return part[what]
+    return part[field]
 
 
 @pytest.mark.costly
 def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot):
     def lamp():
-        return shown(window, 2, "lamp", 2, "level")
+        return part_field(window, 2, "lamp", 2, "level")
 
     click(window, qtbot, 2, "button", 0)
     qtbot.waitUntil(lamp)
@@ -56,14 +57,14 @@ def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot):
 
     qtbot.wait(500)
     assert lamp()
-    assert not shown(window, 1, "lamp", 2, "level")
+    assert not part_field(window, 1, "lamp", 2, "level")
 
     click(window, qtbot, 2, "button", 0)
     qtbot.waitUntil(lambda: not lamp())
 
     window.navigation.select(3)
     window.commands.by_name["press"].trigger()
-    qtbot.waitUntil(lambda: shown(window, 3, "lamp", 2, "level"))
+    qtbot.waitUntil(lambda: part_field(window, 3, "lamp", 2, "level"))
 
 
 @pytest.mark.costly
@@ -78,16 +79,16 @@ def test_display_shows_its_pixels_and_app_reads_the_value_of_a_slider(window, qt
     qtbot.waitUntil(lambda: is_lit(0.25, 0.1) and not is_lit(0.75, 0.1) and not is_lit(0.25, 0.9))
 
     click(window, qtbot, 1, "slider", 34, share=0.25)
-    qtbot.waitUntil(lambda: 0.1 < shown(window, 1, "lamp", 13, "level") < 0.4)
+    qtbot.waitUntil(lambda: 0.1 < part_field(window, 1, "lamp", 13, "level") < 0.4)
 
     click(window, qtbot, 1, "thermometer", 4, share=0.75)
-    qtbot.waitUntil(lambda: 30 < shown(window, 1, "thermometer", 4, "value") < 40)
+    qtbot.waitUntil(lambda: 30 < part_field(window, 1, "thermometer", 4, "value") < 40)
 
 
 @pytest.mark.costly
 def test_killed_node_shows_no_peripherals_and_time_can_be_stopped_or_slowed(window, qtbot):
     window.faults.inject("kill 1")
-    qtbot.waitUntil(lambda: len(areas(window)) == 14)
+    qtbot.waitUntil(lambda: len(areas(window)) == 2 * PARTS_PER_NODE)
 
     window.commands.by_name["still"].trigger()
     qtbot.waitUntil(lambda: "time is stopped" in window.header.label.text())

@@ -10,7 +10,7 @@ from raftnow.raft.message import FOLLOWER, LEADER
 from raftnow.tools.cli import view
 from tests.support.cli import run_cli
 from tests.support.random_recording import state
-from tests.viewer.user import boxes, column, do
+from tests.viewer.user import column, message_boxes, submit
 
 Key = Qt.Key
 
@@ -18,7 +18,7 @@ Key = Qt.Key
 @pytest.fixture
 def recorded(window, qtbot):
     """Return a window after one committed write."""
-    do(window, qtbot, "set", 2, 34)
+    submit(window, qtbot, "set", 2, 34)
     qtbot.wait(500)
     return window
 
@@ -53,8 +53,8 @@ def test_timeline_shows_leaders_and_click_seeks(recorded, qtbot, cluster):
     qtbot.waitUntil(lambda: recorded.model.nodes[1].silent)
 
     cluster.revive(1)
-    first = recorded.model.nodes[1]
-    qtbot.waitUntil(lambda: (first.role, first.term) == (FOLLOWER, 2))
+    old_leader = recorded.model.nodes[1]
+    qtbot.waitUntil(lambda: (old_leader.role, old_leader.term) == (FOLLOWER, 2))
 
     recorded.docks.show("timeline")
     lanes = recorded.panels.timeline.lanes
@@ -62,17 +62,17 @@ def test_timeline_shows_leaders_and_click_seeks(recorded, qtbot, cluster):
 
     recorded.player.toggle()
     qtbot.keyClick(lanes, Key.Key_Up)
-    parts = list(lanes.segments(1))
-    roles = [(role, term) for _, _, role, term in parts]
+    segments = list(lanes.segments(1))
+    roles = [(role, term) for _, _, role, term in segments]
     assert (LEADER, 1) in roles
     assert (lanes._roles.SILENT, None) in roles
     assert roles[-1] == (FOLLOWER, 2)
     _, _, role, term = list(lanes.segments(2))[-1]
     assert (role, term) == (LEADER, 2)
 
-    start_ms, end_ms, _, _ = parts[roles.index((LEADER, 1))]
-    top, high = lanes._lane(0)
-    point = QPointF((lanes.x_of(start_ms) + lanes.x_of(end_ms)) / 2, top + high / 2)
+    start_ms, end_ms, _, _ = segments[roles.index((LEADER, 1))]
+    top, height = lanes._lane(0)
+    point = QPointF((lanes.x_of(start_ms) + lanes.x_of(end_ms)) / 2, top + height / 2)
     assert "node 1: leader in term 1" in lanes.describe(point)
 
     qtbot.mouseClick(lanes, Qt.MouseButton.LeftButton, pos=point.toPoint())
@@ -95,28 +95,29 @@ def test_click_on_an_event_seeks_to_its_time(recorded, qtbot):
 def test_saved_recording_replays_the_same_state(
     recorded, open_window, qtbot, tmp_path, monkeypatch
 ):
+    # The user saves, chooses the same file again, and then cancels the dialog.
     chosen = iter([str(tmp_path / "one"), str(tmp_path / "one.raftlog"), ""])
     monkeypatch.setattr(QFileDialog, "getSaveFileName", lambda *_, **options: (next(chosen), ""))
     for _ in range(3):
         recorded.commands.by_name["save"].trigger()
-    assert len(boxes(recorded)) == 1
-    assert "exists already" in boxes(recorded)[0]
+    assert len(message_boxes(recorded)) == 1
+    assert "exists already" in message_boxes(recorded)[0]
 
-    one = open_window(replay=load_history(tmp_path / "one.raftlog"))
-    qtbot.keyClick(one, Key.Key_End)
-    qtbot.waitUntil(lambda: column(one, 0).get("2") == "34")
+    replay_window = open_window(replay=load_history(tmp_path / "one.raftlog"))
+    qtbot.keyClick(replay_window, Key.Key_End)
+    qtbot.waitUntil(lambda: column(replay_window, 0).get("2") == "34")
 
-    one.player.go(one.history.first_ms)
-    qtbot.waitUntil(lambda: "2" not in column(one, 0))
+    replay_window.player.go(replay_window.history.first_ms)
+    qtbot.waitUntil(lambda: "2" not in column(replay_window, 0))
 
     # These shortcuts need a live cluster, and must do no harm in a replay.
     for key in (Key.Key_W, Key.Key_K, Key.Key_B, Key.Key_1):
-        qtbot.keyClick(one, key)
-    one.player.playing = True
-    one.player.change_speed(100)
-    qtbot.waitUntil(lambda: not one.player.playing)
-    assert one.player.at_ms == one.history.last_ms
-    qtbot.waitUntil(lambda: "Node 1 leads" in one.header.label.text())
+        qtbot.keyClick(replay_window, key)
+    replay_window.player.playing = True
+    replay_window.player.change_speed(100)
+    qtbot.waitUntil(lambda: not replay_window.player.playing)
+    assert replay_window.player.at_ms == replay_window.history.last_ms
+    qtbot.waitUntil(lambda: "Node 1 leads" in replay_window.header.label.text())
 
 
 @pytest.mark.slow
@@ -124,25 +125,26 @@ def test_a_recording_is_opened_from_the_menu(recorded, qtbot, tmp_path, monkeypa
     path = tmp_path / "one.raftlog"
     RecordingWriter(path, recorded.history.written()).close()
     (tmp_path / "two.raftlog").write_text("a shopping list")
+    # The user chooses a recording, chooses another kind of file, and then cancels the dialog.
     chosen = iter([path, tmp_path / "two.raftlog", ""])
     monkeypatch.setattr(QFileDialog, "getOpenFileName", lambda *_: (str(next(chosen)), ""))
 
     for _ in range(3):
         recorded.commands.by_name["open"].trigger()
 
-    assert len(boxes(recorded)) == 1
-    assert "not a recording" in boxes(recorded)[0]
-    one = recorded.others[-1]
-    assert one.isVisible()
-    assert one.windowTitle() == "one.raftlog"
-    qtbot.waitUntil(lambda: one._is_read)
+    assert len(message_boxes(recorded)) == 1
+    assert "not a recording" in message_boxes(recorded)[0]
+    replay_window = recorded.others[-1]
+    assert replay_window.isVisible()
+    assert replay_window.windowTitle() == "one.raftlog"
+    qtbot.waitUntil(lambda: replay_window._is_read)
 
-    one.commands.by_name["live"].trigger()
-    qtbot.waitUntil(lambda: column(one, 0).get("2") == "34")
+    replay_window.commands.by_name["live"].trigger()
+    qtbot.waitUntil(lambda: column(replay_window, 0).get("2") == "34")
     assert recorded.player.live
 
     recorded.close()
-    assert not one.isVisible()
+    assert not replay_window.isVisible()
 
 
 def test_only_the_first_alarm_saves_a_recording(recorded, qtbot, tmp_path):
@@ -163,10 +165,10 @@ def test_only_the_first_alarm_saves_a_recording(recorded, qtbot, tmp_path):
 def test_replay_without_a_display_suggests_text_output(monkeypatch, tmp_path):
     monkeypatch.setattr(view, "has_screen", lambda: False)
 
-    ended = run_cli("replay", tmp_path / "x")
+    result = run_cli("replay", tmp_path / "x")
 
-    assert ended.exit_code == 1
-    assert "--plain" in ended.stderr
+    assert result.exit_code == 1
+    assert "--plain" in result.stderr
 
 
 def test_menu_sets_the_time_of_day(recorded, qtbot):

@@ -15,7 +15,7 @@ from raftnow.host_ui.viewer.moving_marks import MARKS_MAX, MovingMarks
 from raftnow.host_ui.viewer.topology import TopologyView
 from raftnow.raft.message import ACK, CANDIDATE, FOLLOWER, LEADER, PRE_CANDIDATE, VOTE_REQUEST
 from raftnow.tools.demo.demo import Demo
-from tests.viewer.user import written
+from tests.viewer.user import drawn_texts
 
 
 def overlap(start, length, other_start, other_length):
@@ -37,14 +37,14 @@ def test_texts_do_not_overlap_and_are_inside_the_topology_view(
 
         # Let the nodes move to their positions.
         qtbot.wait(1000)
-        texts = written(window.topology)
+        texts = drawn_texts(window.topology)
         window.appearance.scale(100)
         assert {"1", str(nodes), "♛"} <= {one.text.removeprefix("node ") for one in texts}
-        for one, left, top, wide, high in texts:
+        for one, left, top, width, height in texts:
             assert left >= 0, one
-            assert left + wide <= window.topology.width(), one
+            assert left + width <= window.topology.width(), one
             assert top >= -3, one
-            assert top + high <= window.topology.height() + 3, one
+            assert top + height <= window.topology.height() + 3, one
 
         for one, other in combinations(texts, 2):
             across = overlap(one.left, one.width, other.left, other.width)
@@ -88,10 +88,12 @@ def test_frames_and_roles_are_distinguishable_without_colour():
     roles = (LEADER, FOLLOWER, CANDIDATE, PRE_CANDIDATE)
     model.nodes = {n: NodeState(n, 0, role=role) for n, role in enumerate(roles, 1)}
     model.nodes[9] = NodeState(9, 0, silent=True)
-    assert len({seen.sign for seen in SceneBuilder().show(model, 0).nodes.values()}) == 5
+    assert len({card.sign for card in SceneBuilder().show(model, 0).nodes.values()}) == 5
 
 
-@pytest.mark.parametrize("is_dead, title", [(False, "2 of 3 votes: a"), (True, "1 of 3 votes: no")])
+@pytest.mark.parametrize(
+    "is_dead, title", [(False, "2 of 3 votes: a majority"), (True, "1 of 3 votes: no majority")]
+)
 def test_group_title_counts_live_voters(is_dead, title):
     """Three of five nodes are not a majority if only one of them is a voter."""
     model = Model()
@@ -101,10 +103,10 @@ def test_group_title_counts_live_voters(is_dead, title):
     for now_ms in (0, 1500):
         scene = builder.show(model, now_ms, {3: None} if is_dead else {})
 
-    assert scene.titles == ["1 of 3 votes: no majority", title + " majority"]
+    assert scene.titles == ["1 of 3 votes: no majority", title]
 
 
-def test_headline_believes_a_majority_whose_leader_is_out_of_range():
+def test_headline_names_an_out_of_range_leader_if_a_majority_follows_it():
     model = Model(nodes={n: NodeState(n, 0, role=FOLLOWER, leader=3) for n in (1, 2)})
     assert SceneBuilder().show(model, 0).headline == "Node 3 leads"
     assert SceneBuilder().show(model, 0, {3: None}).headline == "No leader", "it is switched off"
@@ -119,22 +121,22 @@ def test_unicast_mark_arrives_and_broadcast_mark_fades():
     marks = [Mark(0, ACK, 2, 1, 7, 1, False), Mark(0, VOTE_REQUEST, 1, None, 8, 1, False)]
     moving.start(marks, lambda node: boxes)
 
-    def at(now_ms):
+    def flights_at(now_ms):
         return list(moving.at(now_ms, boxes))
 
-    one, all_2, all_3 = at(HOP_MS / 2)
-    assert (one.mark.seq, all_2.mark.seq, all_3.mark.seq) == (7, 8, 8)
-    assert (one.position - QPointF(100, -100)).manhattanLength() < 10
-    assert one.opacity == 1
-    assert all_3.direction == QPointF(0, 1)
+    unicast, broadcast_to_2, broadcast_to_3 = flights_at(HOP_MS / 2)
+    assert (unicast.mark.seq, broadcast_to_2.mark.seq, broadcast_to_3.mark.seq) == (7, 8, 8)
+    assert (unicast.position - QPointF(100, -100)).manhattanLength() < 10
+    assert unicast.opacity == 1
+    assert broadcast_to_3.direction == QPointF(0, 1)
 
-    unicast, broadcast, _ = at(HOP_MS - 1)
-    arrived = unicast.position - boxes[1].center()
-    faded = broadcast.position - boxes[2].center()
-    assert arrived.manhattanLength() < 40 < faded.manhattanLength()
+    unicast, broadcast, _ = flights_at(HOP_MS - 1)
+    unicast_gap = unicast.position - boxes[1].center()
+    broadcast_gap = broadcast.position - boxes[2].center()
+    assert unicast_gap.manhattanLength() < 40 < broadcast_gap.manhattanLength()
     assert broadcast.opacity < 0.1
-    assert at(HOP_MS) == []
+    assert flights_at(HOP_MS) == []
 
     flood = (Mark(0, ACK, 2, 1, seq, 1, True) for seq in range(9999))
     moving.start(flood, lambda node: boxes)
-    assert len(at(1)) == MARKS_MAX
+    assert len(flights_at(1)) == MARKS_MAX

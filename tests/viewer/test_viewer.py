@@ -21,7 +21,7 @@ from raftnow.host_ui.viewer.status import StatusMonitor
 from raftnow.tools.build import ROOT
 from tests.harness.waiting import REAL_WAIT_S
 from tests.support.demo_cluster import DemoCluster, is_forward
-from tests.viewer.user import column, do, fill, node_fact
+from tests.viewer.user import column, fill, node_fact, submit
 
 
 def test_write_from_the_form_appears_on_all_five_nodes(window, qtbot):
@@ -35,21 +35,23 @@ def test_write_from_the_form_appears_on_all_five_nodes(window, qtbot):
         qtbot.waitUntil(lambda node=node: list(column(window, node).values()) == values)
     qtbot.waitUntil(lambda: "applied by 5 of 5" in window.panels.form.result.text())
 
-    do(window, qtbot, "set", 2, 35)
-    said = "set key 2 to 35 (entry"
-    qtbot.waitUntil(lambda: any(said in event.text for event in window.panels.events.model.rows))
+    submit(window, qtbot, "set", 2, 35)
+    expected = "set key 2 to 35 (entry"
+    qtbot.waitUntil(
+        lambda: any(expected in event.text for event in window.panels.events.model.rows)
+    )
 
 
 def test_form_supports_add_and_compare_and_set(window, qtbot):
-    assert "committed" in do(window, qtbot, "add", 2, 4)
-    assert "rejected" in do(window, qtbot, "set if", 2, 30, 7)
-    assert "committed" in do(window, qtbot, "set if", 2, 4, 7)
-    assert "committed" in do(window, qtbot, "set if", "lamp", "nothing", "on")
-    assert "rejected" in do(window, qtbot, "set if", "lamp", "nothing", "off")
+    assert "committed" in submit(window, qtbot, "add", 2, 4)
+    assert "rejected" in submit(window, qtbot, "set if", 2, 30, 7)
+    assert "committed" in submit(window, qtbot, "set if", 2, 4, 7)
+    assert "committed" in submit(window, qtbot, "set if", "lamp", "nothing", "on")
+    assert "rejected" in submit(window, qtbot, "set if", "lamp", "nothing", "off")
 
 
 @pytest.mark.parametrize(
-    "node, index, value, field, words",
+    "node, key, value, field, words",
     [
         ("x", "0", "1", "node", "node 'x' is unknown"),
         ("300", "0", "1", "node", "node 300 is outside 1..223"),
@@ -60,61 +62,61 @@ def test_form_supports_add_and_compare_and_set(window, qtbot):
     ],
 )
 @pytest.mark.costly(fast_cases=2)
-def test_form_highlights_and_explains_an_invalid_field(window, node, index, value, field, words):
-    fill(window, node, index, value)
+def test_form_highlights_and_explains_an_invalid_field(window, node, key, value, field, words):
+    fill(window, node, key, value)
     window.panels.form.submit()
 
     assert words in window.panels.form.result.text()
     assert window.panels.form.command is None
     assert getattr(window.panels.form, field).property("wrong")
-    assert window.panels.form.key.text() == index
+    assert window.panels.form.key.text() == key
 
 
 @pytest.mark.costly
 def test_form_handles_named_keys_strings_and_a_full_store(open_window, qtbot):
     with DemoCluster(bytes_max=100) as cluster:
-        one = open_window(cluster)
-        qtbot.waitUntil(lambda: one.model.leader() == 1 and 3 in one.model.nodes)
-        assert do(one, qtbot, "set", "lamp", "on").startswith("✓")
-        assert do(one, qtbot, "add", "guests", 2).startswith("✓")
+        window = open_window(cluster)
+        qtbot.waitUntil(lambda: window.model.leader() == 1 and 3 in window.model.nodes)
+        assert submit(window, qtbot, "set", "lamp", "on").startswith("✓")
+        assert submit(window, qtbot, "add", "guests", 2).startswith("✓")
 
-        there = {"0": "0", "1": "0", "2": "0", "3": "0", "4": "0", "guests": "2", "lamp": "true"}
+        expected = {"0": "0", "1": "0", "2": "0", "3": "0", "4": "0", "guests": "2", "lamp": "true"}
         for node in range(5):
-            qtbot.waitUntil(lambda node=node: column(one, node) == there)
-        assert "does not hold an integer" in do(one, qtbot, "add", "lamp", 1)
-        assert "the store is full" in do(one, qtbot, "set", "third", "x" * 90)
-        assert "committed" in do(one, qtbot, "delete", "lamp")
+            qtbot.waitUntil(lambda node=node: column(window, node) == expected)
+        assert "does not hold an integer" in submit(window, qtbot, "add", "lamp", 1)
+        assert "the store is full" in submit(window, qtbot, "set", "third", "x" * 90)
+        assert "committed" in submit(window, qtbot, "delete", "lamp")
 
-        one.panels.form.what.setCurrentText("set")
-        for key, value, wrong, words in (
-            ("k" * 33, 1, one.panels.form.key, "must have 1 to 32 bytes"),
+        window.panels.form.what.setCurrentText("set")
+        for key, value, field, words in (
+            ("k" * 33, 1, window.panels.form.key, "must have 1 to 32 bytes"),
             (
                 "guests",
                 "two",
-                one.panels.form.value,
+                window.panels.form.value,
                 "must be a number, like the current value (2)",
             ),
         ):
-            fill(one, 3, key, value)
-            one.panels.form.submit()
-            assert words in one.panels.form.result.text()
-            assert wrong.property("wrong")
+            fill(window, 3, key, value)
+            window.panels.form.submit()
+            assert words in window.panels.form.result.text()
+            assert field.property("wrong")
 
 
 @pytest.mark.costly
 def test_retry_of_an_indeterminate_write_is_applied_once(window, qtbot, cluster, monkeypatch):
     # The first write opens a session.
-    do(window, qtbot, "set", 0, 1)
+    submit(window, qtbot, "set", 0, 1)
     cluster.network.loses = is_forward
     with monkeypatch.context() as patch:
         patch.setattr(client_module, "COMMAND_TIMEOUT_MS", 600)
-        assert "indeterminate" in do(window, qtbot, "add", 2, 4)
+        assert "indeterminate" in submit(window, qtbot, "add", 2, 4)
 
-    key = window.panels.form.command.session, window.panels.form.command.sequence
+    write_id = window.panels.form.command.session, window.panels.form.command.sequence
     cluster.network.loses = lambda datagram: False
     qtbot.mouseClick(window.panels.form.again, Qt.MouseButton.LeftButton)
     qtbot.waitUntil(lambda: "committed" in window.panels.form.result.text())
-    assert (window.panels.form.command.session, window.panels.form.command.sequence) == key
+    assert (window.panels.form.command.session, window.panels.form.command.sequence) == write_id
     qtbot.waitUntil(lambda: column(window, 3)["2"] == "4")
 
 
@@ -126,7 +128,7 @@ def test_dead_node_is_shown_as_silent_with_stale_values(window, qtbot, cluster):
     assert node_fact(window, 2, "role") == "♛ leader"
     assert node_fact(window, 3, "term") == "2"
 
-    do(window, qtbot, "set", 0, 9)
+    submit(window, qtbot, "set", 0, 9)
     qtbot.waitUntil(lambda: column(window, 0)["0"] == "0 (old)")
 
     cell = window.panels.store.item(0, 0)
@@ -226,7 +228,7 @@ def test_collector_outage_and_recovery_are_reported(window, qtbot, cluster, monk
 
     cluster.network.is_down = False
     qtbot.waitUntil(window.error_banner.isHidden)
-    assert any(e.text == "the link works again" for e in window.model.events)
+    assert any(event.text == "the link works again" for event in window.model.events)
 
 
 def test_viewer_keeps_up_with_a_flood_of_frames(open_window, qtbot):
@@ -238,16 +240,16 @@ def test_viewer_keeps_up_with_a_flood_of_frames(open_window, qtbot):
         received = []
         # The listener gets the frames of the nodes, but not those of the viewer.
         cluster.world.add_listener(received.append)
-        painted = window.topology.painted
-        frames = window.link.client.frames
+        paints_before = window.topology.painted
+        frames_before = window.link.client.frames
 
-        def floods():
+        def flood_until_repainted():
             for _ in range(50):
                 cluster.inject(b"RN\1\3\0\0\0\0" + bytes(11) + bytes([200]) + frame)
-            return window.topology.painted > painted + 20 and len(received) > 100
+            return window.topology.painted > paints_before + 20 and len(received) > 100
 
-        qtbot.waitUntil(floods)
-        assert window.link.client.frames - frames > 0.8 * len(received) > 20
+        qtbot.waitUntil(flood_until_repainted)
+        assert window.link.client.frames - frames_before > 0.8 * len(received) > 20
 
 
 def test_stall_of_the_viewer_does_not_mark_nodes_silent(window, qtbot, cluster):
@@ -266,9 +268,9 @@ sys.exit(app.run(ClusterConfig.load(sys.argv[1])))
 """
 
 
-@pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.parametrize("signal_number", [signal.SIGINT, signal.SIGTERM])
 @pytest.mark.slow
-def test_a_signal_closes_the_window_with_exit_code_0(tmp_path, how):
+def test_a_signal_closes_the_window_with_exit_code_0(tmp_path, signal_number):
     file = tmp_path / "cluster.toml"
     collector = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     collector.bind(("127.0.0.1", 0))
@@ -280,7 +282,7 @@ def test_a_signal_closes_the_window_with_exit_code_0(tmp_path, how):
     try:
         # The first datagram shows that the window has begun to poll.
         collector.recv(1)
-        child.send_signal(how)
+        child.send_signal(signal_number)
         _, err = child.communicate(timeout=REAL_WAIT_S)
     finally:
         collector.close()

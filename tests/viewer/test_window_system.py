@@ -14,7 +14,12 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("xvfb")]
 
 
 # This prefix runs Python with an X server of its own.
-SCREEN = ["xvfb-run", "--auto-servernum", "--server-args=-screen 0 1366x768x24", sys.executable]
+PYTHON_UNDER_XVFB = [
+    "xvfb-run",
+    "--auto-servernum",
+    "--server-args=-screen 0 1366x768x24",
+    sys.executable,
+]
 ENVIRONMENT = {key: value for key, value in os.environ.items() if key != "QT_QPA_PLATFORM"}
 
 SCREENSHOT = """
@@ -31,7 +36,7 @@ def test_write_typed_into_the_form_appears_on_all_nodes(tmp_path):
 
     path = tmp_path / "demo.png"
     subprocess.run(
-        [*SCREEN, "-c", SCREENSHOT, path],
+        [*PYTHON_UNDER_XVFB, "-c", SCREENSHOT, path],
         cwd=ROOT,
         env=ENVIRONMENT,
         timeout=REAL_WAIT_S,
@@ -47,7 +52,7 @@ def test_write_typed_into_the_form_appears_on_all_nodes(tmp_path):
 
 # This script runs the demo. Then it closes the window, or sends SIGINT while the window is being
 # painted.
-USER = """
+CLOSING_SCRIPT = """
 import signal, sys
 from PyQt6.QtCore import QTimer
 from raftnow.host_ui.viewer import app
@@ -72,7 +77,17 @@ main.main()
 @pytest.mark.parametrize("how", ["close", "Ctrl-C", "--seconds"])
 def test_demo_exits_when_its_window_closes(how):
     seconds = "0.1" if how == "--seconds" else "0"
-    command = [*SCREEN, "-c", USER, "demo", "--port", "0", "--seconds", seconds, how]
+    command = [
+        *PYTHON_UNDER_XVFB,
+        "-c",
+        CLOSING_SCRIPT,
+        "demo",
+        "--port",
+        "0",
+        "--seconds",
+        seconds,
+        how,
+    ]
 
     done = subprocess.run(
         command, cwd=ROOT, env=ENVIRONMENT, capture_output=True, text=True, timeout=REAL_WAIT_S

@@ -32,7 +32,7 @@ def node_fact(window, node, name):
     return item.text() if item else None
 
 
-def boxes(window):
+def message_boxes(window):
     """Return the texts of the open message boxes."""
     return [box.text() for box in window.findChildren(QMessageBox) if box.isVisible()]
 
@@ -48,10 +48,10 @@ def fill(window, node, key, *values):
         form.value.setText(str(values[-1]))
 
 
-def do(window, qtbot, what, key, *values):
-    """Submit the operation `what` through node 3, and return the result text."""
+def submit(window, qtbot, operation, key, *values):
+    """Submit the operation `operation` through node 3, and return the result text."""
     form = window.panels.form
-    form.what.setCurrentText(what)
+    form.what.setCurrentText(operation)
     fill(window, 3, key, *values)
     form.submit()
     qtbot.waitUntil(lambda: form.command.finished)
@@ -59,7 +59,7 @@ def do(window, qtbot, what, key, *values):
     return form.result.text()
 
 
-def acts(window):
+def injected_faults(window):
     """Return the faults noted in the history."""
     texts = [event.text for event in window.history.events]
     return [text.removeprefix(FAULT) for text in texts if text.startswith(FAULT)]
@@ -67,15 +67,15 @@ def acts(window):
 
 def areas(window):
     """Return {(node id, kind, pin): (hit area, part)}."""
-    found = window.topology._parts._areas
-    return {(node, part["kind"], part["pin"]): (box, part) for box, node, part in found}
+    hit_areas = window.topology._parts._areas
+    return {(node, part["kind"], part["pin"]): (box, part) for box, node, part in hit_areas}
 
 
-def click(window, qtbot, *which, share=0.5, **how):
-    """Click the part `which`, a key of `areas`, at `share` of the way along its diagonal."""
-    box, _ = areas(window)[which]
+def click(window, qtbot, *part, share=0.5, **options):
+    """Click the part `part`, a key of `areas`, at `share` of the way along its diagonal."""
+    box, _ = areas(window)[part]
     at = box.topLeft() + (box.bottomRight() - box.topLeft()) * share
-    qtbot.mouseClick(window.topology, LEFT, pos=at.toPoint(), **how)
+    qtbot.mouseClick(window.topology, LEFT, pos=at.toPoint(), **options)
 
 
 class DrawnText(NamedTuple):
@@ -88,21 +88,21 @@ class DrawnText(NamedTuple):
     height: float
 
 
-class Reader(QPainter):
+class RecordingPainter(QPainter):
     """A painter that records each text that it draws, and its position."""
 
-    def drawText(self, *given):
-        box, align, text = given
+    def drawText(self, *arguments):
+        box, align, text = arguments
         drawn = self.transform().mapRect(self.boundingRect(box, align, text))
         self.texts.append(DrawnText(text, *drawn.getRect()))
-        super().drawText(*given)
+        super().drawText(*arguments)
 
 
-def written(topology):
+def drawn_texts(topology):
     """Return a DrawnText for each text in the topology view."""
     image = QImage(topology.size(), QImage.Format.Format_RGB32)
-    reader = Reader(image)
-    reader.texts = []
-    topology.paint(reader)
-    reader.end()
-    return reader.texts
+    painter = RecordingPainter(image)
+    painter.texts = []
+    topology.paint(painter)
+    painter.end()
+    return painter.texts

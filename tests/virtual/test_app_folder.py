@@ -24,13 +24,15 @@ def test_folder_is_flashed_and_then_replaced_by_radio(tmp_path):
             provision.provision(board, files, provision.config_of(board))
             board.restart()
             board.wait_for(PRINTS.replace("lamp", "flashed"), WAIT_S)
-        # Unless a soft reset unmounts the app, `raftnow flash` walks all folders like this.
-        walks = (
+
+        # Listing every folder must work while an app is mounted, because `raftnow flash` may do so.
+        list_all_folders = (
             "import os\nfor path in os.ilistdir('/'):\n  if path[1] & 0x4000:\n"
             "    os.listdir(path[0])\n"
         )
         write(
-            tmp_path, {"lib/web/defaults.py": walks + "PORT = 8\n", "www/en/index.html": "pushed"}
+            tmp_path,
+            {"lib/web/defaults.py": list_all_folders + "PORT = 8\n", "www/en/index.html": "pushed"},
         )
         assert "main.py" in output_of("app", "push", tmp_path, on=site)
         site.boards.wait_for(name, "RESULT 1 8 21 6 pushed")

@@ -40,9 +40,9 @@ class ClusterWithApp(VirtualCluster):
     def crash_log(self, node):
         return logs(self.boards.port(self.board(node)))["/raftnow-logs/crash.log"]
 
-    def commits(self, node, index, value):
+    def assert_write_commits(self, node, key, value):
         with self.link() as link:
-            command = link.set(node, index, value, WAIT_S)
+            command = link.set(node, key, value, WAIT_S)
         assert command.state == "committed", command.text
 
 
@@ -56,7 +56,7 @@ def test_sleeping_node_sees_values_written_during_its_sleep():
         running.boards.start("node4")
 
         for value in (20, 21, 22):
-            running.commits(1, "goal", value)
+            running.assert_write_commits(1, "goal", value)
             running.wait_for(4, f"set-point {value}")
 
         assert running.boards.boots("node4") >= 3
@@ -72,7 +72,7 @@ def test_app_that_raises_is_restarted():
         assert "app.py line 2: ValueError: a key must have 1 to 32 bytes" in console
         assert re.search(r'File "raftnow/firmware/api/cluster.py", line \d+, in set', console)
 
-        running.commits(1, 2, 34)
+        running.assert_write_commits(1, 2, 34)
         assert running.boots() == [1]
 
         log = running.crash_log(1)
@@ -109,7 +109,7 @@ async def main(cluster):
         assert "lost" in running.crash_log(1)
 
 
-EVADES_THE_GUARD = "from raftnow.firmware.board.espnow import network\n"
+IMPORT_UNGUARDED_NETWORK = "from raftnow.firmware.board.espnow import network\n"
 
 
 @pytest.mark.parametrize(
@@ -119,13 +119,16 @@ EVADES_THE_GUARD = "from raftnow.firmware.board.espnow import network\n"
         # Three resets in a row must not lead to safe mode.
         ("import machine\nmachine.reset()\n", "app.py restarts in 4 s"),
         # This app switches off the radio, so the node restarts itself.
-        (EVADES_THE_GUARD + "network.WLAN(0).active(False)\n", "app.py is disabled for 10 min"),
+        (
+            IMPORT_UNGUARDED_NETWORK + "network.WLAN(0).active(False)\n",
+            "app.py is disabled for 10 min",
+        ),
     ],
 )
 def test_an_app_that_cannot_start_does_not_stop_the_node(source, expected):
     with ClusterWithApp(source) as running:
         running.wait_for(1, expected)
-        running.commits(1, 2, 34)
+        running.assert_write_commits(1, 2, 34)
 
 
 def test_files_of_an_app_do_not_collide_with_those_of_the_node():
@@ -165,10 +168,10 @@ async def main(cluster):
 """
     with ClusterWithApp(source) as running:
         running.leader()
-        found = running.wait_for(1, "a loop without await")
-        held_ms = int(re.search(r"app.py blocked this node for (\d+) ms", found).group(1))
+        console = running.wait_for(1, "a loop without await")
+        held_ms = int(re.search(r"app.py blocked this node for (\d+) ms", console).group(1))
         assert held_ms >= 400
-        running.commits(1, 2, 34)
+        running.assert_write_commits(1, 2, 34)
 
 
 BLOCKS = """
@@ -179,7 +182,7 @@ async def main(cluster):
     print("BLOCKS")
     time.sleep_us(20_000_000)
 """
-SAID = "app.py line 7 blocked this node for too long and was stopped: use await"
+BLOCKED_ERROR = "app.py line 7 blocked this node for too long and was stopped: use await"
 
 
 def is_ack_of(node, received):
@@ -196,17 +199,18 @@ def test_an_app_that_blocks_for_long_is_stopped():
             running.wait_for(leader, "BLOCKS")
 
             began_ms = clock_ms()
-            running.wait_for(leader, SAID)
+            running.wait_for(leader, BLOCKED_ERROR)
             assert BLOCKED_MS - 200 < clock_ms() - began_ms < BLOCKED_MS + 200
-            stopped = len(received)
+            frames_before_stop = len(received)
             assert link.run(
-                lambda: any(is_ack_of(leader, one) for one in received[stopped:]), WAIT_S
+                lambda: any(is_ack_of(leader, frame) for frame in received[frames_before_stop:]),
+                WAIT_S,
             )
             assert clock_ms() - began_ms < BLOCKED_MS + 1200
             assert link.set(leader, 1, 5, WAIT_S).state == "committed"
 
         problems = [problem["what"] for problem in collect(running.cluster)["problems"]]
-        assert problems == [f"node {leader}: {SAID}"]
+        assert problems == [f"node {leader}: {BLOCKED_ERROR}"]
         assert running.boots()[leader - 1] == 1
 
 
@@ -217,7 +221,8 @@ async def main(cluster):
     while await cluster.get(0, stale=True) != cluster.node.id:
         await asyncio.sleep(0.01)
     message.hoard = hoard = []
-    for _ in range(36):  # at once: an app that grows slowly is stopped before it gets that far
+    # Allocate everything at once, because an app that grows slowly would be stopped earlier.
+    for _ in range(36):
         hoard.append(bytes(5000))
 """
 
@@ -259,7 +264,7 @@ async def main(cluster):
 def test_app_that_imports_espnow_fails_and_its_node_goes_on():
     with ClusterWithApp("import espnow") as running:
         running.wait_for(1, "app.py line 1: ImportError")
-        running.commits(1, 0, 1)
+        running.assert_write_commits(1, 0, 1)
 
 
 def test_task_that_outlives_its_lock_is_named():
@@ -326,13 +331,15 @@ def test_apps_join_the_router_and_take_the_cluster_to_its_channel():
 def test_connect_names_the_setting_that_it_needs():
     with ClusterWithApp(JOINS) as running:
         running.wait_for(1, "app.py line 7: OSError: Wi-Fi needs memory: write app_wifi = true")
-        running.commits(1, 0, 1)
+        running.assert_write_commits(1, 0, 1)
 
 
-NAMES = "blink buzzer counter greenhouse house lamp pump rainbow standby thermostat wall_switch"
+EXAMPLE_NAMES = (
+    "blink buzzer counter greenhouse house lamp pump rainbow standby thermostat wall_switch"
+)
 
 
-@pytest.mark.parametrize("name", NAMES.split())
+@pytest.mark.parametrize("name", EXAMPLE_NAMES.split())
 def test_examples_run_on_micropython(name):
     """What the examples do is tested on simulated nodes."""
     with ClusterWithApp(EXAMPLES / (name + ".py")) as running, running.link() as link:
@@ -366,6 +373,7 @@ async def main(cluster):
 
         assert link.run(lambda: "error" in store(), WAIT_S)
         assert "use cluster.localtime" in store()["error"]
+        # The two clocks differ by the time from 1970 to 2000, which is printed in units of 10 s.
         assert "epochs 94668480" in running.console(1)
 
 

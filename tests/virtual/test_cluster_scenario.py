@@ -33,42 +33,42 @@ def demo():
         yield running
 
 
-def committed(link, node, index, value):
-    command = link.set(node, index, value, WAIT_S)
+def commit(link, node, key, value):
+    command = link.set(node, key, value, WAIT_S)
     assert command.state == "committed", command.text
 
 
-def wait_equal(link, demo, values):
-    def equal():
+def wait_until_all_stores_hold(link, demo, values):
+    def all_hold_values():
         stores = link.stores()
         return all(n in stores and stores[n][1] == values for n in demo.cluster.nodes)
 
-    assert link.run(equal, WAIT_S), link.stores()
+    assert link.run(all_hold_values, WAIT_S), link.stores()
 
 
 def test_node_that_was_down_for_long_receives_a_snapshot(demo, link):
     """While the node is down, the log is compacted past the node's last entry."""
     leader = link.wait_leader(WAIT_S)
-    sleeper = next(n for n in demo.cluster.nodes if n != leader)
-    demo.boards.kill(demo.board(sleeper))
+    absent = next(n for n in demo.cluster.nodes if n != leader)
+    demo.boards.kill(demo.board(absent))
     values = {}
     for n in range(110):
         values[str(n % 5)] = 1000 + n
-        committed(link, link.wait_leader(WAIT_S), n % 5, 1000 + n)
-    chunks = []
+        commit(link, link.wait_leader(WAIT_S), n % 5, 1000 + n)
+    snapshot_receivers = []
 
-    def count(received):
+    def record_snapshot(received):
         if received.message is not None and received.message.type == SNAPSHOT:
-            chunks.append(received.message.dst)
+            snapshot_receivers.append(received.message.dst)
 
-    link._on_frame = count
-    demo.boards.start(demo.board(sleeper))
-    wait_equal(link, demo, values)
-    assert sleeper in chunks
+    link._on_frame = record_snapshot
+    demo.boards.start(demo.board(absent))
+    wait_until_all_stores_hold(link, demo, values)
+    assert absent in snapshot_receivers
 
-    demo.boards.restart(demo.board(sleeper))
-    assert demo.boards.state(demo.board(sleeper)) == "on"
-    wait_equal(link, demo, values)
+    demo.boards.restart(demo.board(absent))
+    assert demo.boards.state(demo.board(absent)) == "on"
+    wait_until_all_stores_hold(link, demo, values)
 
 
 def members(link, node):
@@ -93,8 +93,8 @@ def test_node_with_a_damaged_journal_rejoins_as_learner(demo, link):
     """The node may have forgotten a vote, so it is a learner until an admin request promotes it."""
     values = dict.fromkeys("01234", 3)
     for key, value in values.items():
-        committed(link, link.wait_leader(WAIT_S), key, value)
-    wait_equal(link, demo, values)
+        commit(link, link.wait_leader(WAIT_S), key, value)
+    wait_until_all_stores_hold(link, demo, values)
 
     leader = link.wait_leader(WAIT_S)
     victim = next(n for n in demo.cluster.nodes if n != leader)
@@ -103,19 +103,19 @@ def test_node_with_a_damaged_journal_rejoins_as_learner(demo, link):
 
     demo.boards.kill(board)
     flip_a_bit_of_the_journal(demo.boards.image(board))
-    begin = demo.boards.log(board).stat().st_size
+    log_offset = demo.boards.log(board).stat().st_size
     demo.boards.start(board)
-    demo.boards.wait_for(board, "damaged", WAIT_S, begin)
+    demo.boards.wait_for(board, "damaged", WAIT_S, log_offset)
     assert link.run(lambda: members(link, leader)[victim] == (2, LEARNER), WAIT_S)
 
-    committed(link, leader, 0, 30)
-    wait_equal(link, demo, values | {"0": 30})
+    commit(link, leader, 0, 30)
+    wait_until_all_stores_hold(link, demo, values | {"0": 30})
 
     admin.request(link, ADMIN_PROMOTE, victim, WAIT_S)
     assert link.run(lambda: members(link, victim)[victim] == (2, VOTER), WAIT_S)
 
     demo.boards.restart(board)
-    wait_equal(link, demo, values | {"0": 30})
+    wait_until_all_stores_hold(link, demo, values | {"0": 30})
     assert members(link, victim)[victim] == (2, VOTER), "the new incarnation is persisted"
 
 
@@ -129,7 +129,7 @@ def test_removed_node_becomes_a_learner_when_it_returns(demo, link):
 
     demo.boards.start(demo.board(victim))
     assert link.run(lambda: members(link, leader)[victim] == (incarnation, LEARNER), WAIT_S)
-    wait_equal(link, demo, link.read(leader, WAIT_S).values)
+    wait_until_all_stores_hold(link, demo, link.read(leader, WAIT_S).values)
 
     admin.request(link, ADMIN_PROMOTE, victim, WAIT_S)
     assert link.run(lambda: members(link, leader)[victim] == (incarnation, VOTER), WAIT_S)
@@ -172,6 +172,6 @@ def test_the_demo_without_a_screen_prints_lines_until_ctrl_c():
     assert any("leads term" in line for line in demo.stdout)
 
     demo.send_signal(signal.SIGINT)
-    _, complaints = demo.communicate(timeout=REAL_WAIT_S)
-    assert demo.returncode == 0, complaints
-    assert "Traceback" not in complaints, complaints
+    _, errors = demo.communicate(timeout=REAL_WAIT_S)
+    assert demo.returncode == 0, errors
+    assert "Traceback" not in errors, errors

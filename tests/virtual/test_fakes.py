@@ -51,12 +51,14 @@ def test_send_completions_survive_serial_number_wraparound(boards):
 
 def test_the_watchdog_restarts_a_board_unless_it_is_fed(boards):
     start(boards, "A")
-    fed = "w=machine.WDT(timeout=900); [(time.sleep_ms(100), w.feed()) for i in range(12)] and 'ok'"
-    size = boards.log("A").stat().st_size
-    assert answer(boards, "A", fed) == "'ok'"
-    boards.wait_for("A", "watchdog got triggered.\nMicroPython", start=size)
-    boards.wait_for("A", "information.\n>>> ", start=size)
-    assert answer(boards, "A", "import machine; machine.reset_cause()") == "3"
+    feed_for_1200_ms = (
+        "w=machine.WDT(timeout=900); [(time.sleep_ms(100), w.feed()) for i in range(12)] and 'ok'"
+    )
+    log_offset = boards.log("A").stat().st_size
+    assert answer(boards, "A", feed_for_1200_ms) == "'ok'"
+    boards.wait_for("A", "watchdog got triggered.\nMicroPython", start=log_offset)
+    boards.wait_for("A", "information.\n>>> ", start=log_offset)
+    assert answer(boards, "A", "import machine; machine.reset_cause()") == "3"  # WDT_RESET
 
 
 def test_nvs_survives_a_power_cut(boards):
@@ -64,9 +66,9 @@ def test_nvs_survives_a_power_cut(boards):
     answer(boards, "A", "n=esp32.NVS('t'); n.set_i32('term', 7); machine.RTC().memory(b'gone')")
     # These are more writes than would fit into NVS at once.
     answer(boards, "A", "[n.set_i32('vote', i) for i in range(100)]")
-    size = boards.log("A").stat().st_size
+    log_offset = boards.log("A").stat().st_size
     boards.restart("A")
-    boards.wait_for("A", ">>> ", start=size)
+    boards.wait_for("A", ">>> ", start=log_offset)
 
     boards.ask("A", "import esp32, machine; n=esp32.NVS('t')")
     assert answer(boards, "A", "n.get_i32('term'), n.get_i32('vote')") == "(7, 99)"
@@ -113,29 +115,31 @@ def test_the_heap_takes_memory_from_wifi_in_large_steps(boards):
     A 250-byte frame takes 436 bytes. Without that much memory, send() raises after 2 s.
     """
     start(boards, "A")
-    left = "esp32.idf_heap_info(esp32.HEAP_DATA)[0][1]"
-    for in_use, expected in ((46, 98304), (56, 41000), (107, 41000), (118, 100)):
-        boards.ask("A", f"L.clear(); L.append(bytearray({in_use * 1024 * HEAP_RATIO}))")
-        assert answer(boards, "A", left) == str(expected), in_use
+    wifi_free_bytes = "esp32.idf_heap_info(esp32.HEAP_DATA)[0][1]"
+    for in_use_kb, expected in ((46, 98304), (56, 41000), (107, 41000), (118, 100)):
+        boards.ask("A", f"L.clear(); L.append(bytearray({in_use_kb * 1024 * HEAP_RATIO}))")
+        assert answer(boards, "A", wifi_free_bytes) == str(expected), in_use_kb
 
     sending = "t=time.ticks_ms(); e.send(BC, bytes(250), False)"
     assert answer(boards, "A", sending) == "OSError: (-12391, 'ESP_ERR_ESPNOW_NO_MEM')"
     assert int(answer(boards, "A", "time.ticks_diff(time.ticks_ms(), t)")) >= 2000
-    assert answer(boards, "A", "L.clear(); " + left) == "98304", "the memory is released"
+    assert answer(boards, "A", "L.clear(); " + wifi_free_bytes) == "98304", "the memory is released"
     assert answer(boards, "A", "time.sleep_ms(100); " + sending) == "True"
-    assert answer(boards, "A", "time.sleep_ms(99); e.stats(); " + left) == "98304"
+    assert answer(boards, "A", "time.sleep_ms(99); e.stats(); " + wifi_free_bytes) == "98304"
     burst = "[e.send(BC, bytes(250), False) for _ in range(24)]; "
-    assert int(answer(boards, "A", burst + left)) <= 98304 - 20 * 436, "queued frames hold memory"
-    assert answer(boards, "A", "time.sleep_ms(99); e.stats(); " + left) == "98304"
+    assert int(answer(boards, "A", burst + wifi_free_bytes)) <= 98304 - 20 * 436, (
+        "queued frames hold memory"
+    )
+    assert answer(boards, "A", "time.sleep_ms(99); e.stats(); " + wifi_free_bytes) == "98304"
 
 
 def test_raft_partition_follows_the_application(boards):
     """As was measured, the partition `vfs` comes after the partition `raft`."""
     start(boards, "A")
 
-    found = "[p.info()[2:5] for p in esp32.Partition.find(esp32.Partition.TYPE_DATA)][2:]"
+    list_partitions = "[p.info()[2:5] for p in esp32.Partition.find(esp32.Partition.TYPE_DATA)][2:]"
     partitions = "[(2359296, 262144, 'raft'), (2621440, 1572864, 'vfs')]"
-    assert answer(boards, "A", found) == partitions
+    assert answer(boards, "A", list_partitions) == partitions
 
 
 def test_ticks_wrap_at_2_to_the_30(boards):
@@ -144,8 +148,8 @@ def test_ticks_wrap_at_2_to_the_30(boards):
     wrapped = "a=2**30 - 400; b=time.sleep_ms(600) or time.ticks_ms(); b < a"
     assert answer(boards, "A", wrapped) == "True"
     assert 600 <= int(answer(boards, "A", "time.ticks_diff(b, a)")) < 30000
-    ends = "time.ticks_add(0, -1), time.ticks_add(2**30 - 1, 1), time.ticks_diff(2**29, 0)"
-    assert answer(boards, "A", ends) == "(1073741823, 0, -536870912)"
+    edge_cases = "time.ticks_add(0, -1), time.ticks_add(2**30 - 1, 1), time.ticks_diff(2**29, 0)"
+    assert answer(boards, "A", edge_cases) == "(1073741823, 0, -536870912)"
     too_far = "OverflowError: ticks interval overflow"
     assert answer(boards, "A", "time.ticks_add(0, 2**29)") == too_far
     date = "time.gmtime(0), time.gmtime(time.mktime((2026, 11, 23, 1, 2, 3, 0, 0)))[:6]"
@@ -158,8 +162,8 @@ def test_a_poll_sees_every_frame_in_the_receive_buffer(boards):
     boards.ask("B", "import select; p=select.poll(); p.register(e, select.POLLIN); p.poll(0)")
     boards.ask("A", "[e.send(BC, b'%d' % i) for i in range(10)]")
 
-    seen = "[int(e.recv(0)[1]) for i in range(10) if p.poll(5000)], p.poll(50)"
-    assert answer(boards, "B", seen) == f"({list(range(10))}, [])"
+    poll_and_read = "[int(e.recv(0)[1]) for i in range(10) if p.poll(5000)], p.poll(50)"
+    assert answer(boards, "B", poll_and_read) == f"({list(range(10))}, [])"
 
 
 def test_board_code_cannot_access_the_host(boards, tmp_path):

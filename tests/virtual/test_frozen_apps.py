@@ -39,7 +39,7 @@ except (ImportError, AttributeError):
 """
 
 
-class Site(VirtualCluster):
+class FlashableCluster(VirtualCluster):
     def __enter__(self):
         """Wait until all nodes have formed the cluster: a late one would join as a learner."""
         with Link.to(self.cluster) as link:
@@ -70,14 +70,17 @@ def test_no_node_ever_runs_a_mixture_of_apps(tmp_path):
     base = random_app(random)
     versions = [random_app(random, base) for _ in range(5)]
     folders = [write_app(tmp_path / str(at), app) for at, app in enumerate(versions)]
-    with Site("test-frozen-mixture", nodes=3, seed=1) as site, Link.to(site.cluster) as link:
+    with (
+        FlashableCluster("test-frozen-mixture", nodes=3, seed=1) as site,
+        Link.to(site.cluster) as link,
+    ):
         nodes = site.cluster.nodes
 
-        def runs(node):
+        def printed_versions(node):
             return re.findall(r"RUNS (\[.*?\]) (\[.*\])", site.console(node))
 
         def all_run(wanted):
-            return all(runs(node)[-1:] == [(wanted, wanted)] for node in nodes)
+            return all(printed_versions(node)[-1:] == [(wanted, wanted)] for node in nodes)
 
         # The last node is a replacement board without an app.
         for node in nodes[:-1]:
@@ -100,14 +103,14 @@ def test_no_node_ever_runs_a_mixture_of_apps(tmp_path):
             wait_until(lambda wanted=wanted: all_run(wanted), WAIT_S)
 
         for node in nodes:
-            for written_for, found in runs(node):
-                assert found == written_for
+            for written_for, imported in printed_versions(node):
+                assert imported == written_for
 
 
 def test_node_that_cannot_hold_the_app_reports_that_it_needs_usb(tmp_path):
     main = "import font\nasync def main(cluster):\n    print('VERSION', %d, len(font.DATA))\n"
     write(tmp_path, {"font.py": f"DATA = b'{'x' * 5000}'", "main.py": main % 1})
-    with Site("test-frozen-usb", nodes=2, seed=1) as site:
+    with FlashableCluster("test-frozen-usb", nodes=2, seed=1) as site:
         site.flash(1, tmp_path)
         site.kill(2)
         start = build.start_files()["/main.py"].read_text()

@@ -37,10 +37,10 @@ def test_writes_flow_both_ways_and_survive_gateway_and_broker_failures(broker):
         user.until(lambda: user.last("store/lamp") == "OFF")
         assert "offline" not in user.told["online"]
 
-        found = status.collect(running.cluster)
-        assert found["gateway"]["active"] != active
-        assert found["gateway"]["since_s"] < REAL_WAIT_S
-        assert "is the gateway to 127.0.0.1" in "\n".join(status.lines(found))
+        summary = status.collect(running.cluster)
+        assert summary["gateway"]["active"] != active
+        assert summary["gateway"]["since_s"] < REAL_WAIT_S
+        assert "is the gateway to 127.0.0.1" in "\n".join(status.lines(summary))
 
         broker.kill()
         until(lambda: "does not answer" in str(status.collect(running.cluster)["problems"]))

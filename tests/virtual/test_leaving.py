@@ -1,4 +1,4 @@
-"""However a lock's body, its app or the firmware ends on a virtual board, its output goes off."""
+"""An output that a lock guards goes off, no matter how the body, the app or the firmware ends."""
 
 import pytest
 
@@ -28,7 +28,8 @@ def press_ctrl_c(running: VirtualCluster, until: str) -> str:
     def has_printed() -> bool:
         nonlocal presses
         console = running.console(1)
-        if until not in console and presses <= console.count("KeyboardInterrupt"):
+        were_all_presses_dropped = presses <= console.count("KeyboardInterrupt")
+        if until not in console and were_all_presses_dropped:
             running.boards.type("node1", "\x03")
             presses += 1
         return until in console
@@ -37,20 +38,20 @@ def press_ctrl_c(running: VirtualCluster, until: str) -> str:
     return running.console(1)
 
 
-def with_work(statement: str) -> str:
-    """Return the careful app, whose body executes `statement`."""
+def app_with_lock_body(statement: str) -> str:
+    """Return a well-behaved app that executes `statement` while it holds its lock."""
     return lock_apps.source("careful", TTL_S).replace("await forever()", statement)
 
 
 @pytest.mark.parametrize(
     "source",
     [
-        with_work("await forever()"),
-        with_work("while True: await asyncio.sleep(0)"),
+        app_with_lock_body("await forever()"),
+        app_with_lock_body("while True: await asyncio.sleep(0)"),
         lock_apps.source("short finally", TTL_S).replace(
             "(0.1)\n            pump", "(0)\n            pump"
         ),
-        with_work("time.sleep(1000)"),
+        app_with_lock_body("time.sleep(1000)"),
     ],
     ids=["idle", "busy", "awaits in finally", "sleeps"],
 )
@@ -72,14 +73,14 @@ def test_ctrl_c_runs_every_finally_wherever_it_arrives(statement):
         assert app_endings.cleaned_up(console.splitlines()) == app_endings.TASKS
 
 
-def test_ctrl_c_ends_a_body_that_stays_by_force():
+def test_ctrl_c_forcibly_ends_a_lock_body_that_ignores_its_cancellation():
     with Pumps(lock_apps.source("bare except", TTL_S)) as pumps:
         press_ctrl_c(pumps, until=LATE)
         assert LEFT_ON not in pumps.console_after_restart()
 
 
 def test_restart_by_radio_switches_the_output_off():
-    with Pumps(with_work("await forever()")) as pumps:
+    with Pumps(app_with_lock_body("await forever()")) as pumps:
         output_of("fault", "reboot", "1", on=pumps)
         console = pumps.console_after_restart()
 
@@ -98,10 +99,10 @@ def test_restart_by_radio_switches_the_output_off():
 )
 def test_output_is_off_before_the_chip_is_reset(statement):
     work = f"await asyncio.sleep(0.5); {statement}; await forever()"
-    with Pumps(with_work(work)) as pumps:
+    with Pumps(app_with_lock_body(work)) as pumps:
         wait_until(lambda: pumps.boards.boots("node1") > 1)
-        pause = "restarts in 2 s" if "reset" in statement else "has crashed repeatedly"
-        console = pumps.boards.wait_for("node1", pause)
+        backoff_message = "restarts in 2 s" if "reset" in statement else "has crashed repeatedly"
+        console = pumps.boards.wait_for("node1", backoff_message)
 
         assert LATE not in console
         assert LEFT_ON not in console
@@ -117,7 +118,7 @@ def test_holder_whose_node_hangs_is_ended_by_force():
 
 
 @pytest.mark.parametrize("body", ["blocks", "blocks in a bare except"])
-def test_body_that_is_interrupted_is_ended_by_force(body):
+def test_lock_body_that_blocks_for_too_long_is_ended_by_force(body):
     with Pumps(lock_apps.source(body, TTL_S)) as pumps:
         pumps.boards.wait_for("node1", "blocked this node for too long inside the lock 'pump'")
         assert not pumps.on()

@@ -22,7 +22,7 @@ from tests.support.cli import output_of, run_cli
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
-FIRST = """
+GOOD_APP = """
 import asyncio
 async def main(cluster):
     print("BEGINS")
@@ -91,7 +91,7 @@ def site(tmp_path):
 
 
 def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
-    output = site.push(FIRST)
+    output = site.push(GOOD_APP)
     assert len(re.findall(r"node \d  example\.py  for", output)) == 3
 
     for bad, error in (
@@ -105,8 +105,13 @@ def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
         assert failed == "all nodes" or len(re.findall(r"\d", failed)) >= 2, output
         why = rf"the new app failed \(example\.py {error}.*\), so the nodes went back to example.py"
         wait_until(lambda why=why: re.search(why, run_cli("app", on=site).output))
-    begun = ["BEGINS", "ENDS", "BEGINS", "ENDS", "BEGINS"]
-    wait_until(lambda: [re.findall("BEGINS|ENDS", one) for one in site.consoles()] == [begun] * 3)
+    expected_lines = ["BEGINS", "ENDS", "BEGINS", "ENDS", "BEGINS"]
+    wait_until(
+        lambda: (
+            [re.findall("BEGINS|ENDS", console) for console in site.consoles()]
+            == [expected_lines] * 3
+        )
+    )
 
     output = output_of("app", "push", write(site.folder / "house", BLOCKS_ON_ONE), on=site, code=1)
     assert len(re.findall(r"node \d  house\.py  for", output)) == 3, output
@@ -117,7 +122,7 @@ def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
     assert output_of("app", "rollback", on=site).count("example.py  for") == 3
     assert site.boots() == [1, 1, 2]
 
-    (site.folder / "main.py").write_text(FIRST)
+    (site.folder / "main.py").write_text(GOOD_APP)
     port = site.boards.directory / "node1" / "port"
     output = output_of("flash", "--port", port, "--app", site.folder / "main.py", on=site)
     assert "which takes precedence: 'raftnow app push" in output, output
@@ -125,29 +130,29 @@ def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
 
 def test_an_app_that_fills_the_flash_and_nvs_can_be_replaced(site):
     run_cli("app", "push", write(site.folder / "fills", {"example.py": FILLS}), on=site)
-    wait_until(lambda: all("FULL" in one for one in site.consoles()))
-    assert all("NVS_NOT_ENOUGH_SPACE" in one for one in site.consoles())
+    wait_until(lambda: all("FULL" in console for console in site.consoles()))
+    assert all("NVS_NOT_ENOUGH_SPACE" in console for console in site.consoles())
 
     output = run_cli("app", on=site).output
     why = r"node 1: example\.py line \d+: OSError: the flash is full, so delete old files"
     assert re.search(why, output), output
 
-    output = site.push(f"TEXT = {'long' * 2000!r}\n" + FIRST)
+    output = site.push(f"TEXT = {'long' * 2000!r}\n" + GOOD_APP)
     assert len(re.findall(r"node \d  example\.py  for", output)) == 3
-    wait_until(lambda: all("BEGINS" in one for one in site.consoles()))
+    wait_until(lambda: all("BEGINS" in console for console in site.consoles()))
 
 
-def test_app_that_blocks_on_shutdown_is_not_blamed_on_its_successor(site):
+def test_new_app_is_not_blamed_if_the_old_one_blocks_on_shutdown(site):
     """Otherwise the nodes would roll back to the app that blocks."""
-    site.push(FIRST.replace('print("ENDS")', "while True: __import__('time').ticks_ms()"))
-    site.push(FIRST)
+    site.push(GOOD_APP.replace('print("ENDS")', "while True: __import__('time').ticks_ms()"))
+    site.push(GOOD_APP)
 
 
 def test_no_app_disables_a_node_permanently(site):
     """Covers an app that resets the board twice in a minute, and a damaged bundle."""
-    site.push(FIRST)
+    site.push(GOOD_APP)
     for attempt in (1, 2):
-        source = f"import machine\nmachine.reset()\nATTEMPT = {attempt}\n" + FIRST
+        source = f"import machine\nmachine.reset()\nATTEMPT = {attempt}\n" + GOOD_APP
         assert "has called machine.reset" in site.push(source, code=1)
 
     with Link.to(site.cluster) as link:
@@ -157,42 +162,45 @@ def test_no_app_disables_a_node_permanently(site):
         send(link, bad, members)
         admin.request(link, ADMIN_RUN, bad.number, WAIT_S)
 
-        def is_back():
-            found = apps.read_app_statuses(link, list(members)).values()
-            if not found or not all(found):
+        def has_rolled_back():
+            statuses = apps.read_app_statuses(link, list(members)).values()
+            if not statuses or not all(statuses):
                 return False
-            return all(one.name == "example.py" and one.desired_app != bad.number for one in found)
+            return all(
+                status.name == "example.py" and status.desired_app != bad.number
+                for status in statuses
+            )
 
-        wait_until(is_back)
+        wait_until(has_rolled_back)
     assert site.boots() == [5, 5, 5]
 
 
-@pytest.mark.parametrize("dies", ["client", "collector"])
-def test_push_succeeds_although_an_earlier_one_has_died(site, monkeypatch, dies):
+@pytest.mark.parametrize("victim", ["client", "collector"])
+def test_push_succeeds_although_an_earlier_one_has_died(site, monkeypatch, victim):
     """One push dies in the middle of the transfer, and another when it activates the app."""
     monkeypatch.setattr(apps, "ERROR_WAIT_S", 0.2)
     send = Client._send
-    left = []
+    sends_until_death = []
 
     def send_and_die(client, message, now_ms):
         length = send(client, message, now_ms)
-        if message.type in left:
-            left.pop()
-            if not left and dies == "client":
+        if message.type in sends_until_death:
+            sends_until_death.pop()
+            if not sends_until_death and victim == "client":
                 # A client that dies does not end its subscription.
                 patch.setattr(Link, "close", lambda link: link._socket.close())
                 raise SystemExit(9)
-            if not left:
+            if not sends_until_death:
                 site.boards.kill(COLLECTOR)
                 call_later(2, site.boards.start, COLLECTOR)
         return length
 
     for kind, count in (APP_CHUNK, 5), (ADMIN_REQUEST, 1):
-        left[:] = [kind] * count
+        sends_until_death[:] = [kind] * count
         with monkeypatch.context() as patch:
             patch.setattr(Client, "_send", send_and_die)
             data = bytes([ord("A") + count]) * 1300
-            source = f"DATA = {data!r}\n" + FIRST
-            site.push(source, code=9 if dies == "client" else 0)
-        assert not left
-        assert site.push(f"NUMBER = {count}\n" + FIRST).count("example.py  for") == 3
+            source = f"DATA = {data!r}\n" + GOOD_APP
+            site.push(source, code=9 if victim == "client" else 0)
+        assert not sends_until_death
+        assert site.push(f"NUMBER = {count}\n" + GOOD_APP).count("example.py  for") == 3

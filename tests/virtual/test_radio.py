@@ -23,7 +23,7 @@ from tests.virtual.probing import answer
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 FRAME = "f=memoryview(bytes(40))"
-LONG = "o.send(b'\\xff'*6, bytes(300)); time.sleep_ms(20)"
+SEND_OVERSIZED = "o.send(b'\\xff'*6, bytes(300)); time.sleep_ms(20)"
 
 
 def start(boards, name, **options):
@@ -48,28 +48,31 @@ def test_the_radio_uses_the_power_of_the_config(boards):
 
 
 @pytest.mark.parametrize(
-    "rate, has_eui64, sent_at",
-    [("fast", 0, 6), ("far", 0, 1), ("farthest", 0, 0.25), ("fast", 1, 1)],
+    "rate, has_eui64, expected_mbps",
+    [("fast", False, 6), ("far", False, 1), ("farthest", False, 0.25), ("fast", True, 1)],
 )
-def test_the_radio_uses_the_rate_of_the_config_if_the_chip_can(boards, rate, has_eui64, sent_at):
-    start(boards, "A", has_eui64=bool(has_eui64))
+def test_the_radio_uses_the_rate_of_the_config_if_the_chip_can(
+    boards, rate, has_eui64, expected_mbps
+):
+    """`has_eui64` makes the board an ESP32-C6, which always sends at 1 Mbit/s."""
+    start(boards, "A", has_eui64=has_eui64)
     boards.ask("A", f"r=EspNowRadio(6, rate={rate!r}); r.send(f); time.sleep_ms(50)")
     (station,) = boards.air.call("stats")["stations"].values()
 
-    assert station["airtime_us"] == airtime_us(40, sent_at)
+    assert station["airtime_us"] == airtime_us(40, expected_mbps)
 
 
 def test_the_radio_notices_that_a_router_changes_the_channel(boards):
     start(boards, "A", wifi={"ssid": "home", "key": "eight letters", "channel": 4})
-    tries = "r.tune(3), r.tune(4), r.channel"
-    assert answer(boards, "A", tries) == "(True, True, 4)"
+    tune_to_3_and_4 = "r.tune(3), r.tune(4), r.channel"
+    assert answer(boards, "A", tune_to_3_and_4) == "(True, True, 4)"
 
     boards.ask("A", "import network; w=network.WLAN(0); w.connect('another one')")
     assert answer(boards, "A", "r.tune(13)") == "False", "it is scanning for the router"
 
     boards.ask("A", "w.disconnect(); r.tune(3); w.connect('home', 'eight letters')")
     boards.ask("A", "exec('while not w.isconnected(): time.sleep_ms(100)')")
-    assert answer(boards, "A", tries) == "(False, True, 4)"
+    assert answer(boards, "A", tune_to_3_and_4) == "(False, True, 4)"
 
 
 def test_sending_a_burst_never_blocks(boards):
@@ -77,9 +80,9 @@ def test_sending_a_burst_never_blocks(boards):
     burst = (
         "t=time.ticks_ms(); n=sum([r.send(f) for i in range(200)]); n, (r.sent, r.busy, r.failed)"
     )
-    taken, counts = eval(answer(boards, "A", burst))
-    assert 24 <= taken < 200
-    assert counts == (taken, 200 - taken, 0)
+    accepted, counts = eval(answer(boards, "A", burst))
+    assert 24 <= accepted < 200
+    assert counts == (accepted, 200 - accepted, 0)
 
     answer(boards, "A", "time.sleep_ms(300)")
     assert answer(boards, "A", "r.send(f)") == "True"
@@ -110,7 +113,7 @@ def test_oversized_frame_loses_at_most_the_receive_buffer(boards):
     start(boards, "new", espnow_v2=True)
     start(boards, "other")
     boards.ask("other", "o=r.espnow")
-    boards.ask("other", LONG)
+    boards.ask("other", SEND_OVERSIZED)
     boards.ask("other", "r.send(f); time.sleep_ms(20)")
     receive = "[r.receive() for i in range(3)], r.resets"
     assert eval(answer(boards, "old", receive)) == ([44, 0, 0], 1), "300 modulo 256, then nonsense"
@@ -123,8 +126,9 @@ def test_oversized_frame_loses_at_most_the_receive_buffer(boards):
 def test_no_frame_is_read_before_it_is_complete(boards):
     start(boards, "receiver", torn_every=1)
     start(boards, "other")
-    loop = "n=0; exec('while n < 4000:"
-    boards.type("receiver", loop + " n += r.receive()'); n, r.resets\n")
+
+    # The receiver must get 100 frames of 40 bytes, without resetting its radio.
+    boards.type("receiver", "n=0; exec('while n < 4000: n += r.receive()'); n, r.resets\n")
     boards.ask("other", "exec('for i in range(100): r.send(f); time.sleep_ms(3)')")
     boards.wait_for("receiver", "(4000, 0)", WAIT_S)
 
@@ -144,12 +148,12 @@ def test_node_with_a_stalled_transmitter_restarts():
 
 
 @contextmanager
-def foreign(boards, frames, pause_s=0.02):
+def foreign_sender(boards, frames, pause_s=0.02):
     """Have a foreign board cycle through `frames`, a list of (MAC, frame), during the block.
 
     Yields a Counter of the frames sent.
     """
-    over = threading.Event()
+    should_stop = threading.Event()
     sent = Counter()
 
     def play():
@@ -162,7 +166,7 @@ def foreign(boards, frames, pause_s=0.02):
                 time.sleep(pause_s)
                 # Switch the foreign radio off again, or it would receive frames.
                 air.send(airlink.pack_state(mac, 1, 0))
-                if over.is_set():
+                if should_stop.is_set():
                     return
 
     player = Thread(target=play)
@@ -170,7 +174,7 @@ def foreign(boards, frames, pause_s=0.02):
     try:
         yield sent
     finally:
-        over.set()
+        should_stop.set()
         player.join()
 
 
@@ -179,7 +183,7 @@ def test_many_senders_do_not_fill_the_memory():
     spam = [(b"\x02BAD" + number.to_bytes(2), b"spam") for number in range(300)]
     with VirtualCluster("senders", nodes=3) as demo, Link.to(demo.cluster) as link:
         link.wait_leader(WAIT_S)
-        with foreign(demo.boards, spam, 0.005) as sent:
+        with foreign_sender(demo.boards, spam, 0.005) as sent:
             assert link.run(lambda: sent.total() > 300, WAIT_S)
             assert link.set(link.wait_leader(WAIT_S), 0, 7, WAIT_S).state == "committed"
 
@@ -190,7 +194,7 @@ def test_a_foreign_board_at_full_rate_does_no_harm():
     """The board sends random bytes, frames with a wrong length or tag, and a replayed frame."""
     received = []
     with VirtualCluster("intruder", nodes=3) as demo:
-        with Link.to(demo.cluster, lambda one: received.append(one.frame)) as link:
+        with Link.to(demo.cluster, lambda overheard: received.append(overheard.frame)) as link:
             link.wait_leader(WAIT_S)
             link.run(lambda: False, 1)
             term, leader = link.client.leader
@@ -200,7 +204,7 @@ def test_a_foreign_board_at_full_rate_does_no_harm():
             forged = real[:-8] + bytes(8)
             frames = 5 * [forged, os.urandom(100), real[:20], real] + [bytes(300)]
 
-            with foreign(demo.boards, [(b"\x02ALIEN", f) for f in frames], 0.003):
+            with foreign_sender(demo.boards, [(b"\x02ALIEN", frame) for frame in frames], 0.003):
                 written = [link.set(leader, 0, value, WAIT_S).state for value in range(100)]
 
             assert link.client.leader == (term, leader)

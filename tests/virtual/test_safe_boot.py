@@ -49,12 +49,12 @@ def frozen(planted=None):
     }
 
 
-def prompt(boards, begin=0):
-    """Wait for the REPL prompt, and return the console output from byte `begin` on."""
-    return boards.wait_for("board", PROMPT, WAIT_S, begin)
+def wait_for_prompt(boards, log_offset=0):
+    """Wait for the REPL prompt, and return the console output from byte `log_offset` on."""
+    return boards.wait_for("board", PROMPT, WAIT_S, log_offset)
 
 
-def log(boards):
+def stop_and_read_crash_log(boards):
     boards.kill("board")
     return boards.read_file("board", LOG).decode()
 
@@ -63,9 +63,9 @@ def repair_and_restart(boards, files=None):
     """Repair the firmware and `files`, and check that the board runs after a restart."""
     boards.flash("board", modules())
     boards.write_files("board", files or {})
-    begin = boards.log("board").stat().st_size
+    log_offset = boards.log("board").stat().st_size
     boards.start("board")
-    boards.wait_for("board", "node 1, up", WAIT_S, begin)
+    boards.wait_for("board", "node 1, up", WAIT_S, log_offset)
 
 
 def built_source(path):
@@ -76,16 +76,16 @@ def built_source(path):
     return inlined_sources()["/raftnow/" + path].decode()
 
 
-def in_step(text):
+def plant_in_step(text):
     """Return a driver that runs `text` at the start of each step while the node is leader."""
     source = built_source("firmware/node/driver.py")
-    head = "        frames = self.transport.read_frames()\n"
-    assert source.count(head) == 1
+    anchor = "        frames = self.transport.read_frames()\n"
+    assert source.count(anchor) == 1
     planted = f"        if self.raft.role == {LEADER}:\n            {text}\n"
-    return {"firmware/node/driver.py": source.replace(head, planted + head)}
+    return {"firmware/node/driver.py": source.replace(anchor, planted + anchor)}
 
 
-def raising(text):
+def plant_at_import(text):
     """Return a module that runs `text` when it is imported."""
     path = "firmware/board/espnow.py"
     return {path: built_source(path) + f"\n{text}\n"}
@@ -93,9 +93,9 @@ def raising(text):
 
 BROKEN = {
     "a module lacks an imported name": ({"firmware/board/start.py": ""}, "ImportError"),
-    "a module raises": (raising("raise RuntimeError('planted')"), "RuntimeError"),
-    "a module exits": (raising("raise SystemExit"), "SystemExit"),
-    "a module takes all memory": (raising("x = bytearray(10**7)"), "MemoryError"),
+    "a module raises": (plant_at_import("raise RuntimeError('planted')"), "RuntimeError"),
+    "a module exits": (plant_at_import("raise SystemExit"), "SystemExit"),
+    "a module takes all memory": (plant_at_import("x = bytearray(10**7)"), "MemoryError"),
 }
 
 
@@ -103,13 +103,13 @@ BROKEN = {
 def test_broken_firmware_restarts_three_times_and_then_stays_at_the_prompt(boards, what):
     planted, why = BROKEN[what]
     start(boards, planted)
-    console = prompt(boards)
+    console = wait_for_prompt(boards)
     assert boards.boots("board") == CRASHES_MAX + 1
     assert console.count(why) >= CRASHES_MAX
     assert f"safe mode: {CRASHES_MAX} crashes in a row" in console
     assert "raftnow logs" in console
 
-    entries = log(boards)
+    entries = stop_and_read_crash_log(boards)
     assert entries.count(why) >= CRASHES_MAX
     for n, cause in enumerate(["power on"] + ["reset"] * (CRASHES_MAX - 1), 1):
         assert f"start {n}, " in entries
@@ -118,35 +118,37 @@ def test_broken_firmware_restarts_three_times_and_then_stays_at_the_prompt(board
 
 
 @pytest.mark.parametrize(
-    "name, given_up, files",
+    "name, value_after_fallback, files",
     [("trial", -7, {}), ("settings", 0, {"/" + SETTINGS_FILE % 7: '{"revision": 1}'})],
 )
-def test_three_crashes_end_pushed_settings_instead_of_the_firmware(boards, name, given_up, files):
-    """The settings end both during their trial and after their trial."""
+def test_three_crashes_discard_pushed_settings_instead_of_entering_safe_mode(
+    boards, name, value_after_fallback, files
+):
+    """The planted code marks settings 7 as on trial or as confirmed, and crashes while they are."""
     text = (
         "import esp32\n"
         "nvs = esp32.NVS('raftnow')\n"
         "if nvs.get_i32('starts') == 1:\n"
         f"    nvs.set_i32({name!r}, 7)\n"
         "    nvs.commit()\n"
-        f"assert nvs.get_i32({name!r}) == {given_up}"
+        f"assert nvs.get_i32({name!r}) == {value_after_fallback}"
     )
-    start(boards, raising(text), files)
+    start(boards, plant_at_import(text), files)
     boards.wait_for("board", "node 1, up", WAIT_S)
 
     assert boards.boots("board") == CRASHES_MAX + 1
-    assert "without the last change" in log(boards)
+    assert "without the last change" in stop_and_read_crash_log(boards)
 
 
 def test_restarts_are_delayed_and_a_reset_leaves_safe_mode(boards):
-    add(boards, raising("1/0"))
+    add(boards, plant_at_import("1/0"))
     began = time.monotonic()
     boards.start("board")
-    begin = len(prompt(boards))
+    log_offset = len(wait_for_prompt(boards))
     assert time.monotonic() - began > CRASHES_MAX * 1.0
 
     boards.type("board", "import machine; machine.reset()\n")
-    console = prompt(boards, begin + len(PROMPT))
+    console = wait_for_prompt(boards, log_offset + len(PROMPT))
     assert console.count("ZeroDivisionError") == CRASHES_MAX
     assert boards.boots("board") == 2 * (CRASHES_MAX + 1)
 
@@ -163,7 +165,7 @@ def test_a_board_without_its_supervisor_stays_at_the_prompt(boards, broken, why)
     add(boards)
     boards.flash("board", frozen(broken) if broken else None)
     boards.start("board")
-    console = prompt(boards)
+    console = wait_for_prompt(boards)
     assert "safe mode" in console
     assert "raftnow flash" in console
     assert why in console
@@ -176,7 +178,7 @@ def test_a_board_without_its_supervisor_stays_at_the_prompt(boards, broken, why)
 
 
 @pytest.mark.parametrize(
-    "config, says",
+    "config, message",
     [
         (b"\xff\xff", ""),
         ("[" * 9999, ""),
@@ -185,16 +187,16 @@ def test_a_board_without_its_supervisor_stays_at_the_prompt(boards, broken, why)
         ({"led": 36}, "led is 36: pin can only be input"),
     ],
 )
-def test_a_broken_config_stays_at_the_prompt(boards, config, says):
+def test_a_broken_config_stays_at_the_prompt(boards, config, message):
     add(boards)
     good = boards.read_file("board", "raftnow-config.json")
     if isinstance(config, dict):
         config = json.dumps(json.loads(good) | config)
     boards.write_files("board", {"/raftnow-config.json": config})
     boards.start("board")
-    assert "raftnow: config: " + says in prompt(boards)
+    assert "raftnow: config: " + message in wait_for_prompt(boards)
     assert boards.boots("board") == 1
-    assert "config: " in log(boards)
+    assert "config: " in stop_and_read_crash_log(boards)
     repair_and_restart(boards, {"/raftnow-config.json": good})
 
 
@@ -204,20 +206,20 @@ def test_a_crash_is_reported_even_if_the_flash_is_full(boards, is_log_there):
     files = {"/main.py": FILL}
     if is_log_there:
         files["/" + OLD_LOG] = "x" * 5000
-    start(boards, raising("1/0"), files)
-    begin = len(prompt(boards))
+    start(boards, plant_at_import("1/0"), files)
+    log_offset = len(wait_for_prompt(boards))
     assert "full 28" in boards.log("board").read_text()
 
     boards.kill("board")
     # Removing the file frees the space for its replacement.
     boards.write_files("board", start_files(), ["/main.py"])
     boards.start("board")
-    console = prompt(boards, begin)
+    console = wait_for_prompt(boards, log_offset)
     assert console.count("ZeroDivisionError") == CRASHES_MAX
     assert "safe mode: 3 crashes" in console
     assert ("could not write" in console) != is_log_there
     if is_log_there:
-        assert log(boards).count("ZeroDivisionError(") == CRASHES_MAX
+        assert stop_and_read_crash_log(boards).count("ZeroDivisionError(") == CRASHES_MAX
 
 
 def test_safe_mode_button_pin_is_configurable(boards):
@@ -228,9 +230,9 @@ def test_safe_mode_button_pin_is_configurable(boards):
 
     boards.kill("board")
     boards.hold("board", 9)
-    begin = boards.log("board").stat().st_size
+    log_offset = boards.log("board").stat().st_size
     boards.start("board")
-    assert "safe mode: the BOOT button is held" in prompt(boards, begin)
+    assert "safe mode: the BOOT button is held" in wait_for_prompt(boards, log_offset)
 
     names = {
         "Generic ESP32 module with ESP32": 0,
@@ -241,10 +243,8 @@ def test_safe_mode_button_pin_is_configurable(boards):
         "ESP32C5 module with ESP32C5": 28,
     }
     for name, pin in names.items():
-        asked = (
-            f"from raftnow.firmware.board.button import default_button; default_button({name!r})"
-        )
-        output = boards.ask("board", asked)
+        code = f"from raftnow.firmware.board.button import default_button; default_button({name!r})"
+        output = boards.ask("board", code)
         assert output == f"{pin}\n", name
 
 
@@ -259,16 +259,16 @@ def test_a_board_without_a_button_runs(boards, pin):
 def test_ctrl_c_and_power_cuts_are_not_crashes(boards):
     add(boards)
     for _ in range(CRASHES_MAX + 1):
-        begin = boards.log("board").stat().st_size if boards.boots("board") else 0
+        log_offset = boards.log("board").stat().st_size if boards.boots("board") else 0
         boards.start("board")
-        boards.wait_for("board", "node 1, up", WAIT_S, begin)
+        boards.wait_for("board", "node 1, up", WAIT_S, log_offset)
 
         boards.type("board", "\x03")
-        assert "stopped from the keyboard" in prompt(boards, begin)
+        assert "stopped from the keyboard" in wait_for_prompt(boards, log_offset)
 
-        begin = boards.log("board").stat().st_size
+        log_offset = boards.log("board").stat().st_size
         boards.type("board", "import machine; machine.reset()\n")
-        boards.wait_for("board", "node 1, up", WAIT_S, begin)
+        boards.wait_for("board", "node 1, up", WAIT_S, log_offset)
         boards.kill("board")
 
     with pytest.raises(VirtualBoardError, match="ENOENT"):
@@ -287,12 +287,17 @@ def test_ctrl_c_and_power_cuts_are_not_crashes(boards):
     ],
 )
 def test_a_driver_that_makes_no_progress_is_restarted(boards, text):
-    start(boards, in_step(text), watchdog_s=2)
-    console = prompt(boards)
+    start(boards, plant_in_step(text), watchdog_s=2)
+    console = wait_for_prompt(boards)
     assert console.count("watchdog got triggered") == CRASHES_MAX
     assert boards.boots("board") == CRASHES_MAX + 1
     assert f"safe mode: {CRASHES_MAX} crashes" in console
-    assert log(boards).count("after watchdog: the watchdog has restarted the board") == CRASHES_MAX
+    assert (
+        stop_and_read_crash_log(boards).count(
+            "after watchdog: the watchdog has restarted the board"
+        )
+        == CRASHES_MAX
+    )
     repair_and_restart(boards)
 
 
@@ -302,7 +307,7 @@ def test_the_watchdog_is_fed_and_does_not_disturb_the_prompt(boards):
 
     time.sleep(2.5)
     boards.type("board", "\x03")
-    prompt(boards)
+    wait_for_prompt(boards)
     time.sleep(2.5)
     assert boards.ask("board", "6 * 7") == "42\n"
     assert boards.boots("board") == 1
@@ -310,9 +315,9 @@ def test_the_watchdog_is_fed_and_does_not_disturb_the_prompt(boards):
 
 def test_a_collector_has_a_watchdog_too(boards):
     source = built_source("collector/bridge.py")
-    head = "        self._poll_radio(now_ms)\n"
-    hung = {"collector/bridge.py": source.replace(head, "        while True: pass\n")}
-    assert source.count(head) == 1
+    anchor = "        self._poll_radio(now_ms)\n"
+    hung = {"collector/bridge.py": source.replace(anchor, "        while True: pass\n")}
+    assert source.count(anchor) == 1
 
     config = {"role": "collector", "udp_port": free_udp_port(), "watchdog_s": 2}
     config |= {"cluster": "demo", "discovery_key": "00" * 32}
@@ -321,10 +326,10 @@ def test_a_collector_has_a_watchdog_too(boards):
     boards.wait_for("board", "watchdog got triggered")
 
     boards.kill("board")
-    begin = boards.log("board").stat().st_size
+    log_offset = boards.log("board").stat().st_size
     boards.flash("board", modules())
     boards.start("board")
-    boards.wait_for("board", "collector, UDP port", WAIT_S, begin)
+    boards.wait_for("board", "collector, UDP port", WAIT_S, log_offset)
 
     boots = boards.boots("board")
     time.sleep(2.5)
@@ -333,19 +338,19 @@ def test_a_collector_has_a_watchdog_too(boards):
 
 def test_a_crash_for_lack_of_memory_is_logged(boards):
     """The heap is full, even while the entry is written."""
-    grab = """global kept; kept = None; size = 4096
+    fill_heap = """global kept; kept = None; size = 4096
             while True:
                 try:
                     kept = [kept, bytearray(size)]
                 except MemoryError:
                     if size == 8: raise
                     size //= 2"""
-    start(boards, in_step(grab), watchdog_s=10)
-    console = prompt(boards)
+    start(boards, plant_in_step(fill_heap), watchdog_s=10)
+    console = wait_for_prompt(boards)
     assert f"safe mode: {CRASHES_MAX} crashes" in console
     assert "triggered" not in console
 
-    entries = log(boards)
+    entries = stop_and_read_crash_log(boards)
     assert entries.count("MemoryError(") == CRASHES_MAX
     locations = re.findall(r'driver\.py", line \d+, in step\n', entries)
     assert len(locations) == CRASHES_MAX, "the traceback shows where it was"
@@ -364,17 +369,17 @@ def levels(boards, seconds):
     return seen
 
 
-@pytest.mark.parametrize("led_low,shines", [(False, 1), (True, 0)])
-def test_the_led_shows_the_leader_and_is_off_at_the_prompt(boards, led_low, shines):
+@pytest.mark.parametrize("led_low,lit_level", [(False, 1), (True, 0)])
+def test_the_led_shows_the_leader_and_is_off_at_the_prompt(boards, led_low, lit_level):
     start(boards, led=2, led_low=led_low)
     boards.wait_for("board", "node 1, up")
     # The LED shines steadily once the node has become the leader.
-    wait_until(lambda: levels(boards, 1) == {shines})
-    assert levels(boards, 2.2) == {shines}
+    wait_until(lambda: levels(boards, 1) == {lit_level})
+    assert levels(boards, 2.2) == {lit_level}
 
     boards.type("board", "\x03")
-    prompt(boards)
-    assert levels(boards, 0.3) == {1 - shines}
+    wait_for_prompt(boards)
+    assert levels(boards, 0.3) == {1 - lit_level}
 
 
 def test_app_is_restarted_even_if_its_error_cannot_be_reported(boards):

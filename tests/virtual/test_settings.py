@@ -44,10 +44,12 @@ def test_new_wifi_password_and_unit_take_effect(broker):
             user = MqttUser(broker, running.cluster.name)
 
             def units():
-                sensors = [
-                    told[-1] for topic, told in user.told.items() if topic.endswith("/config")
+                configs = [
+                    payloads[-1]
+                    for topic, payloads in user.told.items()
+                    if topic.endswith("/config")
                 ]
-                return [json.loads(each).get("unit_of_meas") for each in sensors if each]
+                return [json.loads(config).get("unit_of_meas") for config in configs if config]
 
             with closing(user):
                 user.until(lambda: unit in units())
@@ -62,7 +64,7 @@ def test_new_wifi_password_and_unit_take_effect(broker):
         await_unit("°F")
 
 
-def test_names_change_and_an_led_that_the_chip_lacks_rolls_back():
+def test_pushed_name_takes_effect_and_a_push_with_an_invalid_led_pin_is_rolled_back():
     with VirtualCluster("test-settings", 2, app=APP) as running, Link.to(running.cluster) as link:
 
         def names():

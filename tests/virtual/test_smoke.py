@@ -25,7 +25,7 @@ def test_acknowledged_writes_survive_failover_and_a_power_cut():
             write(link, range(WRITES // 2, WRITES))
             running.start(leader)
 
-            assert [missing(link, node) for node in nodes] == [0] * len(nodes)
+            assert [count_lost_writes(link, node) for node in nodes] == [0] * len(nodes)
 
         for node in nodes:
             running.kill(node)
@@ -33,7 +33,7 @@ def test_acknowledged_writes_survive_failover_and_a_power_cut():
             for node in nodes:
                 running.start(node)
 
-            assert [missing(link, node) for node in nodes] == [0] * len(nodes)
+            assert [count_lost_writes(link, node) for node in nodes] == [0] * len(nodes)
 
 
 def write(link: Link, keys: range) -> None:
@@ -41,7 +41,7 @@ def write(link: Link, keys: range) -> None:
         assert link.set(None, key, 1000 + key, WAIT_S).state == DONE
 
 
-def missing(link: Link, node: int) -> int:
+def count_lost_writes(link: Link, node: int) -> int:
     """Return how many writes a linearizable read through `node` lacks."""
     link.wait_leader(WAIT_S)
     reading = link.read(node, WAIT_S)

@@ -32,11 +32,11 @@ def test_short_soak_passes(monkeypatch):
     events = [*POWER_CUT, *((5.0 + 0.1 * n, fault) for n, fault in enumerate(faults))]
     monkeypatch.setattr(soak, "schedule", lambda *_: events)
     words = ["soak", "--minutes", "0.12", "--seed", "1", "--nodes", "3"]
-    ended = CliRunner().invoke(rigs.group, words)
-    result = json.loads(ended.stdout.strip().split("\n")[-1])
+    done = CliRunner().invoke(rigs.group, words)
+    result = json.loads(done.stdout.strip().split("\n")[-1])
 
-    assert ended.exit_code == 0, (result, ended.stderr)
-    assert result["ok"], (result, ended.stderr)
+    assert done.exit_code == 0, (result, done.stderr)
+    assert result["ok"], (result, done.stderr)
     assert result["changes_committed"] > 10
     assert result["leader_changes"] > 0
     # Admin operations need a leader, so they may have been skipped.
@@ -57,13 +57,13 @@ def test_the_soak_finds_nodes_that_forget_their_log(tmp_path, monkeypatch):
     monkeypatch.setattr(soak, "schedule", lambda *_: [(0, "blackout"), (0, "heal")])
     # Without clients, the log stays short, so no snapshot saves the only write.
     monkeypatch.setattr(soak, "CLIENTS_A_LINK", 0)
-    said = []
+    progress = []
 
-    result = soak.run(0, 1, said.append, 3, history=tmp_path / "history.txt", root=root)
+    result = soak.run(0, 1, progress.append, 3, history=tmp_path / "history.txt", root=root)
 
     assert not result["ok"], result
     assert not result["linearizable"], result
-    assert any("matches none of the states" in line for line in said)
+    assert any("matches none of the states" in line for line in progress)
 
 
 def test_history_records_boots_and_result_codes():

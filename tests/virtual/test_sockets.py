@@ -57,22 +57,22 @@ def keeps_calling(*calls: str) -> str:
 
 
 class Network:
-    """A DNS server and a TCP server, which are silent unless a test answers, and boards."""
+    """Virtual boards, with a DNS server and a TCP server that answer only if the test does."""
 
     def __init__(self, stack: ExitStack):
         self._stack = stack
-        self.dns = self._bound(socket.SOCK_DGRAM)
-        self.server = self._bound()
+        self.dns = self._bind_socket(socket.SOCK_DGRAM)
+        self.server = self._bind_socket()
         self.server.listen(100)
         # This server seems dead, because Linux ignores attempts to connect once a server's backlog
         # is full.
-        self._dead = self._bound()
+        self._dead = self._bind_socket()
         self._dead.listen(0)
         self.connect(self._dead.getsockname()[1])
-        with self._bound() as unused:
+        with self._bind_socket() as unused:
             self.free_port = unused.getsockname()[1]
 
-    def _bound(self, kind=socket.SOCK_STREAM) -> socket.socket:
+    def _bind_socket(self, kind=socket.SOCK_STREAM) -> socket.socket:
         bound = self._stack.enter_context(socket.socket(type=kind))
         bound.bind(("127.0.0.1", 0))
         bound.setblocking(False)
@@ -108,6 +108,7 @@ class Network:
         return self.boards.wait_for("node1", until)
 
     def on(self) -> list[str]:
+        """Return the names of the boards whose output is on."""
         return [name for name in self.boards.names if self.boards.level(name, OUTPUT)]
 
     def holder(self) -> str:
@@ -122,7 +123,7 @@ class Network:
 
 
 def when_ready(call):
-    """Return the result of a non-blocking `call`, and let the boards run until it has one."""
+    """Let the boards run until the non-blocking `call` succeeds, and return its result."""
     results = []
 
     def has_result():
@@ -196,12 +197,12 @@ def test_mutant_that_uses_the_resolver_of_the_chip_runs_two_pumps(network, tmp_p
 def test_request_survives_a_lost_query_and_a_response_in_pieces(network, name, wants_recursion):
     network.start(f"print(requests.post('http://{name}:%d/' % PORT, data='full').text)")
     when_ready(lambda: network.dns.recv(512))
-    query, asker = when_ready(lambda: network.dns.recvfrom(512))
+    query, requester = when_ready(lambda: network.dns.recvfrom(512))
     assert query[2] == wants_recursion
 
     # This DNS record gives the queried name the address 127.0.0.1 for 60 s.
     answer = b"\xc0\x0c\0\1\0\1\0\0\0\x3c\0\4\x7f\0\0\1"
-    network.dns.sendto(query[:2] + b"\x81\x80\0\1\0\1" + query[8:] + answer, asker)
+    network.dns.sendto(query[:2] + b"\x81\x80\0\1\0\1" + query[8:] + answer, requester)
     peer = network.accept()
     wait_until(lambda: when_ready(lambda: peer.recv(1000, socket.MSG_PEEK)).endswith(b"\r\nfull"))
 
@@ -213,7 +214,7 @@ def test_request_survives_a_lost_query_and_a_response_in_pieces(network, name, w
     assert "blocked" not in network.console()
 
 
-def test_socket_is_still_a_stream(network):
+def test_wrapped_socket_supports_the_stream_api(network):
     network.start("""
         try:
             socket.socket().connect(("localhost", FREE_PORT))

@@ -30,7 +30,7 @@ PAUSE_S = 0.04
 NOT_COMPARED = r"E \(|Traceback|  File |Warning: |Type \"help|MicroPython .* on |\[\.\.\. rst:"
 
 
-def normal(lines):
+def normalize(lines):
     """Return the response without the parts that are not compared."""
     text = "\n".join(line.rstrip() for line in lines if line.strip())
     text = re.sub(r"\[BOARD REBOOTED: (.*)\]", r"\1", text)
@@ -38,7 +38,7 @@ def normal(lines):
     return "\n".join(line for line in text.split("\n") if not re.match(NOT_COMPARED, line))
 
 
-def fits(pattern, answer):
+def matches(pattern, answer):
     pattern = re.escape(pattern).replace("<n>", r"-?\d+(\.\d+)?").replace("<any>", ".*")
     return re.fullmatch(pattern, answer, re.S)
 
@@ -49,22 +49,22 @@ def exchanges(text):
         typed, *lines = part.split("\n")
         board, _, line = typed.partition(">>> ")
         lines = [line for line in lines if not line.startswith("# ")]
-        noted = [line.partition(": ")[2] for line in lines if re.match(r"#\w+: ", line)]
-        yield board or "A", line, normal(noted or lines)
+        overrides = [line.partition(": ")[2] for line in lines if re.match(r"#\w+: ", line)]
+        yield board or "A", line, normalize(overrides or lines)
 
 
 @pytest.mark.parametrize("path", TRANSCRIPTS, ids=lambda path: path.name)
 def test_virtual_board_matches_the_transcript(path, tmp_path):
     text = path.read_text()
-    remarks = re.findall(r"^# (before|mac|layout): (.*)", text, re.M)
-    options = {"mac": MAC, "layout": "raft"} | dict(remarks)
+    directives = re.findall(r"^# (before|mac|layout): (.*)", text, re.M)
+    options = {"mac": MAC, "layout": "raft"} | dict(directives)
     typed = list(exchanges(text))
 
     with VirtualBoards(tmp_path, seed=1) as boards:
         for number, name in enumerate(sorted({board for board, _, _ in typed})):
             mac = (int(options["mac"], 16) + number).to_bytes(6, "big")
             boards.boot_to_repl(name, mac=mac, layout=options["layout"])
-            for line in [line for kind, line in remarks if kind == "before"]:
+            for line in [line for kind, line in directives if kind == "before"]:
                 boards.ask(name, line)
 
         for board, line, expected in typed:
@@ -73,7 +73,12 @@ def test_virtual_board_matches_the_transcript(path, tmp_path):
                 answer = boards.ask(board, f"exec({line!r})")
             else:
                 answer = boards.ask(board, line.replace("[Ctrl-D]", "\x04"))
-            assert fits(expected, normal(answer.splitlines())), (board, line, expected, answer)
+            assert matches(expected, normalize(answer.splitlines())), (
+                board,
+                line,
+                expected,
+                answer,
+            )
             if "send(" in line:
                 wait_for_quiet(boards)
 

@@ -130,7 +130,7 @@ def test_watching_restarts_no_board_and_causes_no_election(desk, random):
     assert len(leaders - {None}) == 1
 
 
-def test_link_leaves_a_node_that_becomes_the_leader(desk):
+def test_link_moves_away_from_a_node_that_becomes_the_leader(desk):
     with desk.link() as link:
         idle(link, 3)
         for _ in range(3):
@@ -155,12 +155,13 @@ def test_write_commits_soon_after_the_serving_command_has_ended(desk, monkeypatc
         assert timed_write(second, 3) < FAILOVER_S
 
 
-def test_write_commits_soon_after_the_links_board_is_lost(desk, random):
+def test_write_commits_soon_after_the_linked_board_is_lost(desk, random):
     with desk.link() as link:
         for value in range(6):
             idle(link, random.uniform(2, 3))
             lost = linked_node(link)
 
+            # The six rounds lose a leader or a follower, by unplugging it or by cutting its power.
             if value % 3 == 0:
                 desk.run("transfer", lost)
             if value % 2:
@@ -225,7 +226,7 @@ def test_link_yields_its_memory_to_the_app_and_moves_to_another_node(desk, rando
         assert linked_node(link) == 2
 
 
-def test_faults_on_the_links_node_do_not_cut_the_host_off(desk):
+def test_faults_on_the_linked_node_do_not_cut_the_host_off(desk):
     desk.unplug(2, 3, keeps_power=True)
     with desk.link() as link:
         for fault in "mute 1", "deafen 1", "partition 1 / 2 3", "pause 1 for 3 s", "reboot 1":
@@ -272,7 +273,7 @@ def test_app_that_reads_the_console_keeps_its_input(desk):
     assert "seen through node 1" not in desk.run("status")
 
 
-def test_port_is_opened_only_after_it_was_named(desk, monkeypatch):
+def test_unknown_port_is_opened_only_after_use_port(desk, monkeypatch):
     desk.unplug(1, 2, 3, keeps_power=True)
     desk.plug(2, socket="3-7")
     boots = desk.boots()
@@ -305,7 +306,7 @@ def test_board_of_another_cluster_is_not_used(desk):
     assert "belongs to another cluster" in desk.run("get", code=1)
 
 
-def test_node_that_may_sleep_is_the_last_choice(desk):
+def test_link_uses_a_node_that_may_sleep_only_as_a_last_resort(desk):
     sleeper = desk.add()
     desk.run("flash", "--port", desk.port(sleeper), "--no-vote")
     desk.run("transfer", 1)
@@ -334,7 +335,7 @@ def test_viewer_of_a_destroyed_cluster_says_so_and_locks_nobody_out(tmp_path):
             assert "node 1 leads" in desk.run("status")
 
 
-def test_command_with_an_old_secret_does_not_serve_the_others(desk):
+def test_link_with_an_old_secret_does_not_lock_out_other_commands(desk):
     with Link.to(replace(desk.cluster, secret=bytes(32), path=None)) as outdated:
         idle(outdated, 1)
 

@@ -27,7 +27,7 @@ def run_main(boards, source):
     boards.start("board")
 
 
-def alive(pid):
+def is_running(pid):
     """Return whether the process is running. A zombie does not count."""
     try:
         os.kill(pid, 0)
@@ -47,23 +47,23 @@ def test_programming_clears_bits_and_erasing_sets_them_in_steps(tmp_path, monkey
     """If the process dies during an erase, the sector is torn, as on a chip."""
     image.create(tmp_path / "flash")
     flash = nor.NorFlash(tmp_path / "flash", erase_us=16)
-    at = JOURNAL.address
+    address = JOURNAL.address
     sector = bytearray(4096)
-    seen = []
+    erased_counts = []
 
-    def sleep(_):
-        flash.read(at, sector)
-        seen.append(sector.count(0xFF))
+    def count_erased_bytes(_):
+        flash.read(address, sector)
+        erased_counts.append(sector.count(0xFF))
 
-    monkeypatch.setattr(nor, "sleep_us", sleep)
-    flash.program(at + 2, b"\x0f\xf0")
-    flash.program(at + 2, b"\xf3\xff")
-    flash.read(at, sector)
+    monkeypatch.setattr(nor, "sleep_us", count_erased_bytes)
+    flash.program(address + 2, b"\x0f\xf0")
+    flash.program(address + 2, b"\xf3\xff")
+    flash.read(address, sector)
     assert sector[:6] == b"\xff\xff\x03\xf0\xff\xff"
 
-    flash.program(at, bytes(4096))
-    flash.erase(at)
-    assert seen == [256 * n for n in range(16)]
+    flash.program(address, bytes(4096))
+    flash.erase(address)
+    assert erased_counts == [256 * n for n in range(16)]
     flash.close()
 
 
@@ -162,7 +162,7 @@ def test_a_board_that_starts_slowly_is_interrupted_when_it_sleeps(boards):
     assert '"main.py", line 4' in boards.wait_for("board", ">>> ")
 
 
-def test_a_board_that_the_host_does_not_run_misses_no_deadline(boards):
+def test_board_misses_no_deadline_while_its_process_is_suspended(boards):
     main = """
 import asyncio, machine, time
 async def main():
@@ -218,11 +218,12 @@ if machine.reset_cause() == machine.PWRON_RESET:
 print("cause", machine.reset_cause())
 """
     run_main(boards, main)
-    boards.wait_for("board", "cause 5")
-    boards.wait_for("board", "cause 3")
+    boards.wait_for("board", "cause 5")  # SOFT_RESET
+    boards.wait_for("board", "cause 3")  # WDT_RESET
 
 
 def test_a_pin_stays_high_through_a_reset_but_not_through_deep_sleep(boards):
+    """The reset causes are 1 for power-on, 2 for hard, 5 for soft, and 4 for deep sleep."""
     main = """
 import machine
 pin = machine.Pin(5, machine.Pin.OUT)
@@ -266,13 +267,13 @@ if %r:
     try:
         assert len(pids) == 2
         if ending is not None:
-            assert all(alive(pid) for pid in pids)
+            assert all(is_running(pid) for pid in pids)
             parent.send_signal(ending)
         parent.wait(REAL_WAIT_S)
-        wait_until(lambda: not any(alive(pid) for pid in pids), REAL_WAIT_S)
+        wait_until(lambda: not any(is_running(pid) for pid in pids), REAL_WAIT_S)
     finally:
         parent.stdout.close()
-        for pid in filter(alive, pids):
+        for pid in filter(is_running, pids):
             os.kill(pid, signal.SIGKILL)
 
 

@@ -42,17 +42,18 @@ class SimulatedBoard:
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_simulated_node(case):
+def test_wifi_of_a_simulated_node_behaves_like_the_real_driver(case):
     case(SimulatedBoard())
 
 
 @pytest.mark.slow
 @pytest.mark.needs("virtual boards")
 @pytest.mark.parametrize("case", CASES)
-def test_virtual_board(boards, case):
+def test_wifi_of_a_virtual_board_behaves_like_the_real_driver(boards, case):
     source = inspect.getsource(wifi_cases) + ON_A_VIRTUAL_BOARD
     router = {"ssid": NETWORK[0], "key": NETWORK[1], "channel": 6}
     boards.boot_to_repl("A", files={"cases.py": source}, wifi=router)
+    # The word is split, so that an echo of the input cannot match.
     output = boards.ask("A", f"import cases; cases.{case.__name__}(cases.Board()); 'pass' + 'ed'")
 
     assert "passed" in output

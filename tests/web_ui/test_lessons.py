@@ -22,9 +22,11 @@ def printed_steps(name: str) -> Iterator[tuple[str, Picture]]:
     for comment, command, output in STEP.findall(lesson.text):
         texts = {"guess": lesson.question, "answer": lesson.moral}
         nodes = {}
-        for node_id, role, term, vote, committed, rest in ROW.findall(output):
-            log = [Entry(int(one), True) for one in committed.split()]
-            log += [Entry(int(one), False) for one in rest.split()]
+        for node_id, role, term, vote, committed, uncommitted in ROW.findall(output):
+            log = [Entry(int(entry_term), is_committed=True) for entry_term in committed.split()]
+            log += [
+                Entry(int(entry_term), is_committed=False) for entry_term in uncommitted.split()
+            ]
             nodes[int(node_id)] = Node(role, int(term), None if vote == "-" else int(vote), log)
 
         explanation = " ".join(comment.replace("#", "").split())
@@ -46,7 +48,7 @@ def web_steps(name: str) -> Iterator[tuple[str, Picture]]:
 
         nodes = {}
         for node, (_, cells) in zip(state["nodes"], state["logs"]["rows"], strict=True):
-            log = [Entry(one["term"], one["is_committed"], one["tip"]) for one in cells if one]
+            log = [Entry(cell["term"], cell["is_committed"], cell["tip"]) for cell in cells if cell]
             nodes[node["node_id"]] = Node.on_card(node["lines"], log)
         in_flight = {tuple(frame[:3]) for frame in lesson["in_flight"]}
         stores = {head: [cell[0] for cell in cells] for head, _, cells in state["store"][1]}
@@ -80,11 +82,13 @@ def test_web_ui_shows_what_each_step_says_and_agrees_with_the_simulator(name, si
             rows.append((node.role, node.term, vote, log))
         return rows
 
-    for (text, shown), (printed, true) in zip(web_steps(name), printed_steps(name), strict=True):
+    for (text, shown), (printed, actual) in zip(web_steps(name), printed_steps(name), strict=True):
         assert text.endswith(printed), text
         assert disagreements(text, shown) == [], text
-        assert facts(shown) == facts(true), text
-        newest = max(true.having("leader"), key=lambda one: true.nodes[one].term, default=None)
+        assert facts(shown) == facts(actual), text
+        newest = max(
+            actual.with_role("leader"), key=lambda node_id: actual.nodes[node_id].term, default=None
+        )
         if newest is None:
             assert shown.headline in ("No leader", "No node is reachable"), text
         else:
@@ -92,7 +96,7 @@ def test_web_ui_shows_what_each_step_says_and_agrees_with_the_simulator(name, si
 
 
 @pytest.mark.parametrize(
-    "text,wrong",
+    "text,expected_problem",
     [
         ("Node 1 has crashed, and node 2 has voted for node 1.", None),
         ("Node 2 has crashed.", "not shown: Node 2 has crashed"),
@@ -101,14 +105,14 @@ def test_web_ui_shows_what_each_step_says_and_agrees_with_the_simulator(name, si
         ("Node 1 has crashed, and node 2 is sad.", "a number is not checked"),
     ],
 )
-def test_false_and_uncheckable_texts_are_rejected(text, wrong):
+def test_false_and_uncheckable_texts_are_rejected(text, expected_problem):
     shown = Picture({1: Node("crashed", 1, 1, []), 2: Node("follower", 1, 1, [])})
-    said = disagreements(text, shown)
+    problems = disagreements(text, shown)
 
-    if wrong:
-        assert said[0].startswith(wrong)
+    if expected_problem:
+        assert problems[0].startswith(expected_problem)
     else:
-        assert not said
+        assert not problems
 
 
 @pytest.mark.parametrize("name", LESSONS)

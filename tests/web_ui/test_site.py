@@ -46,8 +46,8 @@ def write_and_run(page, source):
 
 
 def test_lamps_stay_on_when_the_leader_dies(page, address, folder):
-    asked = []
-    page.on("request", lambda request: asked.append(request.url))
+    requested_urls = []
+    page.on("request", lambda request: requested_urls.append(request.url))
     page.goto(address)
     size = json.loads((folder / "source.json").read_text())["bytes"]
     first = leader(page)
@@ -75,7 +75,9 @@ def test_lamps_stay_on_when_the_leader_dies(page, address, folder):
     choose(page, "Five integers")
     page.get_by_role("button", name="4: 0. Change it").wait_for()
     page.locator(".lamp").first.wait_for(state="detached")
-    assert all(url.startswith((address, "blob:" + address)) for url in asked), asked
+    assert all(url.startswith((address, "blob:" + address)) for url in requested_urls), (
+        requested_urls
+    )
 
 
 def test_nothing_is_cut_off_on_a_small_laptop(page, address):
@@ -91,7 +93,8 @@ def test_nothing_is_cut_off_on_a_small_laptop(page, address):
         assert page.locator(part).evaluate("one => one.scrollHeight <= one.clientHeight"), part
 
 
-def test_list_follows_its_end_after_it_has_shrunk_but_not_after_scrolling_up(page, address):
+def test_list_stays_scrolled_to_its_end_unless_the_user_scrolls_up(page, address):
+    """Measure the distance to the end after a new line, after shrinking, and after scrolling up."""
     page.goto(address)
     # Wait for the demo to load, because an unfinished download would count as a leaked socket.
     leader(page)

@@ -10,7 +10,8 @@ import sys
 # This environment variable names a file that holds the seed, followed by one byte for each child
 # process so far.
 SEED_FILE = "RAFTNOW_TEST_SEED_FILE"
-_FRONT_ENDS = (__name__, "random", "secrets", "uuid")
+# These modules draw random bytes only on behalf of their callers.
+_WRAPPER_MODULES = (__name__, "random", "secrets", "uuid")
 
 _seed = b""
 # Each module draws from a stream of its own. Otherwise a library that draws once, when it is
@@ -20,9 +21,9 @@ _real_seed = random.Random.seed
 
 
 def _urandom(size: int) -> bytes:
-    """Return `size` bytes from the stream of the nearest caller that is not in _FRONT_ENDS."""
+    """Return `size` bytes from the stream of the nearest caller that is not in _WRAPPER_MODULES."""
     frame = sys._getframe()
-    while (module := frame.f_globals.get("__name__", "")) in _FRONT_ENDS and frame.f_back:
+    while (module := frame.f_globals.get("__name__", "")) in _WRAPPER_MODULES and frame.f_back:
         frame = frame.f_back
     if module not in _streams:
         _streams[module] = random.Random(_seed + module.encode())
@@ -53,7 +54,7 @@ def _seed_this_process(seed: bytes) -> None:
 
 if __name__ == "sitecustomize" and os.path.exists(os.environ.get(SEED_FILE, "")):
     with open(os.environ[SEED_FILE], "a+b", buffering=0) as _file:
-        # Each process gets another seed, or two clients would draw the same id.
+        # Extend the seed for each process. With equal seeds, two clients would draw the same id.
         _file.write(b"+")
         _size = _file.tell()
         _file.seek(0)
