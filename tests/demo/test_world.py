@@ -9,7 +9,7 @@ from raftnow.host_ui.model.examples import EXAMPLES, FIRST, NO_APP
 from raftnow.host_ui.model.scene import caption_of
 from raftnow.tools.demo.live import STEP_MAX_MS, LiveCluster, random_ranges
 from raftnow.tools.sim.collector_radio import CollectorRadio
-from tests.support.app_worlds import LEADER_MS, live_cluster, lives
+from tests.support.app_worlds import LEADER_MS, live_cluster, live_world
 
 CONTAINERS = list, dict, set, deque, bytearray
 
@@ -28,7 +28,7 @@ def test_different_seeds_give_different_leaders():
 @pytest.mark.parametrize("seed", range(6))
 def test_seed_determines_the_order_of_leaders(seed):
     first, second, _ = election_order(seed)
-    world, _ = lives(seed=seed)
+    world, _ = live_world(seed=seed)
     assert world.run_until_true(world.leader, LEADER_MS) == first
 
     world.run(500)
@@ -37,7 +37,7 @@ def test_seed_determines_the_order_of_leaders(seed):
 
 
 def test_collector_does_not_follow_a_node_that_visits_another_channel():
-    world, _ = lives()
+    world, _ = live_world()
     world.run(LEADER_MS)
     visitor = world.nodes[world.leader() % 3 + 1]
     visitor.radio.tune(7)
@@ -71,7 +71,7 @@ def test_clock_follows_the_caller_without_catching_up_after_a_gap():
 
 
 def test_node_restarts_after_a_timed_kill():
-    world, _ = lives()
+    world, _ = live_world()
     world.run(300)
     world.nodes[3].kill(3)
     world.run(2900)
@@ -87,7 +87,7 @@ def test_node_restarts_after_a_timed_kill():
 
 
 def test_crashed_node_restarts():
-    world, output = lives()
+    world, output = live_world()
     leader = world.run_until_true(world.leader, LEADER_MS)
 
     def fail():
@@ -106,7 +106,7 @@ def test_crashed_node_restarts():
 @pytest.mark.slow
 def test_memory_use_is_bounded():
     """Otherwise the demo would run out of memory after a few days."""
-    world, _ = lives()
+    world, _ = live_world()
     world.own_app = {"app": b"async def main(c):\n    while True: await c.add(0, 1)\n"}
     sizes = []
     for _ in range(2):
@@ -127,7 +127,7 @@ def containers_of(world):
 @pytest.mark.parametrize("name", EXAMPLES)
 @pytest.mark.costly(fast_cases=2)
 def test_each_example_starts_in_place_of_the_first_one(name):
-    world, output = lives()
+    world, output = live_world()
     live = world.find(LiveCluster)
     live.run_example(FIRST)
     world.run(600)
@@ -194,7 +194,7 @@ def test_parts_are_named_after_the_variables_of_the_app():
 
 
 def test_initial_values_do_not_return_if_the_user_deletes_them_at_once():
-    world, _ = lives()
+    world, _ = live_world()
     assert world.run_until_true(lambda: any(world.stores().values()), LEADER_MS)
 
     leader = world.leader()

@@ -17,7 +17,7 @@ from rigs.fuzz.shrink import nodes_line, shrink
 from tests.harness.marks import slow_except
 from tests.support.broken import inject
 from tests.support.cli import run_cli
-from tests.support.scenario_files import written
+from tests.support.scenario_files import write_scenario
 
 NODES = 3
 SECONDS = 5
@@ -59,10 +59,10 @@ def test_failing_seed_shrinks_to_a_scenario_with_the_same_violation(
     size_after = int(progress[-1].split()[0])
     assert size_after < size_before / 2
     with pytest.raises(ScenarioError, match="broken: " + violated):
-        written(tmp_path, text).played()
+        write_scenario(tmp_path, text).played()
 
     monkeypatch.undo()
-    assert written(tmp_path, text).played().splitlines()[-1].startswith("safe; ")
+    assert write_scenario(tmp_path, text).played().splitlines()[-1].startswith("safe; ")
 
 
 @pytest.mark.costly

@@ -5,11 +5,11 @@ import pytest
 from raftnow.firmware.services.time_of_day import SNTP
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.sim.world import World
-from tests.support.worlds import led
+from tests.support.worlds import world_with_leader
 
 
 def after_a_write(ms: int) -> World:
-    world = led(nodes=3)
+    world = world_with_leader(nodes=3)
     world.propose(1, set_command("lamp", 0))
     world.run(ms)
     return world
@@ -17,7 +17,7 @@ def after_a_write(ms: int) -> World:
 
 def test_new_board_with_an_old_id_does_not_repeat_its_boot_numbers():
     """Regression: the checkers took the new board's empty store for a read that went back."""
-    assert led(nodes=3).add_node(3).boots == 1
+    assert world_with_leader(nodes=3).add_node(3).boots == 1
 
 
 @pytest.mark.costly

@@ -26,8 +26,8 @@ from rigs.fuzz.endurance import LONG_S
 from rigs.fuzz.profiles import PROFILES, plan_run, profile_of
 from rigs.fuzz.runs import FaultRun
 from tests.sim.listening import record_frames
-from tests.support.rig_commands import printed
-from tests.support.worlds import led
+from tests.support.rig_commands import run_rig
+from tests.support.worlds import world_with_leader
 
 # Determinism.
 
@@ -108,8 +108,8 @@ def test_seeds_combine_each_timing_with_each_last_phase():
 def test_profile_can_be_chosen():
     words = "--seed", "3", "--seconds", "1", "--profile"
 
-    assert printed(0, "sim", *words, "protocol", "--only", "timed")["hash"] != run(3, 0, 1)["hash"]
-    assert printed(0, "fuzz", "--runs", "1", *words, "api")["profiles"] == {"api": 1}
+    assert run_rig(0, "sim", *words, "protocol", "--only", "timed")["hash"] != run(3, 0, 1)["hash"]
+    assert run_rig(0, "fuzz", "--runs", "1", *words, "api")["profiles"] == {"api": 1}
     assert "choose from: protocol," in CliRunner().invoke(rigs.group, ["fuzz", *words, "x"]).output
 
 
@@ -123,7 +123,7 @@ def test_leader_is_elected_within_two_timeouts_after_a_power_cycle(seed):
 
     Nodes first wait out their longest lease grant (restart vote delay rule).
     """
-    world = led(seed)
+    world = world_with_leader(seed)
     for node_id in world.nodes:
         world.crash(node_id)
     world.run(100)
@@ -140,7 +140,7 @@ def test_leader_is_elected_within_two_timeouts_after_a_power_cycle(seed):
 
 @pytest.mark.slow
 def test_follower_that_cannot_reach_the_leader_keeps_following():
-    world = led(nodes=3)
+    world = world_with_leader(nodes=3)
     leader = world.leader()
     follower = world.nodes[leader % 3 + 1]
 
@@ -163,7 +163,7 @@ def test_faults_that_have_ended_leave_the_links_alone():
 
 
 def test_a_full_receive_buffer_drops_the_newest():
-    world = led()
+    world = world_with_leader()
     node = world.nodes[1]
 
     for number in range(100):
@@ -230,7 +230,7 @@ def test_replayed_requests_do_not_starve_writes(kind, mhz, apart_ms):
 
 
 def test_replayed_discover_gets_one_answer_from_the_entire_cluster():
-    world = led(nodes=7)
+    world = world_with_leader(nodes=7)
     # Wait for a channel scan, which the nodes make every 10 s.
     world.run(12_000)
     recorded = next(frame for frame in world.sent if frame[TYPE_AT] == DISCOVER)

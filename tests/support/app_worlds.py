@@ -19,15 +19,15 @@ def live_cluster(nodes=3, seed=1, observers=()):
     return LiveCluster(cluster, seed, observers=observers)
 
 
-def lives(nodes=3, seed=1):
+def live_world(nodes=3, seed=1):
     """Return (a world, its output as a list of (node id, text))."""
     output = Output()
     return live_cluster(nodes, seed, [output]).world, output.lines
 
 
-def runs(source, nodes=1, for_ms=0):
+def world_running(source, nodes=1, for_ms=0):
     """Return (a world with a leader whose nodes have run `source` for `for_ms`, its output)."""
-    world, output = lives(nodes)
+    world, output = live_world(nodes)
     assert world.run_until_true(world.leader, LEADER_MS)
     world.own_app = {"app": source.encode()}
     if for_ms:
@@ -35,7 +35,7 @@ def runs(source, nodes=1, for_ms=0):
     return world, output
 
 
-def shown(world, kind="lamp", what="level"):
+def part_values(world, kind="lamp", what="level"):
     """Return {node id: the field `what` of its first part of this kind} for powered nodes."""
     return {
         node_id: next((part[what] for part in parts if part["kind"] == kind), None)
@@ -61,7 +61,7 @@ def push(world, name, source):
     world.admin.touch(leader, lambda _: apps.activate(app.number))
 
 
-def reports(world):
+def app_statuses(world):
     """Return the app status that each running node reports to a client."""
     drivers = [node.driver for node in world.alive()]
     return [AppStatus.read(driver.replica.find(AppManager).status()) for driver in drivers]

@@ -7,7 +7,7 @@ from typer.testing import CliRunner
 from rigs import __main__ as rigs
 
 
-def printed(code, *words):
+def run_rig(code, *words):
     """Run a command, require exit status `code`, and return its last line parsed as JSON."""
     result = CliRunner().invoke(rigs.group, words)
     assert result.exit_code == code, result.output

@@ -3,7 +3,7 @@
 from raftnow.tools.sim.scenario.scenario import Scenario
 
 
-def written(tmp_path, text):
+def write_scenario(tmp_path, text):
     path = tmp_path / "scenario.txt"
     path.write_text(text)
     return Scenario(path)

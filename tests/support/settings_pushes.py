@@ -49,7 +49,7 @@ def revision_of(node: SimulatedNode) -> int:
     return revision
 
 
-def demand_one_settings(world: World) -> None:
+def demand_equal_settings(world: World) -> None:
     """Run until all nodes have the cluster's settings, and none is on trial. Raises Violation.
 
     The exception is a node that has failed for good with settings that are no longer on trial.

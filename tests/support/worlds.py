@@ -4,7 +4,7 @@ from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.sim.world import World
 
 
-def led(seed=1, nodes=5, **options):
+def world_with_leader(seed=1, nodes=5, **options):
     """Return a world with a leader and equal logs."""
     world = World(seed, nodes, **options)
     assert world.run_until_true(lambda: world.leader() and world.checks.all_equal(), 5000)
@@ -20,7 +20,7 @@ def write(world, node_id, index, value):
 
 def settled(seed, nodes=5, **options):
     """Return a world that has had a leader for half a second."""
-    world = led(seed, nodes, **options)
+    world = world_with_leader(seed, nodes, **options)
     world.run(500)
     return world
 

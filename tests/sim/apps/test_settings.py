@@ -18,13 +18,13 @@ from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.workloads.liveness import settle
 from tests.support.settings_pushes import (
     INVALID,
+    demand_equal_settings,
     demand_no_rollback,
-    demand_one_settings,
     marks_of,
     push_settings,
     revision_of,
 )
-from tests.support.worlds import led
+from tests.support.worlds import world_with_leader
 
 MUTE = {"txpower": 2}
 OFF_MS = 400
@@ -115,7 +115,7 @@ class Site(Observer):
     _seen_index = 0
 
     def __init__(self, seed=1, nodes=3):
-        self.world = led(seed, nodes, kind=Board, observers=[self])
+        self.world = world_with_leader(seed, nodes, kind=Board, observers=[self])
 
     def added(self, node):
         node.site = self
@@ -140,7 +140,7 @@ class Site(Observer):
 
     def settled(self):
         """Run until the rollout has ended, and return the revision of each node."""
-        demand_one_settings(self.world)
+        demand_equal_settings(self.world)
         return [node.revisions[-1] for node in self.world.nodes.values()]
 
     def settings_metadata(self):

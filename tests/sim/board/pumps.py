@@ -4,7 +4,7 @@ from raftnow.tools.sim.board.app_node import AppNode
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.world import World
 from rigs.lock_apps import LEFT_ON, OUTPUT
-from tests.support.app_worlds import reports
+from tests.support.app_worlds import app_statuses
 
 
 class Pumps(Observer):
@@ -41,4 +41,4 @@ class Pumps(Observer):
     def report(self) -> str:
         """Return what the first holder tells a client, once it has had time to restart."""
         self.world.run(600)
-        return reports(self.world)[self.first - 1].error
+        return app_statuses(self.world)[self.first - 1].error

@@ -17,7 +17,15 @@ from raftnow.tools.app.packing import pack
 from raftnow.tools.sim.board.app_platform import SimulatedPlatform
 from tests.portable.testbed import Testbed
 from tests.support import app_endings
-from tests.support.app_worlds import IDLE, boots, push, reports, runs, shown, texts
+from tests.support.app_worlds import (
+    IDLE,
+    app_statuses,
+    boots,
+    part_values,
+    push,
+    texts,
+    world_running,
+)
 from tests.support.settings_pushes import push_settings, revision_of
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
@@ -34,7 +42,7 @@ CHANNEL_COUNT = 13
 
 @pytest.mark.parametrize("statement", ["pass", "while True: time.sleep(1)"])
 def test_every_finally_runs_before_the_next_app_starts(statement):
-    world, output = runs(app_endings.SOURCE % statement, for_ms=500)
+    world, output = world_running(app_endings.SOURCE % statement, for_ms=500)
 
     push(world, "idle", IDLE)
     world.run(2000)
@@ -46,7 +54,7 @@ def test_every_finally_runs_before_the_next_app_starts(statement):
 
 def test_app_reactivated_while_stopping_starts_again():
     source = app_endings.SOURCE % "print('started')"
-    world, output = runs(IDLE)
+    world, output = world_running(IDLE)
 
     for name, text in (("slow", source), ("idle", IDLE), ("slow", source)):
         push(world, name, text)
@@ -58,7 +66,7 @@ def test_app_reactivated_while_stopping_starts_again():
 
 @pytest.mark.parametrize("statement", ["pass", "time.sleep(100)"])
 def test_no_finally_runs_when_the_power_is_cut(statement):
-    world, output = runs(app_endings.SOURCE % statement, for_ms=500)
+    world, output = world_running(app_endings.SOURCE % statement, for_ms=500)
 
     world.nodes[1].kill()
     world.nodes[1].start()
@@ -77,7 +85,7 @@ async def main(cluster):
     finally:
         print(await cluster.add(cluster.node.id, 1))
 """
-    world, output = runs(source, nodes=3, for_ms=500)
+    world, output = world_running(source, nodes=3, for_ms=500)
 
     push(world, "idle", IDLE)
     world.run(5000)
@@ -88,13 +96,15 @@ async def main(cluster):
 
 @pytest.mark.costly
 def test_app_that_does_not_catch_unavailable_restarts_without_backoff_or_rollback():
-    world, output = runs(IDLE, nodes=3)
+    world, output = world_running(IDLE, nodes=3)
     source = "async def main(cluster):\n    while True:\n        await cluster.add('n')\n"
 
     push(world, "counts", source)
-    assert world.run_until_true(lambda: all(report.running_app for report in reports(world)), 9000)
+    assert world.run_until_true(
+        lambda: all(report.running_app for report in app_statuses(world)), 9000
+    )
 
-    pushed = reports(world)[0].running_app
+    pushed = app_statuses(world)[0].running_app
     world.links.partition([[1], [2], [3]])
     world.run(13_000)
     assert {text for text in texts(output) if "restarts" in text} == {"counts.py restarts in 1 s"}
@@ -105,7 +115,7 @@ def test_app_that_does_not_catch_unavailable_restarts_without_backoff_or_rollbac
     world.run(3000)
     assert world.stores()[1]["n"] > before + 3
 
-    states = [(report.running_app, report.app_error) for report in reports(world)]
+    states = [(report.running_app, report.app_error) for report in app_statuses(world)]
     assert states == 3 * [(pushed, "")]
 
 
@@ -119,7 +129,7 @@ async def main(cluster):
         except:
             pass
 """
-    world, output = runs(source, for_ms=500)
+    world, output = world_running(source, for_ms=500)
 
     push(world, "idle", IDLE)
     assert world.run_until_true(lambda: output, 2000) == [(1, "idle")]
@@ -181,10 +191,10 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
 
     monkeypatch.setattr(SimulatedPlatform, "free_memory", free_memory)
 
-    world, output = runs(CROWD % tasks)
+    world, output = world_running(CROWD % tasks)
 
     assert world.run_until_true(lambda: "restarts in 2 s" in str(texts(output)), 5000), output
-    assert re.search(r"line \d+ ran out of memory and was stopped", reports(world)[0].error)
+    assert re.search(r"line \d+ ran out of memory and was stopped", app_statuses(world)[0].error)
     assert min(spare_bytes) >= -500
     assert boots(world) == [1]
     # Collect the refused task's coroutine now, while its warning is still filtered.
@@ -200,12 +210,12 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
 )
 def test_app_that_computes_and_catches_interrupts_is_stopped(handler, report, starts, slow_chip):
     source = "import asyncio, time\nasync def main(cluster):\n  while True:\n"
-    world, output = runs(
+    world, output = world_running(
         source + f"    try:\n      while True: pass\n    except:\n      {handler}\n"
     )
 
     assert world.run_until_true(lambda: "app.py restarts in 8 s" in texts(output), 12_000)
-    assert report in reports(world)[0].error
+    assert report in app_statuses(world)[0].error
     assert boots(world) == [starts]
 
 
@@ -220,8 +230,8 @@ def test_app_that_computes_and_catches_interrupts_is_stopped(handler, report, st
     ],
 )
 def test_any_exception_is_reported_and_the_node_stays_up(statement):
-    world, _ = runs("async def main(cluster):\n    " + statement, for_ms=500)
-    (report,) = reports(world)
+    world, _ = world_running("async def main(cluster):\n    " + statement, for_ms=500)
+    (report,) = app_statuses(world)
 
     assert report.error.startswith("app.py")
     assert not report.failed
@@ -230,32 +240,34 @@ def test_any_exception_is_reported_and_the_node_stays_up(statement):
 
 @pytest.mark.parametrize("source", [CRASHES_THE_NODE, CRASHES_THE_RUNNER])
 def test_nodes_in_a_crash_loop_come_up_without_the_app_and_accept_the_next(source):
-    world, output = runs(source, nodes=3, for_ms=5000)
+    world, output = world_running(source, nodes=3, for_ms=5000)
     assert boots(world) == [3, 3, 3]
-    assert ["app.py is disabled" in report.error for report in reports(world)] == 3 * [True]
+    assert ["app.py is disabled" in report.error for report in app_statuses(world)] == 3 * [True]
 
     push(world, "idle", IDLE)
     world.run(5000)
     assert texts(output).count("idle") == 3
     assert boots(world) == [3, 3, 3]
-    assert [(report.name, report.app_error) for report in reports(world)] == 3 * [("idle.py", "")]
+    assert [(report.name, report.app_error) for report in app_statuses(world)] == 3 * [
+        ("idle.py", "")
+    ]
 
 
 def test_disabled_app_is_tried_again_after_a_long_pause(monkeypatch):
     monkeypatch.setattr(runner, "_PAUSE_MS", 20_000)
-    world, _ = runs(CRASHES_THE_NODE, for_ms=20_000)
+    world, _ = world_running(CRASHES_THE_NODE, for_ms=20_000)
     assert boots(world) == [3]
 
     world.run(5000)
     assert boots(world) == [5]
-    assert "app.py is disabled" in reports(world)[0].error
+    assert "app.py is disabled" in app_statuses(world)[0].error
 
 
 def test_app_that_resets_its_board_restarts_with_backoff_and_is_never_disabled():
-    world, output = runs(RESETS, for_ms=20_000)
+    world, output = world_running(RESETS, for_ms=20_000)
     pauses = [text for text in texts(output) if "restarts in" in text]
     assert pauses == [f"app.py restarts in {seconds} s" for seconds in (1, 2, 4, 8, 16)]
-    assert reports(world)[0].error == "app.py has called machine.reset"
+    assert app_statuses(world)[0].error == "app.py has called machine.reset"
 
     world.nodes[1].kill(0.1)
     assert world.run_until_true(lambda: boots(world) == [8], 1000), "a power cut ends the pause"
@@ -263,7 +275,7 @@ def test_app_that_resets_its_board_restarts_with_backoff_and_is_never_disabled()
 
 @pytest.mark.parametrize("statement", ["machine.reset()", "time.sleep_us(20_000_000)"])
 def test_pushed_app_that_resets_or_blocks_its_nodes_is_rolled_back(statement):
-    world, output = runs(IDLE, nodes=3)
+    world, output = world_running(IDLE, nodes=3)
     source = "import machine, time\nasync def main(cluster):\n    " + statement
 
     world.admin.push(pack({"bad": source.encode()}).bundle)
@@ -274,7 +286,7 @@ def test_pushed_app_that_resets_or_blocks_its_nodes_is_rolled_back(statement):
 
 
 def test_crashes_far_apart_do_not_disable_the_app():
-    world, output = runs(IDLE)
+    world, output = world_running(IDLE)
 
     for _ in range(2):
         world.run(HEALTHY_MS + 1000)
@@ -286,7 +298,7 @@ def test_crashes_far_apart_do_not_disable_the_app():
 
 
 def test_a_node_that_restarts_is_not_shown_as_switched_off():
-    world, _ = runs(RESETS)
+    world, _ = world_running(RESETS)
     assert world.run_until_true(lambda: not world.alive(), 100)
     assert world.nodes[1].parts() == []
 
@@ -295,11 +307,13 @@ def test_a_node_that_restarts_is_not_shown_as_switched_off():
 
 
 def test_after_a_rollback_to_a_faulty_app_both_errors_are_reported():
-    world, _ = runs("async def main(cluster):\n    raise ValueError('old' * 99)\n", nodes=3)
+    world, _ = world_running(
+        "async def main(cluster):\n    raise ValueError('old' * 99)\n", nodes=3
+    )
 
     push(world, "new", "async def main(cluster):\n    raise ValueError('new' * 99)\n")
     world.run(10_000)
-    reported = [report for report in reports(world) if report.failed]
+    reported = [report for report in app_statuses(world) if report.failed]
 
     assert len(reported) >= 2
     for report in reported:
@@ -317,7 +331,7 @@ async def main(cluster):
     sys.stdout.write("one, ")
     sys.stderr.write("two\\nthree\\n")
 """
-    world, output = runs(source, for_ms=500)
+    world, output = world_running(source, for_ms=500)
 
     assert texts(output) == ["one, two", "three"]
     assert capsys.readouterr() == ("", "")
@@ -325,7 +339,7 @@ async def main(cluster):
 
 def test_a_learner_whose_app_sleeps_at_once_still_gets_the_next_app():
     source = "import machine\nasync def main(c):\n    if c.node.id == 4: machine.deepsleep(5000)\n"
-    world, output = runs(source, nodes=3)
+    world, output = world_running(source, nodes=3)
 
     world.join(LEARNER_ID)
     assert world.run_until_true(lambda: not world.nodes[LEARNER_ID].alive, 5000)
@@ -348,7 +362,7 @@ async def main(cluster):
 
 def with_a_sleeper():
     """Return a world, and its learner that has just begun a deep sleep."""
-    world, _ = runs(GIVES_UP, nodes=3)
+    world, _ = world_running(GIVES_UP, nodes=3)
     world.join(LEARNER_ID)
     assert world.run_until_true(lambda: not world.nodes[LEARNER_ID].alive, 5000)
     return world, world.nodes[LEARNER_ID]
@@ -413,12 +427,12 @@ def test_power_cut_while_a_sleeper_tries_proven_settings_only_delays_them():
 
 def test_invalid_sleep_time_is_reported_as_an_app_error():
     source = "import machine\nasync def main(c):\n    if c.node.id == 4: machine.deepsleep('1 s')\n"
-    world, _ = runs(source, nodes=3)
+    world, _ = world_running(source, nodes=3)
 
     world.join(LEARNER_ID)
     world.run(5000)
 
-    assert reports(world)[-1].error.startswith("app.py line 3: TypeError")
+    assert app_statuses(world)[-1].error.startswith("app.py line 3: TypeError")
     assert boots(world) == [1, 1, 1, 1]
 
 
@@ -438,7 +452,7 @@ OUTPUT_EXAMPLES = [
 def test_examples_switch_their_outputs_off_when_they_are_replaced(name):
     source = (EXAMPLES / (name + ".py")).read_text()
     # The only node runs the greenhouse's fan.
-    world, _ = runs(source.replace('"fan"', '"node1"'))
+    world, _ = world_running(source.replace('"fan"', '"node1"'))
 
     # Give every example a reason to switch on. The greenhouse needs heat, and the irrigation needs
     # the right time of day.
@@ -453,12 +467,12 @@ def test_examples_switch_their_outputs_off_when_they_are_replaced(name):
 
     push(world, "idle", IDLE)
     world.run(1000)
-    assert shown(world) == {1: None}
+    assert part_values(world) == {1: None}
     assert not any(map(is_on, chip.parts.values()))
 
 
 def test_node_stays_in_safe_mode_after_three_crashes_in_a_row():
-    world, output = runs("async def main(cluster): pass")
+    world, output = world_running("async def main(cluster): pass")
 
     for _ in range(3):
         assert world.run_until_true(world.alive, 1000)

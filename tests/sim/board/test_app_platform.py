@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.app_worlds import runs, shown
+from tests.support.app_worlds import part_values, world_running
 
 
 @pytest.mark.parametrize(
@@ -29,7 +29,7 @@ from tests.support.app_worlds import runs, shown
     ],
 )
 def test_an_app_that_fails_is_reported_with_its_line_and_restarted(source, what):
-    world, output = runs(source, for_ms=500)
+    world, output = world_running(source, for_ms=500)
     assert output[0][1].startswith("app.py " + what)
     assert output[1:] == [(1, "app.py restarts in 1 s")]
 
@@ -43,7 +43,7 @@ def test_an_app_that_fails_is_reported_with_its_line_and_restarted(source, what)
 @pytest.mark.parametrize("busy", ["pass", "time.sleep_us(100_000)"])
 def test_an_app_that_blocks_is_stopped_with_its_line_and_restarted(busy, slow_chip):
     source = "import time\nasync def main(c):\n  while True: " + busy
-    world, output = runs(source, for_ms=9000)
+    world, output = world_running(source, for_ms=9000)
     stopped = "blocked this node for too long and was stopped: use await"
 
     assert output == [(1, "app.py line 3 " + stopped), (1, "app.py restarts in 8 s")]
@@ -53,12 +53,12 @@ def test_an_app_that_blocks_is_stopped_with_its_line_and_restarted(busy, slow_ch
 def test_slow_import_causes_no_warning_as_on_a_board():
     source = "import time\ntime.sleep_us(150_000)\nasync def main(c):\n  time.sleep_us(%d)"
     for main_us, warnings in ((0, []), (120_000, ["app.py line 4 blocked this node for 120 ms"])):
-        world, output = runs(source % main_us, for_ms=500)
+        world, output = world_running(source % main_us, for_ms=500)
         assert [text.partition(":")[0] for _, text in output] == warnings
 
 
 def test_app_that_blocks_during_cleanup_is_stopped():
-    world, output = runs("""
+    world, output = world_running("""
 import asyncio
 async def blocks():
     try:
@@ -78,7 +78,7 @@ async def main(cluster):
 
 
 def test_an_app_uses_the_simulated_clock():
-    world, output = runs("""
+    world, output = world_running("""
 import asyncio, time
 from machine import Timer
 async def main(cluster):
@@ -95,7 +95,7 @@ async def main(cluster):
 
 
 def test_app_can_use_lamps_buttons_and_sensors():
-    world, output = runs("""
+    world, output = world_running("""
 import asyncio, dht, ds18x20, neopixel, onewire
 from machine import ADC, PWM, Pin
 async def main(cluster):
@@ -123,8 +123,8 @@ async def main(cluster):
     assert [text for _, text in output] == ["pressed", "65535 30.5 21.0", "65535 30.5 -3.0"]
     kinds = [part["kind"] for part in world.nodes[1].parts()]
     assert kinds == ["button", "lamp", "thermometer", "lights", "thermometer", "slider"]
-    assert shown(world, "lights", "colours") == {1: [[0, 0, 0], [255, 0, 9]]}
-    assert shown(world, "lamp", "hz") == {1: 440}
+    assert part_values(world, "lights", "colours") == {1: [[0, 0, 0], [255, 0, 9]]}
+    assert part_values(world, "lamp", "hz") == {1: 440}
 
 
 def test_write_to_a_full_file_system_raises_the_error_of_a_board():
@@ -136,6 +136,6 @@ async def main(cluster):
         print("errno", error.errno)
 """
 
-    _, output = runs(source, for_ms=100)
+    _, output = world_running(source, for_ms=100)
 
     assert (1, "errno 28") in output

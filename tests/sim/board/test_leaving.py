@@ -8,7 +8,7 @@ from rigs import lock_apps
 from rigs.lock_apps import BODIES, OUTPUT
 from tests.sim.board.pumps import Pumps
 from tests.support import app_endings
-from tests.support.app_worlds import IDLE, boots, push, reports, runs, texts
+from tests.support.app_worlds import IDLE, app_statuses, boots, push, texts, world_running
 from tests.support.sleeping_apps import HANDLER_SLEEPS
 
 _LATE = "did not leave the lock 'pump' in time"
@@ -54,7 +54,7 @@ def test_output_is_off_when_the_app_is_replaced(body):
     assert pumps.world.run_until_true(lambda: pumps.lines.count("idle") == 3, 8000), pumps.lines
     assert not pumps.on()
     assert not pumps.overlaps
-    assert [report.error for report in reports(pumps.world)] == 3 * [""]
+    assert [report.error for report in app_statuses(pumps.world)] == 3 * [""]
 
 
 def test_holder_that_is_removed_returns_as_a_learner_and_stays_the_only_one():
@@ -168,7 +168,7 @@ def test_body_is_not_cancelled_twice_if_it_loses_its_lock_while_its_app_is_stopp
 
 
 def test_every_finally_runs_before_the_firmware_restarts():
-    world, output = runs(app_endings.SOURCE % "pass", for_ms=500)
+    world, output = world_running(app_endings.SOURCE % "pass", for_ms=500)
     world.reset(1)
     assert app_endings.cleaned_up(texts(output)) == app_endings.TASKS
 

@@ -8,7 +8,7 @@ import pytest
 from rigs import lock_apps
 from rigs.virtual.cluster import VirtualCluster
 from tests.support import app_endings, sleeping_apps
-from tests.support.app_worlds import runs
+from tests.support.app_worlds import world_running
 
 _LIMIT_S = 30
 _BOARD = pytest.param("board", marks=[pytest.mark.slow, pytest.mark.needs("virtual boards")])
@@ -22,7 +22,7 @@ def run_until(request, slow_chip):
     """
 
     def on_simulated_node(source: str, text: str) -> tuple[str, int]:
-        world, output = runs(source)
+        world, output = world_running(source)
         assert world.run_until_true(lambda: text in str(output), 1000 * _LIMIT_S), output
         console = "\n".join(line for _, line in output)
         return console.partition(text)[0], world.nodes[1].boots

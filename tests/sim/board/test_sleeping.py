@@ -11,7 +11,7 @@ from rigs import lock_apps
 from rigs.bench.sleeping import SLEEPS, measure
 from tests.sim.board.pumps import Pumps
 from tests.support import sleeping_apps
-from tests.support.app_worlds import IDLE, boots, push, reports, runs, texts
+from tests.support.app_worlds import IDLE, app_statuses, boots, push, texts, world_running
 from tests.support.cli import output_of
 from tests.support.demo_cluster import DemoCluster
 
@@ -82,7 +82,7 @@ def test_holder_in_a_long_sleep_is_cancelled_as_soon_as_one_that_awaits():
 
 
 def test_app_that_never_yields_is_replaced(slow_chip):
-    world, output = runs("async def main(cluster):\n    while True: pass", nodes=3)
+    world, output = world_running("async def main(cluster):\n    while True: pass", nodes=3)
     # Each node prints two lines: that it has stopped the app, and when the app restarts.
     assert world.run_until_true(lambda: len(output) == 3 * 2, 10_000)
 
@@ -92,7 +92,7 @@ def test_app_that_never_yields_is_replaced(slow_chip):
 
 @pytest.mark.parametrize("work", ["pass", "time.sleep(1)"])
 def test_holders_that_never_await_are_replaced(slow_chip, work):
-    world, output = runs(sleeping_apps.EACH_HOLDS_A_LOCK % work, nodes=3)
+    world, output = world_running(sleeping_apps.EACH_HOLDS_A_LOCK % work, nodes=3)
     assert world.run_until_true(lambda: texts(output).count("HOLDS") >= 3, 10_000)
 
     world.admin.push(pack({"idle": IDLE.encode()}).bundle)
@@ -117,7 +117,7 @@ def test_one_push_outlasts_nodes_that_block_in_turn(delays, wait_s, tmp_path, mo
 
 
 def test_app_that_sleeps_in_a_bare_except_is_replaced():
-    world, output = runs(sleeping_apps.BARE_EXCEPT, for_ms=500)
+    world, output = world_running(sleeping_apps.BARE_EXCEPT, for_ms=500)
     push(world, "idle", IDLE)
     assert world.run_until_true(lambda: "idle" in texts(output), 5000), output
 
@@ -131,7 +131,7 @@ def test_finally_block_may_sleep_after_machine_reset():
 
 def test_without_threads_a_sleep_blocks_the_node(monkeypatch):
     monkeypatch.setattr(app_platform, "HAS_THREADS", False)
-    world, output = runs("import time\nasync def main(cluster):\n    time.sleep_ms(750)")
+    world, output = world_running("import time\nasync def main(cluster):\n    time.sleep_ms(750)")
 
     world.run(100)
 
@@ -139,14 +139,14 @@ def test_without_threads_a_sleep_blocks_the_node(monkeypatch):
 
 
 def test_app_may_block_for_seconds_while_the_cluster_goes_on():
-    world, output = runs(BLOCKS % (3, "cluster.node.id == 1", 5000), nodes=3, for_ms=5000)
+    world, output = world_running(BLOCKS % (3, "cluster.node.id == 1", 5000), nodes=3, for_ms=5000)
     assert world.leader() in (2, 3)
 
     world.run(12_000)
     assert "stopped" not in str(output)
     assert boots(world) == [1, 1, 1]
 
-    errors = [report.error for report in reports(world)]
+    errors = [report.error for report in app_statuses(world)]
     assert errors == ["app.py line 7 blocked this node for 5000 ms: " + ADVICE, "", ""]
 
 
@@ -164,7 +164,7 @@ def test_holder_may_block_if_its_ttl_is_as_long_as_the_guide_says(seconds):
 
 
 def test_app_that_leaves_its_node_no_time_between_long_calls_is_stopped():
-    world, output = runs(BLOCKS % (0.01, True, 3000), for_ms=10_000)
+    world, output = world_running(BLOCKS % (0.01, True, 3000), for_ms=10_000)
     assert "app.py line 7 blocked this node for too long and was stopped" in str(output)
 
 
@@ -175,7 +175,7 @@ def test_app_that_leaves_its_node_no_time_between_long_calls_is_stopped():
 )
 @pytest.mark.costly(fast_cases=1)
 def test_leader_whose_app_keeps_blocking_hands_over_without_bouncing(condition, changes):
-    world, _ = runs(IDLE, nodes=3)
+    world, _ = world_running(IDLE, nodes=3)
     leader = world.leader()
     term = world.nodes[leader].raft.term
     # Blocking for 100 ms is too short to cause an election.

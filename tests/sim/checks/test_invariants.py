@@ -20,8 +20,8 @@ from rigs.fuzz.household import invariants as household
 from rigs.mutants.campaign import catalogue
 from rigs.mutants.killers import Killer
 from tests.support.broken import inject
-from tests.support.rig_commands import printed
-from tests.support.worlds import led, write
+from tests.support.rig_commands import run_rig
+from tests.support.worlds import world_with_leader, write
 
 
 def test_each_property_is_the_killer_of_a_mutant():
@@ -37,7 +37,7 @@ def test_each_property_is_the_killer_of_a_mutant():
 
 def test_age_of_a_frame_counts_only_until_it_is_read(monkeypatch):
     """A node cannot foresee a garbage collection that delays the decoding of a frame."""
-    world = led(nodes=3)
+    world = world_with_leader(nodes=3)
     follower = world.nodes[world.leader() % 3 + 1]
     codec = follower.running.transport.codec
 
@@ -55,7 +55,7 @@ def test_age_of_a_frame_counts_only_until_it_is_read(monkeypatch):
 
 def read_on_isolated_leader(seed, drift_ppm):
     """Make lease reads on an isolated leader while the others elect a new one and write."""
-    world = led(seed, 3, drift_ppm=drift_ppm)
+    world = world_with_leader(seed, 3, drift_ppm=drift_ppm)
     leader = world.leader()
     others = [node_id for node_id in world.nodes if node_id != leader]
     # The acks of these writes renew the leader's lease.
@@ -113,7 +113,7 @@ def test_violation_includes_a_command_that_reproduces_it(monkeypatch, capsys):
     make, *arguments = fuzzed["violation"]["replay"].split()
     recipe = subprocess.check_output([make, "--dry-run", *arguments], cwd=ROOT, text=True)
     words = re.findall(r"-m rigs (.*)", recipe)[-1].split()
-    assert printed(1, *words)["violation"] == fuzzed["violation"]
+    assert run_rig(1, *words)["violation"] == fuzzed["violation"]
 
 
 @pytest.mark.parametrize("seed", (1, 2, 3))

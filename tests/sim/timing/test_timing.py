@@ -13,7 +13,7 @@ from rigs.bench import chip
 from rigs.bench.cluster import BenchCluster
 from rigs.costs.staleness import python_calls
 from tests.sim.listening import record_times_us
-from tests.support.worlds import led
+from tests.support.worlds import world_with_leader
 
 
 def is_quiescent(world):
@@ -26,7 +26,7 @@ def is_quiescent(world):
 
 def idle_world(**hardware):
     """Return an idle world of three nodes whose work takes time."""
-    world = led(3, 3, boot_spread_ms=0, timing=Timing(**hardware))
+    world = world_with_leader(3, 3, boot_spread_ms=0, timing=Timing(**hardware))
     assert world.run_until_true(lambda: is_quiescent(world), 20_000)
     # The first write is slower than later ones, because it opens a session.
     write_ms(world)

@@ -22,7 +22,7 @@ from raftnow.tools.sim.workloads.writes import Workload
 from rigs.fuzz import campaign, runs
 from rigs.fuzz.profiles import plan_run
 from rigs.fuzz.runs import FaultRun
-from tests.support.worlds import led
+from tests.support.worlds import world_with_leader
 
 
 def await_result(world, request):
@@ -31,7 +31,7 @@ def await_result(world, request):
 
 
 def test_history_records_all_operations_and_results():
-    world = led(nodes=3)
+    world = world_with_leader(nodes=3)
 
     for node_id, command in (
         (1, set_command(1, 34)),
@@ -85,7 +85,7 @@ def test_runs_with_faults_have_reads_of_every_level():
 
 def test_every_forged_read_that_mixes_two_moments_is_detected():
     """Each key of a forged read has a value that it had during the call, but not all at once."""
-    world = led(nodes=3)
+    world = world_with_leader(nodes=3)
     random = Random(1)
     workload = Workload(KeyValueStore())
     for number in range(60):
