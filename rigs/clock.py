@@ -150,7 +150,9 @@ class Clock:
         for task, due_us, files in waits:
             can_read = readable and any(file in readable for file in files)
             can_write = isinstance(task, _Waiter) and any(file in writable for file in task.writers)
-            if (due_us <= self.now_us or can_read or can_write) and task in self._waiting:
+            can_run = due_us <= self.now_us or can_read or can_write
+            # Another thread may have removed the task while the time advanced.
+            if can_run and task in self._waiting:
                 self._due.append(task)
 
     def _advance(self, next_us: float, readers: Sequence, writers: Sequence) -> None:
@@ -186,7 +188,9 @@ class _RealTimeClock(Clock):
     def _advance(self, next_us: float, readers: Sequence, writers: Sequence) -> None:
         next_us = int(min(next_us, self.now_us + _IDLE_US))
         # Any delay beyond _LAG_US is never made up: the clock stays behind by that much.
-        self._behind_us += max(0, self._real_us() - self.now_us - _LAG_US)
+        lag_us = self._real_us() - self.now_us
+        self._behind_us += max(0, lag_us - _LAG_US)
+
         self.lock.release()
         # Another thread may close one of the files meanwhile.
         with contextlib.suppress(OSError, ValueError):
@@ -226,22 +230,22 @@ class _ChildClock(Clock):
 
 
 _shared: Clock | None = None  # the clock that the standard library follows
-_users = 0
+_open_blocks = 0
 
 
 @contextlib.contextmanager
 def simulated_time(clock: Clock | None = None) -> Iterator[Clock]:
     """Put the calling thread on simulated time. Blocks that overlap share one clock."""
-    global _shared, _users
+    global _shared, _open_blocks
     install()
     if _shared is None:
         _shared = clock or Clock()
-    _users += 1
+    _open_blocks += 1
     try:
         yield _shared
     finally:
-        _users -= 1
-        if not _users:
+        _open_blocks -= 1
+        if not _open_blocks:
             _shared = None
 
 
@@ -299,21 +303,21 @@ def _read_s(name: str, zero_ns: int) -> float:
     return _read_ns(name, zero_ns) / 1e9
 
 
-def _clock_gettime_ns(which: int) -> int:
-    is_monotonic = which in (time.CLOCK_MONOTONIC, getattr(time, "CLOCK_BOOTTIME", None))
+def _clock_gettime_ns(clock_id: int) -> int:
+    is_monotonic = clock_id in (time.CLOCK_MONOTONIC, getattr(time, "CLOCK_BOOTTIME", None))
     if is_monotonic and (clock := _my_clock()):
         return 1000 * clock.now_us
-    return _real_time.clock_gettime_ns(which)
+    return _real_time.clock_gettime_ns(clock_id)
 
 
-def _after(clock: Clock, seconds: float | None) -> float:
+def _deadline_us(clock: Clock, seconds: float | None) -> float:
     """Return the deadline in us for a timeout of `seconds`, or NEVER for None."""
     return NEVER if seconds is None else clock.now_us + max(_POLL_US, math.ceil(1e6 * seconds))
 
 
 def _sleep(seconds: float) -> None:
     if clock := _my_clock():
-        clock.wait(_after(clock, seconds))
+        clock.wait(_deadline_us(clock, seconds))
     else:
         _real_time.sleep(seconds)
 
@@ -328,7 +332,7 @@ def _select(
     ready = _real_select(readers, writers, errors, 0)
     if any(ready):
         return ready
-    clock.wait(_after(clock, timeout), readers, writers)
+    clock.wait(_deadline_us(clock, timeout), readers, writers)
     return _real_select(readers, writers, errors, 0)
 
 
@@ -419,7 +423,8 @@ def run_python(module: str, *arguments: object, **options: Any) -> subprocess.Co
             # Whenever the child waits, it sends its deadline. This thread waits in its place, and
             # then answers with the new time.
             while request := ours.recv(_TIME.size):
-                clock.wait(_TIME.unpack(request)[0], [epoll])
+                (due_us,) = _TIME.unpack(request)
+                clock.wait(due_us, [epoll])
                 ours.send(_TIME.pack(clock.now_us))
         child.wait()
 

@@ -51,8 +51,8 @@ def _command(seed: int, test: str, paths: Sequence[str]) -> str:
 def _failures(seed: int, *arguments: str) -> list[str]:
     environment = os.environ | {"PYTHONHASHSEED": str(seed)}
     command = *_PYTEST, *arguments
-    done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True)
-    failed = list(dict.fromkeys(_FAILED.findall(done.stdout)))
-    if done.returncode and not failed:
-        raise UserError("pytest could not run the tests:\n" + done.stdout + done.stderr)
+    process = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True)
+    failed = list(dict.fromkeys(_FAILED.findall(process.stdout)))
+    if process.returncode and not failed:
+        raise UserError("pytest could not run the tests:\n" + process.stdout + process.stderr)
     return failed

@@ -115,7 +115,7 @@ class MemoryBroker(MemoryNetwork):
         self.most_at_once = 0  # the most bytes that a node has sent without a following ping
         self.connection = None
         self._unacked = []  # unacknowledged (packet id, topic, payload)
-        self._number = 0
+        self._packet_id = 0
         # The session ends at this time, unless the client is connected.
         self._expires_ms = -1
 
@@ -137,8 +137,8 @@ class MemoryBroker(MemoryNetwork):
 
     def want(self, topic: str, text: str) -> None:
         """Publish `text` to the client with QoS 1 (at least once)."""
-        self._number += 1
-        self._unacked.append((self._number, topic, text))
+        self._packet_id += 1
+        self._unacked.append((self._packet_id, topic, text))
         if self.connection is not None:
             self.connection.deliver(_QOS_1, *self._unacked[-1])
 
@@ -197,21 +197,24 @@ class MemoryBroker(MemoryNetwork):
             number = unpack_from(">H", body)[0]
             self._unacked = [message for message in self._unacked if message[0] != number]
         elif kind & _TYPE_MASK == _PUBLISH:
-            # The body has the topic's length, the topic, one byte for "no properties", and the
-            # payload.
-            size = unpack_from(">H", body)[0]
-            topic = str(body[2 : 2 + size], "utf-8")
-            text = str(body[3 + size :], "utf-8")
-            if not is_legal_topic(topic):
-                self.disconnect(_MALFORMED)
-                return
-            self.said.append((topic, text))
-            if kind & _RETAIN and text:
-                self.kept[topic] = text
-            elif kind & _RETAIN:
-                self.kept.pop(topic, None)
+            self._publish(body, is_retained=bool(kind & _RETAIN))
         elif kind == _SUBSCRIBE:
             self._subscribe(stream, body)
+
+    def _publish(self, body: bytes, is_retained: bool) -> None:
+        """Handle a PUBLISH: the topic's length, the topic, a 0 for no properties, the payload."""
+        topic_end = 2 + unpack_from(">H", body)[0]
+        topic = str(body[2:topic_end], "utf-8")
+        text = str(body[topic_end + 1 :], "utf-8")
+        if not is_legal_topic(topic):
+            self.disconnect(_MALFORMED)
+            return
+
+        self.said.append((topic, text))
+        if is_retained and text:
+            self.kept[topic] = text
+        elif is_retained:
+            self.kept.pop(topic, None)
 
     def _subscribe(self, stream: "_Stream", body: bytes) -> None:
         """Answer a SUBSCRIBE without properties, and resend the retained messages that match."""
@@ -279,14 +282,16 @@ class _Stream:
     def write(self, data: bytes) -> int:
         if self.is_stalled:
             return 0
-        self._to_broker += data[:_WRITE_MAX]
-        self._unpinged += len(data[:_WRITE_MAX])
+        accepted = data[:_WRITE_MAX]
+        self._to_broker += accepted
+        self._unpinged += len(accepted)
         self._broker.most_at_once = max(self._broker.most_at_once, self._unpinged)
 
+        # Pass each complete packet to the broker.
         while True:
             size, begin = read_length(self._to_broker, 1)
             if not begin or len(self._to_broker) < begin + size:
-                return len(data[:_WRITE_MAX])
+                return len(accepted)
             kind = self._to_broker[0]
             body = self._to_broker[begin : begin + size]
             self._to_broker = self._to_broker[begin + size :]

@@ -48,6 +48,24 @@ _ACTIONS = 8
 _FURTHER_CUTS = 2
 _DAMAGES = 6  # corruptions that are tried at the end of a run, one at a time
 
+# These offsets in a sector are those of firmware/flash/ring_storage.py.
+_OPENED_AT = 12
+_RECORDS_AT = 32
+# An identity is (node id, incarnation, chip).
+_IDENTITY = (3, 2, 77)
+_NEW_IDENTITY = (3, 9, 77)
+# An action that is listed twice is twice as likely.
+_ACTION_CHOICES = (
+    *["append"] * 3,
+    *["vote"] * 2,
+    "vote and append",
+    "truncate",
+    "snapshot",
+    "apply",
+    *["erase"] * 2,
+    *["transfer"] * 3,
+)
+
 MakeStorage = Callable[[MemoryFlash], RingStorage]
 
 
@@ -57,39 +75,39 @@ class DataLost(Exception):
 
 def damage(chip: MemoryFlash, rng: Rng) -> str:
     """Flip a bit or destroy a sector, and return a description of the corruption."""
-    # Byte 12 begins a sector's "opened" header (see ring_storage.py). It is 0xFF in an erased
-    # sector, and 0 in an invalidated one.
-    used = [s for s in range(chip.sectors) if chip.image[s * SECTOR + 12] not in (0, 0xFF)]
+    # The first byte of the "opened" header is 0xFF in an erased sector, and 0 in an invalid one.
+    opened_bytes = chip.image[_OPENED_AT::SECTOR]
+    used = [sector for sector, byte in enumerate(opened_bytes) if byte not in (0, 0xFF)]
     sector = rng.pick(used or [0])
     how = rng.below(6)
     if how == 0:
         chip.unreadable = {sector}
         return f"sector {sector} cannot be read"
     if how == 1:
-        what = rng.pick((0, 0x55, 0xFF))
-        chip.image[sector * SECTOR : (sector + 1) * SECTOR] = bytes([what]) * SECTOR
-        return f"sector {sector} holds nothing but {what}"
+        fill_byte = rng.pick((0, 0x55, 0xFF))
+        chip.image[sector * SECTOR : (sector + 1) * SECTOR] = bytes([fill_byte]) * SECTOR
+        return f"sector {sector} holds nothing but {fill_byte}"
 
     # Flip a bit in the 32 bytes of headers or in the records, but not in the erased rest.
     used_bytes = SECTOR
-    while used_bytes > 32 and chip.image[sector * SECTOR + used_bytes - 1] == 0xFF:
+    while used_bytes > _RECORDS_AT and chip.image[sector * SECTOR + used_bytes - 1] == 0xFF:
         used_bytes -= 1
     at = sector * SECTOR + rng.below(used_bytes)
     chip.image[at] ^= 1 << rng.below(8)
     return f"a bit of byte {at % SECTOR} of sector {sector} flips"
 
 
-def summarize(found: Recovered) -> str:
+def summarize(recovered: Recovered) -> str:
     """Return a short summary of a `Recovered` journal, which differs if any field differs."""
     crc = 0
-    for term, kind, data in found.entries:
+    for term, kind, data in recovered.entries:
         crc = crc32(data, crc32(b"%d %d" % (term, kind), crc))
-    snapshot = found.snapshot or NO_SNAPSHOT
+    snapshot = recovered.snapshot or NO_SNAPSHOT
     return (
-        f"{found.identity} epoch {found.epoch} term {found.term} vote {found.vote}"
+        f"{recovered.identity} epoch {recovered.epoch} term {recovered.term} vote {recovered.vote}"
         f" snapshot {snapshot.index} {snapshot.term} {snapshot_digest(snapshot.parts):08x}"
-        f" entries {len(found.entries)} {crc:08x}"
-        f" applied {max(found.applied_index, snapshot.index)}"
+        f" entries {len(recovered.entries)} {crc:08x}"
+        f" applied {max(recovered.applied_index, snapshot.index)}"
     )
 
 
@@ -111,28 +129,28 @@ class JournalUser:
         self._missing = []  # the offsets of the chunks that are not in the spool yet
 
         try:
-            self.known = self._journal.recover()
+            self.state = self._journal.recover()
         except JournalDamaged as error:
             raise DataLost(f"damaged: {error}")
-        text = summarize(self.known)
+        text = summarize(self.state)
         if text not in states:
             raise DataLost(f"{text}, not {' or '.join(states)}")
         report(_STATE, text)
         report(_SYNCED, "")
 
     def _report_state(self) -> None:
-        self._report(_STATE, summarize(self.known))
+        self._report(_STATE, summarize(self.state))
 
     def boot(self) -> None:
         """Write what a driver writes before it sends its first frame."""
-        known = self.known
-        if known.identity is None:
-            known.identity = (3, 2, 77)
+        state = self.state
+        if state.identity is None:
+            state.identity = _IDENTITY
             self._report_state()
-            self._journal.identity(*known.identity)
-        known.epoch += 1
+            self._journal.identity(*state.identity)
+        state.epoch += 1
         self._report_state()
-        self._journal.epoch(known.epoch)
+        self._journal.epoch(state.epoch)
         self._sync()
 
     def act(self) -> None:
@@ -146,31 +164,30 @@ class JournalUser:
 
     def _act(self) -> None:  # noqa: C901
         rng = self._rng
-        entries = self.known.entries
-        how = rng.below(14)
-        if how < 3:
+        entries = self.state.entries
+        action = rng.pick(_ACTION_CHOICES)
+        if action == "append":
             # The first of the new records also saves the applied index.
             self._apply()
             for _ in range(1 + rng.below(4)):
                 self._append()
-        elif how < 5:
+        elif action == "vote":
             self._vote()
-        elif how == 5:
+        elif action == "vote and append":
             self._vote()
             self._append()
-        elif how == 6 and self._unapplied():
-            # A new leader replaces the last entries of the log.
+        elif action == "truncate" and self._unapplied():
             for _ in range(1 + rng.below(self._unapplied())):
                 entries.pop()
             self._append()
-        elif how == 7:
+        elif action == "snapshot":
             self._take_snapshot()
             return
-        elif how == 8:
+        elif action == "apply":
             self._apply()
             self._report_state()
-            self._journal.applied(self.known.applied_index)
-        elif how > 10:
+            self._journal.applied(self.state.applied_index)
+        elif action == "transfer":
             self._transfer()
         else:
             self._journal.storage.background_erase()
@@ -181,55 +198,56 @@ class JournalUser:
             self._rewrite()
 
     def _last_index(self) -> int:
-        return (self.known.snapshot or NO_SNAPSHOT).index + len(self.known.entries)
+        return (self.state.snapshot or NO_SNAPSHOT).index + len(self.state.entries)
 
     def _unapplied(self) -> int:
         """Return the number of entries that a new leader could still replace."""
-        return min(len(self.known.entries), self._last_index() - self.known.applied_index)
+        return min(len(self.state.entries), self._last_index() - self.state.applied_index)
 
     def _apply(self) -> None:
         """Advance the applied index by a random number of entries, possibly none."""
-        self.known.applied_index = self._last_index() - self._rng.below(self._unapplied() + 1)
+        self.state.applied_index = self._last_index() - self._rng.below(self._unapplied() + 1)
 
     def _sync(self) -> None:
         self._journal.sync()
         self._report(_SYNCED, "")
 
     def _vote(self) -> None:
-        self.known.term += 1 + self._rng.below(3)
-        self.known.vote = self._rng.below(8)
+        self.state.term += 1 + self._rng.below(3)
+        self.state.vote = self._rng.below(8)
         self._report_state()
-        self._journal.hard_state(self.known.term, self.known.vote)
+        self._journal.hard_state(self.state.term, self.state.vote)
 
     def _append(self) -> None:
-        known = self.known
+        state = self.state
         size = self._rng.pick((0, 1, 20, 20, COMMAND_MAX))
-        entry = (known.term, COMMAND if size else NOOP, self._rng.bytes(1) * size)
-        known.entries.append(entry)
+        entry = (state.term, COMMAND if size else NOOP, self._rng.bytes(1) * size)
+        state.entries.append(entry)
         self._report_state()
-        self._journal.entry(self._last_index(), entry, known.applied_index)
+        self._journal.entry(self._last_index(), entry, state.applied_index)
 
     def _take_snapshot(self) -> None:
         """Replace some of the entries by a snapshot, if there are any."""
-        known = self.known
+        state = self.state
         rng = self._rng
-        if known.entries:
-            index = known.snapshot.index if known.snapshot else 0
-            for _ in range(max(1, len(known.entries) - rng.below(4))):
-                term = known.entries.pop(0)[0]
+        if state.entries:
+            index = state.snapshot.index if state.snapshot else 0
+            for _ in range(max(1, len(state.entries) - rng.below(4))):
+                term, _, _ = state.entries.pop(0)
                 index += 1
             size = rng.pick((0, 100, FULL_CHUNK, 700, 1500))
-            known.snapshot = Snapshot(index, term, [rng.bytes(1) * size])
-            if rng.below(3):
+            state.snapshot = Snapshot(index, term, [rng.bytes(1) * size])
+            rewrites_journal = rng.one_in(3)
+            if not rewrites_journal:
                 self._report_state()
                 # A driver may write the same snapshot twice.
                 is_written_twice = rng.one_in(4)
-                self._journal.snapshot(known.snapshot)
+                self._journal.snapshot(state.snapshot)
                 if is_written_twice:
-                    self._journal.snapshot(known.snapshot)
+                    self._journal.snapshot(state.snapshot)
                 self._sync()
                 return
-        known.term += rng.below(2)
+        state.term += rng.below(2)
         self._rewrite()
 
     def _transfer(self) -> None:
@@ -237,7 +255,9 @@ class JournalUser:
         rng = self._rng
         spool = self._spool
         if not spool.size or rng.one_in(8):
-            self._in_transit = (rng.bytes(7) * 700)[: rng.pick((100, 1500, 4900))]
+            pattern = rng.bytes(7) * 700
+            size = rng.pick((100, 1500, len(pattern)))
+            self._in_transit = pattern[:size]
             spool.reset(len(self._in_transit))
             self._missing = list(range(0, spool.size, _CHUNK))
 
@@ -253,23 +273,24 @@ class JournalUser:
             # A leader keeps the spooled snapshot for further followers.
             return
 
+        # A follower installs the snapshot in place of its log.
         spool.reset(0)
-        known = self.known
-        known.snapshot = Snapshot(self._last_index() + 5, known.term, [self._in_transit[:1500]])
-        known.entries = []
+        state = self.state
+        state.snapshot = Snapshot(self._last_index() + 5, state.term, [self._in_transit[:1500]])
+        state.entries = []
         self._report_state()
-        self._journal.snapshot(known.snapshot)
+        self._journal.snapshot(state.snapshot)
 
     def _rewrite(self) -> None:
         """Compact the journal, by writing the whole known state anew."""
-        known = self.known
-        snapshot = known.snapshot or NO_SNAPSHOT
+        state = self.state
+        snapshot = state.snapshot or NO_SNAPSHOT
         log = Log()
         log.restart(snapshot.index, snapshot.term)
-        for entry in known.entries:
+        for entry in state.entries:
             log.append(entry)
         self._report_state()
-        self._journal.rewrite(known.term, known.vote, snapshot, log, known.applied_index)
+        self._journal.rewrite(state.term, state.vote, snapshot, log, state.applied_index)
         self._report(_SYNCED, "")
 
 
@@ -282,12 +303,12 @@ def use_journal(
 ) -> None:
     """Boot a node and perform `actions` operations, with restarts at random and after errors."""
     while actions > 0:
-        member = JournalUser(open_storage(), rng, report, states)
+        user = JournalUser(open_storage(), rng, report, states)
         try:
-            member.boot()
+            user.boot()
             while actions > 0:
                 actions -= 1
-                member.act()
+                user.act()
                 if rng.one_in(12):
                     break
         except OSError:
@@ -307,11 +328,11 @@ class EventRecorder:
         self.events.append((_OPERATION, operation))
 
     def __call__(self, kind: int, text: str) -> None:
-        follow(self.states, kind, text)
+        update_states(self.states, kind, text)
         self.events.append((kind, text))
 
 
-def follow(states: list[str], kind: int, text: str) -> None:
+def update_states(states: list[str], kind: int, text: str) -> None:
     """Update `states`, the states that a node may recover after a power cut."""
     if kind == _STATE:
         states.append(text)
@@ -319,7 +340,7 @@ def follow(states: list[str], kind: int, text: str) -> None:
         del states[:-1]
 
 
-def record_run(make: MakeStorage, seed: int) -> tuple[set[int], list[tuple]]:
+def record_run(make_storage: MakeStorage, seed: int) -> tuple[set[int], list[tuple]]:
     """Run the workload of `seed` on a journal, and return (bad sectors, events)."""
     rng = Rng(seed)
     worn_out = [sector for sector in range(_SECTORS) if rng.one_in(40)]
@@ -328,7 +349,7 @@ def record_run(make: MakeStorage, seed: int) -> tuple[set[int], list[tuple]]:
     chip = MemoryFlash(_SECTORS)
     chip.log = recorder
     chip.bad = bad
-    open_storage = partial(make, chip)
+    open_storage = partial(make_storage, chip)
 
     recorder(_STATE, summarize(Recovered()))
     use_journal(open_storage, rng, recorder, recorder.states, rng.below(_PAST_ACTIONS))
@@ -340,8 +361,8 @@ def record_run(make: MakeStorage, seed: int) -> tuple[set[int], list[tuple]]:
 class PowerCutChecker:
     """Replays a recorded run, and checks recovery from a power cut at each flash operation."""
 
-    def __init__(self, make: MakeStorage, seed: int, bad: set[int]) -> None:
-        self._make = make
+    def __init__(self, make_storage: MakeStorage, seed: int, bad: set[int]) -> None:
+        self._make_storage = make_storage
         self._bad = bad
         self._rng = Rng(seed)
         self._image = bytearray(ERASED * _SECTORS)  # the flash after the events so far
@@ -357,19 +378,23 @@ class PowerCutChecker:
         if kind == _CHECKPOINT:
             self._is_past_checkpoint = True
         elif kind != _OPERATION:
-            follow(self._states, kind, value)
+            update_states(self._states, kind, value)
         else:
             if self._is_past_checkpoint:
-                # Cut the power twice: first just before this operation, and then in the middle of
-                # it.
                 self.operations += 1
-                self._trial[:] = self._image
-                self._restart(self._states, {}, 0)
-                self._trial[:] = self._image
-                weak = {}
-                do_partly(self._trial, value, self._rng, weak)
-                self._restart(self._states, weak, _FURTHER_CUTS)
+                self._cut_before_operation()
+                self._cut_during(value)
             do(self._image, value)
+
+    def _cut_before_operation(self) -> None:
+        self._trial[:] = self._image
+        self._restart(self._states, weak={}, further_cuts=0)
+
+    def _cut_during(self, operation: tuple) -> None:
+        self._trial[:] = self._image
+        weak = {}
+        do_partly(self._trial, operation, self._rng, weak)
+        self._restart(self._states, weak, _FURTHER_CUTS)
 
     def end(self) -> None:
         """Check that the journal detects corruption, and that a new node can then start on the
@@ -380,40 +405,40 @@ class PowerCutChecker:
         """
         # A damaged journal of only one sector may look empty. That is safe, because the node's mark
         # in NVS shows that the node is not new.
-        good = (self._states[-1], summarize(Recovered()))
+        acceptable = (self._states[-1], summarize(Recovered()))
         for _ in range(_DAMAGES):
             self._trial[:] = self._image
             chip = MemoryFlash(image=self._trial)
-            what = damage(chip, self._rng)
-            journal = Journal(self._make(chip))
+            corruption = damage(chip, self._rng)
+            journal = Journal(self._make_storage(chip))
             try:
                 text = summarize(journal.recover())
-                if text not in good:
-                    raise DataLost(f"{what}: {text}, not {good[0]}")
+                if text not in acceptable:
+                    raise DataLost(f"{corruption}: {text}, not {acceptable[0]}")
             except JournalDamaged:
-                journal.reset(3, 9, 77)
-                journal = Journal(self._make(chip))
-                if journal.recover().identity != (3, 9, 77):
-                    raise DataLost(f"{what}, and then no new node can start on this flash")
+                journal.reset(*_NEW_IDENTITY)
+                journal = Journal(self._make_storage(chip))
+                if journal.recover().identity != _NEW_IDENTITY:
+                    raise DataLost(f"{corruption}, and then no new node can start on this flash")
 
-    def _restart(self, states: list[str], weak: dict, again: int) -> None:
+    def _restart(self, states: list[str], weak: dict, further_cuts: int) -> None:
         """Boot a node from the flash image `_trial`, continue its workload, and cut its power
-        `again` more times.
+        `further_cuts` more times.
         """
         self.cuts += 1
         rng = self._rng
         self._base[:] = self._trial
-        before = dict(weak)
+        base_weak = dict(weak)
         chip = MemoryFlash(rng=rng, image=self._trial)
         chip.bad = self._bad
         chip.weak = weak
         recorder = EventRecorder()
         chip.log = recorder
-        if not again:
-            JournalUser(self._make(chip), rng, recorder, states)
+        if not further_cuts:
+            JournalUser(self._make_storage(chip), rng, recorder, states)
             return
 
-        use_journal(partial(self._make, chip), rng, recorder, states, 1 + rng.below(3))
+        use_journal(partial(self._make_storage, chip), rng, recorder, states, 1 + rng.below(3))
 
         # Replay the new events up to a random operation, which the next power cut interrupts.
         operations = [value for kind, value in recorder.events if kind == _OPERATION]
@@ -422,24 +447,24 @@ class PowerCutChecker:
         states = list(states)
         for kind, value in recorder.events:
             if kind != _OPERATION:
-                follow(states, kind, value)
+                update_states(states, kind, value)
             elif left_to_complete:
                 left_to_complete -= 1
-                do(self._trial, value, before)
+                do(self._trial, value, base_weak)
             else:
-                do_partly(self._trial, value, rng, before)
+                do_partly(self._trial, value, rng, base_weak)
                 break
-        self._restart(states, before, again - 1)
+        self._restart(states, base_weak, further_cuts - 1)
 
 
-def check_run(make: MakeStorage, seed: int) -> tuple[int, int, str | None]:
+def check_run(make_storage: MakeStorage, seed: int) -> tuple[int, int, str | None]:
     """Cut the power at every point of the run of `seed`, on the storage `make(chip)`.
 
     Returns:
         (flash operations, power cuts, a description of the lost data or None).
     """
-    bad, events = record_run(make, seed)
-    checker = PowerCutChecker(make, seed, bad)
+    bad, events = record_run(make_storage, seed)
+    checker = PowerCutChecker(make_storage, seed, bad)
     lost = None
     try:
         for event in events:

@@ -38,24 +38,25 @@ class Rng:
     def one_in(self, n: int) -> bool:
         return self.bits() % n == 0
 
-    def pick(self, some: "Sequence[T]") -> "T":
-        return some[self.bits() % len(some)]
+    def pick(self, choices: "Sequence[T]") -> "T":
+        return choices[self.bits() % len(choices)]
 
     def bytes(self, n: int) -> "builtins.bytes":
         return bytes([self.bits() >> 12 & 0xFF for _ in range(n)])
 
     def number(self, least: int, most: int) -> int:
         """Return an integer from `least` to `most`, biased towards small values and EDGES."""
-        how = self.below(4)
-        if how == 0:
+        kind = self.pick(("edge", "small", "small", "any"))
+        if kind == "edge":
             value = self.pick(EDGES)
-        elif how < 3:
+        elif kind == "small":
             value = self.below(10)
         else:
             value = self.bits()
 
         if self.one_in(16):
             value = most - value
+        # Wrap the value into the range.
         return least + (value - least) % (most - least + 1)
 
     def damaged(self, data: "builtins.bytes | bytearray") -> "builtins.bytes":
@@ -67,16 +68,18 @@ class Rng:
         for _ in range(1 + self.below(4)):
             at = self.below(len(data) + 1)
             end = at + self.below(1 + min(16, len(data) - at))
-            how = self.below(6)
-            if how == 0 and at < len(data):
+            mutation = self.pick(
+                ("set byte", "flip bit", "truncate", "delete", "repeat", "replace")
+            )
+            if mutation == "set byte" and at < len(data):
                 data[at] = self.pick(EDGES) & 0xFF
-            elif how == 1 and at < len(data):
+            elif mutation == "flip bit" and at < len(data):
                 data[at] ^= 1 << self.below(8)
-            elif how == 2:
+            elif mutation == "truncate":
                 data = data[:at]
-            elif how == 3:
+            elif mutation == "delete":
                 data = data[:at] + data[end:]
-            elif how == 4:
+            elif mutation == "repeat":
                 data = data[:at] + data[at:end] + data[at:]
             else:
                 data = data[:at] + self.bytes(self.below(9)) + data[end:]

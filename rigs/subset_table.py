@@ -73,7 +73,8 @@ class Emulator:
 
     def run(self, source: str) -> str:
         """Return what `source` prints. After a ProgramError, the next call starts afresh."""
-        python = self._python or OfficialInterpreter(_application(), 1 << 20)
+        python = self._python or OfficialInterpreter(_application(), heap_bytes=1 << 20)
+        # The interpreter is kept for the next call only if this one succeeds.
         self._python = None
         data = source.encode()
         python.put(_SOURCE_AT, len(data).to_bytes(4, "little") + data)
@@ -93,10 +94,12 @@ class _Tables:
 
     def __init__(self, kind: images.Kind) -> None:
         self._image = Application(images.get(kind).application[1])
-        found = Interpreter(self._image)
-        self._strings = found.strings
-        self._type = found.types["type"]
-        self.frozen = [path.removesuffix(".py").removesuffix("/__init__") for path in found.modules]
+        interpreter = Interpreter(self._image)
+        self._strings = interpreter.strings
+        self._type = interpreter.types["type"]
+        self.frozen = [
+            path.removesuffix(".py").removesuffix("/__init__") for path in interpreter.modules
+        ]
 
     def owners(self) -> Iterator[tuple[tuple[str, str], set[str]]]:
         """Yield ((MODULE or TYPE, its name), its names) for the C modules and their classes."""
@@ -114,7 +117,7 @@ class _Tables:
         back to the dictionary, the module, and its entry in a table of modules.
         """
         name_key = self._strings.index("__name__") << _TAG_BITS | _STRING_TAG
-        for table in self._uses(name_key):
+        for table in self._addresses_of(name_key):
             for dictionary in self._containers(table, _TABLE_AT):
                 if self._type_name(dictionary) == "dict":
                     for name in self._module_names(dictionary):
@@ -130,9 +133,9 @@ class _Tables:
 
     def _containers(self, pointer: int, offset: int) -> list[int]:
         """Return the addresses of the structures that have `pointer` at `offset`."""
-        return [at - offset for at in self._uses(pointer)]
+        return [at - offset for at in self._addresses_of(pointer)]
 
-    def _uses(self, word: int) -> Iterator[int]:
+    def _addresses_of(self, word: int) -> Iterator[int]:
         """Yield each address at which the image contains the 32-bit `word`."""
         return self._image.find(word.to_bytes(4, "little"))
 
@@ -163,7 +166,9 @@ class _Tables:
         computes, parent, slot = self._image.read(word, "<13xB4x2B")
         if computes or parent or not slot:
             return {}
-        return self._entries(*self._image.read(word + 16 + 4 * slot, "<I"))
+        # The slots are words, and begin at byte 20 of the type.
+        (dictionary,) = self._image.read(word + 20 + 4 * (slot - 1), "<I")
+        return self._entries(dictionary)
 
     def _names(self, entries: dict[str, int]) -> set[str]:
         return {
@@ -194,13 +199,14 @@ def text() -> str:
         for owner, names in tables.owners():
             owners[owner] |= names
 
-    built_in = sorted(name for what, name in owners if what == subset.MODULE)
+    built_in = sorted(name for category, name in owners if category == subset.MODULE)
     emulator = Emulator()
     # `uasyncio` and its like are Python modules, which forward to the module without the prefix.
     aliases = {"u" + name for name in frozen} & frozen
     frozen -= aliases
     aliases |= {"u" + name for name in built_in if _can_import(emulator, "u" + name)}
 
+    # Add the names of C modules and classes that only running code shows.
     for name in built_in:
         if name not in _STAND_INS:
             owners[subset.MODULE, name] |= _dir_of_module(emulator, name)
@@ -208,6 +214,7 @@ def text() -> str:
         source = f"import asyncio, collections, re\nprint(*dir({sample}))"
         owners[subset.TYPE, name] |= set(emulator.run(source).split())
 
+    # Import each Python module in a fresh emulator, to list its names.
     stand_ins = ""
     for name in _STAND_INS:
         attributes = [each.rstrip(subset.POSITIONAL) for each in owners[subset.MODULE, name]]
@@ -221,7 +228,8 @@ def text() -> str:
     owners |= {(subset.ALIAS, alias): {alias[1:]} for alias in aliases}
     owners[subset.VERSION, images.RELEASE.partition("-v")[2]] = set()
     lines = [
-        " ".join([f"{what} {name}:", *_listed(owners[what, name])]) for what, name in sorted(owners)
+        " ".join([f"{category} {name}:", *_public_names(owners[category, name])])
+        for category, name in sorted(owners)
     ]
     return _HEAD + "\n".join(lines) + "\n"
 
@@ -242,7 +250,7 @@ def _dir_of_module(emulator: Emulator, name: str, before: str = "") -> set[str]:
     return set(printed.splitlines()[-1].split())
 
 
-def _listed(names: set[str]) -> list[str]:
+def _public_names(names: set[str]) -> list[str]:
     """Return the public names, sorted. A name with the POSITIONAL mark replaces the plain name."""
     public = {name for name in names if not name.startswith("__") or name == "__getattr__"}
     return sorted(name for name in public if name + subset.POSITIONAL not in public)

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from raftnow.raft.message import ACK, APPEND, COMMITTED
 from raftnow.tools.sim.timing.model import FLASH_MHZ
-from rigs.bench.cluster import BenchCluster, spread
+from rigs.bench.cluster import BenchCluster, median_and_p99
 
 _LOSSES = (0.0, 0.05, 0.2)
 _IDLE_MS = 20_000
@@ -25,21 +25,24 @@ def airtime(
 def _airtime(writes: int, nodes: int, loss: float) -> dict:
     cluster = BenchCluster(nodes, loss)
     cluster.warm_up()
-    # Dividing the airtime by the elapsed microseconds gives the share of time on the air.
-    idle = cluster.cost_us(lambda: cluster.world.run(_IDLE_MS), 1000 * _IDLE_MS)
+    idle_us = cluster.cost_us(lambda: cluster.world.run(_IDLE_MS))
 
     # This write only records the frame lengths that `air_us` needs.
     cluster.cost_us(lambda: cluster.write(cluster.leader()))
     acks = cluster.world.nodes[cluster.leader()].raft.configuration.majority - 1
     floor_us = cluster.air_us(APPEND) + acks * cluster.air_us(ACK)
 
-    write_us = cluster.cost_us(lambda: list(map(cluster.write, cluster.proposers(writes))), writes)
+    def write_all() -> None:
+        for node_id in cluster.proposers(writes):
+            cluster.write(node_id)
+
+    write_us = cluster.cost_us(write_all, count=writes)
     return {
         "nodes": nodes,
         "loss": loss,
         "us_per_write": round(write_us),
         "floor_us": floor_us,
-        "idle_share": round(idle, 4),
+        "idle_share": round(idle_us / (1000 * _IDLE_MS), 4),
     }
 
 
@@ -56,28 +59,32 @@ def failover(
     rows = []
     for loss in losses:
         cluster = BenchCluster(nodes, loss, flash_mhz=flash_mhz)
-        leads = []
-        writes = []
-        split = 0
+        until_leader_ms = []
+        until_write_ms = []
+        split_votes = 0
         for _ in range(deaths):
             dead = cluster.leader()
             term = cluster.world.nodes[dead].raft.term
             cluster.world.crash(dead)
-            last_us = cluster.last_us[dead]
+            last_frame_us = cluster.last_us[dead]
 
             cluster.wait(cluster.world.leader)
-            leads.append((cluster.world.now_us - last_us) / 1000)
+            until_leader_ms.append((cluster.world.now_us - last_frame_us) / 1000)
             if cluster.world.nodes[cluster.leader()].raft.term > term + 1:
-                split += 1
+                split_votes += 1
             cluster.write(cluster.leader())
-            writes.append((cluster.world.now_us - last_us) / 1000)
+            until_write_ms.append((cluster.world.now_us - last_frame_us) / 1000)
 
             cluster.world.restart(dead)
             cluster.settled()
             cluster.world.run(cluster.world.random.randrange(200))
 
-        row = {"loss": loss, "deaths": deaths, "split": round(split / deaths, 4)}
-        rows.append(row | spread("leader", leads) | spread("write", writes))
+        row = {"loss": loss, "deaths": deaths, "split": round(split_votes / deaths, 4)}
+        rows.append(
+            row
+            | median_and_p99("leader", until_leader_ms)
+            | median_and_p99("write", until_write_ms)
+        )
     return rows
 
 
@@ -97,23 +104,26 @@ def hand_over(
         leaves_ms = []
         for number in range(2 * times):
             leader = cluster.leader()
+            # Each follower in turn writes twice: first without a transfer, and then during one.
             writer = cluster.followers()[number // 2 % (nodes - 1)]
-            leaves = number % 2 == 1
-            if leaves:
+            is_transferring = number % 2 == 1
+            if is_transferring:
                 cluster.world.admin.touch(leader, lambda raft: raft.transfer_to_successor())
                 cluster.world.run(1)
 
             began_us = cluster.world.now_us
             cluster.write(writer)
             took_ms = (cluster.world.now_us - began_us) / 1000
-            if leaves:
+            if is_transferring:
                 leaves_ms.append(took_ms)
             else:
                 stays_ms.append(took_ms)
             cluster.settled()
             cluster.world.run(cluster.world.random.randrange(200))
 
-        rows.append({"loss": loss} | spread("stays", stays_ms) | spread("leaves", leaves_ms))
+        rows.append(
+            {"loss": loss} | median_and_p99("stays", stays_ms) | median_and_p99("leaves", leaves_ms)
+        )
     return rows
 
 
@@ -123,7 +133,7 @@ def jam(runs: int = 100, nodes: int = 5, seconds: int = 10) -> list[dict]:
     `lost` counts acknowledged writes that are missing afterwards. The `leader` columns give the
     time in ms from the end of the jamming until there is a leader.
     """
-    leads = []
+    until_leader_ms = []
     committed = 0
     lost = 0
     for seed in range(1, runs + 1):
@@ -131,19 +141,19 @@ def jam(runs: int = 100, nodes: int = 5, seconds: int = 10) -> list[dict]:
         cluster.warm_up()
 
         cluster.world.links.lose(0.9)
-        asked = cluster.flood(20, seconds)
+        writes = cluster.flood(rate=20, seconds=seconds)
         cluster.world.links.lose(0)
         ends_us = cluster.world.now_us
 
         cluster.wait(cluster.world.leader)
-        leads.append((cluster.world.now_us - ends_us) / 1000)
+        until_leader_ms.append((cluster.world.now_us - ends_us) / 1000)
         cluster.settled()
 
         log = cluster.world.checks.committed
-        for write in asked:
+        for write in writes:
             if write.code == COMMITTED:
                 committed += 1
                 if not any(write.command in data for _, _, data in log):
                     lost += 1
     row = {"runs": runs, "committed": committed, "lost": lost}
-    return [row | spread("leader", leads)]
+    return [row | median_and_p99("leader", until_leader_ms)]

@@ -1,5 +1,6 @@
 """The benchmarks of catching up by snapshot while the cluster is in use."""
 
+from functools import partial
 from statistics import quantiles
 
 from raftnow.raft.message import COMMITTED
@@ -26,23 +27,25 @@ def _mass_return(seed: int) -> dict:
     cluster = BenchCluster(19, seed=seed)
     world = cluster.world
     writer = cluster.followers()[0]
-    off = cluster.followers()[-10:]
+    returning = cluster.followers()[-10:]
     cluster.write(writer)
-    for node_id in off:
+    for node_id in returning:
         world.crash(node_id)
     _leave_behind(cluster)
 
-    for node_id in off:
+    for node_id in returning:
         world.restart(node_id)
     began_ms = world.now_ms
     writes = []
     seconds = None
-    # `seconds` is None until all ten nodes have caught up, so the longer limit applies until then.
-    while world.now_ms - began_ms < (_WATCH_MS if seconds else 1000 * _LIMIT_S):
+    duration_ms = 1000 * _LIMIT_S
+    have_caught_up = partial(_have_caught_up, cluster, returning)
+    while world.now_ms - began_ms < duration_ms:
         writes.append(cluster.propose(writer))
         next_ms = world.now_ms + _WRITE_MS
-        if not seconds and world.run_until_true(lambda: _have_caught_up(cluster, off), _WRITE_MS):
+        if seconds is None and world.run_until_true(have_caught_up, _WRITE_MS):
             seconds = (world.now_ms - began_ms) / 1000
+            duration_ms = _WATCH_MS
         world.run_until(next_ms)
     return _row(cluster, writes, seconds)
 
@@ -74,8 +77,8 @@ def _loaded_catch_up(seed: int, tasks: int) -> dict:
     cluster.keep_writing(
         writers,
         tasks,
-        (began_ms - world.now_ms) / 1000 + _LIMIT_S,
-        lambda: _have_caught_up(cluster, [late]),
+        seconds=(began_ms - world.now_ms) / 1000 + _LIMIT_S,
+        until=lambda: _have_caught_up(cluster, [late]),
     )
 
     seconds = (world.now_ms - began_ms) / 1000 if _have_caught_up(cluster, [late]) else None
@@ -104,7 +107,6 @@ def _row(cluster: BenchCluster, writes: list, seconds: float | None) -> dict:
     if seconds is None:
         raise RuntimeError(f"a node has not caught up within {_LIMIT_S} s of its return")
 
-    """Wait for all `writes` to return, and build the row. `seconds` is None after a timeout."""
     cluster.wait(lambda: all(write.took_ms is not None for write in writes))
     times_ms = [write.took_ms for write in writes]
     return {

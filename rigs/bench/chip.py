@@ -6,7 +6,7 @@ from statistics import fmean
 from raftnow.raft.membership import NODES_MAX
 from raftnow.tools.sim.timing.model import FAST_FLASH_MHZ, FLASH_MHZ, MHZ
 from rigs.bench.benchmarks import failover
-from rigs.bench.cluster import BenchCluster, longest_gap_ms, spread
+from rigs.bench.cluster import BenchCluster, longest_gap_ms, median_and_p99
 from rigs.bench.viewer import Viewer
 
 _IDLE_MS = 500
@@ -30,18 +30,19 @@ def latency(
         cluster = BenchCluster(count, mhz=mhz, flash_mhz=flash_mhz)
         cluster.warm_up()
         world = cluster.world
-        idle = {"leader": [], "follower": []}
-        at = {"leader": [], "follower": []}
+        idle_loads = {"leader": [], "follower": []}
+        latencies_ms = {"leader": [], "follower": []}
         for node_id in cluster.proposers(writes):
-            where = "leader" if node_id == world.leader() else "follower"
-            at[where].append(cluster.write(node_id).took_ms)
+            role = "leader" if node_id == world.leader() else "follower"
+            latencies_ms[role].append(cluster.write(node_id).took_ms)
             world.run(100 + world.random.randrange(100))
             # Each write shifts the heartbeats against the ticks, which changes the idle load. The
             # load is therefore measured again after each write.
-            idle[where].append(cluster.load(node_id, _IDLE_MS))
+            idle_loads[role].append(cluster.load(node_id, _IDLE_MS))
 
-        row = {"nodes": count} | spread("leader", at["leader"]) | spread("follower", at["follower"])
-        row |= {where + "_idle": round(100 * fmean(loads), 1) for where, loads in idle.items()}
+        row = {"nodes": count} | median_and_p99("leader", latencies_ms["leader"])
+        row |= median_and_p99("follower", latencies_ms["follower"])
+        row |= {role + "_idle": round(100 * fmean(loads), 1) for role, loads in idle_loads.items()}
         rows.append(row)
     return rows
 
@@ -65,15 +66,15 @@ def throughput(
         cluster = BenchCluster(nodes, flash_mhz=flash_mhz)
         cluster.warm_up()
         before_us = cluster.busy_us()
-        terms = len(cluster.world.checks.leaders)
-        done = cluster.keep_writing(list(cluster.world.nodes), count, seconds)
+        leaders_before = len(cluster.world.checks.leaders)
+        commits = cluster.keep_writing(list(cluster.world.nodes), count, seconds)
         rows.append(
             {
                 "tasks": count,
-                "committed": round(sum(done) / seconds, 1),
+                "committed": round(sum(commits) / seconds, 1),
                 "airtime_share": round((cluster.busy_us() - before_us) / (seconds * 1e6), 3),
-                "fairness": round(min(done) / max(1, *done), 3),
-                "elections": len(cluster.world.checks.leaders) - terms,
+                "fairness": round(min(commits) / max(1, *commits), 3),
+                "elections": len(cluster.world.checks.leaders) - leaders_before,
             }
         )
     return rows
@@ -88,11 +89,14 @@ def flash_speed() -> list[dict]:
     """
     rows = []
     for flash_mhz in FLASH_MHZ, FAST_FLASH_MHZ:
-        (times,) = latency(nodes=(5,), flash_mhz=flash_mhz)
-        (writes,) = throughput((8,), flash_mhz=flash_mhz)
-        (deaths,) = failover(losses=(0.05,), flash_mhz=flash_mhz)
-        others = {"committed": writes["committed"], "failover": deaths["leader_median"]}
-        rows.append({"flash_mhz": flash_mhz} | times | others)
+        (latency_row,) = latency(nodes=(5,), flash_mhz=flash_mhz)
+        (throughput_row,) = throughput((8,), flash_mhz=flash_mhz)
+        (failover_row,) = failover(losses=(0.05,), flash_mhz=flash_mhz)
+        columns = {
+            "committed": throughput_row["committed"],
+            "failover": failover_row["leader_median"],
+        }
+        rows.append({"flash_mhz": flash_mhz} | latency_row | columns)
     return rows
 
 
@@ -110,18 +114,18 @@ def full_store(minutes: float = 10, nodes: int = 5) -> list[dict]:
     keys = cluster.fill_up()
     Viewer(cluster.world)
 
-    terms = len(world.checks.leaders)
+    leaders_before = len(world.checks.leaders)
     beats_us = cluster.record_heartbeats()
     beats_us.append(world.now_us)
     writers = [cluster.leader(), *cluster.followers()][:3]
-    done = cluster.keep_writing(writers, 1, 60 * minutes)
+    commits = cluster.keep_writing(writers, tasks=1, seconds=60 * minutes)
 
     row = {
         "minutes": minutes,
         "keys": keys,
-        "committed": sum(done),
+        "committed": sum(commits),
         "longest_gap": longest_gap_ms([*beats_us, world.now_us]),
-        "elections": len(world.checks.leaders) - terms,
+        "elections": len(world.checks.leaders) - leaders_before,
     }
     return [row]
 

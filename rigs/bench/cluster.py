@@ -181,7 +181,7 @@ class BenchCluster:
         writer = next(n for n in self.followers() if self.world.nodes[n].alive)
         while keys < _KEYS_MAX:
             commands = [set_command(_KEY % (keys + n), 1 << 20) for n in range(at_once)]
-            codes = [asked.code for asked in self.try_writes(writer, commands)]
+            codes = [proposal.code for proposal in self.try_writes(writer, commands)]
             for code in codes:
                 if code != COMMITTED:
                     break
@@ -205,34 +205,34 @@ class BenchCluster:
             The number of committed writes for each node.
         """
         world = self.world
-        done = dict.fromkeys(node_ids, 0)
+        commits = dict.fromkeys(node_ids, 0)
         end_ms = world.now_ms + 1000 * seconds
         pending = [self.propose(node_id) for node_id in node_ids for _ in range(tasks)]
 
         def replace_returned() -> bool:
-            for position, asked in enumerate(pending):
-                if asked.took_ms is not None:
-                    if asked.code == COMMITTED:
-                        done[asked.node] += 1
-                    pending[position] = self.propose(asked.node)
+            for position, proposal in enumerate(pending):
+                if proposal.took_ms is not None:
+                    if proposal.code == COMMITTED:
+                        commits[proposal.node] += 1
+                    pending[position] = self.propose(proposal.node)
             return until()
 
         world.run_until_true(replace_returned, end_ms - world.now_ms)
-        return list(done.values())
+        return list(commits.values())
 
     def propose(self, node_id: int, command: bytes | None = None) -> Proposal:
         """Propose `command` (by default any write) at a node, and return the Proposal at once."""
         self._written += 1
-        usual = set_command(_KEY % (self._written % 5), (1 << 20) + self._written)
-        return self.world.propose(node_id, command or usual)
+        default_command = set_command(_KEY % (self._written % 5), (1 << 20) + self._written)
+        return self.world.propose(node_id, command or default_command)
 
     def write(self, node_id: int, command: bytes | None = None) -> Proposal:
         """Propose `command` (by default any write) at a node until it is committed, and return the
         Proposal.
         """
-        while (asked := self.try_write(node_id, command)).code != COMMITTED:
+        while (proposal := self.try_write(node_id, command)).code != COMMITTED:
             self.wait(self.world.leader)
-        return asked
+        return proposal
 
     def try_write(self, node_id: int, command: bytes | None = None) -> Proposal:
         """Propose `command` at a node once, and return the Proposal when the call has returned."""
@@ -240,30 +240,30 @@ class BenchCluster:
 
     def try_writes(self, node_id: int, commands: list) -> list[Proposal]:
         """As `try_write`, for several commands at once."""
-        asked = [self.propose(node_id, command) for command in commands]
-        self.wait(lambda: all(each.took_ms is not None for each in asked))
-        return asked
+        proposals = [self.propose(node_id, command) for command in commands]
+        self.wait(lambda: all(each.took_ms is not None for each in proposals))
+        return proposals
 
     def flood(self, rate: float, seconds: float) -> list[Proposal]:
         """Propose `rate` writes per second, round-robin over the nodes, without waiting for
         results. Return the Proposals.
         """
-        asked = []
+        proposals = []
         nodes = list(self.world.nodes)
         for number in range(int(rate * seconds)):
-            asked.append(self.propose(nodes[number % len(nodes)]))
+            proposals.append(self.propose(nodes[number % len(nodes)]))
             self.world.run(1000 / rate)
-        return asked
+        return proposals
 
     def proposers(self, count: int) -> Iterator[int]:
         """Yield `count` node ids, alternating between the leader and a follower."""
         for number in range(count):
             leader = self.world.leader()
-            others = self.followers()
-            if number % 2 == 0 or not others:
-                yield leader or others[0]
+            followers = self.followers()
+            if number % 2 == 0 or not followers:
+                yield leader or followers[0]
             else:
-                yield others[number // 2 % len(others)]
+                yield followers[number // 2 % len(followers)]
 
 
 def longest_gap_ms(times_us: Sequence[int]) -> int:
@@ -271,7 +271,7 @@ def longest_gap_ms(times_us: Sequence[int]) -> int:
     return round(max(later - earlier for earlier, later in pairwise(times_us)) / 1000)
 
 
-def spread(what: str, times_ms: Sequence[float]) -> dict[str, float]:
+def median_and_p99(prefix: str, times_ms: Sequence[float]) -> dict[str, float]:
     """Return the median and p99 of `times_ms` as table columns."""
     p99 = quantiles(times_ms, n=100, method="inclusive")[98]
-    return {what + "_median": round(median(times_ms), 1), what + "_p99": round(p99, 1)}
+    return {prefix + "_median": round(median(times_ms), 1), prefix + "_p99": round(p99, 1)}

@@ -12,7 +12,7 @@ from raftnow.host_ui.client.push import Push
 from raftnow.raft.message import COMMITTED
 from raftnow.tools.app.packing import pack
 from raftnow.tools.sim.node import SimulatedNode
-from rigs.bench.cluster import BenchCluster, longest_gap_ms, spread
+from rigs.bench.cluster import BenchCluster, longest_gap_ms, median_and_p99
 from rigs.bench.viewer import POLL_US, Viewer
 from rigs.wifi import GATEWAY_SETTINGS, Wifi, keep_own_lock
 
@@ -41,29 +41,34 @@ class _Pusher:
         self._count += 1
         self._advance(self._push(Viewer(self._world)))
 
-    def _advance(self, steps: Iterator[bool]) -> None:
+    def _advance(self, steps: Iterator[None]) -> None:
         """Run one step of the push, and schedule the next step unless the push has ended."""
-        self.is_done = next(steps, True)
-        if not self.is_done:
+        try:
+            next(steps)
+        except StopIteration:
+            self.is_done = True
+        else:
+            self.is_done = False
             self._world.after(POLL_US, self._advance, steps)
 
-    def _push(self, viewer: Viewer) -> Iterator[bool]:
-        """Send a new app to all nodes, and make them run it. Yield False at each wait."""
+    def _push(self, viewer: Viewer) -> Iterator[None]:
+        """Upload a new app, and make all nodes run it. Yield whenever the host must wait."""
         world = self._world
         client = viewer.client
         app = pack({"app": (b"#%d" % self._count).ljust(_APP_BYTES)})
         push = Push(client, app.number, app.bundle, list(world.nodes))
         while not push.step(int(world.now_ms)):
-            yield False
+            yield
         if push.problem:
             raise RuntimeError(push.problem)
+
         request = None
         while any(node.apps.running_app != app.number for node in world.alive()):
             if world.leader() and (request is None or request.finished):
                 request = client.admin_request(
                     self._cluster.leader(), ADMIN_RUN, app.number, int(world.now_ms)
                 )
-            yield False
+            yield
         viewer.close()
 
 
@@ -91,19 +96,19 @@ def file_writes(times: int = 64, nodes: int = 5) -> list[dict]:
 
     rows = []
     for event, begin in (("app push", pusher.begin), ("exception", log_exception)):
-        terms = len(world.checks.leaders)
+        leaders_before = len(world.checks.leaders)
         gaps_ms = []
         for _ in range(times):
             # Keep only the latest heartbeat, at which the first gap of this repetition begins.
             del beats_us[:-1]
             begin()
             writers = [cluster.leader(), *cluster.followers()][:3]
-            cluster.keep_writing(writers, 1, 60, lambda: pusher.is_done)
-            cluster.keep_writing(writers, 1, _AFTERMATH_MS / 1000)
+            cluster.keep_writing(writers, tasks=1, seconds=60, until=lambda: pusher.is_done)
+            cluster.keep_writing(writers, tasks=1, seconds=_AFTERMATH_MS / 1000)
             cluster.wait(lambda: pusher.is_done and world.leader())
             gaps_ms.append(longest_gap_ms(beats_us))
         row = {"event": event, "times": times, "median_gap": round(median(gaps_ms))}
-        elections = len(world.checks.leaders) - terms
+        elections = len(world.checks.leaders) - leaders_before
         rows.append(row | {"longest_gap": max(gaps_ms), "elections": elections})
     return rows
 
@@ -126,7 +131,7 @@ def router_off(minutes: float = 10.0, nodes: int = 3) -> list[dict]:
         cluster.wait(lambda: wifi.has_gateway() and all(holder.token for holder in holders))
         wifi.set_router(0)
 
-        terms = len(world.checks.leaders)
+        leaders_before = len(world.checks.leaders)
         reads = 0
 
         def read(node: SimulatedNode) -> None:
@@ -156,9 +161,16 @@ def router_off(minutes: float = 10.0, nodes: int = 3) -> list[dict]:
         "probes": wifi.probes(),
         "reads": reads,
         "locks_lost": world.checks.counts["locks lost"],
-        "elections": len(world.checks.leaders) - terms,
+        "elections": len(world.checks.leaders) - leaders_before,
     }
     return [row]
+
+
+def _move_channel(cluster: BenchCluster, distance: int) -> None:
+    """Move the cluster up by `distance` channels. After channel 13 comes channel 1."""
+    channels = cluster.world.nodes[cluster.leader()].channels
+    channel = (channels.home - 1 + distance) % 13 + 1
+    cluster.world.admin.touch(cluster.leader(), lambda _: channels.propose_move(channel))
 
 
 def wake_up(wakes: int = 100, voters: int = 5) -> list[dict]:
@@ -178,12 +190,7 @@ def wake_up(wakes: int = 100, voters: int = 5) -> list[dict]:
         for number in range(wakes):
             world.crash(sleeper)
             if moved:
-                channels = world.nodes[cluster.leader()].channels
-                # The cluster moves by 1 to 12 channels, and wraps around after channel 13.
-                channel = (channels.home + number % 12) % 13 + 1
-                world.admin.touch(
-                    cluster.leader(), lambda _, c=channels, to=channel: c.propose_move(to)
-                )
+                _move_channel(cluster, distance=1 + number % 12)
 
             for _ in range(missed):
                 cluster.write(cluster.leader())
@@ -192,5 +199,5 @@ def wake_up(wakes: int = 100, voters: int = 5) -> list[dict]:
             began_ms = world.now_ms
             cluster.write(sleeper, set_command("temperature", number))
             times_ms.append(world.now_ms - began_ms)
-        rows.append({"missed": missed, "moved": moved} | spread("commit", times_ms))
+        rows.append({"missed": missed, "moved": moved} | median_and_p99("commit", times_ms))
     return rows

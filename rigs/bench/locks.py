@@ -83,7 +83,7 @@ def lock_failover(
         cluster = Contest(count, loss, ttl_ms)
         row = {"nodes": count, "ttl_ms": cluster.ttl_ms, "loss": loss, "deaths": deaths}
         for role in _ROLES:
-            times_ms = [cluster.kill_holder(role == "leader") for _ in range(deaths)]
+            times_ms = [cluster.kill_holder(holder_leads=role == "leader") for _ in range(deaths)]
             row[role] = round(median(times_ms))
         rows.append(row)
     return rows

@@ -110,9 +110,11 @@ def draw(plot: Plot, rows: list[dict]) -> str:
     chart.uuid = "plot"
     chart.x_labels = sorted({round(scale * row[plot.x]) for row in rows})
     for group in sorted({row.get(plot.split, 0) for row in rows}):
-        own = [row for row in rows if row.get(plot.split, 0) == group]
+        group_rows = [row for row in rows if row.get(plot.split, 0) == group]
         for column, legend in plot.columns.items():
-            chart.add(legend.format(group), [(scale * row[plot.x], row[column]) for row in own])
+            chart.add(
+                legend.format(group), [(scale * row[plot.x], row[column]) for row in group_rows]
+            )
     # Strip the SVG's comments, which contain today's date, and its script, which serves only
     # tooltips.
     return re.sub(r"<!--.*?-->|<script.*?</script>", "", chart.render(is_unicode=True)) + "\n"

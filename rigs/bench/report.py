@@ -92,8 +92,8 @@ def write_documents(
             sections.append(f"![{plot.title}: a plot of the table below]({image})\n")
         sections.append(_markdown(rows[name]))
 
-    made = {"results": "\n".join(sections)}
-    for path, parts in (document, made), (readme, {"figures": _key_figures(rows)}):
+    results = {"results": "\n".join(sections)}
+    for path, parts in (document, results), (readme, {"figures": _key_figures(rows)}):
         path.write_text(markup.with_parts(path, path.read_text(), parts))
 
 
@@ -113,8 +113,8 @@ def _key_figures(rows: dict[str, list[dict]]) -> str:
     return markup.table(["Five nodes", *heads], lines)
 
 
-def _markdown(lines: list[dict]) -> str:
-    return markup.table(lines[0], [line.values() for line in lines])
+def _markdown(rows: list[dict]) -> str:
+    return markup.table(rows[0], [row.values() for row in rows])
 
 
 def bench(names: Sequence[str] = (), folder: pathlib.Path = FOLDER, **options: float) -> dict:
@@ -148,8 +148,8 @@ def bench(names: Sequence[str] = (), folder: pathlib.Path = FOLDER, **options: f
     return {"ok": not not_zero, "not_zero": not_zero}
 
 
-def _table(lines: list[dict]) -> Table:
-    table = Table(*lines[0])
-    for line in lines:
-        table.add_row(*map(str, line.values()))
+def _table(rows: list[dict]) -> Table:
+    table = Table(*rows[0])
+    for row in rows:
+        table.add_row(*map(str, row.values()))
     return table

@@ -84,7 +84,7 @@ def _outage(layout: str, minutes: float, seed: int) -> dict:
     holders = [keep_own_lock(world, node.id, _TTL_MS) for node in world.alive()]
     home.wait(lambda: home.wifi.has_gateway() and all(holder.token for holder in holders))
 
-    terms = len(world.checks.leaders)
+    leaders_before = len(world.checks.leaders)
     log = world.nodes[home.leader()].raft.log
     last_index = log.last_index
     watch = _QuorumWatch()
@@ -97,7 +97,7 @@ def _outage(layout: str, minutes: float, seed: int) -> dict:
         "minutes": minutes,
         "locks_lost": world.checks.counts["locks lost"],
         "no_quorum": watch.losses,
-        "elections": len(world.checks.leaders) - terms,
+        "elections": len(world.checks.leaders) - leaders_before,
         "log_entries": log.last_index - last_index,
     }
 
@@ -140,8 +140,8 @@ def router_lock_failover(
 def _fail_over(home: Home) -> float:
     """Let a follower take the lock and die. Return the ms until another node has entered."""
     world = home.world
-    busy = {home.leader(), *world.relays().values()}
-    victim = next(node for node in world.alive() if node.id not in busy)
+    leader_and_relays = {home.leader(), *world.relays().values()}
+    victim = next(node for node in world.alive() if node.id not in leader_and_relays)
     holder = Keeper(world, victim, (_TTL_MS,))
     home.wait(lambda: holder.token)
     others = [node for node in world.alive() if node is not victim]

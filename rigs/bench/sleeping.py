@@ -28,7 +28,7 @@ def measure(sleep_ms: int, seconds: float, nodes: int = 3) -> dict:
     world.own_app = {"app": (APP % sleep_ms).encode()}
     cluster.wait(lambda: [text for _, text in output.lines].count("enters") == nodes)
 
-    terms = len(world.checks.leaders)
+    leaders_before = len(world.checks.leaders)
     beats_us = cluster.record_heartbeats()
     world.run(1000 * seconds)
 
@@ -37,7 +37,7 @@ def measure(sleep_ms: int, seconds: float, nodes: int = 3) -> dict:
     row = {
         "sleep_ms": sleep_ms,
         "seconds": seconds,
-        "elections": len(world.checks.leaders) - terms,
+        "elections": len(world.checks.leaders) - leaders_before,
         "locks_lost": lines.count("leaves"),
         "longest_gap": longest_gap_ms(beats_us),
         "most_late": max(slept_ms) - sleep_ms,

@@ -58,6 +58,7 @@ _READ_WRITE = unicorn.UC_PROT_READ | unicorn.UC_PROT_WRITE
 _CLOCK_READ_US = 10
 _TICK_US = 10_000  # the length of a FreeRTOS tick
 
+_REPORTED_MHZ = 160
 _HEAP_BLOCK = 16  # bytes
 _RET = b"\x82\x80"  # the RISC-V instruction `ret`
 _JAL = 0x6F  # the RISC-V opcode of a jump
@@ -106,7 +107,7 @@ class OfficialInterpreter:
             self.put(address, data)
         for address, size in ((_TASK, 1), (_HEAP, heap_bytes), (_PERIPHERALS, 1)):
             self._map(address, size)
-        self._stand_in()
+        self._replace_chip_functions()
         self._start(heap_bytes)
 
     def __enter__(self) -> Self:
@@ -181,6 +182,7 @@ class OfficialInterpreter:
 
     def watch_console(self, on_write: Callable[[bytes], object]) -> None:
         """Call `on_write(data)` for everything that the image would pass to its UART."""
+        # To set a write's result, make it return to _WRITTEN, and from there to its real caller.
         calls = []
 
         def on_begin(cpu: Uc, *_: object) -> None:
@@ -215,7 +217,8 @@ class OfficialInterpreter:
         """Return how much of the stack has never been used, down to MicroPython's limit."""
         stack = bytes(self._cpu.mem_read(_STACK - _STACK_SIZE, _STACK_SIZE))
         # The stack starts as zeros and grows downwards, so its leading zeros were never used.
-        return len(stack) - len(stack.lstrip(b"\0")) - _STACK_RESERVE
+        unused_bytes = len(stack) - len(stack.lstrip(b"\0"))
+        return unused_bytes - _STACK_RESERVE
 
     def _heap_map(self) -> str:
         """Return "." for each free block of the heap, and "#" for a used one or an area's end."""
@@ -284,7 +287,7 @@ class OfficialInterpreter:
             self._cpu.mem_map(block * _BLOCK, _BLOCK)
         self._blocks |= blocks
 
-    def _stand_in(self) -> None:
+    def _replace_chip_functions(self) -> None:
         """Replace the functions that need the chip."""
         for number, (at, code) in enumerate(LIBRARY.items(), 1):
             # An entry of the ROM's jump table has space only for a jump, so the code lies
@@ -292,13 +295,13 @@ class OfficialInterpreter:
             distance = number << 12
             self.put(at, _jump(distance))
             self.put(at + distance, bytes.fromhex(code))
-        for at, (form, function) in ARITHMETIC.items():
-            self._replace(at, form, function)
+        for at, (signature, function) in ARITHMETIC.items():
+            self._replace(at, signature, function)
         for at, is_in in PATHS.items():
             self._replace(at, "II>I", functools.partial(self._span, is_in))
 
         randomness = random.Random(0)
-        self._replace(SPEED, ">I", lambda: 160)
+        self._replace(SPEED, ">I", lambda: _REPORTED_MHZ)
         self._replace(functions.RANDOM, ">I", lambda: randomness.getrandbits(32))
         at = functions.PRINT
         self._cpu.hook_add(unicorn.UC_HOOK_CODE, self._on_print, begin=at, end=at)
@@ -314,20 +317,20 @@ class OfficialInterpreter:
         self._replace(functions.CIPHER_BLOCKS, "IIII>I", self._cipher_block)
         self._replace(functions.CIPHER_CHAIN, "IIIIII>I", self._cipher_chain)
 
-    def _replace(self, address: int, form: str, function: Callable) -> None:
+    def _replace(self, address: int, signature: str, function: Callable) -> None:
         """Replace the image's function at `address` with a Python function.
 
-        `form` gives the types as struct format characters. For example, "II>Q" stands for two
+        `signature` gives the types as struct format characters. For example, "II>Q" stands for two
         32-bit arguments and a 64-bit result.
         """
-        arguments, answer = form.split(">")
+        arguments, result_type = signature.split(">")
         arguments = struct.Struct("<" + arguments)
         registers = range(riscv.UC_RISCV_REG_A0, riscv.UC_RISCV_REG_A0 + arguments.size // 4)
 
         def on_call(cpu: Uc, *_: object) -> None:
             words = struct.pack(f"<{len(registers)}I", *map(cpu.reg_read, registers))
             result = function(*arguments.unpack(words))
-            result_words = struct.iter_unpack("<I", bytes(TYPES[answer](result)))
+            result_words = struct.iter_unpack("<I", bytes(TYPES[result_type](result)))
             for register, (word,) in enumerate(result_words, riscv.UC_RISCV_REG_A0):
                 cpu.reg_write(register, word)
 
@@ -336,11 +339,13 @@ class OfficialInterpreter:
 
     def _span(self, is_in: bool, text: int, characters: int) -> int:
         """Implement strspn (if `is_in`) or strcspn on the emulated memory."""
-        wanted = self._string(characters)
-        spanned = itertools.takewhile(lambda byte: (byte in wanted) == is_in, self._string(text))
+        wanted = self._read_string(characters)
+        spanned = itertools.takewhile(
+            lambda byte: (byte in wanted) == is_in, self._read_string(text)
+        )
         return sum(1 for _ in spanned)
 
-    def _string(self, at: int) -> bytes:
+    def _read_string(self, at: int) -> bytes:
         """Read a NUL-terminated string from the emulated memory."""
         end = at
         while self._cpu.mem_read(end, 1) != b"\0":
@@ -352,15 +357,15 @@ class OfficialInterpreter:
         self._printed += cpu.mem_read(text, size)
 
     def _now_us(self) -> int:
-        return self._pass(_CLOCK_READ_US)
+        return self._advance_clock(_CLOCK_READ_US)
 
     def _sleep(self, argument: int) -> int:
-        return self._pass(1000 * argument)
+        return self._advance_clock(1000 * argument)
 
     def _wait(self, ticks: int) -> int:
-        return self._pass(_TICK_US * ticks)
+        return self._advance_clock(_TICK_US * ticks)
 
-    def _pass(self, time_us: float) -> int:
+    def _advance_clock(self, time_us: float) -> int:
         """Advance the clock by `time_us`, and return the new time."""
         self._clock_us += time_us
         return round(self._clock_us)
@@ -378,22 +383,22 @@ class OfficialInterpreter:
         return 0
 
     def _cipher_block(self, context: int, encrypts: int, data: int, out: int) -> int:
-        self.put(out, self._ciphered(context, encrypts, modes.ECB(), data, 16))
+        self.put(out, self._run_aes(context, encrypts, modes.ECB(), data, 16))
         return 0
 
     def _cipher_chain(
         self, context: int, encrypts: int, size: int, iv_at: int, data: int, out: int
     ) -> int:
         iv = bytes(self._cpu.mem_read(iv_at, 16))
-        given = bytes(self._cpu.mem_read(data, size))
-        result = self._ciphered(context, encrypts, modes.CBC(iv), data, size)
+        source = bytes(self._cpu.mem_read(data, size))
+        result = self._run_aes(context, encrypts, modes.CBC(iv), data, size)
         # The last block of ciphertext is the IV of the next call.
-        ciphertext = result if encrypts else given
+        ciphertext = result if encrypts else source
         self.put(iv_at, ciphertext[-16:])
         self.put(out, result)
         return 0
 
-    def _ciphered(
+    def _run_aes(
         self, context: int, encrypts: int, mode: modes.ECB | modes.CBC, data: int, size: int
     ) -> bytes:
         """Encrypt or decrypt with AES. The context starts with the key size, a flag and the key."""
@@ -408,9 +413,9 @@ def with_firmware(sources: dict[str, bytes], compiled: dict[str, bytes] | None =
     """Return the official ESP32-C3 application with our firmware, `sources` ({name: source}) and
     `compiled` ({name: .mpy data}) frozen in.
     """
-    more = {name: build.compiled(name, source) for name, source in sources.items()}
+    scripts = {name: build.compiled(name, source) for name, source in sources.items()}
     official = images.get(images.KINDS["ESP32-C3"]).application[1]
-    return freeze(official, build.modules(scripts=sources.values()) | more | (compiled or {}))
+    return freeze(official, build.modules(scripts=sources.values()) | scripts | (compiled or {}))
 
 
 def _jump(distance: int) -> bytes:

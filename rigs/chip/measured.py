@@ -124,7 +124,7 @@ class MeasuredChip(OfficialInterpreter):
         self._counted = (0, 0, 0)
         # The totals of (collections, instructions, misses) of the garbage collector that have been
         # accounted for.
-        self._collecting = (0, 0, 0)
+        self._counted_collections = (0, 0, 0)
         # This counts the marks: the calls with which the chip reports that a kind of work begins or
         # ends.
         self._marks = 0
@@ -132,7 +132,7 @@ class MeasuredChip(OfficialInterpreter):
         self._mark_instructions: float | None = None
         self._writers = 0
         # This many writes have been answered, but have not yet returned to the app.
-        self._results = 0
+        self._pending_results = 0
         # The loop has waited this often since the last answer.
         self._waits = 0
         self._return_waits = []
@@ -150,9 +150,9 @@ class MeasuredChip(OfficialInterpreter):
             self._watch,
             self._program,
             self._erase,
-            self._answered,
-            self._returned,
-            self._calibrated,
+            self._on_answered,
+            self._on_returned,
+            self._on_calibrated,
         )
 
         super().__init__(self._application(), heap_bytes)
@@ -178,7 +178,7 @@ class MeasuredChip(OfficialInterpreter):
         with suppress(Finished):
             self.run(self.scripts[-1].stem, _LIMIT_S)
 
-    def forget(self) -> None:
+    def clear_samples(self) -> None:
         """Discard the measurements so far."""
         self.samples.clear()
         self._return_waits.clear()
@@ -219,7 +219,9 @@ class MeasuredChip(OfficialInterpreter):
         work = self._stack[-1]
         work.cost = [sum(pair) for pair in zip(work.cost, cost, strict=True)]
         self._spend(model.duration_us(instructions, misses, self._mhz))
-        if counter.collections != self._collecting[0]:
+
+        accounted_collections, _, _ = self._counted_collections
+        if counter.collections != accounted_collections:
             self._account_collections()
 
     def _account_collections(self) -> None:
@@ -227,16 +229,16 @@ class MeasuredChip(OfficialInterpreter):
         counter = self._counter
         totals = (counter.collections, *counter.collecting)
         count, instructions, misses = (
-            now - before for now, before in zip(totals, self._collecting, strict=True)
+            now - before for now, before in zip(totals, self._counted_collections, strict=True)
         )
-        self._collecting = totals
+        self._counted_collections = totals
         self._spend(model.duration_us(instructions, misses, self._mhz))
         if self._mark_instructions is not None:
             self.samples["collect"].append((0, instructions / count, misses / count, 0))
 
     def _spend(self, time_us: float) -> None:
         self.busy_us += time_us
-        self._pass(time_us)
+        self._advance_clock(time_us)
 
     def _now_us(self) -> int:
         self._account()
@@ -247,14 +249,14 @@ class MeasuredChip(OfficialInterpreter):
         """Handle `time.sleep_ms(argument)`: either a real sleep, or a call from on_chip.py."""
         if argument < _TRAP:
             self._begin_wait()
-            self._pass(1000 * argument)
+            self._advance_clock(1000 * argument)
         else:
             self._operations[_operation(argument)](argument)
         return 0
 
     def _wait(self, ticks: int) -> int:
         """Wait for `ticks` FreeRTOS ticks. The rest of the current tick counts as the first."""
-        self._pass(ticks * model.TICK_US - self._clock_us % model.TICK_US)
+        self._advance_clock(ticks * model.TICK_US - self._clock_us % model.TICK_US)
         return self._now_us()
 
     def _poll(self, argument: int) -> None:
@@ -305,9 +307,13 @@ class MeasuredChip(OfficialInterpreter):
         else:
             self._finish(self._stack.pop())
             # When the driver's step has ended, the following work belongs to the main loop.
-            if len(self._stack) == 1 and self._cpu.mem_read(_IS_STEPPING, 1)[0]:
+            has_step_ended = len(self._stack) == 1 and self._read_flag(_IS_STEPPING)
+            if has_step_ended:
                 self.put(_IS_STEPPING, b"\0")
-                self._continue_loop("holding" if self._cpu.mem_read(_IS_INSIDE, 1)[0] else "loop")
+                self._continue_loop("holding" if self._read_flag(_IS_INSIDE) else "loop")
+
+    def _read_flag(self, address: int) -> bool:
+        return self.get(address, 1) != b"\0"
 
     def _switch(self, work: _Work) -> None:
         self._finish(self._stack[-1])
@@ -322,7 +328,7 @@ class MeasuredChip(OfficialInterpreter):
 
         While a write's result is on its way to the app, all such work counts as "return" instead.
         """
-        if not self._results:
+        if not self._pending_results:
             self._switch(_Work(self._name(kind)))
         elif self._stack[0].name != "return":
             self._switch(_Work("return", self._writers))
@@ -339,20 +345,20 @@ class MeasuredChip(OfficialInterpreter):
         elif len(self._stack) == 1:
             self._continue_loop("wake")
 
-    def _answered(self, _: int) -> None:
+    def _on_answered(self, _: int) -> None:
         """Note that a write has its result, although the app's `set` has not returned yet."""
-        self._results += 1
+        self._pending_results += 1
         self._waits = 0
 
-    def _returned(self, _: int) -> None:
+    def _on_returned(self, _: int) -> None:
         """Note that the app's `set` has returned, which completes a sample of "return"."""
         self._account()
-        self._results = max(0, self._results - 1)
-        self._switch(_Work("return" if self._results else None, self._writers))
+        self._pending_results = max(0, self._pending_results - 1)
+        self._switch(_Work("return" if self._pending_results else None, self._writers))
         if self._writers == 1:
             self._return_waits.append(self._waits)
 
-    def _calibrated(self, _: int) -> None:
+    def _on_calibrated(self, _: int) -> None:
         """Compute the cost of one mark, from the empty marks that the chip has just made."""
         instructions = self._counted[0] - self._first_mark_instructions
         self._mark_instructions = instructions / (self._marks - 1)

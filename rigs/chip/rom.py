@@ -30,20 +30,20 @@ LIBRARY = {
 PATHS = {0x40000410: True, 0x400003E4: False}  # strspn, strcspn
 
 
-def _divide(one: int, other: int) -> int:
+def _divide(dividend: int, divisor: int) -> int:
     """Divide as C does, which rounds towards zero."""
-    quotient = abs(one) // abs(other)
-    have_same_sign = (one < 0) == (other < 0)
+    quotient = abs(dividend) // abs(divisor)
+    have_same_sign = (dividend < 0) == (divisor < 0)
     return quotient if have_same_sign else -quotient
 
 
-def _compare(unordered: int, one: float, other: float) -> int:
+def _compare(unordered: int, left: float, right: float) -> int:
     """Compare two floats. If one is NaN, return `unordered`, which makes the comparison false."""
-    if math.isnan(one) or math.isnan(other):
+    if math.isnan(left) or math.isnan(right):
         return unordered
-    if one == other:
+    if left == right:
         return 0
-    return 1 if one > other else -1
+    return 1 if left > right else -1
 
 
 def _swap_bytes(value: int) -> int:

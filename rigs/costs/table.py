@@ -22,12 +22,12 @@ def generate(mhz: int = model.MHZ, on_progress: Callable[[str], object] = print)
     samples = workload.chip.samples
     # The other workloads add only the kinds of work that they are made for, and any kinds that have
     # no samples yet.
-    for name, more in Snapshots(mhz, on_progress).chip.samples.items():
+    for name, new_samples in Snapshots(mhz, on_progress).chip.samples.items():
         if name in model.SNAPSHOT_KINDS or name not in samples:
-            samples[name] += more
-    for name, more in LocksAndRelaying(mhz, on_progress).chip.samples.items():
+            samples[name] += new_samples
+    for name, new_samples in LocksAndRelaying(mhz, on_progress).chip.samples.items():
         if name == "relay" or name not in samples:
-            samples[name] += more
+            samples[name] += new_samples
 
     missing = sorted(set(probes.KINDS) - {name.split()[0] for name in samples})
     if missing:

@@ -81,10 +81,10 @@ class Workload:
 
     def _boot_and_play(self) -> Script:
         # Once a write has returned, the node has booted and its app has a session.
-        yield from self._app_writes(1, 1)
+        yield from self._app_writes(writers=1, batches=1)
         # The node needs some time to fill its reserve of erased flash.
         yield from self._pause(3000)
-        self.chip.forget()
+        self.chip.clear_samples()
         yield from self._play()
         raise Finished
 
@@ -143,9 +143,9 @@ class Everyday(Workload):
 
     def _play(self) -> Script:
         self.observed: dict[str, float] = {}
-        yield from self._usual_work("follower")
+        yield from self._do_usual_work("follower")
         yield from self._lead()
-        yield from self._usual_work("leader")
+        yield from self._do_usual_work("leader")
         self.policy = self.chip.policy()
 
         self._on_progress(f"{_MOST_NODES} nodes")
@@ -155,6 +155,7 @@ class Everyday(Workload):
         yield from self._write(5, batch=1)
         yield from self._pause(1000)
 
+        # Cut the node off until a peer leads, so that it also follows in the large cluster.
         self._is_connected = False
         yield self._world.leader
         yield from self._pause(500)
@@ -162,7 +163,7 @@ class Everyday(Workload):
         yield from self._pause(500)
         yield from self._write(5, batch=1)
 
-    def _usual_work(self, role: str) -> Script:
+    def _do_usual_work(self, role: str) -> Script:
         self._on_progress("as a " + role)
         began_us = self._world.now_us
         busy_us = self.chip.busy_us
@@ -170,8 +171,8 @@ class Everyday(Workload):
         load = (self.chip.busy_us - busy_us) / (self._world.now_us - began_us)
         self.observed[role + "_idle_percent"] = round(100 * load, 1)
 
-        yield from self._app_writes(1, 15)
-        yield from self._app_writes(12, 2)
+        yield from self._app_writes(writers=1, batches=15)
+        yield from self._app_writes(writers=12, batches=2)
         yield from self._write(10, batch=1)
         yield from self._write(2, batch=12)
         for _ in range(5):
@@ -219,6 +220,7 @@ class LocksAndRelaying(Everyday):
         self._on_progress("as a relay node")
         far = self._peer()
         near = [node.mac for node in world.alive() if node is not far]
+        # The chip sends as OUTSIDER, so it becomes the only link between `far` and the others.
         world.air.partition([[OUTSIDER, *near], [OUTSIDER, far.mac]])
         yield lambda: "copy" in chip.samples
         yield from self._write(5, batch=1)

@@ -24,25 +24,26 @@ def app_parts() -> dict[str, str]:
     errors = [kind for kind in public if issubclass(kind, Exception)]
     errors.sort(key=lambda kind: inspect.getsourcelines(kind)[1])
     return {
-        "keys and values": _docstring(StoreApi),
-        "classes": "\n".join(map(_class, (raftnow.Cluster, raftnow.Node, raftnow.Lock))),
-        "exceptions": "\n".join(map(_exception, errors)),
+        "keys and values": _format_docstring(StoreApi),
+        "classes": "\n".join(map(_format_class, (raftnow.Cluster, raftnow.Node, raftnow.Lock))),
+        "exceptions": "\n".join(map(_format_exception, errors)),
     }
 
 
 def host_parts() -> dict[str, str]:
     """Return {name: Markdown} for docs/reference/host-api.md."""
     return {
-        "connect": "\n".join([_signature(raftnow.connect), _docstring(raftnow.connect)]),
-        "nodes": _members(Connection, ("nodes", "holder"), "cluster"),
-        "member": _class(Member),
+        "connect": "\n".join([_signature(raftnow.connect), _format_docstring(raftnow.connect)]),
+        "nodes": _format_members(Connection, ("nodes", "holder"), "cluster"),
+        "member": _format_class(Member),
     }
 
 
 def testing_parts() -> dict[str, str]:
     """Return {name: Markdown} for docs/reference/testing-api.md."""
     public = sorted((getattr(testing, name) for name in testing.__all__), key=_reading_order)
-    return {"classes": "\n".join(_class(kind, kind is testing.Simulation) for kind in public)}
+    sections = [_format_class(kind, has_constructor=kind is testing.Simulation) for kind in public]
+    return {"classes": "\n".join(sections)}
 
 
 def _reading_order(kind: type) -> tuple:
@@ -50,19 +51,19 @@ def _reading_order(kind: type) -> tuple:
     return kind is not testing.Simulation, issubclass(kind, Exception), kind.__name__
 
 
-def _class(kind: type, has_constructor: bool = False) -> str:
+def _format_class(kind: type, has_constructor: bool = False) -> str:
     members = _public_members(kind)
     properties = [each for each in members.values() if isinstance(each, property)]
     names = [name for name, each in members.items() if inspect.isroutine(each)]
     blocks = [f"## {kind.__name__}\n"]
     if has_constructor:
         blocks.append(_signature(kind.__init__, kind.__name__))
-    blocks.append(_docstring(kind, properties))
+    blocks.append(_format_docstring(kind, properties))
     if names:
         links = [f"[`{name}`](#{kind.__name__.lower()}{name})" for name in names]
         blocks += [
             f"**Methods:** {', '.join(links)}\n",
-            _members(kind, names, kind.__name__),
+            _format_members(kind, names, kind.__name__),
         ]
     return "\n".join(blocks)
 
@@ -76,17 +77,17 @@ def _public_members(kind: type) -> dict[str, Any]:
     return {name: member for name, member in members.items() if not name.startswith("_")}
 
 
-def _members(kind: type, names: Iterable[str], prefix: str) -> str:
+def _format_members(kind: type, names: Iterable[str], prefix: str) -> str:
     blocks = []
     for name in names:
         member = getattr(kind, name)
-        blocks += [f"### {prefix}.{name}\n", _signature(member), _docstring(member)]
+        blocks += [f"### {prefix}.{name}\n", _signature(member), _format_docstring(member)]
     return "\n".join(blocks)
 
 
-def _exception(kind: type) -> str:
+def _format_exception(kind: type) -> str:
     base = kind.__bases__[0].__name__
-    return f"### {kind.__name__}\n\nA subclass of `{base}`. {_docstring(kind)}"
+    return f"### {kind.__name__}\n\nA subclass of `{base}`. {_format_docstring(kind)}"
 
 
 def _parse(function: Any) -> Any:
@@ -109,7 +110,7 @@ def _signature(function: Any, class_name: str = "") -> str:
 
 
 def _parameters(arguments: ast.arguments) -> list[str]:
-    def text(argument: ast.arg, default: ast.expr | None = None) -> str:
+    def format_parameter(argument: ast.arg, default: ast.expr | None = None) -> str:
         hinted = f"{argument.arg}: {_hint(argument.annotation)}"
         if default is None:
             return hinted
@@ -118,15 +119,15 @@ def _parameters(arguments: ast.arguments) -> list[str]:
 
     positional = [each for each in arguments.args if each.arg != "self"]
     defaults = [None] * (len(positional) - len(arguments.defaults)) + arguments.defaults
-    found = list(map(text, positional, defaults))
+    parameters = list(map(format_parameter, positional, defaults))
     if arguments.vararg:
-        found.append("*" + text(arguments.vararg))
+        parameters.append("*" + format_parameter(arguments.vararg))
     elif arguments.kwonlyargs:
-        found.append("*")
-    found += map(text, arguments.kwonlyargs, arguments.kw_defaults)
+        parameters.append("*")
+    parameters += map(format_parameter, arguments.kwonlyargs, arguments.kw_defaults)
     if arguments.kwarg:
-        found.append("**" + text(arguments.kwarg))
-    return found
+        parameters.append("**" + format_parameter(arguments.kwarg))
+    return parameters
 
 
 def _hint(node: ast.expr | None) -> str:
@@ -135,44 +136,44 @@ def _hint(node: ast.expr | None) -> str:
     return ast.unparse(node).replace("'", "")
 
 
-def _text(thing: Any) -> str:
+def _required_docstring(thing: Any) -> str:
     text = inspect.getdoc(thing)
     assert text, f"{thing!r} needs a docstring"
     return text
 
 
-def _docstring(thing: Any, properties: Iterable[property] = ()) -> str:
+def _format_docstring(thing: Any, properties: Iterable[property] = ()) -> str:
     """Convert a docstring in Google style to Markdown. `properties` join its attributes."""
     options = {"returns_multiple_items": False, "returns_named_value": False, "warnings": False}
     blocks = []
     attributes = []
-    for section in griffe.Docstring(_text(thing)).parse("google", **options):
+    for section in griffe.Docstring(_required_docstring(thing)).parse("google", **options):
         if section.kind.value == "attributes":
-            attributes = [_item(each.name, each.description) for each in section.value]
+            attributes = [_format_item(each.name, each.description) for each in section.value]
         else:
-            blocks.append(_section(section.kind.value, section.value))
-    attributes += map(_property, properties)
+            blocks.append(_format_section(section.kind.value, section.value))
+    attributes += map(_format_property, properties)
     if attributes:
         blocks.append("**Attributes:**\n\n" + "".join(attributes))
     return linked("\n".join(blocks))
 
 
-def _section(kind: str, value: Any) -> str:
+def _format_section(kind: str, value: Any) -> str:
     if kind == "text":
         return value + "\n"
     if kind == "returns":
         return f"**Returns:** {value[0].description}\n"
     items = [
-        _item(each.annotation if kind == "raises" else each.name, each.description)
+        _format_item(each.annotation if kind == "raises" else each.name, each.description)
         for each in value
     ]
     return f"**{_TITLES[kind]}:**\n\n{''.join(items)}"
 
 
-def _property(member: property) -> str:
+def _format_property(member: property) -> str:
     node = _parse(member.fget)
-    return _item(node.name, _text(member), f" (`{_hint(node.returns)}`)")
+    return _format_item(node.name, _required_docstring(member), f" (`{_hint(node.returns)}`)")
 
 
-def _item(name: str, text: str, hint: str = "") -> str:
+def _format_item(name: str, text: str, hint: str = "") -> str:
     return f"- `{name}`{hint}: {' '.join(text.split())}\n"

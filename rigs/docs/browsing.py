@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from playwright.sync_api import Browser, Page
 
 CHROMIUM = os.environ.get("CHROMIUM") or shutil.which("chromium") or shutil.which("google-chrome")
-QUIET = ("quic", "background-networking", "component-update", "sync", "gpu")
+_DISABLED_FEATURES = ("quic", "background-networking", "component-update", "sync", "gpu")
 APP = ROOT / "examples" / "lamp.py"
 # A browser keeps real time, so this limit is long enough that only a failure reaches it.
 WAIT_MS = 120_000
@@ -41,7 +41,7 @@ def chromium(log: pathlib.Path | None = None) -> Iterator["Browser"]:
     from playwright.sync_api import sync_playwright
 
     with sync_playwright() as playwright:
-        options = ["--disable-" + one for one in QUIET]
+        options = ["--disable-" + feature for feature in _DISABLED_FEATURES]
         if log is not None:
             options += ["--enable-logging", f"--log-file={log}"]
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=options)
@@ -82,8 +82,8 @@ def serving(cluster_file: pathlib.Path, port: int) -> Iterator[str]:
         assert process.stderr is not None
         try:
             address = f"http://localhost:{port}"
-            said = process.stderr.readline()
-            assert address in said, said
+            first_line = process.stderr.readline()
+            assert address in first_line, first_line
             yield address + "/"
         finally:
             process.send_signal(signal.SIGINT)

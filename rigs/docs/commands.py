@@ -16,23 +16,25 @@ def parts() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of docs/reference/commands.md."""
     root: Any = typer.main.get_command(cli.app)
     # Most commands have the option --cluster, so it is described only once.
-    cluster = next(row for row in _rows(root.get_command(None, "get")) if "--cluster" in row[0])
+    rows_of_get = _rows(root.get_command(None, "get"))
+    cluster_row = next((label, text) for label, text in rows_of_get if "--cluster" in label)
+    cluster_label, _ = cluster_row
+
     blocks = []
-    # These are the commands that have no option --cluster.
-    exceptions = []
+    without_cluster = []
     for heading, names in cli.SECTIONS.items():
         blocks.append(f"## {heading}\n")
         for name, command in _runnable({name: root.get_command(None, name) for name in names}):
             rows = _rows(command)
-            if cluster in rows:
-                rows.remove(cluster)
-            elif cluster[0] not in dict(rows):
-                exceptions.append(f"`{name}`")
+            if cluster_row in rows:
+                rows.remove(cluster_row)
+            elif cluster_label not in dict(rows):
+                without_cluster.append(f"`{name}`")
             blocks += _describe(name, command, rows)
 
-    *others, last = exceptions
+    *others, last = without_cluster
     common = f"Every command except {', '.join(others)} and {last} takes this option:\n"
-    return {"commands": "\n".join([common, table(_HEADS, [cluster]), *blocks])}
+    return {"commands": "\n".join([common, table(_HEADS, [cluster_row]), *blocks])}
 
 
 def _runnable(commands: dict[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:

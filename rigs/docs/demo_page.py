@@ -75,16 +75,16 @@ def pack(archive: Path) -> None:
         path = ROOT / name
         contents = [path] if path.is_file() else sorted(path.rglob("*.*"))
         for file in contents:
-            inside = file.relative_to(ROOT).as_posix().removeprefix("raftnow/")
-            files["raftnow/" + inside] = file
+            relative_path = file.relative_to(ROOT).as_posix().removeprefix("raftnow/")
+            files["raftnow/" + relative_path] = file
     for package in PACKAGES:
         for file in metadata.files(package) or ():
             files[str(file)] = Path(file.locate())
 
-    with zipfile.ZipFile(archive, "w", zipfile.ZIP_DEFLATED, compresslevel=9) as pack:
+    with zipfile.ZipFile(archive, "w", zipfile.ZIP_DEFLATED, compresslevel=9) as zip_file:
         for name, file in files.items():
             if file.suffix in KINDS and file.is_file():
-                pack.write(file, name)
+                zip_file.write(file, name)
 
 
 def bundle(script: Path, modules: Path) -> None:

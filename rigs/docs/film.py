@@ -8,11 +8,11 @@ from PIL import Image, ImageDraw, ImageFont, ImageQt
 
 from raftnow.host_ui.viewer import qt, theme
 from raftnow.host_ui.viewer.window import Window
-from rigs.docs.screenshots import STEP_MS, pause, wait_until_calm, window_of
+from rigs.docs.screenshots import STEP_MS, click_button, pause, wait_until_calm, window_of
 
 NAME = "lamp.gif"
 SIZE = 1280, 640  # the viewer's size in pixels
-HEIGHT = 52  # the caption's height in pixels
+CAPTION_HEIGHT = 52  # the caption's height in pixels
 
 
 def shoot(path: pathlib.Path) -> None:
@@ -35,8 +35,7 @@ def shoot(path: pathlib.Path) -> None:
 
         def press_a_button() -> int:
             node = max(window.model.followers(), key=distance_to_leader)
-            window.topology.touched.emit(node, 0, 1)
-            window.topology.touched.emit(node, 0, 0)
+            click_button(window, node)
             return node
 
         # The captions replace the demo's banner.
@@ -46,10 +45,10 @@ def shoot(path: pathlib.Path) -> None:
 
         record(1500, f"Five nodes share the state of a lamp. Node {leader} leads.")
         record(3300, f"A button is pressed on node {press_a_button()}. All nodes log the write.")
-        window.faults.switch(leader, False)
+        window.faults.switch(leader, on=False)
         record(3900, "The leader loses power. The others elect a new one.")
         record(3300, f"A button is pressed on node {press_a_button()}. Four nodes carry on.")
-        window.faults.switch(leader, True)
+        window.faults.switch(leader, on=True)
         record(3600, f"Node {leader} returns, and catches up.")
 
     # If all frames share one palette, the file needs to hold only what changes between them.
@@ -70,9 +69,9 @@ def _palette(frames: list[Image.Image]) -> Image.Image:
 def _frame(window: Window, caption: str) -> Image.Image:
     """Return one frame of the animation: the `window`, above the `caption`."""
     width, height = SIZE
-    frame = Image.new("RGB", (width, height + HEIGHT), theme.DARK.panel)
+    frame = Image.new("RGB", (width, height + CAPTION_HEIGHT), theme.DARK.panel)
     frame.paste(ImageQt.fromqpixmap(window.grab()))
-    middle = width // 2, height + HEIGHT // 2
+    middle = width // 2, height + CAPTION_HEIGHT // 2
     font = ImageFont.load_default(24)
     ImageDraw.Draw(frame).text(middle, caption, theme.DARK.text, font, anchor="mm")
     return frame

@@ -27,6 +27,7 @@ HOUSE = ROOT / "examples" / "house.py"
 LESSON = "one_write"
 WAIT_MS = 20000
 STEP_MS = 30  # the simulated time between two repaints
+_BUTTON_PIN = 0
 
 
 def take(folder: pathlib.Path) -> None:
@@ -39,9 +40,9 @@ def take(folder: pathlib.Path) -> None:
         # After this pause, the entry is on its way to the followers.
         pause(round(1.3 * HOP_MS))
         save(window, folder / "demo.png")
-        a_leader_dies(window)
+        kill_leader(window)
         photograph(window, folder / "leader-died.png")
-        the_radio_is_cut(window)
+        partition_cluster(window)
         photograph(window, folder / "split.png")
 
     with window_of(app={HOUSE.stem: HOUSE.read_bytes()}) as (_, window):
@@ -49,7 +50,7 @@ def take(folder: pathlib.Path) -> None:
         window.docks.docks["logs"].hide()
         write(window, "door", "open")
         write(window, "goal", 23)
-        wait(lambda: shown(window, "room 3") == ["23"] * 5, "the coldest room")
+        wait(lambda: cells_of(window, "room 3") == ["23"] * 5, "the coldest room")
         window.panels.plot.choose("room 3")
         photograph(window, folder / "map.png")
 
@@ -155,14 +156,19 @@ def wait(condition: Callable[[], object], what: str) -> None:
     raise UserError(f"the demo took too long: waited for {what}. Try again")
 
 
+def click_button(window: Window, node: int) -> None:
+    """Press and release the button of `node`."""
+    window.topology.touched.emit(node, _BUTTON_PIN, 1)
+    window.topology.touched.emit(node, _BUTTON_PIN, 0)
+
+
 def press(window: Window) -> None:
     """Press the button of a follower, and wait until the store of the leader has changed."""
     model = window.model
     leader = model.nodes[qt.not_null(model.leader())]
     before = qt.not_null(leader.store).values
     node = max(set(model.followers()) - {leader.node_id})
-    window.topology.touched.emit(node, 0, 1)
-    window.topology.touched.emit(node, 0, 0)
+    click_button(window, node)
     wait(lambda: qt.not_null(leader.store).values != before, "the lamps")
 
 
@@ -191,11 +197,11 @@ def write(window: Window, key: str, value: object) -> None:
         raise UserError(command.text)
 
     columns = [model.node_ids().index(node) for node in reachable]
-    wait(lambda: {shown(window, key)[at] for at in columns} == {str(value)}, "all columns")
+    wait(lambda: {cells_of(window, key)[at] for at in columns} == {str(value)}, "all columns")
     pause(1200)
 
 
-def a_leader_dies(window: Window) -> None:
+def kill_leader(window: Window) -> None:
     """Switch off the leader, wait for the next one, and write again."""
     leader = window.model.leader()
     window.faults.inject(f"kill {leader}")
@@ -204,7 +210,7 @@ def a_leader_dies(window: Window) -> None:
     press(window)
 
 
-def the_radio_is_cut(window: Window) -> None:
+def partition_cluster(window: Window) -> None:
     """Restart the dead node, then partition the cluster with the leader in the minority."""
     model = window.model
     dead = next(node_id for node_id, node in model.nodes.items() if window.topology.is_gone(node))
@@ -219,7 +225,7 @@ def the_radio_is_cut(window: Window) -> None:
     press(window)
 
 
-def shown(window: Window, key: str) -> list[str | None]:
+def cells_of(window: Window, key: str) -> list[str | None]:
     """Return the table cells of one key, for each node."""
     keys = window.model.keys()
     row = keys.index(str(key)) if str(key) in keys else -1

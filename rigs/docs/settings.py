@@ -23,9 +23,9 @@ _Checks = dict[str, tuple[str, object]]  # {setting: (its valid values, its defa
 def parts() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of docs/reference/cluster-toml.md."""
     cluster = ClusterConfig.create("garden", [1])
-    node = _checks(lambda: config.Config(cluster.node_config(1)))
-    collector = _checks(lambda: config.Config(cluster.collector_config()))
-    broker = _checks(lambda: gateway.parse_gateway({"wifi": "a", "broker": "10.0.0.1"}, ""))
+    node = _record_checks(lambda: config.Config(cluster.node_config(1)))
+    collector = _record_checks(lambda: config.Config(cluster.collector_config()))
+    broker = _record_checks(lambda: gateway.parse_gateway({"wifi": "a", "broker": "10.0.0.1"}, ""))
     core = {name: each.default for name, each in inspect.signature(Settings).parameters.items()}
     # The default of `button` depends on the chip, so the schema describes it.
     defaults = core | _checked_defaults(node) | {"button": None}
@@ -66,7 +66,7 @@ def _checked_defaults(checks: _Checks) -> dict[str, object]:
     return {name: default for name, (_, default) in checks.items()}
 
 
-def _checks(validate: Callable[[], object]) -> _Checks:
+def _record_checks(validate: Callable[[], object]) -> _Checks:
     """Call `validate`, and record the limits with which the firmware checks each setting."""
     checks: _Checks = {}
 

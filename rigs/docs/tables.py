@@ -211,14 +211,16 @@ def internals_tables() -> dict[str, str]:
     results = _ram_results()
 
     def row(case: str, text: str) -> tuple:
-        found = results[case]
+        figures = results[case]
         held = (
-            f"{found['app_bytes'] // 1024} KB" if found["app_bytes"] else "only its code and data"
+            f"{figures['app_bytes'] // 1024} KB"
+            if figures["app_bytes"]
+            else "only its code and data"
         )
-        heap = f"{found['heap_bytes'] / 1000:.0f} KB"
-        block = f"{found['largest_block_bytes'] / 1024:.1f} KB"
-        allocation = f"{found['largest_allocation_bytes']} bytes"
-        return f"`{case}`", text, heap, held, f"{found['spare_kb']} KB", block, allocation
+        heap = f"{figures['heap_bytes'] / 1000:.0f} KB"
+        block = f"{figures['largest_block_bytes'] / 1024:.1f} KB"
+        allocation = f"{figures['largest_allocation_bytes']} bytes"
+        return f"`{case}`", text, heap, held, f"{figures['spare_kb']} KB", block, allocation
 
     heap = [
         row("ordinary", "one of three nodes, with few keys and one task"),

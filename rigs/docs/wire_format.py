@@ -17,10 +17,10 @@ _NETWORK_NAME = "garden"
 
 def parts() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of docs/reference/wire-protocol.md."""
-    made = {"header": _fields(wire.HEADER_FIELDS), "types": _types(), **_example()}
+    frame_parts = {"header": _fields(wire.HEADER_FIELDS), "types": _types(), **_example()}
     for kind, name in names.TYPE_NAMES.items():
         if wire.FIELDS[kind]:
-            made[name] = _fields(wire.FIELDS[kind])
+            frame_parts[name] = _fields(wire.FIELDS[kind])
     texts = admin_names.ADMIN_TEXTS
     arguments = admin_names.ADMIN_ARGUMENTS
     operations = [(code, text, arguments[code]) for code, text in texts.items()]
@@ -29,7 +29,7 @@ def parts() -> dict[str, str]:
         f"\n`RESERVED` is 0x{ord(encoding.RESERVED):X}, `TTL_OF` is 0x{ord(encoding.TTL_OF):X},"
         f" `LOCK` is 0x{ord(encoding.LOCK):X}, and `OWNER_OF` is 0x{ord(encoding.OWNER_OF):X}.\n"
     )
-    return made | {
+    return frame_parts | {
         "operations": table(("operation", "request", "argument"), operations),
         "parts": table(("part", "content"), admin_names.PART_TEXTS.items()),
         "results": table(("code", "meaning"), sorted(admin_names.ALL_RESULT_TEXTS.items())),
@@ -99,12 +99,12 @@ def _example() -> dict[str, str]:
     frame = bytes(buffer[: codec.encode(message, buffer)])
     plaintext = bytes(secrets.open(frame, len(frame) - wire.TAG_SIZE, 0) or b"")
     return {
-        "example": _explained(plaintext, entry, command),
+        "example": _field_table(plaintext, entry, command),
         "test vector": _test_vector(plaintext, frame),
     }
 
 
-def _explained(plaintext: bytes, entry: bytes, command: bytes) -> str:
+def _field_table(plaintext: bytes, entry: bytes, command: bytes) -> str:
     """Return a table of the fields in `plaintext`, a frame whose one `entry` holds `command`."""
     rows = []
     at = 0

@@ -109,7 +109,7 @@ class StateSpace:
         self._checker = _StepChecker(self.cores)
         self._message = Message()
         self._seq = 1  # the sequence number of the AppendEntries that an ack answers
-        self._brought_up = set()  # hashes of (leader, follower) that check_progress() has tried
+        self._checked_pairs = set()  # hashes of (leader, follower) that check_progress() has tried
         # These attributes describe the current step: the frames sent, the flash, and the points at
         # which the power could be cut.
         self._sent = []
@@ -123,23 +123,25 @@ class StateSpace:
 
     def actions(self, state: State) -> list[Action]:
         """Return the actions that are enabled in `state` (a result of `load`)."""
-        nodes, frames, spent, leaders, _ = state
-        left = [kind for kind, most, n in zip(KINDS, self.budget, spent, strict=True) if n < most]
-        found = []
+        nodes, frames, spent, _, _ = state
+        usage = zip(KINDS, spent, self.budget, strict=True)
+        within_budget = [kind for kind, used, limit in usage if used < limit]
+        actions = []
         blank = [node_id for node_id in NODES if nodes[node_id - 1] == _BLANK_NODE]
 
         for at, frame in enumerate(frames):
             # The frames are sorted, so equal frames are neighbours. One action covers them all.
-            if at and frames[at - 1] == frame:
+            is_repeated = at > 0 and frames[at - 1] == frame
+            if is_repeated:
                 continue
             node_id, content = frame
             # New nodes are interchangeable, so it is enough to deliver to the first of them.
             earlier_blank = (other for other in blank if other < node_id)
             if node_id in blank and any((other, content) in frames for other in earlier_blank):
                 continue
-            found.append(("deliver", frame))
-            if "duplicate" in left:
-                found.append(("duplicate", frame))
+            actions.append(("deliver", frame))
+            if "duplicate" in within_budget:
+                actions.append(("duplicate", frame))
 
         for node_id in NODES:
             # New nodes are interchangeable, so only the first of them needs to act.
@@ -150,8 +152,8 @@ class StateSpace:
             kinds = ["propose", "beat", "lose_quorum"] if leads else ["timeout"]
             if node_id not in blank:
                 kinds.append("crash")
-            found += [(kind, node_id) for kind in kinds if kind in left]
-        return found
+            actions += [(kind, node_id) for kind in kinds if kind in within_budget]
+        return actions
 
     def successors(self, state: State, action: Action) -> list[tuple[str, State]]:
         """Return the possible results of `action`, as [(power cut, state)].
@@ -178,23 +180,28 @@ class StateSpace:
         past = (leaders, committed)
         if kind == "crash":
             packed = self._restarted(node_id, self._durable)
-            return [("", self._state(nodes, node_id, packed, frames, [], spent, past, None))]
+            after = self._next_state(nodes, node_id, packed, frames, [], spent, past, before=None)
+            return [("", after)]
 
         core = self.cores[node_id]
         unpack(core, before, self._durable)
         self._act(core, kind, action, spent)
-        self._duties(core)
-        after = self._state(nodes, node_id, pack(core), frames, self._sent, spent, past, before)
-        found = [("", after)]
+        self._finish_step(core)
+        after = self._next_state(
+            nodes, node_id, pack(core), frames, self._sent, spent, past, before
+        )
+        successors = [("", after)]
 
         if spent[CRASH] < self.budget[CRASH]:
             spent = self._spend(spent, "crash")
-            for how, durable, sent in self._cuts:
+            for power_cut, durable, sent in self._cuts:
                 self._durable = durable
                 packed = self._restarted(node_id, durable)
-                cut = self._state(nodes, node_id, packed, frames, sent, spent, past, None)
-                found.append((how, cut))
-        return found
+                cut = self._next_state(
+                    nodes, node_id, packed, frames, sent, spent, past, before=None
+                )
+                successors.append((power_cut, cut))
+        return successors
 
     def check_progress(self, state: State) -> None:
         """Check that, without further frame loss, each leader brings every follower up to date.
@@ -203,37 +210,39 @@ class StateSpace:
             Broken, AssertionError: A follower does not catch up.
         """
         nodes, *_ = state
-        for node_id, leader in enumerate(nodes, 1):
+        for leader_id, leader in enumerate(nodes, 1):
             leader_packed, _ = leader
             if leader_packed[_ROLE] != LEADER:
                 continue
-            for other, follower in enumerate(nodes, 1):
+            for follower_id, follower in enumerate(nodes, 1):
                 follower_packed, _ = follower
-                if other == node_id or follower_packed[_TERM] > leader_packed[_TERM]:
+                if follower_id == leader_id or follower_packed[_TERM] > leader_packed[_TERM]:
                     continue
                 pair = hash((leader, follower))
-                if pair not in self._brought_up:
-                    self._bring_up(self.cores[node_id], self.cores[other], leader, follower)
-                    self._brought_up.add(pair)
+                if pair not in self._checked_pairs:
+                    self._check_catch_up(
+                        self.cores[leader_id], self.cores[follower_id], leader, follower
+                    )
+                    self._checked_pairs.add(pair)
 
-    def _bring_up(self, leader: Raft, follower: Raft, *states: NodeState) -> None:
+    def _check_catch_up(self, leader: Raft, follower: Raft, *states: NodeState) -> None:
         """Restore the two cores from `states`, and exchange frames until their logs are equal."""
         for core, (packed, durable) in zip((leader, follower), states, strict=True):
             self._durable = durable
             unpack(core, packed, durable)
-        known = leader.followers[identity(follower.id, 1)]
+        progress = leader.followers[identity(follower.id, 1)]
         # Worst case: the follower has acked everything, and the last retransmission was lost.
-        known.acked_seq = self._seq
-        known.matched_seq = self._seq
-        known.retransmit_seq = self._seq
+        progress.acked_seq = self._seq
+        progress.matched_seq = self._seq
+        progress.retransmit_seq = self._seq
 
         for _ in range(_EXCHANGES):
             self._seq += 1
             leader.note_append_sent(self._seq)
             leader.schedule_send(0)
-            self._carry(leader, follower)
-            self._carry(follower, leader)
-            if known.match_index == leader.log.last_index:
+            self._deliver_all(leader, follower)
+            self._deliver_all(follower, leader)
+            if progress.match_index == leader.log.last_index:
                 if _entries(leader) == _entries(follower):
                     break
         else:
@@ -242,13 +251,13 @@ class StateSpace:
                 f" in {_EXCHANGES} exchanges"
             )
         # Empty the leader's outbox, because these frames do not belong to the next state.
-        self._duties(leader)
+        self._finish_step(leader)
         self._seq = 1
 
-    def _carry(self, sender: Raft, receiver: Raft) -> None:
+    def _deliver_all(self, sender: Raft, receiver: Raft) -> None:
         """Deliver everything that `sender` sends to `receiver` only."""
         self._sent = []
-        self._duties(sender)
+        self._finish_step(sender)
         for dst, frame in self._sent:
             if dst == receiver.id:
                 self._receive(receiver, frame)
@@ -266,12 +275,12 @@ class StateSpace:
         for name, value in zip(_FIELDS[message.type], values, strict=True):
             setattr(message, name, value)
         message.lease_grant_ms = 0
-        # All nodes are asked to ack. That hides no behaviour, because not asking a node has the
-        # same effect as losing its ack.
+        # Asking all nodes to ack hides no behaviour: not being asked looks like a lost ack.
         message.ack_mask = _ALL
         message.entries = list(entries)
 
         if message.type == VOTE_REQUEST:
+            # Recent contact with a leader would make the node withhold its vote.
             core.leader_contact_ms = -_LONG
         if not core.step(message, 0):
             raise Broken(f"node {core.id} rejects a frame of another node: {frame}")
@@ -291,7 +300,7 @@ class StateSpace:
         elif kind == "lose_quorum":
             core.become_follower(core.term, NOBODY)
 
-    def _duties(self, core: Raft) -> None:
+    def _finish_step(self, core: Raft) -> None:
         """Save, send and apply as firmware.node.driver does, and record the power-cut points."""
         outbox = core.outbox
         for _ in range(_ROUNDS):
@@ -305,12 +314,12 @@ class StateSpace:
                 self._durable = (core.term, core.vote, _entries(core))
                 core.saved()
                 self._cuts.append(("after the write", self._durable, list(self._sent)))
-            outbox.drain(self._send(core), True)
+            outbox.drain(self._sender_for(core), is_durable=True)
             core.apply(lambda *_: None)
             if core.deadline_ms() > 0:
                 break
 
-    def _send(self, core: Raft) -> Callable[[Message], None]:
+    def _sender_for(self, core: Raft) -> Callable[[Message], None]:
         """Return the callback that adds each message of `core` to `_sent`, once per receiver."""
 
         def send(message: Message) -> None:
@@ -335,7 +344,7 @@ class StateSpace:
         at = KINDS.index(kind)
         return spent[:at] + (spent[at] + 1,) + spent[at + 1 :]
 
-    def _state(
+    def _next_state(
         self,
         nodes: tuple[NodeState, ...],
         node_id: int,
@@ -359,25 +368,31 @@ class StateSpace:
 
 def pack(core: Raft) -> Packed:
     """Return a core's volatile state between two steps, as a tuple."""
-    followers = tuple((who, _read(f, _OF_PROGRESS)) for who, f in sorted(core.followers.items()))
-    evidence = _read(core.ack_state, _OF_ACK_STATE), tuple(sorted(core.ack_state.acks.items()))
+    followers = tuple(
+        (peer, _get_attributes(progress, _OF_PROGRESS))
+        for peer, progress in sorted(core.followers.items())
+    )
+    ack_state = (
+        _get_attributes(core.ack_state, _OF_ACK_STATE),
+        tuple(sorted(core.ack_state.acks.items())),
+    )
     entries = _entries(core)
-    return *_read(core, _OF_CORE), entries, tuple(core.granted), followers, evidence
+    return *_get_attributes(core, _OF_CORE), entries, tuple(core.granted), followers, ack_state
 
 
-def _read(owner: object, names: Sequence[str]) -> tuple:
+def _get_attributes(owner: object, names: Sequence[str]) -> tuple:
     return tuple([getattr(owner, name) for name in names])
 
 
-def _write(owner: object, names: Sequence[str], values: tuple) -> None:
+def _set_attributes(owner: object, names: Sequence[str], values: tuple) -> None:
     for name, value in zip(names, values, strict=False):
         setattr(owner, name, value)
 
 
 def unpack(core: Raft, packed: Packed, durable: Durable) -> None:
     """Restore `core` from the result of `pack` and its durable state. No timer is due."""
-    _write(core, _OF_CORE, packed)
-    *_, entries, granted, followers, (evidence, acks) = packed
+    _set_attributes(core, _OF_CORE, packed)
+    *_, entries, granted, followers, (ack_state, acks) = packed
     if packed is _BLANK:
         core.term, core.vote, entries = durable
 
@@ -390,12 +405,12 @@ def unpack(core: Raft, packed: Packed, durable: Durable) -> None:
 
     core.granted[:] = granted
     core.followers.clear()
-    for who, values in followers:
-        core.followers[who] = Progress(0)
-        _write(core.followers[who], _OF_PROGRESS, values)
+    for peer, values in followers:
+        core.followers[peer] = Progress(0)
+        _set_attributes(core.followers[peer], _OF_PROGRESS, values)
 
     core.ack_state.reset()
-    _write(core.ack_state, _OF_ACK_STATE, evidence)
+    _set_attributes(core.ack_state, _OF_ACK_STATE, ack_state)
     core.ack_state.acks.update(acks)
     core.ack_schedule.update_members(core)
 
@@ -456,7 +471,7 @@ class _StepChecker(SafetyChecks):
         self.entries = {}
         for other, (packed, _) in enumerate(nodes, 1):
             if other != node_id:
-                self.entries.update(_numbered(packed[_ENTRIES]))
+                self.entries.update(_entries_by_position(packed[_ENTRIES]))
 
         seen = Seen()
         if before is not None:
@@ -475,12 +490,12 @@ class _StepChecker(SafetyChecks):
 
     def holders(self, index: int, term: int) -> list[int]:
         """Return the identities of the nodes on which this entry is durable."""
-        found = []
+        holders = []
         for node_id, (_, durable) in enumerate(self._nodes, 1):
             _, _, log = durable
-            if (index, term) in _numbered(log):
-                found.append(identity(node_id, 1))
-        return found
+            if (index, term) in _entries_by_position(log):
+                holders.append(identity(node_id, 1))
+        return holders
 
     def others(self) -> Iterator[tuple[int, Raft]]:
         for node_id, (packed, durable) in enumerate(self._nodes, 1):
@@ -490,27 +505,27 @@ class _StepChecker(SafetyChecks):
 
 
 @cache
-def _numbered(log: tuple) -> dict:
+def _entries_by_position(log: tuple) -> dict:
     """Return {(index, term): (entry, term of the previous entry)}."""
-    before = 0
-    found = {}
+    previous_term = 0
+    entries = {}
     for index, entry in enumerate(log, 1):
         term, _, _ = entry
-        found[index, term] = entry, before
-        before = term
-    return found
+        entries[index, term] = entry, previous_term
+        previous_term = term
+    return entries
 
 
-def describe(action: Action, how: str) -> str:
-    """Describe an action for a counterexample, with the power cut `how` if there was one."""
+def describe(action: Action, power_cut: str) -> str:
+    """Describe an action for a counterexample, with its `power_cut` if there was one."""
     verb, target = action
     text = f"{verb} {target}"
     if verb in ("deliver", "duplicate"):
         dst, (kind, src, term, values, entries) = target
         fields = dict(zip(_FIELDS[kind], values, strict=True))
         text = f"{verb} {TYPE_NAMES[kind]} {src} -> {dst}, term {term}, {fields} with {entries}"
-    if how:
-        text += f", power off {how}"
+    if power_cut:
+        text += f", power off {power_cut}"
     return text
 
 

@@ -38,58 +38,58 @@ def explore(
     began_s = time.perf_counter()
     root = StateSpace(budget).initial()
     # key -> (key of the predecessor, index of the action, index of the successor)
-    came_by: dict[int, tuple | None] = {_key(root): None}
-    level = [root]
-    known = 0
+    predecessors: dict[int, tuple | None] = {_key(root): None}
+    frontier = [root]
+    visited = 0
     depth = 0
-    full = 0
+    full_paths = 0
     transitions = 0
-    broken = None
-    over = False
+    first_failure = None
+    must_stop = False
     expand = functools.partial(_expand, tuple(budget.items()))
 
     with workers() as pool:
-        while level and not over:
-            chunks = [level[at : at + _CHUNK] for at in range(0, len(level), _CHUNK)]
-            level = []
+        while frontier and not must_stop:
+            chunks = [frontier[at : at + _CHUNK] for at in range(0, len(frontier), _CHUNK)]
+            frontier = []
             for expanded in pool.map(expand, chunks):
-                for raw, is_full, successors, failure in expanded:
-                    known += 1
-                    if is_full:
-                        full += 1
+                for raw, is_full_path, successors, failure in expanded:
+                    visited += 1
+                    if is_full_path:
+                        full_paths += 1
                     key = _key(raw)
-                    if failure and not broken:
-                        broken = key, *failure
+                    if failure and not first_failure:
+                        first_failure = key, *failure
                     for step, after in successors:
                         transitions += 1
                         after_key = _key(after)
-                        if after_key not in came_by:
-                            came_by[after_key] = key, *step
-                            level.append(after)
+                        if after_key not in predecessors:
+                            predecessors[after_key] = key, *step
+                            frontier.append(after)
                 is_out_of_time = time.perf_counter() - began_s >= seconds
-                over = broken is not None or known >= states or is_out_of_time
-                if over:
+                must_stop = first_failure is not None or visited >= states or is_out_of_time
+                if must_stop:
                     break
-            else:
-                on_progress(f"depth {depth}: {known} states, {transitions} transitions")
+            if not must_stop:
+                on_progress(f"depth {depth}: {visited} states, {transitions} transitions")
                 depth += 1
 
     took_s = time.perf_counter() - began_s
     result = {
-        "ok": broken is None,
-        "states": known,
+        "ok": first_failure is None,
+        "states": visited,
         "depth": depth,
-        "complete": not over,
-        "full_paths": full,
+        "complete": not must_stop,
+        "full_paths": full_paths,
         "transitions": transitions,
         "seconds": round(took_s, 1),
-        "states_per_second": round(known / took_s),
+        "states_per_second": round(visited / took_s),
         "budget": budget,
     }
-    if broken is not None:
-        key, number, violation = broken
+    if first_failure is not None:
+        key, action_index, violation = first_failure
         result["violation"] = violation
-        result["path"] = _path(StateSpace(budget), came_by, key, number)
+        result["path"] = _path(StateSpace(budget), predecessors, key, action_index)
     return result
 
 
@@ -115,7 +115,7 @@ def _expand(budget: tuple[tuple[str, int], ...], states: list[bytes]) -> list[tu
         - its first failure as (index of the action or None, violation), or None.
     """
     model = _model_for(budget)
-    found = []
+    expansions = []
     for raw in states:
         state = load(raw)
         successors = []
@@ -125,37 +125,37 @@ def _expand(budget: tuple[tuple[str, int], ...], states: list[bytes]) -> list[tu
         except (Broken, AssertionError) as error:
             failure = None, str(error) or repr(error)
 
-        for number, action in enumerate(model.actions(state)):
+        for action_index, action in enumerate(model.actions(state)):
             try:
-                for which, (_, after) in enumerate(model.successors(state, action)):
-                    successors.append(((number, which), dump(after)))
+                for successor_index, (_, after) in enumerate(model.successors(state, action)):
+                    successors.append(((action_index, successor_index), dump(after)))
             except (Broken, AssertionError) as error:
                 if failure is None:
-                    failure = number, str(error) or repr(error)
+                    failure = action_index, str(error) or repr(error)
 
         _, _, spent, leaders, _ = state
-        is_full = bool(leaders) and spent[CRASH] >= 1 and spent[PROPOSE] >= 2
-        found.append((raw, is_full, successors, failure))
-    return found
+        is_full_path = bool(leaders) and spent[CRASH] >= 1 and spent[PROPOSE] >= 2
+        expansions.append((raw, is_full_path, successors, failure))
+    return expansions
 
 
 def _path(
-    model: StateSpace, came_by: dict[int, tuple | None], key: int, last: int | None
+    model: StateSpace, predecessors: dict[int, tuple | None], key: int, last: int | None
 ) -> list[str]:
     """Describe the actions that lead to the state with this key, followed by action `last` if
     given.
     """
     steps = []
-    while (transition := came_by[key]) is not None:
+    while (transition := predecessors[key]) is not None:
         key, *step = transition
         steps.append(step)
 
     state = load(model.initial())
     path = []
-    for number, which in reversed(steps):
-        action = model.actions(state)[number]
-        how, state = model.successors(state, action)[which]
-        path.append(describe(action, how))
+    for action_index, successor_index in reversed(steps):
+        action = model.actions(state)[action_index]
+        power_cut, state = model.successors(state, action)[successor_index]
+        path.append(describe(action, power_cut))
     if last is not None:
         path.append(describe(model.actions(state)[last], ""))
     return path

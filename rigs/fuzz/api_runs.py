@@ -171,7 +171,7 @@ class _ApiApp:
         while self._run.are_apps_calling:
             timeout_s = random.choice((None, None, None, random.uniform(0.01, 0.3)))
             with contextlib.suppress(Unavailable, Indeterminate, Rejected, TimeoutError):
-                await asyncio.wait_for(self._one_call(), timeout_s)
+                await asyncio.wait_for(self._make_random_call(), timeout_s)
             await asyncio.sleep(random.expovariate(1 / self._run.pause_s))
 
     async def _set_time_at_random(self) -> None:
@@ -184,7 +184,7 @@ class _ApiApp:
             if run.are_apps_calling:
                 await run.time_checker.set_time(self.cluster, random)
 
-    async def _one_call(self) -> None:
+    async def _make_random_call(self) -> None:
         """Make a random call of the store's API, and record it for the history check."""
         cluster = self.cluster
         random = self._random
@@ -231,7 +231,7 @@ class _ApiApp:
         at = len(run.writes)
         run.writes.append(Write(client=self._name, command=command, called_us=world.now_us))
 
-        def returned(code: int, value: int | None = None) -> None:
+        def record_result(code: int, value: int | None = None) -> None:
             run.writes[at] = replace(
                 run.writes[at], index=None, returned_us=world.now_us, code=code, value=value
             )
@@ -239,10 +239,10 @@ class _ApiApp:
         try:
             result = await call()
         except tuple(_CODES) as error:
-            returned(_CODES[type(error)])
+            record_result(_CODES[type(error)])
             raise
         code = MISMATCH if result is False else codes.COMMITTED
-        returned(code, result if has_sum else None)
+        record_result(code, result if has_sum else None)
         return result
 
     async def _read(self, key: str | None) -> dict:
@@ -303,9 +303,10 @@ class _ApiApp:
             if self._checked.get((key, prefix)) == store.revision:
                 continue
             self._checked[key, prefix] = store.revision
-            wanted = dict.fromkeys(known)
-            wanted |= {key: store.get(key)} if key else dict(store.items(prefix))
-            if known != wanted:
+            # A key that has left the store must have been yielded with the value None.
+            expected = dict.fromkeys(known)
+            expected |= {key: store.get(key)} if key else dict(store.items(prefix))
+            if known != expected:
                 watched = key if key else prefix + "*"
                 text = (
                     f"{self._name}: the watcher of {watched} waits with {known}, "
@@ -382,15 +383,17 @@ class _ApiHolder:
         checks.counts["locks"] += 1
         highest = checks.token
         checks.token = max(checks.token, token)
-        if world.now_us < checks.clocks_wrong_until_us + 2000 * max(TTLS_MS):
+        longest_ttl_us = 1000 * max(TTLS_MS)
+        if world.now_us < checks.clocks_wrong_until_us + 2 * longest_ttl_us:
             return  # Locks assume bounded drift, so skip the check for two TTLs after a clock jump.
         if token <= highest:
             raise world.violation("api lock", f"token {token} follows token {highest}")
 
-        for other in world.holders:
-            assert isinstance(other.node, ApiNode)
-            if other.token and world.real_us - other.node.turned_us <= 1000 * MARGIN_MS:
-                facts = f"node {self.node.id} enters while node {other.node.id} is inside"
+        for holder in world.holders:
+            assert isinstance(holder.node, ApiNode)
+            is_paused = world.real_us - holder.node.turned_us > 1000 * MARGIN_MS
+            if holder.token and not is_paused:
+                facts = f"node {self.node.id} enters while node {holder.node.id} is inside"
                 raise world.violation("api lock", facts)
 
 
@@ -418,6 +421,7 @@ class ApiNode(SimulatedNode):
         super().boot()
         self.app = _ApiApp(self)
         self._sample: _ClockSample | None = None
+        # A node that has lost its journal may see any older state, so no read is carried over.
         if self.running.persistence.lost is not None:
             self._stepped_us = 0
         self._carry_over_an_old_read()
@@ -663,7 +667,8 @@ class ApiRun(Observer[ApiNode]):
         if has_key:  # The write fails if the store is full.
             # Wait for 1.2 TTLs, which the key survives only if its lease is renewed.
             self.world.run(1200 * _EPHEMERAL_S)
-            if type(self._result(rest[0], rest[0].cluster.delete(_EPHEMERAL))) is not Rejected:
+            result = self._result(rest[0], rest[0].cluster.delete(_EPHEMERAL))
+            if type(result) is not Rejected:
                 raise self.world.violation(
                     "api ephemeral", "the key has expired, or is not protected"
                 )
@@ -703,30 +708,31 @@ class ApiRun(Observer[ApiNode]):
         The nodes in `alone` are cut off, and must see only themselves. Followers may exceed
         `limit_ms` by LIVENESS_MS, because the leader's reports can collide.
         """
-        rest = {node.id for node in self.world.nodes.values() if node not in alone}
+        connected = {node.id for node in self.world.nodes.values() if node not in alone}
         end_ms = self.world.now_ms + limit_ms
-        while True:
-            wrong = {}
-            for node in self.world.nodes.values():
-                cluster = node.cluster
-                online = {each.id for each in (cluster.node, *cluster.nodes) if each.online}
-                leader_id = cluster.leader.id if cluster.leader else None
-                view = (cluster.has_quorum, leader_id, online)
-                if node in alone:
-                    expected = (False, None, {node.id})
-                else:
-                    expected = (True, self.world.leader(), rest)
-                if view != expected:
-                    wrong[node.id] = view
-            if not wrong:
-                return
-
-            followers = rest - {self.world.leader()}
+        while wrong := self._wrong_views(connected):
+            followers = connected - {self.world.leader()}
             grace_ms = LIVENESS_MS if followers.issuperset(wrong) else 0
             if self.world.now_ms >= end_ms + grace_ms:
-                facts = f"{rest} are connected, but (has_quorum, leader, online) are {wrong}"
+                facts = f"{connected} are connected, but (has_quorum, leader, online) are {wrong}"
                 raise self.world.violation("api nodes", facts)
             self.world.run(100)
+
+    def _wrong_views(self, connected: set[int]) -> dict[int, tuple]:
+        """Return {node id: (has_quorum, leader, online)} of the apps whose view is wrong."""
+        wrong = {}
+        for node in self.world.nodes.values():
+            cluster = node.cluster
+            online = {each.id for each in (cluster.node, *cluster.nodes) if each.online}
+            leader_id = cluster.leader.id if cluster.leader else None
+            view = (cluster.has_quorum, leader_id, online)
+            if node.id in connected:
+                expected = (True, self.world.leader(), connected)
+            else:
+                expected = (False, None, {node.id})
+            if view != expected:
+                wrong[node.id] = view
+        return wrong
 
     def _check_clocks(self) -> None:
         times = {node.id: node.cluster_ms() for node in self.world.nodes.values() if node.is_free}

@@ -90,14 +90,14 @@ def _play(world: World, kinds: list[str], play: Callable[[], None], record: str 
         recorder.note("faults: " + ", ".join(kinds))
 
     began_s = time.perf_counter()
-    broken = catch_violation(world, play)
+    violation = catch_violation(world, play)
     if record:
-        if broken is not None:
-            recorder.note(f"{broken.property} does not hold: {broken.facts}")
+        if violation is not None:
+            recorder.note(f"{violation.property} does not hold: {violation.facts}")
         recording.close()
 
     result = {
-        "ok": broken is None,
+        "ok": violation is None,
         "seed": world.seed,
         "nodes": first_nodes,
         "faults": kinds,
@@ -108,8 +108,8 @@ def _play(world: World, kinds: list[str], play: Callable[[], None], record: str 
         "operations": len(world.history.proposals) + len(world.history.readings),
         "hash": world.hash(),
     }
-    if broken is not None:
-        result["violation"] = vars(broken)
+    if violation is not None:
+        result["violation"] = vars(violation)
     return result
 
 
@@ -149,9 +149,11 @@ def fuzz(
 
     rare = []
     has_few_nodes = 0 < nodes < _COVERAGE_NODES
-    if last["ok"] and not profile and runs >= _COVERAGE_RUNS and not has_few_nodes:
+    must_cover_events = not profile and runs >= _COVERAGE_RUNS and not has_few_nodes
+    must_cover_timers = runs >= _COVERAGE_TIMER_RUNS and not nodes and seconds >= FAULTS_S
+    if last["ok"] and must_cover_events:
         rare += [kind for kind in KINDS if present[kind] < LEAST_PRESENT]
-        if runs >= _COVERAGE_TIMER_RUNS and not nodes and seconds >= FAULTS_S:
+        if must_cover_timers:
             rare += [name for name, count in expired.items() if not count]
     if last["ok"] and len(households) >= _COVERAGE_HOUSEHOLDS:
         rare += [name for name, count in actions.items() if not count]

@@ -62,7 +62,7 @@ class Endurance:
         self.expired: set[str] = set()
         self._seconds = seconds
         self._random = Random(f"{world.seed}/endurance")
-        self._one_way = ()  # (source, destination) of the link that is cut
+        self._cut_link = ()  # (source, destination) of the link that is cut
         self._voters = set()  # the voters at the last poll
 
     def play(self) -> None:
@@ -79,13 +79,14 @@ class Endurance:
         self._show_collector()
         self._begin_lasting_fault()
         self._voters = set(self._configuration().voters)
+
         end_ms = world.now_ms + 1000 * self._seconds
         pause_ms = min(1000 * self._seconds / _FAULTS, _PAUSE_MAX_MS)
-        recovery_ms = _RELAYED_RECOVERY_MS if self._one_way else _RECOVERY_MS
+        fault_probability = _FAULTS * pause_ms / (1000 * self._seconds)
+        recovery_ms = _RELAYED_RECOVERY_MS if self._cut_link else _RECOVERY_MS
         while world.now_ms < end_ms:
             next_ms = world.now_ms + pause_ms
-            # This probability spreads an average of _FAULTS faults over the phase.
-            if self._random.random() < _FAULTS * pause_ms / (1000 * self._seconds):
+            if self._random.random() < fault_probability:
                 fault = self._random.choice((self._flood, self._jump_clock))
                 fault()
             demand(world, self._all_follow, "every node follows the leader", recovery_ms)
@@ -100,9 +101,8 @@ class Endurance:
         for node_id, node in world.nodes.items():
             node.epoch_left_ms = None
             if self._random.random() < 0.4:
-                world.hardware.age(
-                    node_id, self._random.randrange(1000 * SHORT_S // 2, 1000 * SHORT_S)
-                )
+                epoch_left_ms = self._random.randrange(1000 * SHORT_S // 2, 1000 * SHORT_S)
+                world.hardware.age(node_id, epoch_left_ms)
             world.reset(node_id)
         settle(world)
         self._write()
@@ -170,7 +170,7 @@ class Endurance:
         if dies:
             self.world.crash(victim)
         else:
-            self._one_way = victim, leader
+            self._cut_link = victim, leader
             self.world.links.cut(victim, leader)
 
     def _jump_clock(self) -> None:
@@ -198,7 +198,7 @@ class Endurance:
         """Return True if there is a leader and every node that it can reach follows it."""
         leader = self.world.leader()
         return leader is not None and all(
-            node.raft.leader == leader or (leader, node.id) == self._one_way
+            node.raft.leader == leader or (leader, node.id) == self._cut_link
             for node in self.world.alive()
         )
 
@@ -208,7 +208,7 @@ class Endurance:
         proposals = [
             world.propose(node.id, unconditional_command(-len(world.history.proposals)))
             for node in world.alive()
-            if node.id not in self._one_way
+            if node.id not in self._cut_link
         ]
         demand(
             world,
@@ -233,19 +233,19 @@ class Endurance:
             for node in nodes
             for age_ms in node.running.transport.peers.proof_ages_ms(node.clock_ms())
         ]
-        before = self._voters
+        previous_voters = self._voters
         self._voters = set(self._configuration().voters)
         # Short runs shorten the membership timers, so those timers count only in long runs.
         is_long = self._seconds >= LONG_S
-        seen = {
+        has_expired = {
             "epoch": any(node.running.transport.codec.epoch > node.boot_epoch for node in nodes),
             "reverification": any(age_ms >= peers.VERIFIED_MS // 2 for age_ms in ages_ms),
             "verification": any(age_ms >= peers.VERIFIED_MS for age_ms in ages_ms),
             "collector": any(map(_has_given_up_collector, nodes)),
-            "promotion": is_long and self._voters - before,
-            "replacement": is_long and before - self._voters,
+            "promotion": is_long and self._voters - previous_voters,
+            "replacement": is_long and previous_voters - self._voters,
         }
-        self.expired.update(name for name in TIMERS if seen[name])
+        self.expired.update(name for name in TIMERS if has_expired[name])
 
 
 def last_phase(seconds: float, world: World, faults_s: float) -> AbstractContextManager[Endurance]:

@@ -30,6 +30,7 @@ _TTLS_S = {"t1": 1, "t2": 2.5, "t6": 6}  # the TTL of each key
 _LAST_TTL_S = 3
 _ELECTION_MS = 700  # the time between two leadership transfers
 _CALL_S = 3  # how long a call waits for a quorum
+_OUTAGE_MS = 1200 * _CALL_S  # An outage of this length makes a call time out.
 _LOCK = "tried"
 
 
@@ -45,7 +46,7 @@ class ExpiryRun(ApiRun):
     """An ApiRun whose apps have some more tasks."""
 
     def __init__(self, seed: int, **options: Any) -> None:
-        self._draws = Random(f"{seed}/expiry")
+        self._random = Random(f"{seed}/expiry")
         self._recipe = recipe()
         self._boots: dict[int, int] = {}  # node id -> the boot whose app has these tasks
         # key -> (`now_us`, `real_us`) at the call of the latest write that has returned
@@ -57,13 +58,18 @@ class ExpiryRun(ApiRun):
         for node in self.world.nodes.values():
             if node.app is not None and node.is_free and self._boots.get(node.id) != node.boots:
                 self._boots[node.id] = node.boots
-                for task in (self._write, self._read, self._try_lock, self._count):
+                for task in (
+                    self._write_with_ttls,
+                    self._check_for_early_expiry,
+                    self._try_lock,
+                    self._count_events,
+                ):
                     node.start_task(task(node.cluster))
         super()._turn()
 
     # These tasks run during the faults.
 
-    async def _write(self, cluster: Cluster) -> None:
+    async def _write_with_ttls(self, cluster: Cluster) -> None:
         keys = list(_TTLS_S)
         key = keys[cluster.node.id % len(keys)]
         while self.are_apps_calling:
@@ -71,7 +77,7 @@ class ExpiryRun(ApiRun):
             value = next(self.numbers)
             called = self.world.now_us, self.world.real_us
             with contextlib.suppress(Error):
-                match self._draws.choice(("set", "set", "add", "cas", "update")):
+                match self._random.choice(("set", "set", "add", "cas", "update")):
                     case "set":
                         result = await cluster.set(key, value, ttl=ttl)
                     case "add":
@@ -84,21 +90,21 @@ class ExpiryRun(ApiRun):
                 if result is not False:
                     self._written[key] = max(called, self._written.get(key, called))
             # Usually sleep for about the TTL, so that the next write races with the key's expiry.
-            await asyncio.sleep(self._draws.choice((0, ttl, ttl, ttl)) + self._draws.random())
+            await asyncio.sleep(self._random.choice((0, ttl, ttl, ttl)) + self._random.random())
 
-    async def _read(self, cluster: Cluster) -> None:
+    async def _check_for_early_expiry(self, cluster: Cluster) -> None:
         """Keep reading, and check that no key disappears before its TTL has passed."""
         while self.are_apps_calling:
             written = dict(self._written)
             with contextlib.suppress(Error):
-                found = dict(await cluster.items("t"))
+                values = dict(await cluster.items("t"))
                 for key, (called_us, real_us) in written.items():
                     age_s = (self.world.real_us - real_us) / 1e6
                     has_good_clocks = called_us > self.world.checks.clocks_wrong_until_us
-                    if key not in found and age_s < _TTLS_S[key] and has_good_clocks:
+                    if key not in values and age_s < _TTLS_S[key] and has_good_clocks:
                         facts = f"{key} is gone {age_s:.3f} s after a write"
                         raise self.world.violation("api expiry", facts)
-            await asyncio.sleep(self._draws.uniform(0, 0.1 * len(self.world.nodes)))
+            await asyncio.sleep(self._random.uniform(0, 0.1 * len(self.world.nodes)))
 
     async def _try_lock(self, cluster: Cluster) -> None:
         """Keep trying a lock with random timeouts, and check that each wait ends on time."""
@@ -117,7 +123,7 @@ class ExpiryRun(ApiRun):
                 pass
 
         while self.are_apps_calling:
-            timeout = self._draws.choice((0, 0.2, 1, 4))
+            timeout = self._random.choice((0, 0.2, 1, 4))
             entered = asyncio.Event()
             task = asyncio.create_task(attempt(timeout, entered))
             await asyncio.sleep(0)
@@ -130,27 +136,27 @@ class ExpiryRun(ApiRun):
                 if is_overdue and not task.done() and not entered.is_set():
                     raise self.world.violation("api timeout", f"a wait of {timeout} s goes on")
             task.result()
-            await asyncio.sleep(self._draws.uniform(0, len(self.world.nodes)))
+            await asyncio.sleep(self._random.uniform(0, len(self.world.nodes)))
 
-    async def _count(self, cluster: Cluster) -> None:
+    async def _count_events(self, cluster: Cluster) -> None:
         """Keep counting events with the guide's recipe, and check that each counts once."""
         retry = self._recipe["retry"]
         count_event = self._recipe["count_event"]
         key = f"n{cluster.node.id}"
         # The first event may raise the count by 2, because the last event before a power cut may be
         # committed late.
-        allowed = (1, 2)
+        allowed_increases = (1, 2)
         count = await retry(cluster.get, key, 0)
         while self.are_apps_calling:
             with contextlib.suppress(StoreFull):
                 await count_event(cluster, key)
                 before = count
                 count = await retry(cluster.get, key, 0)
-                if count - before not in allowed:
+                if count - before not in allowed_increases:
                     facts = f"one event takes {key} from {before} to {count}"
                     raise self.world.violation("api events", facts)
-                allowed = (1,)
-            await asyncio.sleep(self._draws.choice((0, 0, 0.5 * len(self.world.nodes))))
+                allowed_increases = (1,)
+            await asyncio.sleep(self._random.choice((0, 0, 0.5 * len(self.world.nodes))))
 
     # These checks run after the faults.
 
@@ -161,11 +167,12 @@ class ExpiryRun(ApiRun):
         self.world.run(1000 * max(_TTLS_S.values()))
         self._check_lock()
         self._check_expiry()
+        self._check_expiry_during_elections()
         self._check_event_in_an_outage()
         settle(self.world)
 
     def _any_node(self) -> ApiNode:
-        return self._draws.choice(list(self.world.nodes.values()))
+        return self._random.choice(list(self.world.nodes.values()))
 
     def _on_any_node(self, call: Callable[[Cluster], Coroutine]) -> Any:
         node = self._any_node()
@@ -205,6 +212,7 @@ class ExpiryRun(ApiRun):
         def is_gone(key: str) -> bool:
             return self._on_any_node(lambda cluster: cluster.get(key)) is None
 
+        # The keys that the apps wrote during the faults must expire.
         for key in _TTLS_S:
             demand(
                 self.world,
@@ -222,12 +230,13 @@ class ExpiryRun(ApiRun):
                 "api expiry", "a key with a TTL stays, or one without is gone"
             )
 
+    def _check_expiry_during_elections(self) -> None:
+        """Check that a key is gone within three TTLs, although the leader keeps changing."""
         self._on_any_node(lambda cluster: cluster.set("t2", 1, ttl=_LAST_TTL_S))
-        # Keep changing the leader for three TTLs. The key must expire all the same.
         for _ in range(3000 * _LAST_TTL_S // _ELECTION_MS):
             voters = [node.id for node in self.world.nodes[1].cluster.nodes if node.voter]
             followers = [voter for voter in voters if voter != self.world.leader()]
-            self.world.admin.transfer(self._draws.choice(followers or voters))
+            self.world.admin.transfer(self._random.choice(followers or voters))
             self.world.run(_ELECTION_MS)
             if self.world.checks.store.get("t2") is None:
                 return
@@ -239,20 +248,20 @@ class ExpiryRun(ApiRun):
         If the sender only stops receiving, the write is committed, but the result does not arrive.
         """
         node = self._any_node()
-        is_heard = self._draws.random() < 0.5
+        can_still_send = self._random.random() < 0.5
         cluster = node.cluster
         key = f"n{node.id}"
         calls = []
 
         async def write(method: Any, *arguments: Any) -> Any:
+            # The outage begins just before the first write.
             if not calls:
-                for other in sorted(self.world.nodes.keys() - {node.id}):
-                    if is_heard:
-                        self.world.links.cut(other, node.id)
+                for peer in sorted(self.world.nodes.keys() - {node.id}):
+                    if can_still_send:
+                        self.world.links.cut(peer, node.id)
                     else:
-                        self.world.links.cut_link(other, node.id)
-                # The outage lasts 1.2 times as long as a call waits for a quorum.
-                self.world.after(1_200_000 * _CALL_S, self.world.links.heal)
+                        self.world.links.cut_link(peer, node.id)
+                self.world.after(1000 * _OUTAGE_MS, self.world.links.heal)
             calls.append(arguments)
             return await method(*arguments)
 
@@ -263,7 +272,7 @@ class ExpiryRun(ApiRun):
             return await self._recipe["retry"](cluster.get, key, 0) - before
 
         task = node.start_task(increase())
-        self.world.run(1200 * _CALL_S)
+        self.world.run(_OUTAGE_MS)
         demand(self.world, task.done, "the end of count_event")
         if task.result() != 1 and not isinstance(task.result(), StoreFull):
             raise self.world.violation(

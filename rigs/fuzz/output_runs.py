@@ -46,12 +46,12 @@ class OutputRun(Observer[AppNode]):
     expired = ()  # This phase is too short for the long timers.
 
     def __init__(self, seed: int, **options: Any) -> None:
-        self._draws = Random(f"{seed}/outputs")
+        self._random = Random(f"{seed}/outputs")
         # Each of these groups of apps is drawn equally often.
-        self._kinds = [_STAYING, list(lock_apps.BODIES)]
+        self._app_groups = [_STAYING, list(lock_apps.BODIES)]
         if seed % 2 == 0:
             options["settings"] = (options.get("settings") or {}) | {"app_wifi": True}
-            self._kinds.append(list(lock_apps.CALLERS))
+            self._app_groups.append(list(lock_apps.CALLERS))
         self.world = World(seed, kind=AppNode, observers=[self], **options)
         self.world.network.has_internet = False
         self.world.network.silent_servers.add(lock_apps.SILENT_SERVER)
@@ -68,13 +68,13 @@ class OutputRun(Observer[AppNode]):
         if len(on) == 1:
             self.world.checks.counts["locks"] += 1
         elif len(on) > 1:
-            self.world.after(0, self._report, f"the outputs of nodes {on} are on")
+            self.world.after(0, self._raise_violation, f"the outputs of nodes {on} are on")
 
     def printed(self, node: AppNode, text: str) -> None:
         if text == lock_apps.LEFT_ON:
-            self.world.after(0, self._report, f"the output of node {node.id} was left on")
+            self.world.after(0, self._raise_violation, f"the output of node {node.id} was left on")
 
-    def _report(self, facts: str) -> None:
+    def _raise_violation(self, facts: str) -> None:
         """Raise the violation. This runs as an event of its own, where no app can catch it."""
         raise self.world.violation(ONE_OUTPUT, facts)
 
@@ -82,7 +82,7 @@ class OutputRun(Observer[AppNode]):
         """Push random apps, and trouble the holder, during the next `seconds`."""
         for action, mean_s in ((self._push_random_app, _APP_S), (self._trouble_holder, _TROUBLE_S)):
             for _ in range(int(seconds / mean_s)):
-                self.world.after(int(1e6 * self._draws.uniform(0, seconds)), action)
+                self.world.after(int(1e6 * self._random.uniform(0, seconds)), action)
 
     def play(self) -> None:
         """Disturb a few more holders, then push the careful app and require an output to go on.
@@ -104,9 +104,9 @@ class OutputRun(Observer[AppNode]):
         settle(self.world)
 
     def _random_app(self) -> bytes:
-        group = self._draws.choice(self._kinds)
-        name = self._draws.choice(group)
-        return lock_apps.source(name, self._draws.choice(TTLS_MS) / 1000).encode()
+        group = self._random.choice(self._app_groups)
+        name = self._random.choice(group)
+        return lock_apps.source(name, self._random.choice(TTLS_MS) / 1000).encode()
 
     def _push(self, source: bytes) -> None:
         self.world.admin.push(pack({"app": source}).bundle)
@@ -117,8 +117,8 @@ class OutputRun(Observer[AppNode]):
     def _trouble_holder(self) -> None:
         """Cut the holder off, let its firmware restart or crash, or both."""
         for holder in self.on():
-            fault = self._draws.choice(("isolation", "isolation", "restart", "crash"))
-            if fault == "isolation" or self._draws.random() < 0.5:
+            fault = self._random.choice(("isolation", "isolation", "restart", "crash"))
+            if fault == "isolation" or self._random.random() < 0.5:
                 isolate(self.world, holder)
                 self.world.after(1000 * _CUT_OFF_MS, self.world.links.heal)
             if fault != "isolation" and self.world.nodes[holder].alive:

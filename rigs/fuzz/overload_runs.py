@@ -36,6 +36,7 @@ _LOAD_S = (2, 10)  # the range of the time between two changes of the load
 _OUTAGE_S = (1, 6)
 _CONTENDERS = 3
 _POLL_MS = 50
+_RESULT_POLL_MS = 10
 
 _Request = Proposal | SimulatedRead
 _Call = Callable[[SimulatedNode], _Request]
@@ -91,7 +92,7 @@ class Overload(HealthyRun):
         """Make a task's next call, unless its `load` has been replaced or its node is away."""
         if load != self._load or node.id in self._away:
             return
-        self._later(_POLL_MS // 5, self._await, call(node), call, node, load, node.boots)
+        self._later(_RESULT_POLL_MS, self._await_result, call(node), call, node, load, node.boots)
 
     def _write(self, node: SimulatedNode) -> Proposal:
         self._writes += 1
@@ -104,7 +105,7 @@ class Overload(HealthyRun):
     def _read(self, node: SimulatedNode) -> SimulatedRead:
         return self._world.read(node.id)
 
-    def _await(
+    def _await_result(
         self, request: _Request, call: _Call, node: SimulatedNode, load: int, boots: int
     ) -> None:
         """Poll `request` until it has a result, check the result, and repeat the `call`."""
@@ -117,7 +118,7 @@ class Overload(HealthyRun):
         # A busy read is not a failure, because an app's API would repeat it.
         is_busy_read = request.code == BUSY and call == self._read
         if not request.code:
-            self._later(_POLL_MS // 5, self._await, request, call, node, load, boots)
+            self._later(_RESULT_POLL_MS, self._await_result, request, call, node, load, boots)
         elif request.code == COMMITTED or is_busy_read or "excess" in self.kinds:
             self._repeat(call, node, load)
         else:

@@ -143,6 +143,7 @@ class RouterFaults(HealthyRun, Observer):
             checks.broken(HOUSEKEEPING, "the leader of term %d is replaced", self._term)
         else:
             self._leader = self._world.leader() or self._leader
+
         sensors = {key for key, _ in checks.store.items() if key.startswith("sensor")}
         if self._sensors - sensors:
             checks.broken(HOUSEKEEPING, "%s has expired", min(self._sensors - sensors))

@@ -57,7 +57,7 @@ class _Failure:
         self.settles = settles
         self.violation = violation
 
-    def breaks(
+    def adopt_if_failing(
         self, options: Options | None = None, actions: Actions | None = None, seeds: int = 1
     ) -> bool:
         """Try these options and actions with up to `seeds` seeds. If the same invariant is
@@ -65,34 +65,34 @@ class _Failure:
         """
         options = self.options if options is None else options
         actions = self.actions if actions is None else actions
-        for more in range(seeds):
-            reseeded = {**options, "seed": options["seed"] + more}
-            violation, done = self._played(reseeded, actions)
+        for offset in range(seeds):
+            reseeded = {**options, "seed": options["seed"] + offset}
+            violation, executed = self._play(reseeded, actions)
             if violation is not None and violation.property == self.violation.property:
                 self.options = reseeded
-                self.actions = done
+                self.actions = executed
                 self.violation = violation
-                if len(done) < len(actions):
+                if len(executed) < len(actions):
                     # The violation now occurs before the last action, so the cluster need not
                     # settle afterwards.
                     self.settles = False
                 return True
         return False
 
-    def _played(self, options: Options, actions: Actions) -> tuple[Violation | None, Actions]:
+    def _play(self, options: Options, actions: Actions) -> tuple[Violation | None, Actions]:
         """Play the scenario, and return (the Violation or None, the actions before it)."""
         runner = ScenarioRunner()
-        done = []
+        executed = []
         try:
             run_line(runner, nodes_line(options))
         except CommandError:
-            return None, done  # A setting that another one depends on was removed.
+            return None, executed  # A setting that another one depends on was removed.
 
         def play() -> None:
             for at_us, line in actions:
                 if at_us:
                     runner.world.run_until(at_us / 1000)
-                done.append((at_us, line))
+                executed.append((at_us, line))
                 run_line(runner, line)
             if self.settles:
                 run_line(runner, "settle")
@@ -101,7 +101,7 @@ class _Failure:
             if self.violation.property == LINEARIZABILITY:
                 check_linearizability(runner.world)
 
-        return campaign.catch_violation(runner.world, play), done
+        return campaign.catch_violation(runner.world, play), executed
 
     def text(self, seed: int) -> str:
         """Return the text of the scenario file."""
@@ -160,12 +160,12 @@ def shrink(
 
     scenario = _transcribe(plan)
     on_progress(f"{len(scenario.actions)} actions: {scenario.violation}")
-    if not scenario.breaks():
+    if not scenario.adopt_if_failing():
         raise NotShrunk(f"seed {seed} violates an invariant, but not when played as a scenario")
-    for tried in _smaller(scenario):
+    for candidate in _smaller_candidates(scenario):
         if time.monotonic() > until_s:
             break
-        if scenario.breaks(**tried, seeds=_SEEDS):
+        if scenario.adopt_if_failing(**candidate, seeds=_SEEDS):
             on_progress(f"{len(scenario.actions)} actions, at {scenario.violation.at_ms:.0f} ms")
     return scenario.text(seed)
 
@@ -175,23 +175,22 @@ def _shrink_household(
 ) -> str:
     """Return the diary of a run with fewer steps and features, and the command that plays it."""
 
-    def played(only: str = "") -> dict:
+    def play(only: str = "") -> dict:
         return campaign.run(seed, nodes, seconds, only=only, profile="household")
 
-    result = played()
+    result = play()
     if result["ok"]:
         raise _no_violation(seed)
+    violated = result["violation"]["property"]
+
     kept = [*result["faults"], *map(str, result["steps"])]
     untried = list(kept)
     while untried and time.monotonic() < until_s:
         word = untried.pop()
         fewer = [other for other in kept if other != word]
         # An empty `only` would keep everything. "0" keeps nothing, because there is no step 0.
-        attempt = played(",".join(fewer) or "0")
-        if (
-            not attempt["ok"]
-            and attempt["violation"]["property"] == result["violation"]["property"]
-        ):
+        attempt = play(",".join(fewer) or "0")
+        if not attempt["ok"] and attempt["violation"]["property"] == violated:
             result = attempt
             kept = fewer
             untried = list(fewer)
@@ -230,7 +229,7 @@ def _transcribe(plan: Plan) -> _Failure:
     raise _no_violation(seed)
 
 
-def _smaller(scenario: _Failure) -> Iterator[dict[str, Any]]:
+def _smaller_candidates(scenario: _Failure) -> Iterator[dict[str, Any]]:
     """Yield smaller candidates: without one kind of command; without a half of the commands, a
     quarter, and so on; and without single options.
     """

@@ -66,7 +66,7 @@ class TimeChecker:
         day = random.randrange(_DAYS)
         if day not in self._settings:
             unix_s = FIRST_S + _DAY_S * day + _DAY_S // 2
-            moment = self._now_s(), self._boots(), self.jumped_s
+            moment = self._now_s(), self._total_boots(), self.jumped_s
             self._settings[day] = _Setting(unix_s, *moment, is_fallback=cluster.time() is None)
             await cluster.set_time(unix_s)
 
@@ -83,13 +83,15 @@ class TimeChecker:
         if setting is None:
             facts = f"node {node.id} has the time {unix_s}, which nobody has set"
             raise self._world.violation("api time", facts)
-        if setting.is_fallback and not self._followed.get(boot, setting).is_fallback:
+        previous = self._followed.get(boot, setting)
+        if setting.is_fallback and not previous.is_fallback:
             raise self._world.violation("api time", f"node {node.id} prefers a fallback")
         self._followed[boot] = setting
 
         error_s = unix_s - setting.unix_s - (self._now_s() - setting.at_s)
         # At worst, the time has been passed on to every other node, and again after each boot.
-        handovers = len(self._world.nodes) - 1 + self._boots() - setting.boots
+        restarts = self._total_boots() - setting.boots
+        handovers = len(self._world.nodes) - 1 + restarts
         drift_s = self._drift_s(setting) + _BURST_S
         # Drift goes either way. Each handover loses time, and `time()` rounds down by up to 1 s.
         lag_max_s = drift_s + _HANDOVER_S * handovers + 1
@@ -121,5 +123,5 @@ class TimeChecker:
     def _now_s(self) -> float:
         return self._world.real_us / 1e6
 
-    def _boots(self) -> int:
+    def _total_boots(self) -> int:
         return sum(node.boots for node in self._world.nodes.values())

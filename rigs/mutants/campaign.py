@@ -47,11 +47,11 @@ class Trial:
         """Format the result for the progress output."""
         mutant = self.mutant
         assert mutant is not None
-        told = [f"{killer}: {seen}" for killer, seen in self.noticed.items()]
-        told += [f"{killer}: DID NOT NOTICE: {seen}" for killer, seen in self.missed.items()]
+        verdicts = [f"{killer}: {seen}" for killer, seen in self.noticed.items()]
+        verdicts += [f"{killer}: DID NOT NOTICE: {seen}" for killer, seen in self.missed.items()]
         mark = "killed" if self.killed else "ALIVE "
         text = f"{mark}  {mutant.name} ({mutant.source})\n            "
-        return text + ("hangs" if self.hangs else "; ".join(told))
+        return text + ("hangs" if self.hangs else "; ".join(verdicts))
 
 
 def catalogue() -> list[Mutant]:
@@ -108,11 +108,11 @@ def _tried(work: tuple[Mutant | None, Sequence[str]]) -> Trial:
     # nearly all killers in one process.
     limit_s = LIMIT_S * (1 + len(killers) // 40)
     command = [sys.executable, "-m", "rigs.mutants", str(limit_s), *killers]
-    done = subprocess.run(command, input=texts, cwd=ROOT, capture_output=True)
-    trial.hangs = done.returncode == -signal.SIGPROF
+    process = subprocess.run(command, input=texts, cwd=ROOT, capture_output=True)
+    trial.hangs = process.returncode == -signal.SIGPROF
 
-    output = done.stdout.decode()
-    errors = done.stderr.decode()
+    output = process.stdout.decode()
+    errors = process.stderr.decode()
     answers = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
     if len(answers) < len(killers) and not trial.hangs:
         error_lines = errors.strip().splitlines()

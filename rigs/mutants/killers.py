@@ -63,7 +63,9 @@ class Killer:
             _, profile, *words = self.name.split()
             if profile not in PROFILES or not self.violates:
                 raise LookupError(f"'{self.name}' needs a profile and a property")
-            return functools.partial(self._fuzz, profile, **dict(word.split("=") for word in words))
+            options = dict(word.split("=") for word in words)
+            return functools.partial(self._fuzz, profile, **options)
+
         if self.is_scenario:
             from rigs import scenarios
 
@@ -71,7 +73,8 @@ class Killer:
         modules = _portable_tests().get(self.name, [])
         if len(modules) != 1:
             raise LookupError(f"{self.name} is in {len(modules)} files of tests/portable")
-        return functools.partial(self._test, getattr(importlib.import_module(*modules), self.name))
+        test = getattr(importlib.import_module(modules[0]), self.name)
+        return functools.partial(self._test, test)
 
     def run(self) -> tuple[bool, str]:
         """Return (whether the killer detects a bug, what it saw). Raises LookupError."""
@@ -83,7 +86,8 @@ class Killer:
                 return False, outdated[0]
             text, _, _ = str(error).partition("\n")
             violated = getattr(error.__cause__, "property", "")
-            return self.violates in ("", violated), f"{type(error).__name__}: {text[:160]}"
+            is_detected = not self.violates or violated == self.violates
+            return is_detected, f"{type(error).__name__}: {text[:160]}"
 
     def _test(self, test: Callable[[], None]) -> tuple[bool, str]:
         test()
@@ -99,23 +103,23 @@ class Killer:
     ) -> tuple[bool, str]:
         from rigs.fuzz import campaign
 
-        others = set()
+        other_violations = set()
         for seed in range(1, SEEDS + 1):
             size = int(nodes) or _NODES[seed % 2]
             result = campaign.run(seed, size, float(seconds), only=only, profile=profile)
             if not result["ok"]:
                 if result["violation"]["property"] == self.violates:
                     return True, f"seed {seed}"
-                others.add(result["violation"]["property"])
-        return False, "violates " + (", ".join(sorted(others)) or "nothing")
+                other_violations.add(result["violation"]["property"])
+        return False, "violates " + (", ".join(sorted(other_violations)) or "nothing")
 
 
 @functools.cache
 def _portable_tests() -> dict[str, list[str]]:
     """Return {name of a test: the modules that have it}, without importing them."""
-    found = {}
+    modules = {}
     for path in (ROOT / "tests" / "portable").rglob("test_*.py"):
         module = ".".join(path.relative_to(ROOT).with_suffix("").parts)
         for name in re.findall(r"^def (test_\w+)", path.read_text("utf-8"), re.MULTILINE):
-            found.setdefault(name, []).append(module)
-    return found
+            modules.setdefault(name, []).append(module)
+    return modules

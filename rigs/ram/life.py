@@ -139,7 +139,10 @@ class IdleLife(Workload):
     chip: EmulatedBoard
 
     def _new_chip(self, mhz: int) -> EmulatedBoard:
-        chip = EmulatedBoard(self._world.nodes[CHIP], False, {}, self._advance, self._from_chip)
+        node = self._world.nodes[CHIP]
+        chip = EmulatedBoard(
+            node, uses_router=False, frozen={}, on_time=self._advance, on_send=self._from_chip
+        )
         self._allocations: list[int] = []
         chip.watch_allocations(self._allocations.append)
         return chip
@@ -178,14 +181,15 @@ class _Life(Workload):
 
     def __init__(self, case: Case, on_progress: Callable[[str], object]) -> None:
         self._case = case
-        self._writes_ms: float | None = None  # when the peers write next
+        self._next_write_ms: float | None = None  # when the peers write next
         self._due_us = 0
-        self._poll_ms = 0.0  # when the board's logs are read next
+        self._next_poll_ms = 0.0  # when the board's logs are read next
         self._polls = 0
         self._has_sent_output = False
         self._acked_index = 0  # the board's applied index
         self._lowest_kb = 0  # the lowest free memory that the board has reported
-        self._unheard = codes.NOBODY  # a peer whose frames reach the board only through a relay
+        # This peer's frames reach the board only through a relay node.
+        self._out_of_range = codes.NOBODY
         self._sent_types = set()  # the types of the frames that the board has sent
         super().__init__(MHZ, on_progress)
 
@@ -202,7 +206,7 @@ class _Life(Workload):
             own_settings={CHIP: {"gateway": gateway} if case.is_gateway else {}},
         )
         self._world = world
-        self._prepare(lambda: len(self._peer().raft.configuration.members) == case.nodes)
+        self._run_peers_until(lambda: len(self._peer().raft.configuration.members) == case.nodes)
 
         if case.app_wifi:
             self._commit([set_command("wifi", True)])
@@ -219,7 +223,7 @@ class _Life(Workload):
         wlan_bytes = _WLAN_BYTES if case.app_wifi else 0
         self._held_bytes = max(0, case.app_bytes - len(bundle) - wlan_bytes)
         world.admin.push(bundle)
-        self._prepare(lambda: self._peer().apps.running_app)
+        self._run_peers_until(lambda: self._peer().apps.running_app)
         self._boot_us = world.now_us
         self._limit_us = 0
         return world
@@ -233,14 +237,14 @@ class _Life(Workload):
 
     # Before the board boots.
 
-    def _prepare(self, is_done: Callable[[], object]) -> None:
+    def _run_peers_until(self, is_done: Callable[[], object]) -> None:
         """Run the peers until they have a leader and `is_done()` is true."""
         world = self._world
         assert world.run_until_true(lambda: world.leader() and is_done(), 60_000)
 
     def _commit(self, commands: list[bytes]) -> None:
         writes = [self._world.propose(self._peer().id, command) for command in commands]
-        self._prepare(lambda: all(write.code is not None for write in writes))
+        self._run_peers_until(lambda: all(write.code is not None for write in writes))
 
     def _open_sessions(self) -> None:
         def open_and_write(raft: Raft) -> None:
@@ -251,13 +255,13 @@ class _Life(Workload):
                 raft.propose(entry, codes.SESSION_COMMAND)
 
         self._world.admin.touch(self._world.leader() or 0, open_and_write)
-        self._prepare(lambda: len(self._peer().raft.sessions.ids()) == SESSIONS_MAX)
+        self._run_peers_until(lambda: len(self._peer().raft.sessions.ids()) == SESSIONS_MAX)
 
     def _fill_store(self) -> None:
         """Give each peer a lock, and fill the store except for the space of _SPARE_KEYS keys."""
         for node in self._world.alive():
             node.leases.claim(LOCK + b"pump %d" % node.id, _LOCK_MS)
-        self._prepare(lambda: len(self._store.leases()) == len(self._world.alive()))
+        self._run_peers_until(lambda: len(self._store.leases()) == len(self._world.alive()))
         self._commit([set_command("tasks", 0), set_command("held", 0), set_command("leak", 0)])
         self._commit([set_command("pause", self._case.pause_ms)])
 
@@ -279,7 +283,7 @@ class _Life(Workload):
         if now_us < self._due_us:
             return
         self._due_us = now_us + _STEP_US
-        if self._writes_ms is not None and self._world.now_ms >= self._writes_ms:
+        if self._next_write_ms is not None and self._world.now_ms >= self._next_write_ms:
             self._write_at_next_peer()
             self._read_logs_if_due()
         super()._advance(now_us)
@@ -294,7 +298,7 @@ class _Life(Workload):
             pause_ms = _LED_PEER_PAUSE_MS if peers[0].raft.leader == CHIP else _PEER_PAUSE_MS
             tasks = TASKS
 
-        self._writes_ms = world.now_ms + pause_ms / len(peers)
+        self._next_write_ms = world.now_ms + pause_ms / len(peers)
         node = peers[self._written // tasks % len(peers)]
         for _ in range(tasks):
             self._written += 1
@@ -312,14 +316,14 @@ class _Life(Workload):
             message.offset = 0
             message.data = struct.pack(QUERY, self._polls % 2, 0)
 
-        if self._world.now_ms >= self._poll_ms:
-            self._poll_ms = self._world.now_ms + ROUND_MS
+        if self._world.now_ms >= self._next_poll_ms:
+            self._next_poll_ms = self._world.now_ms + ROUND_MS
             peer = self._peer()
             self._polls += 1
             self._world.admin.touch(peer.id, poll)
 
     def _to_chip(self, frame: bytes) -> None:
-        if frame[SRC_AT] != self._unheard or frame[TYPE_AT] & COPY:
+        if frame[SRC_AT] != self._out_of_range or frame[TYPE_AT] & COPY:
             super()._to_chip(frame)
 
     def _from_chip(self, frame: bytes) -> None:
@@ -344,7 +348,7 @@ class _Life(Workload):
             yield lambda: "the MQTT gateway is active" in self.chip.output()
 
         yield from self._set("tasks", self._case.tasks)
-        self._writes_ms = self._world.now_ms
+        self._next_write_ms = self._world.now_ms
         yield from self._keep_writing()
         yield from self._play()
         yield lambda: self._has_sent_output
@@ -364,11 +368,11 @@ class _Life(Workload):
 
     def _follow_through_relay(self) -> Script:
         self._on_progress("out of the leader's range")
-        self._unheard = self._peer().raft.leader
+        self._out_of_range = self._peer().raft.leader
         self._sent_types.clear()
         yield lambda: frame_types.RELAY_REQUEST in self._sent_types
         yield from self._pause(_LOAD_MS // 2)
-        self._unheard = codes.NOBODY
+        self._out_of_range = codes.NOBODY
 
     def _receive_snapshot(self) -> Script:
         """Cut the board off until its peers have compacted their logs, and let it catch up."""
@@ -405,10 +409,10 @@ class _Life(Workload):
         # because the late node is silent.
         yield lambda: self._peer().raft.applied_index > last_index + kept
 
-        # The peers stop writing, because a leadership transfer does not wait for a node that lags.
-        self._writes_ms = None
+        # The peers stop writing, so that the board can catch up and take over the leadership.
+        self._next_write_ms = None
         yield from self._lead()
-        self._writes_ms = world.now_ms
+        self._next_write_ms = world.now_ms
         world.restart(late.id)
         yield lambda: late.raft.applied_index > last_index
 
@@ -496,6 +500,7 @@ class DeepSleeper(_Life):
         yield from self._set("pause", 1)
         yield lambda: "sleeps until it is replaced" in self.chip.output()
         self._world.admin.push(packing.load(APP).bundle)
+        # The ephemeral key disappears with the old app, and returns with the new one.
         yield lambda: not self._store.get("alive")
         yield lambda: self._store.get("alive")
         if "blocked" in self.chip.output() or "Error" in self.chip.output():

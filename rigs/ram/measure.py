@@ -133,7 +133,9 @@ def measure(on_progress: Callable[[str], None] = print, names: Sequence[str] = N
 
     missed = {}
     for name, figures in results.items():
-        missed |= {f"{name} {what}": how for what, how in _missed(name, figures).items()}
+        missed |= {
+            f"{name} {figure}": distance for figure, distance in _missed(name, figures).items()
+        }
     results = {"ok": not missed, **results, "missed": missed}
     RESULTS.write_text(json.dumps(results, indent=1) + "\n")
     return results
@@ -145,9 +147,9 @@ def _missed(name: str, figures: dict) -> dict:
     if "error" in figures:
         return figures
     if name == "basics":
-        distances = {what: figures[what] - most for what, most in LIMITS.items()}
+        distances = {figure: figures[figure] - limit for figure, limit in LIMITS.items()}
     elif name == "link":
-        distances = {what: figures[what] - most for what, most in LINK_LIMITS.items()}
+        distances = {figure: figures[figure] - limit for figure, limit in LINK_LIMITS.items()}
     elif name == "sleep":
         distances = {"spare_stack_bytes": _SPARE_STACK_BYTES - figures["spare_stack_bytes"]}
     elif name in CASES:
@@ -157,7 +159,7 @@ def _missed(name: str, figures: dict) -> dict:
         distances = {"largest_block_bytes": block - figures["largest_block_bytes"]}
         # Demand at least 1 KB to spare, because otherwise the timing decides whether the app fits.
         distances["spare_kb"] = 1 - figures["spare_kb"]
-    return {what: round(distance, 1) for what, distance in distances.items() if distance > 0}
+    return {figure: round(distance, 1) for figure, distance in distances.items() if distance > 0}
 
 
 def _measure_one(name: str) -> tuple[dict, list[str]]:
@@ -211,8 +213,8 @@ def idle_memory(on_progress: Callable[[str], object]) -> dict[str, int]:
 def entity_memory() -> dict[str, int]:
     """Return {component: bytes of heap} of each entity in the gateway's case."""
     scripts = {
-        given["component"]: _PARSE % json.dumps(expand({name: given}))
-        for name, given in _ENTITIES.items()
+        entity["component"]: _PARSE % json.dumps(expand({name: entity}))
+        for name, entity in _ENTITIES.items()
     }
     application = with_firmware({name + ".py": text.encode() for name, text in scripts.items()})
     figures = {}

@@ -42,6 +42,7 @@ class UsbViewer(Viewer):
     def close(self) -> None:
         super().close()
         self._uart.exchange(usb_tap.GOODBYE)
+        # The bytes take time on the line, so a later exchange must deliver them.
         self._world.after(50_000, self._uart.exchange, b"")
 
     def _overhear(self, frame: bytes) -> None:
@@ -82,7 +83,10 @@ class WatchedLife(Workload):
         return peers(self.nodes)
 
     def _new_chip(self, mhz: int) -> EmulatedBoard:
-        chip = EmulatedBoard(self._world.nodes[CHIP], False, {}, self._advance, self._from_chip)
+        node = self._world.nodes[CHIP]
+        chip = EmulatedBoard(
+            node, uses_router=False, frozen={}, on_time=self._advance, on_send=self._from_chip
+        )
         self.uart = Uart(chip, lambda: self._world.now_us)
         return chip
 
@@ -125,10 +129,10 @@ class LinkCosts(WatchedLife):
         term = self._peer().raft.term
         self.viewer.client.polls_in_background = False
         yield from self._measure_heap()
-        open_bytes = self._free_bytes
+        free_while_open_bytes = self._free_bytes
         self.viewer.close()
         yield from self._measure_heap()
-        self.figures["open_bytes"] = self._free_bytes - open_bytes
+        self.figures["open_bytes"] = self._free_bytes - free_while_open_bytes
 
         yield from self._open()
         chunks = [data for data, _ in self.uart.writes if data.startswith(usb_tap.CHUNK)]

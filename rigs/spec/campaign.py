@@ -83,9 +83,9 @@ def run(parts: Sequence[str], seed: int, save: bool, progress: Progress) -> dict
         search(*arguments)
     if "traces" in parts or not parts:
         names = [each.path.stem for each in scenarios.load_all()] if parts else SCENARIOS
-        results["traces"] = _traces(names, seed, failed)
+        results["traces"] = _validate_traces(names, seed, failed)
     if "mutants" in parts:
-        results["mutants"] = _mutants(progress)
+        results["mutants"] = _validate_mutants(progress)
 
     if save and not failed:
         saved = json.loads(RESULTS.read_text())
@@ -110,7 +110,7 @@ def _planned_searches(
             yield "guards", guard, bounds, guard, guard in searches.NECESSARY
 
 
-def _traces(names: list[str], seed: int, failed: list[str]) -> dict:
+def _validate_traces(names: list[str], seed: int, failed: list[str]) -> dict:
     """Validate the scenarios `names` and a few fuzz runs, and add each failure to `failed`."""
     traces = validation.record(names + [str(seed + n) for n in range(_FRESH_RUNS)])
     failed += [f"run {trace['run']}: {trace['error']}" for trace in traces if trace["error"]]
@@ -129,7 +129,7 @@ def _traces(names: list[str], seed: int, failed: list[str]) -> dict:
     return {"scenarios": len(names), "runs": _FRESH_RUNS, "first_seed": seed, "events": events}
 
 
-def _mutants(progress: Progress) -> dict:
+def _validate_mutants(progress: Progress) -> dict:
     """Validate, for each mutant of the core, the scenarios that kill it and one fuzz run."""
     mutants = [m for m in catalogue() if any(file.startswith("raft/") for file in m.texts())]
     # Many mutants give equal traces. The traces are keyed by their events, so that each is
@@ -140,7 +140,9 @@ def _mutants(progress: Progress) -> dict:
         progress("recording: " + mutant.name)
         killers = map(Killer.parse, mutant.killers)
         runs = [killer.name for killer in killers if killer.is_scenario] + [_MUTANT_SEED]
-        recorded = {str(t["events"]): t for t in validation.record(runs, mutant.texts())}
+        recorded = {
+            str(trace["events"]): trace for trace in validation.record(runs, mutant.texts())
+        }
         keys[mutant.name] = list(recorded)
         traces |= recorded
 

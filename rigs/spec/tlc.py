@@ -29,10 +29,10 @@ def jar() -> pathlib.Path:
     Raises:
         UserError: There is no such file, or the download failed.
     """
-    if given := os.environ.get("TLA2TOOLS"):
-        if not os.path.isfile(given):
-            raise UserError(f"TLA2TOOLS is {given}, which is not a file. {_ADVICE}")
-        return pathlib.Path(given).resolve()
+    if path := os.environ.get("TLA2TOOLS"):
+        if not os.path.isfile(path):
+            raise UserError(f"TLA2TOOLS is {path}, which is not a file. {_ADVICE}")
+        return pathlib.Path(path).resolve()
     if not _DOWNLOADED.exists():
         try:
             with urllib.request.urlopen(URL, timeout=60) as response:
@@ -94,5 +94,5 @@ def run(
         java = ["java", *limits, *folders, "-cp", str(jar())]
         usual = ["-workers", "1", "-fpmem", "0.05", "-deadlock", "-checkpoint", "0"]
         command = [*java, "tlc2.TLC", *options, *usual, "Model"]
-        done = subprocess.run(command, cwd=folder, capture_output=True, text=True)
-    return done.stdout + done.stderr
+        process = subprocess.run(command, cwd=folder, capture_output=True, text=True)
+    return process.stdout + process.stderr

@@ -23,17 +23,17 @@ def validate(traces: list[dict]) -> list[str | None]:
     """Return, for each trace, a description of the first event that is not allowed, or None."""
     # Only traces with the same initial voters can share a batch, because TLC takes them as a
     # constant.
-    batches: dict[frozenset, list[list[int]]] = {}
+    batches_by_voters: dict[frozenset, list[list[int]]] = {}
     for number, trace in enumerate(traces):
-        alike = batches.setdefault(frozenset(trace["voters"]), [[]])
-        if sum(len(traces[n]["events"]) for n in alike[-1]) > _EVENTS_PER_START:
-            alike.append([])
-        alike[-1].append(number)
+        batches = batches_by_voters.setdefault(frozenset(trace["voters"]), [[]])
+        if sum(len(traces[n]["events"]) for n in batches[-1]) > _EVENTS_PER_START:
+            batches.append([])
+        batches[-1].append(number)
 
     verdicts: list[str | None] = [None] * len(traces)
-    for voters, alike in batches.items():
-        for batch in alike:
-            counts = _accepted(voters, [traces[n]["events"] for n in batch])
+    for voters, batches in batches_by_voters.items():
+        for batch in batches:
+            counts = _count_accepted(voters, [traces[n]["events"] for n in batch])
             for number, count in zip(batch, counts, strict=True):
                 run = traces[number]["run"]
                 events = traces[number]["events"]
@@ -49,7 +49,7 @@ def _with_voter_set(event: dict) -> dict:
     return event
 
 
-def _accepted(voters: frozenset, runs: list[list[dict]]) -> list[int]:
+def _count_accepted(voters: frozenset, runs: list[list[dict]]) -> list[int]:
     """Return how many events of each run the specification allows."""
     constants = {
         "Node": voters | {event["node"] for events in runs for event in events[:-1]},

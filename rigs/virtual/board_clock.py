@@ -79,7 +79,7 @@ class BoardClock:
         self._replace(_libc.read, self._read, c_ssize_t, c_int, c_void_p, c_size_t)
         self._replace(_libc.getrandom, self._getrandom, c_ssize_t, c_void_p, c_size_t, c_uint)
 
-        self._wake()
+        self._await_turn()
         self._slept_us = self._now_us  # when the board's last sleep ended
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGPROF])
         _thread.start_new_thread(self._charge, ())
@@ -106,6 +106,7 @@ class BoardClock:
     def _ticks_us(self) -> int:
         self._reads += 1
         if self._reads > _READS_PER_MS:
+            # The board keeps polling the clock, so time must pass although it does not sleep.
             is_looping = self._now_us - self._slept_us >= 1000 * _LOOP_MS
             with self._waiting:
                 self._wait(self._now_us + (10_000 if is_looping else 1000), is_computing=True)
@@ -189,9 +190,9 @@ class BoardClock:
             os.write(self._channel, WAIT.pack(due_us, is_computing))
         except OSError:
             os._exit(0)  # The supervisor is gone.
-        self._wake()
+        self._await_turn()
 
-    def _wake(self) -> None:
+    def _await_turn(self) -> None:
         """Wait for the board's turn, and pass its interrupts to MicroPython."""
         try:
             self._now_us, function, argument, ctrl_c = WAKE.unpack(
@@ -226,6 +227,7 @@ def _offset_table(library: ctypes.CDLL) -> ctypes.Array:
     dynamic = {}
     position = 0
     entries = ctypes.cast(link_map[2], POINTER(c_size_t * 2))
+    # Each entry is (tag, value), and the tag 0 ends the section.
     while entries[position][0]:
         tag, value = entries[position]
         dynamic[tag] = value

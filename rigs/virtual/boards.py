@@ -181,13 +181,13 @@ class VirtualBoards:
 
     def write_files(self, name: str, files: dict, remove: Iterable[str] = ()) -> None:
         """Write files to the flash of a board that is off."""
-        image.update(self._image_at_rest(name), files, remove)
+        image.update(self._image_while_off(name), files, remove)
 
     def read_file(self, name: str, path: str) -> bytes:
         """Read a file from the flash of a board that is off."""
-        return image.read(self._image_at_rest(name), path)
+        return image.read(self._image_while_off(name), path)
 
-    def _image_at_rest(self, name: str) -> Path:
+    def _image_while_off(self, name: str) -> Path:
         if self.state(name) == "on":
             raise VirtualBoardError(f"{name} is on: switch it off before you use its flash")
         return self.image(name)

@@ -123,7 +123,7 @@ def _run(
         "get": get,
         "partitions": read_partitions(path),
     }
-    done = subprocess.run(
+    process = subprocess.run(
         installed_micropython("-X", "heapsize=4M", HERE / "installer.py", HERE / "fakes"),
         input=json.dumps(request),
         env=os.environ | ENVIRONMENT,
@@ -131,7 +131,7 @@ def _run(
         text=True,
         timeout=120,
     )
-    lines = (done.stdout + done.stderr).strip().splitlines() or [""]
-    if done.returncode:
+    lines = (process.stdout + process.stderr).strip().splitlines() or [""]
+    if process.returncode:
         raise VirtualBoardError(f"the image {path} could not be changed: {lines[-1]}")
     return lines[-1]

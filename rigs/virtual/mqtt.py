@@ -42,7 +42,7 @@ class Mosquitto:
 
     def _is_listening(self) -> bool:
         with socket.socket() as probe:
-            return not probe.connect_ex(("127.0.0.1", self.port))
+            return probe.connect_ex(("127.0.0.1", self.port)) == 0
 
     def kill(self) -> None:
         self._process.kill()
@@ -66,7 +66,7 @@ class MqttUser(MqttClient):
         will = "somebody", "has gone"
         super().__init__(stream, "somebody", ("", ""), will, 1, self._now_ms())
         self._base = f"raftnow/{cluster_name}/"
-        self._number = 0
+        self._packet_id = 0
         self.told = {}
         self.until(self.has_space)
         self.subscribe({self._base + "#": STATE_OPTIONS, "homeassistant/#": STATE_OPTIONS})
@@ -82,10 +82,12 @@ class MqttUser(MqttClient):
 
     def want(self, key: str, text: str) -> None:
         """Publish a write to `key` with QoS 1 (at least once), as Home Assistant does."""
-        self._number += 1
+        self._packet_id += 1
         topic = (self._base + f"store/{key}/set").encode()
-        body = len(topic).to_bytes(2, "big") + topic + self._number.to_bytes(2, "big")
-        self._enqueue(_PUBLISH_QOS_1, body + b"\0" + text.encode())
+        packet_id = self._packet_id.to_bytes(2, "big")
+        no_properties = b"\0"
+        body = len(topic).to_bytes(2, "big") + topic + packet_id + no_properties + text.encode()
+        self._enqueue(_PUBLISH_QOS_1, body)
 
     def process(self) -> None:
         """Take the messages that the broker has sent."""

@@ -129,31 +129,16 @@ class VirtualBoard:
         self._messages, supervisor = os.pipe()
         self._terminal, terminal = _open_terminal()
 
-        settings = {
-            "image": str(self.image),
-            "partitions": image.read_partitions(self.image),
-            "rtc": str(rtc),
-            "router": str(self._router),
-            "mac": self.mac.hex(),
-            "air_port": self._air.port,
-            "supervisor_fd": supervisor,
-            "reset_cause": CAUSES[cause],
-            "high_pins": [pin for pin, level in self.pins.items() if level == 1],
-        }
-        settings |= self.options
-        if cause == "soft":
-            settings |= {"wlan": self._wlan, "raw": self._is_raw}
-            if self._is_raw:
-                os.write(self._terminal, _CTRL_A)
-        path = self._directory / "settings.json"
-        path.write_bytes(json_for_board(settings))
+        path = self._write_settings(cause, rtc, supervisor)
+        if cause == "soft" and self._is_raw:
+            os.write(self._terminal, _CTRL_A)
 
         self._channel, channel = (end.detach() for end in socket.socketpair())
         # The process registers the files that it waits for in this epoll object.
         self._polled = select.epoll()
         shared = channel, self._polled.fileno()
-        clock = *shared, secrets.randbits(64), SLICE_US
-        launcher = image.HERE / "run_board.py", library(), *clock, self.modules
+        clock_arguments = *shared, secrets.randbits(64), SLICE_US
+        launcher = image.HERE / "run_board.py", library(), *clock_arguments, self.modules
         arguments = "-X", _HEAP, "-i", "-c", _START, path
         self.process = subprocess.Popen(
             [sys.executable, "-I", "-S", *map(str, launcher + arguments)],
@@ -164,14 +149,14 @@ class VirtualBoard:
             env=os.environ | image.ENVIRONMENT,
             process_group=0,
         )
-        for end in (supervisor, terminal, channel):
-            os.close(end)
+        for descriptor in (supervisor, terminal, channel):
+            os.close(descriptor)
 
         self._output = select.poll()
         # The channel comes first, so a poll that reports a WAIT also reports all output before it.
-        for end in (self._channel, self._terminal, self._messages):
-            os.set_blocking(end, False)
-            self._output.register(end, select.POLLIN)
+        for descriptor in (self._channel, self._terminal, self._messages):
+            os.set_blocking(descriptor, False)
+            self._output.register(descriptor, select.POLLIN)
 
         self.state = "on"
         self.boots += 1
@@ -183,7 +168,28 @@ class VirtualBoard:
         # A soft reset does not stop the watchdog.
         if cause != "soft":
             self._watchdog_us = NEVER
-        self._feed()
+        self._feed_watchdog()
+
+    def _write_settings(self, cause: str, rtc: Path, supervisor_fd: int) -> Path:
+        """Write the file from which startup.py sets up the fake chip, and return its path."""
+        settings = {
+            "image": str(self.image),
+            "partitions": image.read_partitions(self.image),
+            "rtc": str(rtc),
+            "router": str(self._router),
+            "mac": self.mac.hex(),
+            "air_port": self._air.port,
+            "supervisor_fd": supervisor_fd,
+            "reset_cause": CAUSES[cause],
+            "high_pins": [pin for pin, level in self.pins.items() if level == 1],
+        }
+        settings |= self.options
+        if cause == "soft":
+            settings |= {"wlan": self._wlan, "raw": self._is_raw}
+
+        path = self._directory / "settings.json"
+        path.write_bytes(json_for_board(settings))
+        return path
 
     def end(self, state: str = "off") -> None:
         """Kill the process, and switch off its radio."""
@@ -202,9 +208,9 @@ class VirtualBoard:
             return
         process.kill()
         process.wait()
-        self._listen()
-        for end in (self._messages, self._terminal, self._channel):
-            os.close(end)
+        self._copy_output()
+        for descriptor in (self._messages, self._terminal, self._channel):
+            os.close(descriptor)
         self._polled.close()
         self._air.call("switch_off", self.mac)
 
@@ -254,20 +260,24 @@ class VirtualBoard:
         is_interrupted = self._forward_input()
         # If the process has exited, the write fails, and the loop below notices the exit.
         with suppress(OSError):
-            os.write(self._channel, WAKE.pack(self._clock.now_us, *self._ring(), is_interrupted))
+            os.write(
+                self._channel,
+                WAKE.pack(self._clock.now_us, *self._take_timer_call(), is_interrupted),
+            )
 
         request = None
         while request is None:
             ready = dict(self._output.poll())
             if self._terminal in ready:
-                self._listen()
+                self._copy_output()
             if self._messages in ready:
-                self._receive()
+                self._handle_messages()
             if self.process is None:
                 return
             if self._channel in ready:
                 request = _read(self._channel)
-        if not request:
+        if request == b"":
+            # The channel is closed, so the process has exited.
             self.end("dead")
             return
 
@@ -284,11 +294,13 @@ class VirtualBoard:
         if self._is_booting or not self._has_pending_input():
             return False
 
+        # Ctrl-C becomes an interrupt only while interruptible code runs. Otherwise it is input.
         now_us = self._clock.now_us
-        if not (self._can_interrupt and self._runs()):
+        if not (self._can_interrupt and self._is_running_code()):
             self._interrupts_at = NEVER
         elif _CTRL_C in self._typed:
             self._interrupts_at = min(self._interrupts_at, now_us + _INTERRUPT_US)
+
         is_interrupted = self._interrupts_at != NEVER
         if is_interrupted:
             # Defer Ctrl-C until the board sleeps or the deadline passes; see _INTERRUPT_US.
@@ -303,11 +315,11 @@ class VirtualBoard:
             self._typed = self._typed[written:]
         return is_interrupted
 
-    def _runs(self) -> bool:
+    def _is_running_code(self) -> bool:
         """Return whether code is running, as opposed to the REPL waiting for input."""
         return bool(termios.tcgetattr(self._terminal)[tty.LFLAG] & termios.ISIG)
 
-    def _ring(self) -> tuple[int, int]:
+    def _take_timer_call(self) -> tuple[int, int]:
         """Return the call of one timer that has expired, or (0, 0)."""
         for number, timer in self._timers.items():
             if timer.due_us <= self._clock.now_us:
@@ -315,7 +327,7 @@ class VirtualBoard:
                 return timer.call
         return 0, 0
 
-    def _listen(self) -> None:
+    def _copy_output(self) -> None:
         """Copy the board's output to its log and its serial port."""
         while text := _read(self._terminal):
             with open(self.log, "ab") as log:
@@ -324,7 +336,7 @@ class VirtualBoard:
             if _IS_RAW in text or PROMPT in text:
                 self._is_raw = _IS_RAW in text
 
-    def _receive(self) -> None:
+    def _handle_messages(self) -> None:
         """Handle the messages of the fake chip."""
         chunk = _read(self._messages)
         if chunk is None:
@@ -337,7 +349,7 @@ class VirtualBoard:
             message = json.loads(line)
             if "wdt" in message:
                 self._watchdog_us = 1000 * message["wdt"]
-                self._feed()
+                self._feed_watchdog()
             elif "interrupts" in message:
                 self._can_interrupt = message["interrupts"]
                 self._is_booting = False
@@ -359,7 +371,7 @@ class VirtualBoard:
                 self._reset(message["reset"], message.get("asleep_ms", 0))
                 return
 
-    def _feed(self) -> None:
+    def _feed_watchdog(self) -> None:
         """Restart the watchdog's timeout."""
         self._watchdog_due = self._clock.now_us + self._watchdog_us
 
@@ -379,7 +391,7 @@ def _open_terminal() -> tuple[int, int]:
     ours, theirs = pty.openpty()
     tty.setraw(theirs)
     modes = termios.tcgetattr(theirs)
-    # The REPL clears ISIG while it reads, which VirtualBoard._runs detects.
+    # The REPL clears ISIG while it reads, which VirtualBoard._is_running_code detects.
     modes[tty.LFLAG] |= termios.ISIG
     for key in (termios.VINTR, termios.VQUIT, termios.VSUSP):
         modes[tty.CC][key] = _NO_KEY
@@ -387,10 +399,10 @@ def _open_terminal() -> tuple[int, int]:
     return ours, theirs
 
 
-def _read(end: int) -> bytes | None:
+def _read(descriptor: int) -> bytes | None:
     """Read without blocking. Return None if there is no data, and b"" at end of file."""
     try:
-        return os.read(end, 65536)
+        return os.read(descriptor, 65536)
     except BlockingIOError:
         return None
     except OSError:

@@ -6,9 +6,11 @@ status` may name only sleeping nodes and weak links. Otherwise the run violates 
 """
 
 from collections.abc import Callable
+from functools import partial
 
 from raftnow.firmware.flash import nvs
 from raftnow.firmware.node.admin import ADMIN_FAILS, ADMIN_MOVE
+from raftnow.firmware.node.driver import Driver
 from raftnow.firmware.node.metadata import (
     APP,
     ON_TRIAL,
@@ -59,10 +61,10 @@ class Ending:
         self._world.repair()
         self._note("the faults are over")
         self._finish_recipes()
-        self._fail_what_is_proven()
+        self._report_late_failures()
         self._demand_time()
-        self._hand_on_locks()
-        self._make_room()
+        self._fail_over_locks()
+        self._free_store_space()
         self._demand_gateway()
         self._note("all nodes restart")
         for node in self._house.nodes(with_battery=True):
@@ -138,22 +140,29 @@ class Ending:
 
         self._demand(f"a write of node {node.id}", is_written)
 
-    def _fail_what_is_proven(self) -> None:
+    def _report_late_failures(self) -> None:
         """Let all nodes report that the app and the settings fail.
 
         Both have passed their trials, so a rollback would now violate the trial rule.
         """
+
+        def report_failure(number: int, driver: Driver) -> None:
+            driver.replica.send_admin(driver.raft.leader, ADMIN_FAILS, number)
+
         metadata = self._world.checks.metadata
         for node in self._world.alive():
             for number in filter(None, (metadata[APP], metadata[SETTINGS])):
-                node.call(lambda d, n=number: d.replica.send_admin(d.raft.leader, ADMIN_FAILS, n))
+                node.call(partial(report_failure, number))
         self._world.run(300)
 
     def _demand_time(self) -> None:
         def has_spread() -> bool:
-            times = [node.alive and node.time_of_day.unix_ms() for node in self._house.nodes()]
-            errors_s = [abs((ms or 0) / 1000 - self._owner.host.unix_s()) for ms in times]
-            return not any(times) or max(errors_s) < _TIME_ERROR_S
+            nodes = self._house.nodes()
+            times_ms = [node.time_of_day.unix_ms() if node.alive else None for node in nodes]
+            if not any(times_ms):
+                return True
+            true_s = self._owner.host.unix_s()
+            return all(ms and abs(ms / 1000 - true_s) < _TIME_ERROR_S for ms in times_ms)
 
         self._demand("the right time of day on all nodes, if one knows it", has_spread)
 
@@ -162,9 +171,9 @@ class Ending:
 
     def _demand_holders(self) -> None:
         for lock in self._locks():
-            self._demand("a holder of the " + lock, lambda k=lock: self._invariants.holders(k))
+            self._demand("a holder of the " + lock, partial(self._invariants.holders, lock))
 
-    def _hand_on_locks(self) -> None:
+    def _fail_over_locks(self) -> None:
         """Cut the power of each lock's holder, and demand that the lock is taken again.
 
         The node stays off until then, unless the other nodes cannot work without it.
@@ -190,7 +199,7 @@ class Ending:
         is_split = "row" in self._house.features and rooms == {0, 2}
         return self._invariants.checks.have_majority(others) and not is_split
 
-    def _make_room(self) -> None:
+    def _free_store_space(self) -> None:
         """Stop the apps from filling the store, and delete the keys with which they filled it."""
         self._house.is_logging = False
         for node in self._house.nodes(with_battery=True):
@@ -215,7 +224,8 @@ class Ending:
 
             def are_right(prefix: str = prefix) -> bool:
                 keys = self._world.checks.store.items(prefix)
-                return awake <= {int(key.removeprefix(prefix)) for key, _ in keys} <= present
+                writers = {int(key.removeprefix(prefix)) for key, _ in keys}
+                return awake <= writers <= present
 
             if feature in self._house.features:
                 self._demand(f"the right {feature} keys", are_right)
@@ -249,7 +259,9 @@ class Ending:
             (leader,) = near
             channels = self._router_channels(leader)
             if leader.channels.home not in channels and len(self._house.boards) > 1:
-                leader.call(lambda d: d.replica.send_admin(leader.id, ADMIN_MOVE, channels[0]))
+                leader.call(
+                    lambda driver: driver.replica.send_admin(leader.id, ADMIN_MOVE, channels[0])
+                )
 
     def _demand_wifi(self) -> None:
         """Demand that the cluster is on an access point's channel, and the apps in range join."""
@@ -271,8 +283,10 @@ class Ending:
         problems: list[dict] = []
 
         def ask() -> None:
-            found = status.collect(ClusterConfig.load(self._owner.file))
-            problems[:] = [each for each in found["problems"] if not self._is_excused(each, found)]
+            report = status.collect(ClusterConfig.load(self._owner.file))
+            problems[:] = [
+                each for each in report["problems"] if not self._is_excused(each, report)
+            ]
 
         for _ in range(_STATUS_TRIES):
             is_answered = self._owner.command("status", ask)
@@ -284,23 +298,29 @@ class Ending:
         facts = "; ".join(f"{problem['what']}: {problem['do']}" for problem in problems)
         raise self._world.violation("liveness", "'raftnow status' says: " + facts)
 
-    def _is_excused(self, problem: dict, found: dict) -> bool:
+    def _is_excused(self, problem: dict, report: dict) -> bool:
         """Return True if `raftnow status` may report this `problem` in a healthy house."""
         what = problem["what"]
-        house = self._house
-        excused = [node for node in house.nodes(with_battery=True) if node.board.is_on_battery]
-        # The warning about a single voter is right, unless two more nodes could have been promoted.
         if "everything depends on it" in what:
-            leader = self._world.nodes[found["leader"]]
-            able = [n for n in house.nodes() if n is not leader and n.config.settings.vote]
-            is_near = any(house.are_in_range(node, leader) for node in able)
-            is_planned = leader.config.settings.planned_voters > 1
-            could_promote = is_planned and is_near and len(able) > 1
-            return not could_promote or "real_timers" in house.features
+            return self._may_be_only_voter(self._world.nodes[report["leader"]])
+        if any(text in what for text in _WEAK_LINK):
+            return True
 
-        # This warning stays for minutes after a bad push has crashed a node, so every node that has
-        # crashed is excused.
+        nodes = self._house.nodes(with_battery=True)
         if "restarts often" in what:
-            excused = [node for node in house.nodes(with_battery=True) if node.has_crashed]
-        names = tuple(node_label(node.id, node.config.name) + " " for node in excused)
-        return what.startswith(names) or any(text in what for text in _WEAK_LINK)
+            # This warning stays for minutes after a bad push has crashed a node.
+            excused = [node for node in nodes if node.has_crashed]
+        else:
+            excused = [node for node in nodes if node.board.is_on_battery]
+        labels = tuple(node_label(node.id, node.config.name) + " " for node in excused)
+        return what.startswith(labels)
+
+    def _may_be_only_voter(self, leader: HouseNode) -> bool:
+        """Return True unless the leader should have promoted two more nodes by now."""
+        house = self._house
+        followers = [node for node in house.nodes() if node is not leader]
+        eligible = [node for node in followers if node.config.settings.vote]
+        is_one_in_range = any(house.are_in_range(node, leader) for node in eligible)
+        wants_voters = leader.config.settings.planned_voters > 1
+        could_promote = wants_voters and is_one_in_range and len(eligible) >= 2
+        return not could_promote or "real_timers" in house.features

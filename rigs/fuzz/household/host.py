@@ -79,6 +79,8 @@ class Usb:
         self._board.files.put(path[1:], data)
 
     def run(self, code: str) -> str:
+        """Run a MicroPython snippet with fakes of `os` and `esp32`, and return its output."""
+
         def listdir(folder: str) -> list[str]:
             prefix = folder.rstrip("/") + "/"
             inside = [path.removeprefix(prefix) for path in self.files() if path.startswith(prefix)]
@@ -182,15 +184,17 @@ class Host:
         random_bytes = self._random.randbytes
         time = SimpleNamespace(monotonic=lambda: world.now_us / 1e6, time=self.unix_s)
 
-        def change(to: link.Link, node: int | None, data: bytes, timeout_s: float) -> Command:
+        def change(
+            host_link: link.Link, node: int | None, data: bytes, timeout_s: float
+        ) -> Command:
             """Add the write to the world's history."""
             proposal = world.history.begin_proposal(FIRST_CLIENT_ID, data)
-            done = _CHANGE(to, node, data, timeout_s)
-            if done.state == DONE:
+            command = _CHANGE(host_link, node, data, timeout_s)
+            if command.state == DONE:
                 world.history.end_proposal(
-                    proposal, COMMITTED, done.log_index, done.log_term, done.output
+                    proposal, COMMITTED, command.log_index, command.log_term, command.output
                 )
-            return done
+            return command
 
         def connect(port: Port, *_: object) -> SerialBoard:
             return self.usb(port.name)
@@ -210,17 +214,18 @@ class Host:
         """Switch on the collector, and return the host's end of the cable."""
         radio = self._radio
         random_bytes = self._random.randbytes
+        # Discard the frames that arrived while the collector was off.
         while radio.receive():
             pass
 
-        own = Config(provision.config_of(self.usb(self._house.collector.mac))).collector
-        identity = own.clusters, own.discovery_key, own.secret_number
+        config = Config(provision.config_of(self.usb(self._house.collector.mac))).collector
+        identity = config.clusters, config.discovery_key, config.secret_number
         # The collector need not tune, because its radio is always on the cluster's channel.
         tunings = [lambda channel: None] * 2
         finder = ChannelFinder(*identity, radio, random_bytes, int(self._world.now_ms), *tunings)
         udp, host_end = pipe()
         self._collector = Collector(
-            radio, udp, own.discovery_key, own.clusters, random_bytes, finder
+            radio, udp, config.discovery_key, config.clusters, random_bytes, finder
         )
         return cast(socket.socket, host_end)
 

@@ -66,7 +66,7 @@ CRASHING = BadSetting("led", 6)
 UNHEARD = BadSetting("txpower", 2)
 
 
-def _sealing_of(frame: Buffer) -> tuple[int, int]:
+def _cluster_and_secret_of(frame: Buffer) -> tuple[int, int]:
     """Return the cluster hash and the number of the secret in a frame's header."""
     return cluster_of(frame), frame[0] % 16
 
@@ -155,7 +155,7 @@ class HouseNode(AppNode):
     def _decode(self, frame: Buffer, length: int, message: Message) -> str | None:
         """Share the world's decoding only if the sender has this node's generation and secret."""
         codec = self.running.transport.codec
-        if _sealing_of(frame) == (codec.cluster, codec.secrets.secret_number):
+        if _cluster_and_secret_of(frame) == (codec.cluster, codec.secrets.secret_number):
             return super()._decode(frame, length, message)
         return Codec.decode(codec, frame, length, message)
 
@@ -174,11 +174,11 @@ class House(Observer[HouseNode]):
         self.is_logging = "full" in features
         self.wifi = Wifi()
         self._random = Random(f"{seed}/house")
-        self._made = 0  # the number of boards so far
+        self._board_count = 0  # the number of boards so far
         self._length_max = FRAME_MAX  # Longer frames are lost.
         self._calm_ms = 0.0  # when the last fault ends
         self._nodes: dict[bytes, HouseNode] = {}  # MAC -> node
-        self._weakness: dict[frozenset[bytes], float] = {}
+        self._link_losses: dict[frozenset[bytes], float] = {}
         self._readers: dict[tuple[int, int], Callable[[bytes], Message | None]] = {}
 
         self.collector = self.new_board()
@@ -199,7 +199,7 @@ class House(Observer[HouseNode]):
         )
         self._set_up_router(Random(f"{seed}/router"))
         self.world.own_app = apps.modules("plain", 0, features)
-        self.world.air.reach = self._reach
+        self.world.air.reach = self._receivers_of
         self.world.message_of = self._message_of
         for node_id, board in enumerate(self.boards, 1):
             node = self.world.nodes.get(node_id) or self.world.add_node(node_id, voters=[])
@@ -235,6 +235,7 @@ class House(Observer[HouseNode]):
 
     def _new_file(self, voters: int) -> ClusterConfig:
         file = ClusterConfig(CLUSTER, bytes.fromhex(SECRET_HEX), [], timezone="UTC")
+        # `| 1` rounds up to an odd number.
         file.settings = {"planned_voters": voters | 1, "ephemeral_s": 3}
         if "full" in self.features:
             file.settings["bytes_max"] = _SMALL_STORE
@@ -252,8 +253,8 @@ class House(Observer[HouseNode]):
     # Boards
 
     def new_board(self, room: int = 0, is_on_battery: bool = False) -> Board:
-        self._made += 1
-        return Board(self._made, room, is_on_battery)
+        self._board_count += 1
+        return Board(self._board_count, room, is_on_battery)
 
     def has_space(self) -> bool:
         """Return True if a board may be added: six in a row may need minutes to elect."""
@@ -268,26 +269,33 @@ class House(Observer[HouseNode]):
         """Move the boards together until each is in range of a board that does not sleep."""
         rooms = sorted({board.room for board in self.boards if not board.is_on_battery})
         for board in self.boards:
-            is_far = board.room not in rooms or board.is_on_battery
-            board.room = min(board.room, len(rooms)) if is_far else rooms.index(board.room)
+            if board.is_on_battery:
+                board.room = min(board.room, len(rooms))
+            else:
+                board.room = rooms.index(board.room)
 
     def are_in_range(self, one: HouseNode, other: HouseNode) -> bool:
         return "row" not in self.features or abs(one.board.room - other.board.room) <= 1
 
-    def _reach(self, frame: Frame, stations: list[Station]) -> list[Station]:
+    def _receivers_of(self, frame: Frame, stations: list[Station]) -> list[Station]:
         """Return the `stations` that receive `frame`, given the rooms and the present faults."""
         if frame.length > self._length_max:
             return []
         sender = self._nodes.get(frame.sender.mac)
-        return [each for each in stations if self._passes(sender, self._nodes.get(each.mac), frame)]
+        return [
+            each for each in stations if self._is_received(sender, self._nodes.get(each.mac), frame)
+        ]
 
-    def _passes(self, sender: HouseNode | None, receiver: HouseNode | None, frame: Frame) -> bool:
+    def _is_received(
+        self, sender: HouseNode | None, receiver: HouseNode | None, frame: Frame
+    ) -> bool:
         if sender is None or receiver is None:  # The collector is in range of every node.
             return True
         if "weak_links" in self.features:
             link = frozenset((sender.mac, receiver.mac))
             random = self._random.random
-            loss = self._weakness.setdefault(link, _WEAK_LOSS * random()) * frame.length / FRAME_MAX
+            full_frame_loss = self._link_losses.setdefault(link, _WEAK_LOSS * random())
+            loss = full_frame_loss * frame.length / FRAME_MAX
             if random() < loss:
                 return False
         return self.are_in_range(sender, receiver)
@@ -312,7 +320,7 @@ class House(Observer[HouseNode]):
         """Decode a frame of any generation, with any secret that a node has had."""
         if len(frame) < HEADER_SIZE:
             return None
-        read = self._readers.get(_sealing_of(frame))
+        read = self._readers.get(_cluster_and_secret_of(frame))
         return read(frame) if read else None
 
     def printed(self, node: HouseNode, text: str) -> None:
@@ -346,7 +354,7 @@ class House(Observer[HouseNode]):
         """Run until the last fault has ended."""
         self.world.run_until(max(self._calm_ms, self.world.now_ms))
 
-    def _victim(self, random: Random) -> HouseNode:
+    def _choose_victim(self, random: Random) -> HouseNode:
         """Choose a node for a fault. Half of the time, choose the leader if there is one."""
         nodes = self.nodes(with_battery=True)
         leaders = [node for node in nodes if node.id == self.world.leader()]
@@ -354,7 +362,7 @@ class House(Observer[HouseNode]):
         return random.choice(candidates)
 
     def fault_power(self, random: Random, seconds: float) -> str:
-        victim = self._victim(random)
+        victim = self._choose_victim(random)
         nodes = self.nodes(with_battery=True)
         others = [node for node in nodes if node is not victim]
         chosen = random.choice(([victim], [victim], nodes, others))
@@ -364,7 +372,7 @@ class House(Observer[HouseNode]):
         return f"nodes {node_ids} lose power" if chosen else ""
 
     def fault_isolation(self, random: Random, seconds: float) -> str:
-        victim = self._victim(random)
+        victim = self._choose_victim(random)
         self.world.links.partition([[victim.id]])
         return f"node {victim.id} is cut off"
 

@@ -159,6 +159,7 @@ class Invariants(Observer[HouseNode]):
         check_linearizability(self.world)
 
     def booted(self, node: HouseNode) -> None:
+        """Begin the checks anew after a recovery, and record the requests of a gateway."""
         generation = node.running.replica.generation
         older = self.checks
         if generation > older.generation:
@@ -183,10 +184,11 @@ class Invariants(Observer[HouseNode]):
 
     def accepted(self, node: HouseNode, frame: bytes, message: Message) -> None:
         """Record the admin requests that permit a repair, or a change of the app or settings."""
-        is_repair = message.type == ADMIN_REQUEST and message.operation == ADMIN_REPAIR
-        if is_repair and message.argument == node.id:
+        if message.type != ADMIN_REQUEST:
+            return
+        if message.operation == ADMIN_REPAIR and message.argument == node.id:
             self.repairing.add(node.id)
-        if message.type == ADMIN_REQUEST and (field := _FIELDS.get(message.operation)):
+        if field := _FIELDS.get(message.operation):
             self.requests.append((field, message.argument))
             if message.argument != self.checks.metadata[field]:
                 self.permitted.add(self.requests[-1])

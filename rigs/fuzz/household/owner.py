@@ -45,9 +45,9 @@ _REJECTED = re.compile(
 )
 # For this long after a node is lost, the leader may still rely on it in a membership change.
 _SILENT_MS = 1000
-_SLIP_SHARE = 0.3  # A careless owner makes a mistake at this share of the opportunities.
+_MISTAKE_SHARE = 0.3  # A careless owner makes a mistake at this share of the opportunities.
 _UNKNOWN_NODE = 44
-_KEEPSAKE = "meter.csv"  # a file that is on each board when a command begins
+_USER_FILE = "meter.csv"  # a file that is on each board when a command begins
 _DELETES_FILES = "all other files"
 _ELECTION_MS = 3000
 _STEP_DOWN_MS = 10_000
@@ -77,9 +77,9 @@ class Owner:
         self._old_file = folder / "old.toml"
         self._note = note
         house.first_file.save(self.file)
-        self._copies = [Path(self.file).read_bytes()]  # each content that the file has had
+        self._file_versions = [Path(self.file).read_bytes()]  # each content that the file has had
         self._backup = folder / "backup.json"
-        self._versions = 0
+        self._app_version = 0
         self._bad_apps: set[int] = set()
         # This number identifies the cluster file's settings. It is None until they are pushed.
         self._settings: int | None = 0
@@ -87,23 +87,23 @@ class Owner:
     def command(self, text: str, function: Callable[[], object]) -> bool:
         """Run the command `text`, maybe twice, and return whether it has succeeded."""
         has_succeeded = self._run(text, function)
-        if self._slips() and self._run(text + " (again)", function):
+        if self._makes_mistake() and self._run(text + " (again)", function):
             return True
         return has_succeeded
 
-    def _slips(self) -> bool:
+    def _makes_mistake(self) -> bool:
         """Decide at random whether the owner makes a mistake now."""
-        return "careless" in self._house.features and self.random.random() < _SLIP_SHARE
+        return "careless" in self._house.features and self.random.random() < _MISTAKE_SHARE
 
     def _wrong_node(self, right: int) -> int:
         """Return an id that the owner might type instead of `right`: unused, or another node's."""
         others = [node.id for node in self._house.nodes(with_battery=True) if node.id != right]
         return self.random.choice([_UNKNOWN_NODE, *others])
 
-    def _follow(self, *steps: Callable[[], bool]) -> bool:
+    def _follow_recipe(self, *steps: Callable[[], bool]) -> bool:
         """Take the steps of a recipe, two of them maybe swapped. Return whether all succeed."""
         order = list(steps)
-        if self._slips():
+        if self._makes_mistake():
             at = self.random.randrange(len(order) - 1)
             order.insert(at, order.pop(at + 1))
         results = [step() for step in order]
@@ -117,12 +117,12 @@ class Owner:
         """
         invariants = self._invariants
         content = Path(self.file).read_bytes()
-        if content not in self._copies:
-            self._copies.append(content)
+        if content not in self._file_versions:
+            self._file_versions.append(content)
 
-        configs = self._configs()
-        requests = len(invariants.requests)
-        changes = len(invariants.changes)
+        configs_before = self._configs()
+        requests_before = len(invariants.requests)
+        changes_before = len(invariants.changes)
         self._note("raftnow " + text)
         with self._guarding_data():
             error = self.host.run(function)
@@ -130,9 +130,10 @@ class Owner:
             self._note("  fails: " + error)
 
         if _REJECTED.search(error):
-            asked = set(invariants.requests[requests:])
-            invariants.permitted -= asked
-            if self._configs() != configs or asked.intersection(invariants.changes[changes:]):
+            requested = set(invariants.requests[requests_before:])
+            invariants.permitted -= requested
+            committed = requested.intersection(invariants.changes[changes_before:])
+            if self._configs() != configs_before or committed:
                 raise self._world.violation("rejected command", "it has an effect: " + error)
         return not error
 
@@ -146,14 +147,14 @@ class Owner:
         boards = {board.mac: board for board in self._house.boards}
         entries = [entry for entry in ClusterConfig.load(self.file).boards if entry.chip in boards]
         for board in boards.values():
-            board.files.put(_KEEPSAKE, b"")
+            board.files.put(_USER_FILE, b"")
         yield
         listed = {entry.chip for entry in ClusterConfig.load(self.file).boards}
         warning = " ".join(text for text in self.host.accepted if _DELETES_FILES in text)
         for entry in entries:
             if entry.chip not in listed:
                 raise self._world.violation("data loss", f"the cluster file loses {entry.label}")
-            if _KEEPSAKE not in boards[entry.chip].files.contents and entry.label not in warning:
+            if _USER_FILE not in boards[entry.chip].files.contents and entry.label not in warning:
                 raise self._world.violation("data loss", f"{entry.label} loses its files unasked")
 
     def _configs(self) -> list[dict]:
@@ -172,8 +173,8 @@ class Owner:
 
     def do_push_app(self, kinds: dict[str, str] = apps.GOOD) -> bool:
         name = self.random.choice(list(kinds))
-        self._versions += 1
-        app = pack(apps.modules(name, self._versions, self._house.features))
+        self._app_version += 1
+        app = pack(apps.modules(name, self._app_version, self._house.features))
         if name in apps.BAD:
             self._bad_apps.add(app.number)
 
@@ -200,13 +201,14 @@ class Owner:
         return self._is_rolled_back(APP, changes)
 
     def do_go_back(self) -> bool:
-        if not self._versions and self.random.random() < 0.7:
+        if not self._app_version and self.random.random() < 0.7:
             self.do_push_app()
         return self.command("app rollback", partial(app_commands.rollback, self.file))
 
     def _push_settings(self, what: str = "") -> bool:
         self._settings = None
-        if self.command("config push " + what, partial(config_commands.push, True, self.file)):
+        push = partial(config_commands.push, yes=True, cluster=self.file)
+        if self.command("config push " + what, push):
             self._settings = self._world.checks.metadata[SETTINGS]
         return self._settings is not None
 
@@ -231,9 +233,9 @@ class Owner:
         self._push_settings(f"({name} = {value} on node {entry.id})")
         with self._editing() as cluster:
             setattr(self._entry(cluster, board), name, None)
-        is_back = self._is_rolled_back(SETTINGS, changes)
-        self._settings = before if is_back else None
-        return is_back
+        is_rolled_back = self._is_rolled_back(SETTINGS, changes)
+        self._settings = before if is_rolled_back else None
+        return is_rolled_back
 
     # Boards
 
@@ -262,7 +264,7 @@ class Owner:
         is_on_battery = "battery" in self._house.features and self.random.random() < 0.3
         return self._house.has_space() and self._add(self.random.randrange(ROOMS), is_on_battery)
 
-    def _spare(self, count: int = 1, voters: bool = False) -> list[HouseNode]:
+    def _spare_nodes(self, count: int, voters: bool) -> list[HouseNode]:
         """Choose `count` nodes that the house can do without, or return [] if there are too few.
 
         One node that has healthy data and may vote is always kept. With `voters`, only voters are
@@ -290,14 +292,21 @@ class Owner:
             nodes = [node for node in nodes if node.durable.identity in members.voters]
         return self.random.sample(nodes, count) if len(nodes) >= count else []
 
+    def _spare_node(self, voters: bool = False) -> HouseNode | None:
+        """Like `_spare_nodes`, but return one node, or None."""
+        nodes = self._spare_nodes(1, voters)
+        return nodes[0] if nodes else None
+
     def do_demote(self) -> bool:
-        for node in self._spare(voters=True):
-            if self.random.random() < 0.5:
-                return self._flash(node.board, vote=False)
-            with self._editing() as cluster:
-                self._entry(cluster, node.board).vote = False
-            return self._push_settings(f"(vote = false on node {node.id})")
-        return False
+        node = self._spare_node(voters=True)
+        if node is None:
+            return False
+
+        if self.random.random() < 0.5:
+            return self._flash(node.board, vote=False)
+        with self._editing() as cluster:
+            self._entry(cluster, node.board).vote = False
+        return self._push_settings(f"(vote = false on node {node.id})")
 
     def _lose(self, nodes: list[HouseNode]) -> None:
         node_ids = [node.id for node in nodes]
@@ -313,11 +322,11 @@ class Owner:
             if not re.search(rf"(node|id) {node_id}\b", question):
                 self.host.confirm(question)
 
-        def remove(typed: int) -> bool:
-            function = partial(remove_node, self.file, str(typed), confirm)
-            return self.command(f"cluster remove {typed}", function)
+        def remove(typed_id: int) -> bool:
+            function = partial(remove_node, self.file, str(typed_id), confirm)
+            return self.command(f"cluster remove {typed_id}", function)
 
-        if self._slips():
+        if self._makes_mistake():
             remove(self._wrong_node(node_id))
         return remove(node_id)
 
@@ -326,48 +335,54 @@ class Owner:
             return self._recover()
         return bool(self._world.run_until_true(self._world.leader, _ELECTION_MS))
 
-    def _replacement(self, node: HouseNode) -> list[Callable[[], bool]]:
+    def _replacement_steps(self, node: HouseNode) -> list[Callable[[], bool]]:
         """Return the steps of the guide on replacing a board."""
         add = partial(self._add, node.board.room, node.board.is_on_battery)
         return [self._restore_quorum, partial(self._remove, node.id), add]
 
     def do_remove(self) -> bool:
-        for node in self._spare():
-            self._lose([node])
-            self._house.close_gaps()
-            return self._follow(self._restore_quorum, partial(self._remove, node.id))
-        return False
+        node = self._spare_node()
+        if node is None:
+            return False
+
+        self._lose([node])
+        self._house.close_gaps()
+        return self._follow_recipe(self._restore_quorum, partial(self._remove, node.id))
 
     def do_replace(self) -> bool:
-        for node in self._spare():
-            self._lose([node])
-            return self._follow(*self._replacement(node))
-        return False
+        node = self._spare_node()
+        if node is None:
+            return False
+
+        self._lose([node])
+        return self._follow_recipe(*self._replacement_steps(node))
 
     def do_erase(self) -> bool:
-        for node in self._spare():
-            self._note(f"the flash of node {node.id} is erased")
-            node.stop()
-            self._world.run(_SILENT_MS)
-            node.board.erase()
-            if not self._flash(node.board):
-                return False
-            return self._recover() if self._lacks_majority() else True
-        return False
+        node = self._spare_node()
+        if node is None:
+            return False
+
+        self._note(f"the flash of node {node.id} is erased")
+        node.stop()
+        self._world.run(_SILENT_MS)
+        node.board.erase()
+        if not self._flash(node.board):
+            return False
+        return self._recover() if self._lacks_majority() else True
 
     def do_use_old_file(self) -> bool:
         """Run a command with an outdated cluster file. Return True if the command rejects it."""
-        if len(self._copies) < 2:
+        if len(self._file_versions) < 2:
             change_file = self.random.choice((self.do_add, self.do_push_settings, self.do_rotate))
             change_file()
         old = self._old_file
-        old.write_bytes(self.random.choice(self._copies))
+        old.write_bytes(self.random.choice(self._file_versions))
         if self.random.random() < 0.7:
             is_accepted = self._flash(self.random.choice(self._house.boards), str(old))
         else:
             # If this push succeeds, a later one must be allowed to replace the settings of `old`.
             self.host.agreed.append(r"cluster\.toml .* has newer settings")
-            push = partial(config_commands.push, True, str(old))
+            push = partial(config_commands.push, yes=True, cluster=str(old))
             is_accepted = self.command("config push --cluster old.toml", push)
         if is_accepted:
             self._settings = None
@@ -381,9 +396,9 @@ class Owner:
     def _recover(self) -> bool:
         def recover() -> None:
             cluster = ClusterConfig.load(self.file)
-            found = recovery.examine(cluster)
-            with self.host.usb(self._world.nodes[found.seed[0]].board.mac) as board:
-                recovery.recover(cluster, self.file, found, board)
+            survey = recovery.examine(cluster)
+            with self.host.usb(self._world.nodes[survey.seed[0]].board.mac) as board:
+                recovery.recover(cluster, self.file, survey, board)
 
         # The guide tells the owner to power on all remaining boards first.
         self._house.await_calm()
@@ -393,7 +408,7 @@ class Owner:
     def do_recover(self) -> bool:
         """Break so many voters that no majority is left, and recover the cluster."""
         voters = self._world.checks.configuration.voters
-        lost = self._spare(len(voters) - len(voters) // 2, voters=True)
+        lost = self._spare_nodes((len(voters) + 1) // 2, voters=True)
         if not lost:
             return False
 
@@ -448,19 +463,21 @@ class Owner:
         return self._rotate(boards)
 
     def do_lock_out(self) -> bool:
-        for node in self._spare():
-            self._lose([node])
-            self._house.close_gaps()
-            steps = self.random.choice(([self._restore_quorum], self._replacement(node)))
-            return self._follow(*steps, self._lock_out) and self.do_push_app()
-        return False
+        node = self._spare_node()
+        if node is None:
+            return False
+
+        self._lose([node])
+        self._house.close_gaps()
+        steps = self.random.choice(([self._restore_quorum], self._replacement_steps(node)))
+        return self._follow_recipe(*steps, self._lock_out) and self.do_push_app()
 
     def _repair(self, node_id: int) -> bool:
-        def repair(typed: int) -> bool:
-            function = partial(cluster_commands.repair, str(typed), True, self.file)
-            return self.command(f"cluster repair {typed}", function)
+        def repair(typed_id: int) -> bool:
+            function = partial(cluster_commands.repair, str(typed_id), yes=True, cluster=self.file)
+            return self.command(f"cluster repair {typed_id}", function)
 
-        if self._slips():
+        if self._makes_mistake():
             repair(self._wrong_node(node_id))
         is_repaired = repair(node_id)
         if is_repaired:
@@ -478,8 +495,8 @@ class Owner:
         voters = world.checks.configuration.voters
         nodes = [node for node in self._house.nodes() if node.alive]
         nodes = [node for node in nodes if node.running.replica.is_current()]
-        can_tell = len(nodes) >= 3 and {node.raft.identity for node in nodes} >= set(voters)
-        if damaged or not can_tell or not world.checks.store.get(SERIAL):
+        is_detectable = len(nodes) >= 3 and {node.raft.identity for node in nodes} >= set(voters)
+        if damaged or not is_detectable or not world.checks.store.get(SERIAL):
             return False
 
         # Damage only a follower, because a leader could spread the damage in a snapshot before the
@@ -511,7 +528,7 @@ class Owner:
         goal = self.random.randrange(1, 100)
         self._world.propose(self.random.choice(self._house.nodes()).id, set_command("goal", goal))
         self._world.run(500)
-        return self.command("restore", partial(store_commands.restore, path, self.file, True))
+        return self.command("restore", partial(store_commands.restore, path, self.file, yes=True))
 
     def do_set_time(self) -> bool:
         set_time = partial(cluster_commands.set_time, self.file)

@@ -27,7 +27,7 @@ TRIES = 5  # maximum attempts for a write with an indeterminate result
 RETRY_PROBABILITY = 0.8  # the probability of each retry
 _ANY_NODE_PROBABILITY = 0.03  # the share of requests that may go to an unreachable node
 # New values are this far apart, so that additions do not turn one into another.
-_APART = 1 << 10
+_VALUE_STEP = 1 << 10
 _DELTA_MAX = 100
 
 
@@ -46,7 +46,7 @@ class Notes:
 
     def new_value(self) -> int:
         """Return a value that has never been written."""
-        self._value += _APART
+        self._value += _VALUE_STEP
         return self._value
 
     def changed(self, client: str, called_us: int, command: Command) -> None:
@@ -107,7 +107,7 @@ class SoakClient:
         self._nodes = nodes
         self._random = random
         self._notes = notes
-        self._asked = None  # the pending Command or Reading
+        self._pending = None  # the pending Command or Reading
         self._called_us = 0
         self.commits = 0
         self._tries = 0
@@ -115,28 +115,28 @@ class SoakClient:
 
     @property
     def idle(self) -> bool:
-        return self._asked is None
+        return self._pending is None
 
     def step(self) -> None:
         """Send a request if one is due, or record a response. Call this repeatedly."""
-        if self._asked is None:
+        if self._pending is None:
             if self.is_active and time.monotonic() >= self._next_s:
-                self._ask()
-        elif self._asked.finished and not self._retry():
+                self._send_request()
+        elif self._pending.finished and not self._retry():
             self.end()
             self._next_s = time.monotonic() + self._random.expovariate(1 / THINK_S)
 
     def end(self) -> None:
         """Record the pending request with its current result, even if it has not finished."""
-        if isinstance(self._asked, Reading):
-            self._notes.read(self.name, self._called_us, self._asked)
-        elif self._asked is not None:
-            self._notes.changed(self.name, self._called_us, self._asked)
-            if self._asked.state == DONE:
+        if isinstance(self._pending, Reading):
+            self._notes.read(self.name, self._called_us, self._pending)
+        elif self._pending is not None:
+            self._notes.changed(self.name, self._called_us, self._pending)
+            if self._pending.state == DONE:
                 self.commits += 1
-        self._asked = None
+        self._pending = None
 
-    def _node(self) -> int:
+    def _choose_node(self) -> int:
         """Pick a node that was recently reachable or, occasionally, any node."""
         nodes = self._link.client.nodes
         reachable = [
@@ -148,7 +148,7 @@ class SoakClient:
             reachable = self._nodes
         return self._random.choice(reachable)
 
-    def _ask(self) -> None:
+    def _send_request(self) -> None:
         random = self._random
         client = self._link.client
         kind = random.choices(("set", "add", "cas", "read"), weights=(30, 15, 20, 35))[0]
@@ -156,7 +156,7 @@ class SoakClient:
         self._tries = 1
         if kind == "read":
             level = random.choices((LINEARIZABLE, LEASE, STALE), weights=(40, 30, 30))[0]
-            self._asked = client.read(self._node(), clock_ms(), level)
+            self._pending = client.read(self._choose_node(), clock_ms(), level)
             return
 
         key = random.choice(KEYS)
@@ -166,17 +166,17 @@ class SoakClient:
             arguments = (random.randint(1, _DELTA_MAX),)
         else:
             arguments = (self._notes.seen.get(key), self._notes.new_value())
-        self._asked = client.ask(kind, self._node(), key, arguments, clock_ms())
+        self._pending = client.ask(kind, self._choose_node(), key, arguments, clock_ms())
 
     def _retry(self) -> bool:
         """Maybe retry an indeterminate write with the same sequence number. Return True if so."""
-        if not isinstance(self._asked, Command) or self._asked.state != STATE_INDETERMINATE:
+        if not isinstance(self._pending, Command) or self._pending.state != STATE_INDETERMINATE:
             return False
         if self._tries == TRIES or self._random.random() > RETRY_PROBABILITY:
             return False
         self._tries += 1
         try:
-            self._link.client.retry(self._asked, self._node(), clock_ms())
+            self._link.client.retry(self._pending, self._choose_node(), clock_ms())
         except ValueError:
             # The write cannot be retried, because its session already has newer writes.
             return False

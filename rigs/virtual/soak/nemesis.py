@@ -109,14 +109,16 @@ class Nemesis:
         leader = self._link.leader()
         if leader is not None and random.random() < 0.5:
             # This sort moves the leader to the front.
-            nodes.sort(key=leader.__ne__)
+            nodes.sort(key=lambda node: node != leader)
 
         count = random.randint(1, max(1, len(nodes) // 2))
-        some = tuple(nodes[:count])
+        victims = tuple(nodes[:count])
         others = tuple(nodes[count:])
+        # The amount is in ms for a pause or a time-out, and in percent for frame loss.
         amount = {"pause": random.randint(200, 2000), "mute": 50, "deafen": 50}.get(kind, 100)
-        groups = (some, others) if kind in ("partition", "cut") else (some,)
-        return Fault(kind, groups, amount, _FAULT_PHASE_S // 2 if kind in LASTING else None)
+        groups = (victims, others) if kind in ("partition", "cut") else (victims,)
+        seconds = _FAULT_PHASE_S // 2 if kind in LASTING else None
+        return Fault(kind, groups, amount, seconds)
 
     def heal(self) -> None:
         """Switch all boards on. Removed nodes rejoin by themselves, and other faults expire."""

@@ -130,12 +130,12 @@ class _Soak:
         self.leaders = {}  # term -> nodes that sent Append in that term
         self._nodes = demo.cluster.nodes
         self._voters = len(demo.cluster.first_voters)
-        self._open = lambda: links.enter_context(Link.to(demo.cluster, self._on_frame))
-        self._watch = self._open()
-        self._watch.wait_leader(SETTLE_S)
+        self._open_link = lambda: links.enter_context(Link.to(demo.cluster, self._on_frame))
+        self._control_link = self._open_link()
+        self._control_link.wait_leader(SETTLE_S)
         rng = Random(f"{seed}/nemesis")
-        self.nemesis = Nemesis(demo, self._watch, events, rng, on_progress)
-        self._links = [self._open() for _ in range(LINKS)]
+        self.nemesis = Nemesis(demo, self._control_link, events, rng, on_progress)
+        self._links = [self._open_link() for _ in range(LINKS)]
         self._clients = []
         for number, link in enumerate(self._links * CLIENTS_A_LINK, 1):
             rng = Random(f"{seed}/{number}")
@@ -147,7 +147,7 @@ class _Soak:
         while (next_s := self.nemesis.next_s) is not None:
             self._step_until(begin_s + next_s)
             if self.nemesis.is_healed:
-                self._count_series()
+                self._commit_marker()
                 # Delay the rest of the schedule by the time that this write has taken.
                 begin_s = time.monotonic() - next_s
             self.nemesis.step()
@@ -164,10 +164,10 @@ class _Soak:
         self._step_until(time.monotonic() + DRAIN_S, lambda: all(c.idle for c in self._clients))
         for client in self._clients:
             client.end()
-        for link in [self._watch, *self._links]:
+        for link in [self._control_link, *self._links]:
             link.close()
 
-    def _count_series(self) -> None:
+    def _commit_marker(self) -> None:
         """Increment the key "series" before a series of faults begins.
 
         No client overwrites this key, so any later read reveals a lost increment.
@@ -175,7 +175,7 @@ class _Soak:
         end_s = time.monotonic() + SETTLE_S
         while time.monotonic() < end_s:
             called_us = now_us()
-            command = self._watch.client.ask("add", None, "series", (1,), clock_ms())
+            command = self._control_link.client.ask("add", None, "series", (1,), clock_ms())
             while not command.finished:
                 self._step()
             self.notes.changed("nemesis", called_us, command)
@@ -187,7 +187,7 @@ class _Soak:
             self._step()
 
     def _step(self) -> None:
-        links = [self._watch, *self._links]
+        links = [self._control_link, *self._links]
         select.select(links, [], [], STEP_S)
         for link in links:
             link.poll()
@@ -205,54 +205,54 @@ class _Soak:
 
         All voters must be back, a write must commit, and all stores must be equal.
         """
-        wrong = [
+        failures = [
             f"nodes {sorted(leaders)} all led in term {term}"
             for term, leaders in self.leaders.items()
             if len(leaders) > 1
         ]
 
         # A new link has no state from before the cluster was healed.
-        self._watch = self._open()
+        self._control_link = self._open_link()
         end_s = time.monotonic() + SETTLE_S
-        for demand, failure in (
-            (self._all_vote, "not all nodes vote again"),
-            (self._write, "no write is committed"),
-            (self._equal, "the nodes have different stores"),
+        for condition, failure in (
+            (self._are_voters_back, "not all nodes vote again"),
+            (self._try_write, "no write is committed"),
+            (self._are_stores_equal, "the nodes have different stores"),
         ):
             try:
-                while not demand():
+                while not condition():
                     if time.monotonic() > end_s:
                         raise LinkError(failure)
             except LinkError as error:
-                wrong.append(f"{SETTLE_S} s after the last fault: {error}")
+                failures.append(f"{SETTLE_S} s after the last fault: {error}")
                 break
 
         resets = self.nemesis.resets()
         if resets:
-            wrong.append(
+            failures.append(
                 f"nodes have crashed and restarted {resets} times: read crash.log and console.log"
             )
-        return wrong
+        return failures
 
-    def _all_vote(self) -> bool:
-        reading = self._watch.read(self._watch.wait_leader(SETTLE_S), 5, part=MEMBERS)
+    def _are_voters_back(self) -> bool:
+        reading = self._control_link.read(self._control_link.wait_leader(SETTLE_S), 5, part=MEMBERS)
         roles = [role for _, _, role, _ in reading.values_as(tuple) or ()]
         return roles.count(VOTER) == self._voters
 
-    def _write(self) -> bool:
+    def _try_write(self) -> bool:
         called_us = now_us()
         value = self.notes.new_value()
-        command = self._watch.set(None, 0, value, 15)
+        command = self._control_link.set(None, 0, value, 15)
         self.notes.changed("final", called_us, command)
         return command.state == DONE
 
-    def _equal(self) -> bool:
+    def _are_stores_equal(self) -> bool:
         """Return whether the reads of every level through every node all agree."""
         stores = []
         for node in self._nodes:
             for level in (LINEARIZABLE, LEASE, STALE):
                 called_us = now_us()
-                reading = self._watch.read(node, 5, level)
+                reading = self._control_link.read(node, 5, level)
                 self.notes.read("final", called_us, reading)
                 stores.append(reading.values)
         return None not in stores and all(values == stores[0] for values in stores)
