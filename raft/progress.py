@@ -276,11 +276,13 @@ def majority_has(raft: "Raft", field: str, threshold: int) -> bool:
         field: The name of an integer attribute of `Progress`.
         threshold: The exclusive threshold.
     """
-    count = 0
+    missing = raft.configuration.majority
     # A loop directly over the voters needs an iterator. MicroPython would then allocate this
     # function's stack frame on the heap, which triples the time of a call.
     for position in range(len(raft.configuration.voters)):
         peer = raft.configuration.voters[position]
         if peer == raft.identity or getattr(raft.followers[peer], field) > threshold:
-            count += 1
-    return count >= raft.configuration.majority
+            missing -= 1
+            if missing <= 0:
+                return True
+    return False

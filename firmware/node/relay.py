@@ -260,7 +260,7 @@ class StuckElection:
         """Return True if this node is to relay unasked for the next HOLD_BEATS heartbeats.
 
         No node can tell whether it is the missing link. So in a small cluster, all nodes relay. In
-        a larger cluster, one or two are chosen at random: more would overload the channel.
+        a larger cluster, a few are chosen at random, because all would overload the channel.
         """
         configuration = self._raft.configuration
         node_count = len(configuration.voters + configuration.learners)
