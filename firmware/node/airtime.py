@@ -50,8 +50,9 @@ class Airtime:
         passed_ms = min(now_ms - self._refilled_ms, 2 * _DEPTH_MS)
         self._refilled_ms = now_ms
         credit_us = self._credit_us + passed_ms * self._us_per_ms
-        # Cap the debt too, so that the node may send again within a second.
-        self._credit_us = max(-self._capacity_us, min(self._capacity_us, credit_us))
-        if self._credit_us >= 0:
+        if credit_us >= 0:
+            self._credit_us = min(credit_us, self._capacity_us)
             return 0
+        # Cap the debt too, so that the node may send again within a second.
+        self._credit_us = max(credit_us, -self._capacity_us)
         return -self._credit_us // self._us_per_ms + 1
