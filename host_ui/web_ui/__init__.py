@@ -5,6 +5,7 @@
     index.html, page.css   markup and styles; the colours are in palette.css, which is generated
     page.js                entry point: renders view states and sends commands
     topology.js            the topology view, which renders a host_ui.model.scene.Scene
+    card.js                a node's card in the topology view, with its lamps and buttons
     wall.js                a dashboard of switches and numbers for a wall-mounted tablet
     apps.js                the in-browser demo's examples and app output
     editor.js              its code editor, CodeMirror

@@ -5,7 +5,7 @@
 
 import { compile } from "./compile.js";
 import { Editor } from "./editor.js";
-import { packed, unpacked } from "./links.js";
+import { encodeForUrl, decodeFromUrl } from "./links.js";
 import { $, append, make, set } from "./dom.js";
 
 const LINES_MAX = 200;
@@ -22,7 +22,7 @@ export class Apps {
     this.failure = ""; // a sentence about the nodes on which that app has failed
     this.buttons = new Map();
     this.editor = new Editor($("editor"), () => this.saveDraft(), () => this.run());
-    for (const example of examples) this.offer(example, () => this.run());
+    for (const example of examples) this.addToMenu(example, () => this.run());
     $("run").onclick = () => this.run();
     $("restore").onclick = () => this.editor.replace(this.example.source);
     $("share").onclick = () => this.share();
@@ -30,7 +30,7 @@ export class Apps {
   }
 
   /** Add a button that opens `example`, and then calls `onOpen`. */
-  offer(example, onOpen) {
+  addToMenu(example, onOpen) {
     const button = make("button", { textContent: example.title });
     button.onclick = () => {
       this.open(example);
@@ -41,11 +41,11 @@ export class Apps {
   }
 
   /** Show the app that a link contains, without running it. */
-  async openLink(letters) {
-    const source = await unpacked(letters);
+  async openLink(encoded) {
+    const source = await decodeFromUrl(encoded);
     const hint = "The nodes have the link's app.";
-    const example = { name: letters, title: "From the link", hint, source, isUntrusted: true };
-    this.offer(example);
+    const example = { name: encoded, title: "From the link", hint, source, isUntrusted: true };
+    this.addToMenu(example);
     this.open(example);
   }
 
@@ -75,12 +75,19 @@ export class Apps {
       // The simulated nodes run CPython, which accepts more than a board does.
       const [mpy, output] = await compile("app.py", source, ["-O0", "-s", "app.py"]);
       if (!mpy) {
-        const line = output.match(/, line \d+/)?.[0] ?? "";
-        $("printed").replaceChildren();
-        return this.print([`app.py${line}: ${output.trim().split("\n").pop()}`], source);
+        this.showCompileError(output, source);
+        return;
       }
     }
     this.start(example, source);
+  }
+
+  /** Replace the app's output by the error in the compiler's `traceback`. */
+  showCompileError(traceback, source) {
+    const position = traceback.match(/, line \d+/)?.[0] ?? "";
+    const message = traceback.trim().split("\n").at(-1);
+    $("printed").replaceChildren();
+    this.print([`app.py${position}: ${message}`], source);
   }
 
   start(example, source) {
@@ -102,15 +109,20 @@ export class Apps {
   print(lines, source) {
     const rows = lines.map((line) => make("div", { textContent: line, className: FAILURE.test(line) ? "bad" : "" }));
     append($("printed"), rows, LINES_MAX);
-    const [, number, message] = lines.findLast((line) => FAILURE.test(line))?.match(FAILURE) ?? [];
-    if (number && source === this.editor.text) this.editor.markFailure(Number(number), message);
+
+    const lastError = lines.findLast((line) => FAILURE.test(line));
+    // After an edit, the error's line number may no longer be right.
+    if (lastError && source === this.editor.text) {
+      const [, lineNumber, message] = lastError.match(FAILURE);
+      this.editor.markFailure(Number(lineNumber), message);
+    }
   }
 
   showStatus() {
     const { example, running } = this;
-    for (const [one, button] of this.buttons) {
-      button.ariaPressed = String(one === example);
-      button.classList.toggle("edited", draftOf(one) !== null);
+    for (const [listedExample, button] of this.buttons) {
+      button.ariaPressed = String(listedExample === example);
+      button.classList.toggle("edited", draftOf(listedExample) !== null);
     }
     const isRunning = this.editor.text === running?.source;
     $("restore").hidden = draftOf(example) === null;
@@ -128,7 +140,7 @@ export class Apps {
   }
 
   async share() {
-    const link = new URL(`#app=${await packed(this.editor.text)}`, location);
+    const link = new URL(`#app=${await encodeForUrl(this.editor.text)}`, location);
     try {
       await navigator.clipboard.writeText(link);
     } catch {

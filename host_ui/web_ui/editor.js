@@ -13,7 +13,10 @@ const setFailure = StateEffect.define();
 /** The mark on the failing line. It moves with its line while the user edits. */
 const failure = StateField.define({
   create: () => Decoration.none,
-  update: (marks, { changes, effects }) => effects.find((one) => one.is(setFailure))?.value ?? marks.map(changes),
+  update(marks, { changes, effects }) {
+    const replacement = effects.find((effect) => effect.is(setFailure));
+    return replacement ? replacement.value : marks.map(changes);
+  },
   provide: (field) => EditorView.decorations.from(field),
 });
 
@@ -38,7 +41,9 @@ export class Editor {
       keymap.of([{ key: "Mod-Enter", run }, ...defaultKeymap, ...historyKeymap, indentWithTab]),
       failure,
       EditorView.contentAttributes.of({ "aria-label": "The app. To leave the editor, press Escape, then Tab" }),
-      EditorView.updateListener.of(({ docChanged }) => docChanged && onEdit()),
+      EditorView.updateListener.of(({ docChanged }) => {
+        if (docChanged) onEdit();
+      }),
     ];
     this.view = new EditorView({ parent });
   }

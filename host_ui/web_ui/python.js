@@ -4,44 +4,66 @@ import { cbc, ecb } from "./noble/aes.js";
 import { loadPyodide } from "./pyodide/pyodide.mjs";
 
 const NO_PADDING = { disablePadding: true };
-const beside = (name) => new URL(name, import.meta.url).href;
+// {suffix: content type} of the large files. They are stored gzipped, because few servers would compress them.
+const PACKED_TYPES = { wasm: "application/wasm", mjs: "text/javascript" };
+const urlOf = (name) => new URL(name, import.meta.url).href;
 
 /** Load Pyodide and the modules in `archive`, calling `onProgress(bytes loaded)`. Rejects if a download fails. */
-export async function begin(archive, onProgress) {
-  const get = self.fetch;
+export async function loadPython(archive, onProgress) {
+  // Pyodide downloads its files with the global `fetch`, so that function is replaced while it loads.
+  const nativeFetch = self.fetch;
+  self.fetch = makeUnpackingFetch(nativeFetch, onProgress);
   try {
-    return await load(archive, onProgress, get);
+    return await load(archive);
   } finally {
-    self.fetch = get;
+    self.fetch = nativeFetch;
   }
 }
 
-async function load(archive, onProgress, get) {
-  let loaded = 0;
-  // The large files are stored gzipped, because few servers compress them.
-  self.fetch = async (address) => {
-    const type = { wasm: "application/wasm", mjs: "text/javascript" }[String(address).split(".").pop()];
-    const response = await get(type ? `${address}.packed` : address);
+/** Return a `fetch` that unpacks the files of PACKED_TYPES, and reports the total bytes to `onProgress`. */
+function makeUnpackingFetch(nativeFetch, onProgress) {
+  let loadedBytes = 0;
+
+  function countChunk(chunk, controller) {
+    loadedBytes += chunk.length;
+    onProgress(loadedBytes);
+    controller.enqueue(chunk);
+  }
+
+  return async (address) => {
+    const suffix = String(address).split(".").pop();
+    const isPacked = suffix in PACKED_TYPES;
+    const response = await nativeFetch(isPacked ? `${address}.packed` : address);
     if (!response.ok) throw new Error(`${address}: ${response.status} ${response.statusText}`);
-    const count = new TransformStream({
-      transform(chunk, out) {
-        loaded += chunk.length;
-        onProgress(loaded);
-        out.enqueue(chunk);
-      },
-    });
-    const body = response.body.pipeThrough(count);
-    if (!type) return new Response(body);
-    return new Response(body.pipeThrough(new DecompressionStream("gzip")), { headers: { "Content-Type": type } });
+
+    const body = response.body.pipeThrough(new TransformStream({ transform: countChunk }));
+    if (!isPacked) return new Response(body);
+    const unpacked = body.pipeThrough(new DecompressionStream("gzip"));
+    return new Response(unpacked, { headers: { "Content-Type": PACKED_TYPES[suffix] } });
   };
-  const download = async (name) => (await fetch(name)).arrayBuffer();
-  const [inside, source] = await Promise.all([beside("pyodide/pyodide.asm.mjs"), archive].map(download));
-  const { default: createPyodideModule } = await import(URL.createObjectURL(new Blob([inside], { type: "text/javascript" })));
+}
+
+async function download(address) {
+  const response = await fetch(address);
+  return response.arrayBuffer();
+}
+
+/** Run AES on `data`: in CBC mode if there is an `iv`, otherwise in ECB. `direction` is "encrypt" or "decrypt". */
+function runAes(direction, key, iv, data) {
+  const cipher = iv ? cbc(key, iv, NO_PADDING) : ecb(key, NO_PADDING);
+  return cipher[direction](data);
+}
+
+async function load(archive) {
+  const [runtime, modules] = await Promise.all([download(urlOf("pyodide/pyodide.asm.mjs")), download(archive)]);
+
+  // `import` cannot unpack a file, so it gets Pyodide's runtime from memory.
+  const runtimeUrl = URL.createObjectURL(new Blob([runtime], { type: "text/javascript" }));
+  const { default: createPyodideModule } = await import(runtimeUrl);
   const python = await loadPyodide({ createPyodideModule });
-  python.registerJsModule("noble_aes", {
-    turn: (direction, key, iv, data) => (iv ? cbc(key, iv, NO_PADDING) : ecb(key, NO_PADDING))[direction](data),
-  });
-  python.unpackArchive(source, "zip");
+
+  python.registerJsModule("noble_aes", { turn: runAes });
+  python.unpackArchive(modules, "zip");
   python.runPython(`
 import sys
 sys.path.insert(0, "")

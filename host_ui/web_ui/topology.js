@@ -1,319 +1,401 @@
 // The topology view, which renders a host_ui.model.scene.Scene as the desktop viewer does. Each node is a card
-// that holds all its labels and controls, so that frames have the space between the cards to themselves.
+// (card.js) that holds all its labels and controls, so that the space between the cards is free for marks.
+// A mark is the symbol of a radio frame, and travels from the sender's card to the receiver's.
+//
+// All lengths are in px. A "box" is a rectangle {x, y, width, height} whose x and y are its centre.
 
-import { $, make, renew, set, shade } from "./dom.js";
+import { Card } from "./card.js";
+import { $, make, rebuildIfChanged } from "./dom.js";
 
-const SMALL = 5.4; // px: the radius of a mark among heartbeats at full speed
-const LARGE = 9;
-const TITLE_EMS = 16; // the width of a group's title, with its margins
-const APART = 24; // px: the space between two cards, and the margin of the view
+const CARD_GAP = 24; // the space between two cards, and the largest margin of the view
 const ZOOM_AT_PX = 560; // In a larger view, the cards are magnified.
 const STRETCH = 1.4; // the greatest ratio of a ring's width to its height
-const SVG = "http://www.w3.org/2000/svg";
-const still = matchMedia("(prefers-reduced-motion: reduce)");
+const CLIENT_SIZE = { width: 74, height: 28 };
+// The client is slightly below the middle of the ring, at this share of the ring's height.
+const CLIENT_Y_SHARE = 0.54;
+const TITLE_EMS = 16; // the width of a group's title, with its margins
+const TITLE_HEIGHT = 28;
+const TITLE_GAP = 20; // the distance from a title's baseline to the top of its ring
 
-function draw(name, facts, ...inside) {
-  const element = document.createElementNS(SVG, name);
-  for (const [key, value] of Object.entries(facts)) element.setAttribute(key, value);
-  element.append(...inside);
-  return element;
-}
+const MARK_RADIUS = 9;
+// With Details on, heartbeats crowd the view, so marks are smaller.
+const SMALL_MARK_RADIUS = 5.4;
+const MARK_CLEARANCE = 18; // A mark starts and ends this far outside a card.
+// Marks are offset sideways by this much, so that marks in opposite directions do not overlap.
+const MARK_OFFSET = 6;
+const MARKS_MAX = 150; // While more marks than this are in flight, new marks are dropped.
+const FADE_FROM = 0.75; // A mark begins to fade after this share of its flight.
+// The mark of a broadcast travels only this share of its path, because nobody knows who receives the frame.
+const BROADCAST_SHARE = 0.85;
 
-/** Create the symbol for a host_ui.model.style.Sign. */
-function mark([colour, corners, isHollow]) {
-  const style = isHollow ? `fill: none; stroke: ${colour}; stroke-width: .45` : `fill: ${colour}`;
-  return draw(corners.length ? "polygon" : "circle", { points: corners.join(" "), r: 0.8, class: "mark", style });
-}
+const SVG_NAMESPACE = "http://www.w3.org/2000/svg";
+const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
 
-/** Create a mark of radius `reach` that travels at `angle`, with host_ui.model.style.ARROW and a caption. */
-function traveller(sign, arrow, angle, reach, caption = "") {
-  const lines = arrow.map((points) => draw("polyline", { points: points.join(" ") }));
-  const pointer = draw("g", { class: "arrow", transform: `rotate(${(angle * 180) / Math.PI})` }, ...lines);
-  const x = -Math.sin(angle) * 2 * reach;
-  const y = Math.cos(angle) * 2 * reach;
-  const text = draw("text", { x, y, class: "caption", style: `text-anchor: ${x < 0 ? "end" : "start"}` }, caption);
-  return draw("g", { class: "traveller" }, draw("g", { transform: `scale(${reach})` }, pointer, mark(sign)), text);
-}
-
-/** Draws into `root`. `sendCommand` sends a command to the backend. A click on a node calls `choose(id)`. */
+/** Draws into `root`. `sendCommand` sends a command to the backend. A click on a node calls `onSelect(id)`. */
 export class TopologyView {
-  constructor(root, sendCommand, choose) {
-    Object.assign(this, { root, sendCommand, choose, nodes: new Map(), boxes: new Map(), flying: 0 });
-    this.ground = draw("svg", {}); // links, walls and the titles of groups
-    this.air = draw("svg", { "aria-hidden": true });
+  constructor(root, sendCommand, onSelect) {
+    this.root = root;
+    this.sendCommand = sendCommand;
+    this.onSelect = onSelect;
+    this.cards = new Map(); // node id: its Card
+    this.boxes = new Map(); // id of a node or of the client: its box
+    this.firstClientId = null; // null until a client has written something
+    this.layoutInputs = ""; // everything on which the present layout depends, as JSON
+    this.marksInFlight = 0;
+
+    this.background = makeSvg("svg", {}); // links, and the titles and walls of groups
+    this.markLayer = makeSvg("svg", { "aria-hidden": true });
     this.client = make("div", { className: "client", hidden: true }, "client");
-    root.append(this.ground, this.air, this.client);
+    root.append(this.background, this.markLayer, this.client);
   }
 
-  /** Draw the nodes of `viewState`. `chosen` is the id of the selected node. */
-  show(viewState, chosen) {
-    const { nodes, groups, marks, signs, arrow, hop_ms, time, lesson } = viewState;
-    const symbol = (sign) => draw("svg", { viewBox: "-1.5 -1.5 3 3" }, mark(sign));
-    renew($("legend"), signs, () => Object.entries(signs).map(([name, sign]) => make("span", {}, symbol(sign), name)));
-
-    for (const [id, node] of this.nodes) {
-      if (nodes.some((seen) => seen.node_id === id)) continue;
-      node.root.remove();
-      this.nodes.delete(id);
-    }
-    for (const seen of nodes) this.node(seen.node_id).show(seen, seen.node_id === chosen);
+  /** Draw `viewState`. `selectedId` is the id of the selected node, or null. */
+  show(viewState, selectedId) {
+    showLegend(viewState.signs);
+    this.showCards(viewState.nodes, selectedId);
     this.arrange(viewState);
+    this.launchMarks(viewState);
+    this.placeLessonMarks(viewState);
+  }
 
-    const alive = nodes.filter((seen) => seen.style !== "gone").map((seen) => seen.node_id);
-    const listeners = (id) => alive.filter((other) => groups.every((group) => group.includes(id) === group.includes(other)));
-    const paths = (from, to) =>
-      (to === null ? listeners(from) : [to]).map((id) => this.path(from, id, to === null)).filter(Boolean);
-    const hasDetails = document.body.classList.contains("details");
-    const speed = Math.min(1, time.speed);
-    for (const [name, from, to, caption, delayMs] of marks) {
-      if (!hasDetails && delayMs === null) continue;
-      for (const path of paths(from, to)) {
-        if (hasDetails) this.fly(traveller(signs[name], arrow, path.angle, SMALL), path, hop_ms / speed, 0);
-        else this.fly(traveller(signs[name], arrow, path.angle, LARGE, caption), path, hop_ms / speed, delayMs / speed);
+  // Cards.
+
+  showCards(nodes, selectedId) {
+    const ids = nodes.map((node) => node.node_id);
+    for (const [id, card] of this.cards) {
+      if (!ids.includes(id)) {
+        card.root.remove();
+        this.cards.delete(id);
       }
     }
 
-    // In a lesson, the view state gives each frame's position, so nothing is animated here.
-    for (const old of this.air.querySelectorAll(lesson ? ".traveller" : ".placed")) old.remove();
-    for (const [name, from, to, share] of lesson?.in_flight ?? []) {
-      for (const path of paths(from, to)) {
-        const element = this.air.appendChild(traveller(signs[name], arrow, path.angle, LARGE));
-        element.classList.add("placed");
-        element.style.transform = path.at(share);
-      }
+    for (const node of nodes) {
+      const id = node.node_id;
+      if (!this.cards.has(id)) this.addCard(id);
+      this.cards.get(id).show(node, id === selectedId);
     }
   }
 
-  node(id) {
-    if (!this.nodes.has(id)) {
-      this.nodes.set(id, new NodeView(id, this.sendCommand, this.choose));
-      // Keep the elements sorted by id, which is the tab order.
-      const next = [...this.nodes.keys()].filter((other) => other > id).sort((a, b) => a - b)[0];
-      this.root.insertBefore(this.nodes.get(id).root, next ? this.nodes.get(next).root : null);
+  addCard(id) {
+    const card = new Card(id, this.sendCommand, this.onSelect);
+    this.cards.set(id, card);
+
+    // The elements stay sorted by id, so that the Tab key visits the nodes in that order.
+    const higherIds = [...this.cards.keys()].filter((otherId) => otherId > id);
+    if (higherIds.length) {
+      const nextCard = this.cards.get(Math.min(...higherIds));
+      nextCard.root.before(card.root);
+    } else {
+      this.root.append(card.root);
     }
-    return this.nodes.get(id);
   }
+
+  // Layout.
 
   /** Put the cards in their places, as large as they can be without touching. */
   arrange({ nodes, titles, links, client }) {
-    const { clientWidth: width, clientHeight: height } = this.root;
-    const sizes = nodes.map((seen) => this.node(seen.node_id).size());
-    const known = JSON.stringify([width, height, sizes, nodes.map((seen) => seen.place), titles, links, client]);
-    if (known === this.known || !width) return;
-    this.known = known;
+    const view = { width: this.root.clientWidth, height: this.root.clientHeight };
+    const sizes = nodes.map((node) => this.cards.get(node.node_id).size());
+    const places = nodes.map((node) => node.place);
 
-    const [wide, high] = [0, 1].map((axis) => Math.max(1, ...sizes.map((size) => size[axis])));
-    const column = width / Math.max(1, titles.length);
-    const margin = Math.min(APART, width / 40);
-    const top = margin + (titles.length ? 28 : 0);
-    const down = height - top - margin;
-    const across = Math.min(column - 2 * margin, STRETCH * down);
+    const inputs = JSON.stringify([view, sizes, places, titles, links, client]);
+    const isHidden = view.width === 0;
+    if (isHidden || inputs === this.layoutInputs) return;
+    this.layoutInputs = inputs;
 
-    let zoom = Math.min(Math.max(1, Math.min(width, height) / ZOOM_AT_PX), across / wide, down / high);
-    for (const { place: one } of nodes) {
-      for (const { place: other } of nodes.filter(({ place }) => place !== one && place[0] === one[0])) {
-        const x = Math.abs(one[1] - other[1]);
-        const y = Math.abs(one[2] - other[2]);
-        zoom = Math.min(zoom, Math.max((x * across) / (wide * (1 + x) + APART), (y * down) / (high * (1 + y) + APART)));
-      }
+    const layout = new Layout(view, sizes, places, titles.length);
+    this.root.style.setProperty("--zoom", layout.zoom);
+    this.boxes.clear();
+    for (const [index, node] of nodes.entries()) {
+      const card = this.cards.get(node.node_id);
+      this.place(node.node_id, card.root, layout.cardBox(node.place, sizes[index]));
     }
 
-    this.root.style.setProperty("--zoom", zoom);
-    this.boxes = new Map(); // id: [x and y of the centre, width, height]
-    const put = (id, element, x, y, size) => {
-      this.boxes.set(id, [x, y, size[0] * zoom, size[1] * zoom]);
-      element.style.translate = `${x}px ${y}px`;
-    };
-    nodes.forEach(({ node_id, place: [group, x, y] }, at) => {
-      const middle = [(group + 0.5) * column + (x - 0.5) * (across - zoom * wide), top + down / 2 + (y - 0.5) * (down - zoom * high)];
-      put(node_id, this.node(node_id).root, ...middle, sizes[at]);
-    });
-
-    const middle = [width / 2, top + 0.54 * down];
-    const covers = ([x, y, w, h]) => Math.abs(x - middle[0]) < w / 2 + 37 * zoom && Math.abs(y - middle[1]) < h / 2 + 14 * zoom;
-    this.clientId = client;
-    this.client.hidden = !client || [...this.boxes.values()].some(covers);
-    if (!this.client.hidden) put(client, this.client, ...middle, [74, 28]);
-
-    const line = ([x1, y1], [x2, y2], kind = "") => draw("line", { x1, y1, x2, y2, class: kind });
-    const style = `font-size: min(1em, ${column / TITLE_EMS}px)`;
-    this.ground.replaceChildren(
-      ...links.map(([one, other]) => line(this.boxes.get(one), this.boxes.get(other))),
-      ...titles.map((title, at) => draw("text", { x: (at + 0.5) * column, y: top - 20, style }, title)),
-      ...titles.slice(1).map((_, at) => line([(at + 1) * column, margin], [(at + 1) * column, height - margin], "wall")),
-    );
+    this.firstClientId = client;
+    this.placeClient(layout.clientBox());
+    this.drawBackground(layout, links, titles);
   }
 
-  /** Return a frame's way, or null if there is none: its `angle`, and `at`, which turns a share of the way (0 to 1)
-   * into its mark's transform. A broadcast ends before it arrives, because its receivers are unknown. */
-  path(from, to, isForAll) {
-    const [start, end] = [from, to].map((id) => this.boxes.get(Math.min(id, this.clientId ?? id)));
-    if (!start || !end || start === end) return null;
-    const dx = end[0] - start[0];
-    const dy = end[1] - start[1];
-    const inside = ([, , wide, high]) => 0.5 / Math.max(Math.abs(dx) / (wide + 36), Math.abs(dy) / (high + 36), 1);
-    // Marks are offset sideways, so that those in opposite directions do not overlap.
-    const aside = 6 / Math.hypot(dx, dy);
-    const at = (done) => {
-      const flown = (still.matches ? 0.5 : done) * (isForAll ? 0.85 : 1);
-      const share = inside(start) + flown * (1 - inside(end) - inside(start));
-      return `translate(${start[0] + dx * share - dy * aside}px, ${start[1] + dy * share + dx * aside}px)`;
-    };
-    return { at, angle: Math.atan2(dy, dx) };
+  place(id, element, box) {
+    this.boxes.set(id, box);
+    element.style.translate = `${box.x}px ${box.y}px`;
   }
 
-  /** Animate `element` along `path`. The times are in ms. */
-  fly(element, path, duration, delay) {
-    if (this.flying > 150 || document.hidden) return;
+  /** Show the client in `box`, unless there is no client or a card is in the way. */
+  placeClient(box) {
+    const isCovered = [...this.boxes.values()].some((cardBox) => overlaps(cardBox, box));
+    this.client.hidden = !this.firstClientId || isCovered;
+    if (!this.client.hidden) this.place(this.firstClientId, this.client, box);
+  }
+
+  /** Draw the links between the nodes and, during a partition, the groups' titles and the walls between them. */
+  drawBackground({ view, margin, columnWidth, ringTop }, links, titles) {
+    const elements = links.map(([from, to]) => makeLine(this.boxes.get(from), this.boxes.get(to)));
+
+    const style = `font-size: min(1em, ${columnWidth / TITLE_EMS}px)`;
+    for (const [group, title] of titles.entries()) {
+      const x = (group + 0.5) * columnWidth;
+      elements.push(makeSvg("text", { x, y: ringTop - TITLE_GAP, style }, title));
+    }
+
+    for (let group = 1; group < titles.length; group++) {
+      const x = group * columnWidth;
+      elements.push(makeLine({ x, y: margin }, { x, y: view.height - margin }, "wall"));
+    }
+    this.background.replaceChildren(...elements);
+  }
+
+  // Marks.
+
+  /** Start the animation of the marks that are new in `viewState`. */
+  launchMarks(viewState) {
+    const { marks, signs, arrow, hop_ms, time } = viewState;
+    const hasDetails = document.body.classList.contains("details");
+    // Slow motion slows the marks down, but fast playback does not speed them up.
+    const speed = Math.min(1, time.speed);
+    const durationMs = hop_ms / speed;
+
+    for (const [signName, from, to, caption, delayMs] of marks) {
+      // The presenter gives a delay only to the marks that a view without details should show.
+      if (!hasDetails && delayMs === null) continue;
+
+      for (const path of this.pathsOf(from, to, viewState)) {
+        if (hasDetails) {
+          const mark = makeMark(signs[signName], arrow, path.angle, SMALL_MARK_RADIUS);
+          this.animate(mark, path, { duration: durationMs });
+        } else {
+          const mark = makeMark(signs[signName], arrow, path.angle, MARK_RADIUS, caption);
+          this.animate(mark, path, { duration: durationMs, delay: delayMs / speed });
+        }
+      }
+    }
+  }
+
+  /** Draw the marks of a lesson. They are not animated here, because each view state gives their positions. */
+  placeLessonMarks(viewState) {
+    const { lesson, signs, arrow } = viewState;
+    // In a lesson, all earlier marks are removed. Otherwise, only the marks that a lesson has left behind are.
+    const oldMarks = this.markLayer.querySelectorAll(lesson ? ".traveller" : ".placed");
+    for (const mark of oldMarks) mark.remove();
+    if (!lesson) return;
+
+    for (const [signName, from, to, progress] of lesson.in_flight) {
+      for (const path of this.pathsOf(from, to, viewState)) {
+        const mark = makeMark(signs[signName], arrow, path.angle, MARK_RADIUS);
+        mark.classList.add("placed");
+        mark.style.transform = path.transformAt(progress);
+        this.markLayer.append(mark);
+      }
+    }
+  }
+
+  /** Return a Path to each visible receiver of a frame. `from` and `to` are ids; `to` is null for a broadcast. */
+  pathsOf(from, to, viewState) {
+    const start = this.boxOf(from);
+    if (!start) return [];
+
+    const isBroadcast = to === null;
+    const receivers = isBroadcast ? reachableFrom(from, viewState) : [to];
+    const paths = [];
+    for (const receiver of receivers) {
+      const end = this.boxOf(receiver);
+      if (end && end !== start) paths.push(new Path(start, end, isBroadcast));
+    }
+    return paths;
+  }
+
+  /** Return the box of a node or client, or undefined if it is not shown. All clients share one box. */
+  boxOf(id) {
+    const isClient = this.firstClientId !== null && id >= this.firstClientId;
+    return this.boxes.get(isClient ? this.firstClientId : id);
+  }
+
+  /** Move `mark` along `path`, and then remove it. `timing` is {duration, delay}, in ms. */
+  animate(mark, path, timing) {
+    if (this.marksInFlight > MARKS_MAX || document.hidden) return;
+
     // The mark is invisible until its delay has passed.
-    element.style.opacity = 0;
-    this.air.append(element);
-    this.flying += 1;
-    const steps = [{ transform: path.at(0), opacity: 1 }, { opacity: 1, offset: 0.75 }, { transform: path.at(1), opacity: 0 }];
-    const flight = element.animate(steps, { duration, delay });
-    flight.onfinish = flight.oncancel = () => {
-      this.flying -= 1;
-      element.remove();
+    mark.style.opacity = 0;
+    this.markLayer.append(mark);
+    this.marksInFlight += 1;
+
+    const keyframes = [
+      { opacity: 1, transform: path.transformAt(0) },
+      { opacity: 1, offset: FADE_FROM },
+      { opacity: 0, transform: path.transformAt(1) },
+    ];
+    const removeMark = () => {
+      this.marksInFlight -= 1;
+      mark.remove();
     };
+    const animation = mark.animate(keyframes, timing);
+    animation.onfinish = removeMark;
+    animation.oncancel = removeMark;
   }
 }
 
-class NodeView {
-  constructor(id, sendCommand, choose) {
-    Object.assign(this, { id, sendCommand, parts: new Map() });
-    this.sign = make("i");
-    this.name = make("span");
-    this.title = make("button", { className: "title" }, this.sign, this.name);
-    this.power = make("button", { className: "power", role: "switch" });
-    this.power.onclick = () => sendCommand("fault", `${this.power.ariaChecked === "true" ? "kill" : "start"} ${id}`);
-    this.lines = make("div", { className: "lines" });
-    this.timer = make("progress", { ariaHidden: "true" });
-    this.row = make("div", { className: "parts" });
-    this.root = make("div", {}, make("div", { className: "head" }, this.title, this.power), this.lines, this.timer, this.row);
-    this.root.onclick = ({ target }) => target.closest(".power, .parts figure") || choose(id);
+/** Return the ids of the running nodes that no partition separates from `sender`. */
+function reachableFrom(sender, { nodes, groups }) {
+  const running = nodes.filter((node) => node.style !== "gone");
+  const isOnSameSide = (id) => groups.every((group) => group.includes(sender) === group.includes(id));
+  return running.map((node) => node.node_id).filter(isOnSameSide);
+}
+
+// Geometry.
+
+/** The geometry of the view. Each group of a partition has a column, in which its cards form a ring.
+ *
+ * `view` and each of `cardSizes` is a {width, height}. `places` has the `SceneNode.place` of each node.
+ * Without a partition, `groupCount` is 0, and all cards form one ring. */
+class Layout {
+  constructor(view, cardSizes, places, groupCount) {
+    this.view = view;
+    this.margin = Math.min(CARD_GAP, view.width / 40);
+    this.columnWidth = view.width / Math.max(1, groupCount);
+
+    const titleHeight = groupCount ? TITLE_HEIGHT : 0;
+    this.ringTop = this.margin + titleHeight;
+    this.ringHeight = view.height - this.ringTop - this.margin;
+    this.ringWidth = Math.min(this.columnWidth - 2 * this.margin, STRETCH * this.ringHeight);
+
+    // Every card gets as much space as the largest card needs.
+    this.cardWidth = Math.max(1, ...cardSizes.map((size) => size.width));
+    this.cardHeight = Math.max(1, ...cardSizes.map((size) => size.height));
+    this.zoom = this.largestZoom(places);
   }
 
-  /** Return the card's [width, height] before it is magnified.
-   * The width grows in steps, so that a longer reading moves no node. */
-  size() {
-    return [8 * Math.ceil(this.root.offsetWidth / 8), this.root.offsetHeight];
-  }
+  /** Return the largest zoom that suits the view, and at which the cards fit their ring without touching. */
+  largestZoom(places) {
+    const shorterSide = Math.min(this.view.width, this.view.height);
+    const preferredZoom = Math.max(1, shorterSide / ZOOM_AT_PX);
+    let zoom = Math.min(preferredZoom, this.ringWidth / this.cardWidth, this.ringHeight / this.cardHeight);
 
-  show(seen, isChosen) {
-    // A node that is gone has no parts, but its card keeps its size.
-    if (seen.style === "gone" && this.parts.size) {
-      Object.assign(this.root.style, { width: `${this.root.offsetWidth}px`, height: `${this.root.offsetHeight}px` });
-    } else if (seen.parts.length || seen.is_on === null) {
-      this.root.style.width = "";
-      this.root.style.height = "";
-    }
-
-    set(this.root, { className: `node ${seen.style} ${seen.warning && "failed"} ${seen.lines.length ? "" : "small"}` });
-    this.root.style.setProperty("--colour", shade(seen.colour));
-    set(this.sign, { textContent: seen.sign });
-    set(this.name, { textContent: seen.title });
-    set(this.lines, { textContent: [...seen.lines, seen.warning].filter(Boolean).join("\n") });
-    set(this.timer, { hidden: seen.timer === null, value: seen.timer ?? 0 });
-    set(this.power, { hidden: seen.is_on === null, ariaChecked: String(seen.is_on), textContent: seen.is_on ? "on" : "off" });
-    set(this.power, { ariaLabel: `Power of ${seen.title}` });
-
-    const lit = seen.parts.filter((part) => part.kind === "lamp").map((part) => (part.level > 0 ? "lamp on" : "lamp off"));
-    const words = [seen.title, seen.word, ...lit, seen.warning && "its app failed"];
-    set(this.title, { ariaLabel: words.filter(Boolean).join(", "), ariaPressed: String(isChosen) });
-
-    for (const [pin, part] of this.parts) {
-      if (seen.parts.some((one) => one.pin === pin && one.kind === part.kind)) continue;
-      part.root.remove();
-      this.parts.delete(pin);
-    }
-    for (const part of seen.parts) {
-      if (!this.parts.has(part.pin)) {
-        const fresh = PARTS[part.kind](part, (value) => this.sendCommand("set_input", this.id, part.pin, value), this.id);
-        const caption = make("figcaption");
-        const root = make("figure", {}, fresh.root, caption);
-        this.parts.set(part.pin, { ...fresh, kind: part.kind, root, caption });
-        this.row.append(root);
+    for (const [index, [group, x, y]] of places.entries()) {
+      for (const [otherGroup, otherX, otherY] of places.slice(index + 1)) {
+        if (group !== otherGroup) continue;
+        // It is enough if two cards are apart in one direction.
+        const sideBySide = zoomThatSeparates(Math.abs(x - otherX), this.ringWidth, this.cardWidth);
+        const stacked = zoomThatSeparates(Math.abs(y - otherY), this.ringHeight, this.cardHeight);
+        zoom = Math.min(zoom, Math.max(sideBySide, stacked));
       }
-      const { caption, show } = this.parts.get(part.pin);
-      set(caption, { textContent: `${part.caption} ${part.label}`.trim() });
-      show(part);
     }
+    return zoom;
+  }
+
+  /** Return the box for a card of `size`. In its place, x and y run from 0 to 1 across the group's ring. */
+  cardBox([group, x, y], size) {
+    const centreX = (group + 0.5) * this.columnWidth;
+    const centreY = this.ringTop + this.ringHeight / 2;
+    // The centre of a card stays half a card away from each edge of the ring.
+    const rangeX = this.ringWidth - this.zoom * this.cardWidth;
+    const rangeY = this.ringHeight - this.zoom * this.cardHeight;
+    return this.zoomedBox(centreX + (x - 0.5) * rangeX, centreY + (y - 0.5) * rangeY, size);
+  }
+
+  clientBox() {
+    const y = this.ringTop + CLIENT_Y_SHARE * this.ringHeight;
+    return this.zoomedBox(this.view.width / 2, y, CLIENT_SIZE);
+  }
+
+  zoomedBox(x, y, { width, height }) {
+    return { x, y, width: width * this.zoom, height: height * this.zoom };
   }
 }
 
-// The controls of the user's own hardware have a name, and no real pin.
-const where = (part) => (part.pin < 0 ? part.name : `pin ${part.pin}`);
+/** Return the largest zoom that leaves a gap between two cards whose places differ by `distance` on one axis.
+ *
+ * The distance between their centres is   distance * (ringLength - zoom * cardLength),
+ * and must be at least                    zoom * (cardLength + CARD_GAP).
+ * The result is the zoom at which the two are equal. */
+function zoomThatSeparates(distance, ringLength, cardLength) {
+  return (distance * ringLength) / (cardLength * (1 + distance) + CARD_GAP);
+}
 
-// The peripherals. Each factory returns its `root` element, and `show(part)` to update it.
-const PARTS = {
-  lamp() {
-    const light = make("i", { className: "lamp" });
-    return {
-      root: light,
-      show(part) {
-        light.style.setProperty("--level", part.level);
-        light.classList.toggle("on", part.level > 0);
-      },
-    };
-  },
+function overlaps(box, otherBox) {
+  const overlapsInX = Math.abs(box.x - otherBox.x) < (box.width + otherBox.width) / 2;
+  const overlapsInY = Math.abs(box.y - otherBox.y) < (box.height + otherBox.height) / 2;
+  return overlapsInX && overlapsInY;
+}
 
-  lights() {
-    const root = make("span", { className: "lights" });
-    return {
-      root,
-      show({ colours }) {
-        while (root.children.length < Math.min(colours.length, 12)) root.append(make("i", { className: "lamp" }));
-        colours.slice(0, 12).forEach(([red, green, blue, white = 0], at) => {
-          const brightest = Math.max(red, green, blue) + white;
-          const pure = [red, green, blue].map((one) => (255 * (one + white)) / (brightest || 1));
-          const light = root.children[at];
-          light.style.setProperty("--light", `rgb(${pure.map(Math.round).join(" ")})`);
-          light.style.setProperty("--level", Math.min(1, brightest / 255) ** 0.5);
-          light.classList.toggle("on", brightest > 0);
-        });
-      },
-    };
-  },
+/** The path of a mark: the part of the line between the centres of two boxes that lies outside both boxes. */
+class Path {
+  constructor(start, end, isBroadcast) {
+    this.start = start;
+    this.end = end;
+    this.isBroadcast = isBroadcast;
+    this.dx = end.x - start.x;
+    this.dy = end.y - start.y;
+    this.angle = Math.atan2(this.dy, this.dx);
+  }
 
-  display(part, setInput, id) {
-    const root = make("canvas", { className: "display", role: "img", ariaLabel: `Display of node ${id}` });
-    let shown;
-    return {
-      root,
-      show({ rows }) {
-        if (shown === rows.join()) return;
-        shown = rows.join();
-        // Setting the size also clears the canvas.
-        Object.assign(root, { width: 128, height: rows.length });
-        const pen = Object.assign(root.getContext("2d"), { fillStyle: "white" });
-        rows.forEach((row, y) => {
-          for (let x = 0; x < 128; x++) if (parseInt(row[x >> 2], 16) & (8 >> x % 4)) pen.fillRect(x, y, 1, 1);
-        });
-      },
-    };
-  },
+  /** Return the CSS transform of a mark whose flight is at `progress`, from 0 to 1. */
+  transformAt(progress) {
+    // If the user prefers reduced motion, the mark stands still halfway.
+    if (reducedMotion.matches) progress = 0.5;
+    if (this.isBroadcast) progress *= BROADCAST_SHARE;
 
-  button(part, setInput, id) {
-    const root = make("button", { className: "push", ariaLabel: `Button of node ${id}, ${where(part)}` });
-    const press = (event) => {
-      if (event.repeat || (event.key && event.key !== " " && event.key !== "Enter")) return;
-      if (event.pointerId !== undefined) root.setPointerCapture(event.pointerId);
-      setInput(1);
-    };
-    const release = () => setInput(0);
-    Object.assign(root, { onpointerdown: press, onpointerup: release, onpointercancel: release });
-    Object.assign(root, { onkeydown: press, onkeyup: release, oncontextmenu: () => false });
-    return { root, show: ({ value }) => root.classList.toggle("down", value > 0) };
-  },
+    const firstShare = this.shareInside(this.start);
+    const lastShare = 1 - this.shareInside(this.end);
+    const share = firstShare + progress * (lastShare - firstShare);
 
-  slider(part, setInput, id) {
-    const [min, max] = part.range;
-    const sensor = part.kind === "slider" ? "Knob" : "Temperature";
-    const what = part.pin < 0 ? part.name : sensor;
-    const ariaLabel = `${what} of node ${id}, ${where(part)}`;
-    const slider = make("input", { type: "range", min, max, step: "any", ariaLabel });
-    slider.oninput = () => setInput(slider.valueAsNumber);
-    return { root: slider, show: ({ value }) => slider.matches(":active") || set(slider, { valueAsNumber: value }) };
-  },
-};
-PARTS.thermometer = PARTS.slider;
+    const offset = sideways(this.angle, MARK_OFFSET);
+    const x = this.start.x + share * this.dx + offset.x;
+    const y = this.start.y + share * this.dy + offset.y;
+    return `translate(${x}px, ${y}px)`;
+  }
+
+  /** Return the share of the line that lies within `box` and its clearance, but at most half of the line. */
+  shareInside(box) {
+    const untilSide = (box.width / 2 + MARK_CLEARANCE) / Math.abs(this.dx);
+    const untilTopOrBottom = (box.height / 2 + MARK_CLEARANCE) / Math.abs(this.dy);
+    return Math.min(untilSide, untilTopOrBottom, 0.5);
+  }
+}
+
+/** Return the vector of `length` that is perpendicular to the direction `angle`, in radians. */
+function sideways(angle, length) {
+  return { x: -Math.sin(angle) * length, y: Math.cos(angle) * length };
+}
+
+// SVG elements.
+
+function makeSvg(tag, attributes, ...children) {
+  const element = document.createElementNS(SVG_NAMESPACE, tag);
+  for (const [name, value] of Object.entries(attributes)) element.setAttribute(name, value);
+  element.append(...children);
+  return element;
+}
+
+function makeLine(from, to, className = "") {
+  return makeSvg("line", { x1: from.x, y1: from.y, x2: to.x, y2: to.y, class: className });
+}
+
+/** Create the shape of a host_ui.model.style.Sign, with a radius of about 1. */
+function makeSign([colour, corners, isHollow]) {
+  const style = isHollow ? `fill: none; stroke: ${colour}; stroke-width: .45` : `fill: ${colour}`;
+  if (corners.length) return makeSvg("polygon", { points: corners.join(" "), class: "mark", style });
+  return makeSvg("circle", { r: 0.8, class: "mark", style });
+}
+
+/** Create a mark: a sign, an arrow (host_ui.model.style.ARROW) in the direction `angle`, and a caption. */
+function makeMark(sign, arrow, angle, radius, caption = "") {
+  const degrees = (angle * 180) / Math.PI;
+  const arrowLines = arrow.map((points) => makeSvg("polyline", { points: points.join(" ") }));
+  const rotatedArrow = makeSvg("g", { class: "arrow", transform: `rotate(${degrees})` }, ...arrowLines);
+  const symbol = makeSvg("g", { transform: `scale(${radius})` }, rotatedArrow, makeSign(sign));
+
+  // The caption begins beside the symbol, and extends away from it.
+  const { x, y } = sideways(angle, 2 * radius);
+  const anchor = x < 0 ? "end" : "start";
+  const text = makeSvg("text", { x, y, class: "caption", style: `text-anchor: ${anchor}` }, caption);
+  return makeSvg("g", { class: "traveller" }, symbol, text);
+}
+
+function showLegend(signs) {
+  rebuildIfChanged($("legend"), signs, () => Object.entries(signs).map(makeLegendItem));
+}
+
+function makeLegendItem([name, sign]) {
+  const icon = makeSvg("svg", { viewBox: "-1.5 -1.5 3 3" }, makeSign(sign));
+  return make("span", {}, icon, name);
+}

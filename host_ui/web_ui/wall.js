@@ -4,20 +4,23 @@
 import { make, set } from "./dom.js";
 
 const KINDS = ["switch", "number", "text"];
-const ON_OFF = { 1: "0", 0: "1", true: "false", false: "true", on: "off", off: "on" };
+const OPPOSITES = { 1: "0", 0: "1", true: "false", false: "true", on: "off", off: "on" };
 const NOTICE_MS = 8000;
 // A write appears in its tile within this time.
-const WANTED_MS = 2000;
+const PENDING_MS = 2000;
 
 /** `tiles`, `notices` and `choices` are container elements. `sendCommand` sends a command to the backend.
  * `name` is the cluster's name. */
 export class Wall {
   constructor(tiles, notices, choices, sendCommand, name) {
-    Object.assign(this, { tiles, notices, choices, sendCommand });
+    this.tiles = tiles;
+    this.notices = notices;
+    this.choices = choices;
+    this.sendCommand = sendCommand;
     this.storageKey = `wall ${name}`;
     this.chosen = JSON.parse(localStorage.getItem(this.storageKey) ?? "{}"); // key: {kind, name}
-    this.shown = new Map();
-    this.known = "";
+    this.updaters = new Map(); // key: the function that shows a new value in the key's tile
+    this.builtKeys = ""; // the keys for which the tiles were built, one per line
     // The tiles are not rebuilt while the user types, because the text would be lost.
     this.isTyping = false;
     for (const parent of [tiles, choices]) {
@@ -29,12 +32,12 @@ export class Wall {
   /** Update the tiles from the `keys` of a view state. */
   show(keys) {
     const names = keys.map(([key]) => key).join("\n");
-    if (names !== this.known && !this.isTyping) {
-      this.known = names;
-      this.offer(keys);
-      this.build(keys);
+    if (names !== this.builtKeys && !this.isTyping) {
+      this.builtKeys = names;
+      this.buildChoices(keys);
+      this.buildTiles(keys);
     }
-    for (const [key, value] of keys) this.shown.get(key)?.(value);
+    for (const [key, value] of keys) this.updaters.get(key)?.(value);
   }
 
   /** Show the result of a write, unless it succeeded. */
@@ -47,57 +50,80 @@ export class Wall {
   }
 
   /** Build the list in which the user selects and labels tiles. */
-  offer(keys) {
-    const rows = keys.map(([key, value]) => {
-      const now = this.chosen[key];
-      const box = make("input", { type: "checkbox", checked: Boolean(now) });
-      const name = make("input", { value: now?.name ?? "", placeholder: key, ariaLabel: `Name of ${key}` });
-      const kind = make("select", { ariaLabel: `Kind of ${key}` }, ...KINDS.map((one) => make("option", {}, one)));
-      kind.value = now?.kind ?? usual(value);
-      const change = () => {
-        if (box.checked) this.chosen[key] = { kind: kind.value, name: name.value };
-        else delete this.chosen[key];
-        localStorage.setItem(this.storageKey, JSON.stringify(this.chosen));
-        this.build(keys);
-      };
-      name.onchange = kind.onchange = () => {
-        box.checked = true;
-        change();
-      };
-      box.onchange = change;
-      return make("li", {}, make("label", {}, box, key), name, kind);
-    });
+  buildChoices(keys) {
+    const rows = keys.map(([key, value]) => this.makeChoice(key, value, () => this.buildTiles(keys)));
     this.choices.replaceChildren(...rows);
   }
 
-  build(keys) {
-    this.shown.clear();
-    const selected = keys.filter(([key]) => key in this.chosen);
-    // Without a selection, show all keys.
-    const seen = (selected.length ? selected : keys).map(([key, value]) => {
-      const { kind = usual(value), name = "" } = this.chosen[key] ?? {};
-      // A second click continues from the first, even if the tile does not show that yet.
-      let latest = value;
-      let wanted = null;
-      let wantedUntil = 0;
-      const [tile, show] = TILES[kind](name || key, (next) => {
-        wanted = next(performance.now() < wantedUntil ? wanted : latest);
-        if (this.sendCommand("set", key, wanted)) wantedUntil = performance.now() + WANTED_MS;
-      });
-      this.shown.set(key, (now) => {
-        if (now === wanted) wantedUntil = 0;
-        latest = now;
-        show(now);
-      });
+  /** Create the row in which the user selects and labels the tile of `key`. Each edit calls `onChange()`. */
+  makeChoice(key, value, onChange) {
+    const saved = this.chosen[key];
+    const checkbox = make("input", { type: "checkbox", checked: Boolean(saved) });
+    const nameField = make("input", { value: saved?.name ?? "", placeholder: key, ariaLabel: `Name of ${key}` });
+    const options = KINDS.map((kind) => make("option", {}, kind));
+    const kindMenu = make("select", { ariaLabel: `Kind of ${key}` }, ...options);
+    kindMenu.value = saved?.kind ?? defaultKind(value);
+
+    const save = () => {
+      if (checkbox.checked) this.chosen[key] = { kind: kindMenu.value, name: nameField.value };
+      else delete this.chosen[key];
+      localStorage.setItem(this.storageKey, JSON.stringify(this.chosen));
+      onChange();
+    };
+    const selectAndSave = () => {
+      checkbox.checked = true;
+      save();
+    };
+    checkbox.onchange = save;
+    nameField.onchange = selectAndSave;
+    kindMenu.onchange = selectAndSave;
+    return make("li", {}, make("label", {}, checkbox, key), nameField, kindMenu);
+  }
+
+  /** Build a tile for each selected key or, without a selection, for all keys. */
+  buildTiles(keys) {
+    this.updaters.clear();
+    const selectedKeys = keys.filter(([key]) => key in this.chosen);
+    const shownKeys = selectedKeys.length ? selectedKeys : keys;
+    this.tiles.replaceChildren(...shownKeys.map(([key, value]) => this.makeTile(key, value)));
+  }
+
+  /** Create the tile of `key`, and register its function in `updaters`. */
+  makeTile(key, storedValue) {
+    let pendingValue = null;
+    let pendingUntilMs = 0;
+
+    const change = (nextValueOf) => {
+      // While a write is pending, a second click builds on the written value, so two clicks on + add 2.
+      const isPending = performance.now() < pendingUntilMs;
+      pendingValue = nextValueOf(isPending ? pendingValue : storedValue);
+      const wasSent = this.sendCommand("set", key, pendingValue);
+      if (wasSent) pendingUntilMs = performance.now() + PENDING_MS;
+    };
+
+    const kind = this.chosen[key]?.kind ?? defaultKind(storedValue);
+    const label = this.chosen[key]?.name || key;
+    const [tile, show] = TILES[kind](label, change);
+    show(storedValue);
+
+    this.updaters.set(key, (value) => {
+      if (value === pendingValue) pendingUntilMs = 0;
+      storedValue = value;
       show(value);
-      return tile;
     });
-    this.tiles.replaceChildren(...seen);
+    return tile;
   }
 }
 
-function usual(value) {
-  if (value in ON_OFF) return "switch";
+/** Add `delta` to the number in `text`, and return the sum as text with as many decimals. */
+function addToText(text, delta) {
+  // Without rounding, 1.1 - 1 would give 0.10000000000000009.
+  const [, decimals = ""] = text.split(".");
+  return (Number(text) + delta).toFixed(decimals.length);
+}
+
+function defaultKind(value) {
+  if (value in OPPOSITES) return "switch";
   return /^-?\d+(\.\d+)?$/.test(value) ? "number" : "text";
 }
 
@@ -106,16 +132,16 @@ function usual(value) {
 const TILES = {
   switch(name, change) {
     const tile = make("button", { className: "tile", role: "switch" }, make("span", {}, name), make("i"));
-    tile.onclick = () => change((value) => ON_OFF[value] ?? "0");
-    return [tile, (value) => set(tile, { ariaChecked: String(!["0", "false", "off"].includes(value)) })];
+    tile.onclick = () => change((value) => OPPOSITES[value] ?? "0");
+    const isOn = (value) => !["0", "false", "off"].includes(value);
+    return [tile, (value) => set(tile, { ariaChecked: String(isOn(value)) })];
   },
 
   number(name, change) {
     const shown = make("output");
-    // Keep the number of decimals: in binary floating point, 1.1 - 1 is 0.10000000000000009.
-    const step = (by) => () => change((value) => (Number(value) + by).toFixed(value.split(".")[1]?.length ?? 0));
-    const less = make("button", { textContent: "−", ariaLabel: `${name}: less`, onclick: step(-1) });
-    const more = make("button", { textContent: "+", ariaLabel: `${name}: more`, onclick: step(1) });
+    const add = (delta) => change((value) => addToText(value, delta));
+    const less = make("button", { textContent: "−", ariaLabel: `${name}: less`, onclick: () => add(-1) });
+    const more = make("button", { textContent: "+", ariaLabel: `${name}: more`, onclick: () => add(1) });
     const tile = make("div", { className: "tile" }, make("span", {}, name), less, shown, more);
     return [tile, (value) => set(shown, { value })];
   },
@@ -124,6 +150,9 @@ const TILES = {
     const field = make("input", { ariaLabel: name, autocomplete: "off" });
     field.onchange = () => change(() => field.value);
     const tile = make("div", { className: "tile" }, make("span", {}, name), field);
-    return [tile, (value) => field.matches(":focus") || set(field, { value })];
+    const show = (value) => {
+      if (!field.matches(":focus")) set(field, { value });
+    };
+    return [tile, show];
   },
 };

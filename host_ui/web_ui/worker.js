@@ -1,10 +1,10 @@
 // The web worker of the in-browser demo: runs tools/demo/browser_demo.py in Pyodide.
 
-import { begin } from "./python.js";
+import { loadPython } from "./python.js";
 
 const STEP_MS = 8;
 
-const python = await begin("raftnow.zip", (loaded) => postMessage({ loaded }));
+const python = await loadPython("raftnow.zip", (loaded) => postMessage({ loaded }));
 const demo = python.runPython(`
 from raftnow.tools.demo.browser_demo import BrowserDemo
 BrowserDemo()

@@ -13,7 +13,10 @@ pytestmark = pytest.mark.slow
 MB_MAX = 8
 EDITOR = ".cm-content"
 # This script presses and releases at once, because a held button switches the lamps repeatedly.
-PRESS = "button => ['keydown', 'keyup'].forEach(type => button.dispatchEvent(new Event(type)))"
+PRESS = """button => {
+  button.dispatchEvent(new KeyboardEvent("keydown", { key: "Enter" }));
+  button.dispatchEvent(new KeyboardEvent("keyup", { key: "Enter" }));
+}"""
 
 
 @pytest.fixture(scope="module")
