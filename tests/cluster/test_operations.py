@@ -120,6 +120,29 @@ def test_interrupted_restore_resumes(demo):
     assert progress.call_count == 2 + 10, "two keys are deleted, and ten are set"
 
 
+@pytest.mark.parametrize("is_last_round_undone", [False, True])
+def test_restore_checks_the_store_after_its_last_round(demo, is_last_round_undone):
+    """Another client undoes the write of each round, except perhaps the last."""
+    undos_left = backup.ROUNDS if is_last_round_undone else backup.ROUNDS - 1
+
+    def undo():
+        nonlocal undos_left
+        if undos_left:
+            undos_left -= 1
+            link.set(None, "contested", 0, WAIT_S)
+
+    with demo.link() as link:
+        _, present = backup.read(link)
+        wanted = present | {"contested": 1}
+
+        if is_last_round_undone:
+            with pytest.raises(UserError, match="another client is writing"):
+                backup.restore(link, wanted, undo)
+        else:
+            backup.restore(link, wanted, undo)
+            assert demo.world.stores()[1] == wanted
+
+
 # --- status ---
 
 COUNTS = {"lost_datagrams": 0, "wrong_secret_frames": 0, "is_rotating_secret": False}

@@ -214,4 +214,7 @@ def restore(link: Link, wanted: Values, on_progress: Callable[[], object]) -> No
                 on_progress()
             else:
                 why = command.text
-    raise UserError(f"the store does not have all values of the backup: {why}. Try again")
+
+    _, present = read(link)
+    if changes(present, wanted):
+        raise UserError(f"the store does not have all values of the backup: {why}. Try again")
