@@ -45,7 +45,8 @@ class AppDrop:
 
         self._name, bundle, self._number = self._load(path, self._link.is_simulated)
         nodes = [node.node_id for node in model.nodes.values() if not node.silent]
-        self._push = Push(self._link.client, self._number, bundle, nodes)
+        learners = [node for node in nodes if not model.nodes[node].votes]
+        self._push = Push(self._link.client, self._number, bundle, nodes, learners=learners)
         self._show_text(f"sending {self._name} to {len(nodes)} nodes")
 
     def tick(self, now_ms: int) -> None:

@@ -232,12 +232,12 @@ def _loss(node: NodeState) -> str:
     return f"{percent:.0f}"
 
 
-def _flash(node: NodeState) -> str | None:
-    """Format the flash lifetime. A node reports 0 years if it is over 1000, or not known yet."""
-    if not node.wear:
+def _flash_years(node: NodeState) -> int | None:
+    """Return the estimated flash lifetime, or None if the node reports no estimate."""
+    # A node reports 0 if it has erased too little to tell, or if the lifetime is over 1000 years.
+    if not node.wear or node.wear["years"] == 0:
         return None
-    years = node.wear["years"]
-    return str(years) if years else "1000+"
+    return node.wear["years"]
 
 
 def _up(node: NodeState) -> str | None:
@@ -311,7 +311,12 @@ FACTS = (
         "The lowest free heap with this app. An app that needs more than is free is stopped.",
         _lowest_free,
     ),
-    ("flash, years", "Estimated flash lifetime at the current write rate.", _flash),
+    (
+        "flash, years",
+        "Estimated flash lifetime at the current write rate."
+        "\nThere is no estimate while the node has written very little since it started.",
+        _flash_years,
+    ),
     ("uptime", "Time since the node started, h:mm:ss.", _up),
     (
         "app",

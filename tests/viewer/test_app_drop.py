@@ -78,3 +78,29 @@ def test_dropping_an_app_reports_a_missing_leader(is_dropped_first):
         else:
             with pytest.raises(ValueError, match="no leader"):
                 drop.take("a.py", watching.live.model)
+
+
+@pytest.mark.costly
+def test_dropped_app_is_deployed_although_the_learners_fall_asleep(tmp_path):
+    app = tmp_path / "a.py"
+    app.write_text("async def main(cluster):\n    pass\n")
+    with (
+        DemoCluster(nodes=1, learners=["shed", "cellar"]) as cluster,
+        Watch(cluster.cluster) as watching,
+    ):
+        texts = []
+        app_drop = AppDrop(watching.link, load, texts.append)
+
+        def run(seconds):
+            for _ in range(20 * seconds):
+                watching.poll()
+                app_drop.tick(watching.link.now_ms())
+                cluster.sleep(0.05)
+
+        run(seconds=5)
+
+        app_drop.take(str(app), watching.live.model)
+        cluster.kill(2, 3)
+        run(seconds=20)
+
+        assert texts == ["sending a.py to 3 nodes", "starting a.py on all nodes"]

@@ -10,9 +10,12 @@ from PyQt6.QtWidgets import QApplication, QLabel, QPushButton, QToolButton
 
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.model import style
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.node_state import NodeState
 from raftnow.host_ui.model.recording import RecordingWriter
+from raftnow.host_ui.model.store_table import UNKNOWN
 from raftnow.host_ui.model.timeline import Live, load_history
-from raftnow.host_ui.viewer import events, theme
+from raftnow.host_ui.viewer import events, tables, theme
 from raftnow.host_ui.viewer.keys import PANELS
 from raftnow.host_ui.viewer.preferences import Preferences
 from tests.support.random_recording import CLUSTER, RandomRecording
@@ -122,6 +125,15 @@ def test_invalid_filter_shows_an_error_and_valid_filter_applies(window, qtbot):
     window.panels.events.line.setText("node:3")
     rows = window.panels.events.model
     qtbot.waitUntil(lambda: {event.node for event in rows.rows} == {3})
+
+
+def test_flash_lifetime_is_unknown_until_a_node_has_an_estimate():
+    """A node that has just started reports 0 years, however fast it wears its flash."""
+    node = NodeState(node_id=1, last_seen_ms=0, wear={"years": 0})
+
+    rows = {line.head: line.cells for line in tables.of_nodes(Model(nodes={1: node}))}
+
+    assert [cell.text for cell in rows["flash, years"]] == [UNKNOWN]
 
 
 @pytest.mark.costly
