@@ -102,10 +102,10 @@ class Terminal(App):
         self._state = Label("looking for the nodes …", id="state", markup=False)
         self._table = DataTable(cursor_type="none", zebra_stripes=True, cell_padding=0)
         self._event_log = RichLog(wrap=False, max_lines=1000, auto_scroll=True)
-        self._line = Input(
+        self._filter_input = Input(
             placeholder="For example type:election node:4, or a word. Then press Enter"
         )
-        yield from (self._state, self._table, self._event_log, self._line, Footer())
+        yield from (self._state, self._table, self._event_log, self._filter_input, Footer())
 
     def on_mount(self) -> None:
         self.set_interval(POLL_S, self._poll)
@@ -117,10 +117,10 @@ class Terminal(App):
     def _poll(self) -> None:
         self._events += self._watching.poll()
         if not self._paused:
-            self._write(self._events)
+            self._log_events(self._events)
             self._events = []
 
-    def _write(self, events: Iterable[Event]) -> None:
+    def _log_events(self, events: Iterable[Event]) -> None:
         for event in events:
             if not self._filter.matches(event.text, event.field):
                 continue
@@ -239,8 +239,8 @@ class Terminal(App):
         self.theme = "textual-light" if self.theme == "textual-dark" else "textual-dark"
 
     def action_filter(self) -> None:
-        self._line.display = True
-        self._line.focus()
+        self._filter_input.display = True
+        self._filter_input.focus()
 
     def on_input_submitted(self, event: Input.Submitted) -> None:
         """Apply the filter to the event log, including past events."""
@@ -249,10 +249,10 @@ class Terminal(App):
         except FilterError as error:
             self.notify(str(error), severity="error")
             return
-        self._line.display = False
+        self._filter_input.display = False
         self._event_log.clear()
         self._event_log.focus()
-        self._write(list(self._watching.live.model.events))
+        self._log_events(list(self._watching.live.model.events))
 
 
 def _column_widths(model: Model, keys: list[Key], headers: list[str]) -> list[int]:
@@ -262,7 +262,7 @@ def _column_widths(model: Model, keys: list[Key], headers: list[str]) -> list[in
         widths[0] = max(widths[0], len(_heading("●", node)) + 1)
 
     for key, header in zip(keys, headers, strict=True):
-        value_widths = [len(_value(model, node_id, key)) + 2 for node_id in model.nodes]
+        value_widths = [len(_value_cell(model, node_id, key)) + 2 for node_id in model.nodes]
         widths.append(max(VALUE_WIDTH, len(header) + 1, *value_widths))
     return widths
 
@@ -301,7 +301,7 @@ def _has_app_error(node: NodeState) -> bool:
     return bool(node.app_error) and not node.silent
 
 
-def _shown(value: Value) -> str:
+def _value_text(value: Value) -> str:
     return "–" if value is None else shortened(printable(format_text(value)), LETTERS_MAX)
 
 
@@ -309,7 +309,7 @@ def _heading(sign: str, node: NodeState) -> str:
     return f"{sign} {node.label} ({node.node_id})" if node.name else f"{sign} {node.node_id}"
 
 
-def _memory(node: NodeState) -> str | None:
+def _memory_text(node: NodeState) -> str | None:
     if node.free_kb is None:
         return None
     text = f"{node.free_kb}/{node.lowest_free_kb}"
@@ -317,6 +317,7 @@ def _memory(node: NodeState) -> str | None:
 
 
 def _role_and_sign(node: NodeState, parts: list[dict] | None) -> tuple[str | None, str]:
+    """Return the word and symbol for a node's state. `parts` is None if it is switched off."""
     if parts is None:
         return "off", "✕"
     if is_asleep(parts):
@@ -352,19 +353,19 @@ def _row(model: Model, node_id: int, keys: list[Key], parts: list[dict] | None) 
         node.durable_index,
         node.commit_index,
         node.applied_index,
-        _memory(node),
+        _memory_text(node),
     ]
     for fact in facts:
         yield Text("·" if fact is None else str(fact), style)
     for key in keys:
-        yield _value(model, node_id, key)
+        yield _value_cell(model, node_id, key)
 
 
-def _value(model: Model, node_id: int, key: Key) -> Text:
+def _value_cell(model: Model, node_id: int, key: Key) -> Text:
     node = model.nodes[node_id]
     if node.store is None:
         return Text("·", "dim")
-    text = _shown(node.store.values.get(key))
+    text = _value_text(node.store.values.get(key))
     if model.differs(node_id, key):
         return Text(text + " (old)", "bold red")
     return Text(text, "dim" if node.silent or node.outdated else "")

@@ -47,12 +47,12 @@ class PasswordCheck:
         self._turn = asyncio.Lock()  # This lock serves its waiters in the order of their arrival.
         self._queues = weakref.WeakValueDictionary[str | None, asyncio.Lock]()
 
-    async def accepts(self, address: str | None, given: str) -> bool:
-        """Wait for the turn of `address`, and return True if `given` is the password."""
+    async def accepts(self, address: str | None, candidate: str) -> bool:
+        """Wait for the turn of `address`, and return True if `candidate` is the password."""
         queue = self._queues.setdefault(address, asyncio.Lock())
         async with queue, self._turn:
             await asyncio.sleep(self._due_s - time.monotonic())
-            if _same(given, self._password):
+            if _matches_secret(candidate, self._password):
                 return True
             self._due_s = time.monotonic() + GUESS_S
             return False
@@ -84,14 +84,14 @@ class Server:
         web.run_app(self.app(), host=host, port=port, print=lambda _: ready(), access_log=None)
 
     def app(self) -> web.Application:
-        app = web.Application(middlewares=[self._guard])
-        app.router.add_get("/source.json", self._source)
-        app.router.add_get("/socket", self._socket)
-        app.router.add_get("/{name:[a-z.]*}", self._file)
-        app.cleanup_ctx.append(self._listening)
+        app = web.Application(middlewares=[self._check_access])
+        app.router.add_get("/source.json", self._serve_source)
+        app.router.add_get("/socket", self._serve_socket)
+        app.router.add_get("/{name:[a-z.]*}", self._serve_file)
+        app.cleanup_ctx.append(self._poll_in_background)
         return app
 
-    async def _listening(self, _app: web.Application) -> AsyncIterator[None]:
+    async def _poll_in_background(self, _app: web.Application) -> AsyncIterator[None]:
         """Poll the cluster in the background for as long as the server runs."""
 
         async def listen() -> None:
@@ -109,31 +109,33 @@ class Server:
     # Access control.
 
     @web.middleware
-    async def _guard(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+    async def _check_access(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         if not is_ours(request.host):
             text = "Unknown host name: open the address that 'raftnow web' printed."
             raise web.HTTPForbidden(text=text)
         if self._password and not await self._knows_password(request):
-            asks = {"WWW-Authenticate": 'Basic realm="raftnow"'}
-            raise web.HTTPUnauthorized(headers=asks, text="Use the password from 'raftnow web'.")
+            challenge = {"WWW-Authenticate": 'Basic realm="raftnow"'}
+            raise web.HTTPUnauthorized(
+                headers=challenge, text="Use the password from 'raftnow web'."
+            )
         return await handler(request)
 
     async def _knows_password(self, request: web.Request) -> bool:
-        if _same(request.cookies.get(COOKIE, ""), self._ticket):
+        if _matches_secret(request.cookies.get(COOKIE, ""), self._ticket):
             return True
 
-        scheme, _, pair = request.headers.get("Authorization", "").partition(" ")
+        scheme, _, credentials = request.headers.get("Authorization", "").partition(" ")
         if scheme.lower() != "basic":
             return False
         try:
-            _, _, given = base64.b64decode(pair).decode().partition(":")
+            _, _, candidate = base64.b64decode(credentials).decode().partition(":")
         except ValueError:
             return False
-        return await self._check.accepts(request.remote, given)
+        return await self._check.accepts(request.remote, candidate)
 
     # Routes.
 
-    async def _file(self, request: web.Request) -> web.Response:
+    async def _serve_file(self, request: web.Request) -> web.Response:
         path = FILES / (request.match_info["name"] or "index.html")
         if path.suffix not in TYPES or not path.is_file():
             raise web.HTTPNotFound
@@ -147,11 +149,11 @@ class Server:
             response.set_cookie(COOKIE, self._ticket, httponly=True, samesite="Strict")
         return response
 
-    async def _source(self, _request: web.Request) -> web.Response:
+    async def _serve_source(self, _request: web.Request) -> web.Response:
         # An empty object tells the page to use the WebSocket instead of the in-browser demo.
         return web.json_response({})
 
-    async def _socket(self, request: web.Request) -> web.WebSocketResponse:
+    async def _serve_socket(self, request: web.Request) -> web.WebSocketResponse:
         _, _, origin = request.headers.get("Origin", "").partition("://")
         if origin != request.host:
             raise web.HTTPForbidden
@@ -165,17 +167,17 @@ class Server:
 
         self._pages += 1
         presenter = Presenter(self._watch.link, self._watch.live)
-        drawing = asyncio.create_task(self._draw(browser, presenter))
+        sending = asyncio.create_task(self._send_view_states(browser, presenter))
         try:
             async for message in browser:
                 if message.type == WSMsgType.TEXT:
                     execute(presenter, message.data)
         finally:
             self._pages -= 1
-            drawing.cancel()
+            sending.cancel()
         return browser
 
-    async def _draw(self, browser: web.WebSocketResponse, presenter: Presenter) -> None:
+    async def _send_view_states(self, browser: web.WebSocketResponse, presenter: Presenter) -> None:
         """Send the cluster's name to the page, and then a view state every REFRESH_S."""
         # Sending fails once the browser has disconnected.
         with contextlib.suppress(ConnectionError):
@@ -210,6 +212,6 @@ def execute(presenter: Presenter, text: str) -> None:
     presenter.execute(command)
 
 
-def _same(given: str, secret: str) -> bool:
+def _matches_secret(candidate: str, secret: str) -> bool:
     """Compare in constant time."""
-    return hmac.compare_digest(given.encode(errors="replace"), secret.encode())
+    return hmac.compare_digest(candidate.encode(errors="replace"), secret.encode())

@@ -15,7 +15,7 @@ from raftnow.host_ui.client.link import MEMBERS_S, Link, LinkError
 from raftnow.host_ui.client.requests import DONE, STATE_REJECTED
 from raftnow.raft.message import STALE
 
-AGAIN_S = 0.2  # the pause between two attempts
+RETRY_S = 0.2  # the pause between two attempts
 
 
 def transfer(link: Link, target: int, timeout_s: float) -> None:
@@ -65,7 +65,7 @@ def request(link: Link, operation: int, target: int, timeout_s: float) -> None:
         link.wait_result(command, timeout_s)
         if not command.is_transient or link.passed_s() >= end_s:
             break
-        link.run(lambda: False, AGAIN_S)
+        link.run(lambda: False, RETRY_S)
 
     if command.state != DONE:
         raise LinkError(command.text)
@@ -107,8 +107,9 @@ def restart(link: Link, node: int, timeout_s: float) -> None:
     link.client.finished()
 
     if nodes[node].boot == boot:
-        text = f"{label} has not come back within {timeout_s:g} s: see 'raftnow status'"
-        raise LinkError(text if request.state == DONE else request.text)
+        if request.state != DONE:
+            raise LinkError(request.text)
+        raise LinkError(f"{label} has not come back within {timeout_s:g} s: see 'raftnow status'")
 
 
 def repair(link: Link, node: int, timeout_s: float) -> None:
@@ -148,12 +149,12 @@ def repair(link: Link, node: int, timeout_s: float) -> None:
                 " voters have a majority without it, and their leader has not diverged:"
                 " see 'raftnow status'"
             )
-        link.run(lambda: False, AGAIN_S)
+        link.run(lambda: False, RETRY_S)
 
 
 def _check_member(link: Link, node: int) -> None:
     """Raise LinkError if `node` is not a member, with a clearer message than the leader's."""
-    known = link.members()
-    if node not in known:
-        listed = ", ".join(map(str, known))
+    members = link.members()
+    if node not in members:
+        listed = ", ".join(map(str, members))
         raise LinkError(f"there is no node {node} here, only {listed}")

@@ -15,11 +15,14 @@ from raftnow.host_ui.client.node_names import node_names
 
 def app_error_texts(app_errors: Mapping[int, str | None], names: Mapping[int, str]) -> list[str]:
     """Format the app errors of nodes as lines, grouping the nodes that report the same error."""
-    nodes: dict[str, list[int]] = {}
+    nodes_by_error: dict[str, list[int]] = {}
     for node, app_error in app_errors.items():
         if app_error:
-            nodes.setdefault(app_error, []).append(node)
-    return [f"{node_names(nodes[text], len(app_errors), names)}: {text}" for text in nodes]
+            nodes_by_error.setdefault(app_error, []).append(node)
+    return [
+        f"{node_names(nodes_by_error[text], len(app_errors), names)}: {text}"
+        for text in nodes_by_error
+    ]
 
 
 def read_modules(app: AppFile) -> dict[str, bytes]:

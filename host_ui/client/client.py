@@ -69,7 +69,7 @@ from raftnow.raft.wire import COPY, EPOCH_MS, FRAME_MAX, TAG_SIZE
 COLLECTOR_SILENT_MS = 5000
 COMMAND_TIMEOUT_MS = 5000
 # A leader in range sends a frame within this time.
-LEADER_SPEAKS_MS = 250
+LEADER_SILENCE_MAX_MS = 250
 # Request numbers count up from a random start. This limit on the start leaves half of their range
 # free for counting.
 FIRST_REQUEST_MAX = 1 << 29
@@ -120,14 +120,15 @@ class ReceivedFrame:
         reason = codec.decode(original, len(original), message)
         if reason is not None:
             return cls(at_ms, frame, None, reason, ticks_ms, rssi, mac, ours)
-        clear = decrypted_frame(codec.secrets, original)
+        plaintext = decrypted_frame(codec.secrets, original)
         return cls(
-            at_ms, clear, message, None, ticks_ms, rssi, mac, ours, is_copy=original != frame
+            at_ms, plaintext, message, None, ticks_ms, rssi, mac, ours, is_copy=original != frame
         )
 
 
 def original_of(frame: bytes) -> bytes:
     """Return `frame` as its author sent it, without the mark that a relay node adds to a copy."""
+    # A relay node adds COPY to the frame's second byte, which holds its type.
     if len(frame) < 2 or frame[1] < COPY:
         return frame
     return bytes([frame[0], frame[1] - COPY, *frame[2:]])
@@ -136,9 +137,9 @@ def original_of(frame: bytes) -> bytes:
 def decrypted_frame(secrets: Sealer, frame: bytes) -> bytes:
     """Decrypt an authentic `frame`, keeping its tag."""
     end = len(frame) - TAG_SIZE
-    clear = secrets.open(frame, end, frame[0] % _SECRET_NUMBERS)
-    assert clear is not None
-    return bytes(clear[:end]) + frame[end:]
+    plaintext = secrets.open(frame, end, frame[0] % _SECRET_NUMBERS)
+    assert plaintext is not None
+    return bytes(plaintext[:end]) + frame[end:]
 
 
 class Client:
@@ -187,10 +188,10 @@ class Client:
         self.other_versions: dict[int, int] = {}  # {node: its protocol version, if that differs}
         self.names = dict(names or {})  # {node: its name, or "" if it has none}
         self.leader: tuple[int, int] | None = None  # (term, node) of the current leader
-        self._leads: tuple | None = None  # (sender, epoch, term) of the last AppendEntries
-        self._led_ms = -REACHABLE_MS  # last contact with a leader, or with one of its followers
+        self._last_appender: tuple | None = None  # (sender, epoch, term) of the last AppendEntries
+        self._leader_alive_ms = -REACHABLE_MS  # the last frame of a leader or a follower
 
-        self._handshake = Handshake(self.codec, self._send, self._introduced)
+        self._handshake = Handshake(self.codec, self._send, self._on_handshake)
         self._buf = bytearray(FRAME_MAX)
         self._outgoing: list[bytes] = []
         self._received: list[ReceivedFrame] = []
@@ -227,15 +228,15 @@ class Client:
 
     def outgoing(self) -> list[bytes]:
         """Drain the datagrams to send to the collector, oldest first."""
-        taken = self._outgoing
+        datagrams = self._outgoing
         self._outgoing = []
-        return taken
+        return datagrams
 
     def received(self) -> list[ReceivedFrame]:
         """Drain the frames received or sent since the last call, oldest first."""
-        taken = self._received
+        frames = self._received
         self._received = []
-        return taken
+        return frames
 
     def finished(self) -> list[Command]:
         """Drain the commands that have finished since the last call."""
@@ -243,7 +244,7 @@ class Client:
 
     def stores(self) -> dict[int, tuple]:
         """Return {node: (applied index, {key: value})}, the last store read from each node."""
-        return {n: seen.store for n, seen in sorted(self.nodes.items()) if seen.store}
+        return {node: known.store for node, known in sorted(self.nodes.items()) if known.store}
 
     def tick(self, now_ms: int) -> None:
         """Run the timers: renew the subscription, retransmit or time out requests, poll nodes."""
@@ -329,13 +330,13 @@ class Client:
         """
         if not FIRST_S <= unix_s < END_S:
             raise ValueError("this host's clock is not in the years 2025 to 2058: correct it")
-        seen = {node: known.last_seen_ms for node, known in self.nodes.items()}
-        if not seen:
+        last_seen_ms = {node: known.last_seen_ms for node, known in self.nodes.items()}
+        if not last_seen_ms:
             raise ValueError("no node is reachable, so the time was not set")
-        node = max(seen, key=lambda node: seen[node])
+        node = max(last_seen_ms, key=lambda node: last_seen_ms[node])
         if self.leader:
             _, leader = self.leader
-            if now_ms - seen[leader] < LEADER_SPEAKS_MS:
+            if now_ms - last_seen_ms[leader] < LEADER_SILENCE_MAX_MS:
                 node = leader
 
         words = ADMIN_TEXTS[ADMIN_SET_TIME]
@@ -431,8 +432,10 @@ class Client:
         Prefer the leader, and fail over to the most recently seen node. Return None while there is
         no leader.
         """
-        if command.node is None:
-            if now_ms - self._led_ms >= REACHABLE_MS:
+        is_first_attempt = command.node is None
+        if is_first_attempt:
+            has_leader = now_ms - self._leader_alive_ms < REACHABLE_MS
+            if not has_leader:
                 return None
             if self.leader:
                 _, leader = self.leader
@@ -440,13 +443,13 @@ class Client:
                     return leader
             # A leader exists, but this client has not received it lately. Wait a moment for the
             # leader before using another node.
-            if now_ms - command.started_ms < LEADER_SPEAKS_MS:
+            if now_ms - command.started_ms < LEADER_SILENCE_MAX_MS:
                 return None
 
-        received = {
-            node: seen.last_seen_ms for node, seen in self.nodes.items() if node != command.node
+        last_seen_ms = {
+            node: known.last_seen_ms for node, known in self.nodes.items() if node != command.node
         }
-        return max(received, key=lambda node: received[node], default=command.node)
+        return max(last_seen_ms, key=lambda node: last_seen_ms[node], default=command.node)
 
     def _draw_id(self, taken: Sequence[int]) -> int:
         """Return a random client id that is not in `taken`."""
@@ -468,14 +471,14 @@ class Client:
         length = self.codec.encode(message, self._buf)
         frame = bytes(self._buf[:length])
         self._outgoing.append(self.subscription.send(frame))
-        clear = decrypted_frame(self.codec.secrets, frame)
-        self._received.append(ReceivedFrame(now_ms, clear, message, ours=True))
+        plaintext = decrypted_frame(self.codec.secrets, frame)
+        self._received.append(ReceivedFrame(now_ms, plaintext, message, ours=True))
         return length
 
-    def _introduced(self, node: int, epoch: int, now_ms: int) -> None:
+    def _on_handshake(self, node: int, epoch: int, now_ms: int) -> None:
         """Retransmit the requests that `node` ignored before it had completed the handshake."""
-        self._commands.introduced(node, epoch, now_ms)
-        self._reads.again(node, now_ms)
+        self._commands.on_handshake(node, epoch, now_ms)
+        self._reads.on_handshake(node, now_ms)
 
     def _receive(self, record: tuple[int, int, bytes, bytes], now_ms: int) -> None:
         """Decode one frame from the collector, and handle the frame if it is fresh."""
@@ -500,25 +503,26 @@ class Client:
             # A node only accepts frames with a secret number that it has, so use the sender's.
             self.codec.secrets.secret_number = frame[0] % _SECRET_NUMBERS
 
-        sender = message.sender, message.epoch, message.term
+        # The sender of an AppendEntries is noted even if the frame is dropped as unverified.
         if message.type == APPEND:
-            self._leads = sender
+            self._last_appender = (message.sender, message.epoch, message.term)
         received.reason = self._handshake.drop_reason(message, now_ms)
         if received.reason is not None:
             received.message = None
-            return
-        if message.src >= FIRST_CLIENT_ID:
-            return
+        elif message.src < FIRST_CLIENT_ID:
+            self._on_node_frame(received, message, now_ms)
 
+    def _on_node_frame(self, received: ReceivedFrame, message: Message, now_ms: int) -> None:
+        """Record what a fresh frame tells about the node that sent it, and handle the frame."""
         self.other_versions.pop(message.src, None)
         if message.type == HELLO:
             self.names[message.src] = name_in(message)
-        seen = self._reads.on_frame(message, now_ms)
-        if sender == self._leads:
+        sender = self._reads.on_frame(message, now_ms)
+        if (message.sender, message.epoch, message.term) == self._last_appender:
             # Only the leader of a term sends AppendEntries (§5.2). So this sender is the leader,
             # even if its AppendEntries arrived before the handshake and was dropped.
             self._note_leader(message, now_ms)
-        self._dispatch(received, message, seen, now_ms)
+        self._dispatch(received, message, sender, now_ms)
 
     def _note_other_version(self, frame: bytes) -> None:
         """Record the protocol version of a frame's sender, if it belongs to this cluster."""
@@ -531,7 +535,7 @@ class Client:
 
     def _note_leader(self, message: Message, now_ms: int) -> None:
         """Take the sender of `message` as the leader, unless a newer term has a known leader."""
-        self._led_ms = now_ms
+        self._leader_alive_ms = now_ms
         if self.leader is not None:
             known_term, _ = self.leader
             if message.term < known_term:
@@ -540,27 +544,27 @@ class Client:
         leader = (message.term, message.src)
         if leader != self.leader:
             self.leader = leader
-            self._commands.lead(message.src, now_ms)
+            self._commands.on_new_leader(message.src, now_ms)
 
     def _dispatch(
-        self, received: ReceivedFrame, message: Message, seen: KnownNode, now_ms: int
+        self, received: ReceivedFrame, message: Message, sender: KnownNode, now_ms: int
     ) -> None:
-        """Handle a fresh frame from the node `seen`, according to the frame's type."""
+        """Handle a fresh frame from the node `sender`, according to the frame's type."""
         if message.type == APPEND:
-            seen.reported = (message.commit_index, None)
+            sender.reported = (message.commit_index, None)
             self._note_commit(message.commit_index, now_ms)
         elif message.type == ACK:
-            seen.reported = (message.applied_index, message.digest)
+            sender.reported = (message.applied_index, message.digest)
             self._note_commit(message.applied_index, now_ms)
-            self._led_ms = now_ms
+            self._leader_alive_ms = now_ms
         elif message.dst == self.id:
             if message.type == STATUS:
-                received.store = self._reads.answered(message, len(received.frame), now_ms)
+                received.store = self._reads.on_status(message, len(received.frame), now_ms)
             elif message.type == RESULT:
                 addressee = (message.dst_incarnation, message.dst_epoch)
                 is_ours = addressee == (self.codec.incarnation, self.codec.epoch)
-                if is_ours and not self._reads.rejected(message):
-                    self._commands.result(message, now_ms)
+                if is_ours and not self._reads.on_rejection(message):
+                    self._commands.on_result(message, now_ms)
 
     def _note_commit(self, index: int, now_ms: int) -> None:
         # The index is ignored if the subscription expired while this host paused, because the

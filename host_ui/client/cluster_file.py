@@ -72,12 +72,12 @@ def flatten(document: dict) -> dict:
 
 def text_of(values: dict, old_text: str = "") -> str:
     """Return the file's text for `values`, a result of `flatten`, with `old_text`'s comments."""
-    edited = _select(values, cluster_schema.TOP, cluster_schema.BOARD)
+    user_values = _select(values, cluster_schema.TOP, cluster_schema.BOARD)
     state = _select(values, cluster_schema.STATE, cluster_schema.BOARD_STATE)
     document = tomlkit.parse(_without_state(old_text) or _TEMPLATE)
-    _update(document, edited)
+    _update(document, user_values)
     for chip, board in values["boards"].items():
-        _label(document.get("boards", {})[chip], board["id"])
+        _label_board(document.get("boards", {})[chip], board["id"])
     # Leave at most one blank line before each section header.
     users_part = re.sub(r"\n{3,}(?=\[)", "\n\n", tomlkit.dumps(document).rstrip())
     return f"{users_part}\n\n{_STATE_HEADING}{tomlkit.dumps({'state': state})}"
@@ -108,7 +108,7 @@ def _without_state(text: str) -> str:
     return "".join(kept)
 
 
-def _label(section: object, node: int) -> None:
+def _label_board(section: object, node: int) -> None:
     """Add a comment like `# node 3` to a board's header, unless the user has a comment there."""
     if not isinstance(section, Table):
         return

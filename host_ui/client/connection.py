@@ -24,9 +24,9 @@ if TYPE_CHECKING:
     from raftnow.firmware.interfaces import Key, Value
 
 TICK_S = 0.01
-AGAIN_MS = 100  # minimum interval between retries, and between the reads that serve `watch`
+RETRY_MS = 100  # minimum interval between retries, and between the reads that serve `watch`
 # A read that does not advance for this long moves to another node.
-PATIENCE_MS = 1500
+FAILOVER_MS = 1500
 # The copy that serves `watch` is confirmed by a linearizable read this many times per timeout.
 _CONFIRMATIONS = 5
 _OWN_CLOCK = "use the host's own clock"
@@ -96,7 +96,7 @@ class Connection(StoreApi):
         self._confirmed_ms = 0  # when a quorum last confirmed `_copy`
         self._failures = 0  # the number of failed reads since `_confirmed_ms`
         self._warned_ms = 0  # when a watcher last raised Unavailable
-        self._follower: asyncio.Task | None = None
+        self._copy_task: asyncio.Task | None = None
 
     # Type checkers must not see `__getattr__`, or they would accept any attribute.
     if not TYPE_CHECKING:
@@ -137,11 +137,13 @@ class Connection(StoreApi):
         node = lock_holders(store_of(reading.mirror.snapshot())).get(name)
         if node is None:
             return None
-        return await self._member(node, (await self._roles(STALE)).get(node, REMOVED))
+        roles = await self._roles(STALE)
+        return await self._member(node, roles.get(node, REMOVED))
 
     async def _roles(self, level: int) -> dict[int, int]:
         """Read {node id: VOTER, LEARNER or REMOVED} at the consistency `level`."""
-        members = (await self._fetch(ALL_KEYS, level, MEMBERS)).values_as(tuple) or ()
+        reading = await self._fetch(ALL_KEYS, level, MEMBERS)
+        members = reading.values_as(tuple) or ()
         return {node: role for node, _, role, _ in members}
 
     async def _member(self, node: int, role: int) -> Member:
@@ -160,8 +162,8 @@ class Connection(StoreApi):
 
     def close(self) -> None:
         """Stop following the store."""
-        if self._follower is not None:
-            self._follower.cancel()
+        if self._copy_task is not None:
+            self._copy_task.cancel()
 
     async def sleep(self, seconds: float) -> None:
         """Wait for `seconds` of the cluster's time, which a demo may slow down or pause."""
@@ -200,15 +202,15 @@ class Connection(StoreApi):
             write = await self._write_once(command, end_ms)
             if write.state == STATE_INDETERMINATE:
                 raise Indeterminate(write.reason.removeprefix("indeterminate: "))
-            # The code is 0 if no node has answered. After these three codes, nothing was changed,
-            # so the write can be tried again.
+            # The write is tried again only if it is known to have changed nothing: no node has
+            # answered (code 0), the node was busy, or it had no leader.
             if write.code not in (0, BUSY, NO_LEADER):
                 self.last_write = write
                 return write.code, write.output
             # With little time left, another attempt would only turn Unavailable into Indeterminate.
             if end_ms - self._link.now_ms() < self._timeout_ms / 2:
                 raise self._unavailable(write.reason.removeprefix("rejected: "))
-            await self._wait(lambda: False, AGAIN_MS)
+            await self._wait(lambda: False, RETRY_MS)
 
     async def _write_once(self, command: bytes, end_ms: float) -> Command:
         write = self._client.change(self._node, command, self._link.now_ms())
@@ -232,7 +234,8 @@ class Connection(StoreApi):
             node = self._node or self._best_node(failed)
             # A node serves stale reads even if its store has diverged, so first ask a follower
             # whether it has diverged.
-            if level == STALE and node not in (self._node, self._link.leader(), *failed):
+            is_follower = node not in (self._node, self._link.leader())
+            if level == STALE and is_follower and node not in failed:
                 corruption = await self._read_once(node, ALL_KEYS, STALE, CORRUPTION)
                 if corruption.values:
                     failed[node] = self._link.now_ms()  # A diverged node is the last choice.
@@ -241,7 +244,7 @@ class Connection(StoreApi):
             if reading.state == DONE:
                 return reading
             failed[reading.node] = reading.started_ms
-            await self._wait(lambda: False, AGAIN_MS)
+            await self._wait(lambda: False, RETRY_MS)
 
         whom = self._client.label(self._node) if self._node else "the cluster"
         if level == STALE:
@@ -251,12 +254,12 @@ class Connection(StoreApi):
         )
 
     async def _read_once(self, node: int, keys: KeyRange, level: int, part: int = STORE) -> Reading:
-        """Read from `node` without failover. Give up after PATIENCE_MS without progress."""
+        """Read from `node` without failover. Give up after FAILOVER_MS without progress."""
         now_ms = self._link.now_ms
         reading = self._client.read(node, now_ms(), level, part, keys=keys)
         try:
             await self._wait(
-                lambda: reading.finished or now_ms() - reading.advanced_ms > PATIENCE_MS
+                lambda: reading.finished or now_ms() - reading.advanced_ms > FAILOVER_MS
             )
         finally:
             self._client.cancel(reading, now_ms())
@@ -268,14 +271,14 @@ class Connection(StoreApi):
 
         def rank(node: int) -> tuple[float, bool, int]:
             failed_ms = failed.get(node, float("-inf"))
-            return failed_ms, node != leader, -self._index(node)
+            return failed_ms, node != leader, -self._applied_index(node)
 
         candidates = self._reachable()
         if not candidates:
             candidates = list(self._client.nodes)
         return min(candidates, key=rank)
 
-    def _index(self, node: int) -> int:
+    def _applied_index(self, node: int) -> int:
         """Return the applied index that `node` last reported."""
         reported = self._client.nodes[node].reported
         if not reported:
@@ -285,18 +288,18 @@ class Connection(StoreApi):
 
     def _reachable(self) -> list[int]:
         since_ms = self._link.now_ms() - REACHABLE_MS
-        return [node for node, seen in self._client.nodes.items() if seen.last_seen_ms > since_ms]
+        return [node for node, known in self._client.nodes.items() if known.last_seen_ms > since_ms]
 
     async def _follow(self, revision: int) -> KeyValueStore:
         """Wait until the copy of the store has a revision other than `revision`, and return it.
 
         Raises Unavailable if no quorum has confirmed the copy within the timeout.
         """
-        if self._follower is None:
+        if self._copy_task is None:
             self._confirmed_ms = self._link.now_ms()
-            self._follower = asyncio.create_task(self._keep_copy())
-        follower = self._follower
-        began_ms = self._warned_ms
+            self._copy_task = asyncio.create_task(self._keep_copy())
+        copy_task = self._copy_task
+        warned_ms = self._warned_ms
 
         def has_changed() -> bool:
             return self._copy_index >= 0 and self._copy.revision != revision
@@ -304,13 +307,13 @@ class Connection(StoreApi):
         def is_lost() -> bool:
             # A single failed read does not prove that the quorum is lost, because the script may
             # have blocked the event loop during that read.
-            since_ms = self._link.now_ms() - max(self._confirmed_ms, began_ms)
+            since_ms = self._link.now_ms() - max(self._confirmed_ms, warned_ms)
             return self._failures > 1 and since_ms >= self._timeout_ms
 
-        await self._wait(lambda: follower.done() or has_changed() or is_lost())
-        if follower.done():
+        await self._wait(lambda: copy_task.done() or has_changed() or is_lost())
+        if copy_task.done():
             # The task ends only with an exception, which this call raises.
-            follower.result()
+            copy_task.result()
         if not has_changed():
             self._warned_ms = self._link.now_ms()
             why = self._unavailable("no quorum confirms them")
@@ -342,13 +345,14 @@ class Connection(StoreApi):
                 self._copy_index = reading.applied_index
                 self._copy.restore([reading.mirror.snapshot()])
 
-            await self._wait(lambda: False, AGAIN_MS)
+            await self._wait(lambda: False, RETRY_MS)
             await self._wait(lambda: self._is_copy_behind() or self._is_confirmation_due())
 
     def _is_confirmation_due(self) -> bool:
         every_ms = self._timeout_ms / _CONFIRMATIONS
-        return self._copy_index >= 0 and self._link.now_ms() - self._confirmed_ms >= every_ms
+        has_copy = self._copy_index >= 0
+        return has_copy and self._link.now_ms() - self._confirmed_ms >= every_ms
 
     def _is_copy_behind(self) -> bool:
         """Return True if a reachable node has applied more entries than `_copy` reflects."""
-        return self._copy_index < max(map(self._index, self._reachable()), default=0)
+        return self._copy_index < max(map(self._applied_index, self._reachable()), default=0)

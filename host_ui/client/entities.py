@@ -167,88 +167,85 @@ def expand(entities: dict[str, Any]) -> dict[str, dict]:
     Raises:
         EntityError: For the first mistake.
     """
-    for name, given in entities.items():
-        _check(name, given)
-    entries = {name: _entry(name, given) for name, given in entities.items()}
+    for name, declared in entities.items():
+        _check_entry(name, declared)
+    entries = {name: _gateway_entry(name, declared) for name, declared in entities.items()}
 
-    for name, given in entities.items():
+    for name, declared in entities.items():
         # Each key that an entity names, such as a light's brightness, needs an entry too.
-        for option, role in _roles(given).items():
-            key = given[option]
+        for option, role in _roles(declared).items():
+            key = declared[option]
             if key not in entries:
-                entries[key] = _inherited(key, entries)
+                entries[key] = _inherited_entry(key, entries)
             if entries[key].get("exclude"):
                 raise EntityError("names a key that is excluded", name, option)
             entries[key].setdefault("component", "")
             if role.like is not None:
-                _share(entries[key], {"like": role.like} | _pick(given, "ttl"), name, option)
+                _merge_fields(
+                    entries[key], {"like": role.like} | _pick(declared, "ttl"), name, option
+                )
     return entries
 
 
 def readable(entry: dict) -> dict:
     """Return an entry of `expand`, with its options named as in the cluster file where possible."""
     names = {short: name for name, short in ABBREVIATIONS.items()}
+    # The options are stored as a JSON object with a comma in place of its opening brace.
     options = json.loads("{" + entry.get("options", "}").removeprefix(","))
     named = {names.get(name, name): value for name, value in options.items()}
     return _pick(entry, "component", "exclude", "ttl") | named
 
 
-def state_class(given: dict[str, Any]) -> str | None:
+def state_class(declared: dict[str, Any]) -> str | None:
     """Return the state class with which Home Assistant keeps statistics of a sensor, if it can."""
-    device_class = given.get("device_class")
-    unit = given.get("unit_of_measurement")
-    found = _STATE_CLASSES.get(str(device_class), "measurement")
+    device_class = declared.get("device_class")
+    unit = declared.get("unit_of_measurement")
+    kind = _STATE_CLASSES.get(str(device_class), "measurement")
     if not device_class and not unit:
         return None
-    if found == "measurement_angle" and unit != "°":
+    if kind == "measurement_angle" and unit != "°":
         return None
-    return found
+    return kind
 
 
 def _pick(table: dict, *names: str) -> dict:
     return {name: table[name] for name in names if name in table}
 
 
-def _roles(given: dict[str, Any]) -> dict[str, Role]:
+def _roles(declared: dict[str, Any]) -> dict[str, Role]:
     """Return {option: role} for the keys that an entry names."""
-    if "component" not in given or given.get("exclude"):
+    if "component" not in declared or declared.get("exclude"):
         return {}
     return {
-        name: role for name, role in COMPONENTS[given["component"]].keys.items() if name in given
+        name: role
+        for name, role in COMPONENTS[declared["component"]].keys.items()
+        if name in declared
     }
 
 
-def _entry(name: str, given: dict[str, Any]) -> dict:
-    """Convert the user's options, `given`, for the key or prefix `name` to a gateway's entry."""
-    if given.get("exclude"):
+def _gateway_entry(name: str, declared: dict[str, Any]) -> dict:
+    """Convert the user's options for the key or prefix `name` to a gateway's entry."""
+    if declared.get("exclude"):
         return {"exclude": True}
 
-    entry = _pick(given, "component", "ttl")
-    roles = _roles(given)
-    options: dict[str, Any] = {}
-    for option, role in roles.items():
-        key = given[option]
-        # A key can move between store/ and ephemeral/, so its topic has the wildcard "+". A numeric
-        # key cannot use the wildcard, which would also match a topic like node/3.
-        folder = "store" if is_decimal(key) else "+"
-        options[role.state] = f"~/{folder}/{level(key)}"
-        options |= dict.fromkeys(role.commands, f"~/store/{level(key)}/set")
-        options |= role.options
+    entry = _pick(declared, "component", "ttl")
+    roles = _roles(declared)
+    options = _options_for_named_keys(declared)
 
-    kept = ("stat_t", "cmd_t")  # the gateway's topics for the entry's own key
-    if "component" in given:
-        own = COMPONENTS[given["component"]].own
-        if own is None or "cmd_t" in options:
-            kept = ()
+    own_topics = ("stat_t", "cmd_t")  # the gateway's topics for the entry's own key
+    if "component" in declared:
+        own_role = COMPONENTS[declared["component"]].own
+        if own_role is None or "cmd_t" in options:
+            own_topics = ()
         else:
-            kept = (own.state, *own.commands)
-            _add_own_key(name, given, own, entry, options)
+            own_topics = (own_role.state, *own_role.commands)
+            _add_own_key(name, declared, own_role, entry, options)
 
-    for option in given.keys() - roles.keys() - {"component", "exclude", "ttl"}:
-        options[ABBREVIATIONS.get(option, option)] = given[option]
+    for option in declared.keys() - roles.keys() - {"component", "exclude", "ttl"}:
+        options[ABBREVIATIONS.get(option, option)] = declared[option]
 
     # The gateway must leave out its defaults for the options that are replaced or unused.
-    unused_topics = {"stat_t", "cmd_t"} - set(kept)
+    unused_topics = {"stat_t", "cmd_t"} - set(own_topics)
     omitted = (options.keys() | unused_topics) & set(_GATEWAY_DEFAULTS)
     if omitted:
         entry["omit"] = " ".join(sorted(omitted))
@@ -258,24 +255,45 @@ def _entry(name: str, given: dict[str, Any]) -> dict:
     return entry
 
 
-def _add_own_key(name: str, given: dict[str, Any], own: Role, entry: dict, options: dict) -> None:
+def _options_for_named_keys(declared: dict[str, Any]) -> dict[str, Any]:
+    """Return the MQTT topics and templates for the keys that an entity's options name."""
+    options: dict[str, Any] = {}
+    for option, role in _roles(declared).items():
+        key = declared[option]
+        # A key can move between store/ and ephemeral/, so its topic has the wildcard "+". A numeric
+        # key cannot use the wildcard, which would also match a topic like node/3.
+        folder = "store" if is_decimal(key) else "+"
+        options[role.state] = f"~/{folder}/{level(key)}"
+        options |= dict.fromkeys(role.commands, f"~/store/{level(key)}/set")
+        options |= role.options
+    return options
+
+
+def _add_own_key(
+    name: str, declared: dict[str, Any], own_role: Role, entry: dict, options: dict
+) -> None:
     """Add to `entry` and `options` what an entity needs for the key of its own name."""
-    component = given["component"]
-    payloads = [given[option] for option in given if option.startswith("payload_")]
+    component = declared["component"]
+
+    # The default options assume ON and OFF, so they do not apply if the user chooses the payloads.
+    payloads = [declared[option] for option in declared if option.startswith("payload_")]
     if not payloads:
-        options |= own.options
-    if own.like is not None and "command_template" not in given:
-        words = payloads or given.get("options")
-        entry["like"] = _like(words) if words else own.like
+        options |= own_role.options
+
+    # Choose the type that the key gets when Home Assistant creates it.
+    if own_role.like is not None and "command_template" not in declared:
+        words = payloads or declared.get("options")
+        entry["like"] = _sample_value(words) if words else own_role.like
+
     if component == "event":
         options["stat_t"] = f"~/store/{level(name)}/event"
-    elif not own.commands:
+    elif not own_role.commands:
         entry["sensor"] = True
-    if component == "sensor" and state_class(given):
-        options["stat_cla"] = state_class(given)
+    if component == "sensor" and state_class(declared):
+        options["stat_cla"] = state_class(declared)
 
 
-def _like(words: list) -> bool | int | str:
+def _sample_value(words: list) -> bool | int | str:
     """Return False, 0 or "", as a sample of the type for a key that holds one of `words`.
 
     The type is chosen so that a gateway publishes the words unchanged.
@@ -288,13 +306,13 @@ def _like(words: list) -> bool | int | str:
     return ""
 
 
-def _inherited(key: str, entries: dict[str, dict]) -> dict:
+def _inherited_entry(key: str, entries: dict[str, dict]) -> dict:
     """Return the entry for a key that has none of its own, from the prefix that matches the key."""
     entry = entry_of(key, entries)
     return dict(entry) if "component" in entry else _pick(entry, "ttl")
 
 
-def _share(entry: dict, wanted: dict, name: str, option: str) -> None:
+def _merge_fields(entry: dict, wanted: dict, name: str, option: str) -> None:
     """Add the fields `wanted` to the `entry` of a key that other entities may set too.
 
     If a field already has another value, raise EntityError for the `option` of the entry `name`.
@@ -308,26 +326,26 @@ def _share(entry: dict, wanted: dict, name: str, option: str) -> None:
             raise EntityError(problem, name, option)
 
 
-def _check(name: str, given: object) -> None:
-    if not isinstance(given, dict):
+def _check_entry(name: str, declared: object) -> None:
+    if not isinstance(declared, dict):
         raise EntityError('must be a table, like { component = "switch" }', name)
     _check_key(name, name)
     if "*" in name[:-1]:
         raise EntityError('is no prefix: write * only at the end, as in "temp/*"', name)
-    if not isinstance(given.get("exclude", False), bool):
+    if not isinstance(declared.get("exclude", False), bool):
         raise EntityError("must be true or false, without quotes", name, "exclude")
 
     choice = "one of " + ", ".join(COMPONENTS)
-    if "component" in given:
-        if given["component"] not in list(COMPONENTS):
+    if "component" in declared:
+        if declared["component"] not in list(COMPONENTS):
             raise EntityError("must be " + choice, name, "component")
-        _check_component(name, given, COMPONENTS[given["component"]])
-    elif given and not given.get("exclude") and not name.endswith("*"):
+        _check_component(name, declared, COMPONENTS[declared["component"]])
+    elif declared and not declared.get("exclude") and not name.endswith("*"):
         problem = "needs a component, so that its entity can exist before the key does: "
         raise EntityError(problem + choice, name)
 
-    for option in given:
-        _check_option(name, given, option)
+    for option in declared:
+        _check_option(name, declared, option)
 
 
 def _check_key(key: str, *path: str) -> None:
@@ -337,20 +355,20 @@ def _check_key(key: str, *path: str) -> None:
         raise EntityError(f"is not a key: {error}", *path) from None
 
 
-def _check_component(name: str, given: dict[str, Any], component: Component) -> None:
-    kind = given["component"]
-    roles = _roles(given)
+def _check_component(name: str, declared: dict[str, Any], component: Component) -> None:
+    kind = declared["component"]
+    roles = _roles(declared)
     for option in component.required:
-        if option not in given:
+        if option not in declared:
             example = '"a key"' if option in component.keys else '["a", "b"]'
             raise EntityError(f"is a {kind}, which needs {option} = {example}", name)
     if name.endswith("*") and (roles or kind == "event"):
         raise EntityError("uses particular keys, so it needs the full name, without *", name)
     for option in roles:
-        if not isinstance(given[option], str) or "*" in given[option]:
+        if not isinstance(declared[option], str) or "*" in declared[option]:
             raise EntityError("must be the full name of a key, in quotes", name, option)
-        _check_key(given[option], name, option)
-    if "ttl" in given and component.own and not component.own.commands:
+        _check_key(declared[option], name, option)
+    if "ttl" in declared and component.own and not component.own.commands:
         raise EntityError(
             f"applies to Home Assistant's writes, and a {kind} makes none: set it in the app",
             name,
@@ -358,10 +376,10 @@ def _check_component(name: str, given: dict[str, Any], component: Component) -> 
         )
 
 
-def _check_option(name: str, given: dict[str, Any], option: str) -> None:
-    value = given[option]
+def _check_option(name: str, declared: dict[str, Any], option: str) -> None:
+    value = declared[option]
     known = {"component", "exclude", "ttl", *COMMON_OPTIONS.split()}
-    kinds = [given["component"]] if "component" in given else _DEFAULT_COMPONENTS
+    kinds = [declared["component"]] if "component" in declared else _DEFAULT_COMPONENTS
     for kind in kinds:
         known |= {*COMPONENTS[kind].options.split(), *COMPONENTS[kind].keys}
     if option not in known:
@@ -372,7 +390,7 @@ def _check_option(name: str, given: dict[str, Any], option: str) -> None:
             advice = f"did you mean {similar[0]!r}?"
         raise EntityError("is not an option: " + advice, name, option)
 
-    is_strings = isinstance(value, list) and value and all(isinstance(one, str) for one in value)
+    is_strings = isinstance(value, list) and value and all(isinstance(item, str) for item in value)
     if option in ("options", "modes") and not is_strings:
         raise EntityError('must be a list of strings, like ["off", "heat"]', name, option)
     try:
@@ -382,6 +400,6 @@ def _check_option(name: str, given: dict[str, Any], option: str) -> None:
         raise EntityError(problem, name, option) from None
     if option == "ttl":
         try:
-            with_ttl(b"", given["ttl"], b"")
+            with_ttl(b"", declared["ttl"], b"")
         except (TypeError, ValueError) as error:
             raise EntityError(f"is wrong: {error}", name, option) from None

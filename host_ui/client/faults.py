@@ -99,14 +99,16 @@ class Fault:
     def __post_init__(self) -> None:
         if self.lasts_s is None and self.kind in LASTING:
             object.__setattr__(self, "lasts_s", LASTS_S)
-        wrong = self._validation_error()
-        if wrong:
-            raise FaultError(f"{self.kind}: {wrong}")
+        problem = self._validation_error()
+        if problem:
+            raise FaultError(f"{self.kind}: {problem}")
 
     def _validation_error(self) -> str | None:
         if self.kind not in KINDS:
             return "no such fault; choose one of " + ", ".join(KINDS)
+        return self._nodes_error() or self._groups_error() or self._numbers_error()
 
+    def _nodes_error(self) -> str | None:
         nodes = self.nodes
         for node in nodes:
             if not 0 < node < FIRST_CLIENT_ID:
@@ -116,15 +118,23 @@ class Fault:
                 )
         if len(set(nodes)) != len(nodes):
             return "name each node only once"
+        return None
 
-        # This is the required number of groups. All other kinds need exactly one group.
-        wanted = {"cut": 2, "heal": len(self.groups), "partition": max(2, len(self.groups))}
-        if len(self.groups) != wanted.get(self.kind, 1) or not all(self.groups):
-            return {
-                "cut": "give the direction, like: cut 1 to 3",
-                "partition": "give the groups, like: partition 1 2 / 3 4 5",
-            }.get(self.kind, "name a node")
+    def _groups_error(self) -> str | None:
+        if self.kind == "cut":
+            is_count_valid = len(self.groups) == 2
+            advice = "give the direction, like: cut 1 to 3"
+        elif self.kind == "partition":
+            is_count_valid = len(self.groups) >= 2
+            advice = "give the groups, like: partition 1 2 / 3 4 5"
+        else:
+            is_count_valid = len(self.groups) == 1 or self.kind == "heal"
+            advice = "name a node"
 
+        has_empty_group = not all(self.groups)
+        return advice if has_empty_group or not is_count_valid else None
+
+    def _numbers_error(self) -> str | None:
         if self.kind in LASTING and not 0 <= self.amount <= 100:
             return "choose 0 to 100 % of the frames"
         if self.kind == "pause" and not 0 < self.amount <= PAUSE_MAX_MS:
@@ -154,13 +164,13 @@ class Fault:
         if self.kind == "partition":
             return other.kind == "partition"
         covers_its_nodes = not self.nodes or set(other.nodes) <= set(self.nodes)
-        enders = ("start",) if other.kind == "kill" else ("heal", "reboot")
-        return self.kind in enders and covers_its_nodes
+        ending_kinds = ("start",) if other.kind == "kill" else ("heal", "reboot")
+        return self.kind in ending_kinds and covers_its_nodes
 
     def __str__(self) -> str:
-        between = " to " if self.kind == "cut" else " / "
+        separator = " to " if self.kind == "cut" else " / "
         groups = [" ".join(map(str, group)) for group in self.groups]
-        words = [self.kind, between.join(groups)]
+        words = [self.kind, separator.join(groups)]
         if self.kind in LASTING and self.amount != 100:
             words.append(f"{self.amount}%")
         elif self.kind in TIMED and self.amount:
@@ -196,23 +206,18 @@ def parse(text: str, names: Mapping[int, str] | None = None) -> Fault:
     while at < len(rest):
         match = _TOKEN.match(rest, at)
         if match is None:
-            unread = rest[at:].strip()
-            problem = (
-                f"{kind}: cannot read '{unread}'; examples: 'mute 3 for 10 s', 'partition 1 2 / 3'"
-            )
-            if hint := or_one_of(names or {}):
-                problem += f"; a node is an id{hint}"
-            raise FaultError(problem)
+            raise _syntax_error(kind, rest[at:].strip(), names or {})
 
-        between, lasts, number, unit, node = match.groups()
-        if between:
+        separator, duration, number, unit, node = match.groups()
+        if separator:
             groups.append([])
-        elif lasts and kind == "pause":
-            amount = 1000 * int(lasts)
-        elif lasts:
-            lasts_s = int(lasts)
+        elif duration and kind == "pause":
+            amount = 1000 * int(duration)
+        elif duration:
+            lasts_s = int(duration)
         elif number:
-            if kind not in (LASTING if unit == "%" else TIMED):
+            kinds_with_unit = LASTING if unit == "%" else TIMED
+            if kind not in kinds_with_unit:
                 raise FaultError(f"{kind}: leave out '{number} {unit}'")
             amount = int(number)
         else:
@@ -225,6 +230,13 @@ def parse(text: str, names: Mapping[int, str] | None = None) -> Fault:
     return Fault(kind, groups, amount, lasts_s)
 
 
+def _syntax_error(kind: str, unread: str, names: Mapping[int, str]) -> FaultError:
+    problem = f"{kind}: cannot read '{unread}'; examples: 'mute 3 for 10 s', 'partition 1 2 / 3'"
+    if hint := or_one_of(names):
+        problem += f"; a node is an id{hint}"
+    return FaultError(problem)
+
+
 def _default_amount(kind: str) -> int:
     if kind in LASTING:
         return 100  # percent of the frames
@@ -235,11 +247,11 @@ def _default_amount(kind: str) -> int:
 
 def examples(node: int, others: Sequence[int]) -> Iterator[Fault]:
     """Yield one Fault of each kind for `node`; `others` are the ids of the remaining nodes."""
-    others_of = {"cut": others[:1], "partition": others}
+    second_groups = {"cut": others[:1], "partition": others}
     for kind in KINDS:
         words = [kind] if kind == "heal" else [kind, node]
-        if kind in others_of:
-            words += ["/", *others_of[kind]]
+        if kind in second_groups:
+            words += ["/", *second_groups[kind]]
         # Without a second node, "cut" and "partition" are invalid and are left out.
         with suppress(FaultError):
             yield parse(" ".join(map(str, words)))
@@ -278,24 +290,10 @@ class FaultInjector:
         """
         kind = fault.kind
         if kind in POWER:
-            if not self._power:
-                raise FaultError(
-                    f"{kind} works on simulated nodes only: pull the plug of a real one"
-                )
-            lasts = () if fault.lasts_s is None else (fault.lasts_s,)
-            for node in fault.nodes:
-                getattr(self._power, kind)(node, *lasts)
+            self._switch_power(fault)
             return []
-
         if kind in ADMIN_OPERATIONS:
-            if self.client.leader is None:
-                raise FaultError(f"{kind}: this needs a leader, and there is none")
-            _, leader = self.client.leader
-            operation = ADMIN_OPERATIONS[kind]
-            return [
-                self.client.admin_request(leader, operation, node, now_ms) for node in fault.nodes
-            ]
-
+            return self._ask_leader(fault, now_ms)
         if kind == "reboot" and not self._power:
             return [self._restart(node, now_ms) for node in fault.nodes]
         if fault == Fault("heal") and self._power and isinstance(self._power, SimulatedRadio):
@@ -310,6 +308,26 @@ class FaultInjector:
             for node_id, others in self._targets(fault)
         ]
 
+    def _switch_power(self, fault: Fault) -> None:
+        if not self._power:
+            raise FaultError(
+                f"{fault.kind} works on simulated nodes only: pull the plug of a real one"
+            )
+        kill_or_start = getattr(self._power, fault.kind)
+        for node in fault.nodes:
+            if fault.lasts_s is None:
+                kill_or_start(node)
+            else:
+                kill_or_start(node, fault.lasts_s)
+
+    def _ask_leader(self, fault: Fault, now_ms: int) -> list[Command]:
+        """Send the leader an admin request for each node that `fault` names."""
+        if self.client.leader is None:
+            raise FaultError(f"{fault.kind}: this needs a leader, and there is none")
+        _, leader = self.client.leader
+        operation = ADMIN_OPERATIONS[fault.kind]
+        return [self.client.admin_request(leader, operation, node, now_ms) for node in fault.nodes]
+
     def _restart(self, node: int, now_ms: int) -> Command:
         """Restart a board as `raftnow restart` does, which needs no permission for faults."""
         if node not in self.client.nodes:
@@ -321,7 +339,8 @@ class FaultInjector:
         """Return [(node that applies the fault, peers whose frames it drops)]."""
         all_nodes = sorted(self.client.nodes)
         if fault.kind == "cut":
-            return [(node, fault.groups[0]) for node in fault.groups[1]]
+            senders, receivers = fault.groups
+            return [(node, senders) for node in receivers]
         if fault.kind == "partition":
             # Include named nodes that are down now: they may return during the partition.
             known = sorted({*all_nodes, *fault.nodes})

@@ -15,10 +15,10 @@ from raftnow.firmware.wifi.wifi_reports import LOST, NO_ADDRESS, NOT_FOUND, WRON
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.printing import node_label
 
-_USER = (0x86, 0x87)  # MQTT reason codes for a wrong user name or password
-_TAKEN = 0x8E  # MQTT reason code "session taken over": another client has the same id
+_BAD_CREDENTIALS = (0x86, 0x87)  # MQTT reason codes for a wrong user name or password
+_SESSION_TAKEN_OVER = 0x8E  # MQTT reason code "session taken over": another client has the same id
 
-_AGAIN = "correct it in cluster.toml, then run 'raftnow config push'"
+_CORRECT_AND_PUSH = "correct it in cluster.toml, then run 'raftnow config push'"
 
 
 def described(cluster: ClusterConfig, status: tuple | None) -> dict | None:
@@ -77,7 +77,7 @@ def _diagnose(kind: int, number: int, label: str, settings: dict) -> tuple[str, 
 def _diagnose_wifi(status: int, wifi: str) -> tuple[str, str]:
     """Return (problem, remedy) for the WLAN `status` of a node that cannot join `wifi`."""
     if status in WRONG_PASSWORD:
-        return f"the router rejects the password of the Wi-Fi {wifi}", _AGAIN
+        return f"the router rejects the password of the Wi-Fi {wifi}", _CORRECT_AND_PUSH
     if status == NO_ADDRESS:
         return "the router gives the nodes no address", "is its DHCP server on, or is it full?"
     if status not in (0, LOST, NOT_FOUND):
@@ -91,12 +91,12 @@ def _diagnose_wifi(status: int, wifi: str) -> tuple[str, str]:
 
 def _diagnose_rejection(code: int, broker: str, user: str) -> tuple[str, str]:
     """Return (problem, remedy) for the MQTT reason `code` with which the broker rejects a node."""
-    if code == _TAKEN:
+    if code == _SESSION_TAKEN_OVER:
         return "another cluster with the same name uses this broker", "switch that one off"
     if code in NO_MQTT_5:
         return f"{broker} is a broker without MQTT 5", "update it: Mosquitto 1.6 has it"
-    if code in _USER:
-        return f"the broker rejects the user '{user}' or the password", _AGAIN
+    if code in _BAD_CREDENTIALS:
+        return f"the broker rejects the user '{user}' or the password", _CORRECT_AND_PUSH
     return f"the broker rejects the nodes, with MQTT code {code}", "the log of the broker says why"
 
 

@@ -83,9 +83,9 @@ class _OutputReader(_Reader):
         super().__init__(node, _OUTPUT, now_ms)
         # This text is held back until its line is complete and its time is known.
         self._text = b""
-        self._mark = ""  # GAP or EARLIER if output is missing before `_text`
-        self._has_lost = False  # True if output was missing before the last piece
-        self._left: int | None = None  # the number of bytes to read until `is_complete`
+        self._gap_notice = ""  # GAP or EARLIER if output is missing before `_text`
+        self._had_gap = False  # True if output was missing before the last piece
+        self._backlog_bytes: int | None = None  # the number of bytes to read until `is_complete`
         self._node_s = 0  # the node's clock in the last piece
         self._at_ms: int | None = None  # the time of the last line
 
@@ -93,7 +93,7 @@ class _OutputReader(_Reader):
         self.position = position
         self.reading = None
         self._text = b""
-        self._mark = ""
+        self._gap_notice = ""
 
     def note_boot(self, boot: tuple, now_ms: int) -> Iterator[Line]:
         """If the node has restarted, poll it at once, because it may soon sleep again."""
@@ -107,8 +107,8 @@ class _OutputReader(_Reader):
 
     def _start_over(self, boot: tuple | None, now_ms: int) -> Iterator[Line]:
         """Yield the remaining lines and RESTARTED, then read the new `boot` from position 0."""
-        yield from self._lines(len(self._text), now_ms)
-        yield self._line(RESTARTED, now_ms)
+        yield from self._pop_lines(len(self._text), now_ms)
+        yield self._make_line(RESTARTED, now_ms)
         self.skip_to(0)
         self.boot = boot
         self._node_s = 0
@@ -125,60 +125,67 @@ class _OutputReader(_Reader):
 
         self.boot = boot
         self._node_s = piece.now_s
-        self.due_ms = now_ms
 
         # If the piece begins after `position`, the node has overwritten the bytes in between.
-        lost = (piece.end - piece.left - self.position) & POSITION_MASK
-        self.position = (self.position + lost + len(piece.data)) & POSITION_MASK
-        if lost:
-            yield from self._lines(len(self._text), now_ms)
-            self._text = b""
-            self._mark = EARLIER if self._left is None else GAP
-            self._text += _CUT_TIME.sub(b"", piece.data)
+        lost_bytes = (piece.end - piece.left - self.position) & POSITION_MASK
+        self.position = (self.position + lost_bytes + len(piece.data)) & POSITION_MASK
+        if lost_bytes:
+            yield from self._pop_lines(len(self._text), now_ms)
+            is_first_piece = self._backlog_bytes is None
+            self._gap_notice = EARLIER if is_first_piece else GAP
+            self._text = _CUT_TIME.sub(b"", piece.data)
         else:
             self._text += piece.data
-        yield from self._timed_lines(piece.now_s, now_ms)
+        yield from self._pop_timed_lines(piece.now_s, now_ms)
 
         # Count down the bytes that the node had at the first poll, whether read or lost.
-        left_before = piece.left if self._left is None else self._left - lost
-        self._left = left_before - len(piece.data)
+        backlog_before = (
+            piece.left if self._backlog_bytes is None else self._backlog_bytes - lost_bytes
+        )
+        self._backlog_bytes = backlog_before - len(piece.data)
         is_at_end = piece.left == len(piece.data)
         if is_at_end and self._text:
             self._text += b"\n"  # The node may never finish its last line.
-        if is_at_end or (self._left <= 0 and not self.is_complete):
+        if is_at_end or (self._backlog_bytes <= 0 and not self.is_complete):
             self.is_complete = True
-            yield from self._lines(len(self._text), now_ms)
+            yield from self._pop_lines(len(self._text), now_ms)
 
-        if is_at_end and piece.now_s < _YOUNG_S:
+        is_overrun = lost_bytes > 0 and self._had_gap
+        self._had_gap = lost_bytes > 0
+        self.due_ms = self._next_poll_ms(is_at_end, is_overrun, now_ms)
+
+    def _next_poll_ms(self, is_at_end: bool, is_overrun: bool, now_ms: int) -> int:
+        """Return when to poll again. `is_overrun` means that output was lost twice in a row."""
+        if is_at_end and self._node_s < _YOUNG_S:
             # A node that has just woken may be waiting for a poll before it sleeps again.
-            self.due_ms = now_ms + 2 * POLL_MS
-        elif is_at_end or (lost and self._has_lost):
+            return now_ms + 2 * POLL_MS
+        if is_at_end or is_overrun:
             # Wait for the next round, which all nodes share. A node that prints more than can be
             # read waits too, or it would be polled without a pause.
-            self.due_ms = now_ms - now_ms % ROUND_MS + ROUND_MS
-        self._has_lost = lost > 0
+            return now_ms - now_ms % ROUND_MS + ROUND_MS
+        return now_ms
 
-    def _timed_lines(self, node_s: int, now_ms: int) -> Iterator[Line]:
+    def _pop_timed_lines(self, node_s: int, now_ms: int) -> Iterator[Line]:
         """Remove the time markers from `_text`, and yield the lines that precede them."""
         while marker := _TIME.search(self._text):
             self._text = self._text[: marker.start()] + self._text[marker.end() :]
             printed_s = int(marker[1], 16)
             age_s = min(max(0, node_s - printed_s), node_s)
-            yield from self._lines(marker.start(), now_ms - 1000 * age_s)
+            yield from self._pop_lines(marker.start(), now_ms - 1000 * age_s)
 
-    def _lines(self, end: int, at_ms: int) -> Iterator[Line]:
+    def _pop_lines(self, end: int, at_ms: int) -> Iterator[Line]:
         """Remove the complete lines before `end` from `_text`, and yield those with any text."""
         *lines, rest = self._text[:end].split(b"\n")
         self._text = rest + self._text[end:]
         for line in lines:
-            mark = self._mark
-            self._mark = ""
-            if mark:
-                yield self._line(mark, at_ms)
+            gap_notice = self._gap_notice
+            self._gap_notice = ""
+            if gap_notice:
+                yield self._make_line(gap_notice, at_ms)
             if text := line.rstrip(b"\r").decode(errors="replace"):
-                yield self._line(CUT + text if mark else text, at_ms)
+                yield self._make_line(CUT + text if gap_notice else text, at_ms)
 
-    def _line(self, text: str, at_ms: int) -> Line:
+    def _make_line(self, text: str, at_ms: int) -> Line:
         # The node's seconds are rounded, which must not make a later line seem earlier.
         self._at_ms = at_ms if self._at_ms is None else max(self._at_ms, at_ms)
         return Line(self.node, self._at_ms, text)
@@ -214,7 +221,9 @@ class _CrashLogReader(_Reader):
         self._text = b""
         self.boot = boot
         self.is_complete = True
-        yield from (Line(self.node, now_ms, CRASH + line, True) for line in lines if line)
+        for line in lines:
+            if line:
+                yield Line(self.node, now_ms, CRASH + line, is_crash_log=True)
 
 
 class LogFollower:
@@ -272,7 +281,8 @@ class LogFollower:
 
     def _poll(self, now_ms: int) -> None:
         """Poll for the reader whose turn it is, at an average of at most one poll per POLL_MS."""
-        if now_ms >= self._poll_ms and (due := self._due(now_ms)):
+        if now_ms >= self._poll_ms and (due := self._due_readers(now_ms)):
+            # After a late poll, the next may follow sooner, but by no more than one interval.
             self._poll_ms = max(self._poll_ms, now_ms - POLL_MS) + POLL_MS
             reader = min(due, key=_Reader.turn_ms)
             query = pack(QUERY, reader.log, reader.position)
@@ -280,7 +290,7 @@ class LogFollower:
 
     def is_complete(self, node: int) -> bool:
         """Return True once the logs of `node` are read up to where they ended at the first poll."""
-        return node in self._readers and all(one.is_complete for one in self._readers[node])
+        return node in self._readers and all(reader.is_complete for reader in self._readers[node])
 
     def skip_to(self, positions: dict[int, int]) -> None:
         """Leave out the output before {node id: position}, also of nodes that are not known yet."""
@@ -292,7 +302,7 @@ class LogFollower:
     def _all_readers(self) -> list[_OutputReader | _CrashLogReader]:
         return [reader for both in self._readers.values() for reader in both]
 
-    def _due(self, now_ms: int) -> list[_OutputReader | _CrashLogReader]:
+    def _due_readers(self, now_ms: int) -> list[_OutputReader | _CrashLogReader]:
         return [reader for reader in self._all_readers() if self._is_due(reader, now_ms)]
 
     def _is_due(self, reader: _Reader, now_ms: int) -> bool:

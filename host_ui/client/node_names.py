@@ -16,11 +16,11 @@ def read_node(text: str | int, names: Mapping[int, str]) -> int:
         ValueError: The id is out of range, or not exactly one node has that name.
     """
     text = str(text).strip()
-    found = sorted(node for node, name in names.items() if name and name == text)
-    if len(found) > 1:
-        raise ValueError(f"nodes {found[0]} and {found[1]} are both called {text!r}: use an id")
-    if found:
-        return found[0]
+    matches = sorted(node for node, name in names.items() if name and name == text)
+    if len(matches) > 1:
+        raise ValueError(f"nodes {matches[0]} and {matches[1]} are both called {text!r}: use an id")
+    if matches:
+        return matches[0]
 
     digits = text.removeprefix("node" if re.fullmatch(DEFAULT_NAME, text) else "node ")
     if re.fullmatch("-?[0-9]{1,9}", digits):

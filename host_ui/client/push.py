@@ -14,7 +14,7 @@ from raftnow.raft.message import STALE
 
 AIRTIME_SHARE = 0.1  # the share of the airtime that the chunks may take
 ASK_EVERY = 4  # chunks between two status reads, each from one node
-STEP_MS = 500  # back-off while another client is deploying an app
+BACK_OFF_MS = 500  # back-off while another client is deploying an app
 ROUNDS_MAX = 200  # retransmission rounds; even a poor radio link needs far fewer
 TRIES = 3  # attempts to reach a majority: the radio may be busy for a while
 
@@ -55,16 +55,16 @@ class Push:
         self._number = number
         self._bundle = bundle
         self._nodes = nodes
-        self._count = len(nodes)
+        self._node_count = len(nodes)
         self._tries = 1
         self._readings: list[Reading] = []
-        self._missing: list[int] = []
+        self._unsent_offsets: list[int] = []
         self._rounds = 0
         self._due_ms = 0
 
     def step(self, now_ms: int) -> bool:
         """Send the next chunk or status read that is due. Return True when the transfer is over."""
-        if self._missing:
+        if self._unsent_offsets:
             if now_ms >= self._due_ms:
                 self._send_chunk(now_ms)
         elif not self._readings:
@@ -76,12 +76,12 @@ class Push:
         return False
 
     def _send_chunk(self, now_ms: int) -> None:
-        offset = self._missing.pop(0)
+        offset = self._unsent_offsets.pop(0)
         length = self._client.send_app_chunk(self._number, self._bundle, offset, now_ms)
         self._due_ms = now_ms + airtime_us(length, FAR) / 1000 / AIRTIME_SHARE
 
         # The nodes are asked for their status in turn, so that all viewers overhear the progress.
-        turn, rest = divmod(len(self._missing), ASK_EVERY)
+        turn, rest = divmod(len(self._unsent_offsets), ASK_EVERY)
         if rest == 0:
             node = self._nodes[turn % len(self._nodes)]
             self._client.read(node, now_ms, STALE, APP_STATUS)
@@ -89,35 +89,31 @@ class Push:
     def _take_answers(self, now_ms: int) -> bool:
         """Collect the chunks that the nodes still need. Return True when the transfer is over."""
         needed_kb = len(self._bundle) // 1024 + SPARE_KB
-        wanted = set()
+        needed_offsets = set()
         # If no node is receiving this app after the first round, another client is probably
         # deploying an app, and this transfer backs off.
-        has_turn = not self._rounds
+        has_turn = self._rounds == 0
         self.holds = []
         for reading in self._readings:
             node = reading.node
-            running = reading.values_as(AppStatus)
-            if running is None:
-                self._nodes.remove(node)
-                if node in self._learners:
-                    self._count -= 1
-                else:
-                    self.silent.append(node)
+            status = reading.values_as(AppStatus)
+            if status is None:
+                self._drop_silent_node(node)
                 continue
 
-            knows_app = running.incoming_app == self._number
+            knows_app = status.incoming_app == self._number
             if knows_app:
                 has_turn = True
-                missing = running.missing
+                missing = status.missing
             else:
                 # The first chunk announces the app. The node may already have the other chunks.
                 missing = {0}
-            wanted |= missing
+            needed_offsets |= missing
             if not missing:
                 self.holds.append(node)
-            elif self._rounds and not knows_app and 0 < running.free_kb < needed_kb:
+            elif self._rounds and not knows_app and 0 < status.free_kb < needed_kb:
                 self.problem = (
-                    f"{self._client.label(node)} has only {running.free_kb} KB free:"
+                    f"{self._client.label(node)} has only {status.free_kb} KB free:"
                     " delete files there ('mpremote fs rm')"
                 )
             elif self._rounds == ROUNDS_MAX:
@@ -126,23 +122,33 @@ class Push:
                 )
         self._readings = []
 
-        has_majority = 2 * len(self.holds) > self._count
-        if not wanted and self.silent and not has_majority:
-            return self._try_again()
+        has_majority = 2 * len(self.holds) > self._node_count
+        if not needed_offsets and self.silent and not has_majority:
+            return self._retry_silent_nodes()
 
-        self._missing = sorted(offset for offset in wanted if offset < len(self._bundle))
+        self._unsent_offsets = sorted(
+            offset for offset in needed_offsets if offset < len(self._bundle)
+        )
         self._rounds += 1
         if not has_turn:
-            self._due_ms = now_ms + STEP_MS
-        return not self._missing
+            self._due_ms = now_ms + BACK_OFF_MS
+        return not self._unsent_offsets
 
-    def _try_again(self) -> bool:
+    def _drop_silent_node(self, node: int) -> None:
+        """Stop asking `node`. If it is a learner, it no longer counts towards the majority."""
+        self._nodes.remove(node)
+        if node in self._learners:
+            self._node_count -= 1
+        else:
+            self.silent.append(node)
+
+    def _retry_silent_nodes(self) -> bool:
         """Retry the silent nodes, which may have missed the request. Return True to give up."""
         if self._tries == TRIES:
-            missing = node_names(self.silent, 0, self._client.names)
+            silent_names = node_names(self.silent, 0, self._client.names)
             self.problem = (
-                f"only {len(self.holds)} of {self._count} nodes have {self._what},"
-                f" and {missing} do not answer: are they on?"
+                f"only {len(self.holds)} of {self._node_count} nodes have {self._what},"
+                f" and {silent_names} do not answer: are they on?"
             )
             return True
         self._tries += 1

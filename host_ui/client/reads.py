@@ -69,7 +69,7 @@ _STORE_CHANGED_TO_KNOWN = 2  # An equal store has already been read from another
 _PERIODIC = 3
 
 # Decoders for the parts other than the store.
-_READ = {
+_DECODERS = {
     MEMBERS: lambda data: decode(data).members,
     NEIGHBOURS: counters.decode_neighbours,
     WEAR: counters.decode_wear,
@@ -100,12 +100,12 @@ class KnownNode:
     polled_ms: int = -EVERY_MS
     turns: int = 0  # the number of periodic polls so far, which selects the next of TURNS
 
-    def urgency(self, now_ms: int, known: set) -> int | None:
+    def urgency(self, now_ms: int, known_stores: set) -> int | None:
         """Return the node's poll priority; a lower number goes first.
 
         Args:
             now_ms: The current time.
-            known: The (applied index, digest) of all stores that have been read.
+            known_stores: The (applied index, digest) of all stores that have been read.
 
         Returns:
             One of the reasons from _PARTLY_READ to _PERIODIC, or None if no poll is due.
@@ -115,15 +115,15 @@ class KnownNode:
             is_begun = self.poll is not None and not self.poll.finished and self.poll.boot
             if is_begun and waited_ms >= CHUNK_MS:
                 return _PARTLY_READ
-            if self._has_news() and waited_ms >= AGAIN_MS:
-                return _STORE_CHANGED_TO_KNOWN if self.reported in known else _STORE_CHANGED
+            if self._may_have_changed() and waited_ms >= AGAIN_MS:
+                return _STORE_CHANGED_TO_KNOWN if self.reported in known_stores else _STORE_CHANGED
 
         # A new node is polled more often, until it has been asked for each part in TURNS.
         is_new = self.turns < len(TURNS)
         interval_ms = AGAIN_MS if is_new else EVERY_MS
         return _PERIODIC if waited_ms >= interval_ms else None
 
-    def _has_news(self) -> bool:
+    def _may_have_changed(self) -> bool:
         """Return True if the node's store was never read, or may have changed since the read."""
         if self.known is None:
             return True
@@ -163,12 +163,12 @@ class ClientReads:
     def on_frame(self, message: Message, now_ms: int) -> KnownNode:
         """Record contact with the sender and return its KnownNode, which is new after a restart."""
         boot = (message.incarnation, message.epoch)
-        seen = self.nodes.get(message.src)
-        if seen is None or boot > seen.boot:
-            seen = KnownNode(boot)
-            self.nodes[message.src] = seen
-        seen.last_seen_ms = now_ms
-        return seen
+        peer = self.nodes.get(message.src)
+        if peer is None or boot > peer.boot:
+            peer = KnownNode(boot)
+            self.nodes[message.src] = peer
+        peer.last_seen_ms = now_ms
+        return peer
 
     def start(
         self,
@@ -185,22 +185,24 @@ class ClientReads:
         reading = Reading(self._new_request(), node, now_ms, level, part, is_poll, query)
         reading.advanced_ms = now_ms
         if part == STORE:
-            known = self.nodes[node].mirror if node in self.nodes and keys == ALL_KEYS else None
-            reading.mirror = deepcopy(known) if known else Mirror(keys)
+            # A read of all keys starts from the last copy, so the node sends only the changes.
+            last_copy = self.nodes[node].mirror if node in self.nodes and keys == ALL_KEYS else None
+            reading.mirror = deepcopy(last_copy) if last_copy else Mirror(keys)
         self._pending[reading.request] = reading
-        self._ask(reading, now_ms)
+        self._send_poll(reading, now_ms)
         return reading
 
     def cancel(self, reading: Reading) -> None:
         """Send no more polls for `reading`, and ignore their responses."""
         self._pending.pop(reading.request, None)
 
-    def _ask(self, reading: Reading, now_ms: int) -> None:
+    def _send_poll(self, reading: Reading, now_ms: int) -> None:
         """Send a POLL for the data that `reading` still lacks, and schedule its retransmission."""
         message = Message()
         if reading.part == STORE:
             if reading.chunks.moment:
-                # The query has changed, so late pages of the previous reply must not match.
+                # Pages have arrived, so the query changes. It gets a new request number, so that
+                # late pages of the previous reply are ignored.
                 self.cancel(reading)
                 reading.request = self._new_request()
                 reading.chunks = Chunks()
@@ -224,12 +226,12 @@ class ClientReads:
         wait_ms = RESEND_MS if reading.copies < PROMPT_COPIES else 2 * RESEND_MS
         reading.due_ms = now_ms + wait_ms
         if reading.is_poll:
-            seen = self.nodes[reading.node]
-            seen.polled_ms = now_ms
-            self._charge(length, now_ms)
-            self._charge(seen.answer_length, now_ms)
+            peer = self.nodes[reading.node]
+            peer.polled_ms = now_ms
+            self._charge_airtime(length, now_ms)
+            self._charge_airtime(peer.answer_length, now_ms)
 
-    def _charge(self, length: int, now_ms: int) -> None:
+    def _charge_airtime(self, length: int, now_ms: int) -> None:
         """Postpone the next background poll, to pay for a frame of `length` bytes."""
         cost_ms = airtime_us(length, FAR) / 1000
         self._poll_at_ms = max(now_ms, self._poll_at_ms) + cost_ms / AIRTIME_SHARE
@@ -247,46 +249,52 @@ class ClientReads:
                     )
                 self._end(reading, STATE_REJECTED)
             elif now_ms >= reading.due_ms and not reading.is_poll:
-                self._ask(reading, now_ms)
+                self._send_poll(reading, now_ms)
 
     def poll(self, now_ms: int) -> None:
         """Poll the node with the highest priority, if the airtime budget allows it."""
-        if now_ms < self._poll_at_ms:
+        if now_ms < self._poll_at_ms or self._has_long_read(now_ms):
             return
-        for reading in self._pending.values():
-            if reading.farthest and not reading.is_poll and now_ms - reading.advanced_ms < PAGES_MS:
-                return  # A caller's read of many pages goes first.
 
-        known = {seen.known for seen in self.nodes.values()}
-        waiting = []
-        for node, seen in self.nodes.items():
-            urgency = seen.urgency(now_ms, known)
+        known_stores = {peer.known for peer in self.nodes.values()}
+        candidates = []
+        for node, peer in self.nodes.items():
+            urgency = peer.urgency(now_ms, known_stores)
             if urgency is not None:
-                waiting.append((urgency, seen.polled_ms, node))
-        if not waiting:
+                candidates.append((urgency, peer.polled_ms, node))
+        if not candidates:
             return
 
-        urgency, _, node = min(waiting)
-        seen = self.nodes[node]
+        urgency, _, node = min(candidates)
+        peer = self.nodes[node]
         part = STORE
         if urgency == _PARTLY_READ:
-            assert seen.poll is not None
-            self._ask(seen.poll, now_ms)
+            assert peer.poll is not None
+            self._send_poll(peer.poll, now_ms)
             return
         if urgency == _PERIODIC:
-            part = TURNS[seen.turns % len(TURNS)]
-            seen.turns += 1
-        if seen.poll is not None:
-            self.cancel(seen.poll)
-        seen.poll = self.start(node, now_ms, STALE, part, is_poll=True)
+            part = TURNS[peer.turns % len(TURNS)]
+            peer.turns += 1
+        if peer.poll is not None:
+            self.cancel(peer.poll)
+        peer.poll = self.start(node, now_ms, STALE, part, is_poll=True)
 
-    def again(self, node: int, now_ms: int) -> None:
+    def _has_long_read(self, now_ms: int) -> bool:
+        """Return True while a caller's read of many pages advances. Polls would slow it down."""
+        for reading in self._pending.values():
+            has_pages = bool(reading.farthest)
+            is_advancing = now_ms - reading.advanced_ms < PAGES_MS
+            if has_pages and is_advancing and not reading.is_poll:
+                return True
+        return False
+
+    def on_handshake(self, node: int, now_ms: int) -> None:
         """Retransmit the reads from `node`, which ignored them before the handshake."""
         for reading in list(self._pending.values()):
             if reading.node == node:
-                self._ask(reading, now_ms)
+                self._send_poll(reading, now_ms)
 
-    def rejected(self, message: Message) -> bool:
+    def on_rejection(self, message: Message) -> bool:
         """Handle a RESULT. Return False if it does not belong to a pending read."""
         reading = self._pending.get(message.request)
         if reading is None or reading.node != message.src:
@@ -295,7 +303,7 @@ class ClientReads:
         self._end(reading, STATE_REJECTED)
         return True
 
-    def answered(self, message: Message, length: int, now_ms: int) -> bytes | None:
+    def on_status(self, message: Message, length: int, now_ms: int) -> bytes | None:
         """Handle a STATUS addressed to this client, received in a frame of `length` bytes.
 
         A STATUS that matches no pending read is ignored, because it may be a replay.
@@ -307,14 +315,14 @@ class ClientReads:
         if reading is None or message.src != reading.node:
             return None
 
-        seen = self.nodes[reading.node]
+        peer = self.nodes[reading.node]
         if not message.offset:
-            seen.answer_length = length
+            peer.answer_length = length
         elif reading.is_poll and reading.part == STORE:
             # Only the first page was charged to the airtime budget when the poll was sent.
-            self._charge(length, now_ms)
+            self._charge_airtime(length, now_ms)
         # This response is newer than the last ack.
-        seen.reported = message.applied_index, message.digest
+        peer.reported = message.applied_index, message.digest
 
         try:
             if reading.part == STORE:
@@ -332,12 +340,12 @@ class ClientReads:
         if whole is None:
             reading.boot = (message.incarnation, message.epoch)
             reading.copies = 0
-            self._ask(reading, now_ms)
+            self._send_poll(reading, now_ms)
         else:
-            self._finish(reading, _READ[reading.part](whole), message)
+            self._finish(reading, _DECODERS[reading.part](whole), message)
 
     def _on_page(self, reading: Reading, message: Message, now_ms: int) -> bytes | None:
-        """Add a page of the store to the read's mirror. The result is as for `answered`."""
+        """Add a page of the store to the read's mirror. The result is as for `on_status`."""
         mirror = reading.mirror
         reply = reading.chunks
         boot = (message.incarnation, message.epoch)
@@ -345,11 +353,13 @@ class ClientReads:
         # After a restart of the node, the mirror's revision is no longer valid.
         if mirror.boot not in (None, boot):
             self._start_over(reading, moment)
-            self._ask(reading, now_ms)
+            self._send_poll(reading, now_ms)
             return None
 
         # A retransmitted query may have two replies, whose pages must not be mixed.
-        if message.offset == len(reply.data) and reply.moment in (None, moment):
+        is_same_reply = reply.moment in (None, moment)
+        is_next_page = message.offset == len(reply.data)
+        if is_same_reply and is_next_page:
             is_complete = mirror.take(bytes(message.data))
             reply.data += message.data
             reply.moment = moment
@@ -365,7 +375,7 @@ class ClientReads:
             reading.due_ms = now_ms + RESEND_MS
         # If this is the reply's last page and the mirror is still incomplete, ask for the rest.
         if reply.moment and message.offset + len(message.data) == message.total:
-            self._ask(reading, now_ms)
+            self._send_poll(reading, now_ms)
         return None
 
     def _on_complete(self, reading: Reading, message: Message) -> bytes | None:
@@ -373,26 +383,26 @@ class ClientReads:
         snapshot = reading.mirror.snapshot()
         moment = (message.applied_index, message.digest)
         store = store_of(snapshot)
-        is_whole = reading.mirror.keys == ALL_KEYS
-        if is_whole and store.digest() != message.digest:
+        has_all_keys = reading.mirror.keys == ALL_KEYS
+        if has_all_keys and store.digest() != message.digest:
             # The copy is corrupt, so `tick` will repeat the request.
             self._start_over(reading, moment)
             return None
 
         self._finish(reading, contents(store), message)
-        if not is_whole:
+        if not has_all_keys:
             return None
-        seen = self.nodes[reading.node]
-        seen.known = moment
-        seen.store = (message.applied_index, reading.values)
-        seen.mirror = reading.mirror
+        peer = self.nodes[reading.node]
+        peer.known = moment
+        peer.store = (message.applied_index, reading.values)
+        peer.mirror = reading.mirror
         return snapshot
 
     def _start_over(self, reading: Reading, moment: tuple[int, int]) -> None:
         """Discard what was read. The next poll is a new request at the read's consistency level."""
         reading.mirror = Mirror(reading.mirror.keys)
         reading.boot = None
-        # Setting `moment` makes `_ask` use a new request number.
+        # Setting `moment` makes `_send_poll` use a new request number.
         reading.chunks.moment = moment
 
     def _finish(self, reading: Reading, values: object, message: Message) -> None:

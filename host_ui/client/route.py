@@ -76,7 +76,7 @@ class Route:
         self.is_usb = False
 
     def tick(self, now_ms: int, heard_ms: int, listening_ms: int) -> list[Address]:
-        """Start, follow or stop the USB link.
+        """Manage the USB link, and continue the search for a collector board.
 
         Args:
             now_ms: The current time.
@@ -86,6 +86,16 @@ class Route:
         Returns:
             The addresses to which a FIND is due.
         """
+        self._update_usb_link(now_ms, heard_ms, listening_ms)
+
+        needs_collector = self.is_searching and self.may_have_collector
+        if not needs_collector or now_ms < self._find_at_ms:
+            return []
+        self._find_at_ms = now_ms + _FIND_EVERY_MS
+        return [(host, self._port) for host in self._hosts]
+
+    def _update_usb_link(self, now_ms: int, heard_ms: int, listening_ms: int) -> None:
+        """Start the USB link if it is needed, use it once it has a node, or stop it again."""
         if self.usb is None:
             is_deaf = now_ms - max(heard_ms, listening_ms) >= _USB_AFTER_MS
             if self._cluster and (is_deaf or not self.may_have_collector):
@@ -101,12 +111,9 @@ class Route:
         elif self.address and not self.is_usb and heard_ms > self._usb_ms:
             # A collector board delivers frames, so the USB link is not needed.
             self.close()
-        self._usb_ms = max(self._usb_ms, listening_ms)
 
-        if not (self.is_searching and self.may_have_collector) or now_ms < self._find_at_ms:
-            return []
-        self._find_at_ms = now_ms + _FIND_EVERY_MS
-        return [(host, self._port) for host in self._hosts]
+        # Time in which the client was not listening does not count towards the USB timeouts.
+        self._usb_ms = max(self._usb_ms, listening_ms)
 
     def lacks_usb_node(self, now_ms: int) -> bool:
         """Return True if the USB link has had the time to find a node, and has none."""

@@ -114,12 +114,14 @@ def commands_of(kind: int, data: bytes) -> Iterator[bytes]:
     """Yield the state machine commands in a log entry."""
     if kind == COMMAND:
         yield data
-    at = commands_offset(data)
-    while kind == SESSION_COMMAND and at < len(data):
-        length = data[at]
-        at += 1
-        yield data[at : at + length]
-        at += length
+    elif kind == SESSION_COMMAND:
+        # Each command is preceded by one byte with its length.
+        at = commands_offset(data)
+        while at < len(data):
+            length = data[at]
+            at += 1
+            yield data[at : at + length]
+            at += length
 
 
 def decode_key(key: bytes) -> Key:
@@ -140,7 +142,8 @@ def parsed_command(command: bytes) -> tuple[str, Key | None, tuple] | None:
 
     changes = {decode_key(key): decode_value(value) for op, key, value in clauses if op != EXPECT}
     expect = {decode_key(key): decode_value(value) for op, key, value in clauses if op == EXPECT}
-    if len(changes) != 1 or not expect.keys() <= changes.keys():
+    concerns_one_key = len(changes) == 1 and expect.keys() <= changes.keys()
+    if not concerns_one_key:
         return "update", None, (changes, expect)
 
     [(key, value)] = changes.items()
@@ -163,6 +166,20 @@ def command_text(command: bytes, names: Mapping[int, str] | None = None) -> str:
     if last_op == SET and last_key >= RESERVED:
         return _lease_text(last_key, last_value, names or {})
 
+    changes, conditions = _describe_clauses(clauses)
+    text = " and ".join(changes) if changes else "change nothing"
+    if command[0] == AS_EPHEMERAL:
+        text += " (ephemeral)"
+    if command[0] == WITH_TTL:
+        text += f" for {_ttl_text(command[1:])}"
+    if conditions:
+        text += " if " + " and ".join(conditions)
+    return text
+
+
+def _describe_clauses(clauses: list[tuple[int, bytes, bytes]]) -> tuple[list[str], list[str]]:
+    """Return a phrase for each change in `clauses`, and a phrase for each condition."""
+    last_op, _, _ = clauses[-1]
     is_one_key = len({key for _, key, _ in clauses}) == 1 and last_op == SET
     changes = []
     conditions = []
@@ -183,14 +200,7 @@ def command_text(command: bytes, names: Mapping[int, str] | None = None) -> str:
         else:
             changes.append(f"set {key} to {value_text(value)}")
 
-    text = " and ".join(changes) if changes else "change nothing"
-    if command[0] == AS_EPHEMERAL:
-        text += " (ephemeral)"
-    if command[0] == WITH_TTL:
-        text += f" for {_ttl_text(command[1:])}"
-    if conditions:
-        text += " if " + " and ".join(conditions)
-    return text
+    return changes, conditions
 
 
 def _lease_text(key: bytes, value: bytes, names: Mapping[int, str]) -> str:
@@ -245,14 +255,14 @@ def read_values(what: str, present: Value, *texts: str, needs_string: bool = Fal
     Raises:
         ValueError: An operand is ambiguous, or cannot be converted to the required type.
     """
-    names = ("expected value", "value")[-len(texts) :]
+    names = ("value",) if len(texts) == 1 else ("expected value", "value")
     return [
-        _read(what, present, name, text, needs_string)
+        _read_operand(what, present, name, text, needs_string)
         for name, text in zip(names, texts, strict=False)
     ]
 
 
-def _read(what: str, present: Value, name: str, text: str, needs_string: bool) -> Value:
+def _read_operand(what: str, present: Value, name: str, text: str, needs_string: bool) -> Value:
     """Parse one operand for `read_values`. `name` is the operand's name in error messages."""
     if what == "add":
         with contextlib.suppress(ValueError):

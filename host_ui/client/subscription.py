@@ -27,8 +27,8 @@ class Subscription:
         self.state = None  # the latest SimulationState, if the nodes are simulated
         self.denied = None  # the message for the user if the subscription itself is rejected
         self._nonce = bytes(protocol.NONCE_SIZE)
-        self._number = 0  # sequence number of the last datagram that we signed
-        self._answered = 0  # highest sequence number that the collector has acknowledged
+        self._sent_number = 0  # sequence number of the last datagram that we signed
+        self._acked_number = 0  # highest sequence number that the collector has acknowledged
         self._due_ms = 0
         self._ticks_ms = 0
         self._dropped_total: int | None = None  # the collector's own count, in its last WELCOME
@@ -65,9 +65,9 @@ class Subscription:
         """
         kind = protocol.kind_of(datagram)
         if kind == protocol.FRAMES:
-            read = protocol.read_frames(datagram)
-            if read is not None:
-                sequence, frames = read
+            decoded = protocol.read_frames(datagram)
+            if decoded is not None:
+                sequence, frames = decoded
                 self._count_gap(sequence)
                 return frames
         elif kind == protocol.WELCOME:
@@ -94,10 +94,10 @@ class Subscription:
         if welcome is None:
             return
         answered, ticks_ms, channel, dropped, nonce = welcome
-        if answered <= self._answered:
+        if answered <= self._acked_number:
             return  # A number that does not increase indicates a replay.
 
-        self._answered = answered
+        self._acked_number = answered
         self._nonce = nonce
         self.channel = channel
         self.last_seen_ms = now_ms
@@ -142,7 +142,7 @@ class Subscription:
 
     def signed(self, kind: int, payload: bytes) -> bytes:
         """Build a signed datagram of `kind` that carries `payload`."""
-        self._number += 1
+        self._sent_number += 1
         return protocol.signed(
-            self._authenticator, kind, self.name, self._nonce, self._number, payload
+            self._authenticator, kind, self.name, self._nonce, self._sent_number, payload
         )

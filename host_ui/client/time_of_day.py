@@ -24,7 +24,7 @@ from raftnow.raft.message import FIRST_CLIENT_ID
 
 _QUARTERS = (END_S - FIRST_S) // QUARTER_S
 # A day has this many quarters of an hour. No zone changes its offset twice in one day.
-_DAY = 96
+_QUARTERS_PER_DAY = 96
 _PERIOD_MAX = 0xFFFF
 # Dates are computed from the epoch, because `fromtimestamp` ends in 2038 on a 32-bit host.
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -115,25 +115,25 @@ def encode_zone(name: str) -> bytes:
         return int(offset.total_seconds()) // QUARTER_S
 
     encoded = b""
-    began = 0
-    for change in _changes(offset_at):
-        while began < change:
+    period_start = 0
+    for change in _offset_changes(offset_at):
+        while period_start < change:
             # A period that is too long for the length field is split into several.
-            length = min(change - began, _PERIOD_MAX)
-            encoded += pack(PERIOD, length, offset_at(began))
-            began += length
+            length = min(change - period_start, _PERIOD_MAX)
+            encoded += pack(PERIOD, length, offset_at(period_start))
+            period_start += length
     # The last period has the length 0, because it never ends.
-    return encoded + pack(PERIOD, 0, offset_at(began))
+    return encoded + pack(PERIOD, 0, offset_at(period_start))
 
 
-def _changes(offset_at: Callable[[int], int]) -> list[int]:
+def _offset_changes(offset_at: Callable[[int], int]) -> list[int]:
     """Return the quarters of an hour since FIRST_S at which the offset from UTC changes."""
-    days = range(0, _QUARTERS + 1, _DAY)
+    days = range(0, _QUARTERS + 1, _QUARTERS_PER_DAY)
     offsets = [offset_at(day) for day in days]
 
     changes = []
     for day, offset, next_offset in zip(days, offsets, offsets[1:], strict=False):
         if offset != next_offset:
-            quarters = range(day, day + _DAY + 1)
+            quarters = range(day, day + _QUARTERS_PER_DAY + 1)
             changes.append(next(quarter for quarter in quarters if offset_at(quarter) != offset))
     return changes

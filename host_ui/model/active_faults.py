@@ -27,11 +27,11 @@ def event_text(model: Model, event: Event) -> str:
 
 def active_faults(model: Model, now_ms: float) -> dict[Fault, int]:
     """Return {fault: start time in ms} of the faults that are active at `now_ms`."""
-    found = {}
+    started = {}
     for event in model.events:
         if (fault := _fault_of(event)) is None:
             continue
-        found = {other: at_ms for other, at_ms in found.items() if not fault.ends(other)}
+        started = {earlier: at_ms for earlier, at_ms in started.items() if not fault.ends(earlier)}
         if fault.kind == "kill" or fault.kind in LASTING:
-            found[fault] = event.at_ms
-    return {fault: at_ms for fault, at_ms in found.items() if now_ms - at_ms < fault.lasts_ms}
+            started[fault] = event.at_ms
+    return {fault: at_ms for fault, at_ms in started.items() if now_ms - at_ms < fault.lasts_ms}

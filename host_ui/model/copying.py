@@ -13,11 +13,11 @@ Record = TypeVar("Record", bound="DataclassInstance")
 
 def copied(record: Record) -> Record:
     """Copy a dataclass, including the containers and mutable dataclasses in it."""
-    other = copy(record)
+    duplicate = copy(record)
     for field in fields(record):
         value = getattr(record, field.name)
-        setattr(other, field.name, _copied_value(value))
-    return other
+        setattr(duplicate, field.name, _copied_value(value))
+    return duplicate
 
 
 def _copied_value(value: Any) -> Any:

@@ -29,7 +29,7 @@ class Filter:
     """
 
     def __init__(self, text: str, names: Iterable[str]) -> None:
-        self._tests = [_test(word, names) for word in text.split()]
+        self._tests = [_compile_word(word, names) for word in text.split()]
 
     def __bool__(self) -> bool:
         return bool(self._tests)
@@ -45,10 +45,10 @@ class Filter:
         return all(test(line, field) for test in self._tests)
 
 
-def _test(word: str, names: Iterable[str]) -> _Test:
+def _compile_word(word: str, names: Iterable[str]) -> _Test:
     """Compile one word of a filter into a function of (line, field). Raises FilterError."""
     if word.startswith("-") and len(word) > 1:
-        wanted = _test(word[1:], names)
+        wanted = _compile_word(word[1:], names)
         return lambda line, field: not wanted(line, field)
     match = _WORD.fullmatch(word)
     if match is None:
@@ -67,12 +67,14 @@ def _test(word: str, names: Iterable[str]) -> _Test:
     def test(_: str, field: _Field) -> bool:
         present = field(name)
         present = present if isinstance(present, list | tuple) else [present]
-        return any(_holds(operator, one, wanted) for one in present for wanted in value.split(","))
+        return any(
+            _compare(operator, item, wanted) for item in present for wanted in value.split(",")
+        )
 
     return test
 
 
-def _holds(operator: str, present: object, wanted: str) -> bool:
+def _compare(operator: str, present: object, wanted: str) -> bool:
     """Compare a field's value, `present`, with `wanted`. `operator` is ":", "<" or ">"."""
     if operator == ":":
         if isinstance(present, str):

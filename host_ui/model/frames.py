@@ -63,7 +63,7 @@ def member_name(member: int) -> str:
 
 def fields(received: ReceivedFrame) -> dict[str, object]:
     """Return {one of NAMES: value} for a frame's fields and its reception metadata."""
-    found: dict[str, object] = {
+    values: dict[str, object] = {
         "way": "sent" if received.ours else "received",
         "dropped": received.reason or "no",
         "bytes": len(received.frame),
@@ -72,21 +72,21 @@ def fields(received: ReceivedFrame) -> dict[str, object]:
     }
     message = received.message
     if message is None:
-        return found | {"data": received.frame.hex()}
+        return values | {"data": received.frame.hex()}
 
     body = [name for name, _, _ in FIELDS[message.type]]
     for name in _HEADER + body:
-        found[name] = getattr(message, name)
-    found |= {"type": TYPE_NAMES[message.type], "node": [message.src, message.dst]}
+        values[name] = getattr(message, name)
+    values |= {"type": TYPE_NAMES[message.type], "node": [message.src, message.dst]}
 
     if message.type in WITH_ENTRIES:
         entries = message.entries
-        found["entry"] = [message.prev_index + 1 + at for at in range(len(entries))]
-        found["entries"] = " ".join(f"{term}:{kind}:{data.hex()}" for term, kind, data in entries)
-        found["changes"] = "; ".join(entry_text(kind, data) for _, kind, data in entries)
+        values["entry"] = [message.prev_index + 1 + at for at in range(len(entries))]
+        values["entries"] = " ".join(f"{term}:{kind}:{data.hex()}" for term, kind, data in entries)
+        values["changes"] = "; ".join(entry_text(kind, data) for _, kind, data in entries)
     elif message.type in WITH_BYTES:
-        found["data"] = message.data.hex()
-    return found
+        values["data"] = message.data.hex()
+    return values
 
 
 def line(received: ReceivedFrame) -> str:
@@ -197,19 +197,22 @@ class Search:
         self._history = history
         self.filter = filter
         self._most = most
-        self._top = None  # the number of the newest item that has been searched
-        self._rest = iter(())  # the older items that are still to be searched
+        self._newest_searched = None  # the number of the newest item that has been searched
+        self._unsearched = iter(())  # the older items that are still to be searched
 
-    def go(self, number: int, more: Callable[[], bool]) -> None:
-        """Update `found` with the matches up to item `number`, for as long as `more()` is true."""
-        if self._top is not None and self._top <= number <= self._top + self._most:
-            self._add_newer(self._top, number)
+    def go(self, number: int, has_time: Callable[[], bool]) -> None:
+        """Update `found` with the matches up to item `number`, while `has_time()` is true."""
+        if (
+            self._newest_searched is not None
+            and self._newest_searched <= number <= self._newest_searched + self._most
+        ):
+            self._add_newer(self._newest_searched, number)
         else:
             # The position has moved back, or far ahead, so the search starts over.
             self.found = []
-            self._rest = self._history.before(number)
-        self._top = number
-        self._add_older(more)
+            self._unsearched = self._history.before(number)
+        self._newest_searched = number
+        self._add_older(has_time)
 
     def _add_newer(self, searched: int, newest: int) -> None:
         """Add the matches after item number `searched`, up to item number `newest`."""
@@ -217,21 +220,21 @@ class Search:
         for number, item in self._history.before(newest):
             if number <= searched:
                 break
-            if self._wanted(item):
+            if self._matches(item):
                 new.append((number, item))
         self.found[:0] = new
         del self.found[self._most :]
 
-    def _add_older(self, more: Callable[[], bool]) -> None:
-        while len(self.found) < self._most and more():
-            found = next(self._rest, None)
-            if found is None:
+    def _add_older(self, has_time: Callable[[], bool]) -> None:
+        while len(self.found) < self._most and has_time():
+            numbered_item = next(self._unsearched, None)
+            if numbered_item is None:
                 break
-            _, item = found
-            if self._wanted(item):
-                self.found.append(found)
+            _, item = numbered_item
+            if self._matches(item):
+                self.found.append(numbered_item)
 
-    def _wanted(self, item: Item) -> bool:
+    def _matches(self, item: Item) -> bool:
         if not isinstance(item, ReceivedFrame):
             return False
         if not self.filter:

@@ -55,19 +55,19 @@ class Freshness:
                 self._goal = None
 
         if model.leader() is None:
-            self._ask(link, model, now_ms)
+            self._read_commit_index(link, model, now_ms)
         self.is_behind = now_ms - self._current_ms >= BEHIND_MS
 
     def _newest_commit(self, model: Model) -> tuple[int, int] | None:
         """Return the latest known (time, commit index at that time), or None."""
-        known = []
+        commits = []
         if model.beat_ms is not None and model.commit_index is not None:
-            known.append((model.beat_ms, model.commit_index))
+            commits.append((model.beat_ms, model.commit_index))
         if self._reading is not None and self._reading.state == DONE:
-            known.append((self._reading.started_ms, self._reading.applied_index))
-        return max(known, default=None)
+            commits.append((self._reading.started_ms, self._reading.applied_index))
+        return max(commits, default=None)
 
-    def _ask(self, link: Link, model: Model, now_ms: int) -> None:
+    def _read_commit_index(self, link: Link, model: Model, now_ms: int) -> None:
         """Start a linearizable read if one is due, through the node that has applied the most."""
         nodes = [node for node in model.nodes.values() if not node.silent]
         is_due = self._reading is None or now_ms >= self._reading.started_ms + ASK_MS
@@ -75,9 +75,9 @@ class Freshness:
             return
 
         # Prefer another node if the last read has failed. No node has the id 0.
-        failed = 0
+        failed_id = 0
         if self._reading is not None and self._reading.state != DONE:
             link.client.cancel(self._reading, now_ms)
-            failed = self._reading.node
-        node = max(nodes, key=lambda node: (node.node_id != failed, node.applied_index or 0))
+            failed_id = self._reading.node
+        node = max(nodes, key=lambda node: (node.node_id != failed_id, node.applied_index or 0))
         self._reading = link.client.read(node.node_id, link.now_ms(), LINEARIZABLE, MEMBERS)

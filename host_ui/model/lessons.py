@@ -147,9 +147,10 @@ class Lesson:
         """Return to the question, if playback has passed it without an answer."""
         player = self._player
         for number, step in self.steps.items():
-            if step.kind == QUESTION and self.guessed is None and player.number >= number:
-                if player.playing or not self.asks:
-                    self._pause_at(number)
+            is_unanswered = step.kind == QUESTION and self.guessed is None
+            is_paused_at_question = self.asks and not player.playing
+            if is_unanswered and player.number >= number and not is_paused_at_question:
+                self._pause_at(number)
 
     @property
     def text(self) -> tuple[str, str]:

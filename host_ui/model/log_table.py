@@ -61,18 +61,18 @@ def log_table(
     """
     logs = [node.log for node in model.nodes.values() if node.log]
     last = max((log.last for log in logs), default=0)
-    first_known = min((_first(model, log) for log in logs), default=1)
+    first_known = min((_first_known_index(model, log) for log in logs), default=1)
     first = max(1, first_known, last - entries_max + 1)
     indexes = range(first, last + 1)
 
     # Most nodes have the same entries, so each distinct cell is made only once.
-    made = {}
+    cells_by_entry = {}
 
     def cell(node: NodeState, index: int) -> LogCell | None:
-        entry = _observed(model, node, index)
-        if entry and entry not in made:
-            made[entry] = _cell(model, *entry, shows)
-        return made.get(entry)
+        entry = _observed_entry(model, node, index)
+        if entry and entry not in cells_by_entry:
+            cells_by_entry[entry] = _cell(model, *entry, shows)
+        return cells_by_entry.get(entry)
 
     rows = {}
     for node_id in model.node_ids():
@@ -80,7 +80,7 @@ def log_table(
     return indexes, rows
 
 
-def _first(model: Model, log: ObservedLog) -> int:
+def _first_known_index(model: Model, log: ObservedLog) -> int:
     """Return the first index whose term is known, even if this host began to listen after it.
 
     Terms never decrease along a log. So if a committed entry has term 1, all earlier entries do.
@@ -90,12 +90,12 @@ def _first(model: Model, log: ObservedLog) -> int:
     return log.first
 
 
-def _observed(model: Model, node: NodeState, index: int) -> tuple[int, int, str] | None:
+def _observed_entry(model: Model, node: NodeState, index: int) -> tuple[int, int, str] | None:
     """Return (index, term, state) of the node's entry at `index`, or None if none is known."""
-    if node.log is None or index < _first(model, node.log):
+    if node.log is None or index < _first_known_index(model, node.log):
         return None
-    # `_first` admits entries before the first observed entry only if all are of term 1 and
-    # committed. So the first observed entry can stand for them.
+    # `_first_known_index` admits entries before the first observed entry only if all are of term 1
+    # and committed. So the first observed entry can stand for them.
     observed = max(index, node.log.first)
     term = node.log.term_at(observed)
     if term is None:
@@ -123,7 +123,7 @@ def _cell(model: Model, index: int, term: int, state: str, shows: Collection[str
         what = entry_text(kind, data, model.names())
         text = _summary(clauses)
         if "members" in shows and kind == CONFIGURATION:
-            text = _members(data)
+            text = _members_text(data)
     if "terms" in shows:
         text = f"term {term}"
 
@@ -201,7 +201,7 @@ def _key_name(key: bytes) -> str:
     return f"[{name}]" if name.removeprefix("-").isdecimal() else name
 
 
-def _members(data: bytes) -> str:
+def _members_text(data: bytes) -> str:
     """Describe a configuration entry, like `voters 1 2 3, learner 4`."""
     members = decode(data).members
     words = []

@@ -42,7 +42,7 @@ class NodeActions:
         self._history = history
         self._injector = FaultInjector(client, simulated)
         self._simulated = simulated
-        self._begun: dict[Fault, list[Command]] = {}
+        self._pending_faults: dict[Fault, list[Command]] = {}
         self._heals: int | None = None  # the last `SimulationState.heals` that was seen
 
     def offers(self, node: int, is_gone: bool, now_ms: int) -> dict[str, tuple[str, str]]:
@@ -63,26 +63,26 @@ class NodeActions:
             "power": power,
             "lead": lead,
             "stall": ("Pause for 2 s", f"pause {node}"),
-            "split": self._split(node, now_ms),
+            "split": self._partition_offer(node, now_ms),
         }
 
-    def _split(self, node: int, now_ms: int) -> tuple[str, str]:
+    def _partition_offer(self, node: int, now_ms: int) -> tuple[str, str]:
         """Return the action that partitions the node from the others, or reconnects it."""
-        apart = self._split_off(now_ms)
-        if node in apart:
+        isolated = self._isolated_nodes(now_ms)
+        if node in isolated:
             label = "Reconnect"
-            apart.remove(node)
+            isolated.remove(node)
         else:
             label = "Split off"
-            apart.add(node)
+            isolated.add(node)
 
-        rest = set(self._history.model.node_ids()) - apart
-        if not apart or not rest:
+        rest = set(self._history.model.node_ids()) - isolated
+        if not isolated or not rest:
             return label, "heal"
-        sides = [" ".join(map(str, sorted(side))) for side in (apart, rest)]
+        sides = [" ".join(map(str, sorted(side))) for side in (isolated, rest)]
         return label, "partition " + " / ".join(sides)
 
-    def _split_off(self, now_ms: int) -> set[int]:
+    def _isolated_nodes(self, now_ms: int) -> set[int]:
         """Return the nodes that are partitioned off."""
         for fault in active_faults(self._history.model, now_ms):
             if fault.kind == "partition":
@@ -92,7 +92,7 @@ class NodeActions:
     def do(self, fault: Fault, now_ms: int) -> list[Command]:
         """Inject `fault`, and return its requests. Raises FaultError if that is not possible."""
         commands = self._injector.do(fault, now_ms)
-        self._begun[fault] = commands
+        self._pending_faults[fault] = commands
         self.tick(now_ms)
         return commands
 
@@ -102,7 +102,7 @@ class NodeActions:
         self._note_healing(now_ms)
 
     def _note_begun_faults(self, now_ms: int) -> None:
-        for fault, commands in list(self._begun.items()):
+        for fault, commands in list(self._pending_faults.items()):
             # A node that does not respond may have applied the fault too.
             has_begun = not commands or any(
                 command.state in (DONE, STATE_INDETERMINATE) for command in commands
@@ -110,7 +110,7 @@ class NodeActions:
             if has_begun:
                 self._note(str(fault), now_ms)
             if has_begun or all(command.finished for command in commands):
-                del self._begun[fault]
+                del self._pending_faults[fault]
 
     def _note_healing(self, now_ms: int) -> None:
         """Add the note "heal" if a network fault seems active, but another host has ended it."""
@@ -120,11 +120,13 @@ class NodeActions:
         is_healed = heals_before is not None and heals_before != self._heals
 
         for fault, at_ms in active_faults(self._history.model, now_ms).items():
-            if fault.kind in LASTING and (is_healed or self._is_bridged(fault, now_ms - at_ms)):
+            if fault.kind in LASTING and (
+                is_healed or self._has_partition_ended(fault, now_ms - at_ms)
+            ):
                 self._note("heal", now_ms)
                 return
 
-    def _is_bridged(self, fault: Fault, age_ms: int) -> bool:
+    def _has_partition_ended(self, fault: Fault, age_ms: int) -> bool:
         """Return True if `fault` is a partition, but voters on two of its sides have one leader.
 
         With real boards, a common leader is the only sign that another host has ended the
@@ -134,9 +136,9 @@ class NodeActions:
             return False
         model = self._history.model
         nodes = [model.nodes[node] for node in model.followers()]
-        led = {node.node_id for node in nodes if node.votes and not node.silent}
-        led_sides = [group for group in fault.groups if led.intersection(group)]
-        return len(led_sides) > 1
+        following_voters = {node.node_id for node in nodes if node.votes and not node.silent}
+        following_sides = [group for group in fault.groups if following_voters.intersection(group)]
+        return len(following_sides) > 1
 
     def _note(self, text: str, now_ms: int) -> None:
         self._history.note(now_ms, None, FAULT + text)

@@ -91,18 +91,18 @@ def frame(model: Model, received: ReceivedFrame) -> None:
     if received.ours or message.src >= FIRST_CLIENT_ID:
         if message.type == FORWARD:
             model.has_client = True
-        _mark(model, received, message)
+        _add_mark(model, received, message)
         return
     if message.src == NOBODY or message.type in (DISCOVER, ANNOUNCE):
         # The frame is from a collector, or has a separate frame counter (raft.wire.Codec).
         return
 
-    node = _sender(model, message, received.at_ms)
-    if _in_order(model, node, message, received.at_ms):
+    node = _get_or_add_sender(model, message, received.at_ms)
+    if _accept_if_newest(model, node, message, received.at_ms):
         _update_node(model, node, message, received)
 
 
-def _sender(model: Model, message: Message, now_ms: int) -> NodeState:
+def _get_or_add_sender(model: Model, message: Message, now_ms: int) -> NodeState:
     """Return the node that sent `message`, after adding it to the model if it is new."""
     node = model.nodes.get(message.src)
     if node is None:
@@ -122,20 +122,20 @@ def _sender(model: Model, message: Message, now_ms: int) -> NodeState:
 
 def _update_node(model: Model, node: NodeState, message: Message, received: ReceivedFrame) -> None:
     """Record what the newest frame of `node` reveals."""
-    _present(model, node, received)
-    _new_term(model, node, message.term)
+    _record_contact(model, node, received)
+    _record_term(model, node, message.term)
     before = node.durable_index, node.applied_index
 
     if message.type == APPEND:
-        _append(model, node, message, received.at_ms)
+        _on_append(model, node, message, received.at_ms)
     elif message.type == ACK:
-        _ack(model, node, message, received.at_ms)
+        _on_ack(model, node, message, received.at_ms)
     elif message.type == VOTE_REQUEST:
-        _vote_request(model, node, message, received.at_ms)
+        _on_vote_request(model, node, message, received.at_ms)
     elif message.type == VOTE:
-        _vote(model, node, message, received.at_ms)
+        _on_vote(model, node, message, received.at_ms)
     elif message.type == STATUS:
-        _status(model, node, message, received)
+        _on_status(model, node, message, received)
     elif message.type == RESULT:
         node.leader = message.leader
 
@@ -145,36 +145,38 @@ def _update_node(model: Model, node: NodeState, message: Message, received: Rece
     elif received.at_ms - node.via_ms > VIA_MS or node.role == LEADER:
         node.via = None
 
-    is_news = before != (node.durable_index, node.applied_index)
-    _mark(model, received, message, is_news)
+    has_progressed = before != (node.durable_index, node.applied_index)
+    _add_mark(model, received, message, has_progressed)
 
 
 def report(model: Model, report: Report) -> None:
     """Update `model` with a simulator's report of a node's true state."""
     model.tick(report.at_ms)
     node = model.nodes.setdefault(report.node, NodeState(report.node, report.at_ms))
-    _new_term(model, node, report.term)
+    _record_term(model, node, report.term)
     if report.role is None:
         _reset_volatile(node)
     else:
         node.last_seen_ms = report.at_ms
-        _role(model, node, report.role, report.at_ms)
+        _record_role(model, node, report.role, report.at_ms)
 
     if store := report.facts["store"]:
-        _has_store(node, store, report.at_ms)
+        _record_store(node, store, report.at_ms)
     for name, value in report.facts.items():
         setattr(node, name, value)
     if report.role == LEADER:
         model.leaders[report.term] = node.node_id
-        _leader_commits(model, node, report.commit_index, report.at_ms)
+        _record_commit(model, node, report.commit_index, report.at_ms)
 
 
-def _mark(model: Model, received: ReceivedFrame, message: Message, is_news: bool = False) -> None:
+def _add_mark(
+    model: Model, received: ReceivedFrame, message: Message, has_progressed: bool = False
+) -> None:
     """Add a mark for the topology view, and evict the marks that are too old to be shown."""
     if message.type == APPEND:
         loaded = bool(message.entries)
     elif message.type == ACK:
-        loaded = is_news
+        loaded = has_progressed
     elif message.type in (VOTE_REQUEST, VOTE):
         loaded = not message.flags & PRE_VOTE
     elif message.type == RESULT:
@@ -197,7 +199,7 @@ def _addressee(model: Model, message: Message) -> int | None:
     return model.leaders.get(message.term) if message.type == ACK else None
 
 
-def _in_order(model: Model, node: NodeState, message: Message, now_ms: int) -> bool:
+def _accept_if_newest(model: Model, node: NodeState, message: Message, now_ms: int) -> bool:
     """Return True if this is the node's newest frame. Also detect gaps and restarts."""
     if node.incarnation is not None and message.incarnation != node.incarnation:
         # Incarnations only increase. A lower one is a replay, unless the node was silent.
@@ -209,11 +211,7 @@ def _in_order(model: Model, node: NodeState, message: Message, now_ms: int) -> b
             text = f"{node.label} is back with an erased flash"
             model.add_event(now_ms, REBOOT, node.node_id, text)
         _reset_volatile(node)
-        node.term = None
-        node.vote = None
-        node.log = None
-        node.last_index = None
-        node.durable_index = None
+        _reset_persistent(node)
     elif node.epoch is not None:
         if (message.epoch, message.seq) <= (node.epoch, node.seq):
             return False
@@ -228,6 +226,15 @@ def _in_order(model: Model, node: NodeState, message: Message, now_ms: int) -> b
     node.seq = message.seq
     node.count = message.count
     return True
+
+
+def _reset_persistent(node: NodeState) -> None:
+    """Clear the state that a node keeps on flash, after its flash was erased."""
+    node.term = None
+    node.vote = None
+    node.log = None
+    node.last_index = None
+    node.durable_index = None
 
 
 def _reset_volatile(node: NodeState) -> None:
@@ -245,7 +252,7 @@ def _reset_volatile(node: NodeState) -> None:
         node.log = node.log.up_to(node.durable_index)
 
 
-def _present(model: Model, node: NodeState, received: ReceivedFrame) -> None:
+def _record_contact(model: Model, node: NodeState, received: ReceivedFrame) -> None:
     """Record a frame from `node`, and add an event if the node was silent before."""
     if node.silent:
         away_s = (received.at_ms - node.last_seen_ms) / 1000
@@ -259,7 +266,7 @@ def _present(model: Model, node: NodeState, received: ReceivedFrame) -> None:
     node.frames += 1
 
 
-def _new_term(model: Model, node: NodeState, term: int) -> None:
+def _record_term(model: Model, node: NodeState, term: int) -> None:
     """Record that `node` is in `term`, which may be the same term as before."""
     if node.term != term:
         node.term = term
@@ -271,21 +278,21 @@ def _new_term(model: Model, node: NodeState, term: int) -> None:
         model.term = term
 
 
-def _role(model: Model, node: NodeState, role: int, now_ms: int) -> None:
+def _record_role(model: Model, node: NodeState, role: int, now_ms: int) -> None:
     """Record the node's role, and add an event if the node is a new leader."""
     if node.role == role:
         return
     node.role = role
-    assert node.term is not None  # Every caller has run `_new_term`.
+    assert node.term is not None  # Every caller has run `_record_term`.
     if role == LEADER and model.leaders.get(node.term) != node.node_id:
         text = f"{node.label} leads term {node.term}"
         model.add_event(now_ms, ROLE, node.node_id, text)
 
 
-def _append(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
+def _on_append(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
     """Record what an AppendEntries reveals: its sender leads the term, and has these entries."""
     term = message.term
-    _role(model, node, LEADER, now_ms)
+    _record_role(model, node, LEADER, now_ms)
     if term not in model.leaders:
         model.leaders[term] = node.node_id
         for other in model.nodes.values():
@@ -298,33 +305,33 @@ def _append(model: Model, node: NodeState, message: Message, now_ms: int) -> Non
     node.vote = node.node_id  # A leader has voted for itself.
     end = message.prev_index + len(message.entries)
     terms = [entry_term for entry_term, _, _ in message.entries]
-    _holds(node, ObservedLog.segment(message.prev_index, message.prev_term, terms))
+    _record_segment(node, ObservedLog.segment(message.prev_index, message.prev_term, terms))
     node.last_index = max(node.last_index or 0, end)
     node.durable_index = message.durable_index
     node.commit_index = message.commit_index
 
-    _leader_commits(model, node, message.commit_index, now_ms)
+    _record_commit(model, node, message.commit_index, now_ms)
     if term == model.term:
         model.beat_ms = now_ms
 
 
-def _leader_commits(model: Model, leader: NodeState, index: int, now_ms: int) -> None:
+def _record_commit(model: Model, leader: NodeState, index: int, now_ms: int) -> None:
     """Record that the log of `leader` is committed up to `index`."""
     committed = leader.log.up_to(index) if leader.log else None
     if committed is not None:
         before = model.committed
         model.committed = committed if before is None else before.with_segment(committed)
     if leader.term == model.term:
-        _committed(model, index, now_ms)
+        _advance_commit_index(model, index, now_ms)
 
 
-def _holds(node: NodeState, segment: ObservedLog | None) -> None:
+def _record_segment(node: NodeState, segment: ObservedLog | None) -> None:
     """Record that the node's log contains `segment`."""
     assert segment is not None
     node.log = segment if node.log is None else node.log.with_segment(segment)
 
 
-def _agrees(model: Model, node: NodeState, index: int, term: int) -> None:
+def _record_match(model: Model, node: NodeState, index: int, term: int) -> None:
     """Record that the node's log matches that of the leader of `term` up to `index`."""
     leader = model.leader_of(term)
     if leader is None or leader.term != term or leader.log is None:
@@ -334,11 +341,14 @@ def _agrees(model: Model, node: NodeState, index: int, term: int) -> None:
         return
 
     log = node.log
-    if log is None or log.first > leader.log.first or log.term_at(index) != entry_term:
-        _holds(node, leader.log.up_to(index))
+    is_already_known = (
+        log is not None and log.first <= leader.log.first and log.term_at(index) == entry_term
+    )
+    if not is_already_known:
+        _record_segment(node, leader.log.up_to(index))
 
 
-def _ends(model: Model, node: NodeState, message: Message) -> None:
+def _record_log_end(model: Model, node: NodeState, message: Message) -> None:
     """Record the node's last entry. If the leader has it too, their logs match up to there."""
     index = message.last_index
     term = message.last_term
@@ -346,7 +356,7 @@ def _ends(model: Model, node: NodeState, message: Message) -> None:
     node_id = model.leader()
     leader = None if node_id is None else model.nodes[node_id]
     if leader is not None and leader.log is not None and leader.log.term_at(index) == term:
-        _holds(node, leader.log.up_to(index))
+        _record_segment(node, leader.log.up_to(index))
 
     if node.log is None:
         node.log = ObservedLog.segment(index, term)
@@ -354,7 +364,7 @@ def _ends(model: Model, node: NodeState, message: Message) -> None:
         node.log = node.log.ending(index, term)
 
 
-def _committed(model: Model, index: int, now_ms: int) -> None:
+def _advance_commit_index(model: Model, index: int, now_ms: int) -> None:
     """Advance the commit index to `index`, adding an event for each newly committed entry."""
     before = index if model.commit_index is None else model.commit_index
     model.commit_index = max(index, before)
@@ -373,20 +383,20 @@ def _committed(model: Model, index: int, now_ms: int) -> None:
         model.add_event(now_ms, COMMIT, None, text, is_detail=not is_write)
 
 
-def _ack(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
-    _role(model, node, FOLLOWER, now_ms)
+def _on_ack(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
+    _record_role(model, node, FOLLOWER, now_ms)
     node.leader = model.leaders.get(message.term)
     if message.flags & SUCCESS:
         node.durable_index = message.index
-        _agrees(model, node, message.index, message.term)
+        _record_match(model, node, message.index, message.term)
         node.last_index = max(message.index, node.log.last if node.log else 0)
-    _memory(model, node, message.heap, now_ms)
+    _record_heap(model, node, message.heap, now_ms)
     # An RSSI of 0 means that the leader's frame was relayed.
     node.leader_rssi = message.rssi or None
-    _applied(model, node, message.applied_index, message.digest, now_ms)
+    _record_applied(model, node, message.applied_index, message.digest, now_ms)
 
 
-def _memory(model: Model, node: NodeState, heap: int, now_ms: int) -> None:
+def _record_heap(model: Model, node: NodeState, heap: int, now_ms: int) -> None:
     """Record the field `heap` of a frame, and warn once when the memory has become low."""
     was_low = node.is_low_on_memory
 
@@ -404,7 +414,7 @@ def _memory(model: Model, node: NodeState, heap: int, now_ms: int) -> None:
         model.add_event(now_ms, FAILURE, node.node_id, text)
 
 
-def _applied(
+def _record_applied(
     model: Model,
     node: NodeState,
     index: int,
@@ -427,10 +437,10 @@ def _applied(
             oldest = next(iter(model.stores))
             del model.stores[oldest]
     if store := model.stores.get((index, digest)):
-        _has_store(node, store, now_ms)
+        _record_store(node, store, now_ms)
 
 
-def _has_store(node: NodeState, store: Store, now_ms: int) -> None:
+def _record_store(node: NodeState, store: Store, now_ms: int) -> None:
     """Record that the node has `store`, and when each of its values has changed."""
     if node.store is not None:
         old = node.store.values
@@ -445,26 +455,26 @@ def _has_store(node: NodeState, store: Store, now_ms: int) -> None:
     node.store = store
 
 
-def _vote_request(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
+def _on_vote_request(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
     if message.flags & PRE_VOTE:
         # PreVote (thesis 9.6): the node has neither incremented its term nor voted yet.
         if node.role not in (PRE_CANDIDATE, CANDIDATE):
             text = f"{node.label} has no leader, and asks for pre-votes"
             model.add_event(now_ms, ELECTION, node.node_id, text, is_detail=True)
-        _role(model, node, PRE_CANDIDATE, now_ms)
+        _record_role(model, node, PRE_CANDIDATE, now_ms)
         node.leader = NOBODY
         return
 
     if node.role != CANDIDATE:
         text = f"{node.label} asks for votes in term {message.term}"
         model.add_event(now_ms, ELECTION, node.node_id, text)
-    _role(model, node, CANDIDATE, now_ms)
+    _record_role(model, node, CANDIDATE, now_ms)
     node.vote = node.node_id  # A candidate votes for itself (§5.2).
     node.leader = NOBODY
-    _ends(model, node, message)
+    _record_log_end(model, node, message)
 
 
-def _vote(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
+def _on_vote(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
     if message.flags & PRE_VOTE:
         return
     if message.flags & GRANTED and message.dst < FIRST_CLIENT_ID:
@@ -472,10 +482,10 @@ def _vote(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
             text = f"{node.label} votes for {model.label(message.dst)} in term {message.term}"
             model.add_event(now_ms, ELECTION, node.node_id, text, is_detail=True)
         node.vote = message.dst
-        _role(model, node, FOLLOWER, now_ms)
+        _record_role(model, node, FOLLOWER, now_ms)
 
 
-def _members(model: Model, members: Iterable[tuple]) -> None:
+def _record_members(model: Model, members: Iterable[tuple]) -> None:
     """Record which nodes are members and voters, from a configuration that a node has sent."""
     votes = {member: role == VOTER for member, _, role, _ in members if role != REMOVED}
     # A new node does not know the members yet, and reports none.
@@ -499,18 +509,19 @@ def _find_distant(model: Model, leader: NodeState, table: dict, now_ms: int) -> 
     for node in model.nodes.values():
         seen_ms = max(node.last_seen_ms, model.unverified_ms.get(node.node_id, node.last_seen_ms))
         was_silent = node.silent and seen_ms + SILENT_MS <= before.at_ms
-        is_distant = was_silent and table.get(node.node_id) != before.links.get(node.node_id)
+        reaches_leader = table.get(node.node_id) != before.links.get(node.node_id)
+        is_distant = was_silent and reaches_leader
         if is_distant and not node.is_distant:
             text = f"{node.label} works, but is out of this host's range"
             model.add_event(now_ms, NOTE, node.node_id, text)
         node.is_distant = is_distant
 
 
-def _running(model: Model, node: NodeState, running: AppStatus, now_ms: int) -> None:
+def _record_app_status(model: Model, node: NodeState, status: AppStatus, now_ms: int) -> None:
     """Record a node's app status: the app's name, its error, and the progress of a transfer."""
-    node.app = running.name
-    app_error = running.app_error
-    share = running.share(model.app_size) if now_ms - model.app_ms < PUSH_MS else None
+    node.app = status.name
+    app_error = status.app_error
+    share = status.share(model.app_size) if now_ms - model.app_ms < PUSH_MS else None
     node.percent = None if share is None else int(100 * share)
 
     # If the same error occurs on several nodes, only the first one gets an event.
@@ -520,15 +531,15 @@ def _running(model: Model, node: NodeState, running: AppStatus, now_ms: int) -> 
     node.app_error = app_error
 
 
-def _status(model: Model, node: NodeState, message: Message, received: ReceivedFrame) -> None:
+def _on_status(model: Model, node: NodeState, message: Message, received: ReceivedFrame) -> None:
     if message.role < len(ROLE_NAMES):
-        _role(model, node, message.role, received.at_ms)
+        _record_role(model, node, message.role, received.at_ms)
     node.leader = message.leader
     node.vote = message.vote
-    _ends(model, node, message)
+    _record_log_end(model, node, message)
     node.durable_index = message.durable_index
     node.commit_index = message.commit_index
-    _memory(model, node, message.heap, received.at_ms)
+    _record_heap(model, node, message.heap, received.at_ms)
     node.uptime_s = message.uptime_s
 
     # Decoding fails if the frame has only one chunk of a longer part.
@@ -536,10 +547,12 @@ def _status(model: Model, node: NodeState, message: Message, received: ReceivedF
         if message.part == WEAR:
             node.wear = decode_wear(message.data)
         elif message.part == MEMBERS and message.term == model.term:
-            _members(model, decode(message.data).members)
+            _record_members(model, decode(message.data).members)
         elif message.part == NEIGHBOURS and node.role == LEADER and not message.offset:
             _find_distant(model, node, decode_neighbours(message.data), received.at_ms)
         elif message.part == APP_STATUS:
-            _running(model, node, AppStatus.read(message.data), received.at_ms)
+            _record_app_status(model, node, AppStatus.read(message.data), received.at_ms)
 
-    _applied(model, node, message.applied_index, message.digest, received.at_ms, received.store)
+    _record_applied(
+        model, node, message.applied_index, message.digest, received.at_ms, received.store
+    )

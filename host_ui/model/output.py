@@ -72,8 +72,10 @@ class NodeOutput:
                 self._waiting[node].popleft()
             self._waiting = {node: lines for node, lines in self._waiting.items() if lines}
 
-            whose = node_names(nodes, count, link.client.names)
-            self._lines.append(with_time(whose + ": " + printable(first.text), first.at_ms, now_ms))
+            authors = node_names(nodes, count, link.client.names)
+            self._lines.append(
+                with_time(authors + ": " + printable(first.text), first.at_ms, now_ms)
+            )
             self.count += 1
             if first.text != RESTARTED:
                 self.has_printed = True

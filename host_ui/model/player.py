@@ -28,7 +28,7 @@ class Player:
         self.follows = live  # True if the history is still growing
         self.playing = True
         self.stops: dict[int, int] = {}
-        self._speed = REAL_TIME
+        self._speed_index = REAL_TIME
         self._cursor = None if live else Cursor(history)  # None while live
         self._at_ms = history.first_ms  # the playback position, unless live
         self._clock_ms = None
@@ -55,7 +55,7 @@ class Player:
 
     @property
     def speed(self) -> float:
-        return SPEEDS[self._speed]
+        return SPEEDS[self._speed_index]
 
     @property
     def speed_text(self) -> str:
@@ -72,41 +72,44 @@ class Player:
         if self.live or not self.playing:
             return
 
-        stop_ms = next((at_ms for number, at_ms in self.stops.items() if number > self.number), 0)
-        played_ms = passed_ms * self.speed
-        if stop_ms - self._at_ms > FAR_MS:
-            played_ms *= _HURRY
-        to_ms = self._at_ms + played_ms
-
+        to_ms = self._at_ms + self._played_ms(passed_ms)
         for number, at_ms in self.stops.items():
             if number > self.number and at_ms <= to_ms:
                 self.step(number - self.number)
                 return
 
-        self._to(to_ms)
+        self._seek(to_ms)
         if self._at_ms >= self.history.last_ms:
             if not self.follows:
                 self.playing = False
             elif self.speed >= 1:
                 self.go_live()
 
+    def _played_ms(self, passed_ms: int) -> float:
+        """Return how much of the history is played in `passed_ms` of the host's time."""
+        played_ms = passed_ms * self.speed
+        stops_ahead_ms = [at_ms for number, at_ms in self.stops.items() if number > self.number]
+        if stops_ahead_ms and stops_ahead_ms[0] - self._at_ms > FAR_MS:
+            played_ms *= _HURRY
+        return played_ms
+
     def toggle(self) -> None:
         """Pause or resume. A recording that has reached its end restarts."""
         if self.live:
-            self._leave()
+            self._leave_live()
         elif not self.playing and not self.follows and self._at_ms >= self.history.last_ms:
-            self._to(self.history.first_ms)
+            self._seek(self.history.first_ms)
         self.playing = not self.playing
 
     def go(self, at_ms: float) -> None:
         """Seek to `at_ms`, without pausing or resuming."""
         if self.live:
-            self._leave()
-        self._to(at_ms)
+            self._leave_live()
+        self._seek(at_ms)
 
     def step(self, items: int) -> None:
         """Pause, and step forward by `items`, or backward if it is negative."""
-        cursor = self._leave() if self._cursor is None else self._cursor
+        cursor = self._leave_live() if self._cursor is None else self._cursor
         self.playing = False
         cursor.step(items)
         self._at_ms = cursor.at_ms
@@ -128,26 +131,26 @@ class Player:
         """Seek to the end, and follow it if the history is still growing."""
         if self.follows:
             self.playing = True
-            self._speed = max(self._speed, REAL_TIME)
+            self._speed_index = max(self._speed_index, REAL_TIME)
             self._cursor = None
         else:
-            self._to(self.history.last_ms)
+            self._seek(self.history.last_ms)
 
     def change_speed(self, steps: int) -> None:
         """Speed up by `steps`, or slow down if negative. Slow motion leaves live mode."""
-        self._speed = max(0, min(self._speed + steps, len(SPEEDS) - 1))
+        self._speed_index = max(0, min(self._speed_index + steps, len(SPEEDS) - 1))
         if self.live and self.speed > 1:
-            self._speed = REAL_TIME
+            self._speed_index = REAL_TIME
         elif self.live and self.speed < 1:
-            self._leave()
+            self._leave_live()
 
-    def _leave(self) -> Cursor:
+    def _leave_live(self) -> Cursor:
         """Leave live mode, and return a new cursor at the end of the history."""
         self._cursor = Cursor(self.history)
-        self._to(self.history.last_ms)
+        self._seek(self.history.last_ms)
         return self._cursor
 
-    def _to(self, at_ms: float) -> None:
+    def _seek(self, at_ms: float) -> None:
         assert self._cursor is not None, "not while live"
         self._at_ms = max(self.history.first_ms, min(at_ms, self.history.last_ms))
         self._cursor.go(self._at_ms)

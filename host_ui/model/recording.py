@@ -70,37 +70,37 @@ _FRAME_FIELDS = {
     "is_copy": bool,
     "store": bytes,
 }
-_NOTE = {"at_ms": int, "node": int, "text": str}
-_REPORT = {one.name: int for one in fields(Report)} | {"terms": list, "store": bytes}
+_NOTE_FIELDS = {"at_ms": int, "node": int, "text": str}
+_REPORT_FIELDS = {one.name: int for one in fields(Report)} | {"terms": list, "store": bytes}
 
 
 def header(cluster: int, wall_ms: int) -> bytes:
     """Encode the header line of a recording."""
-    return _line({"raftnow": VERSION, "cluster": cluster, "wall_ms": wall_ms})
+    return _json_line({"raftnow": VERSION, "cluster": cluster, "wall_ms": wall_ms})
 
 
 def pack(item: Item) -> bytes:
     """Encode an item as one line."""
     values = {}
-    names = {Note: _NOTE, Report: _REPORT}.get(type(item), _FRAME_FIELDS)
+    names = {Note: _NOTE_FIELDS, Report: _REPORT_FIELDS}.get(type(item), _FRAME_FIELDS)
     for name in names:
         value = getattr(item, name)
         if value is not None and value is not False:
             values[name] = value
-    return _line(values)
+    return _json_line(values)
 
 
-def _line(values: dict) -> bytes:
+def _json_line(values: dict) -> bytes:
     return json.dumps(values, separators=(",", ":"), default=bytes.hex).encode() + b"\n"
 
 
 def _item_of(values: dict) -> Item:
     """Build the item that a line's JSON object describes."""
     if "text" in values:
-        values = {"node": None} | _decoded(values, _NOTE)
+        values = {"node": None} | _decoded(values, _NOTE_FIELDS)
         return Note(**values)
     if "terms" in values:
-        return Report(**_decoded(values, _REPORT))
+        return Report(**_decoded(values, _REPORT_FIELDS))
     return ReceivedFrame(message=None, **_decoded(values, _FRAME_FIELDS))
 
 
@@ -120,7 +120,7 @@ class Unpacker:
     """A decoder for the lines of a recording. `cluster` is the hash of the cluster's name."""
 
     def __init__(self, cluster: int) -> None:
-        self._codec = Codec(cluster, _Trusted(), 0, 0)
+        self._codec = Codec(cluster, _AcceptAllSecrets(), 0, 0)
 
     def unpack(self, line: bytes) -> Item:
         """Decode a line from `pack`. Raises ValueError if it is corrupt."""
@@ -138,7 +138,7 @@ class Unpacker:
         return item
 
 
-class _Trusted(SecretRing):
+class _AcceptAllSecrets(SecretRing):
     """A secret ring that accepts everything: recorded frames are already verified and decrypted."""
 
     def __init__(self) -> None:
@@ -163,13 +163,13 @@ class RecordingWriter:
 
     def __init__(self, path: str, chunks: Iterable[bytes] = ()) -> None:
         self.path = path
-        with self._explained():
+        with self._translate_errors():
             self._file = open_private(path)
         for chunk in chunks:
             self.write(chunk)
 
     @contextmanager
-    def _explained(self) -> Iterator[None]:
+    def _translate_errors(self) -> Iterator[None]:
         """Convert an OSError into a RecordingError."""
         try:
             yield
@@ -181,13 +181,13 @@ class RecordingWriter:
 
     def write(self, data: bytes) -> None:
         """Append `data`, and flush it. Raises RecordingError."""
-        with self._explained():
+        with self._translate_errors():
             self._file.write(data)
             self._file.flush()
 
     def close(self) -> None:
         """Close the file. It is closed even if this raises RecordingError."""
-        with self._explained():
+        with self._translate_errors():
             self._file.close()
 
 
@@ -206,7 +206,7 @@ class Recording:
         self.path = path
         try:
             with open(path, "rb") as file:
-                values = self._header(file.readline(HEADER_MAX))
+                values = self._parse_header(file.readline(HEADER_MAX))
             self.cluster = int(values["cluster"])
             self.wall_ms = int(values["wall_ms"])
             if not 0 <= self.wall_ms < MS_MAX:
@@ -216,7 +216,7 @@ class Recording:
         except (KeyError, TypeError, ValueError, OverflowError) as error:
             raise RecordingError(f"the first line of {path} is damaged") from error
 
-    def _header(self, line: bytes) -> dict:
+    def _parse_header(self, line: bytes) -> dict:
         try:
             values = json.loads(line)
             version = values["raftnow"]

@@ -51,9 +51,11 @@ class Report:
 
     def __post_init__(self) -> None:
         numbers = self.node, self.term, self.vote, self.first, self.durable_index, self.commit_index
-        is_natural = all(type(one) is int and 0 <= one < 1 << 32 for one in (*numbers, *self.terms))
+        are_numbers_valid = all(
+            type(number) is int and 0 <= number < 1 << 32 for number in (*numbers, *self.terms)
+        )
         is_role_valid = self.role is None or self.role in range(len(ROLE_NAMES))
-        if not (is_natural and self.terms and is_role_valid):
+        if not (are_numbers_valid and self.terms and is_role_valid):
             raise ValueError("not the state of a node")
         # This call raises ValueError if the snapshot data is corrupt.
         _read_store(self.applied_index, self.store or b"")

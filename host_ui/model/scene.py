@@ -174,7 +174,7 @@ class Scene(NamedTuple):
 
 def _ring(count: int) -> list[tuple[float, float]]:
     """Return `count` points on a ring, clockwise from its top, stretched to the unit square."""
-    turns = [2 * math.pi * at / count for at in range(count)]
+    angles = [2 * math.pi * at / count for at in range(count)]
 
     def stretched(values: list[float]) -> list[float]:
         """Scale `values` to span 0 to 1. If they are all about equal, centre them at 0.5."""
@@ -182,12 +182,12 @@ def _ring(count: int) -> list[tuple[float, float]]:
         span = max(values) - min(values)
         return [round((value - low) / span, 3) if span > 0.01 else 0.5 for value in values]
 
-    across = [math.sin(turn) for turn in turns]
-    down = [-math.cos(turn) for turn in turns]
+    across = [math.sin(angle) for angle in angles]
+    down = [-math.cos(angle) for angle in angles]
     return list(zip(stretched(across), stretched(down), strict=True)) if count else []
 
 
-def _leads(model: Model, leader: int) -> str:
+def _leader_headline(model: Model, leader: int) -> str:
     """Return a headline like `Node 3 leads`. A node's own name is not capitalized."""
     return f"{model.label(leader)} leads".replace(f"node {leader} ", f"Node {leader} ")
 
@@ -205,8 +205,8 @@ class SceneBuilder:
     def __init__(self) -> None:
         self.groups: list[list[int]] = []
         self._now_ms = 0.0
-        self._off: dict[int, float] = {}  # {node: when it lost power, in ms}
-        self._whole_ms = 0.0  # when all nodes last followed one leader
+        self._off_since_ms: dict[int, float] = {}  # {node: when it lost power, in ms}
+        self._undivided_ms = 0.0  # when all nodes last followed one leader
 
     def show(self, model: Model, now_ms: float, parts: dict | None = None) -> Scene:
         """Build the Scene of `model` at `now_ms`.
@@ -219,7 +219,7 @@ class SceneBuilder:
 
         nodes = self._place_nodes(model, parts)
         links = self._links(model, nodes)
-        titles = [self._title(model, group) for group in self.groups]
+        titles = [self._group_title(model, group) for group in self.groups]
         headline, summary = self._headline(model, nodes)
         return Scene(nodes, self.groups, titles, links, model.has_client, headline, summary)
 
@@ -230,7 +230,9 @@ class SceneBuilder:
         for number, group in enumerate(groups):
             for node_id, (x, y) in zip(group, _ring(len(group)), strict=True):
                 if node_id in model.nodes:
-                    nodes[node_id] = self._seen(model, model.nodes[node_id], parts, (number, x, y))
+                    nodes[node_id] = self._build_card(
+                        model, model.nodes[node_id], parts, (number, x, y)
+                    )
         return dict(sorted(nodes.items()))
 
     def _links(self, model: Model, nodes: dict[int, SceneNode]) -> list[tuple[int, int]]:
@@ -254,7 +256,7 @@ class SceneBuilder:
         """Return `Scene.headline` and `Scene.summary`."""
         if not nodes:
             return "Looking for the nodes…", ""
-        if all(seen.style == GONE for seen in nodes.values()):
+        if all(card.style == GONE for card in nodes.values()):
             return "No node is reachable", ""
 
         leader = model.leader()
@@ -263,33 +265,36 @@ class SceneBuilder:
                 node for node in model.followers() if self._can_follow(nodes, node, leader)
             ]
             members = [node for node in model.nodes.values() if node.is_member]
-            return _leads(model, leader), following(len(followers), len(members))
+            return _leader_headline(model, leader), following(len(followers), len(members))
 
+        # This host receives no leader, but a majority may follow one that is out of its range.
         for leader, group in model.groups().items():
-            votes, voters = self._votes(model, group)
+            votes, voters = self._count_voters(model, group)
             if 2 * votes > voters and self._may_be_out_of_range(model, leader):
-                return _leads(model, leader), "say the others: this host does not receive it"
+                return _leader_headline(
+                    model, leader
+                ), "say the others: this host does not receive it"
 
-        votes, voters = self._votes(model, nodes)
+        votes, voters = self._count_voters(model, nodes)
         if 2 * votes <= voters:
             return "No leader", f"only {votes} of {voters} voters are reachable: no majority"
         return "No leader", "nothing can be committed until one is elected"
 
     def _may_be_out_of_range(self, model: Model, node_id: int) -> bool:
         """Return True if this host does not receive the node, and does not know it to be off."""
-        if node_id in self._off:
+        if node_id in self._off_since_ms:
             return False
         node = model.nodes.get(node_id)
         return node is None or (node.silent and not node.is_off)
 
-    def _votes(self, model: Model, group: Collection[int]) -> tuple[int, int]:
+    def _count_voters(self, model: Model, group: Collection[int]) -> tuple[int, int]:
         """Return the number of live voters in `group`, and the number of all voters."""
         voters = [node for node in model.nodes.values() if node.votes]
         live = [node for node in voters if node.node_id in group and not self.is_gone(node)]
         return len(live), len(voters)
 
-    def _title(self, model: Model, group: list[int]) -> str:
-        votes, voters = self._votes(model, group)
+    def _group_title(self, model: Model, group: list[int]) -> str:
+        votes, voters = self._count_voters(model, group)
         verdict = "a majority" if 2 * votes > voters else "no majority"
         return f"{votes} of {voters} votes: {verdict}"
 
@@ -300,26 +305,26 @@ class SceneBuilder:
         follow different leaders.
         """
         now_ms = self._now_ms
-        self._off = {}
-        split: list[list[int]] = []
+        self._off_since_ms = {}
+        sides: list[list[int]] = []
         for fault, at_ms in active_faults(model, now_ms).items():
             if fault.kind == "kill":
-                self._off |= dict.fromkeys(fault.nodes, at_ms)
-            elif fault.kind == "partition" and fault.amount == 100 and not split:
-                split = [list(group) for group in fault.groups]
-        self._off |= {node_id: now_ms for node_id in parts if parts[node_id] is None}
+                self._off_since_ms |= dict.fromkeys(fault.nodes, at_ms)
+            elif fault.kind == "partition" and fault.amount == 100 and not sides:
+                sides = [list(group) for group in fault.groups]
+        self._off_since_ms |= {node_id: now_ms for node_id in parts if parts[node_id] is None}
 
         gone = {node_id for node_id, node in model.nodes.items() if self.is_gone(node)}
-        followed = [group for group in model.groups().values() if not gone.issuperset(group)]
-        if split or len(followed) < 2:
-            self._whole_ms = now_ms
-        elif now_ms - self._whole_ms > APART_MS:
-            split = followed
+        live_groups = [group for group in model.groups().values() if not gone.issuperset(group)]
+        if sides or len(live_groups) < 2:
+            self._undivided_ms = now_ms
+        elif now_ms - self._undivided_ms > APART_MS:
+            sides = live_groups
 
-        if split:
+        if sides:
             # Nodes that are in no group, such as those without a leader, go to the last group.
-            split[-1] += set(model.node_ids()).difference(*split)
-        self.groups = split
+            sides[-1] += set(model.node_ids()).difference(*sides)
+        self.groups = sides
 
     def is_gone(self, node: NodeState) -> bool:
         """Return True if `node` is powered off, or neither this host nor the leader receives it."""
@@ -327,7 +332,7 @@ class SceneBuilder:
             return node.is_off
 
         # A node that was switched off is gone, unless it has sent a frame well after that time.
-        off_ms = self._off.get(node.node_id)
+        off_ms = self._off_since_ms.get(node.node_id)
         if off_ms is not None and node.last_seen_ms - off_ms < REPLACED_MS:
             return True
         if node.silent:
@@ -336,7 +341,7 @@ class SceneBuilder:
         # A leader that was replaced has no known role, and counts as gone after a shorter silence.
         return node.role is None and self._now_ms - node.last_seen_ms > REPLACED_MS
 
-    def _seen(
+    def _build_card(
         self, model: Model, node: NodeState, simulated: dict, place: tuple[int, float, float]
     ) -> SceneNode:
         """Build the card of `node`. `simulated` is {node id: its parts, or None if it is off}."""
@@ -347,7 +352,7 @@ class SceneBuilder:
         term = None  # Only a node that this host receives shows its term.
         if is_asleep(parts):
             word = ASLEEP
-            parts = parts[:-1]
+            parts = parts[:-1]  # The last part is only the marker of deep sleep.
         elif self.is_gone(node):
             style = GONE
             sign = "✕"
@@ -364,7 +369,9 @@ class SceneBuilder:
 
         title = f"{node.label} ({node_id})" if node.name else node.label
         lines = self._lines(model, node, word, term)
-        is_on = simulated[node_id] is not None if node_id in simulated else None
+        is_on = None  # A real board has no power switch.
+        if node_id in simulated:
+            is_on = simulated[node_id] is not None
         if len(model.nodes) > CROWD:
             title = node.label.removeprefix("node ")
             lines = []
@@ -386,7 +393,7 @@ class SceneBuilder:
         )
 
     def _why_gone(self, node_id: int) -> str:
-        return "switched off" if node_id in self._off else "silent"
+        return "switched off" if node_id in self._off_since_ms else "silent"
 
     def _lines(self, model: Model, node: NodeState, word: str, term: int | None) -> list[str]:
         """Return the text of a node's card. `term` is None unless this host receives the node."""

@@ -35,11 +35,15 @@ class Series:
             value = store.get(key)
             if not (isinstance(value, int | float) and math.isfinite(value)):
                 value = None
-            since_ms, before = self.points[key][-1] if key in self.points else (at_ms, None)
-            if value != before:
-                self.points.setdefault(key, deque(maxlen=POINTS_MAX)).append((at_ms, value))
-            elif value is None and since_ms < first_ms:
-                self.points.pop(key, None)
+
+            if key in self.points:
+                changed_ms, last_value = self.points[key][-1]
+                if value != last_value:
+                    self.points[key].append((at_ms, value))
+                elif value is None and changed_ms < first_ms:
+                    del self.points[key]
+            elif value is not None:
+                self.points[key] = deque([(at_ms, value)], maxlen=POINTS_MAX)
 
     def steps(self, key: Key, first_ms: float, last_ms: float) -> list[tuple[float, float, float]]:
         """Return (start ms, end ms, value) for each value of `key` within this time range."""

@@ -75,17 +75,19 @@ def _key_line(model: Model, key: Key, newest: Store, now_ms: float) -> Line:
         name += f" (ttl: {ttl})"
         tip = f"{key_text(key)} is deleted {ttl} after it was last written"
 
-    cells = [_held(model, model.nodes[node], key, newest, now_ms) for node in model.node_ids()]
+    cells = [
+        _value_cell(model, model.nodes[node], key, newest, now_ms) for node in model.node_ids()
+    ]
     return Line(name, tip, cells)
 
 
 def _lock_line(model: Model, lock: str) -> Line:
-    cells = [_holder(model, model.nodes[node], lock) for node in model.node_ids()]
+    cells = [_lock_cell(model, model.nodes[node], lock) for node in model.node_ids()]
     tip = "The holder of this lock, according to each node."
     return Line(f"lock {shortened(printable(lock))}", tip, cells)
 
 
-def _holder(model: Model, node: NodeState, lock: str) -> Cell:
+def _lock_cell(model: Model, node: NodeState, lock: str) -> Cell:
     """Return the cell that shows who holds `lock`, according to `node`."""
     if node.store is None:
         return _NO_STORE
@@ -106,7 +108,7 @@ def _holder(model: Model, node: NodeState, lock: str) -> Cell:
     return _cell(node, text, tip, ground)
 
 
-def _held(model: Model, node: NodeState, key: Key, newest: Store, now_ms: float) -> Cell:
+def _value_cell(model: Model, node: NodeState, key: Key, newest: Store, now_ms: float) -> Cell:
     """Return the cell that shows the value of `key` on `node`."""
     if node.store is None:
         return _NO_STORE

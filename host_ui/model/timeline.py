@@ -164,8 +164,8 @@ class Live(History):
         self._now_ms = now_ms
         self._neighbours_ms = now_ms  # when the leader's neighbour table may be read again
         self._freshness = Freshness()
-        self._is_deaf = False  # True while no node is reachable
-        self._back = ""  # the note to add when nodes are reachable again
+        self._has_lost_contact = False  # True while no node is reachable
+        self._recovery_note = ""  # the note to add when nodes are reachable again
 
     @property
     def last_ms(self) -> int:
@@ -195,17 +195,28 @@ class Live(History):
         self.tick(now_ms)
         self._add_absent(link, now_ms)
         self._ask_about_silent_nodes(link, now_ms)
+        self._note_freshness(link, now_ms)
+        self._note_contact(link, now_ms)
 
-        warning = self.warning
+    def _note_freshness(self, link: Link, now_ms: int) -> None:
+        """Add a note when the shown values fall behind the cluster's, and when they catch up."""
+        old_warning = self.warning
         self._freshness.tick(link, self.model, now_ms)
-        if self.warning != warning:
+        if self.warning != old_warning:
             self.note(now_ms, None, self.warning or "the values are up to date again")
 
+    def _note_contact(self, link: Link, now_ms: int) -> None:
+        """Add a note when the contact with all nodes is lost, and when it is regained."""
         diagnosis = link.diagnosis()
-        if self._is_deaf != bool(diagnosis):
-            self._is_deaf = bool(diagnosis)
-            self.note(now_ms, None, diagnosis or self._back)
-            self._back = "the link works again" if link.silence_reason() else "nodes are online"
+        if diagnosis and not self._has_lost_contact:
+            self._has_lost_contact = True
+            self.note(now_ms, None, diagnosis)
+            self._recovery_note = (
+                "the link works again" if link.silence_reason() else "nodes are online"
+            )
+        elif not diagnosis and self._has_lost_contact:
+            self._has_lost_contact = False
+            self.note(now_ms, None, self._recovery_note)
 
     def _add_absent(self, link: Link, now_ms: int) -> None:
         """Add the nodes that have been asleep or off from the start: no frame reveals them."""
@@ -257,9 +268,9 @@ class Live(History):
         self._append(line, item)
         for writer in self._writers:
             writer.write(line)
-        self._forget()
+        self._evict_oldest()
 
-    def _forget(self) -> None:
+    def _evict_oldest(self) -> None:
         """Evict the oldest items, one checkpoint interval at a time."""
         checkpoints = self.checkpoints
         while len(checkpoints) > 1:
@@ -342,11 +353,11 @@ class Cursor:
         """Step forward by `items`, or backward if it is negative."""
         history = self._history
         first = history.checkpoints[0].number
-        wanted = max(first, min(self.number + items, history.count))
-        if wanted < self.number or self.number < first:
-            position = bisect_right(history.checkpoints, wanted, key=lambda point: point.number)
+        target = max(first, min(self.number + items, history.count))
+        if target < self.number or self.number < first:
+            position = bisect_right(history.checkpoints, target, key=lambda point: point.number)
             self._begin_at(history.checkpoints[position - 1])
-        while self.number < wanted:
+        while self.number < target:
             self._take(history.item(self.number + 1))
 
     def _take(self, item: Item) -> None:

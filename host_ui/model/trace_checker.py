@@ -118,24 +118,20 @@ class TraceChecker:
         before = self.alarm_count
         if message.src >= FIRST_CLIENT_ID:
             if message.type == POLL and message.level != STALE and message.part == STORE:
-                # A retransmitted read keeps its request number, so `setdefault` records only what
-                # was confirmed at its first transmission.
-                confirmed = self.confirmed if self.confirmed else Fact(0, source)
-                self.reads.setdefault((message.src, message.request), confirmed)
-                _bound(self.reads)
+                self._on_consistent_read(message, source)
             return ()
         if message.incarnation == 0:
             # Ignore a node that has no identity yet (docs/design/protocol.md, joining).
             return ()
 
         self.frames += 1
-        self._is_in(message.term, source)
-        if message.type in self._CLAIMS:
-            self._CLAIMS[message.type](self, message, source)
+        self._check_term(message.term, source)
+        if message.type in self._HANDLERS:
+            self._HANDLERS[message.type](self, message, source)
         new = self.alarm_count - before
         return list(self.alarms)[-new:] if new else ()
 
-    def _is_in(self, term: int, source: Source) -> None:
+    def _check_term(self, term: int, source: Source) -> None:
         """Check that a node's term never decreases, and count missed frames."""
         known, last = self.terms.setdefault(source.who, Fact(term, source))
         if not last.before(source):
@@ -144,71 +140,81 @@ class TraceChecker:
         last_count = last.count if source.epoch == last.epoch else 0
         self.missed += (source.count - 1 - last_count) % 256
         if term < known:
-            one = Claim(f"is in term {known}", last)
-            self._clash(MONOTONICITY, one, Claim(f"is in term {term}", source))
+            first_claim = Claim(f"is in term {known}", last)
+            self._add_alarm(MONOTONICITY, first_claim, Claim(f"is in term {term}", source))
         self.terms[source.who] = Fact(term, source)
 
     # What each type of frame claims.
 
-    def _append(self, message: Message, source: Source) -> None:
+    def _on_consistent_read(self, message: Message, source: Source) -> None:
+        """Record the highest confirmed index, which the answer to a client's read must include."""
+        confirmed = self.confirmed if self.confirmed else Fact(0, source)
+        # A retransmitted read keeps its request number, so `setdefault` records only what was
+        # confirmed at its first transmission.
+        self.reads.setdefault((message.src, message.request), confirmed)
+        _evict_oldest(self.reads)
+
+    def _on_append(self, message: Message, source: Source) -> None:
         term = message.term
-        self._leads(term, source)
+        self._record_leader(term, source)
         entry_term = message.prev_term
         index = message.prev_index
         if index:
-            self._has(term, index, entry_term, source)
+            self._record_leader_entry(term, index, entry_term, source)
         for entry in message.entries:
             index += 1
-            self._entry(index, entry, entry_term, source)
+            self._record_entry(index, entry, entry_term, source)
             entry_term, _, _ = entry
-            self._has(term, index, entry_term, source)
-        self._commits(term, message.commit_index, source)
+            self._record_leader_entry(term, index, entry_term, source)
+        self._record_commit_index(term, message.commit_index, source)
 
-    def _catch_up(self, message: Message, source: Source) -> None:
+    def _on_catch_up(self, message: Message, source: Source) -> None:
         prev_term = message.prev_term
         for index, entry in enumerate(message.entries, message.prev_index + 1):
-            self._entry(index, entry, prev_term, source)
+            self._record_entry(index, entry, prev_term, source)
             prev_term, _, _ = entry
 
-    def _snapshot(self, message: Message, source: Source) -> None:
+    def _on_snapshot(self, message: Message, source: Source) -> None:
         """Only a leader sends a snapshot, and its last entry is committed (§7)."""
-        self._leads(message.term, source)
-        self._has(message.term, message.last_index, message.last_term, source)
-        self._is_committed(message.last_index, message.last_term, message.term, source)
+        self._record_leader(message.term, source)
+        self._record_leader_entry(message.term, message.last_index, message.last_term, source)
+        self._record_committed(message.last_index, message.last_term, message.term, source)
 
-    def _vote_request(self, message: Message, source: Source) -> None:
+    def _on_vote_request(self, message: Message, source: Source) -> None:
         if not message.flags & PRE_VOTE:
             # A candidate votes for itself (§5.2).
-            self._votes(message.term, source, source.who)
+            self._record_vote(message.term, source, source.who)
 
-    def _vote(self, message: Message, source: Source) -> None:
+    def _on_vote(self, message: Message, source: Source) -> None:
         if message.flags & GRANTED and not message.flags & PRE_VOTE:
             candidate = identity(message.dst, message.dst_incarnation)
-            self._votes(message.term, source, candidate)
+            self._record_vote(message.term, source, candidate)
 
-    def _status(self, message: Message, source: Source) -> None:
+    def _on_status(self, message: Message, source: Source) -> None:
         """Check a node's reported state against its other frames."""
         if message.role == LEADER:
-            self._leads(message.term, source)
-        self._applied(message, source)
+            self._record_leader(message.term, source)
+        self._check_digest(message, source)
 
         known = self.votes.get((message.term, source.who))
         if message.vote != NOBODY:
-            self._votes(message.term, source, message.vote)
+            self._record_vote(message.term, source, message.vote)
         elif known is not None and known.source.before(source):
-            one = Claim(_vote_text(known.value, message.term), known.source)
-            self._clash(VOTES, one, Claim(f"has not voted in term {message.term}", source))
+            first_claim = Claim(_vote_text(known.value, message.term), known.source)
+            self._add_alarm(
+                VOTES, first_claim, Claim(f"has not voted in term {message.term}", source)
+            )
 
         # The answer to a read must include every entry that was confirmed before the read began.
-        asked = self.reads.get((message.dst, message.request))
-        if asked is not None and message.offset == 0:
-            if message.applied_index < asked.value:
-                one = Claim(f"confirms entry {asked.value} to a client", asked.source)
+        required = self.reads.get((message.dst, message.request))
+        if required is not None and message.offset == 0:
+            if message.applied_index < required.value:
+                first_claim = Claim(f"confirms entry {required.value} to a client", required.source)
                 text = f"answers a later read with the older entry {message.applied_index}"
-                self._clash(READS, one, Claim(text, source))
+                self._add_alarm(READS, first_claim, Claim(text, source))
             self._confirm(message.applied_index, source)
 
-    def _result(self, message: Message, source: Source) -> None:
+    def _on_result(self, message: Message, source: Source) -> None:
         """Check that a write confirmed to a client is the entry committed at its index."""
         if message.code != COMMITTED or not message.entry_term or message.dst < FIRST_CLIENT_ID:
             return
@@ -216,16 +222,16 @@ class TraceChecker:
         term = message.entry_term
         known = self.committed.get(index)
         if known is not None and known.entry_term != term:
-            one = Claim(_commit_text(index, known.entry_term), known.source)
+            first_claim = Claim(_commit_text(index, known.entry_term), known.source)
             text = f"confirms entry {index}, of term {term}, to a client"
-            self._clash(DURABILITY, one, Claim(text, source))
+            self._add_alarm(DURABILITY, first_claim, Claim(text, source))
         else:
-            self._is_committed(index, term, message.term, source)
+            self._record_committed(index, term, message.term, source)
         self._confirm(message.index, source)
 
     # Comparing claims.
 
-    def _claim(
+    def _record_claim(
         self,
         name: str,
         claims: dict[_K, Fact[_V]],
@@ -241,18 +247,20 @@ class TraceChecker:
         known = claims.get(key)
         if known is None:
             claims[key] = Fact(value, source)
-            _bound(claims)
+            _evict_oldest(claims)
         elif known.value != value:
-            self._clash(name, Claim(text(known.value), known.source), Claim(text(value), source))
+            self._add_alarm(
+                name, Claim(text(known.value), known.source), Claim(text(value), source)
+            )
         return known is None
 
-    def _leads(self, term: int, source: Source) -> None:
+    def _record_leader(self, term: int, source: Source) -> None:
         """Record that the sender leads `term`, and check that no other node does."""
         text = f"leads term {term}"
-        self._claim(ELECTION, self.leaders, term, source.who, source, lambda _: text)
-        self._votes(term, source, source.who)  # A leader has voted for itself.
+        self._record_claim(ELECTION, self.leaders, term, source.who, source, lambda _: text)
+        self._record_vote(term, source, source.who)  # A leader has voted for itself.
 
-    def _votes(self, term: int, source: Source, candidate: int) -> None:
+    def _record_vote(self, term: int, source: Source, candidate: int) -> None:
         """Record the sender's vote for `candidate`, and check that it is its only one in `term`."""
         key = term, source.who
         known = self.votes.get(key)
@@ -262,9 +270,11 @@ class TraceChecker:
             is_same_id = (known.value & _ID_MASK) == (candidate & _ID_MASK)
             if lacks_incarnation and is_same_id:
                 return
-        self._claim(VOTES, self.votes, key, candidate, source, lambda who: _vote_text(who, term))
+        self._record_claim(
+            VOTES, self.votes, key, candidate, source, lambda who: _vote_text(who, term)
+        )
 
-    def _entry(
+    def _record_entry(
         self, index: int, entry: tuple[int, int, bytes], prev_term: int, source: Source
     ) -> None:
         """Check that entries of the same index and term have the same content and `prev_term`."""
@@ -273,7 +283,9 @@ class TraceChecker:
         def text(value: tuple[int, int, bytes]) -> str:
             return f"has entry {index} of term {term}, {self._entry_text(*value)}"
 
-        self._claim(MATCHING, self.entries, (index, term), (prev_term, kind, data), source, text)
+        self._record_claim(
+            MATCHING, self.entries, (index, term), (prev_term, kind, data), source, text
+        )
 
     def _entry_text(self, prev_term: int, kind: int, data: bytes) -> str:
         what = entry_text(kind, data)
@@ -283,38 +295,42 @@ class TraceChecker:
             what += f" ({data.hex()})"
         return f"after one of term {prev_term}: {what}"
 
-    def _has(self, term: int, index: int, entry_term: int, source: Source) -> None:
+    def _record_leader_entry(self, term: int, index: int, entry_term: int, source: Source) -> None:
         """Record that the leader of `term` has an entry of `entry_term` at `index`."""
 
         def text(entry_term: int) -> str:
             return _held_text(term, index, entry_term)
 
-        is_new = self._claim(APPEND_ONLY, self.held, (term, index), entry_term, source, text)
+        is_new = self._record_claim(APPEND_ONLY, self.held, (term, index), entry_term, source, text)
         if not is_new:
             return
 
+        # A leader must have every entry that was committed in an earlier term (§5.4).
         commit = self.committed.get(index)
         if commit is not None and commit.term < term and commit.entry_term != entry_term:
-            self._lacks(index, commit, term, entry_term, source)
+            self._report_missing_entry(index, commit, term, entry_term, source)
 
+        # The leader may have reported the commit before this host saw the entry.
         reported = self.commits.get(term)
         if reported is not None and index <= reported.value:
-            self._is_committed(index, entry_term, term, reported.source)
+            self._record_committed(index, entry_term, term, reported.source)
 
-    def _lacks(
+    def _report_missing_entry(
         self, index: int, commit: Commit, term: int, entry_term: int, source: Source
     ) -> None:
         """Raise the alarm that the leader of `term` lacks the entry committed at `index`."""
-        one = Claim(_commit_text(index, commit.entry_term), commit.source)
-        self._clash(COMPLETENESS, one, Claim(_held_text(term, index, entry_term), source))
+        first_claim = Claim(_commit_text(index, commit.entry_term), commit.source)
+        self._add_alarm(
+            COMPLETENESS, first_claim, Claim(_held_text(term, index, entry_term), source)
+        )
 
-    def _commits(self, term: int, index: int, source: Source) -> None:
+    def _record_commit_index(self, term: int, index: int, source: Source) -> None:
         """Record that the leader of `term` has committed up to `index`."""
         reported = self.commits.get(term)
         if reported is not None and index <= reported.value:
             return
         self.commits[term] = Fact(index, source)
-        _bound(self.commits)
+        _evict_oldest(self.commits)
 
         first = 1
         if reported is not None:
@@ -322,24 +338,26 @@ class TraceChecker:
             # A leader may advance its commit index only to an entry of its own term (§5.4.2).
             held = self.held.get((term, index))
             if held is not None and held.value != term:
-                one = Claim(_held_text(term, index, held.value), held.source)
+                first_claim = Claim(_held_text(term, index, held.value), held.source)
                 text = f"commits up to entry {index} in term {term}, by counting copies"
-                self._clash(COMMIT_RULE, one, Claim(text, source))
+                self._add_alarm(COMMIT_RULE, first_claim, Claim(text, source))
 
         for at in range(max(first, index - KEPT), index + 1):
             held = self.held.get((term, at))
             if held is not None:
-                self._is_committed(at, held.value, term, source)
+                self._record_committed(at, held.value, term, source)
 
-    def _is_committed(self, index: int, entry_term: int, term: int, source: Source) -> None:
+    def _record_committed(self, index: int, entry_term: int, term: int, source: Source) -> None:
         """Record that the entry of `entry_term` at `index` was committed no later than `term`."""
         known = self.committed.get(index)
         if known is None:
             self.committed[index] = Commit(entry_term, term, source)
-            _bound(self.committed)
+            _evict_oldest(self.committed)
         elif known.entry_term != entry_term:
-            one = Claim(_commit_text(index, known.entry_term), known.source)
-            self._clash(STATE_MACHINE_SAFETY, one, Claim(_commit_text(index, entry_term), source))
+            first_claim = Claim(_commit_text(index, known.entry_term), known.source)
+            self._add_alarm(
+                STATE_MACHINE_SAFETY, first_claim, Claim(_commit_text(index, entry_term), source)
+            )
             return
         elif term < known.term:
             self.committed[index] = Commit(entry_term, term, source)
@@ -347,13 +365,15 @@ class TraceChecker:
             return
 
         # The leader of every later term must have the entry (§5.4).
-        for later, leader in self.leaders.items():
-            if later > term:
-                held = self.held.get((later, index))
+        for later_term, leader in self.leaders.items():
+            if later_term > term:
+                held = self.held.get((later_term, index))
                 if held is not None and held.value != entry_term:
-                    self._lacks(index, self.committed[index], later, held.value, leader.source)
+                    self._report_missing_entry(
+                        index, self.committed[index], later_term, held.value, leader.source
+                    )
 
-    def _applied(self, message: Message, source: Source) -> None:
+    def _check_digest(self, message: Message, source: Source) -> None:
         """Check that all nodes report the same digest of the store at the same applied index."""
         index = message.applied_index
         digest = message.digest
@@ -361,7 +381,7 @@ class TraceChecker:
         def text(digest: int) -> str:
             return f"has store {digest:08x} after entry {index}"
 
-        self._claim(STATE_MACHINE_SAFETY, self.states, index, digest, source, text)
+        self._record_claim(STATE_MACHINE_SAFETY, self.states, index, digest, source, text)
 
     def _confirm(self, index: int, source: Source) -> None:
         """Record that a client has been told that the log is committed up to `index`."""
@@ -370,27 +390,27 @@ class TraceChecker:
 
     # Alarms.
 
-    def _clash(self, name: str, one: Claim, other: Claim) -> None:
+    def _add_alarm(self, name: str, earlier: Claim, later: Claim) -> None:
         """Add an alarm that two claims violate the invariant `name`, unless it is a duplicate."""
-        if other.source.at_ms < one.source.at_ms:
-            one, other = other, one
-        text = f"node {one.node} {one.text}, and node {other.node} {other.text}"
+        if later.source.at_ms < earlier.source.at_ms:
+            earlier, later = later, earlier
+        text = f"node {earlier.node} {earlier.text}, and node {later.node} {later.text}"
         if any(alarm.text == text for alarm in self.alarms):
             return
         self.broken[name] = text
         self.alarm_count += 1
-        self.alarms.append(Alarm(self.now_ms, name, text, one, other))
+        self.alarms.append(Alarm(self.now_ms, name, text, earlier, later))
 
     # {frame type: the method that checks what such a frame claims}
-    _CLAIMS = {
-        APPEND: _append,
-        ACK: _applied,
-        VOTE_REQUEST: _vote_request,
-        VOTE: _vote,
-        STATUS: _status,
-        SNAPSHOT: _snapshot,
-        CATCH_UP: _catch_up,
-        RESULT: _result,
+    _HANDLERS = {
+        APPEND: _on_append,
+        ACK: _check_digest,
+        VOTE_REQUEST: _on_vote_request,
+        VOTE: _on_vote,
+        STATUS: _on_status,
+        SNAPSHOT: _on_snapshot,
+        CATCH_UP: _on_catch_up,
+        RESULT: _on_result,
     }
 
 
@@ -406,7 +426,7 @@ def _commit_text(index: int, entry_term: int) -> str:
     return f"shows that entry {index}, of term {entry_term}, is committed"
 
 
-def _bound(claims: dict) -> None:
+def _evict_oldest(claims: dict) -> None:
     """Evict the oldest claim if there are more than KEPT."""
     if len(claims) > KEPT:
         del claims[next(iter(claims))]

@@ -53,7 +53,7 @@ def teach(name: str, run_scenario: Callable[[str], History]) -> int:
 
 
 def _show(link: Link | None, title: str, seconds: float = 0, **options: Any) -> int:
-    before = {}
+    old_handlers = {}
     try:
         app = application() if QApplication.instance() else QApplication([title])
         app.setStyle("Fusion")
@@ -66,12 +66,12 @@ def _show(link: Link | None, title: str, seconds: float = 0, **options: Any) -> 
         for number in (signal.SIGINT, signal.SIGTERM):
             # Python may run a signal handler during a paint event, so the handler only schedules
             # the closing.
-            before[number] = signal.signal(number, lambda *_: close_after(0))
+            old_handlers[number] = signal.signal(number, lambda *_: close_after(0))
         not_null(app.styleHints()).colorSchemeChanged.connect(window.appearance.follow_system)
         window.show()
         if seconds > 0:
             close_after(1000 * seconds)
         return app.exec()
     finally:
-        for number, handler in before.items():
+        for number, handler in old_handlers.items():
             signal.signal(number, handler)

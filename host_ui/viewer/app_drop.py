@@ -8,7 +8,7 @@ from raftnow.host_ui.client.push import Push
 from raftnow.host_ui.model.model import Model
 from raftnow.raft.message import STALE
 
-RUNS_MS = 1000  # time allowed for the nodes to start the new app
+START_MS = 1000  # time allowed for the nodes to start the new app
 LEADER_MS = 3000  # how long an upload waits for an election
 
 
@@ -30,7 +30,7 @@ class AppDrop:
         self._name = ""
         self._number = 0
         self._poll_ms = None  # when to poll the nodes for their app status
-        self._led_ms = 0  # when there was last a leader
+        self._leader_seen_ms = 0  # when there was last a leader
 
     def take(self, path: str, model: Model) -> None:
         """Start uploading the app at `path` to all reachable nodes.
@@ -51,19 +51,28 @@ class AppDrop:
 
     def tick(self, now_ms: int) -> None:
         """Advance the upload, start the app once it is complete, and then poll its status."""
+        self._poll_status(now_ms)
+        self._advance_upload(now_ms)
+
+    def _poll_status(self, now_ms: int) -> None:
         if self._poll_ms is not None and now_ms >= self._poll_ms:
             self._poll_ms = None
             for node in self._link.client.nodes:
                 # The model picks up the response.
                 self._link.client.read(node, now_ms, STALE, APP_STATUS)
 
+    def _advance_upload(self, now_ms: int) -> None:
         leader = self._link.leader()
         if leader is not None:
-            self._led_ms = now_ms
-        elif self._push is not None and now_ms - self._led_ms > LEADER_MS:
+            self._leader_seen_ms = now_ms
+        elif self._push is not None and now_ms - self._leader_seen_ms > LEADER_MS:
             self._push = None
             self._show_text("the app was not deployed: there is no leader")
-        if self._push is None or leader is None or not self._push.step(now_ms):
+        if self._push is None or leader is None:
+            return
+
+        is_over = self._push.step(now_ms)
+        if not is_over:
             return
 
         push = self._push
@@ -73,4 +82,4 @@ class AppDrop:
         else:
             self._link.client.admin_request(leader, ADMIN_RUN, self._number, now_ms)
             self._show_text(f"starting {self._name} on all nodes")
-            self._poll_ms = now_ms + RUNS_MS
+            self._poll_ms = now_ms + START_MS

@@ -7,9 +7,9 @@ from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.preferences import Preferences
 
 # These font sizes are in percent of the default size.
-LETTERS_MIN = 80
-LETTERS_MAX = 200
-LETTERS_STEP = 10
+FONT_PERCENT_MIN = 80
+FONT_PERCENT_MAX = 200
+FONT_PERCENT_STEP = 10
 
 
 class Appearance:
@@ -23,8 +23,8 @@ class Appearance:
     def toggle_theme(self) -> None:
         """Toggle light and dark. A choice that matches the system's theme is not saved."""
         theme.apply(theme.LIGHT if theme.look.name == "dark" else theme.DARK)
-        is_usual = theme.look == theme.chosen()
-        self._preferences.put("theme", "" if is_usual else theme.look.name)
+        matches_system = theme.look == theme.chosen()
+        self._preferences.put("theme", "" if matches_system else theme.look.name)
 
     def follow_system(self) -> None:
         """Follow a change of the system's theme, unless the user has chosen a theme."""
@@ -32,7 +32,7 @@ class Appearance:
 
     def scale(self, percent: int) -> None:
         """Set the font size, in percent of the default."""
-        self.percent = max(LETTERS_MIN, min(percent, LETTERS_MAX))
+        self.percent = max(FONT_PERCENT_MIN, min(percent, FONT_PERCENT_MAX))
         self._preferences.put("letters", self.percent)
         default = QFontDatabase.systemFont(QFontDatabase.SystemFont.GeneralFont)
         font = QApplication.font()
@@ -41,7 +41,7 @@ class Appearance:
         theme.apply(theme.look)
 
     def bigger(self) -> None:
-        self.scale(self.percent + LETTERS_STEP)
+        self.scale(self.percent + FONT_PERCENT_STEP)
 
     def smaller(self) -> None:
-        self.scale(self.percent - LETTERS_STEP)
+        self.scale(self.percent - FONT_PERCENT_STEP)

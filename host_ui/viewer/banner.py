@@ -32,10 +32,10 @@ class Banner(QFrame):
         layout.addWidget(self.label, 1)
 
         self.buttons: dict[str, QPushButton] = {}
-        for text, do in (buttons or {}).items():
+        for text, handler in (buttons or {}).items():
             button = QPushButton(text)
             self.buttons[text] = button
-            button.clicked.connect(lambda _, do=do: do())
+            button.clicked.connect(lambda _, handler=handler: handler())
             layout.addWidget(button)
         self.hide()
 

@@ -103,8 +103,8 @@ class ClusterControls:
     def _press(self) -> None:
         """Press the first button of the selected node, or else of the leader."""
         node = self._faults.node
-        seen = None if node is None else self._topology.scene.nodes.get(node)
-        pin = first_button(seen.parts) if seen else None
+        card = None if node is None else self._topology.scene.nodes.get(node)
+        pin = first_button(card.parts) if card else None
         if pin is None:
             self._show_error("This node has no button: select another node.")
             return

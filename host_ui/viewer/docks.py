@@ -30,7 +30,7 @@ WIDTH = 620  # the width of the panels on the right, in px
 # In a lesson, the panels on the right have this width instead.
 LESSON_WIDTH = 740
 BELOW = {"timeline": 200, "output": 130}  # the panels below the nodes, and their heights in px
-MOST = 0.55  # A panel that has others below it takes at most this share of the height.
+HEIGHT_SHARE_MAX = 0.55  # A panel that has others below it takes at most this share of the height.
 
 
 def is_seen(widget: QWidget) -> bool:
@@ -74,11 +74,11 @@ class Docks:
         if shows:
             panel_of = {"store": "store", "log": "logs"}
             self._preferences = Preferences()
-            self._at_first = [panel_of[topic] for topic in shows if topic in panel_of]
+            self._default_panels = [panel_of[topic] for topic in shows if topic in panel_of]
             self._width = LESSON_WIDTH
         else:
             self._preferences = preferences
-            self._at_first = AT_FIRST
+            self._default_panels = AT_FIRST
             self._width = WIDTH
 
         self._titles: dict[str, QLabel] = {}
@@ -114,7 +114,7 @@ class Docks:
         """Add the action and the button that show or hide a panel."""
         action = QAction(title, self._window)
         action.setCheckable(True)
-        action.triggered.connect(lambda _: self._switch(name))
+        action.triggered.connect(lambda _: self._toggle(name))
         action.setShortcut(key)
         action.setToolTip(f"Show or hide the {title} panel ({key})")
         self._window.addAction(action)
@@ -139,7 +139,7 @@ class Docks:
             for other in others:
                 self._window.addDockWidget(RIGHT, other)
                 self._window.tabifyDockWidget(first, other)
-            first.setVisible(group[0] in self._at_first)
+            first.setVisible(group[0] in self._default_panels)
 
         self._fitted = set()
         self._heights = {}
@@ -159,33 +159,41 @@ class Docks:
     def save(self) -> None:
         """Save the layout, without the panels that have opened by themselves."""
         for name in list(self._offered):
-            self.offer(name, False)
+            self.offer(name, is_needed=False)
         self._preferences.put("layout", self._window.saveState(LAYOUT).data().hex())
         self._preferences.put("geometry", self._window.saveGeometry().data().hex())
 
     def fit(self) -> None:
         """Resize the panels if they or their numbers of rows have changed. Update the titles."""
-        seen = [name for name, dock in self.docks.items() if is_seen(dock.widget())]
+        visible = [name for name, dock in self.docks.items() if is_seen(dock.widget())]
         for name, action in self.actions.items():
-            action.setChecked(name in seen)
+            action.setChecked(name in visible)
             subtitle = theme.dimmed(SUBTITLES.get(name, ""))
             self._titles[name].setText(f"<big><b>{action.text()}</b></big> &nbsp;{subtitle}")
 
+        self._size_new_panels(visible)
+        self._fit_heights(visible)
+
+    def _size_new_panels(self, visible: list[str]) -> None:
+        """Give their default size to the panels that are on screen for the first time."""
         resize = self._window.resizeDocks
-        for name in set(seen) - self._fitted:
+        for name in set(visible) - self._fitted:
             if name in BELOW:
                 resize([self.docks[name]], [BELOW[name]], Qt.Orientation.Vertical)
             elif not self._fitted:
+                # The panels on the right share one width, so it is set only at the start.
                 resize([self.docks[name]], [self._width], Qt.Orientation.Horizontal)
-        self._fitted.update(seen)
+        self._fitted.update(visible)
 
-        docked = [self.docks[name] for name in seen if not self.docks[name].isFloating()]
+    def _fit_heights(self, visible: list[str]) -> None:
+        """Divide the height of the right column among its panels."""
+        docked = [self.docks[name] for name in visible if not self.docks[name].isFloating()]
         right = [dock for dock in docked if self._window.dockWidgetArea(dock) == RIGHT]
         heights = _share_height(sorted(right, key=QDockWidget.y))
         # Applying unchanged heights again would undo the user's drag of a separator.
         if heights != self._heights:
             self._heights = heights
-            resize(heights, heights.values(), Qt.Orientation.Vertical)
+            self._window.resizeDocks(heights, heights.values(), Qt.Orientation.Vertical)
 
     def show(self, name: str) -> None:
         """Open a panel in place of the others in its group."""
@@ -205,10 +213,12 @@ class Docks:
         if is_needed and name not in self._offered:
             self._offered[name] = dock.isHidden()
             dock.show()
-        elif not is_needed and self._offered.pop(name, False):
-            dock.hide()
+        elif not is_needed and name in self._offered:
+            was_closed = self._offered.pop(name)
+            if was_closed:
+                dock.hide()
 
-    def _switch(self, name: str) -> None:
+    def _toggle(self, name: str) -> None:
         """Close the panel if it is on screen, otherwise show it."""
         if is_seen(self.docks[name].widget()):
             self.docks[name].close()
@@ -219,15 +229,16 @@ class Docks:
 def _share_height(docks: list[QDockWidget]) -> dict[QDockWidget, int]:
     """Return the height in px for each of a column of `docks`.
 
-    From the top down, each dock gets the height that its rows need, but at most the share MOST of
-    the column. The lowest dock gets the rest.
+    From the top down, each dock gets the height that its rows need, but at most the share
+    HEIGHT_SHARE_MAX of the column. The lowest dock gets the rest.
     """
     heights = {dock: dock.minimumSizeHint().height() for dock in docks}
     total = sum(dock.height() for dock in docks)
     for dock in docks:
         panel = not_null(dock.widget())
-        wanted = panel.sizeHint().height() + dock.height() - panel.height()
-        wanted = total if dock is docks[-1] else min(wanted, int(MOST * total))
+        title_height = dock.height() - panel.height()
+        wanted = panel.sizeHint().height() + title_height
+        wanted = total if dock is docks[-1] else min(wanted, int(HEIGHT_SHARE_MAX * total))
         missing = wanted - heights[dock]
         spare = total - sum(heights.values())
         heights[dock] += max(0, min(missing, spare))

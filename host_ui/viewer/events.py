@@ -99,7 +99,7 @@ class FilteredList(QWidget):
         self.line.setToolTip("You can filter by: " + ", ".join(names))
         self.line.setClearButtonEnabled(True)
         self.line.setAccessibleName(f"Filter for {name}")
-        self.line.textChanged.connect(self._take)
+        self.line.textChanged.connect(self._set_filter)
         self.wrong = QLabel()
         self.wrong.setWordWrap(True)
         self.wrong.hide()
@@ -118,43 +118,44 @@ class FilteredList(QWidget):
 
         layout = QVBoxLayout(self)
         layout.setContentsMargins(theme.GAP, 0, theme.GAP, theme.GAP)
-        for one in (self.line, self.wrong, self.view):
-            layout.addWidget(one)
+        for widget in (self.line, self.wrong, self.view):
+            layout.addWidget(widget)
 
-    def _take(self, text: str) -> None:
+    def _set_filter(self, text: str) -> None:
         """Use `text` as the filter. If it is invalid, show the error and keep the old filter."""
-        wrong = ""
+        problem = ""
         try:
             self.filter = Filter(text, self._names)
         except FilterError as error:
-            wrong = str(error)
-        self.wrong.setText(theme.plain(wrong))
-        self.wrong.setVisible(bool(wrong))
+            problem = str(error)
+        self.wrong.setText(theme.plain(problem))
+        self.wrong.setVisible(bool(problem))
 
     def show_rows(self, rows: list) -> None:
         """Show `rows`, preserving the selection. Follow the end, unless scrolled up."""
         model = self.model
         view = self.view
-        before = self.model.rows
-        if rows == before:
+        old_rows = self.model.rows
+        if rows == old_rows:
             return
 
         # Remember the selected row and, if the user has scrolled up, the first visible row.
         bar = not_null(view.verticalScrollBar())
         row = view.currentIndex().row()
-        above = bar.value()
-        top = before[above] if above < min(bar.maximum(), len(before)) else None
-        current = before[row] if 0 <= row < len(before) else None
+        top_index = bar.value()
+        is_scrolled_up = top_index < min(bar.maximum(), len(old_rows))
+        top_row = old_rows[top_index] if is_scrolled_up else None
+        selected_row = old_rows[row] if 0 <= row < len(old_rows) else None
 
         model.beginResetModel()
         model.rows = rows
         model.endResetModel()
 
-        if current in rows:
-            view.setCurrentIndex(model.index(rows.index(current)))
+        if selected_row in rows:
+            view.setCurrentIndex(model.index(rows.index(selected_row)))
         view.scrollToBottom()
-        if top in rows:
-            bar.setValue(rows.index(top))
+        if top_row in rows:
+            bar.setValue(rows.index(top_row))
 
 
 class Events(FilteredList):

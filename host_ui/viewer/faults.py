@@ -158,11 +158,11 @@ class FaultBanner(Banner):
     def inject(self, words: str) -> None:
         """Inject the fault `words`, in command line syntax, and show any error in a dialog."""
         try:
-            self._do(words)
+            self._inject_or_raise(words)
         except FaultError as error:
             self._show_error(str(error))
 
-    def _do(self, words: str) -> None:
+    def _inject_or_raise(self, words: str) -> None:
         """Inject a fault, after confirmation if the boards are real. Raises FaultError."""
         names = self._link.client.names if self._link else None
         fault = parse(words, names)
@@ -188,7 +188,7 @@ class FaultBanner(Banner):
         node = self.node or min(nodes, default=1)
         faults = examples(node, [other for other in nodes if other != node])
         possible = [fault for fault in faults if self._simulated or fault.kind not in POWER]
-        FaultDialog(self.window(), possible, self._do, self._is_allowed).open()
+        FaultDialog(self.window(), possible, self._inject_or_raise, self._is_allowed).open()
 
     def heal(self) -> None:
         """End all faults."""
@@ -209,7 +209,7 @@ class FaultDialog(QDialog):
         is_allowed: Callable[[str], bool],
     ) -> None:
         super().__init__(parent)
-        self._do = do
+        self._inject_or_raise = do
         self.setWindowTitle("Inject a fault")
         self.setAttribute(Qt.WidgetAttribute.WA_DeleteOnClose)
 
@@ -243,15 +243,15 @@ class FaultDialog(QDialog):
         buttons.rejected.connect(self.reject)
 
         layout = QVBoxLayout(self)
-        for one in (QLabel(HELP), self.list, self.line, self.wrong, buttons):
-            layout.addWidget(one)
+        for widget in (QLabel(HELP), self.list, self.line, self.wrong, buttons):
+            layout.addWidget(widget)
         self.list.resizeColumnToContents(0)
         self.resize(560, 440)
 
     def accept(self) -> None:
         """Inject the fault. On an error, show it and keep the dialog open."""
         try:
-            self._do(self.line.text())
+            self._inject_or_raise(self.line.text())
         except FaultError as error:
             self.wrong.setText(theme.plain(str(error)))
             self.line.setFocus()

@@ -58,15 +58,15 @@ class Form(QWidget):
         self.what = QComboBox()
         self.what.addItems(WHAT)
         self.what.setAccessibleName("change")
-        self.what.currentTextChanged.connect(self._choose)
+        self.what.currentTextChanged.connect(self._show_fields_for)
 
-        self.key = self._field("key", "goal", "An integer, or a name of at most 32 bytes.")
+        self.key = self._make_field("key", "goal", "An integer, or a name of at most 32 bytes.")
         tip = "If the current value differs, nothing changes. To expect no value, type: nothing"
-        self.expected = self._field("if it is", "20", tip)
+        self.expected = self._make_field("if it is", "20", tip)
         tip = 'Such as 34, 21.5, true, hex:01ff, a string, or "0123". A key keeps its type.'
-        self.value = self._field("value", "21", tip)
+        self.value = self._make_field("value", "21", tip)
         tip = "The node that forwards the write to the leader. Leave it empty for any node."
-        self.node = self._field("node", "any", tip)
+        self.node = self._make_field("node", "any", tip)
 
         self.button = QPushButton("Change")
         self.button.setObjectName("main")
@@ -74,7 +74,7 @@ class Form(QWidget):
         self.button.clicked.connect(self.submit)
         self.again = QPushButton("Try again")
         self.again.setToolTip("Retry through another node. The write is applied at most once.")
-        self.again.clicked.connect(lambda: self._do(self._ask_again))
+        self.again.clicked.connect(lambda: self._run_and_show(self._retry))
 
         self.result = QLabel()
         self.result.setWordWrap(True)
@@ -82,16 +82,16 @@ class Form(QWidget):
         self.result.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Preferred)
 
         self._lay_out()
-        self._choose(SET)
+        self._show_fields_for(SET)
         self.clear()
 
-    def _field(self, name: str, example: str, tip: str) -> QLineEdit:
+    def _make_field(self, name: str, example: str, tip: str) -> QLineEdit:
         field = QLineEdit()
         field.setPlaceholderText(example)
         field.setAccessibleName(name)
         field.setToolTip(tip)
         field.returnPressed.connect(self.submit)
-        field.textEdited.connect(lambda: self._mark(None))
+        field.textEdited.connect(lambda: self._highlight(None))
         return field
 
     def _lay_out(self) -> None:
@@ -115,7 +115,7 @@ class Form(QWidget):
         grid.addWidget(self.result, 2, 0, 1, len(fields))
         self.again.hide()
 
-    def _choose(self, what: str) -> None:
+    def _show_fields_for(self, what: str) -> None:
         """Show only the fields that the operation `what` needs."""
         self.what.setToolTip(WHAT[what])
         for field, is_shown in ((self.expected, what == CAS), (self.value, what != DELETE)):
@@ -146,16 +146,16 @@ class Form(QWidget):
 
     def submit(self) -> None:
         """Send the write. If a field is invalid, highlight it and show the reason."""
-        self._do(self._submit)
+        self._run_and_show(self._submit)
 
-    def _do(self, do: Callable[[], None]) -> None:
-        """Call `do`. If it raises ValueError, show the message and mark the invalid field."""
-        self._mark(None)
+    def _run_and_show(self, action: Callable[[], None]) -> None:
+        """Call `action`. If it raises ValueError, show the message and mark the invalid field."""
+        self._highlight(None)
         try:
-            do()
+            action()
         except ValueError as error:
             self.command = None
-            self._mark(self._field_named_in(str(error)))
+            self._highlight(self._field_named_in(str(error)))
             self._show_text(f"✕  {error}", "bad")
         self.refresh()
 
@@ -169,19 +169,19 @@ class Form(QWidget):
 
     def _submit(self) -> None:
         what = self.what.currentText()
-        node = self._node()
-        key = read_key(_given(self.key, "key"))
+        node = self._entered_node()
+        key = read_key(_required_text(self.key, "key"))
         texts = []
         if what == CAS:
-            texts.append(_given(self.expected, "expected value"))
+            texts.append(_required_text(self.expected, "expected value"))
         if what != DELETE:
-            texts.append(_given(self.value, "value"))
+            texts.append(_required_text(self.value, "value"))
 
         operation = "cas" if what == CAS else what
         self.command = write(self._link, self._model, operation, key, *texts, node=node)
         self._link.flush()
 
-    def _node(self) -> int | None:
+    def _entered_node(self) -> int | None:
         """Return the id of the node entered in the form, or None for any node."""
         text = self.node.text().strip()
         if not text:
@@ -194,7 +194,7 @@ class Form(QWidget):
             raise ValueError(problem)
         return node
 
-    def _ask_again(self) -> None:
+    def _retry(self) -> None:
         """Retry through any node. The write keeps its number, so it is applied at most once."""
         assert self.command is not None  # Without a command, the button is hidden.
         self._link.client.retry(self.command, None, self._link.now_ms())
@@ -203,10 +203,10 @@ class Form(QWidget):
     def refresh(self) -> None:
         """Show the state of the most recent write."""
         # The sizes are set each time, because the user may have changed the font size.
-        letters = self.fontMetrics()
+        metrics = self.fontMetrics()
         for field in (self.key, self.expected, self.value, self.node):
-            field.setMinimumWidth(letters.horizontalAdvance("leader") + 24)
-        self.result.setMinimumHeight(3 * letters.height())
+            field.setMinimumWidth(metrics.horizontalAdvance("leader") + 24)
+        self.result.setMinimumHeight(3 * metrics.height())
 
         command = self.command
         self.again.setVisible(command is not None and command.state == requests.STATE_INDETERMINATE)
@@ -220,7 +220,7 @@ class Form(QWidget):
             text += "\n" + "   ".join(stages)
         self._show_text(text, COLOURS.get(command.state, "text"))
 
-    def _mark(self, wrong: QLineEdit | None) -> None:
+    def _highlight(self, wrong: QLineEdit | None) -> None:
         """Highlight and focus the invalid field `wrong`. With None, remove the highlight."""
         for field in (self.node, self.key, self.expected, self.value):
             field.setProperty("wrong", field is wrong)
@@ -241,7 +241,7 @@ class Form(QWidget):
             self.result.setStyleSheet(f"color: {rgb};")
 
 
-def _given(field: QLineEdit, name: str) -> str:
+def _required_text(field: QLineEdit, name: str) -> str:
     """Return the text in `field`. Raises ValueError, which mentions `name`, if it is empty."""
     text = field.text().strip()
     if not text:

@@ -23,9 +23,9 @@ class InvariantBanner(Banner):
     """
 
     def __init__(self, player: Player, explain: Callable[[], None]) -> None:
-        super().__init__("alarm", {"Show the moment": self._go, "Close": self._close})
+        super().__init__("alarm", {"Show the moment": self._seek_to_alarm, "Close": self._dismiss})
         self._player = player
-        self._seen = 0  # number of alarms that the user has dismissed
+        self._dismissed = 0  # number of alarms that the user has dismissed
         self._alarm = None  # the alarm on display
         self.summary = QPushButton()
         self.summary.setToolTip("Show all safety invariants (F3)")
@@ -39,7 +39,7 @@ class InvariantBanner(Banner):
             text = f"✘ violated: {', '.join(checker.broken)}"
         self.summary.setText(text)
 
-        new = min(checker.alarm_count - self._seen, len(checker.alarms))
+        new = min(checker.alarm_count - self._dismissed, len(checker.alarms))
         # The oldest new alarm is shown, because it is usually the cause of the others.
         self._alarm = checker.alarms[-new] if new > 0 else None
         self.show_text(self._text(self._alarm) if self._alarm else "")
@@ -54,12 +54,12 @@ class InvariantBanner(Banner):
         ]
         return "<br>".join(lines)
 
-    def _go(self) -> None:
+    def _seek_to_alarm(self) -> None:
         assert self._alarm is not None  # Without an alarm, the banner is hidden.
         self._player.hold_at(self._alarm.at_ms)
 
-    def _close(self) -> None:
-        self._seen += 1
+    def _dismiss(self) -> None:
+        self._dismissed += 1
         self.refresh()
 
     def table(self) -> str:

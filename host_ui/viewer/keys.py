@@ -3,6 +3,7 @@
 import math
 from collections.abc import Callable, Container, Iterable, Iterator
 from dataclasses import dataclass
+from itertools import zip_longest
 
 MENUS = ("&File", "&View", "&Time", "&Node", "&Help")
 FILE, VIEW, TIME, NODE, HELP = MENUS
@@ -64,7 +65,8 @@ def help_text(rows: Iterable[Row], panels: Container[str]) -> str:
     cells = [f"<td><b>{keys}</b> </td><td>{does} </td>" for keys, does in _sheet(rows, panels)]
     # The sheet has two columns, so that it fits on a small screen.
     half = math.ceil(len(cells) / 2)
-    lines = "".join(f"<tr>{''.join(cells[at::half])}</tr>" for at in range(half))
+    pairs = zip_longest(cells[:half], cells[half:], fillvalue="")
+    lines = "".join(f"<tr>{left}{right}</tr>" for left, right in pairs)
     # Keep the message box from breaking lines. &#8288; is a word joiner, needed in "Ctrl++".
     lines = lines.replace(" ", "&nbsp;").replace("++", "+&#8288;+")
     return f"<table cellpadding='1'>{lines}</table>"

@@ -5,7 +5,7 @@ from PyQt6.QtGui import QAction, QKeyEvent, QKeySequence
 from PyQt6.QtWidgets import QMenu
 
 # Menu navigation keys.
-MOVE = {Qt.Key.Key_Left, Qt.Key.Key_Right, Qt.Key.Key_Up, Qt.Key.Key_Down}
+NAVIGATION_KEYS = {Qt.Key.Key_Left, Qt.Key.Key_Right, Qt.Key.Key_Up, Qt.Key.Key_Down}
 
 
 class Menu(QMenu):
@@ -22,16 +22,16 @@ class Menu(QMenu):
     def _action_for(self, event: QKeyEvent) -> QAction | None:
         """Return the enabled action that has this shortcut, unless the menu needs the key."""
         key = Qt.Key(event.key())
-        held = event.modifiers() & ~Qt.KeyboardModifier.KeypadModifier
-        if key in MOVE or (key == Qt.Key.Key_Space and self.activeAction()):
+        modifiers = event.modifiers() & ~Qt.KeyboardModifier.KeypadModifier
+        if key in NAVIGATION_KEYS or (key == Qt.Key.Key_Space and self.activeAction()):
             return None
 
-        pressed = [QKeySequence(QKeyCombination(held, key))]
+        pressed = [QKeySequence(QKeyCombination(modifiers, key))]
         # Many keyboard layouts need Shift for symbols such as "?", so a symbol also matches its
         # shortcut without Shift.
         if key < Qt.Key.Key_AsciiTilde and not chr(key).isalnum():
-            held &= ~Qt.KeyboardModifier.ShiftModifier
-            pressed.append(QKeySequence(QKeyCombination(held, key)))
+            modifiers &= ~Qt.KeyboardModifier.ShiftModifier
+            pressed.append(QKeySequence(QKeyCombination(modifiers, key)))
 
         for action in self.actions():
             if action.isEnabled() and any(keys in action.shortcuts() for keys in pressed):

@@ -25,15 +25,15 @@ REACH = 4.5  # px: radius of a mark
 FADING = 0.25  # final fraction of the path, over which a mark fades
 
 
-def paint_sign(painter: QPainter, name: str, at: QPointF, reach: float = REACH) -> None:
-    """Paint the mark `name`, a key of FRAME_SIGNS, with the radius `reach`."""
+def paint_sign(painter: QPainter, name: str, at: QPointF, radius: float = REACH) -> None:
+    """Paint the mark `name`, a key of FRAME_SIGNS, with the radius `radius`."""
     colour, corners, is_hollow = FRAME_SIGNS[name]
     painter.setPen(QPen(QColor(colour), 2) if is_hollow else QPen(theme.colour("mark_line"), 1))
     painter.setBrush(QColor("transparent" if is_hollow else colour))
     if corners:
-        painter.drawPolygon(QPolygonF([at + QPointF(x, y) * reach for x, y in corners]))
+        painter.drawPolygon(QPolygonF([at + QPointF(x, y) * radius for x, y in corners]))
     else:
-        painter.drawEllipse(at, reach - 1, reach - 1)
+        painter.drawEllipse(at, radius - 1, radius - 1)
 
 
 class Flight(NamedTuple):
@@ -53,11 +53,11 @@ class _Departure(NamedTuple):
     leaves_ms: int
 
 
-def paint_arrow(painter: QPainter, flight: Flight, reach: float) -> None:
+def paint_arrow(painter: QPainter, flight: Flight, radius: float) -> None:
     """Paint the arrow that shows where a mark is going, even while it stands still."""
-    ahead = flight.direction * reach
+    ahead = flight.direction * radius
     aside = QPointF(-ahead.y(), ahead.x())
-    painter.setPen(QPen(theme.colour("dim"), reach / 5))
+    painter.setPen(QPen(theme.colour("dim"), radius / 5))
     for line in ARROW:
         painter.drawPolyline(QPolygonF([flight.position + ahead * x + aside * y for x, y in line]))
 
@@ -88,13 +88,15 @@ class MovingMarks:
                     if node != mark.src:
                         self._marks.append(_Departure(mark, node, leaves_ms))
 
-    def at(self, now_ms: float, boxes: dict[int, QRectF], reach: float = REACH) -> Iterator[Flight]:
+    def at(
+        self, now_ms: float, boxes: dict[int, QRectF], radius: float = REACH
+    ) -> Iterator[Flight]:
         """Yield each mark that is in flight between the boxes.
 
         Args:
             now_ms: The displayed time.
             boxes: Maps each node id to its card. FIRST_CLIENT_ID stands for all clients.
-            reach: The radius of a mark in px. A mark passes behind the boxes in its way.
+            radius: The radius of a mark in px. A mark passes behind the boxes in its way.
         """
         while self._marks and now_ms - self._marks[0].leaves_ms >= self._lasts_ms:
             self._marks.popleft()
@@ -102,28 +104,30 @@ class MovingMarks:
         for mark, target, leaves_ms in self._marks:
             sender = boxes.get(min(mark.src, FIRST_CLIENT_ID))
             receiver = boxes.get(min(target, FIRST_CLIENT_ID))
-            done = (now_ms - leaves_ms) / self._lasts_ms
-            if sender is None or receiver is None or not 0 <= done < 1:
+            progress = (now_ms - leaves_ms) / self._lasts_ms
+            if sender is None or receiver is None or not 0 <= progress < 1:
                 continue
 
-            way = receiver.center() - sender.center()
-            start = _share_inside(sender, way, reach)
-            end = 1 - _share_inside(receiver, way, reach)
-            flown = done if self.motion else STANDS_AT
+            path = receiver.center() - sender.center()
+            start = _share_inside(sender, path, radius)
+            end = 1 - _share_inside(receiver, path, radius)
+            flown = progress if self.motion else STANDS_AT
             if mark.dst is None:
                 flown *= BROADCAST_SHARE
 
-            direction = way / max(1, math.hypot(way.x(), way.y()))
+            direction = path / max(1, math.hypot(path.x(), path.y()))
             # Offset sideways, so that marks in opposite directions do not overlap.
-            beside = QPointF(-direction.y(), direction.x()) * reach
-            point = sender.center() + way * (start + flown * (end - start)) + beside
+            offset = QPointF(-direction.y(), direction.x()) * radius
+            point = sender.center() + path * (start + flown * (end - start)) + offset
             if not any(box.contains(point) for box in boxes.values()):
-                opacity = min(1.0, (1 - done) / FADING) if self.motion else 1.0
+                opacity = min(1.0, (1 - progress) / FADING) if self.motion else 1.0
                 yield Flight(mark, point, opacity, direction)
 
 
-def _share_inside(box: QRectF, way: QPointF, reach: float) -> float:
-    """Return the share of `way`, from the centre of `box`, over which a mark overlaps the box."""
-    wide = box.width() + 3 * reach
-    high = box.height() + 3 * reach
-    return 0.5 / max(abs(way.x()) / wide, abs(way.y()) / high, 1)
+def _share_inside(box: QRectF, path: QPointF, radius: float) -> float:
+    """Return the share of `path`, from the centre of `box`, over which a mark overlaps the box."""
+    width = box.width() + 3 * radius
+    height = box.height() + 3 * radius
+    length_in_boxes = max(abs(path.x()) / width, abs(path.y()) / height, 1)
+    # From the centre to the edge is half a box.
+    return 0.5 / length_in_boxes

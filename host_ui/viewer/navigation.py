@@ -47,16 +47,16 @@ class Navigation:
         self._show_error = show_error
         self._is_form_wanted = False
 
-        write = Row("write", VIEW, "&Change the store", "W", self._to_form)
+        write = Row("write", VIEW, "&Change the store", "W", self._open_form)
         actions.add([write], is_enabled=panels.form is not None)
         actions.add_digits(self.select)
 
         topology.picked.connect(self.select)
-        topology.mark_picked.connect(self._to_frame)
+        topology.mark_picked.connect(self._on_mark_click)
         panels.nodes.chosen.connect(lambda _, column: self.select(player.model.node_ids()[column]))
-        panels.store.chosen.connect(self._to_cell)
-        panels.logs.chosen.connect(self._to_entry)
-        panels.events.chosen.connect(self._to_event)
+        panels.store.chosen.connect(self._on_store_click)
+        panels.logs.chosen.connect(self._on_log_click)
+        panels.events.chosen.connect(self._on_event_click)
         panels.timeline.lanes.moved.connect(player.hold_at)
         panels.plot.curve.moved.connect(player.hold_at)
         if panels.form is not None:
@@ -83,7 +83,7 @@ class Navigation:
         self._is_form_wanted = False
         self._topology.setFocus()
 
-    def _to_form(self) -> None:
+    def _open_form(self) -> None:
         """Open the form, and give it the focus."""
         form = self._panels.form
         if not self._player.live:
@@ -96,7 +96,7 @@ class Navigation:
             field = form.value if form.key.text() else form.key
             field.setFocus()
 
-    def _to_cell(self, row: int, column: int) -> None:
+    def _on_store_click(self, row: int, column: int) -> None:
         """Handle a click in the Store panel: select the node, plot the key, and fill the form."""
         model = self._player.model
         node = model.nodes[model.node_ids()[column]]
@@ -104,7 +104,7 @@ class Navigation:
 
         form = self._panels.form if self._player.live else None
         if row >= 0 and form is not None:
-            self._to_form()
+            self._open_form()
 
         keys = model.keys()
         if 0 <= row < len(keys):
@@ -113,19 +113,19 @@ class Navigation:
                 can_answer = not node.silent and not self._topology.is_gone(node)
                 form.fill(keys[row], node.node_id if can_answer else None)
 
-    def _to_entry(self, row: int, column: int) -> None:
+    def _on_log_click(self, row: int, column: int) -> None:
         """Handle a click in the Log panel: if Details is on, list the frames with that entry."""
         if row >= 0 and self._details.isChecked():
             index = not_null(self._panels.logs.horizontalHeaderItem(column)).text()
             self._show_frames(f"entry:{index}")
 
-    def _to_frame(self, mark: Mark) -> None:
+    def _on_mark_click(self, mark: Mark) -> None:
         self._show_frames(f"src:{mark.author or mark.src} seq:{mark.seq} term:{mark.term}")
 
-    def _show_frames(self, which: str) -> None:
+    def _show_frames(self, filter_text: str) -> None:
         self._docks.show("frames")
-        self._panels.frames.show_only(which, self._player.number)
+        self._panels.frames.show_only(filter_text, self._player.number)
 
-    def _to_event(self, event: Event) -> None:
+    def _on_event_click(self, event: Event) -> None:
         self._player.hold_at(event.at_ms)
         self.select(event.node)

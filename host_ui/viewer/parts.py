@@ -11,16 +11,16 @@ from raftnow.host_ui.client.store_text import shortened
 from raftnow.host_ui.model.scene import RANGES, SceneNode, caption_of, label_of, range_of
 from raftnow.host_ui.viewer.theme import look
 
-HIGH = 28  # px: the height of every part but a display
+PART_HEIGHT = 28  # px: the height of every part but a display
 GAP = 12
-LIGHT = 14  # px between adjacent LEDs of a strip
+LED_PITCH = 14  # px between adjacent LEDs of a strip
 LIGHTS_MAX = 12  # Further LEDs of a strip are not drawn.
-SLIDER = 64  # px: the width of a slider
+SLIDER_WIDTH = 64  # px: the width of a slider
 ROW_MAX = 8  # With more parts in one row, they would be too small to operate.
 DISPLAY_WIDTH = 128
 BEZEL = 3
-TOUCHED = ("button", *RANGES)  # the kinds of parts that the user can operate
-WORDS = {
+INPUT_KINDS = ("button", *RANGES)  # the kinds of parts that the user can operate
+TOOLTIPS = {
     "lamp": "an output",
     "lights": "coloured lights",
     "display": "an SSD1306 display on I2C",
@@ -50,45 +50,47 @@ class Parts:
         self._areas: list[_Area] = []
         self._held: _Area | None = None  # the part that the mouse is holding
         self._caption_px = 0.0  # the height of a caption, which is clickable like its part
-        self._stays = False  # whether the button stays latched after the click
+        self._is_latched = False  # whether the button stays latched after the click
 
     def begin(self) -> None:
         """Clear the hit areas before a repaint."""
         self._areas.clear()
 
-    def paint(self, painter: QPainter, seen: SceneNode, top: QPointF) -> None:
+    def paint(self, painter: QPainter, card: SceneNode, top: QPointF) -> None:
         """Draw the parts of a node in rows, centred below `top`."""
-        measure = QFontMetricsF(painter.font())
+        metrics = QFontMetricsF(painter.font())
         # `m11` is the painter's scale factor.
-        self._caption_px = measure.height() * painter.transform().m11()
-        for row in _rows(seen.parts):
-            left = top.x() - size_of(row, measure).width() / 2
+        self._caption_px = metrics.height() * painter.transform().m11()
+        for row in _rows(card.parts):
+            left = top.x() - size_of(row, metrics).width() / 2
             for part in row:
-                wide = _full_width(part, measure)
-                box = QRectF(left + (wide - _width(part)) / 2, top.y(), _width(part), _height(part))
+                width = _full_width(part, metrics)
+                box = QRectF(
+                    left + (width - _width(part)) / 2, top.y(), _width(part), _height(part)
+                )
                 getattr(self, "_paint_" + part["kind"])(painter, box, part)
                 painter.setPen(QColor(look.dim))
-                below = QRectF(left - 1, box.bottom() + 1, wide + 2, measure.height())
+                below = QRectF(left - 1, box.bottom() + 1, width + 2, metrics.height())
                 painter.drawText(below, Qt.AlignmentFlag.AlignCenter, _caption(part))
-                self._areas.append(_Area(painter.transform().mapRect(box), seen.node_id, part))
-                left += wide + GAP
-            top = top + QPointF(0, size_of(row, measure).height())
+                self._areas.append(_Area(painter.transform().mapRect(box), card.node_id, part))
+                left += width + GAP
+            top = top + QPointF(0, size_of(row, metrics).height())
 
     def _paint_lamp(self, painter: QPainter, box: QRectF, part: dict) -> None:
-        _shine(painter, box.center(), HIGH / 2 - 3, QColor(look.light), part["level"])
+        _draw_lamp(painter, box.center(), PART_HEIGHT / 2 - 3, QColor(look.light), part["level"])
 
     def _paint_lights(self, painter: QPainter, box: QRectF, part: dict) -> None:
         for number, colour in enumerate(part["colours"][:LIGHTS_MAX]):
             red, green, blue, *white = colour
             channels = [min(255, level + sum(white)) for level in (red, green, blue)]
             brightest = max(channels)
-            pure = QColor()
+            full_colour = QColor()
             if brightest:
-                pure = QColor(*(255 * level // brightest for level in channels))
+                full_colour = QColor(*(255 * level // brightest for level in channels))
 
-            middle = QPointF(box.left() + LIGHT * (number + 0.5), box.center().y())
+            middle = QPointF(box.left() + LED_PITCH * (number + 0.5), box.center().y())
             # Brightness perception is nonlinear: a tenth of the power still looks bright.
-            _shine(painter, middle, LIGHT / 2 - 2, pure, (brightest / 255) ** 0.5)
+            _draw_lamp(painter, middle, LED_PITCH / 2 - 2, full_colour, (brightest / 255) ** 0.5)
 
     def _paint_display(self, painter: QPainter, box: QRectF, part: dict) -> None:
         bits = bytes.fromhex("".join(part["rows"]))
@@ -112,12 +114,12 @@ class Parts:
         painter.setPen(Qt.PenStyle.NoPen)
         painter.setBrush(QColor(look.accent))
         inset = 8 if part["value"] else 5  # A pressed button looks smaller.
-        radius = HIGH / 2 - inset
+        radius = PART_HEIGHT / 2 - inset
         painter.drawEllipse(box.center(), radius, radius)
 
     def _paint_slider(self, painter: QPainter, box: QRectF, part: dict) -> None:
-        least, most = range_of(part) or (0, 1)
-        share = min(max(0.0, (part["value"] - least) / (most - least)), 1.0)
+        minimum, maximum = range_of(part) or (0, 1)
+        share = min(max(0.0, (part["value"] - minimum) / (maximum - minimum)), 1.0)
         middle = box.center().y()
         painter.setPen(QPen(QColor(look.dim), 3))
         painter.drawLine(QPointF(box.left(), middle), QPointF(box.right(), middle))
@@ -129,7 +131,7 @@ class Parts:
 
     # Mouse.
 
-    def _at(self, point: QPointF) -> _Area | None:
+    def _area_at(self, point: QPointF) -> _Area | None:
         for area in self._areas:
             if area.box.adjusted(-4, -4, 4, self._caption_px).contains(point):
                 return area
@@ -141,14 +143,14 @@ class Parts:
         Returns:
             Whether there is a button or slider at `point`.
         """
-        self._held = self._at(point)
-        if self._held is None or self._held.part["kind"] not in TOUCHED:
+        self._held = self._area_at(point)
+        if self._held is None or self._held.part["kind"] not in INPUT_KINDS:
             self._held = None
             return False
         _, node, part = self._held
         if part["kind"] == "button":
             # A click on a latched button releases it.
-            self._stays = stays and not part["value"]
+            self._is_latched = stays and not part["value"]
             self._touch(node, part["pin"], 1)
         else:
             self.drag(point)
@@ -160,45 +162,45 @@ class Parts:
             return False
         box, node, part = self._held
         if limits := range_of(part):
-            least, most = limits
+            minimum, maximum = limits
             share = min(max(0.0, (point.x() - box.left()) / box.width()), 1.0)
-            self._touch(node, part["pin"], round(least + share * (most - least), 2))
+            self._touch(node, part["pin"], round(minimum + share * (maximum - minimum), 2))
         return True
 
     def release(self) -> None:
         """Handle a mouse release."""
-        if self._held is not None and self._held.part["kind"] == "button" and not self._stays:
+        if self._held is not None and self._held.part["kind"] == "button" and not self._is_latched:
             self._touch(self._held.node, self._held.part["pin"], 0)
         self._held = None
 
     def words(self, point: QPointF) -> str:
         """Return the tooltip for `point`, or "" if there is none."""
-        area = self._at(point)
+        area = self._area_at(point)
         if area is None:
             return ""
         part = area.part
         if part["pin"] < 0:
             return "part of your own hardware\n" + ("drag it" if range_of(part) else "click it")
-        return f"pin {part['pin']}: {WORDS[part['kind']]}"
+        return f"pin {part['pin']}: {TOOLTIPS[part['kind']]}"
 
 
-def size_of(parts: list[dict], measure: QFontMetricsF) -> QSizeF:
+def size_of(parts: list[dict], metrics: QFontMetricsF) -> QSizeF:
     """Return the size in px of the rows of `parts`, with their captions."""
-    wide = 0.0
-    high = 0.0
+    width = 0.0
+    height = 0.0
     for row in _rows(parts):
-        row_width = sum(_full_width(part, measure) + GAP for part in row) - GAP
-        wide = max(wide, row_width)
-        high += max(map(_height, row)) + measure.height() + 4
-    return QSizeF(wide, high)
+        row_width = sum(_full_width(part, metrics) + GAP for part in row) - GAP
+        width = max(width, row_width)
+        height += max(map(_height, row)) + metrics.height() + 4
+    return QSizeF(width, height)
 
 
 def _caption(part: dict) -> str:
     return f"{shortened(caption_of(part))} {label_of(part)}".strip()
 
 
-def _full_width(part: dict, measure: QFontMetricsF) -> float:
-    return max(_width(part), measure.horizontalAdvance(_caption(part)))
+def _full_width(part: dict, metrics: QFontMetricsF) -> float:
+    return max(_width(part), metrics.horizontalAdvance(_caption(part)))
 
 
 def _rows(parts: list[dict]) -> list[list[dict]]:
@@ -215,31 +217,33 @@ def _split(parts: list[dict], size: int) -> list[list[dict]]:
 
 
 def _height(part: dict) -> int:
-    return len(part["rows"]) + 2 * BEZEL if part["kind"] == "display" else HIGH
+    return len(part["rows"]) + 2 * BEZEL if part["kind"] == "display" else PART_HEIGHT
 
 
 def _width(part: dict) -> int:
     if part["kind"] == "display":
         return DISPLAY_WIDTH + 2 * BEZEL
     if part["kind"] == "lights":
-        return LIGHT * min(len(part["colours"]), LIGHTS_MAX)
-    return SLIDER if part["kind"] in RANGES else HIGH
+        return LED_PITCH * min(len(part["colours"]), LIGHTS_MAX)
+    return SLIDER_WIDTH if part["kind"] in RANGES else PART_HEIGHT
 
 
-def _shine(painter: QPainter, middle: QPointF, reach: float, colour: QColor, level: float) -> None:
+def _draw_lamp(
+    painter: QPainter, middle: QPointF, radius: float, colour: QColor, level: float
+) -> None:
     """Draw a lamp with the brightness `level`, 0 to 1. Its outline is always visible."""
     if level > 0:
         glow = QColor(colour)
         glow.setAlphaF(0.35 * level)
         painter.setPen(Qt.PenStyle.NoPen)
         painter.setBrush(glow)
-        painter.drawEllipse(middle, 1.5 * reach, 1.5 * reach)
+        painter.drawEllipse(middle, 1.5 * radius, 1.5 * radius)
 
     painter.setPen(QPen(QColor(look.text if level > 0 else look.dim), 1.4))
     painter.setBrush(QColor(look.window))
-    painter.drawEllipse(middle, reach, reach)
+    painter.drawEllipse(middle, radius, radius)
     if level > 0:
         inner = QColor(colour)
         inner.setAlphaF(0.25 + 0.75 * level)
         painter.setBrush(inner)
-        painter.drawEllipse(middle, reach, reach)
+        painter.drawEllipse(middle, radius, radius)

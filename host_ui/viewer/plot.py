@@ -38,35 +38,35 @@ class Curve(TimeChart):
 
     def paint(self, painter: QPainter) -> None:
         steps = self.steps()
-        high = self.fontMetrics().height()
+        line_height = self.fontMetrics().height()
         if not steps:
             text = "No number to plot. Write one to the store."
             painter.drawText(self.rect(), Qt.AlignmentFlag.AlignCenter, text)
             return
-        least, most = _limits(steps)
+        lowest, highest = _limits(steps)
 
         def y_of(value: float) -> float:
-            share = (most - value) / (most - least) if most > least else 0.5
-            return high / 2 + share * (self.bottom_px() - high)
+            share = (highest - value) / (highest - lowest) if highest > lowest else 0.5
+            return line_height / 2 + share * (self.bottom_px() - line_height)
 
-        for value in (least, most):
+        for value in (lowest, highest):
             y = y_of(value)
             painter.setPen(QColor(look.line))
             painter.drawLine(QPointF(self._left, y), QPointF(self.width(), y))
             painter.setPen(QColor(look.dim))
-            box = QRectF(0, y - high / 2, self._left - theme.GAP, high)
+            box = QRectF(0, y - line_height / 2, self._left - theme.GAP, line_height)
             painter.drawText(box, Qt.AlignmentFlag.AlignRight, format_text(value))
 
         path = QPainterPath()
-        before_ms = None
+        previous_end_ms = None
         for start_ms, end_ms, value in steps:
             start = QPointF(self.x_of(start_ms), y_of(value))
-            if start_ms == before_ms:
+            if start_ms == previous_end_ms:
                 path.lineTo(start)
             else:
                 path.moveTo(start)  # The curve has a gap where the key had no number.
             path.lineTo(self.x_of(end_ms), start.y())
-            before_ms = end_ms
+            previous_end_ms = end_ms
         painter.strokePath(path, QPen(QColor(look.accent), 2))
 
 

@@ -53,10 +53,10 @@ class StatusMonitor:
         )
 
         errors = {node.node_id: node.app_error for node in nodes}
-        failed = min(app_error_texts(errors, client.names), default="")
+        error_text = min(app_error_texts(errors, client.names), default="")
         # A node's name keeps its spelling at the start of a sentence.
-        is_named = any(name and failed.startswith(name) for name in client.names.values())
-        self._app_error = failed if is_named else _as_sentence(failed)
+        is_named = any(name and error_text.startswith(name) for name in client.names.values())
+        self._app_error = error_text if is_named else _as_sentence(error_text)
 
     def diagnosis(self) -> str:
         """Return the current problem and its remedy, or "" if there is none."""

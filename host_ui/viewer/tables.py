@@ -81,8 +81,8 @@ class Table(QTableWidget):
 
         widths = map(self.sizeHintForColumn, range(len(heads)))
         not_null(self.horizontalHeader()).setMinimumSectionSize(max(widths, default=0))
-        high = self.fontMetrics().height() + round(self.row_padding)
-        not_null(self.verticalHeader()).setDefaultSectionSize(high)
+        row_height = self.fontMetrics().height() + round(self.row_padding)
+        not_null(self.verticalHeader()).setDefaultSectionSize(row_height)
         self.updateGeometry()
         return True
 
@@ -138,8 +138,8 @@ class LogTable(Table):
             not_null(self.horizontalHeader()).setMinimumSectionSize(MARK)
             for column, index in enumerate(indexes):
                 entries = {entry for log in self.cells if (entry := log[column])}
-                number = self.fontMetrics().horizontalAdvance(f"{index}  ")
-                self.setColumnWidth(column, max([number, *map(self._width, entries)]))
+                header_width = self.fontMetrics().horizontalAdvance(f"{index}  ")
+                self.setColumnWidth(column, max([header_width, *map(self._width, entries)]))
 
     def _width(self, entry: LogCell) -> int:
         """Return the width of `entry` in px, which does not depend on its state."""
@@ -240,7 +240,7 @@ def _flash_years(node: NodeState) -> int | None:
     return node.wear["years"]
 
 
-def _up(node: NodeState) -> str | None:
+def _uptime(node: NodeState) -> str | None:
     if node.uptime_s is None:
         return None
     minutes, seconds = divmod(node.uptime_s, 60)
@@ -317,7 +317,7 @@ FACTS = (
         "\nThere is no estimate while the node has written very little since it started.",
         _flash_years,
     ),
-    ("uptime", "Time since the node started, h:mm:ss.", _up),
+    ("uptime", "Time since the node started, h:mm:ss.", _uptime),
     (
         "app",
         "The node's app, its error, or the transfer progress of the next app.",
@@ -331,12 +331,12 @@ def of_nodes(model: Model) -> list[Line]:
     nodes = [model.nodes[node_id] for node_id in model.node_ids()]
     lines = []
     for name, tip, read in FACTS:
-        cells = [_fact(model, node, tip, read) for node in nodes]
+        cells = [_fact_cell(model, node, tip, read) for node in nodes]
         lines.append(Line(name, tip, cells))
     return lines
 
 
-def _fact(model: Model, node: NodeState, tip: str, read: _Read) -> Cell:
+def _fact_cell(model: Model, node: NodeState, tip: str, read: _Read) -> Cell:
     """Return the cell for `read(node)`. If the text is shortened, the tooltip has all of it."""
     value = read(node)
     text = UNKNOWN if value is None else str(value)

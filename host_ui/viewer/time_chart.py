@@ -27,7 +27,7 @@ class TimeChart(QWidget):
     def __init__(self, player: Player, name: str, span_s: int) -> None:
         super().__init__()
         self.player = player
-        self._span = SPANS_S.index(span_s)
+        self._span_index = SPANS_S.index(span_s)
         self.setFocusPolicy(Qt.FocusPolicy.StrongFocus)
         self.setMinimumHeight(80)
         self.setAccessibleName(name)
@@ -52,7 +52,7 @@ class TimeChart(QWidget):
         player = self.player
         history = self.player.history
         kept_ms = max(1, history.last_ms - history.first_ms)
-        span_ms = min(SPANS_S[self._span] * 1000, kept_ms)
+        span_ms = min(SPANS_S[self._span_index] * 1000, kept_ms)
 
         # A third of the range lies after the playback position, as far as the history allows.
         last_ms = max(player.at_ms + span_ms // 3, history.first_ms + span_ms)
@@ -62,14 +62,14 @@ class TimeChart(QWidget):
     def x_of(self, ms: float) -> float:
         """Return the x position of a time, in px."""
         first_ms, last_ms = self.time_range()
-        return self.left_px() + (ms - first_ms) * self._space() / (last_ms - first_ms)
+        return self.left_px() + (ms - first_ms) * self._plot_width() / (last_ms - first_ms)
 
     def ms_at(self, x: float) -> int:
         """Return the time at the position `x`, in ms."""
         first_ms, last_ms = self.time_range()
-        return int(first_ms + (x - self.left_px()) * (last_ms - first_ms) / self._space())
+        return int(first_ms + (x - self.left_px()) * (last_ms - first_ms) / self._plot_width())
 
-    def _space(self) -> float:
+    def _plot_width(self) -> float:
         """Return the width of the plot area, in px."""
         return max(1.0, self.width() - self.left_px() - theme.MARGIN)
 
@@ -79,15 +79,15 @@ class TimeChart(QWidget):
         wall_ms = self.player.history.wall_ms
 
         # Choose the shortest interval at which the labels do not touch.
-        wide = self.fontMetrics().horizontalAdvance("00:00:00")
-        apart_s = 1.6 * wide / self._space() * (last_ms - first_ms) / 1000
-        step_ms = 1000 * next((s for s in TICKS_S if s >= apart_s), TICKS_S[-1])
+        label_width = self.fontMetrics().horizontalAdvance("00:00:00")
+        interval_min_s = 1.6 * label_width / self._plot_width() * (last_ms - first_ms) / 1000
+        step_ms = 1000 * next((s for s in TICKS_S if s >= interval_min_s), TICKS_S[-1])
         start_ms = math.ceil((first_ms + wall_ms) / step_ms) * step_ms
 
         ticks = []
         for ms in range(start_ms, int(last_ms + wall_ms) + 1, step_ms):
             x = self.x_of(ms - wall_ms)
-            if wide / 2 <= x <= self.width() - wide / 2:
+            if label_width / 2 <= x <= self.width() - label_width / 2:
                 ticks.append((x, clock_time(ms, with_ms=False)))
         return ticks
 
@@ -98,13 +98,13 @@ class TimeChart(QWidget):
         painter.setRenderHint(QPainter.RenderHint.Antialiasing)
 
         bottom = self.bottom_px()
-        letters = self.fontMetrics()
+        metrics = self.fontMetrics()
         painter.setPen(QColor(look.dim))
         painter.drawLine(QPointF(self.left_px(), bottom), QPointF(self.width(), bottom))
         for x, text in self.ticks():
             painter.drawLine(QPointF(x, bottom), QPointF(x, bottom + TICK))
-            left = x - letters.horizontalAdvance(text) / 2
-            painter.drawText(QPointF(left, bottom + TICK + letters.ascent()), text)
+            left = x - metrics.horizontalAdvance(text) / 2
+            painter.drawText(QPointF(left, bottom + TICK + metrics.ascent()), text)
 
         self.paint(painter)
         x = self.x_of(self.player.at_ms)
@@ -122,7 +122,7 @@ class TimeChart(QWidget):
 
     def zoom(self, steps: int) -> None:
         """Zoom out by `steps`, or in if it is negative."""
-        self._span = max(0, min(self._span + steps, len(SPANS_S) - 1))
+        self._span_index = max(0, min(self._span_index + steps, len(SPANS_S) - 1))
         self.update()
 
     def mousePressEvent(self, event: QMouseEvent) -> None:

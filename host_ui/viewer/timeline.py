@@ -19,7 +19,7 @@ from raftnow.raft.message import CANDIDATE, LEADER, PRE_CANDIDATE
 
 NEAR_PX = 5  # An event this close to the mouse appears in the tooltip.
 TIP_EVENTS_MAX = 8
-MARKED = {REBOOT: "warn", NOTE: "text", ALARM: "bad"}  # event kind -> colour of its dot
+DOT_COLOURS = {REBOOT: "warn", NOTE: "text", ALARM: "bad"}  # event kind -> colour of its dot
 
 
 class Lanes(TimeChart):
@@ -39,8 +39,8 @@ class Lanes(TimeChart):
 
     def _lane(self, position: int) -> tuple[float, float]:
         """Return (top, height) of a lane, in px."""
-        high = self.bottom_px() / max(1, len(self._roles.lanes))
-        return position * high, min(high, 26.0)
+        height = self.bottom_px() / max(1, len(self._roles.lanes))
+        return position * height, min(height, 26.0)
 
     def segments(self, node: int) -> Iterator[tuple[float, float, int | None, int | None]]:
         """Yield (start ms, end ms, role, term) for each visible segment of a node's lane."""
@@ -72,55 +72,62 @@ class Lanes(TimeChart):
             self._paint_lane(painter, node, *self._lane(position))
 
         for event in events:
-            if event.kind in MARKED:
+            if event.kind in DOT_COLOURS:
                 position = nodes.index(event.node) if event.node in nodes else 0
-                top, high = self._lane(position)
+                top, height = self._lane(position)
                 painter.setPen(QPen(QColor(look.mark_line), 1))
-                painter.setBrush(QColor(getattr(look, MARKED[event.kind])))
-                painter.drawEllipse(QPointF(self.x_of(event.at_ms), top + high / 2), 4, 4)
+                painter.setBrush(QColor(getattr(look, DOT_COLOURS[event.kind])))
+                painter.drawEllipse(QPointF(self.x_of(event.at_ms), top + height / 2), 4, 4)
 
-    def _paint_lane(self, painter: QPainter, node: int, top: float, high: float) -> None:
-        middle = top + high / 2
-        leads = node == self.player.model.leader()
-        letters = QFontMetricsF(self.font())
+    def _paint_lane(self, painter: QPainter, node: int, top: float, height: float) -> None:
+        middle = top + height / 2
+        is_leader = node == self.player.model.leader()
+        metrics = QFontMetricsF(self.font())
         # In low lanes the names would overlap, so only the leader's name is drawn.
-        if leads or high > 0.7 * letters.height():
+        if is_leader or height > 0.7 * metrics.height():
             painter.setPen(QColor(look.text))
             right = Qt.AlignmentFlag.AlignRight | Qt.AlignmentFlag.AlignVCenter
             box = QRectF(0, middle - 20, self.left_px() - theme.GAP, 40)
             label = self.player.history.model.label(node)
-            painter.drawText(box, right, f"♛ {label}" if leads else label)
+            painter.drawText(box, right, f"♛ {label}" if is_leader else label)
 
         for start_ms, end_ms, role, term in self.segments(node):
             left = self.x_of(start_ms)
-            wide = max(2.0, self.x_of(end_ms) - self.x_of(start_ms))
+            width = max(2.0, self.x_of(end_ms) - self.x_of(start_ms))
             if role == LEADER and term is not None:
-                box = QRectF(left, top + 2, wide, high - 4)
+                box = QRectF(left, top + 2, width, height - 4)
                 painter.fillRect(box, theme.colour(term_colour(term) + "_ground"))
                 text = f"leads term {term}"
-                if wide > letters.horizontalAdvance(text) + 8 and high > letters.height():
+                if width > metrics.horizontalAdvance(text) + 8 and height > metrics.height():
                     painter.setPen(QColor(look.text))
                     painter.drawText(box, Qt.AlignmentFlag.AlignCenter, text)
             else:
                 painter.setPen(_pen_for(role))
-                painter.drawLine(QPointF(left, middle), QPointF(left + wide, middle))
+                painter.drawLine(QPointF(left, middle), QPointF(left + width, middle))
 
     # Mouse.
 
     def mouseMoveEvent(self, event: QMouseEvent) -> None:
         theme.show_tip(self, event, self.describe(event.position()))
 
+    def _node_at(self, y: float) -> int | None:
+        """Return the id of the node whose lane is at `y`, or None."""
+        for position, node in enumerate(sorted(self._roles.lanes)):
+            top, height = self._lane(position)
+            if top <= y < top + height:
+                return node
+        return None
+
     def describe(self, point: QPointF) -> str:
         """Return the tooltip for `point`."""
         at_ms = self.ms_at(point.x())
         lines = []
-        for position, node in enumerate(sorted(self._roles.lanes)):
-            top, high = self._lane(position)
-            if top <= point.y() < top + high:
-                for start_ms, end_ms, role, term in self.segments(node):
-                    if start_ms <= at_ms <= end_ms:
-                        label = self.player.history.model.label(node)
-                        lines.append(f"{label}: {_described(role, term)}")
+        node = self._node_at(point.y())
+        if node is not None:
+            label = self.player.history.model.label(node)
+            for start_ms, end_ms, role, term in self.segments(node):
+                if start_ms <= at_ms <= end_ms:
+                    lines.append(f"{label}: {_role_text(role, term)}")
 
         near = [e for e in self._events() if abs(self.x_of(e.at_ms) - point.x()) < NEAR_PX]
         lines += [event.text for event in near[:TIP_EVENTS_MAX]]
@@ -139,7 +146,7 @@ def _pen_for(role: int | None) -> QPen:
     return pen
 
 
-def _described(role: int | None, term: int | None) -> str:
+def _role_text(role: int | None, term: int | None) -> str:
     if role == Roles.SILENT:
         return "silent"
     return "role unknown" if role is None else f"{ROLE_NAMES[role]} in term {term}"

@@ -39,13 +39,13 @@ from raftnow.raft.message import FIRST_CLIENT_ID
 
 # These sizes are in px, before the cards are magnified.
 PAD = 10  # the padding inside a card
-APART = 24  # the space between two cards, and the margin of the view
+CARD_GAP = 24  # the space between two cards, and the margin of the view
 SWITCH = QSizeF(40, 18)
 TIMER_HEIGHT = 8
 WIDTH_STEP = 8
 ZOOM_AT_PX = 560  # In a larger view, the cards are magnified.
 STRETCH = 1.4  # the greatest ratio of a ring's width to its height
-SETTLES = 0.25  # fraction of the remaining distance that a node moves in each repaint
+GLIDE_SHARE = 0.25  # fraction of the remaining distance that a node moves in each repaint
 AS_TEXT = "The Nodes and Events panels show the same information as text"
 LEFT = Qt.AlignmentFlag.AlignVCenter
 CENTRE = Qt.AlignmentFlag.AlignCenter
@@ -72,7 +72,7 @@ class TopologyView(QWidget):
         self._model = model
         self.moving = MovingMarks(FLIGHT_MS if shows else HOP_MS)
         self._is_lesson = bool(shows)
-        self._taken = 0  # number of the model's marks that have been started
+        self._started_marks = 0  # number of the model's marks that have been started
         self._now_ms = 0.0
         self._builder = LessonSceneBuilder(shows) if shows else SceneBuilder()
         self.scene: Scene = self._builder.show(model, 0)
@@ -105,19 +105,23 @@ class TopologyView(QWidget):
         if model is not self._model:
             self._model = model
             self.moving.clear()
-            self._taken = 0
+            self._started_marks = 0
 
         # Build the scene first: marks only move within the sender's group.
         self.scene = self._builder.show(model, now_ms, parts)
-        self.moving.start(routed(model.marks_after(self._taken), model), self._receivers)
-        self._taken = model.mark_count
+        self.moving.start(routed(model.marks_after(self._started_marks), model), self._receivers)
+        self._started_marks = model.mark_count
         self._arrange()
         self.update()
 
     def _receivers(self, node: int) -> list[int]:
         """Return the nodes that can receive frames from `node`."""
         group = next((group for group in self.scene.groups if node in group), self.scene.nodes)
-        return [n for n, seen in self.scene.nodes.items() if n in group and seen.style != GONE]
+        return [
+            n
+            for n, scene_node in self.scene.nodes.items()
+            if n in group and scene_node.style != GONE
+        ]
 
     def is_gone(self, node: NodeState) -> bool:
         """Return whether `node` is switched off or silent."""
@@ -126,7 +130,7 @@ class TopologyView(QWidget):
     # Geometry, px.
 
     @property
-    def _reach(self) -> float:
+    def _mark_radius(self) -> float:
         """The radius of a mark. Marks are small where heartbeats at full speed crowd the view."""
         is_crowded = self.moving.beats and not self._is_lesson
         scale = 1.2
@@ -134,82 +138,87 @@ class TopologyView(QWidget):
             scale = max(scale, 2 * min(1, self._zoom))
         return REACH * scale
 
-    def _size(self, seen: SceneNode) -> QSizeF:
+    def _card_size(self, scene_node: SceneNode) -> QSizeF:
         """Return the size of a node's card. It does not shrink while the node is gone."""
-        if seen.style == GONE and seen.node_id in self._sizes:
-            return self._sizes[seen.node_id]
+        if scene_node.style == GONE and scene_node.node_id in self._sizes:
+            return self._sizes[scene_node.node_id]
 
-        letters = QFontMetricsF(self.font())
+        metrics = QFontMetricsF(self.font())
         bold = QFontMetricsF(self._font(1.15, bold=True))
-        parts = size_of(seen.parts, letters)
-        lines = _lines_of(seen)
+        parts = size_of(scene_node.parts, metrics)
+        lines = _lines_of(scene_node)
 
-        title = bold.horizontalAdvance(f"♛ {seen.title}")
-        if seen.is_on is not None:
-            title += SWITCH.width() + PAD
+        title_width = bold.horizontalAdvance(f"♛ {scene_node.title}")
+        if scene_node.is_on is not None:
+            title_width += SWITCH.width() + PAD
         # Leave space for the longest role, so that the card keeps its width in an election.
-        usual = ["pre-candidate, term 1"] if len(self.scene.nodes) <= CROWD else []
-        line_widths = [letters.horizontalAdvance(line) for line in lines + usual]
-        wide = max(title, parts.width(), *line_widths)
+        longest_role = ["pre-candidate, term 1"] if len(self.scene.nodes) <= CROWD else []
+        line_widths = [metrics.horizontalAdvance(line) for line in lines + longest_role]
+        width = max(title_width, parts.width(), *line_widths)
         # The width grows in steps, so that it does not change with each digit of a reading.
-        wide = math.ceil(wide / WIDTH_STEP) * WIDTH_STEP
+        width = math.ceil(width / WIDTH_STEP) * WIDTH_STEP
 
-        high = bold.height() + len(lines) * (letters.height() + 2)
-        if seen.timer is not None:
-            high += TIMER_HEIGHT
-        if seen.parts:
-            high += parts.height() + 4
-        return QSizeF(wide + 2 * PAD, high + 2 * PAD)
+        height = bold.height() + len(lines) * (metrics.height() + 2)
+        if scene_node.timer is not None:
+            height += TIMER_HEIGHT
+        if scene_node.parts:
+            height += parts.height() + 4
+        return QSizeF(width + 2 * PAD, height + 2 * PAD)
 
     def _arrange(self) -> None:
         """Move the cards towards their places, as large as they can be without touching."""
         nodes = self.scene.nodes
-        line = self.fontMetrics().height()
-        self._sizes = {node: self._size(seen) for node, seen in nodes.items()}
-        wide = max((size.width() for size in self._sizes.values()), default=1)
-        high = max((size.height() for size in self._sizes.values()), default=1)
+        line_height = self.fontMetrics().height()
+        self._sizes = {node: self._card_size(scene_node) for node, scene_node in nodes.items()}
+        card_width = max((size.width() for size in self._sizes.values()), default=1)
+        card_height = max((size.height() for size in self._sizes.values()), default=1)
 
-        # Each group has a column, in which its ring is `across` px wide and `down` px high.
-        column = self.width() / max(1, len(self.scene.groups))
-        top = APART
+        # Each group has a column, in which its cards form a ring.
+        column_width = self.width() / max(1, len(self.scene.groups))
+        top = CARD_GAP
         if self.scene.groups or self.past:
-            top += 2 * line  # This space is for the groups' titles, or the notice about the past.
-        down = self.height() - top - APART - line  # The last line is for the legend.
-        across = min(column - 2 * APART, STRETCH * down)
-        zoom = self._largest_zoom(wide, high, across, down)
+            top += (
+                2 * line_height
+            )  # This space is for the groups' titles, or the notice about the past.
+        ring_height = (
+            self.height() - top - CARD_GAP - line_height
+        )  # The last line is for the legend.
+        ring_width = min(column_width - 2 * CARD_GAP, STRETCH * ring_height)
+        zoom = self._largest_zoom(card_width, card_height, ring_width, ring_height)
         self._zoom = zoom
 
         boxes = {}
-        for node, seen in nodes.items():
-            group, x, y = seen.place
-            x = (group + 0.5) * column + (x - 0.5) * (across - zoom * wide)
-            middle = QPointF(x, top + down / 2 + (y - 0.5) * (down - zoom * high))
+        for node, scene_node in nodes.items():
+            group, x, y = scene_node.place
+            ring_centre = QPointF((group + 0.5) * column_width, top + ring_height / 2)
+            # The centre of a card stays half a card away from each edge of the ring.
+            range_x = ring_width - zoom * card_width
+            range_y = ring_height - zoom * card_height
+            middle = ring_centre + QPointF((x - 0.5) * range_x, (y - 0.5) * range_y)
             if node in self.boxes and self.moving.motion:
-                middle += (self.boxes[node].center() - middle) * (1 - SETTLES)
+                middle += (self.boxes[node].center() - middle) * (1 - GLIDE_SHARE)
             boxes[node] = _centred(middle, self._sizes[node] * zoom)
 
         # The client is drawn near the centre of the view, unless it would overlap a card.
-        middle = QPointF(self.width() / 2, top + 0.54 * down)
-        client = _centred(middle, QSizeF(5 * line, 2 * line) * zoom)
+        middle = QPointF(self.width() / 2, top + 0.54 * ring_height)
+        client = _centred(middle, QSizeF(5 * line_height, 2 * line_height) * zoom)
         if self.scene.has_client and not any(map(client.intersects, boxes.values())):
             boxes[FIRST_CLIENT_ID] = client
         self.boxes = boxes
 
-    def _largest_zoom(self, wide: float, high: float, across: float, down: float) -> float:
-        """Return the zoom at which cards of `wide` by `high` fit a ring of `across` by `down`."""
+    def _largest_zoom(
+        self, card_width: float, card_height: float, ring_width: float, ring_height: float
+    ) -> float:
+        """Return the largest zoom that suits the view, and at which no two cards touch."""
         wanted = max(1, min(self.width(), self.height()) / ZOOM_AT_PX)
-        zoom = min(wanted, across / wide, down / high)
+        zoom = min(wanted, ring_width / card_width, ring_height / card_height)
 
-        places = [seen.place for seen in self.scene.nodes.values()]
+        places = [scene_node.place for scene_node in self.scene.nodes.values()]
         for (group, x, y), (other_group, other_x, other_y) in combinations(places, 2):
             if group == other_group:
-                # Two cards must be apart either horizontally or vertically. Their centres are dx *
-                # (across - zoom * wide) apart, and must be zoom * (wide + APART) apart. Solving for
-                # the zoom gives `side_by_side`, and likewise `stacked`.
-                dx = abs(x - other_x)
-                dy = abs(y - other_y)
-                side_by_side = dx * across / (wide * (1 + dx) + APART)
-                stacked = dy * down / (high * (1 + dy) + APART)
+                # It is enough if two cards are apart in one direction.
+                side_by_side = _zoom_that_separates(abs(x - other_x), ring_width, card_width)
+                stacked = _zoom_that_separates(abs(y - other_y), ring_height, card_height)
                 zoom = min(zoom, max(side_by_side, stacked))
         return zoom
 
@@ -225,12 +234,14 @@ class TopologyView(QWidget):
     def mark_at(self, point: QPointF) -> Mark | None:
         """Return the clickable `Mark` at `point`, or None."""
         marks = self.marks_in_flight() if self.are_marks_clickable else ()
-        near = [mark for mark, at, *_ in marks if (at - point).manhattanLength() < 3 * self._reach]
+        near = [
+            mark for mark, at, *_ in marks if (at - point).manhattanLength() < 3 * self._mark_radius
+        ]
         return near[-1] if near else None
 
     def marks_in_flight(self) -> Iterator[Flight]:
         """Yield each mark that is drawn."""
-        return self.moving.at(self._now_ms, self.boxes, self._reach)
+        return self.moving.at(self._now_ms, self.boxes, self._mark_radius)
 
     # Painting.
 
@@ -256,47 +267,49 @@ class TopologyView(QWidget):
             painter.setPen(QPen(colour("line"), 1.5))
             painter.setBrush(colour("panel"))
             painter.drawRoundedRect(client, client.height() / 2, client.height() / 2)
-            _text(painter, client, CENTRE, "client", "dim", self._font(self._zoom))
+            _draw_text(painter, client, CENTRE, "client", "dim", self._font(self._zoom))
 
         self._parts.begin()
         self.switches = {}
-        for node, seen in self.scene.nodes.items():
+        for node, scene_node in self.scene.nodes.items():
             painter.save()
             painter.translate(self.boxes[node].topLeft())
             painter.scale(self._zoom, self._zoom)
-            self._paint_node(painter, seen, QRectF(QPointF(), self._sizes[node]))
+            self._paint_node(painter, scene_node, QRectF(QPointF(), self._sizes[node]))
             painter.restore()
 
         if self.past:
             painter.setPen(QPen(colour("warn"), 4))
             painter.setBrush(Qt.BrushStyle.NoBrush)
             painter.drawRect(self.rect())
-            _text(painter, QRectF(0, 0, self.width(), 26), CENTRE, self.past, "warn", self.font())
+            _draw_text(
+                painter, QRectF(0, 0, self.width(), 26), CENTRE, self.past, "warn", self.font()
+            )
 
-    def _font(self, times: float, bold: bool = False) -> QFont:
+    def _font(self, scale: float, bold: bool = False) -> QFont:
         font = QFont(self.font())
-        font.setPointSizeF(font.pointSizeF() * times)
+        font.setPointSizeF(font.pointSizeF() * scale)
         font.setBold(bold)
         return font
 
     def _paint_marks(self, painter: QPainter) -> None:
         """Draw the marks. Without a legend, each gets a caption if there is space for it."""
-        reach = self._reach
+        radius = self._mark_radius
         flights = list(self.marks_in_flight())
-        taken = list(self.boxes.values())
-        taken += [_centred(flight.position, QSizeF(2, 2) * reach) for flight in flights]
+        occupied = list(self.boxes.values())
+        occupied += [_centred(flight.position, QSizeF(2, 2) * radius) for flight in flights]
 
         for flight in flights:
             painter.setOpacity(flight.opacity)
-            paint_arrow(painter, flight, reach)
-            paint_sign(painter, sign_of(flight.mark), flight.position, reach)
+            paint_arrow(painter, flight, radius)
+            paint_sign(painter, sign_of(flight.mark), flight.position, radius)
             if self.moving.beats:
                 continue
             word = word_of(flight.mark)
             box = self._caption_box(flight, word)
-            if not any(map(box.intersects, taken)):
-                taken.append(box)
-                _text(painter, box, CENTRE, word, "text", self.font())
+            if not any(map(box.intersects, occupied)):
+                occupied.append(box)
+                _draw_text(painter, box, CENTRE, word, "text", self.font())
         painter.setOpacity(1)
 
     def _caption_box(self, flight: Flight, word: str) -> QRectF:
@@ -304,7 +317,7 @@ class TopologyView(QWidget):
         size = QFontMetricsF(self.font()).size(0, word)
         aside = QPointF(-flight.direction.y(), flight.direction.x())
         half = (abs(aside.x()) * size.width() + abs(aside.y()) * size.height()) / 2
-        return _centred(flight.position + aside * (half + 1.6 * self._reach), size)
+        return _centred(flight.position + aside * (half + 1.6 * self._mark_radius), size)
 
     def _paint_groups(self, painter: QPainter) -> None:
         """Draw a wall between the groups of a partition, and above each its title."""
@@ -312,101 +325,101 @@ class TopologyView(QWidget):
         if not titles:
             return
 
-        wide = self.width() / len(titles)
+        width = self.width() / len(titles)
         font = self._font(1.15, bold=True)
-        if _widest(titles, font) > wide - 2 * PAD:
+        if _widest(titles, font) > width - 2 * PAD:
             titles = [title.replace(": ", ":\n") for title in titles]
-            fits = 0.85 * wide / _widest(titles, self._font(1, bold=True))
+            fits = 0.85 * width / _widest(titles, self._font(1, bold=True))
             font = self._font(min(1, fits), bold=True)
 
         for number, title in enumerate(titles):
-            box = QRectF(number * wide, APART, wide, 2 * self.fontMetrics().height())
-            _text(painter, box, CENTRE, title, "text", font)
+            box = QRectF(number * width, CARD_GAP, width, 2 * self.fontMetrics().height())
+            _draw_text(painter, box, CENTRE, title, "text", font)
             if number:
                 painter.setPen(QPen(colour("bad"), 3, Qt.PenStyle.DashLine))
-                painter.drawLine(box.topLeft(), QPointF(box.left(), self.height() - 2 * APART))
+                painter.drawLine(box.topLeft(), QPointF(box.left(), self.height() - 2 * CARD_GAP))
 
     def _paint_legend(self, painter: QPainter) -> None:
-        letters = self.fontMetrics()
-        widths = {name: letters.horizontalAdvance(name) + 30 for name in FRAME_SIGNS}
+        metrics = self.fontMetrics()
+        widths = {name: metrics.horizontalAdvance(name) + 30 for name in FRAME_SIGNS}
         total = sum(widths.values())
         scale = min(1, self.width() / total)
 
         painter.save()
-        painter.translate(self.width() / 2, self.height() - letters.height())
+        painter.translate(self.width() / 2, self.height() - metrics.height())
         painter.scale(scale, scale)
         at = QPointF(-total / 2, 0)
-        for name, wide in widths.items():
+        for name, width in widths.items():
             paint_sign(painter, name, at + QPointF(PAD, 0))
-            box = _centred(at + QPointF(wide / 2 + 5, 0), QSizeF(wide, letters.height()))
-            _text(painter, box, CENTRE, name, "dim", self.font())
-            at += QPointF(wide, 0)
+            box = _centred(at + QPointF(width / 2 + 5, 0), QSizeF(width, metrics.height()))
+            _draw_text(painter, box, CENTRE, name, "dim", self.font())
+            at += QPointF(width, 0)
         painter.restore()
 
-    def _paint_node(self, painter: QPainter, seen: SceneNode, card: QRectF) -> None:
-        self._paint_card(painter, seen, card)
-        row = self._paint_title(painter, seen, card)
+    def _paint_node(self, painter: QPainter, scene_node: SceneNode, card: QRectF) -> None:
+        self._paint_card(painter, scene_node, card)
+        row = self._paint_title(painter, scene_node, card)
 
-        for number, text in enumerate(_lines_of(seen)):
+        for number, text in enumerate(_lines_of(scene_node)):
             row = QRectF(PAD, row.bottom() + 2, row.width(), self.fontMetrics().height())
-            shade = seen.colour if number == 0 or text == seen.warning else "dim"
-            _text(painter, row, LEFT, text, shade, self.font())
+            shade = scene_node.colour if number == 0 or text == scene_node.warning else "dim"
+            _draw_text(painter, row, LEFT, text, shade, self.font())
 
-        if seen.timer is not None:
+        if scene_node.timer is not None:
             bar = QRectF(PAD, row.bottom() + 4, row.width(), 4)
             painter.fillRect(bar, colour("line"))
-            bar.setWidth(seen.timer * row.width())
+            bar.setWidth(scene_node.timer * row.width())
             painter.fillRect(bar, colour("warn"))
 
         painter.setFont(self.font())
-        self._parts.paint(painter, seen, QPointF(card.center().x(), row.bottom() + 8))
+        self._parts.paint(painter, scene_node, QPointF(card.center().x(), row.bottom() + 8))
 
-    def _paint_card(self, painter: QPainter, seen: SceneNode, card: QRectF) -> None:
+    def _paint_card(self, painter: QPainter, scene_node: SceneNode, card: QRectF) -> None:
         """Draw the card's background and outline, and a frame around the selected card."""
-        is_gone = seen.style == GONE
-        is_plain = seen.style == FOLLOWS and not seen.warning
-        outline = colour("line" if is_plain else seen.colour)
+        is_gone = scene_node.style == GONE
+        is_plain = scene_node.style == FOLLOWS and not scene_node.warning
+        outline = colour("line" if is_plain else scene_node.colour)
         pen = QPen(outline, 1.2 if is_plain or is_gone else 2.2)
         pen.setStyle(Qt.PenStyle.DashLine if is_gone else Qt.PenStyle.SolidLine)
         painter.setPen(pen)
         painter.setBrush(colour("window" if is_gone else "panel"))
         painter.drawRoundedRect(card, PAD, PAD)
 
-        if seen.node_id == self.selected:
+        if scene_node.node_id == self.selected:
             painter.setPen(QPen(colour("dim"), 1, Qt.PenStyle.DotLine))
             painter.setBrush(Qt.BrushStyle.NoBrush)
             painter.drawRoundedRect(card.adjusted(-4, -4, 4, 4), PAD + 4, PAD + 4)
 
-    def _paint_title(self, painter: QPainter, seen: SceneNode, card: QRectF) -> QRectF:
+    def _paint_title(self, painter: QPainter, scene_node: SceneNode, card: QRectF) -> QRectF:
         """Draw the row with the sign, the title and the power switch, and return its box."""
-        is_gone = seen.style == GONE
+        is_gone = scene_node.style == GONE
         bold = self._font(1.15, bold=True)
         row = QRectF(PAD, PAD, card.width() - 2 * PAD, QFontMetricsF(bold).height())
         indent = QFontMetricsF(bold).horizontalAdvance("♛ ")
-        _text(painter, row, LEFT, seen.sign, seen.colour, bold)
+        _draw_text(painter, row, LEFT, scene_node.sign, scene_node.colour, bold)
         title = row.adjusted(indent, 0, 0, 0)
-        _text(painter, title, LEFT, seen.title, "dim" if is_gone else "text", bold)
-        if seen.is_on is not None:
+        _draw_text(painter, title, LEFT, scene_node.title, "dim" if is_gone else "text", bold)
+        if scene_node.is_on is not None:
             middle = QPointF(row.right() - SWITCH.width() / 2, row.center().y())
-            self._paint_switch(painter, seen, _centred(middle, SWITCH))
+            self._paint_switch(painter, scene_node, _centred(middle, SWITCH))
         return row
 
-    def _paint_switch(self, painter: QPainter, seen: SceneNode, box: QRectF) -> None:
-        self.switches[seen.node_id] = painter.transform().mapRect(box.adjusted(-4, -4, 4, 4))
+    def _paint_switch(self, painter: QPainter, scene_node: SceneNode, box: QRectF) -> None:
+        self.switches[scene_node.node_id] = painter.transform().mapRect(box.adjusted(-4, -4, 4, 4))
         radius = box.height() / 2
-        side = QPointF(1 if seen.is_on else -1, 0)
+        side = QPointF(1 if scene_node.is_on else -1, 0)
         painter.setPen(Qt.PenStyle.NoPen)
-        painter.setBrush(colour("good" if seen.is_on else "dim"))
+        painter.setBrush(colour("good" if scene_node.is_on else "dim"))
         painter.drawRoundedRect(box, radius, radius)
 
         painter.setBrush(colour("panel"))
         knob = box.center() + side * (box.width() / 2 - radius)
         painter.drawEllipse(knob, radius - 2, radius - 2)
 
-        word = "on" if seen.is_on else "off"
+        word = "on" if scene_node.is_on else "off"
         font = self._font(1)
         font.setPixelSize(10)
-        _text(painter, box.translated(side * -7), CENTRE, word, "panel", font)
+        _draw_text(painter, box.translated(side * -7), CENTRE, word, "panel", font)
 
     # Mouse.
 
@@ -461,9 +474,20 @@ class TopologyView(QWidget):
         return "client" if node >= FIRST_CLIENT_ID else self._model.label(node)
 
 
-def _lines_of(seen: SceneNode) -> list[str]:
+def _zoom_that_separates(distance: float, ring_px: float, card_px: float) -> float:
+    """Return the largest zoom that leaves a gap between two cards on one axis.
+
+    Their places differ by `distance`, from 0 to 1. The result is the zoom at which these are equal:
+
+        the space between their centres:  distance * (ring_px - zoom * card_px)
+        the space that they need:         zoom * (card_px + CARD_GAP)
+    """
+    return distance * ring_px / (card_px * (1 + distance) + CARD_GAP)
+
+
+def _lines_of(scene_node: SceneNode) -> list[str]:
     """Return the lines of text on a node's card, including its warning."""
-    return [*seen.lines, seen.warning] if seen.warning else seen.lines
+    return [*scene_node.lines, scene_node.warning] if scene_node.warning else scene_node.lines
 
 
 def _widest(texts: list[str], font: QFont) -> float:
@@ -474,7 +498,7 @@ def _centred(middle: QPointF, size: QSizeF) -> QRectF:
     return QRectF(middle - QPointF(size.width(), size.height()) / 2, size)
 
 
-def _text(
+def _draw_text(
     painter: QPainter, box: QRectF, align: Qt.AlignmentFlag, text: str, shade: str, font: QFont
 ) -> None:
     painter.setFont(font)

@@ -114,7 +114,7 @@ class Window(QMainWindow):
         assert history is not None, "give either a link or a replay"
         self.history: History = history
         self.player = Player(history, live=link is not None)
-        self._is_read = replay is None  # whether the recording is fully loaded
+        self._is_loaded = replay is None  # whether the recording is fully loaded
         self._drop = None
         if self._feed is not None and load is not None:
             self._drop = AppDrop(self._feed.link, load, self._feed.note)
@@ -130,7 +130,7 @@ class Window(QMainWindow):
 
         self._show_texts()
         self._timer = QTimer(self)
-        self._timer.timeout.connect(self._frame)
+        self._timer.timeout.connect(self._tick)
         self._timer.start(FRAME_MS)
 
     @property
@@ -150,12 +150,12 @@ class Window(QMainWindow):
         show_error = self.messages.show_error
         simulated = feed.simulated if feed else None
 
-        self.lesson = LessonBanner(lesson, player, self._teach) if lesson else None
+        self.lesson = LessonBanner(lesson, player, self._open_lesson) if lesson else None
         shows = self.lesson.lesson.shows if self.lesson else ()
         self.topology = TopologyView(self.model, shows)
         self.demo = DemoBanner(feed.simulated) if feed and offers_examples else None
         self.faults = FaultBanner(self.link, player, self.topology, simulated, show_error)
-        self.invariants = InvariantBanner(player, self._explain)
+        self.invariants = InvariantBanner(player, self._show_invariants)
         self.error_banner = Banner("error")
 
         self.commands = Actions(self)  # Qt already uses the name `actions`.
@@ -181,11 +181,11 @@ class Window(QMainWindow):
             Row("theme", VIEW, "&Light or dark", "Ctrl+T", appearance.toggle_theme),
             Row("bigger", VIEW, "&Bigger text", "Ctrl++; Ctrl+=", appearance.bigger),
             Row("smaller", VIEW, "&Smaller text", "Ctrl+-", appearance.smaller),
-            Row("whole", VIEW, "&Full screen", "F11", self._use_whole_screen, is_switch=True),
+            Row("whole", VIEW, "&Full screen", "F11", self._set_full_screen, is_switch=True),
             Row("details", VIEW, "&Details", "D", self._show_details, is_switch=True),
             Row("motion", VIEW, "&Animation", "", self._animate, is_switch=True),
             Row("layout", VIEW, "&Reset layout", "", lambda: self.docks.reset()),
-            Row("invariants", HELP, "Safety &invariants", "F3", self._explain),
+            Row("invariants", HELP, "Safety &invariants", "F3", self._show_invariants),
             Row("help", HELP, "&Keys", "F1; ?", self._help),
         ]
 
@@ -199,7 +199,7 @@ class Window(QMainWindow):
         lessons = LESSONS if self._run_scenario else {}
         for number, (name, title) in enumerate(lessons.items(), 1):
             action = not_null(self.lessons.addAction(f"&{number}  {title}"))
-            action.triggered.connect(lambda _, name=name: self._teach(name))
+            action.triggered.connect(lambda _, name=name: self._open_lesson(name))
         choices = [self.lessons, self.demo.menu] if self.demo else [self.lessons]
         self.header = Header(choices, self.commands.by_name["details"])
 
@@ -221,7 +221,7 @@ class Window(QMainWindow):
 
     # Periodic work.
 
-    def _frame(self) -> None:
+    def _tick(self) -> None:
         """Process new input and redraw the view. The timer calls this every FRAME_MS."""
         now_ms = self.now_ms()
         if self._feed is not None:
@@ -229,8 +229,8 @@ class Window(QMainWindow):
             if self._drop is not None:
                 self._drop.tick(now_ms)
             self.faults.tick(now_ms)
-        elif not self._is_read:
-            self._is_read = self.history.read(READ_S)
+        elif not self._is_loaded:
+            self._is_loaded = self.history.read(READ_S)
 
         self.player.advance(now_ms)
         state = self.link.client.subscription.state if self.link and self.player.live else None
@@ -271,7 +271,7 @@ class Window(QMainWindow):
 
     # User actions.
 
-    def _use_whole_screen(self, on: bool) -> None:
+    def _set_full_screen(self, on: bool) -> None:
         if on:
             self.showFullScreen()
         else:
@@ -298,7 +298,7 @@ class Window(QMainWindow):
         """Let the user choose a recording, and show it in another window."""
         try:
             if path := ask_to_open(self):
-                self._show_other(os.path.basename(path), replay=Replay(Recording(path)))
+                self._open_window(os.path.basename(path), replay=Replay(Recording(path)))
         except RecordingError as error:
             self.messages.show_error(str(error))
 
@@ -308,18 +308,18 @@ class Window(QMainWindow):
         except RecordingError as error:
             self.messages.show_error(str(error))
 
-    def _explain(self) -> None:
+    def _show_invariants(self) -> None:
         self.messages.show("Safety invariants", self.invariants.table())
 
     def _help(self) -> None:
         self.messages.show("Keys", help_text(self.commands.rows, self.docks.docks))
 
-    def _teach(self, name: str) -> None:
+    def _open_lesson(self, name: str) -> None:
         """Show the lesson in another window."""
         assert self._run_scenario is not None
-        self._show_other(name, replay=self._run_scenario(name), lesson=name)
+        self._open_window(name, replay=self._run_scenario(name), lesson=name)
 
-    def _show_other(self, title: str, **options: Any) -> None:
+    def _open_window(self, title: str, **options: Any) -> None:
         """Open another window. `options` are those of Window."""
         options |= {"preferences": self.preferences, "run_scenario": self._run_scenario}
         window = Window(None, title, **options)

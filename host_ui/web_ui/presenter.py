@@ -64,19 +64,19 @@ class Presenter:
         self._commands: list[Command] = []  # commands whose result has not been reported yet
         self._notices: list[tuple[str, str]] = []  # (kind, text) to show to the user
         self._executed = 0  # number of commands from the page
-        self._printed = 0  # number of lines of output already sent
+        self._sent_lines = 0  # number of lines of output already sent
         self._clears = live.output.clears
         self._lesson: Lesson | None = None
-        self._watch(Player(live, live=True))
+        self._use_player(Player(live, live=True))
 
-    def _watch(self, player: Player) -> None:
+    def _use_player(self, player: Player) -> None:
         """Show the history of `player` from now on, and forget what the page has been sent."""
         self._player = player
         self._builder = LessonSceneBuilder(self._lesson.shows) if self._lesson else SceneBuilder()
         self._journeys = Journeys()
         self._model = None  # the Model of the last view state
-        self._events = 0  # the number of that Model's events already sent
-        self._marks = 0  # the number of that Model's marks already sent
+        self._sent_events = 0  # the number of that Model's events already sent
+        self._sent_marks = 0  # the number of that Model's marks already sent
 
     # View states.
 
@@ -105,7 +105,7 @@ class Presenter:
             "title": "No node is reachable" if diagnosis and not scene.nodes else scene.headline,
             "summary": scene.summary,
             "error": diagnosis or warning,
-            "nodes": [self._node(seen, model, now_ms) for seen in scene.nodes.values()],
+            "nodes": [self._node_state(card, model, now_ms) for card in scene.nodes.values()],
             "groups": scene.groups,
             "titles": scene.titles,
             "links": scene.links,
@@ -121,31 +121,31 @@ class Presenter:
             "signs": FRAME_SIGNS,
             "subtitles": SUBTITLES,
             **output,
-            "time": self._time(),
-            "lesson": self._asked(self._lesson) if self._lesson else None,
-            "notices": self._news(),
+            "time": self._time_state(),
+            "lesson": self._lesson_state(self._lesson) if self._lesson else None,
+            "notices": self._take_notices(),
             # If the page has sent more commands than this, it still waits for a result.
             "finished": self._executed - len(self._commands),
         }
 
     def _switch_to(self, model: Model) -> bool:
         """Start over, and return True, if `model` does not continue the last view state."""
-        if model is self._model and model.event_count >= self._events:
+        if model is self._model and model.event_count >= self._sent_events:
             return False
         self._model = model
-        self._events = 0
-        self._marks = model.mark_count
+        self._sent_events = 0
+        self._sent_marks = model.mark_count
         self._journeys = Journeys()
         return True
 
     def _take_events(self, model: Model) -> list[Event]:
-        events = model.events_after(self._events)
-        self._events = model.event_count
+        events = model.events_after(self._sent_events)
+        self._sent_events = model.event_count
         return events[-EVENTS_MAX:]
 
     def _take_marks(self, model: Model) -> list[Mark]:
-        marks = model.marks_after(self._marks)
-        self._marks = model.mark_count
+        marks = model.marks_after(self._sent_marks)
+        self._sent_marks = model.mark_count
         if self._lesson:
             return []  # A lesson's frames come from `_in_flight` instead.
         return list(routed(marks, model))[-MARKS_MAX:]
@@ -155,11 +155,11 @@ class Presenter:
         output = self._live.output
         output.follow(self._link)
         fields = {
-            "printed": output.after(self._printed),
+            "printed": output.after(self._sent_lines),
             "has_printed": output.has_printed,
             "is_output_new": self._clears != output.clears,
         }
-        self._printed = output.count
+        self._sent_lines = output.count
         self._clears = output.clears
         return fields
 
@@ -167,15 +167,15 @@ class Presenter:
         """Return [sign, sender, addressee, caption, the result of `Journeys.schedule`]."""
         return [sign_of(mark), mark.src, mark.dst, word_of(mark), self._journeys.schedule(mark)]
 
-    def _node(self, seen: SceneNode, model: Model, now_ms: int) -> dict:
-        node = model.nodes[seen.node_id]
+    def _node_state(self, card: SceneNode, model: Model, now_ms: int) -> dict:
+        node = model.nodes[card.node_id]
         offers = {}
-        if self._player.live and self._simulated and seen.style != GONE:
-            offers = self._actions.offers(seen.node_id, False, now_ms)
+        if self._player.live and self._simulated and card.style != GONE:
+            offers = self._actions.offers(card.node_id, is_gone=False, now_ms=now_ms)
         term = "" if node.term is None else f"term {node.term}"
-        return seen._asdict() | {
-            "parts": [_part(part) for part in seen.parts],
-            "facts": [term, _memory(node), node.app_error],
+        return card._asdict() | {
+            "parts": [_part_state(part) for part in card.parts],
+            "facts": [term, _memory_text(node), node.app_error],
             "offers": [offer for name, offer in offers.items() if name != "power"],
         }
 
@@ -203,7 +203,7 @@ class Presenter:
         sign, colour = EVENT_SIGNS[event.kind]
         return [offset_ms, unix_ms, sign, colour, event_text(model, event), event.is_detail]
 
-    def _time(self) -> dict:
+    def _time_state(self) -> dict:
         player = self._player
         return {
             "at_ms": player.at_ms - player.history.first_ms,
@@ -214,7 +214,7 @@ class Presenter:
             "speed_text": player.speed_text,
         }
 
-    def _asked(self, lesson: Lesson) -> dict:
+    def _lesson_state(self, lesson: Lesson) -> dict:
         """Return the part of the view state that describes `lesson`."""
         verdict, text = lesson.text
         return {
@@ -244,7 +244,7 @@ class Presenter:
             for mark in routed(recent, model)
         ]
 
-    def _news(self) -> list[tuple[str, str]]:
+    def _take_notices(self) -> list[tuple[str, str]]:
         """Return and clear the pending notices, including the results of finished commands."""
         finished = [command for command in self._commands if command.finished]
         for command in finished:
@@ -322,14 +322,14 @@ class Presenter:
     def do_live(self) -> None:
         """Leave any lesson and return to the live view."""
         self._lesson = None
-        self._watch(Player(self._live, live=True))
+        self._use_player(Player(self._live, live=True))
 
     def do_lesson(self, name: str) -> None:
         if self._run_scenario is None or name not in LESSONS:
             raise ValueError(f"there is no lesson “{name}” here")
         player = Player(self._run_scenario(name), live=False)
         self._lesson = Lesson(name, player)
-        self._watch(player)
+        self._use_player(player)
 
     def do_guess(self, word: str) -> None:
         if self._lesson:
@@ -362,12 +362,12 @@ def _is_valid(arg: Any, kind: type) -> bool:
     return type(arg) in allowed and abs(arg) < NUMBER_MAX
 
 
-def _memory(node: NodeState) -> str:
+def _memory_text(node: NodeState) -> str:
     if node.free_kb is None:
         return ""
     text = f"{node.free_kb} KB free for the app, lowest {node.lowest_free_kb} KB"
     return f"⚠ {text}" if node.is_low_on_memory else text
 
 
-def _part(part: dict) -> dict:
+def _part_state(part: dict) -> dict:
     return part | {"caption": caption_of(part), "label": label_of(part), "range": range_of(part)}

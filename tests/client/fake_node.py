@@ -58,7 +58,14 @@ class FakeNode:
 def welcome(client, ticks_ms=1):
     """Return the collector's response to the client's last datagram."""
     subscription = client.subscription
-    fields = subscription.name, subscription._number, ticks_ms, 1, 0, bytes(protocol.NONCE_SIZE)
+    fields = (
+        subscription.name,
+        subscription._sent_number,
+        ticks_ms,
+        1,
+        0,
+        bytes(protocol.NONCE_SIZE),
+    )
     return protocol.welcome(subscription._authenticator, *fields)
 
 

@@ -144,7 +144,7 @@ def test_a_command_that_no_node_accepted_is_certainly_rejected(client):
     """A write times out before it has a session, and an admin request before the handshake."""
     command = client.set(3, 0, 1, 0)
     admin_request = client.admin_request(4, ADMIN_TRANSFER, 5, 0)
-    client._introduced(3, 1, 10)
+    client._on_handshake(3, 1, 10)
     after_handshake = client.admin_request(3, ADMIN_TRANSFER, 4, 10)
     client.tick(5010)
 
@@ -265,9 +265,9 @@ def test_if_a_restarted_node_rejects_a_command_the_result_is_indeterminate(clien
     """Found by the simulator: the node had appended the command before it lost power."""
     command = client.set(3, 0, 1, 0)
     (opening,) = sent(client)
-    client._introduced(3, 1, 5)
+    client._on_handshake(3, 1, 5)
     client.datagram(result(node, client, opening, COMMITTED, 6, 1), 10)
-    client._introduced(3, 2, 20)
+    client._on_handshake(3, 2, 20)
     client.datagram(result(node, client, command, BUSY), 30)
     assert command.state == requests.STATE_INDETERMINATE
 

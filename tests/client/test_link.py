@@ -72,7 +72,7 @@ def test_queued_frames_are_not_backdated_before_the_last_poll():
         ((None, 50, 60), (4990, 5000, 5000)),
     ):
         frames = [ReceivedFrame(5000, b"", None, ticks_ms=ticks) for ticks in collector_ticks]
-        link_module._date_back(frames, last_poll_ms)
+        link_module._backdate(frames, last_poll_ms)
         assert tuple(frame.at_ms for frame in frames) == expected_ms
 
 

@@ -173,7 +173,7 @@ def test_keys_press_a_button_and_switch_a_node_off_and_on(tmp_path, simulated_ti
             await until(pilot, lambda: any("node 2 has restarted" in row for row in lines(app)))
 
             await pilot.press("slash", "k", "1")
-            assert app._line.value == "k1"
+            assert app._filter_input.value == "k1"
             assert len(demo.world.alive()) == 3
 
     # Without this patch, Textual waits after each key press until the CPU is idle.
@@ -215,18 +215,18 @@ async def test_silent_node_is_shown_and_filter_and_pause_work(pilot, app, cluste
     await until(pilot, lambda: any("✕ 4" in row and "silent" in row for row in lines(app)))
 
     await pilot.press("slash")
-    app._line.value = "node:4"
+    app._filter_input.value = "node:4"
     await pilot.press("enter")
     shown = [row for row in lines(app)[8:-1] if "node" in row]
     assert shown
     assert all("node 4" in row for row in shown)
 
     await pilot.press("slash")
-    app._line.value = "x:4"
+    app._filter_input.value = "x:4"
     await pilot.press("enter")
-    assert app._line.display, "a wrong filter can be corrected"
+    assert app._filter_input.display, "a wrong filter can be corrected"
 
-    app._line.value = ""
+    app._filter_input.value = ""
     await pilot.press("enter", "space")
     cluster.revive(4)
     await until(pilot, lambda: "paused" in lines(app)[0])

@@ -137,7 +137,7 @@ def test_a_recording_is_opened_from_the_menu(recorded, qtbot, tmp_path, monkeypa
     replay_window = recorded.others[-1]
     assert replay_window.isVisible()
     assert replay_window.windowTitle() == "one.raftlog"
-    qtbot.waitUntil(lambda: replay_window._is_read)
+    qtbot.waitUntil(lambda: replay_window._is_loaded)
 
     replay_window.commands.by_name["live"].trigger()
     qtbot.waitUntil(lambda: column(replay_window, 0).get("2") == "34")

@@ -151,13 +151,13 @@ def _port_of(adapter: ListPortInfo) -> Port:
     return Port(adapter.device, location, serial_number)
 
 
-def _device(name: str) -> str:
+def _canonical_name(name: str) -> str:
     """Return the canonical name of a port. On Windows, `realpath` would open the port."""
     return name.upper() if sys.platform == "win32" else os.path.realpath(name)
 
 
 def _adapter_at(name: str) -> ListPortInfo | None:
-    names = name, _device(name)
+    names = name, _canonical_name(name)
     return next((adapter for adapter in _adapters() if adapter.device in names), None)
 
 
@@ -169,11 +169,11 @@ def _adapters() -> list[ListPortInfo]:
         return []
 
     # If an adapter has two ports, keep only the port from its maker's driver.
-    doubled = {port.location for port in present if port.device.startswith(_MAKERS_PORTS)}
+    doubled_locations = {port.location for port in present if port.device.startswith(_MAKERS_PORTS)}
     return [
         port
         for port in present
-        if port.device.startswith(_MAKERS_PORTS) or port.location not in doubled
+        if port.device.startswith(_MAKERS_PORTS) or port.location not in doubled_locations
     ]
 
 
@@ -190,8 +190,8 @@ def identity_of(name: str) -> str:
 def locate(identities: Collection[str]) -> dict[str, str]:
     """Return {port name: identity} of those `identities` that are plugged in."""
     present = {adapter.device: _identity(adapter) for adapter in _adapters()}
-    found = {name: identity for name, identity in present.items() if identity in identities}
-    return found | {path: path for path in identities if os.path.exists(path)}
+    usb_ports = {name: identity for name, identity in present.items() if identity in identities}
+    return usb_ports | {path: path for path in identities if os.path.exists(path)}
 
 
 def _identity(adapter: ListPortInfo) -> str:
@@ -204,12 +204,12 @@ def _identity(adapter: ListPortInfo) -> str:
 
 def try_claim(name: str) -> BinaryIO | None:
     """Claim the port `name` until the returned file is closed. Return None if it is claimed."""
-    return try_lock(shared_file(_device(name), "claimed"))
+    return try_lock(shared_file(_canonical_name(name), "claimed"))
 
 
 def _try_want(name: str) -> BinaryIO | None:
     """Take the lock that signals a wait for the port `name`. Return None if it is taken."""
-    return try_lock(shared_file(_device(name), "wanted"))
+    return try_lock(shared_file(_canonical_name(name), "wanted"))
 
 
 def is_wanted(name: str) -> bool:

@@ -65,10 +65,10 @@ class UsbRadio:
         self.rssi = 0
         self.ticks_ms = 0
         # Each cable's ExitStack closes the cable and releases the claim on its port.
-        self._open: dict[Cable, contextlib.ExitStack] = {}
+        self._open_cables: dict[Cable, contextlib.ExitStack] = {}
         self._failures: dict[str, _Failure] = {}  # {port name: its last failure}
         self._rank = Rank.SILENT  # the rank of `cable`
-        self._present: list[str] = []  # the cluster's ports at the last search
+        self._present_ports: list[str] = []  # the cluster's ports at the last search
         self._unrecorded: list[str] = []  # the other ports that look like boards
         self._search_ms = 0
         self._claims_ms = 0
@@ -93,22 +93,22 @@ class UsbRadio:
 
     def close(self) -> None:
         """Close all ports."""
-        while self._open:
-            _, stack = self._open.popitem()
+        while self._open_cables:
+            _, stack = self._open_cables.popitem()
             stack.close()
         self.cable = None
 
     def step(self, now_ms: int) -> None:
         """Exchange data with the open ports, and choose among them. Call it every few ms."""
         self.ticks_ms = now_ms & _TICKS_MAX
-        for cable in list(self._open):
+        for cable in list(self._open_cables):
             cable.exchange()
             if refusal := cable.refusal(self.cluster):
                 self._close(cable, _Failure(now_ms, refusal, was_open=not cable.is_broken))
 
         if now_ms >= self._claims_ms:
             self._claims_ms = now_ms + _CLAIMS_MS
-            wanted = [cable for cable in self._open if ports.is_wanted(cable.port)]
+            wanted = [cable for cable in self._open_cables if ports.is_wanted(cable.port)]
             for cable in wanted:
                 self._close(cable, _Failure(now_ms, ports.in_use(cable.port), was_open=False))
 
@@ -117,29 +117,30 @@ class UsbRadio:
             self.channel = self.node.channel
             self._close_the_others(now_ms)
 
-        if now_ms >= self._search_ms and not self._is_content(now_ms):
+        if now_ms >= self._search_ms and not self._is_search_paused(now_ms):
             self._search_ms = now_ms + (_BETTER_SEARCH_MS if self.cable else _SEARCH_MS)
             self._open_next(now_ms)
 
-    def _is_content(self, now_ms: int) -> bool:
+    def _is_search_paused(self, now_ms: int) -> bool:
         """Return True if no further port is to be opened at present."""
         if self._rank == Rank.FOLLOWER:
             return True
         # If opening a port has restarted one board, it would probably restart the others too.
         return any(
-            cable.line.was_reset and now_ms - cable.line.heard_ms < _BOOT_MS for cable in self._open
+            cable.line.was_reset and now_ms - cable.line.heard_ms < _BOOT_MS
+            for cable in self._open_cables
         )
 
     def problem(self) -> str:
         """Return what was found on USB and what to do, while no node is in use."""
         texts = {port: failure.text for port, failure in self._failures.items()}
-        texts |= {cable.port: cable.silence() for cable in self._open if cable.silence()}
-        found = [texts[port] for port in self._present if texts.get(port)]
-        if not self._present:
-            found.append("plug a node into the socket at which it was flashed")
+        texts |= {cable.port: cable.silence() for cable in self._open_cables if cable.silence()}
+        problems = [texts[port] for port in self._present_ports if texts.get(port)]
+        if not self._present_ports:
+            problems.append("plug a node into the socket at which it was flashed")
         for port in self._unrecorded:
-            found.append(f"if {port} is a node, run 'raftnow use-port {port}' once")
-        return "; ".join(found)
+            problems.append(f"if {port} is a node, run 'raftnow use-port {port}' once")
+        return "; ".join(problems)
 
     def _rank_of(self, cable: Cable) -> Rank:
         node = cable.node_of(self.cluster)
@@ -154,7 +155,7 @@ class UsbRadio:
     def _choose(self, now_ms: int) -> None:
         """Use the best of the open cables. Among equals, keep the present one."""
         best = min(
-            self._open,
+            self._open_cables,
             key=lambda cable: (self._rank_of(cable), cable is not self.cable),
             default=None,
         )
@@ -169,36 +170,42 @@ class UsbRadio:
             self._search_ms = now_ms + (_BETTER_SEARCH_MS if best else 0)
             # A node that was passed over may now be better than the node in use, so it may be tried
             # again.
-            self._failures = {port: why for port, why in self._failures.items() if why.text}
+            self._forget_unneeded_ports()
         self.cable = best
         self._rank = rank
 
+    def _forget_unneeded_ports(self) -> None:
+        """Allow the ports that were closed without an error to be opened again at once."""
+        self._failures = {port: failure for port, failure in self._failures.items() if failure.text}
+
     def _close_the_others(self, now_ms: int) -> None:
         """Close the cables at which no better node can be expected."""
-        others = [cable for cable in self._open if cable is not self.cable]
+        others = [cable for cable in self._open_cables if cable is not self.cable]
         for cable in others:
             if cable.line.node or self._rank == Rank.FOLLOWER:
                 self._close(cable, _Failure(now_ms, "", was_open=True))
             elif now_ms - cable.line.heard_ms >= _BETTER_SILENT_MS:
                 self._close(cable, _Failure(now_ms, cable.silence(), was_open=True))
 
-    def _close(self, cable: Cable, why: _Failure) -> None:
-        self._open.pop(cable).close()
-        self._failures[cable.port] = why._replace(was_reset=cable.line.was_reset)
+    def _close(self, cable: Cable, failure: _Failure) -> None:
+        self._open_cables.pop(cable).close()
+        self._failures[cable.port] = failure._replace(was_reset=cable.line.was_reset)
 
     def _open_next(self, now_ms: int) -> None:
         """Open one more of the cluster's ports, if there is one to try."""
         boards = [board for board in self.cluster.boards if board.usb]
         present = ports.locate([board.usb for board in boards])
-        self._failures = {port: why for port, why in self._failures.items() if port in present}
+        self._failures = {
+            port: failure for port, failure in self._failures.items() if port in present
+        }
 
         # The ports of nodes that never sleep are tried first.
         awake = {board.usb for board in boards if board.vote}
-        self._present = sorted(present, key=lambda port: present[port] not in awake)
+        self._present_ports = sorted(present, key=lambda port: present[port] not in awake)
         if self.cable is None:
             self._unrecorded = [port.name for port in ports.find() if port.name not in present]
 
-        for port in self._present:
+        for port in self._present_ports:
             # If the node in use has a leader, there is no gain in trying a node that may sleep.
             is_needless = present[port] not in awake and self._rank <= Rank.SLEEPER
             if is_needless or not self._may_open(port, now_ms):
@@ -211,13 +218,14 @@ class UsbRadio:
 
     def _may_open(self, port: str, now_ms: int) -> bool:
         """Return True if `port` is closed, and its last failure allows another attempt now."""
-        if any(cable.port == port for cable in self._open):
+        if any(cable.port == port for cable in self._open_cables):
             return False
         failure = self._failures.get(port)
         if failure is None or not failure.was_open:
             return True
         if failure.was_reset and failure.text:
-            return False  # The port stays closed until the board is plugged in again.
+            # Each attempt would restart the board in vain, so wait until it is plugged in again.
+            return False
         retry_ms = _BETTER_RETRY_MS if self.cable else _RETRY_MS
         return now_ms - failure.at_ms >= retry_ms
 
@@ -228,4 +236,4 @@ class UsbRadio:
         with contextlib.ExitStack() as stack:
             stack.enter_context(claim)
             cable = stack.enter_context(contextlib.closing(Cable(port)))
-            self._open[cable] = stack.pop_all()
+            self._open_cables[cable] = stack.pop_all()

@@ -81,7 +81,7 @@ class SimulatedClient:
         self._commands = Commands(
             self._codec, self._send, self._new_request, lambda *_: self._random_node()
         )
-        self._handshake = Handshake(self._codec, self._send, self._commands.introduced)
+        self._handshake = Handshake(self._codec, self._send, self._commands.on_handshake)
 
     @property
     def _now_ms(self) -> int:
@@ -144,7 +144,7 @@ class SimulatedClient:
         if self._handshake.drop_reason(message, self._now_ms) is None and message.type == RESULT:
             addressee = message.dst_incarnation, message.dst_epoch
             if addressee == (self._codec.incarnation, self._codec.epoch):
-                self._commands.result(message, self._now_ms)
+                self._commands.on_result(message, self._now_ms)
                 self._take_finished()
 
     def _take_finished(self) -> None:
