@@ -145,6 +145,7 @@ class OfficialInterpreter:
         sizes: dict[int, int] = {}
 
         def allocate(size: int) -> int:
+            """Implement malloc: return the address of the first area that is not in use."""
             address = next(at for at in itertools.count(_AREAS, _BLOCK) if at not in sizes)
             self._map(address, size)
             sizes[address] = size
@@ -168,13 +169,15 @@ class OfficialInterpreter:
         callers = []
 
         def on_begin(cpu: Uc, *_: object) -> None:
+            """Make the garbage collector return to _COLLECTED instead of to its caller."""
             callers.append(cpu.reg_read(riscv.UC_RISCV_REG_RA))
             cpu.reg_write(riscv.UC_RISCV_REG_RA, _COLLECTED)
 
         def on_end(cpu: Uc, *_: object) -> None:
+            """Restore the garbage collector's return address, and report the free memory."""
             cpu.reg_write(riscv.UC_RISCV_REG_RA, callers.pop())
-            sizes = [_HEAP_BLOCK * len(free) for free in self._heap_map().split("#")]
-            on_collection(sum(sizes), max(sizes))
+            gap_sizes = [_HEAP_BLOCK * len(gap) for gap in self._heap_map().split("#")]
+            on_collection(sum(gap_sizes), max(gap_sizes))
 
         self.put(_COLLECTED, _RET)
         for address, hook in ((functions.COLLECT, on_begin), (_COLLECTED, on_end)):
@@ -186,6 +189,7 @@ class OfficialInterpreter:
         calls = []
 
         def on_begin(cpu: Uc, *_: object) -> None:
+            """Report the data, and make the write return to _WRITTEN instead of to its caller."""
             size = cpu.reg_read(riscv.UC_RISCV_REG_A1)
             on_write(self.get(cpu.reg_read(riscv.UC_RISCV_REG_A0), size))
             calls.append((cpu.reg_read(riscv.UC_RISCV_REG_RA), size))
@@ -205,6 +209,7 @@ class OfficialInterpreter:
         """Call `on_allocation(bytes)` for every allocation on the heap."""
 
         def on_write(cpu: Uc, access: int, address: int, size: int, blocks: int, _: object) -> None:
+            """Report by how much this write raises MicroPython's count of allocated blocks."""
             added = blocks - int.from_bytes(cpu.mem_read(address, size), "little")
             # A garbage collection resets the count, which is no allocation.
             if added > 0:
@@ -237,8 +242,10 @@ class OfficialInterpreter:
         return bytes(self._cpu.mem_read(at, size))
 
     def put(self, at: int, data: bytes | bytearray) -> None:
-        """Write to memory. The image does not use the addresses from 0x20000000 to 0x3BFFFFFF,
-        which scripts read with `uctypes.bytearray_at`.
+        """Write `data` to memory at the address `at`.
+
+        To pass data to a script, choose an address from 0x20000000 to 0x3BFFFFFF, which the image
+        does not use. The script reads the data with `uctypes.bytearray_at`.
         """
         self._map(at, len(data))
         self._cpu.mem_write(at, bytes(data))
@@ -267,22 +274,29 @@ class OfficialInterpreter:
 
         returned = threading.Event()
         threading.Thread(target=_stop_after, args=(limit_s, cpu, returned)).start()
-        why = f"it took more than {limit_s:g} s of CPU time"
+        # The reason is reported only if the emulator stops before the function has returned.
+        stop_reason = f"it took more than {limit_s:g} s of CPU time"
         try:
             cpu.emu_start(function, _RETURN)
         except UcError:
-            why = "it needs something that only a chip has"
+            stop_reason = "it needs something that only a chip has"
         finally:
             returned.set()
 
-        at = cpu.reg_read(riscv.UC_RISCV_REG_PC)
-        if at != _RETURN:
-            raise ProgramError(f"{self.output()}MicroPython stopped at 0x{at:08x}: {why}")
+        stopped_at = cpu.reg_read(riscv.UC_RISCV_REG_PC)
+        if stopped_at != _RETURN:
+            raise ProgramError(
+                f"{self.output()}MicroPython stopped at 0x{stopped_at:08x}: {stop_reason}"
+            )
         return cpu.reg_read(riscv.UC_RISCV_REG_A0)
 
     def _map(self, address: int, size: int) -> None:
-        """Map memory at this address."""
-        blocks = set(range(address // _BLOCK, (address + size - 1) // _BLOCK + 1))
+        """Make sure that `size` bytes of memory exist at `address`. Memory is added in whole
+        blocks.
+        """
+        first_block = address // _BLOCK
+        last_block = (address + size - 1) // _BLOCK
+        blocks = set(range(first_block, last_block + 1))
         for block in blocks - self._blocks:
             self._cpu.mem_map(block * _BLOCK, _BLOCK)
         self._blocks |= blocks
@@ -290,10 +304,10 @@ class OfficialInterpreter:
     def _replace_chip_functions(self) -> None:
         """Replace the functions that need the chip."""
         for number, (at, code) in enumerate(LIBRARY.items(), 1):
-            # An entry of the ROM's jump table has space only for a jump, so the code lies
-            # elsewhere.
+            # An entry of the ROM's jump table has space only for a jump. The code of the first
+            # function therefore lies 4 KB after its entry, that of the second 8 KB, and so on.
             distance = number << 12
-            self.put(at, _jump(distance))
+            self.put(at, _encode_jump(distance))
             self.put(at + distance, bytes.fromhex(code))
         for at, (signature, function) in ARITHMETIC.items():
             self._replace(at, signature, function)
@@ -305,7 +319,8 @@ class OfficialInterpreter:
         self._replace(functions.RANDOM, ">I", lambda: randomness.getrandbits(32))
         at = functions.PRINT
         self._cpu.hook_add(unicorn.UC_HOOK_CODE, self._on_print, begin=at, end=at)
-        self.put(functions.WRITE, _jump(functions.DUPLICATE - functions.WRITE))
+        # Output skips the UART, and goes straight to the function behind `os.dupterm`.
+        self.put(functions.WRITE, _encode_jump(functions.DUPLICATE - functions.WRITE))
         self._replace(functions.CLOCK, ">Q", self._now_us)
         self._replace(functions.SLEEP, "I>I", self._sleep)
         self._replace(functions.WAIT, "8xI>I", self._wait)
@@ -323,11 +338,12 @@ class OfficialInterpreter:
         `signature` gives the types as struct format characters. For example, "II>Q" stands for two
         32-bit arguments and a 64-bit result.
         """
-        arguments, result_type = signature.split(">")
-        arguments = struct.Struct("<" + arguments)
+        argument_types, result_type = signature.split(">")
+        arguments = struct.Struct("<" + argument_types)
         registers = range(riscv.UC_RISCV_REG_A0, riscv.UC_RISCV_REG_A0 + arguments.size // 4)
 
         def on_call(cpu: Uc, *_: object) -> None:
+            """Call `function` with the arguments in the registers, and put its result there."""
             words = struct.pack(f"<{len(registers)}I", *map(cpu.reg_read, registers))
             result = function(*arguments.unpack(words))
             result_words = struct.iter_unpack("<I", bytes(TYPES[result_type](result)))
@@ -338,12 +354,16 @@ class OfficialInterpreter:
         self._cpu.hook_add(unicorn.UC_HOOK_CODE, on_call, begin=address, end=address)
 
     def _span(self, is_in: bool, text: int, characters: int) -> int:
-        """Implement strspn (if `is_in`) or strcspn on the emulated memory."""
-        wanted = self._read_string(characters)
-        spanned = itertools.takewhile(
-            lambda byte: (byte in wanted) == is_in, self._read_string(text)
+        """Implement C's strspn (if `is_in`) or strcspn, given the addresses of two strings.
+
+        strspn counts the leading bytes of `text` that occur in `characters`. strcspn counts the
+        leading bytes that do not.
+        """
+        byte_set = self._read_string(characters)
+        prefix = itertools.takewhile(
+            lambda byte: (byte in byte_set) == is_in, self._read_string(text)
         )
-        return sum(1 for _ in spanned)
+        return sum(1 for _ in prefix)
 
     def _read_string(self, at: int) -> bytes:
         """Read a NUL-terminated string from the emulated memory."""
@@ -353,13 +373,16 @@ class OfficialInterpreter:
         return bytes(self._cpu.mem_read(at, end - at))
 
     def _on_print(self, cpu: Uc, *_: object) -> None:
-        text, size = map(cpu.reg_read, (riscv.UC_RISCV_REG_A0, riscv.UC_RISCV_REG_A1))
-        self._printed += cpu.mem_read(text, size)
+        """Record the text that MicroPython prints."""
+        address, size = map(cpu.reg_read, (riscv.UC_RISCV_REG_A0, riscv.UC_RISCV_REG_A1))
+        self._printed += cpu.mem_read(address, size)
 
     def _now_us(self) -> int:
+        """Return the time. Each reading advances the clock a little, so that busy waits end."""
         return self._advance_clock(_CLOCK_READ_US)
 
     def _sleep(self, argument: int) -> int:
+        """Handle `time.sleep_ms(argument)`."""
         return self._advance_clock(1000 * argument)
 
     def _wait(self, ticks: int) -> int:
@@ -383,12 +406,14 @@ class OfficialInterpreter:
         return 0
 
     def _cipher_block(self, context: int, encrypts: int, data: int, out: int) -> int:
+        """Encrypt or decrypt the AES block at address `data`, and put the result at `out`."""
         self.put(out, self._run_aes(context, encrypts, modes.ECB(), data, 16))
         return 0
 
     def _cipher_chain(
         self, context: int, encrypts: int, size: int, iv_at: int, data: int, out: int
     ) -> int:
+        """Run AES-CBC on `size` bytes at address `data`, and put the result at `out`."""
         iv = bytes(self._cpu.mem_read(iv_at, 16))
         source = bytes(self._cpu.mem_read(data, size))
         result = self._run_aes(context, encrypts, modes.CBC(iv), data, size)
@@ -410,15 +435,17 @@ class OfficialInterpreter:
 
 
 def with_firmware(sources: dict[str, bytes], compiled: dict[str, bytes] | None = None) -> bytes:
-    """Return the official ESP32-C3 application with our firmware, `sources` ({name: source}) and
-    `compiled` ({name: .mpy data}) frozen in.
+    """Return the official ESP32-C3 application, with our firmware and some more modules frozen in.
+
+    Those modules are given as `sources` ({name: source}) or as `compiled` ({name: .mpy data}).
     """
     scripts = {name: build.compiled(name, source) for name, source in sources.items()}
-    official = images.get(images.KINDS["ESP32-C3"]).application[1]
-    return freeze(official, build.modules(scripts=sources.values()) | scripts | (compiled or {}))
+    _, official = images.get(images.KINDS["ESP32-C3"]).application
+    firmware = build.modules(scripts=sources.values())
+    return freeze(official, firmware | scripts | (compiled or {}))
 
 
-def _jump(distance: int) -> bytes:
+def _encode_jump(distance: int) -> bytes:
     """Return the instruction that jumps forward by `distance` bytes, which is below 1 MB."""
     # RISC-V scatters the bits of the distance over the instruction.
     scattered = (distance & 0x7FE) << 20 | (distance & 0x800) << 9 | distance & 0xFF000

@@ -160,6 +160,7 @@ class MeasuredChip(OfficialInterpreter):
 
         journal = model.erased_partition()
         node.initialize_journal(RingStorage(journal))
+        # The chip gets two flash partitions: the journal, and an empty one for its files.
         self.put(_SHARED_AT + len(journal.image), journal.image + ERASED * model.SECTORS)
         self.put(_MAC, node.mac)
         self.put(_CONFIG, json.dumps(node.first_settings).encode().ljust(_ERASED - _CONFIG))
@@ -171,7 +172,7 @@ class MeasuredChip(OfficialInterpreter):
         return {path.name: path.read_bytes() for path in paths}
 
     def _application(self) -> bytes:
-        return _with_sources(tuple(self.sources().items()))
+        return _application_with(tuple(self.sources().items()))
 
     def boot(self) -> None:
         """Run the firmware until `on_time` raises Finished. Raises ProgramError if it fails."""
@@ -193,12 +194,16 @@ class MeasuredChip(OfficialInterpreter):
 
     def enqueue_frame(self, frame: bytes) -> None:
         """Add a frame to the receive buffer, or drop it if the buffer is full."""
-        if sum(len(each) + RXBUF_OVERHEAD for each in (frame, *self._frames)) <= RXBUF_BYTES:
+        needed_bytes = sum(len(each) + RXBUF_OVERHEAD for each in (frame, *self._frames))
+        if needed_bytes <= RXBUF_BYTES:
             self._frames.append(frame)
             self.put(_WAITING, bytes([len(self._frames)]))
 
     def policy(self) -> dict:
-        """Return what the firmware was seen to do; see tools.sim.timing.model.Costs."""
+        """Return how often the main loop typically waits between a write's answer and its return.
+
+        The result is the "policy" part of the cost table; see tools.sim.timing.model.Costs.
+        """
         return {"return_waits": round(median(self._return_waits))}
 
     # Time
@@ -207,7 +212,9 @@ class MeasuredChip(OfficialInterpreter):
         """Add what was executed since the last call to the innermost work, and to the clock."""
         counter = self._counter
         blocks = int.from_bytes(self._cpu.mem_read(functions.ALLOCATED_BLOCKS, 4), "little")
-        counted = (*counter.work, _BLOCK_BYTES * (counter.collected_blocks + blocks))
+        total_allocated = _BLOCK_BYTES * (counter.collected_blocks + blocks)
+        total_instructions, total_misses = counter.work
+        counted = (total_instructions, total_misses, total_allocated)
         instructions, misses, allocated = (
             now - before for now, before in zip(counted, self._counted, strict=True)
         )
@@ -233,6 +240,7 @@ class MeasuredChip(OfficialInterpreter):
         )
         self._counted_collections = totals
         self._spend(model.duration_us(instructions, misses, self._mhz))
+        # Samples are taken only once the marks have been calibrated.
         if self._mark_instructions is not None:
             self.samples["collect"].append((0, instructions / count, misses / count, 0))
 
@@ -241,6 +249,7 @@ class MeasuredChip(OfficialInterpreter):
         self._advance_clock(time_us)
 
     def _now_us(self) -> int:
+        """Bring the clock up to date, report the time to `on_time`, and return it."""
         self._account()
         self._on_time(round(self._clock_us))
         return round(self._clock_us)
@@ -273,7 +282,7 @@ class MeasuredChip(OfficialInterpreter):
 
     # Kinds of work
 
-    def _name(self, kind: str | None, frame_type: int = 0) -> str | None:
+    def _cost_name(self, kind: str | None, frame_type: int = 0) -> str | None:
         if kind is None:
             return None
         return model.cost_name(kind, frame_type, self._is_leader)
@@ -283,13 +292,14 @@ class MeasuredChip(OfficialInterpreter):
         self._account(is_mark=True)
         self._marks += 1
         if self._marks == 1:
-            self._first_mark_instructions = self._counted[0]
+            # `_on_calibrated` measures the cost of the marks from here.
+            self._first_mark_instructions, _, _ = self._counted
 
         self._is_leader = bool(argument & _IS_LEADER)
         move = _operation(argument)
         kind = _KINDS[(argument >> _KIND_SHIFT) & _FIVE_BITS]
         frame_type = (argument >> _FRAME_TYPE_SHIFT) & _FIVE_BITS
-        work = _Work(self._name(kind, frame_type), _size(argument))
+        work = _Work(self._cost_name(kind, frame_type), _size(argument))
 
         if kind == "step":
             self.put(_IS_STEPPING, b"\1")
@@ -305,7 +315,7 @@ class MeasuredChip(OfficialInterpreter):
             self._stack[-1].name = work.name
             self._stack[-1].size = work.size
         else:
-            self._finish(self._stack.pop())
+            self._record_sample(self._stack.pop())
             # When the driver's step has ended, the following work belongs to the main loop.
             has_step_ended = len(self._stack) == 1 and self._read_flag(_IS_STEPPING)
             if has_step_ended:
@@ -316,10 +326,11 @@ class MeasuredChip(OfficialInterpreter):
         return self.get(address, 1) != b"\0"
 
     def _switch(self, work: _Work) -> None:
-        self._finish(self._stack[-1])
+        """End the innermost work, and begin `work` in its place."""
+        self._record_sample(self._stack[-1])
         self._stack[-1] = work
 
-    def _finish(self, work: _Work) -> None:
+    def _record_sample(self, work: _Work) -> None:
         if work.name is not None:
             self.samples[work.name].append((work.size, *work.cost))
 
@@ -329,15 +340,16 @@ class MeasuredChip(OfficialInterpreter):
         While a write's result is on its way to the app, all such work counts as "return" instead.
         """
         if not self._pending_results:
-            self._switch(_Work(self._name(kind)))
+            self._switch(_Work(self._cost_name(kind)))
         elif self._stack[0].name != "return":
             self._switch(_Work("return", self._writers))
 
     def _begin_wait(self) -> None:
+        """Note that the main loop begins to wait. The work after the wait counts as "wake"."""
         self._account()
         self._waits += 1
         work = self._stack[-1]
-        if work.name == self._name("wake"):
+        if work.name == self._cost_name("wake"):
             # The loop has only been polling since its last wait, which does not count as work.
             instructions, misses, _ = work.cost
             self.busy_us -= model.duration_us(instructions, misses, self._mhz)
@@ -360,22 +372,27 @@ class MeasuredChip(OfficialInterpreter):
 
     def _on_calibrated(self, _: int) -> None:
         """Compute the cost of one mark, from the empty marks that the chip has just made."""
-        instructions = self._counted[0] - self._first_mark_instructions
+        total_instructions, _, _ = self._counted
+        instructions = total_instructions - self._first_mark_instructions
         self._mark_instructions = instructions / (self._marks - 1)
 
     # Radio and flash
 
     def _receive(self, _: int) -> None:
+        """Move the oldest frame from the receive buffer into the chip's inbox."""
         frame = self._frames.popleft()
         self.put(_INBOX, frame)
         # The frame's length is in the byte after _WAITING.
         self.put(_WAITING, bytes([len(self._frames), len(frame)]))
 
     def _send(self, argument: int) -> None:
+        """Transmit the frame in the chip's outbox."""
+        # Reading the clock lets the peers catch up with the chip first.
         self._now_us()
         self._on_send(bytes(self._cpu.mem_read(_OUTBOX, _size(argument))))
 
     def _program(self, argument: int) -> None:
+        """Spend the time that a write to flash takes."""
         self._spend(model.program_us(_size(argument)))
 
     def _erase(self, _: int) -> None:
@@ -391,12 +408,15 @@ def _size(argument: int) -> int:
 
 
 @functools.cache
-def _with_sources(sources: tuple[tuple[str, bytes], ...]) -> bytes:
+def _application_with(sources: tuple[tuple[str, bytes], ...]) -> bytes:
     return with_firmware(dict(sources))
 
 
 def count_instructions(cpu: Uc) -> tuple[ctypes.CDLL, _Counter]:
-    """Install the hooks of counter.c. Return its library, which must be kept, and its counter."""
+    """Make `cpu` count its instructions and cache misses, with the hooks of counter.c.
+
+    Returns the loaded library and the counter. Keep a reference to the library while `cpu` runs.
+    """
     hooks = _compiled_counter()
     counter = _Counter.in_dll(hooks, "counter")
     counter.read = ctypes.cast(uclib.uc_mem_read, ctypes.c_void_p)
@@ -411,6 +431,7 @@ def count_instructions(cpu: Uc) -> tuple[ctypes.CDLL, _Counter]:
         limits = map(ctypes.c_uint64, addresses)
         error = uclib.uc_hook_add(cpu._uch, handle, kind, hook, None, *limits)
         assert not error
+    # Code and pages that the emulator has already cached would bypass the new hooks.
     cpu.ctl_flush_tb()
     cpu.ctl(unicorn.UC_CTL_TLB_FLUSH, unicorn.UC_CTL_IO_WRITE)
     return hooks, counter

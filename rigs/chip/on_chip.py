@@ -62,7 +62,10 @@ class Partition:
         self._at = SHARED_AT + (number + 1) * _SECTOR * _SECTORS
 
     def _bytes(self, sector: int, offset: int, size: int) -> bytearray:
-        """Return just these bytes: assigning to a slice would also move all bytes after it."""
+        """Return a writable view of `size` bytes of the flash.
+
+        A slice of one large view would be slow: assigning to it moves all the bytes after it.
+        """
         return uctypes.bytearray_at(self._at + sector * _SECTOR + offset, size)
 
     def readblocks(self, sector: int, buffer: bytearray, offset: int) -> None:
@@ -87,16 +90,19 @@ class ESPNow(StubESPNow):
     received = 0
 
     def active(self, on: bool) -> None:
+        """Switch the radio on or off, and discard the frames that are waiting."""
         super().active(on)
         while shared[_WAITING]:
             trap(_RECEIVE)
 
     def any(self) -> int:
+        """Return how many frames are waiting. Polls between steps are reported to measured.py."""
         if not shared[_IS_STEPPING]:
             trap(_WATCH)
         return shared[_WAITING]
 
     def recvinto(self, slot: list, timeout_ms: int) -> int:
+        """Put the next frame into `slot`, which is [MAC, data, RSSI, ...], and return its size."""
         trap(_RECEIVE)
         slot[1][:] = inbox
         slot[2] = -60
@@ -109,10 +115,12 @@ class ESPNow(StubESPNow):
         trap(_SEND | len(frame))
 
     def stats(self) -> tuple:
+        """Return the numbers of frames sent, confirmed, failed, received and dropped."""
         return self.sent, self.sent, 0, self.received + shared[_WAITING], 0
 
 
 def ipoll(ms: int) -> None:
+    """Ask measured.py to wait until a frame arrives, for at most `ms`."""
     trap(_POLL | ms)
 
 
@@ -127,8 +135,10 @@ async def main(cluster: object) -> None:
     starts = []
     while True:
         await asyncio.sleep_ms(173)
+        # The host sets locking[0] while it wants the app to hold a lock.
         if locking[0]:
             await hold(cluster)
+        # Each writer is a task that makes one write whenever its event is set.
         while len(starts) < shared[_WRITERS]:
             starts.append(asyncio.Event())
             asyncio.create_task(write(cluster, starts[-1]))
@@ -137,6 +147,7 @@ async def main(cluster: object) -> None:
 
 
 async def hold(cluster: object) -> None:
+    """Hold a lock until the host clears locking[0]. Meanwhile, locking[1] tells the host so."""
     async with cluster.lock("pump"):
         locking[1] = 1
         while locking[0]:
@@ -145,6 +156,7 @@ async def hold(cluster: object) -> None:
 
 
 async def write(cluster: object, start: asyncio.Event) -> None:
+    """Make one write each time `start` is set, and mark when the call begins and returns."""
     value = 0
     while True:
         await start.wait()
@@ -160,7 +172,7 @@ async def write(cluster: object, start: asyncio.Event) -> None:
 
 
 def attach(driver: object) -> None:
-    """Measure what the marks themselves cost, and attach them."""
+    """Measure the cost of an empty mark, and then make `driver` mark each kind of its work."""
     global raft
     raft = driver.raft
 
@@ -175,18 +187,21 @@ def attach(driver: object) -> None:
     propose = driver.replica.propose
 
     def propose_and_note(command: bytes, answer: object, fence: bytes = b"") -> object:
+        """Propose `command`, and tell measured.py when the answer to an app's write arrives."""
+
         def noted(*result: object) -> None:
             trap(_ANSWERED)
             answer(*result)
 
-        # While the app holds the lock, all writes belong to the lock's lease. No `set` waits for
-        # their answers, so those answers are not noted.
+        # While locking[0] is set, the app does not call `set`. The only writes are then those of
+        # the lock, and their answers must not be counted as the app's.
         return propose(command, answer if locking[0] else noted, fence)
 
     driver.replica.propose = propose_and_note
 
 
 def boot() -> None:
+    """Start the firmware on stub hardware, with `main` as its app and with the marks attached."""
     put_files(
         Partition(1), {"raftnow-config.json": config, "app.py": "from measured_app import main"}
     )

@@ -55,6 +55,7 @@ def _leading_zeros(value: int) -> int:
 
 
 def _trailing_zeros(value: int) -> int:
+    # `value & -value` keeps only the lowest bit that is set.
     return (value & -value).bit_length() - 1
 
 

@@ -18,6 +18,7 @@ class Fake:
     """
 
     def __init__(self, module: object = None, **attributes: object) -> None:
+        """Copy the attributes of `module`, if one is given, and add `attributes`."""
         for name in dir(module) if module else ():
             setattr(self, name, getattr(module, name))
         for name, value in attributes.items():
@@ -53,6 +54,7 @@ class StubESPNow:
     peers_table = {}
 
     def active(self, on: bool) -> None:
+        """Allocate or free the receive buffer, which takes heap on a real board too."""
         self._buffer = bytearray(self._rxbuf) if on else None
 
     def config(self, rxbuf: int | None = None, rate: int | None = None) -> None:
@@ -66,6 +68,7 @@ class StubPoller:
     """The base of a fake select.poll. For the console, it uses the real one."""
 
     def register(self, stream: object, events: int) -> None:
+        """Use a real poller for stdin. Any other stream is only remembered."""
         if stream is sys.stdin:
             poller = select.poll()
             poller.register(stream, events)
@@ -83,8 +86,8 @@ def put_modules(
 ) -> None:
     """Put fakes of the chip's modules into sys.modules. `journal` is the flash partition.
 
-    ESP-IDF reports enough free memory for Wi-Fi. The heap can take some of that memory only if
-    `idf_bytes`, the size of the largest free block, is given.
+    `idf_bytes` is the largest free block that ESP-IDF reports, from which the heap can grow. With
+    0, the heap cannot grow, but ESP-IDF still reports enough free memory in total for Wi-Fi.
     """
 
     def new_poller() -> StubPoller:

@@ -30,7 +30,8 @@ class _Wire:
             self.idle_us = max(self.idle_us, now_us) + _BYTE_US
             self._bytes.append((self.idle_us, byte))
 
-    def arrived(self, now_us: float) -> bytes:
+    def take_arrived(self, now_us: float) -> bytes:
+        """Remove and return the bytes that have reached the far end by `now_us`."""
         data = bytearray()
         while self._bytes and self._bytes[0][0] <= now_us:
             data.append(self._bytes.popleft()[1])
@@ -57,7 +58,8 @@ class Uart:
     def _on_write(self, data: bytes) -> None:
         now_us = self._now_us()
         self._to_host.send(data, now_us)
-        self.writes.append((data, (self._to_host.idle_us - now_us) / _BYTE_US))
+        backlog_bytes = (self._to_host.idle_us - now_us) / _BYTE_US
+        self.writes.append((data, backlog_bytes))
 
     def exchange(self, data: bytes) -> bytes:
         """Send the host's `data`, deliver what is due, and return what has reached the host."""
@@ -65,11 +67,12 @@ class Uart:
         self._to_chip.send(data, now_us)
         ring = self._chip.get(functions.STDIN_RING, _RING.size)
         address, size, get_at, put_at = _RING.unpack(ring)
-        for byte in self._to_chip.arrived(now_us):
-            if (put_at + 1) % size == get_at:
+        for byte in self._to_chip.take_arrived(now_us):
+            is_ring_full = (put_at + 1) % size == get_at
+            if is_ring_full:
                 self.overruns += 1
             else:
                 self._chip.put(address + put_at, bytes([byte]))
                 put_at = (put_at + 1) % size
         self._chip.put(functions.STDIN_RING, _RING.pack(address, size, get_at, put_at))
-        return self._to_host.arrived(now_us)
+        return self._to_host.take_arrived(now_us)

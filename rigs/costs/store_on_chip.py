@@ -29,6 +29,7 @@ _LARGE = 1 << 20
 
 
 def timed(name: str, function: "Any", *arguments: object) -> "Any":
+    """Call `function` between two marks, which the host times, and print `name` as the label."""
     mark(0)
     result = function(*arguments)
     mark(1)
@@ -55,7 +56,10 @@ def full_node(key_of: "Any") -> Raft:
 
 
 def measure(key_of: "Any") -> None:
-    """Time each operation on the first keys, which are the slowest: all other records move."""
+    """Time each operation on a full store, whose keys are `key_of(0)`, `key_of(1)` and so on.
+
+    The first keys are the slowest to change, because all the records after them have to move.
+    """
     raft = full_node(key_of)
     store = raft.state_machine
     first = key_of(0)

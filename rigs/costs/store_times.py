@@ -18,6 +18,7 @@ class _TimedChip(OfficialInterpreter):
         self.times_ms: list[float] = []
 
     def _sleep(self, argument: int) -> int:
+        """Handle a mark of the script: `sleep_ms(0)` starts a timing, and `sleep_ms(1)` ends it."""
         if argument:
             instructions, misses = self._counter.work
             self.times_ms.append(model.duration_us(instructions, misses, model.MHZ) / 1000)
@@ -27,9 +28,10 @@ class _TimedChip(OfficialInterpreter):
 
 
 def store_times() -> dict[str, float]:
-    """Return {operation: its longest time in ms}, if it begins with an empty flash cache."""
+    """Return {operation: its longest time in ms}. Each operation starts with a cold flash cache."""
     longest: dict[str, float] = {}
     with _TimedChip() as chip:
-        for name, time_ms in zip(chip.run(_SCRIPT.stem).split(), chip.times_ms, strict=True):
+        names = chip.run(_SCRIPT.stem).split()
+        for name, time_ms in zip(names, chip.times_ms, strict=True):
             longest[name] = max(longest.get(name, 0), round(time_ms, 1))
     return longest

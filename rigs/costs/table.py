@@ -42,13 +42,14 @@ def _as_json(head: dict[str, dict], samples: dict[str, list[tuple]]) -> str:
     """Format the cost table with one line for each kind of work, so that its diffs are readable."""
     head_lines = [f" {json.dumps(name)}: {json.dumps(part)}," for name, part in head.items()]
     work_lines = [
-        f"  {json.dumps(name)}: {json.dumps(_points(samples[name]))}" for name in sorted(samples)
+        f"  {json.dumps(name)}: {json.dumps(_means_by_size(samples[name]))}"
+        for name in sorted(samples)
     ]
     lines = ["{", *head_lines, ' "work": {', ",\n".join(work_lines), " }", "}"]
     return "\n".join(lines) + "\n"
 
 
-def _points(samples: list[tuple]) -> list[list[int]]:
+def _means_by_size(samples: list[tuple]) -> list[list[int]]:
     """Group the samples by the bit length of their size, and return the mean of each group."""
     groups = defaultdict(list)
     for sample in samples:

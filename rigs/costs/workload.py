@@ -30,7 +30,7 @@ class _Absent(SimulatedNode):
         pass
 
 
-def peers(nodes: int, **options: Any) -> World:
+def world_of_peers(nodes: int, **options: Any) -> World:
     """Return a world in which the node CHIP stays off, so that a chip can take its place.
 
     The world's checkers are off, because they cannot see the chip's votes and log.
@@ -44,10 +44,12 @@ class Workload:
     heap_bytes: int
 
     def __init__(self, mhz: int, on_progress: Callable[[str], object]) -> None:
+        """Build the cluster, and run the whole workload."""
         self._on_progress = on_progress
         self._world = self._new_world()
         self._is_connected = True
         self._written = 0
+        # The script is a generator. It yields a condition, and resumes once that is true.
         self._script = self._boot_and_play()
         self._condition: Callable[[], object] = lambda: True
         self._limit_us = _LIMIT_US
@@ -56,7 +58,7 @@ class Workload:
         self.chip.boot()
 
     def _new_world(self) -> World:
-        return peers(_NODES)
+        return world_of_peers(_NODES)
 
     def _new_chip(self, mhz: int) -> MeasuredChip:
         node = self._world.nodes[CHIP]
@@ -80,6 +82,9 @@ class Workload:
             self._condition = next(self._script)
 
     def _boot_and_play(self) -> Script:
+        """The whole script: wait until the node has started up, play the workload, and stop the
+        chip.
+        """
         # Once a write has returned, the node has booted and its app has a session.
         yield from self._app_writes(writers=1, batches=1)
         # The node needs some time to fill its reserve of erased flash.
@@ -92,16 +97,19 @@ class Workload:
         raise NotImplementedError
 
     def _peer(self) -> SimulatedNode:
-        """Return a simulated node that is not the leader, if there is one."""
+        """Return a running simulated node, preferably one that is not the leader."""
         leader = self._world.leader()
         alive = self._world.alive()
         return next((node for node in alive if node.id != leader), alive[0])
+
+    def _has_peer_as_leader(self) -> bool:
+        return self._world.leader() is not None
 
     def _pause(self, time_ms: int) -> Script:
         end_ms = self._world.now_ms + time_ms
         yield lambda: self._world.now_ms >= end_ms
 
-    def _lead(self) -> Script:
+    def _make_chip_leader(self) -> Script:
         """Transfer the leadership to the measured node."""
         for _ in range(20):
             if self._peer().raft.leader == CHIP:
@@ -111,15 +119,15 @@ class Workload:
         raise RuntimeError("the measured node does not become the leader")
 
     def _app_writes(self, writers: int, batches: int) -> Script:
-        """Let the app of the measured node write."""
-        returns = self.chip.samples["return"]
-        count = len(returns) + writers * batches
+        """Let the measured node's app make `batches` rounds of `writers` concurrent writes."""
+        returned_writes = self.chip.samples["return"]
+        target_count = len(returned_writes) + writers * batches
         self.chip.set_writers(writers)
-        yield lambda: len(returns) >= count
+        yield lambda: len(returned_writes) >= target_count
         self.chip.set_writers(0)
         yield from self._pause(300)
 
-    def _write(self, batches: int, batch: int, keys: int = 5) -> Script:
+    def _peer_writes(self, batches: int, batch: int, keys: int = 5) -> Script:
         """Let a peer write in `batches` rounds, with `batch` concurrent writes in each."""
         for _ in range(batches):
             proposals = []
@@ -144,7 +152,7 @@ class Everyday(Workload):
     def _play(self) -> Script:
         self.observed: dict[str, float] = {}
         yield from self._do_usual_work("follower")
-        yield from self._lead()
+        yield from self._make_chip_leader()
         yield from self._do_usual_work("leader")
         self.policy = self.chip.policy()
 
@@ -152,29 +160,30 @@ class Everyday(Workload):
         for node_id in range(_NODES + 1, _MOST_NODES + 1):
             self._world.join(node_id)
         yield lambda: len(self._peer().raft.configuration.members) == _MOST_NODES
-        yield from self._write(5, batch=1)
+        yield from self._peer_writes(5, batch=1)
         yield from self._pause(1000)
 
         # Cut the node off until a peer leads, so that it also follows in the large cluster.
         self._is_connected = False
-        yield self._world.leader
+        yield self._has_peer_as_leader
         yield from self._pause(500)
         self._is_connected = True
         yield from self._pause(500)
-        yield from self._write(5, batch=1)
+        yield from self._peer_writes(5, batch=1)
 
     def _do_usual_work(self, role: str) -> Script:
+        """Measure the idle load, and then make writes and reads. `role` labels the results."""
         self._on_progress("as a " + role)
         began_us = self._world.now_us
-        busy_us = self.chip.busy_us
+        busy_before_us = self.chip.busy_us
         yield from self._pause(3000)
-        load = (self.chip.busy_us - busy_us) / (self._world.now_us - began_us)
+        load = (self.chip.busy_us - busy_before_us) / (self._world.now_us - began_us)
         self.observed[role + "_idle_percent"] = round(100 * load, 1)
 
         yield from self._app_writes(writers=1, batches=15)
         yield from self._app_writes(writers=12, batches=2)
-        yield from self._write(10, batch=1)
-        yield from self._write(2, batch=12)
+        yield from self._peer_writes(10, batch=1)
+        yield from self._peer_writes(2, batch=12)
         for _ in range(5):
             self._world.read(self._peer().id)
             yield from self._pause(60)
@@ -187,26 +196,28 @@ class Snapshots(Workload):
     heap_bytes = 320 * 1024
 
     def _play(self) -> Script:
-        yield from self._lead()
+        """Make the measured node send a snapshot, take large snapshots, and receive one."""
+        yield from self._make_chip_leader()
         self._on_progress("a follower needs a snapshot")
-        self._world.crash(_NODES)
-        yield from self._write(self._snapshot_entries(), batch=1, keys=_KEYS // 8)
-        self._world.restart(_NODES)
+        follower_id = _NODES
+        self._world.crash(follower_id)
+        yield from self._peer_writes(self._entries_until_compaction(), batch=1, keys=_KEYS // 8)
+        self._world.restart(follower_id)
         yield from self._pause(1000)
 
         self._on_progress("the store fills up")
-        yield from self._write(self._snapshot_entries(), batch=5, keys=_KEYS)
+        yield from self._peer_writes(self._entries_until_compaction(), batch=5, keys=_KEYS)
 
         self._on_progress("the node needs a snapshot")
         self._is_connected = False
-        yield self._world.leader
-        yield from self._write(2 * self._snapshot_entries(), batch=1, keys=_KEYS)
+        yield self._has_peer_as_leader
+        yield from self._peer_writes(2 * self._entries_until_compaction(), batch=1, keys=_KEYS)
         self._is_connected = True
         yield lambda: "restore" in self.chip.samples
         yield from self._pause(500)
 
-    def _snapshot_entries(self) -> int:
-        """Return a number of entries after which the log has been compacted."""
+    def _entries_until_compaction(self) -> int:
+        """Return after how many new entries the present ones are compacted out of the log."""
         settings = self._peer().config.settings
         return settings.snapshot_entries + settings.keep_entries + 1
 
@@ -215,6 +226,7 @@ class LocksAndRelaying(Everyday):
     """Holding a lock in each role, beside the ephemeral keys of a peer, and relaying for a peer."""
 
     def _play(self) -> Script:
+        """Make the measured node relay frames, hold a lock, and lead while peers use leases."""
         world = self._world
         chip = self.chip
         self._on_progress("as a relay node")
@@ -223,14 +235,14 @@ class LocksAndRelaying(Everyday):
         # The chip sends as OUTSIDER, so it becomes the only link between `far` and the others.
         world.air.partition([[OUTSIDER, *near], [OUTSIDER, far.mac]])
         yield lambda: "copy" in chip.samples
-        yield from self._write(5, batch=1)
+        yield from self._peer_writes(5, batch=1)
         yield from self._pause(1000)
         world.links.heal()
 
         self._on_progress("inside a lock")
         chip.set_locking(True)
         yield from self._pause(2000)
-        yield from self._lead()
+        yield from self._make_chip_leader()
         for number in range(8):
             peer = self._peer()
             world.propose(peer.id, peer.leases.as_ephemeral(set_command(f"here/{number}", 1)))

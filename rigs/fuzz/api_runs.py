@@ -119,8 +119,10 @@ class _ApiApp:
         self._boot = (node.id, node.boots)
         self._random = Random(f"{node.world.seed}/api {node.id} {node.boots}")
         self._loop = Loop(lambda: node.world.now_us / 1_000_000)
-        self._waiting: dict[tuple, dict] = {}  # (key, prefix) of a waiting watcher -> what it knows
-        self._checked: dict[tuple, int] = {}  # (key, prefix) -> the revision of its last check
+        # The values that each waiting watcher has yielded so far, by the watcher's (key, prefix).
+        self._waiting: dict[tuple, dict] = {}
+        # The store's revision at which each watcher was last checked, by (key, prefix).
+        self._checked: dict[tuple, int] = {}
         self.backend = Backend(recorded(node.world, node))
         self.cluster = Cluster(self.backend)
 
@@ -128,14 +130,14 @@ class _ApiApp:
         self._watchers = [(_FIRST, "", 0), (None, _PREFIX, 0), (None, "", 0.3)]
         self._callers = [self._loop.create_task(self._call_at_random()) for _ in range(2)]
         self._tasks = self._callers + [
-            self._loop.create_task(self._watch(*one)) for one in self._watchers
+            self._loop.create_task(self._watch(*arguments)) for arguments in self._watchers
         ]
         self.start(self._set_time_at_random())
         if node.holder is not None:
             self.start(node.holder.run(self.cluster))
 
     def start(self, coroutine: Coroutine) -> asyncio.Task:
-        """Run `coroutine` as one more task. If it raises, so does `turn`."""
+        """Run `coroutine` as a task of this app. If the task fails, `turn` raises its exception."""
         self._tasks.append(self._loop.create_task(coroutine))
         return self._tasks[-1]
 
@@ -149,14 +151,16 @@ class _ApiApp:
         self._loop.run_forever()
         for task in self._tasks:
             if task.done() and not task.cancelled():
+                # This raises the task's exception, if it has one.
                 task.result()
         return True
 
     def is_finished(self) -> bool:
         """Return True if all calls have returned, and all watchers have the latest values."""
-        revisions = [self._node.running.state_machine.revision] * len(self._watchers)
-        is_idle = all(task.done() for task in self._callers)
-        return is_idle and list(self._checked.values()) == revisions
+        latest = self._node.running.state_machine.revision
+        up_to_date_watchers = list(self._checked.values()).count(latest)
+        have_calls_returned = all(task.done() for task in self._callers)
+        return have_calls_returned and up_to_date_watchers == len(self._watchers)
 
     def close(self) -> None:
         """End all tasks."""
@@ -167,6 +171,7 @@ class _ApiApp:
         self._loop.close()
 
     async def _call_at_random(self) -> None:
+        """Keep making random calls. A quarter get a short timeout, which may cancel them."""
         random = self._random
         while self._run.are_apps_calling:
             timeout_s = random.choice((None, None, None, random.uniform(0.01, 0.3)))
@@ -175,6 +180,9 @@ class _ApiApp:
             await asyncio.sleep(random.expovariate(1 / self._run.pause_s))
 
     async def _set_time_at_random(self) -> None:
+        """Set the time of day now and then. All apps together do so once per _SET_TIME_S on
+        average.
+        """
         world = self._world
         run = self._run
         node_id, boot = self._boot
@@ -210,6 +218,7 @@ class _ApiApp:
                 )
             case "update":
                 seen = await self._read(None)
+                # Both keys get the same value, so that a read would reveal a half-applied update.
                 changes: dict = {_FIRST: value, _LAST: value}
                 # Add the filler keys a few at a time, unless this run has a small store.
                 if self._node.running.state_machine.bytes_max == kvstore.BYTES_MAX:
@@ -225,15 +234,18 @@ class _ApiApp:
     async def _write(
         self, command: bytes, call: Callable[[], Awaitable], has_sum: bool = False
     ) -> Any:
-        """Return `await call()`, and record it as a request for `command`."""
+        """Return `await call()`, and record the call in the history as a write of `command`.
+
+        With `has_sum`, the call is an `add`, and the sum that it returns is recorded too.
+        """
         world = self._world
         run = self._run
-        at = len(run.writes)
+        position = len(run.writes)
         run.writes.append(Write(client=self._name, command=command, called_us=world.now_us))
 
         def record_result(code: int, value: int | None = None) -> None:
-            run.writes[at] = replace(
-                run.writes[at], index=None, returned_us=world.now_us, code=code, value=value
+            run.writes[position] = replace(
+                run.writes[position], index=None, returned_us=world.now_us, code=code, value=value
             )
 
         try:
@@ -241,6 +253,7 @@ class _ApiApp:
         except tuple(_CODES) as error:
             record_result(_CODES[type(error)])
             raise
+        # `cas` and `update` return False if the expected value was not there.
         code = MISMATCH if result is False else codes.COMMITTED
         record_result(code, result if has_sum else None)
         return result
@@ -258,6 +271,9 @@ class _ApiApp:
         return self._record_read(called_us, key, pairs, level)
 
     def _record_read(self, called_us: int, key: str | None, pairs: list, level: int) -> dict:
+        """Add a read that returned `pairs` to the history. Return {key: value} of the keys that
+        exist.
+        """
         values = {key: value for key, value in pairs if value is not None}
         read = Read(
             client=self._name,
@@ -305,7 +321,10 @@ class _ApiApp:
             self._checked[key, prefix] = store.revision
             # A key that has left the store must have been yielded with the value None.
             expected = dict.fromkeys(known)
-            expected |= {key: store.get(key)} if key else dict(store.items(prefix))
+            if key:
+                expected[key] = store.get(key)
+            else:
+                expected.update(store.items(prefix))
             if known != expected:
                 watched = key if key else prefix + "*"
                 text = (
@@ -333,7 +352,7 @@ class _ApiHolder:
         self._random = Random(f"{node.world.seed}/api holder {node.id}")
 
     async def run(self, cluster: Cluster) -> None:
-        """Take the lock again and again, and end each turn by a cancellation from outside."""
+        """Keep starting a task that takes the lock, and cancel that task after a random time."""
         self.is_running = True
         while self.keeps_running:
             # The key is unique to this boot, so that no later boot keeps it alive.
@@ -342,10 +361,11 @@ class _ApiHolder:
             task = asyncio.create_task(self.hold(cluster, self._random.choice(TTLS_MS)))
             await asyncio.wait([task], timeout=self._random.uniform(0.1, Holder.hold_mean_s))
             is_cancelled = task.cancel()
-            [ending] = await asyncio.gather(task, return_exceptions=True)
-            if is_cancelled and isinstance(ending, LockLost):
+            [outcome] = await asyncio.gather(task, return_exceptions=True)
+            if is_cancelled and isinstance(outcome, LockLost):
                 raise self._world.violation("api lock", "a cancellation has become LockLost")
-            if not isinstance(ending, (asyncio.CancelledError, LockLost)):
+            if not isinstance(outcome, (asyncio.CancelledError, LockLost)):
+                # Any other exception is a bug, so raise it.
                 task.result()
             await asyncio.sleep(0.1)
         self.node.backend.end_leases()
@@ -363,16 +383,20 @@ class _ApiHolder:
                 self.token = 0
 
     async def _write_while_held(self, cluster: Cluster, lock: Any) -> None:
-        """Write the token. This task is not cancelled, so its writes can arrive late."""
+        """Keep writing the lock's token with fencing, until a write raises LockLost.
+
+        This task goes on after its holder has left the lock. A write that begins then must raise
+        LockLost.
+        """
         while True:
-            is_inside = self.token == lock.token
+            began_inside = self.token == lock.token
             try:
                 await cluster.update({_FENCED: str(lock.token)}, lock=lock)
             except LockLost:
                 return
             except Error:
                 pass
-            if not is_inside:
+            if not began_inside:
                 raise self._world.violation("api fence", "an update after the lock is not LockLost")
             await asyncio.sleep(self._random.uniform(0.1, 0.3))
 
@@ -381,13 +405,14 @@ class _ApiHolder:
         world = self._world
         checks = self._world.checks
         checks.counts["locks"] += 1
-        highest = checks.token
+        previous_token = checks.token
         checks.token = max(checks.token, token)
         longest_ttl_us = 1000 * max(TTLS_MS)
         if world.now_us < checks.clocks_wrong_until_us + 2 * longest_ttl_us:
-            return  # Locks assume bounded drift, so skip the check for two TTLs after a clock jump.
-        if token <= highest:
-            raise world.violation("api lock", f"token {token} follows token {highest}")
+            # Locks assume bounded drift, so skip the check for two TTLs after a clock jump.
+            return
+        if token <= previous_token:
+            raise world.violation("api lock", f"token {token} follows token {previous_token}")
 
         for holder in world.holders:
             assert isinstance(holder.node, ApiNode)
@@ -427,9 +452,10 @@ class ApiNode(SimulatedNode):
         self._carry_over_an_old_read()
 
     def _carry_over_an_old_read(self) -> None:
-        """Count the last read from long before the power cut as a read of this boot.
+        """Make the history check verify that this boot has not lost what the previous boot read.
 
-        The history check then fails if this boot sees an older state than that read did.
+        Take the previous boot's last read of all keys that is old enough to have reached flash, and
+        record a copy as a read of this boot. The check then fails if this boot sees an older state.
         """
         previous_boot = (self.id, self.boots - 1)
         durable_us = self._stepped_us - _FRESH_US
@@ -443,7 +469,8 @@ class ApiNode(SimulatedNode):
         self._stepped_us = self.world.now_us
         if self.raft.role == codes.LEADER:
             self.run.leaders.add(self.id)
-            self.run.led_us[self.running.replica.cluster_clock.base_term] = self.world.now_us
+            base_term = self.running.replica.cluster_clock.base_term
+            self.run.led_us[base_term] = self.world.now_us
         return deadline_ms
 
     def close(self) -> None:
@@ -457,12 +484,12 @@ class ApiNode(SimulatedNode):
 
     @property
     def is_free(self) -> bool:
-        """True while no work or pause keeps its app from running."""
+        """True if the app can run now, because the node is neither busy nor paused."""
         return self.busy_until_us <= self.world.now_us
 
     @property
     def cluster(self) -> Cluster:
-        """The API as the app would find it now."""
+        """The app's Cluster object. Reading this property brings the node's clock up to date."""
         assert self.app is not None
         self.clock.begin_work(self.world.now_us)
         return self.app.cluster
@@ -474,16 +501,16 @@ class ApiNode(SimulatedNode):
         return self.app.backend
 
     def start_task(self, coroutine: Coroutine) -> asyncio.Task:
-        """Run `coroutine` in the app. If it raises an Error, the task returns that Error."""
+        """Run `coroutine` as a task of the app. An Error that it raises becomes its result."""
 
-        async def caught() -> object:
+        async def result_or_error() -> object:
             try:
                 return await coroutine
             except Error as error:
                 return error
 
         assert self.app is not None
-        return self.app.start(caught())
+        return self.app.start(result_or_error())
 
     def check_leader(self) -> None:
         """Check that the app's `leader` is a member that has really been a leader."""
@@ -493,7 +520,7 @@ class ApiNode(SimulatedNode):
             raise self.world.violation("api nodes", f"node {self.id} names {leader!r} leader")
 
     def cluster_ms(self) -> int:
-        """Return the app's `clock_ms()`, and check it against the previous one."""
+        """Return the app's `clock_ms()`. Check that it has not run back or wrongly jumped."""
         now_ms = self.cluster.clock_ms()
         base_term = self.running.replica.cluster_clock.base_term
         before = self._sample
@@ -503,6 +530,7 @@ class ApiNode(SimulatedNode):
 
         step_ms = difference(now_ms, before.cluster_ms)
         passed_ms = self.clock_ms() - before.local_ms
+        # A larger step backwards counts as a jump, which may be allowed.
         steps_back = -_JUMP_MS < step_ms < 0
         has_jumped = abs(step_ms - passed_ms) >= _JUMP_MS
         if steps_back or (has_jumped and not self._may_jump(before.base_term, base_term)):
@@ -570,11 +598,15 @@ class ApiRun(Observer[ApiNode]):
             node.start_task(node.holder.run(node.cluster))
 
     def _turn(self) -> None:
+        """Run the checks, and give each app one turn of its event loop. This repeats every
+        _TURN_US.
+        """
         self.world.after(_TURN_US, self._turn)
         self._check_fence()
         for node in self.world.nodes.values():
             if node.app is not None and node.is_free:
                 if self.world.now_us % _SAMPLE_US == 0:
+                    # Reading the clock also checks it.
                     node.cluster_ms()
                     node.check_leader()
                     self.time_checker.check(node, node.cluster)
@@ -589,7 +621,11 @@ class ApiRun(Observer[ApiNode]):
         """
         before = self._fenced
         self._fenced = self.world.checks.store.get(_FENCED)
-        if self._fenced != before and int(self._fenced or 0) < self.world.checks.token:
+        if self._fenced == before:
+            return
+
+        writer_token = int(self._fenced or 0)
+        if writer_token < self.world.checks.token:
             text = f"token {self._fenced} writes after token {self.world.checks.token} has entered"
             raise self.world.violation("api fence", text)
 
@@ -614,27 +650,31 @@ class ApiRun(Observer[ApiNode]):
         )
         self._check_clocks()
         self._check_time_of_day()
-        if len(set(self.tickets)) < len(self.tickets):
+        has_duplicate_tickets = len(set(self.tickets)) < len(self.tickets)
+        if has_duplicate_tickets:
             raise self.world.violation("api tickets", f"add has returned {sorted(self.tickets)}")
         self._check_history()
 
     def _cut_off_a_node(self) -> None:
-        """Cut off one node, often the leader, in one of two situations that faults rarely reach."""
+        """Cut off one node, often the leader, while it owns an ephemeral key or holds the lock.
+
+        Random faults rarely produce these two situations.
+        """
         holders = [node.holder for node in self.world.nodes.values() if node.holder]
         # Wait for the holders to end first. A holder that ends releases all leases of its app,
         # which would include the leases that are taken below.
         demand(self.world, lambda: not any(h.is_running for h in holders), "the end of the holders")
-        self._await_view([], LIVENESS_MS)
+        self._await_correct_views([], LIVENESS_MS)
         voters = [node.id for node in self.world.nodes[1].cluster.nodes if node.voter]
-        spare = [
+        dispensable = [
             node for node in self.world.nodes.values() if len(voters) > 2 or node.id not in voters
         ]
-        if not spare:
+        if not dispensable:
             # No node can be cut off without costing the other nodes their quorum.
             return
 
-        leaders = [node for node in spare if node.id == self.world.leader()]
-        candidates = self.world.random.choice((spare, leaders or spare))
+        leaders = [node for node in dispensable if node.id == self.world.leader()]
+        candidates = self.world.random.choice((dispensable, leaders or dispensable))
         alone = self.world.random.choice(candidates)
         rest = [node for node in self.world.nodes.values() if node is not alone]
         cut_off = self.world.random.choice((self._cut_off_an_owner, self._cut_off_a_holder))
@@ -645,28 +685,34 @@ class ApiRun(Observer[ApiNode]):
 
         The old holder then still has a write pending, which the fencing must reject.
         """
-        holders = [_ApiHolder(alone), _ApiHolder(rest[0])]
-        tasks = []
-        self.world.holders += holders
-        for holder in holders:
-            holder.keeps_running = False
-            task = holder.node.start_task(holder.hold(holder.node.cluster, min(TTLS_MS)))
-            tasks.append(task)
-            demand(self.world, lambda h=holder, t=task: h.token or t.done(), "a lock holder")
-            if holder.node is alone:
-                isolate(self.world, alone.id)
+        old_holder = _ApiHolder(alone)
+        new_holder = _ApiHolder(rest[0])
+        self.world.holders += [old_holder, new_holder]
+
+        old_task = self._enter_lock(old_holder)
+        isolate(self.world, alone.id)
+        new_task = self._enter_lock(new_holder)
 
         self.world.links.heal()
         self.world.run(500)
-        for task in tasks:
-            task.cancel()
+        old_task.cancel()
+        new_task.cancel()
+
+    def _enter_lock(self, holder: _ApiHolder) -> asyncio.Task:
+        """Start a task that takes the lock. Return the task once it is inside or has failed."""
+        holder.keeps_running = False
+        task = holder.node.start_task(holder.hold(holder.node.cluster, min(TTLS_MS)))
+        demand(self.world, lambda: holder.token or task.done(), "a lock holder")
+        return task
 
     def _cut_off_an_owner(self, alone: ApiNode, rest: list[ApiNode]) -> None:
         """Check what all apps see while a node with an ephemeral key is away, and afterwards."""
-        has_key = self._result(alone, alone.cluster.set(_EPHEMERAL, 1, ephemeral=True)) is None
-        if has_key:  # The write fails if the store is full.
+        # The write fails if the store is full.
+        error = self._result(alone, alone.cluster.set(_EPHEMERAL, 1, ephemeral=True))
+        if error is None:
             # Wait for 1.2 TTLs, which the key survives only if its lease is renewed.
             self.world.run(1200 * _EPHEMERAL_S)
+            # While the key exists, no other node may delete it.
             result = self._result(rest[0], rest[0].cluster.delete(_EPHEMERAL))
             if type(result) is not Rejected:
                 raise self.world.violation(
@@ -681,7 +727,7 @@ class ApiRun(Observer[ApiNode]):
         if alone.cluster.has_quorum or alone.cluster.leader:
             raise self.world.violation("api nodes", f"node {alone.id} is alone, but has a quorum")
 
-        self._await_view([alone], _ONLINE_MS - _QUORUM_MS)
+        self._await_correct_views([alone], _ONLINE_MS - _QUORUM_MS)
         # A new leader restarts the TTL, so the key may last for an election plus a whole TTL.
         left_ms = cut_ms + _ELECTION_MS + 1000 * _EPHEMERAL_S - self.world.now_ms
         if not self.world.run_until_true(
@@ -692,7 +738,7 @@ class ApiRun(Observer[ApiNode]):
         self.world.links.heal()
         self.world.links.give_back(alone.id)
         demand(self.world, lambda: alone.cluster.has_quorum, f"a quorum for node {alone.id}")
-        self._await_view([], _ONLINE_MS)
+        self._await_correct_views([], _ONLINE_MS)
         if self._result(alone, alone.cluster.get(_EPHEMERAL)) == 1:
             raise self.world.violation("api ephemeral", "the key has come back with its node")
 
@@ -702,7 +748,7 @@ class ApiRun(Observer[ApiNode]):
         demand(self.world, task.done, "the result of a call")
         return task.result()
 
-    def _await_view(self, alone: list[ApiNode], limit_ms: int) -> None:
+    def _await_correct_views(self, alone: list[ApiNode], limit_ms: int) -> None:
         """Run until every app has the right `has_quorum`, `leader` and `online`.
 
         The nodes in `alone` are cut off, and must see only themselves. Followers may exceed
@@ -735,11 +781,14 @@ class ApiRun(Observer[ApiNode]):
         return wrong
 
     def _check_clocks(self) -> None:
+        """Check that the cluster clocks of any two nodes agree within _CLOCK_ERROR_MS."""
         times = {node.id: node.cluster_ms() for node in self.world.nodes.values() if node.is_free}
         if any(difference(a, b) > _CLOCK_ERROR_MS for a in times.values() for b in times.values()):
             raise self.world.violation("api clock", f"the clocks of the nodes differ: {times}")
 
     def _check_time_of_day(self) -> None:
+        """Check that the latest setting of the time of day reaches all nodes within _SPREAD_MS."""
+
         def has_spread() -> bool:
             is_free = all(node.is_free for node in nodes)
             return is_free and self.time_checker.has_spread([node.cluster for node in nodes])
@@ -752,10 +801,15 @@ class ApiRun(Observer[ApiNode]):
             )
 
     def _check_history(self) -> None:
-        """Check the history as the apps saw it: their calls replace their nodes' requests."""
+        """Check that the history is linearizable as the apps saw it.
+
+        An app's write is recorded twice: as the app's call, and as its node's request. Only the
+        call is kept.
+        """
         history = history_of(self.world)
         commands = {write.command for write in self.writes}
-        history.writes = [w for w in history.writes if w.command not in commands] + self.writes
+        other_writes = [write for write in history.writes if write.command not in commands]
+        history.writes = other_writes + self.writes
         history.reads = [read for node in self.world.nodes.values() for read in node.reads]
         try:
             check(history)
@@ -769,4 +823,5 @@ def new_faults(world: World, seconds: float, only: str) -> RandomFaults:
 
 
 def last_phase(world: World, faults_s: float) -> AbstractContextManager[ApiRun]:
+    """Return the run's last phase, which the world's ApiRun plays itself."""
     return nullcontext(world.find(ApiRun))

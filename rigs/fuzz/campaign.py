@@ -82,12 +82,15 @@ def run(
     return result | {"profile": plan.profile, "traits": plan.traits} | planned.report()
 
 
-def _play(world: World, kinds: list[str], play: Callable[[], None], record: str | None) -> dict:
-    first_nodes = len(world.nodes)
+def _play(
+    world: World, fault_kinds: list[str], play: Callable[[], None], record: str | None
+) -> dict:
+    """Call `play()` and return the run's report. If `record` is a path, write a recording there."""
+    initial_node_count = len(world.nodes)
     if record:
         recorder = Recorder(world)
         recording = recorder.live.record(record)
-        recorder.note("faults: " + ", ".join(kinds))
+        recorder.note("faults: " + ", ".join(fault_kinds))
 
     began_s = time.perf_counter()
     violation = catch_violation(world, play)
@@ -99,8 +102,8 @@ def _play(world: World, kinds: list[str], play: Callable[[], None], record: str 
     result = {
         "ok": violation is None,
         "seed": world.seed,
-        "nodes": first_nodes,
-        "faults": kinds,
+        "nodes": initial_node_count,
+        "faults": fault_kinds,
         "virtual_seconds": round(world.now_us / 1e6, 3),
         "seconds": round(time.perf_counter() - began_s, 3),
         "events": world.events,
@@ -147,6 +150,7 @@ def fuzz(
     for succeeded in households:
         actions.update(succeeded)
 
+    # Only a campaign that is large enough can be expected to cover everything.
     rare = []
     has_few_nodes = 0 < nodes < _COVERAGE_NODES
     must_cover_events = not profile and runs >= _COVERAGE_RUNS and not has_few_nodes

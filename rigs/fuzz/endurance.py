@@ -76,11 +76,12 @@ class Endurance:
         world = self.world
         self._restart_all()
         self._promote_all()
-        self._show_collector()
+        self._simulate_passing_collector()
         self._begin_lasting_fault()
         self._voters = set(self._configuration().voters)
 
         end_ms = world.now_ms + 1000 * self._seconds
+        # Each round makes one write. On average, _FAULTS of all rounds also have a fault.
         pause_ms = min(1000 * self._seconds / _FAULTS, _PAUSE_MAX_MS)
         fault_probability = _FAULTS * pause_ms / (1000 * self._seconds)
         recovery_ms = _RELAYED_RECOVERY_MS if self._cut_link else _RECOVERY_MS
@@ -113,7 +114,7 @@ class Endurance:
             self.world.admin.change(VOTER, node_id)
             self.world.run(_CHANGE_MS)
 
-    def _show_collector(self) -> None:
+    def _simulate_passing_collector(self) -> None:
         """Simulate a collector that announces itself briefly and then disappears."""
         world = self.world
         config = self.world.nodes[1].config
@@ -121,12 +122,17 @@ class Endurance:
             channel=config.channel, send=lambda view: world.send_from_outside(bytes(view))
         )
         discovery_key = SecretRing(config.secret).discovery_key(0)
-        identity = [cluster_hash(config.cluster)], discovery_key, config.secret_number
         station: Any = SimpleNamespace(
             is_connected=True, visit=lambda channel: None, settle=lambda channel: None
         )
-        finder = ChannelAnnouncer(
-            *identity, radio, self._random.randbytes, int(world.now_ms), station
+        announcer = ChannelAnnouncer(
+            [cluster_hash(config.cluster)],
+            discovery_key,
+            config.secret_number,
+            radio,
+            self._random.randbytes,
+            int(world.now_ms),
+            station,
         )
         end_ms = world.now_ms + _COLLECTOR_MS
 
@@ -135,13 +141,13 @@ class Endurance:
                 world.at(world.now_us, answer, frame)
 
         def answer(frame: bytes) -> None:
-            finder.on_frame(frame, len(frame), int(world.now_ms))
+            announcer.on_frame(frame, len(frame), int(world.now_ms))
 
         world.add_listener(on_frame)
         while world.now_ms < end_ms:
-            world.run_until(finder.tick(int(world.now_ms)))
+            world.run_until(announcer.tick(int(world.now_ms)))
 
-    def _leader(self) -> SimulatedNode:
+    def _wait_for_leader(self) -> SimulatedNode:
         """Wait for a leader, and return it."""
         demand(self.world, self.world.leader, "a leader", _RECOVERY_MS)
         leader = self.world.leader()
@@ -149,25 +155,25 @@ class Endurance:
         return self.world.nodes[leader]
 
     def _configuration(self) -> Configuration:
-        return self._leader().raft.configuration
+        return self._wait_for_leader().raft.configuration
 
     def _begin_lasting_fault(self) -> None:
         """Crash a voter and add a spare node, or cut the link from a voter to the leader.
 
         This needs three voters, so that the others still form a majority.
         """
-        dies = self._random.random() < 0.5
-        if dies and len(self.world.nodes) < NODES_MAX:
+        should_crash = self._random.random() < 0.5
+        if should_crash and len(self.world.nodes) < NODES_MAX:
             self.world.join(len(self.world.nodes) + 1)
             settle(self.world)
 
         voters = [id_of(who) for who in self._configuration().voters]
-        leader = self._leader().id
+        leader = self._wait_for_leader().id
         if len(voters) < 3:
             return
 
         victim = self._random.choice([node_id for node_id in voters if node_id != leader])
-        if dies:
+        if should_crash:
             self.world.crash(victim)
         else:
             self._cut_link = victim, leader
@@ -190,7 +196,8 @@ class Endurance:
         if min(epoch_ages_ms) < _FLOOD_MS + _HANDSHAKES_MS:
             # Skip the check, because a new epoch rightly causes a handshake with every peer.
             return
-        if hellos > _HELLOS_MAX * len(world.nodes) * _FLOOD_MS / 1000:
+        allowed_hellos = _HELLOS_MAX * len(world.nodes) * _FLOOD_MS / 1000
+        if hellos > allowed_hellos:
             facts = f"replayed frames triggered {hellos} Hellos within {_FLOOD_MS} ms"
             raise world.violation("airtime", facts)
 
@@ -205,6 +212,7 @@ class Endurance:
     def _write(self) -> None:
         """Write once from each node whose links are intact, and require every write to commit."""
         world = self.world
+        # The length of the history gives each write a value of its own.
         proposals = [
             world.propose(node.id, unconditional_command(-len(world.history.proposals)))
             for node in world.alive()

@@ -35,7 +35,7 @@ _LOCK = "tried"
 
 
 def recipe() -> dict[str, Any]:
-    """Return the names that events.py of the how-to guide defines."""
+    """Run the file events.py from the how-to guide, and return its global names."""
     (source,) = re.findall(r'/events.py"\n(.*?)```', _GUIDE.read_text("utf-8"), re.S)
     names: dict[str, Any] = {}
     exec(source, names)
@@ -56,7 +56,8 @@ class ExpiryRun(ApiRun):
     def _turn(self) -> None:
         """Start the additional tasks in each app that has just booted, and then run the turn."""
         for node in self.world.nodes.values():
-            if node.app is not None and node.is_free and self._boots.get(node.id) != node.boots:
+            is_new_boot = self._boots.get(node.id) != node.boots
+            if node.app is not None and node.is_free and is_new_boot:
                 self._boots[node.id] = node.boots
                 for task in (
                     self._write_with_ttls,
@@ -70,12 +71,13 @@ class ExpiryRun(ApiRun):
     # These tasks run during the faults.
 
     async def _write_with_ttls(self, cluster: Cluster) -> None:
+        """Keep writing one key with a TTL, and note when the latest successful write was called."""
         keys = list(_TTLS_S)
         key = keys[cluster.node.id % len(keys)]
         while self.are_apps_calling:
             ttl = _TTLS_S[key]
             value = next(self.numbers)
-            called = self.world.now_us, self.world.real_us
+            called_at = self.world.now_us, self.world.real_us
             with contextlib.suppress(Error):
                 match self._random.choice(("set", "set", "add", "cas", "update")):
                     case "set":
@@ -87,8 +89,9 @@ class ExpiryRun(ApiRun):
                         result = await cluster.cas(key, old, value, ttl=ttl)
                     case _:
                         result = await cluster.update({key: value}, ttl=ttl)
+                # False means that a `cas` has not written anything.
                 if result is not False:
-                    self._written[key] = max(called, self._written.get(key, called))
+                    self._written[key] = max(called_at, self._written.get(key, called_at))
             # Usually sleep for about the TTL, so that the next write races with the key's expiry.
             await asyncio.sleep(self._random.choice((0, ttl, ttl, ttl)) + self._random.random())
 
@@ -97,6 +100,7 @@ class ExpiryRun(ApiRun):
         while self.are_apps_calling:
             written = dict(self._written)
             with contextlib.suppress(Error):
+                # The names of all keys with a TTL begin with "t".
                 values = dict(await cluster.items("t"))
                 for key, (called_us, real_us) in written.items():
                     age_s = (self.world.real_us - real_us) / 1e6
@@ -126,6 +130,7 @@ class ExpiryRun(ApiRun):
             timeout = self._random.choice((0, 0.2, 1, 4))
             entered = asyncio.Event()
             task = asyncio.create_task(attempt(timeout, entered))
+            # Let the task begin its wait before its deadline is computed.
             await asyncio.sleep(0)
             end_ms = node.clock_ms() + 1000 * max(timeout, _CALL_S)
             while not task.done():
@@ -161,7 +166,7 @@ class ExpiryRun(ApiRun):
     # These checks run after the faults.
 
     def play(self) -> None:
-        """Also check what holds only without faults. Raises Violation."""
+        """Play ApiRun's ending, and then check timeouts, expiry and events. Raises Violation."""
         super().play()
         # Wait until the apps' tasks have ended.
         self.world.run(1000 * max(_TTLS_S.values()))
@@ -175,6 +180,7 @@ class ExpiryRun(ApiRun):
         return self._random.choice(list(self.world.nodes.values()))
 
     def _on_any_node(self, call: Callable[[Cluster], Coroutine]) -> Any:
+        """Make a call on a random node. Return the result, or the Error that it raises."""
         node = self._any_node()
         return self._result(node, call(node.cluster))
 
@@ -221,11 +227,14 @@ class ExpiryRun(ApiRun):
             )
 
         self._on_any_node(lambda cluster: cluster.set("t1", 1, ttl=1))
-        is_permanent = self._on_any_node(lambda cluster: cluster.set("t1", 1)) is None
+        # This write removes the TTL of t1 again, unless it fails because the store is full.
+        error = self._on_any_node(lambda cluster: cluster.set("t1", 1))
+        is_t1_permanent = error is None
         self._on_any_node(lambda cluster: cluster.set("t2", 1, ttl=_LAST_TTL_S))
+
         # A key may outlast its TTL by 3 % plus 1 s (docs/how-to/expiring-keys.md).
         self.world.run(1030 * _LAST_TTL_S + 1000)
-        if not is_gone("t2") or (is_permanent and is_gone("t1")):
+        if not is_gone("t2") or (is_t1_permanent and is_gone("t1")):
             raise self.world.violation(
                 "api expiry", "a key with a TTL stays, or one without is gone"
             )
@@ -233,7 +242,8 @@ class ExpiryRun(ApiRun):
     def _check_expiry_during_elections(self) -> None:
         """Check that a key is gone within three TTLs, although the leader keeps changing."""
         self._on_any_node(lambda cluster: cluster.set("t2", 1, ttl=_LAST_TTL_S))
-        for _ in range(3000 * _LAST_TTL_S // _ELECTION_MS):
+        limit_ms = 3 * 1000 * _LAST_TTL_S
+        for _ in range(limit_ms // _ELECTION_MS):
             voters = [node.id for node in self.world.nodes[1].cluster.nodes if node.voter]
             followers = [voter for voter in voters if voter != self.world.leader()]
             self.world.admin.transfer(self._random.choice(followers or voters))
@@ -243,9 +253,10 @@ class ExpiryRun(ApiRun):
         raise self.world.violation("api expiry", "frequent elections keep a key alive")
 
     def _check_event_in_an_outage(self) -> None:
-        """Cut a sender off between its read and its write, for longer than random faults do.
+        """Check that an event counts exactly once, although a long outage interrupts its write.
 
-        If the sender only stops receiving, the write is committed, but the result does not arrive.
+        In half of the runs the node can still send. Its write is then committed, but the result
+        does not arrive.
         """
         node = self._any_node()
         can_still_send = self._random.random() < 0.5
@@ -253,25 +264,35 @@ class ExpiryRun(ApiRun):
         key = f"n{node.id}"
         calls = []
 
+        def begin_outage() -> None:
+            for peer in sorted(self.world.nodes.keys() - {node.id}):
+                if can_still_send:
+                    # `cut` affects only the direction from the peer to the node.
+                    self.world.links.cut(peer, node.id)
+                else:
+                    self.world.links.cut_link(peer, node.id)
+            self.world.after(1000 * _OUTAGE_MS, self.world.links.heal)
+
         async def write(method: Any, *arguments: Any) -> Any:
-            # The outage begins just before the first write.
+            """Call the cluster's `method`. The outage begins just before the first such call."""
             if not calls:
-                for peer in sorted(self.world.nodes.keys() - {node.id}):
-                    if can_still_send:
-                        self.world.links.cut(peer, node.id)
-                    else:
-                        self.world.links.cut_link(peer, node.id)
-                self.world.after(1000 * _OUTAGE_MS, self.world.links.heal)
+                begin_outage()
             calls.append(arguments)
             return await method(*arguments)
 
-        async def increase() -> int:
-            before = await self._recipe["retry"](cluster.get, key, 0)
-            writes = {name: partial(write, getattr(cluster, name)) for name in ("cas", "add")}
-            await self._recipe["count_event"](SimpleNamespace(get=cluster.get, **writes), key)
-            return await self._recipe["retry"](cluster.get, key, 0) - before
+        async def measure_increase() -> int:
+            """Count one event, and return by how much the counter has risen."""
+            retry = self._recipe["retry"]
+            count_event = self._recipe["count_event"]
+            cluster_with_outage = SimpleNamespace(
+                get=cluster.get, cas=partial(write, cluster.cas), add=partial(write, cluster.add)
+            )
+            before = await retry(cluster.get, key, 0)
+            await count_event(cluster_with_outage, key)
+            after = await retry(cluster.get, key, 0)
+            return after - before
 
-        task = node.start_task(increase())
+        task = node.start_task(measure_increase())
         self.world.run(_OUTAGE_MS)
         demand(self.world, task.done, "the end of count_event")
         if task.result() != 1 and not isinstance(task.result(), StoreFull):

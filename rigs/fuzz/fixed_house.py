@@ -32,7 +32,10 @@ Links = set[tuple[int, int]]  # (sender, receiver)
 
 
 def random_links(random: Random, nodes: Collection[int], voters: Collection[int]) -> Links:
-    """Return the links that work in a random house that is within the documented limits."""
+    """Return the (sender, receiver) pairs that are in range of each other in a random house.
+
+    Houses are drawn until one is within the documented limits. Then some one-way links are added.
+    """
     while True:
         length = random.uniform(1.5, 4)  # in units of the radio's range
         places = {node: (random.uniform(0, length), random.random()) for node in nodes}
@@ -49,17 +52,20 @@ def random_links(random: Random, nodes: Collection[int], voters: Collection[int]
 def _is_within_limits(links: Links, nodes: Collection[int], voters: Collection[int]) -> bool:
     """Return True if some voter has a majority in range, and any leader could serve all nodes."""
     relay_nodes_max = 3 if len(nodes) <= 12 else 1
-    if any(len(_reached(links, node, relay_nodes_max + 1)) < len(nodes) for node in nodes):
-        return False
+    for node in nodes:
+        reachable = _reachable_nodes(links, node, hops=relay_nodes_max + 1)
+        if len(reachable) < len(nodes):
+            return False
     for voter in voters:
-        voters_in_range = _reached(links, voter, hops=1) & set(voters)
+        voters_in_range = _reachable_nodes(links, voter, hops=1) & set(voters)
         if 2 * len(voters_in_range) > len(voters):
             return True
     return False
 
 
-def _reached(links: Links, first: int, hops: int) -> set[int]:
-    reached = {first}
+def _reachable_nodes(links: Links, origin: int, hops: int) -> set[int]:
+    """Return the nodes that a frame from `origin` can reach in at most `hops` transmissions."""
+    reached = {origin}
     for _ in range(hops):
         reached |= {receiver for sender, receiver in links if sender in reached}
     return reached
@@ -99,6 +105,7 @@ class FixedHouse:
         settle(world)
 
     def _demote_some(self) -> None:
+        """In half of the runs with at least five nodes, make two random nodes learners."""
         world = self._world
         if len(world.nodes) >= 5 and self._random.random() < 0.5:
             for node_id in self._random.sample(list(world.nodes), 2):
@@ -107,7 +114,11 @@ class FixedHouse:
             settle(world)
 
     def _demand_writes(self, links: Links, event: str) -> None:
-        """Require _ROUNDS good rounds in a row. `links` and `event` are for the error message."""
+        """Require that all nodes can write in _ROUNDS consecutive rounds.
+
+        Failed rounds are tolerated for the first _SERVED_MS. `links` and `event` are only for the
+        error message.
+        """
         world = self._world
         until_ms = world.now_ms + _SERVED_MS
         good_rounds = 0
@@ -118,7 +129,8 @@ class FixedHouse:
                 raise world.violation(
                     RANGE,
                     f"{_SERVED_MS} ms after {event}, nodes {unserved} cannot write; "
-                    f"leader {world.leader()}; relay nodes {world.relays()}; links {_text(links)}",
+                    f"leader {world.leader()}; relay nodes {world.relays()}; "
+                    f"links {_format_links(links)}",
                 )
 
     def _write_on_all_nodes(self) -> list[int]:
@@ -134,7 +146,7 @@ class FixedHouse:
         return [proposal.node for proposal in proposals if proposal.code != COMMITTED]
 
 
-def _text(links: Links) -> str:
+def _format_links(links: Links) -> str:
     two_way = [f"{a}-{b}" for a, b in sorted(links) if a < b and (b, a) in links]
     one_way = [f"{a}->{b}" for a, b in sorted(links) if (b, a) not in links]
     return " ".join(two_way + one_way)

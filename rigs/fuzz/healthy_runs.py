@@ -32,7 +32,10 @@ class HealthyRun:
         raise NotImplementedError
 
     def _restrict(self, only: str, known: Sequence[str]) -> None:
-        """Use the kinds in `only`, if it names any. Raises ValueError if one is not `known`."""
+        """Limit the faults to the comma-separated kinds in `only`, unless `only` is empty.
+
+        Raises ValueError if a kind is not among the `known` ones.
+        """
         if only:
             self.kinds = only.split(",")
         if not set(self.kinds) <= set(known):
@@ -45,6 +48,7 @@ class HealthyRun:
             self._world.at(at_us, function, *arguments)
 
     def _await_cluster(self) -> None:
+        """Poll until the cluster has a leader and all nodes agree, and then begin the faults."""
         world = self._world
         if not (world.leader() and world.checks.all_equal()):
             self._later(100, self._await_cluster)

@@ -49,6 +49,7 @@ class OutputRun(Observer[AppNode]):
         self._random = Random(f"{seed}/outputs")
         # Each of these groups of apps is drawn equally often.
         self._app_groups = [_STAYING, list(lock_apps.BODIES)]
+        # Every second run also has apps that use the network.
         if seed % 2 == 0:
             options["settings"] = (options.get("settings") or {}) | {"app_wifi": True}
             self._app_groups.append(list(lock_apps.CALLERS))
@@ -57,18 +58,18 @@ class OutputRun(Observer[AppNode]):
         self.world.network.silent_servers.add(lock_apps.SILENT_SERVER)
         self.world.own_app = {"app": self._random_app()}
 
-    def on(self) -> list[int]:
+    def nodes_with_output_on(self) -> list[int]:
         """Return the nodes whose output is on, whether or not their firmware runs."""
         return [
             node.id for node in self.world.nodes.values() if node.output_level(lock_apps.OUTPUT)
         ]
 
     def output_changed(self, node: AppNode) -> None:
-        on = self.on()
-        if len(on) == 1:
+        node_ids = self.nodes_with_output_on()
+        if len(node_ids) == 1:
             self.world.checks.counts["locks"] += 1
-        elif len(on) > 1:
-            self.world.after(0, self._raise_violation, f"the outputs of nodes {on} are on")
+        elif len(node_ids) > 1:
+            self.world.after(0, self._raise_violation, f"the outputs of nodes {node_ids} are on")
 
     def printed(self, node: AppNode, text: str) -> None:
         if text == lock_apps.LEFT_ON:
@@ -98,9 +99,10 @@ class OutputRun(Observer[AppNode]):
         demand(
             self.world, lambda: len(self.world.alive()) == len(self.world.nodes), "every node is up"
         )
+        # The appended comment makes this a new app, even if the nodes already run "careful".
         self._push(lock_apps.source("careful").encode() + b"# the last\n")
         self.world.run(_CUT_OFF_MS)
-        demand(self.world, self.on, "an output that is on")
+        demand(self.world, self.nodes_with_output_on, "an output that is on")
         settle(self.world)
 
     def _random_app(self) -> bytes:
@@ -115,8 +117,8 @@ class OutputRun(Observer[AppNode]):
         self._push(self._random_app())
 
     def _trouble_holder(self) -> None:
-        """Cut the holder off, let its firmware restart or crash, or both."""
-        for holder in self.on():
+        """Isolate the node whose output is on, reset it (maybe by a crash), or do both."""
+        for holder in self.nodes_with_output_on():
             fault = self._random.choice(("isolation", "isolation", "restart", "crash"))
             if fault == "isolation" or self._random.random() < 0.5:
                 isolate(self.world, holder)
@@ -131,6 +133,6 @@ def new_faults(world: World, seconds: float, only: str) -> RandomFaults:
 
 
 def last_phase(world: World, faults_s: float) -> AbstractContextManager[OutputRun]:
-    """Enclose a run, and disturb its apps while the faults last."""
+    """Schedule the disturbances of the apps for `faults_s`, and return the run's last phase."""
     world.find(OutputRun).disturb_for(faults_s)
     return nullcontext(world.find(OutputRun))

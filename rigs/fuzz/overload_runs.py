@@ -62,9 +62,11 @@ class Overload(HealthyRun):
         world.links.radio()
 
     def _begin(self) -> None:
+        """Start the contenders for the lock, the load, and the outages."""
         world = self._world
         for node in self._random.sample(world.alive(), _CONTENDERS):
-            world.holders.append(Holder(world, node, (default_ttl_ms(node.raft.settings),)))
+            ttl_ms = default_ttl_ms(node.raft.settings)
+            world.holders.append(Holder(world, node, (ttl_ms,)))
         self._change_load()
         if "outages" in self.kinds:
             self._later(1000 * self._random.uniform(*_OUTAGE_S), self._begin_outage)
@@ -81,18 +83,21 @@ class Overload(HealthyRun):
 
         for kind, call in (("writers", self._write), ("readers", self._read)):
             nodes = random.sample(self._world.alive(), random.randint(1, len(self._world.alive())))
-            tasks = random.choice((1, 2, 8))
+            tasks_per_node = random.choice((1, 2, 8))
             if kind not in self.kinds:
                 continue
-            for node in (nodes * tasks)[:tasks_max]:
+            for node in (nodes * tasks_per_node)[:tasks_max]:
                 self._repeat(call, node, self._load)
         self._later(1000 * random.uniform(*_LOAD_S), self._change_load)
 
-    def _repeat(self, call: _Call, node: SimulatedNode, load: int) -> None:
-        """Make a task's next call, unless its `load` has been replaced or its node is away."""
-        if load != self._load or node.id in self._away:
+    def _repeat(self, call: _Call, node: SimulatedNode, load_number: int) -> None:
+        """Make a task's next call, unless its node is away or its load has been replaced."""
+        if load_number != self._load or node.id in self._away:
             return
-        self._later(_RESULT_POLL_MS, self._await_result, call(node), call, node, load, node.boots)
+        request = call(node)
+        self._later(
+            _RESULT_POLL_MS, self._await_result, request, call, node, load_number, node.boots
+        )
 
     def _write(self, node: SimulatedNode) -> Proposal:
         self._writes += 1
@@ -106,9 +111,12 @@ class Overload(HealthyRun):
         return self._world.read(node.id)
 
     def _await_result(
-        self, request: _Request, call: _Call, node: SimulatedNode, load: int, boots: int
+        self, request: _Request, call: _Call, node: SimulatedNode, load_number: int, boots: int
     ) -> None:
-        """Poll `request` until it has a result, check the result, and repeat the `call`."""
+        """Poll `request` until it has a result, check the result, and make the task's next call.
+
+        `boots` is the node's boot count at the time of the request. A restart ends the task.
+        """
         world = self._world
         if max(world.checks.leaders) != self._term:
             world.checks.broken(SERVICE, "the leader of term %d is replaced", self._term)
@@ -118,9 +126,11 @@ class Overload(HealthyRun):
         # A busy read is not a failure, because an app's API would repeat it.
         is_busy_read = request.code == BUSY and call == self._read
         if not request.code:
-            self._later(_RESULT_POLL_MS, self._await_result, request, call, node, load, boots)
+            self._later(
+                _RESULT_POLL_MS, self._await_result, request, call, node, load_number, boots
+            )
         elif request.code == COMMITTED or is_busy_read or "excess" in self.kinds:
-            self._repeat(call, node, load)
+            self._repeat(call, node, load_number)
         else:
             what = "a write" if call == self._write else "a read"
             text = RESULT_TEXTS[request.code]
@@ -135,9 +145,11 @@ class Overload(HealthyRun):
         leader = world.nodes[id_of(world.checks.leaders[self._term])]
         configuration = leader.raft.configuration
         others = [peer for peer in configuration.voters if peer != leader.raft.identity]
-        spare = random.sample(others, len(configuration.voters) - configuration.majority)
-        victims = [id_of(peer) for peer in (*spare, *configuration.learners)]
-        self._away = set(random.sample(victims, random.randint(1, len(victims))))
+        dispensable_voters = random.sample(
+            others, len(configuration.voters) - configuration.majority
+        )
+        candidates = [id_of(peer) for peer in (*dispensable_voters, *configuration.learners)]
+        self._away = set(random.sample(candidates, random.randint(1, len(candidates))))
         for node_id in sorted(self._away):
             world.crash(node_id)
             is_learner = world.nodes[node_id].durable.identity in configuration.learners

@@ -56,9 +56,9 @@ class Profile:
     timers: tuple[str, ...] = ()
 
 
-def _world_of(run: Callable[..., Any]) -> Callable[..., World]:
-    """Return a factory of the world that a `run` creates and observes."""
-    return lambda seed, **options: run(seed, **options).world
+def _world_factory(run_class: Callable[..., Any]) -> Callable[..., World]:
+    """Return a function that creates an instance of `run_class` and returns its world."""
+    return lambda seed, **options: run_class(seed, **options).world
 
 
 def _new_household(plan: Plan) -> Run:
@@ -89,8 +89,8 @@ _LAST_PHASES = [
     ),
 ]
 _APPS = [
-    Trait("calls", 1, new_world=_world_of(api_runs.ApiRun)),
-    Trait("expiry", 2, new_world=_world_of(expiry_runs.ExpiryRun), sizes=_CHEAP),
+    Trait("calls", 1, new_world=_world_factory(api_runs.ApiRun)),
+    Trait("expiry", 2, new_world=_world_factory(expiry_runs.ExpiryRun), sizes=_CHEAP),
 ]
 _LOADS = [
     Trait(
@@ -131,7 +131,7 @@ PROFILES = {
         3,
         "Careful and careless apps switch an output inside a lock",
         Setup(
-            new_world=_world_of(output_runs.OutputRun),
+            new_world=_world_factory(output_runs.OutputRun),
             new_faults=output_runs.new_faults,
             sizes=_CHEAP,
             has_small_limits=False,  # The store must have space for the lock.

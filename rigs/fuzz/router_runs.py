@@ -72,9 +72,10 @@ class RouterFaults(HealthyRun, Observer):
         world.observers.append(self)
 
     def _begin(self) -> None:
+        """Start the lock holders, the ephemeral keys, the writes and the faults."""
         world = self._world
         random = self._random
-        per_node_ms = self._per_holder_ms() if "own_locks" in self.kinds else _TTL_PER_MEMBER_MS
+        per_node_ms = self._ttl_per_holder_ms() if "own_locks" in self.kinds else _TTL_PER_MEMBER_MS
         for node in random.sample(world.alive(), _CONTENDERS):
             world.holders.append(Holder(world, node, self._ttls_ms(per_node_ms)))
             command = set_command(f"sensor {node.id}", 1)
@@ -83,7 +84,7 @@ class RouterFaults(HealthyRun, Observer):
             self._lock_all()
 
         if "writes" in self.kinds:
-            self._write(random.uniform(*_WRITE_MS))
+            self._keep_writing(random.uniform(*_WRITE_MS))
         if self._node_faults:
             self._later(1000 * random.uniform(*_FAULT_S), self._begin_node_fault)
         else:
@@ -91,7 +92,7 @@ class RouterFaults(HealthyRun, Observer):
             self._check_housekeeping()
         self._later(1000, self._change_router)
 
-    def _per_holder_ms(self) -> int:
+    def _ttl_per_holder_ms(self) -> int:
         return _TTL_PER_HOLDER_LARGE_MS if len(self._world.nodes) > _LARGE else _TTL_PER_HOLDER_MS
 
     def _ttls_ms(self, per_node_ms: int) -> tuple[int, ...]:
@@ -99,22 +100,24 @@ class RouterFaults(HealthyRun, Observer):
         return tuple(max(ttl_ms, per_node_ms * len(self._world.nodes)) for ttl_ms in TTLS_MS)
 
     def _lock_all(self) -> list[Holder]:
+        """Make each node take a lock of its own and keep it. Return the holders."""
         world = self._world
-        ttls_ms = self._ttls_ms(self._per_holder_ms())
+        ttls_ms = self._ttls_ms(self._ttl_per_holder_ms())
         return [keep_own_lock(world, each, self._random.choice(ttls_ms)) for each in world.nodes]
 
     def _change_router(self) -> None:
+        """Switch the router off (channel 0), restart it, or move it. Schedule the next change."""
         broker = self._wifi.broker
         random = self._random
         channels = (0, 0, broker.channel, random.randint(1, CHANNELS))
         self._wifi.set_router(random.choice(channels))
         self._later(1000 * random.uniform(*_ROUTER_S), self._change_router)
 
-    def _write(self, mean_ms: float) -> None:
+    def _keep_writing(self, mean_ms: float) -> None:
         self._writes += 1
         node = self._random.choice(self._world.alive())
         self._world.propose(node.id, set_command("count", self._writes))
-        self._later(self._random.expovariate(1 / mean_ms), self._write, mean_ms)
+        self._later(self._random.expovariate(1 / mean_ms), self._keep_writing, mean_ms)
 
     def _begin_node_fault(self) -> None:
         world = self._world
@@ -151,9 +154,11 @@ class RouterFaults(HealthyRun, Observer):
         self._later(100, self._check_housekeeping)
 
     def _may_lose_leader(self) -> bool:
-        """Return True if the router's first answer has just blocked the leader.
+        """Return True if an election is excusable, because the leader was recently blocked by
+        Wi-Fi.
 
-        The Wi-Fi driver then derives the network's key, and the node sends no heartbeat meanwhile.
+        When a node first reaches the router, its Wi-Fi driver derives the network's key from the
+        password. The node sends no heartbeats during that computation.
         """
         router = self._world.nodes[self._leader].radio.router
         assert router is not None
@@ -178,6 +183,6 @@ def new_world(seed: int, **options: Any) -> World:
 
 @contextlib.contextmanager
 def last_phase(world: World, faults_s: float) -> Iterator[RouterFaults]:
-    """Enclose a run, and discard what its gateways print."""
+    """Yield the run's last phase. What the gateways print during the run is discarded."""
     with contextlib.redirect_stdout(io.StringIO()):
         yield world.find(RouterFaults)

@@ -68,6 +68,7 @@ class Plan:
     replay: str
 
     def drift_ppm(self) -> int:
+        """Return the clock drift of this run: a crystal's, or the most that the protocol allows."""
         if self.nodes > self.setup.drifting_nodes_max:
             return _CRYSTAL_PPM
         return Random(f"{self.seed}/drift").choice((_CRYSTAL_PPM, DRIFT_MAX_PPM))

@@ -60,8 +60,11 @@ class _Failure:
     def adopt_if_failing(
         self, options: Options | None = None, actions: Actions | None = None, seeds: int = 1
     ) -> bool:
-        """Try these options and actions with up to `seeds` seeds. If the same invariant is
-        violated, keep them and return True.
+        """Play a variant of the scenario. If it violates the same invariant, keep it and return
+        True.
+
+        `options` and `actions` default to the present ones. Up to `seeds` consecutive seeds are
+        tried.
         """
         options = self.options if options is None else options
         actions = self.actions if actions is None else actions
@@ -106,6 +109,7 @@ class _Failure:
     def text(self, seed: int) -> str:
         """Return the text of the scenario file."""
         violation = self.violation
+        # "(say it)" is a placeholder for whoever adds the scenario to the tests.
         moral = f"Moral: (say it) {violation.property}: {violation.facts}"
         lines = [f"# Seed {seed}: {violation.property}", "#"]
         lines += textwrap.wrap(moral, _WIDTH, initial_indent="# ", subsequent_indent="#   ")
@@ -230,25 +234,29 @@ def _transcribe(plan: Plan) -> _Failure:
 
 
 def _smaller_candidates(scenario: _Failure) -> Iterator[dict[str, Any]]:
-    """Yield smaller candidates: without one kind of command; without a half of the commands, a
-    quarter, and so on; and without single options.
+    """Yield simpler variants of `scenario`, as keyword arguments for `adopt_if_failing`.
+
+    The caller may adopt a variant, so `scenario` can shrink between two yields.
     """
+    # First, leave out all commands of one kind, beginning with the most frequent kind.
     commands = [line.split()[0] for _, line in scenario.actions]
     for command in sorted(set(commands), key=commands.count, reverse=True):
         others = [(at_us, line) for at_us, line in scenario.actions if line.split()[0] != command]
         yield {"actions": others}
 
+    # Next, leave out runs of `size` actions. Halve the size when a whole pass removes nothing.
     size = len(scenario.actions)
     while size:
-        before = len(scenario.actions)
-        at = before
+        length_before = len(scenario.actions)
+        at = length_before
         while at > 0:
             # Start at the end, because later commands depend on earlier ones.
             at = max(0, min(at, len(scenario.actions)) - size)
             yield {"actions": scenario.actions[:at] + scenario.actions[at + size :]}
-        if len(scenario.actions) == before:
+        if len(scenario.actions) == length_before:
             size //= 2
 
+    # Finally, leave out single options and settings.
     for name in ("boot_spread_ms", "drift_ppm"):
         yield {"options": {**scenario.options, name: 0}}
     for name in tuple(scenario.options["settings"]):

@@ -37,9 +37,10 @@ class _Setting(NamedTuple):
     is_fallback: bool
 
     def rank(self, bonus_s: float = 0) -> tuple[bool, float]:
-        """Return a sort key: the setting with the greatest key must win.
+        """Return a sort key by which the setting that all nodes must adopt is the greatest.
 
-        `bonus_s` gives this setting an advantage of that many seconds.
+        A regular setting beats any fallback. `bonus_s` shifts the comparison of ages in this
+        setting's favor.
         """
         # The oldest fallback wins among fallbacks, and the newest setting among the others.
         precedence_s = -self.at_s if self.is_fallback else self.at_s
@@ -62,12 +63,20 @@ class TimeChecker:
         self._kept: _Setting | None = None
 
     async def set_time(self, cluster: Cluster, random: Random) -> None:
-        """Set the time to noon of a day that has not been used, earlier or later than the last."""
+        """Set the time to noon of a random day, unless that day has been used before.
+
+        Each setting has its own day, so a node's date shows which setting the node follows.
+        """
         day = random.randrange(_DAYS)
         if day not in self._settings:
             unix_s = FIRST_S + _DAY_S * day + _DAY_S // 2
-            moment = self._now_s(), self._total_boots(), self.jumped_s
-            self._settings[day] = _Setting(unix_s, *moment, is_fallback=cluster.time() is None)
+            self._settings[day] = _Setting(
+                unix_s,
+                at_s=self._now_s(),
+                boots=self._total_boots(),
+                jumped_s=self.jumped_s,
+                is_fallback=cluster.time() is None,
+            )
             await cluster.set_time(unix_s)
 
     def check(self, node: SimulatedNode, cluster: Cluster) -> None:
@@ -88,7 +97,8 @@ class TimeChecker:
             raise self._world.violation("api time", f"node {node.id} prefers a fallback")
         self._followed[boot] = setting
 
-        error_s = unix_s - setting.unix_s - (self._now_s() - setting.at_s)
+        elapsed_s = self._now_s() - setting.at_s
+        error_s = unix_s - setting.unix_s - elapsed_s
         # At worst, the time has been passed on to every other node, and again after each boot.
         restarts = self._total_boots() - setting.boots
         handovers = len(self._world.nodes) - 1 + restarts
@@ -100,7 +110,10 @@ class TimeChecker:
             raise self._world.violation("api time", facts)
 
     def note_kept(self) -> None:
-        """Remember the best setting of a running node. No node may lose power afterwards."""
+        """Remember the highest-ranking setting that any running node follows, for `has_spread`.
+
+        Call this only after the last power cut, which could make the cluster forget that setting.
+        """
         kept = [self._followed.get((node.id, node.boots)) for node in self._world.alive()]
         self._kept = max(filter(None, kept), key=_Setting.rank, default=None)
 
@@ -113,7 +126,7 @@ class TimeChecker:
             return False
         setting = self._settings[(times[0] - FIRST_S) // _DAY_S]
         close_s = _CLOSE_S + _HANDOVER_S * len(clusters) + 2 * self._drift_s(setting)
-        return setting.rank(close_s) >= self._kept.rank()
+        return setting.rank(bonus_s=close_s) >= self._kept.rank()
 
     def _drift_s(self, setting: _Setting) -> float:
         """Return the largest error that clock drift and jumps can have caused since `setting`."""

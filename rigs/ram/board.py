@@ -71,6 +71,8 @@ class EmulatedBoard(MeasuredChip):
         on_send: Callable[[bytes], object],
     ) -> None:
         self._frozen = frozen
+        # The first area is enlarged by what the fakes take, so that the firmware has as much heap
+        # as on a board.
         first_bytes = FIRST_AREA_BYTES + round(_FAKES_BYTES * _TABLES)
         super().__init__(node, MHZ, first_bytes, on_time, on_send)
         self._second_bytes = second_area_bytes(uses_router)
@@ -80,6 +82,7 @@ class EmulatedBoard(MeasuredChip):
         self.collections: list[tuple[int, int]] = []
         self.allocations: set[int] = set()
         self.watch_allocations(self.allocations.add)
+        # This tells the chip how much memory ESP-IDF has at the start.
         self._on_lent(0)
         self.offer_memory(self._largest_block, self._on_lent)
         self.watch_heap(lambda *sizes: self.collections.append(sizes))
@@ -93,10 +96,12 @@ class EmulatedBoard(MeasuredChip):
         """Return the largest block that ESP-IDF can give to MicroPython's heap now."""
         if self._lent_bytes:
             return IDF_BYTES - self._lent_bytes
-        # The second area gets the size that it has on a board. MicroPython would otherwise make it
-        # at least as large as the first area, which the fakes have enlarged here. Nothing is
-        # offered before the radio has started, because the firmware could not yet choose the size.
-        return self._second_bytes if self._cpu.mem_read(_HAS_RADIO_AT, 1)[0] else 0
+        # Before the radio has started, the firmware cannot yet choose the second area's size.
+        if not self._read_flag(_HAS_RADIO_AT):
+            return 0
+        # Offer exactly the size that the second area has on a board. Given more, MicroPython would
+        # make it at least as large as the first area, which is enlarged here for the fakes.
+        return self._second_bytes
 
     def _on_lent(self, size: int) -> None:
         """Note that the heap has taken `size` bytes from ESP-IDF, or returned them if negative."""

@@ -37,7 +37,7 @@ from raftnow.tools.sim.world import World
 from rigs import libraries
 from rigs.chip.interpreter import ProgramError
 from rigs.chip.measured import Finished
-from rigs.costs.workload import CHIP, Script, Workload, peers
+from rigs.costs.workload import CHIP, Script, Workload, world_of_peers
 from rigs.ram.board import EmulatedBoard
 
 APP = pathlib.Path(__file__).with_name("app.py")
@@ -54,6 +54,7 @@ _PEER_PAUSE_MS = 1000
 # board until it lost the leadership.
 _LED_PEER_PAUSE_MS = 4000
 _KEY = "sensor %03d"
+_LARGE_VALUE = 1 << 20
 # The store cannot hold this many keys.
 _KEYS = 300
 ORDINARY_KEYS = 20
@@ -111,7 +112,10 @@ class Case(NamedTuple):
 
 
 def _build(case: Case) -> tuple[bytes, dict[str, bytes]]:
-    """Return the bundle of the app, and {path: .mpy data} of its frozen modules."""
+    """Return the bundle of the app, and {path: .mpy data} of its frozen modules.
+
+    If the case has a second app, both apps become modules that one `main` runs together.
+    """
     if case.also_runs is None:
         return packing.load(APP).bundle, {}
     with tempfile.TemporaryDirectory() as name:
@@ -148,19 +152,21 @@ class IdleLife(Workload):
         return chip
 
     def _boot_and_play(self) -> Script:
-        yield self._world.leader
+        """Measure the idle board's garbage as follower and as leader, and then its free heap."""
+        yield self._has_peer_as_leader
         self._world.admin.push(packing.load(IDLE_APP).bundle)
         yield lambda: "waits" in self.chip.output()
         self.garbage_bytes = 0
-        yield from self._idle()
-        yield from self._lead()
-        yield from self._idle()
+        yield from self._measure_idle_garbage()
+        yield from self._make_chip_leader()
+        yield from self._measure_idle_garbage()
         self.chip.collections.clear()
         yield lambda: self.chip.collections
         self.free_bytes, _ = self.chip.collections[0]
         raise Finished
 
-    def _idle(self) -> Script:
+    def _measure_idle_garbage(self) -> Script:
+        """Measure the bytes allocated per heartbeat, and keep the maximum in `garbage_bytes`."""
         # The board first needs to finish its background work.
         yield from self._pause(_IDLE_MS)
         self._allocations.clear()
@@ -194,9 +200,10 @@ class _Life(Workload):
         super().__init__(MHZ, on_progress)
 
     def _new_world(self) -> World:
+        """Return a running cluster of peers that already has the case's store and app."""
         case = self._case
         gateway = _GATEWAY | {"entities": expand(case.entities or {})}
-        world = peers(
+        world = world_of_peers(
             case.nodes,
             settings={
                 "gateway_nodes": [CHIP] if case.is_gateway else [],
@@ -214,7 +221,7 @@ class _Life(Workload):
             self._keys = ORDINARY_KEYS
             self._commit([set_command(key, 0) for key in ("tasks", "held", "leak", "writes")])
             self._commit([set_command("alive", "no lock")])
-            self._commit([set_command(_KEY % key, 1 << 20) for key in range(self._keys)])
+            self._commit([set_command(_KEY % key, _LARGE_VALUE) for key in range(self._keys)])
         else:
             self._open_sessions()
             self._fill_store()
@@ -229,6 +236,7 @@ class _Life(Workload):
         return world
 
     def _new_chip(self, mhz: int) -> EmulatedBoard:
+        # The time that the peers have already run does not count against the time limit.
         self._limit_us += self._boot_us
         uses_router = self._case.uses_router
         return EmulatedBoard(
@@ -247,6 +255,8 @@ class _Life(Workload):
         self._run_peers_until(lambda: all(write.code is not None for write in writes))
 
     def _open_sessions(self) -> None:
+        """Fill the session table, with one write in each session."""
+
         def open_and_write(raft: Raft) -> None:
             for number in range(SESSIONS_MAX):
                 client = client_name(codes.FIRST_CLIENT_ID, 1, number)
@@ -265,8 +275,11 @@ class _Life(Workload):
         self._commit([set_command("tasks", 0), set_command("held", 0), set_command("leak", 0)])
         self._commit([set_command("pause", self._case.pause_ms)])
 
+        # Write more keys than fit, and then delete the last few that did fit.
         for first in range(0, _KEYS, 20):
-            self._commit([set_command(_KEY % key, 1 << 20) for key in range(first, first + 20)])
+            self._commit(
+                [set_command(_KEY % key, _LARGE_VALUE) for key in range(first, first + 20)]
+            )
         self._keys = len(list(self._store.items("sensor"))) - _SPARE_KEYS
         assert self._keys < _KEYS - _SPARE_KEYS, "the store is not full"
         self._commit([delete_command(_KEY % (self._keys + key)) for key in range(_SPARE_KEYS)])
@@ -278,6 +291,7 @@ class _Life(Workload):
         return self._peer().running.state_machine
 
     def _advance(self, now_us: int) -> None:
+        """Let the peers catch up with the chip and make their writes, at most once per _STEP_US."""
         # The chip's clock starts at 0, but the peers had already run until `_boot_us`.
         now_us += self._boot_us
         if now_us < self._due_us:
@@ -289,24 +303,29 @@ class _Life(Workload):
         super()._advance(now_us)
 
     def _write_at_next_peer(self) -> None:
+        """Make a burst of writes on one peer, and schedule the next burst. The peers take turns."""
         world = self._world
         peers = self._world.alive()[: _VOTERS - 1]
         if self._case.is_ordinary:
             pause_ms = _ORDINARY_PAUSE_MS
-            tasks = 1
+            burst_size = 1
         else:
             pause_ms = _LED_PEER_PAUSE_MS if peers[0].raft.leader == CHIP else _PEER_PAUSE_MS
-            tasks = TASKS
+            burst_size = TASKS
 
         self._next_write_ms = world.now_ms + pause_ms / len(peers)
-        node = peers[self._written // tasks % len(peers)]
-        for _ in range(tasks):
+        burst_number = self._written // burst_size
+        node = peers[burst_number % len(peers)]
+        for _ in range(burst_size):
             self._written += 1
             key = _KEY % (self._written % self._keys)
-            world.propose(node.id, set_command(key, (1 << 20) + self._written))
+            world.propose(node.id, set_command(key, _LARGE_VALUE + self._written))
 
     def _read_logs_if_due(self) -> None:
-        """Ask for the output and the crash log in turn. A node may send a POLL, as clients do."""
+        """Poll the board's logs as `raftnow logs` would, alternating between output and crash log.
+
+        A peer sends the request, which saves simulating a client.
+        """
 
         def poll(_: object) -> None:
             message = peer.running.replica.send(frame_types.POLL, CHIP)
@@ -323,10 +342,12 @@ class _Life(Workload):
             self._world.admin.touch(peer.id, poll)
 
     def _to_chip(self, frame: bytes) -> None:
-        if frame[SRC_AT] != self._out_of_range or frame[TYPE_AT] & COPY:
+        is_relayed = frame[TYPE_AT] & COPY
+        if is_relayed or frame[SRC_AT] != self._out_of_range:
             super()._to_chip(frame)
 
     def _from_chip(self, frame: bytes) -> None:
+        """Pass the board's frame on to the peers, and note what it reveals about the board."""
         self._sent_types.add(frame[TYPE_AT])
         message = self._world.message_of(frame)
         if message is not None and message.type == codes.ACK:
@@ -367,6 +388,7 @@ class _Life(Workload):
         yield lambda: self._store.get("writes") > writes + self._case.tasks
 
     def _follow_through_relay(self) -> Script:
+        """Keep the leader's frames from the board for a while, so that it asks for a relay node."""
         self._on_progress("out of the leader's range")
         self._out_of_range = self._peer().raft.leader
         self._sent_types.clear()
@@ -378,7 +400,7 @@ class _Life(Workload):
         """Cut the board off until its peers have compacted their logs, and let it catch up."""
         self._on_progress("receives a snapshot")
         self._is_connected = False
-        yield self._world.leader
+        yield self._has_peer_as_leader
         last_index = self._peer().raft.log.last_index
         yield lambda: all(node.raft.log.base_index > last_index for node in self._world.alive())
         self._is_connected = True
@@ -401,20 +423,22 @@ class _Life(Workload):
     def _lead_a_late_follower(self) -> Script:
         """Keep a peer off until it needs a snapshot, and restart it once the board leads."""
         world = self._world
-        late = world.nodes[max(world.nodes)]
+        follower = world.nodes[max(world.nodes)]
         last_index = self._peer().raft.log.last_index
-        world.crash(late.id)
-        kept = late.config.settings.snapshot_entries + late.config.settings.keep_entries
+        world.crash(follower.id)
+        entries_until_compaction = (
+            follower.config.settings.snapshot_entries + follower.config.settings.keep_entries
+        )
         # After this many entries, the followers have compacted their logs. The leader has too,
         # because the late node is silent.
-        yield lambda: self._peer().raft.applied_index > last_index + kept
+        yield lambda: self._peer().raft.applied_index > last_index + entries_until_compaction
 
         # The peers stop writing, so that the board can catch up and take over the leadership.
         self._next_write_ms = None
-        yield from self._lead()
+        yield from self._make_chip_leader()
         self._next_write_ms = world.now_ms
-        world.restart(late.id)
-        yield lambda: late.raft.applied_index > last_index
+        world.restart(follower.id)
+        yield lambda: follower.raft.applied_index > last_index
 
 
 class BusyLife(_Life):
@@ -437,6 +461,9 @@ class BusyLife(_Life):
         super()._from_chip(frame)
 
     def _play(self) -> Script:
+        """Let the app hold its memory through snapshots and relaying, and record the heap's
+        figures.
+        """
         collections = self.chip.collections
         self.largest_block_bytes = median_low(block for _, block in collections[-_SAMPLES:])
         collections.clear()
@@ -447,6 +474,7 @@ class BusyLife(_Life):
             yield from self._send_snapshot()
         yield from self._receive_snapshot()
         yield from self._follow_through_relay()
+        # The radio's receive buffer is not counted.
         self.largest_allocation_bytes = max(self.chip.allocations - {RXBUF_BYTES})
         self.spare_kb = self._lowest_kb
         self.free_bytes = min(free for free, _ in collections)
@@ -471,17 +499,25 @@ class Overload(_Life):
         super().__init__(case, on_progress)
 
     def _play(self) -> Script:
+        """Make the app exhaust the heap in each way, and record the error that the board prints.
+
+        A way is a (key, value) that controls the app. A value of -n means all the free heap except
+        n bytes.
+        """
         for key, value in self._ways:
             self._on_progress(f"{key} = {value}")
-            usual = self._store.get(key)
-            printed = len(self.chip.output())
+            normal_value = self._store.get(key)
+            output_start = len(self.chip.output())
             free_bytes = median_low(free for free, _ in self.chip.collections[-_SAMPLES:])
             yield from self._set(key, value if value >= 0 else free_bytes + value)
-            yield lambda printed=printed: OUT_OF_MEMORY in self.chip.output()[printed:]
-            yield from self._set(key, usual)
+            yield (
+                lambda output_start=output_start: OUT_OF_MEMORY in self.chip.output()[output_start:]
+            )
+            # The app must work again once the overload ends.
+            yield from self._set(key, normal_value)
             yield from self._keep_writing()
 
-            lines = self.chip.output()[printed:].split("\n")
+            lines = self.chip.output()[output_start:].split("\n")
             reports = [line for line in lines if OUT_OF_MEMORY in line]
             self.messages[f"{key} = {value}"] = reports[0].removeprefix("raftnow: ")
 
@@ -494,9 +530,14 @@ class DeepSleeper(_Life):
     """
 
     def _play(self) -> Script:
+        """Let the node do its hardest work while the app sleeps deep in the stack.
+
+        The least stack that was left is recorded in `spare_stack_bytes`.
+        """
         yield from self._send_snapshot()
         yield from self._receive_snapshot()
         self._on_progress("receives a push")
+        # This key tells the app to begin a sleep that only a push ends.
         yield from self._set("pause", 1)
         yield lambda: "sleeps until it is replaced" in self.chip.output()
         self._world.admin.push(packing.load(APP).bundle)

@@ -77,16 +77,20 @@ class StubUdpSocket(StubSocket):
         self.unread = b""
 
     def send(self, data: bytes) -> int:
+        """Prepare the answer of the time server or the DNS server to the request `data`."""
         # A request of 48 bytes is for the time server, and any other is a DNS query.
         if len(data) == 48:
+            # An SNTP reply has a header, the request's timestamp, and the server's two timestamps.
             self.unread = b"\x24\2" + bytes(22) + data[40:] + b"\xed\x00\x37\x80\0\0\0\0" * 2
         else:
+            # A DNS reply repeats the query's id and question, and adds the address 10.0.0.1.
             answer = b"\xc0\x0c\0\1\0\1\0\0\0\x3c\0\4\x0a\0\0\1"
             self.unread = data[:2] + b"\x81\x80\0\1\0\1" + data[8:] + answer
         return len(data)
 
 
 def _socket(family: int = 2, kind: int = 1) -> StubSocket:
+    """Return a TCP socket if `kind` is SOCK_STREAM (1), and otherwise a UDP socket."""
     return StubSocket() if kind == 1 else StubUdpSocket()
 
 
@@ -114,7 +118,7 @@ class I2C:
 
 
 def install() -> on_chip.Partition:
-    """Put the fakes into sys.modules, and the config onto a new file system. Return its flash."""
+    """Install the fake modules and a file system with the config. Return the files' partition."""
     disk = on_chip.Partition(1)
     put_files(disk, {"raftnow-config.json": on_chip.config})
     put_modules(on_chip.mac, on_chip.Partition(0), ESPNow, None)

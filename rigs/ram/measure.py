@@ -134,15 +134,19 @@ def measure(on_progress: Callable[[str], None] = print, names: Sequence[str] = N
     missed = {}
     for name, figures in results.items():
         missed |= {
-            f"{name} {figure}": distance for figure, distance in _missed(name, figures).items()
+            f"{name} {figure}": distance
+            for figure, distance in _missed_limits(name, figures).items()
         }
     results = {"ok": not missed, **results, "missed": missed}
     RESULTS.write_text(json.dumps(results, indent=1) + "\n")
     return results
 
 
-def _missed(name: str, figures: dict) -> dict:
-    """Return {figure: the distance to the limit that it misses}, or the error."""
+def _missed_limits(name: str, figures: dict) -> dict:
+    """Return {figure: by how much it misses its limit} for the measurement `name`.
+
+    If the measurement has failed, return its {"error": message} instead.
+    """
     distances = {}
     if "error" in figures:
         return figures
@@ -163,7 +167,7 @@ def _missed(name: str, figures: dict) -> dict:
 
 
 def _measure_one(name: str) -> tuple[dict, list[str]]:
-    """Return the figures of a measurement or its `error`, and its progress reports."""
+    """Run one measurement. Return (its figures or {"error": message}, its progress lines)."""
     lines: list[str] = []
     try:
         if name == "basics":
@@ -225,14 +229,14 @@ def entity_memory() -> dict[str, int]:
 
 
 def task_memory() -> dict[str, int]:
-    """Return the heap of a task of an app: while it awaits an event, and while it awaits `set`."""
+    """Return the heap bytes that an app's task takes while it awaits an event, or awaits `set`."""
     application = with_firmware({_WAITING_TASKS.name: _WAITING_TASKS.read_bytes()})
     with OfficialInterpreter(application) as chip:
         return json.loads(chip.run(_WAITING_TASKS.stem))
 
 
 def socket_memory() -> dict[str, int]:
-    """Return the heap of the code that an app's first socket loads, and its first lookup."""
+    """Return the heap bytes of the modules that an app's first socket and first DNS lookup load."""
     sources = {path.name: path.read_bytes() for path in (_SOCKETS, STUB_HARDWARE)}
     with OfficialInterpreter(with_firmware(sources)) as chip:
         return json.loads(chip.run(_SOCKETS.stem))

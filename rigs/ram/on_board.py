@@ -13,6 +13,7 @@ FAKES_BYTES = 10_240  # This size must match board.py.
 
 
 def used() -> int:
+    """Return the bytes of heap in use after a garbage collection."""
     gc.collect()
     return gc.mem_alloc()
 

@@ -14,7 +14,7 @@ from raftnow.tools.sim.world import World
 from rigs.bench.viewer import Viewer
 from rigs.chip.measured import Finished
 from rigs.chip.uart import Uart
-from rigs.costs.workload import CHIP, Script, Workload, peers
+from rigs.costs.workload import CHIP, Script, Workload, world_of_peers
 from rigs.ram.board import EmulatedBoard
 from rigs.ram.life import IDLE_APP
 
@@ -49,6 +49,7 @@ class UsbViewer(Viewer):
         """Do nothing: only the board hears the air."""
 
     def _step_collector(self) -> None:
+        """Exchange bytes with the board, and pass the frames that it has sent to the collector."""
         if not self._is_open:
             return
         from_board = self._uart.exchange(self.line.outgoing(self.ticks_ms))
@@ -80,7 +81,7 @@ class WatchedLife(Workload):
         super().__init__(MHZ, on_progress)
 
     def _new_world(self) -> World:
-        return peers(self.nodes)
+        return world_of_peers(self.nodes)
 
     def _new_chip(self, mhz: int) -> EmulatedBoard:
         node = self._world.nodes[CHIP]
@@ -99,14 +100,14 @@ class WatchedLife(Workload):
         super()._from_chip(frame)
 
     def _boot_and_play(self) -> Script:
-        yield self._world.leader
+        yield self._has_peer_as_leader
         self._world.admin.push(packing.load(IDLE_APP).bundle)
         yield lambda: "waits" in self.chip.output()
         yield from self._pause(_SETTLE_MS)
         yield from self._play()
         raise Finished
 
-    def _open(self) -> Script:
+    def _attach_viewer(self) -> Script:
         """Attach `viewer`, and wait until it knows all nodes."""
         self.viewer = UsbViewer(self._world, self.uart)
         yield lambda: len(self.viewer.client.nodes) == self.nodes
@@ -120,12 +121,14 @@ class LinkCosts(WatchedLife):
     """
 
     def _play(self) -> Script:
+        """Measure the frames that a viewer on USB misses, and what its link costs the board."""
         self.figures = {}
-        yield from self._open()
-        yield from self._watch("follower")
-        yield from self._lead()
-        yield from self._watch("leader")
+        yield from self._attach_viewer()
+        yield from self._measure_missed_frames("follower")
+        yield from self._make_chip_leader()
+        yield from self._measure_missed_frames("leader")
 
+        # The link's heap is the difference between the free heap with and without a viewer.
         term = self._peer().raft.term
         self.viewer.client.polls_in_background = False
         yield from self._measure_heap()
@@ -134,13 +137,14 @@ class LinkCosts(WatchedLife):
         yield from self._measure_heap()
         self.figures["open_bytes"] = self._free_bytes - free_while_open_bytes
 
-        yield from self._open()
+        yield from self._attach_viewer()
         chunks = [data for data, _ in self.uart.writes if data.startswith(usb_tap.CHUNK)]
         self.figures["largest_write_bytes"] = max(map(len, chunks))
         self.figures["lost_input_bytes"] = self.uart.overruns
         self._count_elections(term)
 
-    def _watch(self, role: str) -> Script:
+    def _measure_missed_frames(self, role: str) -> Script:
+        """Record the share of the nodes' frames that the viewer misses, labeled by `role`."""
         yield from self._pause(_SETTLE_MS)
         term = self._peer().raft.term
         self.frames.clear()
@@ -160,6 +164,7 @@ class LinkCosts(WatchedLife):
         self.figures["elections"] = self.figures.get("elections", 0) + elections
 
     def _measure_heap(self) -> Script:
+        """Set `_free_bytes` to the median free heap after the next few garbage collections."""
         yield from self._pause(_SETTLE_MS)
         self.chip.collections.clear()
         yield lambda: len(self.chip.collections) >= _SAMPLES

@@ -28,6 +28,7 @@ class Platform:
 
 
 def used() -> int:
+    """Return the bytes of heap in use after a garbage collection."""
     gc.collect()
     return gc.mem_alloc()
 
@@ -38,6 +39,7 @@ async def write(cluster: object, start: asyncio.Event) -> None:
 
 
 async def main() -> None:
+    """Print, as JSON, the heap of a task that awaits an event, and of one that awaits `set`."""
     store = KeyValueStore()
     members = Configuration([(node_id, 1, VOTER, node_id) for node_id in (1, 2, 3)])
     raft = Raft(1, 1, members, store, None, Settings(), lambda n: 0)

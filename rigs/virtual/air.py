@@ -43,7 +43,10 @@ class VirtualAir:
         self._socket.close()
 
     def call(self, name: str, *args: object) -> Any:
-        """Call the method `name` of this class or of the simulator's `Air`, at the current time."""
+        """Bring the medium up to date, and call the method `name` with `args`.
+
+        If this class has no such method, that of the simulator's `Air` is called.
+        """
         with self._clock.lock:
             self.run()
             owner = self if hasattr(self, name) else self._air
@@ -63,7 +66,8 @@ class VirtualAir:
 
     def switch_off(self, mac: bytes) -> None:
         if mac in self._addresses:
-            self._air.station(mac, self._air.stations[mac].medium.channel, False)
+            channel = self._air.stations[mac].medium.channel
+            self._air.station(mac, channel, on=False)
 
     def jam(self, seconds: float) -> None:
         self._air.jam(self._clock.now_us, self._clock.now_us + int(1e6 * seconds))
@@ -74,9 +78,11 @@ class VirtualAir:
     # --- rigs.clock.Task ---
 
     def waits_for(self) -> tuple[float, list[socket.socket]]:
+        """Tell the clock when to call `run`: at the next event, or when the socket is readable."""
         return self._air.next_us() or NEVER, [self._socket]
 
     def run(self) -> None:
+        """Handle the boards' datagrams, and deliver the frames and confirmations that are due."""
         with contextlib.suppress(BlockingIOError):
             while True:
                 self._handle(*self._socket.recvfrom(65536))
@@ -90,6 +96,7 @@ class VirtualAir:
                 self._socket.sendto(airlink.pack_sent(serial), address)
 
     def _handle(self, datagram: bytes, address: tuple) -> None:
+        """Handle a board's datagram: a frame to send, a new radio state, or a wake-up to echo."""
         kind = datagram[0] if datagram else 0
         if kind == airlink.SEND:
             src, serial = airlink.unpack_send(datagram)

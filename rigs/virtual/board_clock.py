@@ -81,21 +81,27 @@ class BoardClock:
 
         self._await_turn()
         self._slept_us = self._now_us  # when the board's last sleep ended
+        # SIGPROF marks the end of a time slice. It is blocked, so that only the new thread's
+        # `sigwait` receives it.
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGPROF])
-        _thread.start_new_thread(self._charge, ())
+        _thread.start_new_thread(self._charge_cpu_time, ())
         self._begin_slice()
 
     def _replace(
         self,
         function: "ctypes._NamedFuncPointer",
         replacement: Callable,
-        result: type,
-        *arguments: type,
+        result_type: type,
+        *argument_types: type,
     ) -> None:
-        """Redirect the interpreter's calls of the C `function`, in its global offset table."""
-        function.restype = result
-        function.argtypes = arguments
-        pointer = ctypes.CFUNCTYPE(result, *arguments, use_errno=True)(replacement)
+        """Make the interpreter call `replacement` instead of the C `function`.
+
+        This overwrites the function's slot in the global offset table. The remaining arguments are
+        the function's C types.
+        """
+        function.restype = result_type
+        function.argtypes = argument_types
+        pointer = ctypes.CFUNCTYPE(result_type, *argument_types, use_errno=True)(replacement)
         self._replacements.append(pointer)
         slots = _offset_table(self._library)
         position = slots[:].index(ctypes.cast(function, c_void_p).value)
@@ -108,8 +114,10 @@ class BoardClock:
         if self._reads > _READS_PER_MS:
             # The board keeps polling the clock, so time must pass although it does not sleep.
             is_looping = self._now_us - self._slept_us >= 1000 * _LOOP_MS
+            # A long busy loop takes larger steps, which are cheaper to simulate.
+            step_us = 10_000 if is_looping else 1000
             with self._waiting:
-                self._wait(self._now_us + (10_000 if is_looping else 1000), is_computing=True)
+                self._wait(self._now_us + step_us, is_computing=True)
         return self._now_us
 
     def _usleep(self, us: int) -> int:
@@ -124,11 +132,15 @@ class BoardClock:
         errors: int | None,
         timeout: "ctypes._Pointer[c_long]",
     ) -> int:
-        """Sleep for `timeout`, (s, us), and update it. Only time.sleep calls this function."""
+        """Replace C's `select`, which MicroPython uses only for time.sleep.
+
+        `timeout` points to (seconds, microseconds). As on Linux, it is set to the time that is
+        left.
+        """
         due_us = self._now_us + 1_000_000 * timeout[0] + timeout[1]
         self._sleep(due_us)
         timeout[0], timeout[1] = divmod(max(0, due_us - self._now_us), 1_000_000)
-        return _interrupted() if self._now_us < due_us else 0
+        return _fail_with_eintr() if self._now_us < due_us else 0
 
     def _poll(
         self, files: "ctypes._Pointer[_PollFd] | ctypes.Array[_PollFd]", count: int, timeout_ms: int
@@ -142,10 +154,11 @@ class BoardClock:
         return _libc.poll(files, count, 0)
 
     def _read(self, file: int, buffer: int, size: int) -> int:
+        """Replace C's `read`, so that a wait for stdin passes in the supervisor's time."""
         if file == _STDIN:
             stdin = (_PollFd * 1)((_STDIN, select.POLLIN))
             if self._poll(stdin, 1, timeout_ms=-1) <= 0:
-                return _interrupted()
+                return _fail_with_eintr()
         return _libc.read(file, buffer, size)
 
     def _getrandom(self, buffer: int, size: int, flags: int) -> int:
@@ -170,10 +183,11 @@ class BoardClock:
     def _begin_slice(self) -> None:
         signal.setitimer(signal.ITIMER_PROF, self._slice_us / 1e6)
 
-    def _charge(self) -> None:
-        """Let a slice pass whenever the board has computed for that long. Runs in a thread.
+    def _charge_cpu_time(self) -> None:
+        """Advance the board's time by one slice whenever it has used a slice of CPU time.
 
-        MicroPython goes on meanwhile, until it next waits. That only makes it a faster chip.
+        This runs in a thread of its own. MicroPython is not stopped meanwhile, so the board merely
+        acts like a faster chip.
         """
         while True:
             signal.sigwait([signal.SIGPROF])
@@ -186,6 +200,7 @@ class BoardClock:
                     self._begin_slice()
 
     def _wait(self, due_us: float, is_computing: bool) -> None:
+        """Ask the supervisor to wake the board at `due_us`, and block until the next turn."""
         try:
             os.write(self._channel, WAIT.pack(due_us, is_computing))
         except OSError:
@@ -213,14 +228,17 @@ class BoardClock:
             self._is_signalled = True
 
 
-def _interrupted() -> int:
-    """Return EINTR, upon which MicroPython handles its interrupts and calls again."""
+def _fail_with_eintr() -> int:
+    """Fail a C call with EINTR. MicroPython then handles its interrupts and repeats the call."""
     ctypes.set_errno(errno.EINTR)
     return -1
 
 
 def _offset_table(library: ctypes.CDLL) -> ctypes.Array:
-    """Return the addresses through which `library`, loaded with RTLD_NOW, calls functions."""
+    """Return the global offset table of `library`: the addresses of the functions that it calls.
+
+    The table is complete only if the library was loaded with RTLD_NOW.
+    """
     # A link map begins with the base address, the name and the dynamic section.
     link_map = POINTER(c_size_t)()
     _libc.dlinfo(c_void_p(library._handle), _RTLD_DI_LINKMAP, ctypes.byref(link_map))

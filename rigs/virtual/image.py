@@ -41,7 +41,7 @@ def freeze(directory: Path, modules: dict[str, bytes]) -> Path:
     modules share one file in `directory`.
     """
     writer = VfsRomWriter()
-    _add(writer, sorted((path.split("/"), data) for path, data in modules.items()))
+    _add_files(writer, sorted((path.split("/"), data) for path, data in modules.items()))
     image = writer.finalise()
     path = Path(directory, hashlib.sha256(image).hexdigest()[:16] + ".romfs")
     if not path.exists():
@@ -49,8 +49,12 @@ def freeze(directory: Path, modules: dict[str, bytes]) -> Path:
     return path
 
 
-def _add(writer: VfsRomWriter, files: list[tuple[list[str], bytes]]) -> None:
-    """Add `files` to the open folder: a sorted list of ([folder, folder, name], bytes)."""
+def _add_files(writer: VfsRomWriter, files: list[tuple[list[str], bytes]]) -> None:
+    """Add `files` to the writer's current folder, creating subfolders as needed.
+
+    `files` is a sorted list of (the parts of a path, the file's content).
+    """
+    # Group the files by the first part of their path, which names a file or a subfolder.
     for name, inside in itertools.groupby(files, lambda file: file[0][0]):
         group = list(inside)
         first_path, first_data = group[0]
@@ -58,7 +62,7 @@ def _add(writer: VfsRomWriter, files: list[tuple[list[str], bytes]]) -> None:
             writer.mkfile(name.replace(".py", ".mpy"), first_data)
             continue
         writer.opendir(name)
-        _add(writer, [(path[1:], data) for path, data in group])
+        _add_files(writer, [(path[1:], data) for path, data in group])
         writer.closedir()
 
 
@@ -73,7 +77,10 @@ def create(path: Path, files: dict | None = None, layout: str = "raft") -> None:
 
 
 def create_blank(path: Path, table: Sequence[PartitionEntry]) -> None:
-    """Write an erased flash with this partition table. The application takes no disk space."""
+    """Write the image of an erased flash with this partition table.
+
+    Application partitions are left as holes in the file, so that they take no disk space.
+    """
     with open(path, "wb") as image:
         image.write(b"\xff" * partitions.TABLE_ADDRESS + partitions.pack(table))
         for partition in partitions.with_file_system(table):
@@ -104,15 +111,15 @@ def update(path: Path, files: dict, remove: Iterable[str] = ()) -> None:
         if isinstance(content, str):
             content = content.encode()
         put[target] = b64encode(content).decode()
-    _run(path, put, list(remove))
+    _run_installer(path, put, list(remove))
 
 
 def read(path: Path, target: str) -> bytes:
     """Read a file from the image. Raise VirtualBoardError if it does not exist."""
-    return b64decode(_run(path, get=target))
+    return b64decode(_run_installer(path, get=target))
 
 
-def _run(
+def _run_installer(
     path: Path, put: dict[str, str] | None = None, remove: Sequence[str] = (), get: str = ""
 ) -> str:
     """Run installer.py on the image, and return the last line of its output."""

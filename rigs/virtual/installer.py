@@ -26,6 +26,7 @@ def remove(path: str) -> None:
 
 
 def make_folders(path: str) -> None:
+    """Create the missing parent folders of `path`."""
     folder = path.rpartition("/")[0]
     if folder:
         make_folders(folder)

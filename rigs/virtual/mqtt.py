@@ -57,17 +57,19 @@ class MqttUser(MqttClient):
     """Another client of the broker, in the role of Home Assistant.
 
     Attributes:
-        told: {topic: all payloads received}. Topics lack the prefix "raftnow/CLUSTER/".
+        payloads: {topic: all payloads received}. Topics lack the prefix "raftnow/CLUSTER/".
     """
 
     def __init__(self, broker: Mosquitto, cluster_name: str) -> None:
         stream = Stream("127.0.0.1", broker.port)
         until(stream.is_open)
         will = "somebody", "has gone"
-        super().__init__(stream, "somebody", ("", ""), will, 1, self._now_ms())
+        super().__init__(
+            stream, name="somebody", user=("", ""), will=will, gone_s=1, now_ms=self._now_ms()
+        )
         self._base = f"raftnow/{cluster_name}/"
         self._packet_id = 0
-        self.told = {}
+        self.payloads = {}
         self.until(self.has_space)
         self.subscribe({self._base + "#": STATE_OPTIONS, "homeassistant/#": STATE_OPTIONS})
 
@@ -77,10 +79,10 @@ class MqttUser(MqttClient):
 
     def last(self, topic: str) -> str | None:
         """Return the latest payload of `topic`, or None if there has been none."""
-        payloads = self.told.get(topic)
+        payloads = self.payloads.get(topic)
         return payloads[-1] if payloads else None
 
-    def want(self, key: str, text: str) -> None:
+    def request_write(self, key: str, text: str) -> None:
         """Publish a write to `key` with QoS 1 (at least once), as Home Assistant does."""
         self._packet_id += 1
         topic = (self._base + f"store/{key}/set").encode()
@@ -93,7 +95,7 @@ class MqttUser(MqttClient):
         """Take the messages that the broker has sent."""
         while (received := self.poll(self._now_ms())) is not None:
             topic, data, _ = received
-            self.told.setdefault(topic.removeprefix(self._base), []).append(data.decode())
+            self.payloads.setdefault(topic.removeprefix(self._base), []).append(data.decode())
 
     def until(self, is_done: Callable[[], object], seconds: float = WAIT_S) -> float:
         """Receive until `is_done()`, and return the seconds that took, or raise TimeoutError."""
@@ -105,7 +107,10 @@ def until(
     seconds: float = WAIT_S,
     meanwhile: Callable[[], object] = lambda: time.sleep(0.01),
 ) -> float:
-    """Poll until `is_done()`, and return the seconds that took, or raise TimeoutError."""
+    """Wait until `is_done()` is true, calling `meanwhile()` between the checks.
+
+    Returns the seconds waited. Raises TimeoutError after `seconds`.
+    """
     began = time.monotonic()
     while not is_done():
         if time.monotonic() - began > seconds:

@@ -71,6 +71,7 @@ class NorFlash:
             self._file.seek(address)
             self._file.write(_ERASED)
             return
+        # A slow erase proceeds page by page, so that a power cut can leave it half done.
         for at in range(0, SECTOR, PAGE):
             sleep_us(self.erase_us * PAGE // SECTOR)
             self._file.seek(address + at)

@@ -43,6 +43,7 @@ class SerialPort:
         os.close(self._master)
 
     def is_open(self) -> bool:
+        """Return True if a program has the port open."""
         return not self._events() & select.POLLHUP
 
     def may_have_input(self) -> bool:
@@ -78,8 +79,9 @@ class SerialPort:
             # The terminal is full, because its reader is slow.
             return
 
-        # The kernel passes the data on in the background, unless a reader polls. Poll now, so that
-        # the data has arrived before simulated time advances.
+        # The data must be readable before simulated time advances. The kernel normally moves it to
+        # the reading end of the terminal a little later, but does so at once when that end is
+        # polled. So open the reading end and poll it.
         reader = os.open(self.path, os.O_RDONLY | os.O_NOCTTY | os.O_NONBLOCK)
         arrival = select.poll()
         arrival.register(reader, select.POLLIN)

@@ -126,11 +126,13 @@ class VirtualBoard:
             rtc.write_bytes(bytes(_RTC_BYTES))
         self.log.touch()
 
+        # Of each pair of descriptors, this object keeps the first and the process gets the second.
         self._messages, supervisor = os.pipe()
         self._terminal, terminal = _open_terminal()
 
         path = self._write_settings(cause, rtc, supervisor)
         if cause == "soft" and self._is_raw:
+            # Ctrl-A puts the new REPL into raw mode, which survives a soft reset on a chip.
             os.write(self._terminal, _CTRL_A)
 
         self._channel, channel = (end.detach() for end in socket.socketpair())
@@ -192,7 +194,11 @@ class VirtualBoard:
         return path
 
     def end(self, state: str = "off") -> None:
-        """Kill the process, and switch off its radio."""
+        """Kill the process, and switch off its radio.
+
+        `state` is the board's new state: "off" after a power cut, "dead" if the process has exited
+        by itself, or "on" during a reset.
+        """
         self.state = state
         self._watchdog_due = NEVER
         self._reboots_at = NEVER
@@ -225,7 +231,7 @@ class VirtualBoard:
         self._stalled_until = self._clock.now_us + time_us
 
     def waits_for(self) -> tuple[float, list]:
-        """See rigs.clock.Task."""
+        """Return when `run` is next due, in µs, and the files whose input makes it due earlier."""
         if self._clock.now_us < self._stalled_until:
             return self._stalled_until, []
         due_us = min(self._wakes_at, self._watchdog_due, self._reboots_at)
@@ -247,6 +253,7 @@ class VirtualBoard:
             self.start(self._cause)
         self.type(self.port.read())
         if self.port.has_output():
+            # An empty write sends the output that is still waiting.
             self.port.write(b"")
         if self.process is not None:
             self._take_turn()
@@ -258,12 +265,11 @@ class VirtualBoard:
     def _take_turn(self) -> None:
         """Let the process run until it waits again, or ends."""
         is_interrupted = self._forward_input()
+        timer_function, timer_argument = self._take_timer_call()
+        wake = WAKE.pack(self._clock.now_us, timer_function, timer_argument, is_interrupted)
         # If the process has exited, the write fails, and the loop below notices the exit.
         with suppress(OSError):
-            os.write(
-                self._channel,
-                WAKE.pack(self._clock.now_us, *self._take_timer_call(), is_interrupted),
-            )
+            os.write(self._channel, wake)
 
         request = None
         while request is None:
@@ -275,10 +281,10 @@ class VirtualBoard:
             if self.process is None:
                 return
             if self._channel in ready:
-                request = _read(self._channel)
+                request = _read_nonblocking(self._channel)
         if request == b"":
             # The channel is closed, so the process has exited.
-            self.end("dead")
+            self.end(state="dead")
             return
 
         due_us, self._is_computing = WAIT.unpack(request)
@@ -320,7 +326,10 @@ class VirtualBoard:
         return bool(termios.tcgetattr(self._terminal)[tty.LFLAG] & termios.ISIG)
 
     def _take_timer_call(self) -> tuple[int, int]:
-        """Return the call of one timer that has expired, or (0, 0)."""
+        """Return (function address, argument) of one expired timer, and schedule its next expiry.
+
+        Returns (0, 0) if no timer has expired.
+        """
         for number, timer in self._timers.items():
             if timer.due_us <= self._clock.now_us:
                 self._timers[number] = timer._replace(due_us=timer.due_us + timer.period_us)
@@ -329,20 +338,21 @@ class VirtualBoard:
 
     def _copy_output(self) -> None:
         """Copy the board's output to its log and its serial port."""
-        while text := _read(self._terminal):
+        while text := _read_nonblocking(self._terminal):
             with open(self.log, "ab") as log:
                 log.write(text.translate(None, _CONTROLS))
             self.port.write(text)
+            # The REPL's prompt shows whether it is in raw mode.
             if _IS_RAW in text or PROMPT in text:
                 self._is_raw = _IS_RAW in text
 
     def _handle_messages(self) -> None:
         """Handle the messages of the fake chip."""
-        chunk = _read(self._messages)
+        chunk = _read_nonblocking(self._messages)
         if chunk is None:
             return
         if not chunk:
-            self.end("dead")
+            self.end(state="dead")
             return
         *lines, self._unread = (self._unread + chunk).split(b"\n")
         for line in lines:
@@ -376,8 +386,12 @@ class VirtualBoard:
         self._watchdog_due = self._clock.now_us + self._watchdog_us
 
     def _reset(self, cause: str, asleep_ms: int = 0) -> None:
-        """Kill the process, and schedule a reboot after the deep sleep or _REBOOT_US."""
-        self.end("on")
+        """Kill the process, and schedule the next boot.
+
+        The board boots after `asleep_ms`, but no earlier than _REBOOT_US after its previous boot.
+        """
+        # A reset ends only the process. The board still has power, so its state stays "on".
+        self.end(state="on")
         if cause == "deepsleep":
             self.pins = {}
         self._cause = cause
@@ -399,7 +413,7 @@ def _open_terminal() -> tuple[int, int]:
     return ours, theirs
 
 
-def _read(descriptor: int) -> bytes | None:
+def _read_nonblocking(descriptor: int) -> bytes | None:
     """Read without blocking. Return None if there is no data, and b"" at end of file."""
     try:
         return os.read(descriptor, 65536)

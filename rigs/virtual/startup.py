@@ -119,6 +119,7 @@ def install(settings: dict) -> object:
 
     sys.modules["micropython"] = Interruptible(_chip)
     sys.modules["gc"] = ScaledGc(_chip)
+    # A chip has no such modules, so hide them from the firmware.
     for name in ("startup", "_chip", "nor", "airlink", "wifi_driver"):
         del sys.modules[name]
     # Ctrl-D and sys.exit() cause a soft reboot at a chip's prompt.
@@ -126,7 +127,8 @@ def install(settings: dict) -> object:
 
     reserve_names()
     gc.collect()
-    # Small pieces fill the gaps that loading the fakes has left, so that the rest is contiguous.
+    # Allocate ballast until only _chip.HEAP bytes are free. Small pieces fill the gaps that loading
+    # the fakes has left, so that the free memory is contiguous.
     while (count := (gc.mem_free() - _chip.HEAP) // (2 * _BALLAST_PIECE)) > 0:
         for _ in range(count):
             _chip.ballast = _chip.ballast, bytes(_BALLAST_PIECE)
@@ -135,19 +137,20 @@ def install(settings: dict) -> object:
 
 
 def reserve_names() -> None:
-    """Intern names until MicroPython allocates a pool that has room for all of the firmware's.
+    """Make MicroPython allocate, in advance, a string pool for all of the firmware's identifiers.
 
-    A chip keeps the firmware's names in flash. Here they are on the heap, and each pool is twice as
-    large as the last. So one more name in a fake could otherwise cost the app 9 KB.
+    A chip keeps those identifiers in flash. Here they go into pools on the heap, each twice as
+    large as the last. Without this step, one more identifier in a fake could cost the app 9 KB.
     """
     for number in range(_NAMES):
         if number % 500 == 0:
             # Without collections in between, the pools would be spread over the heap.
             gc.collect()
+        # Looking up an attribute interns its name.
         hasattr(gc, "_%d" % number)
 
 
-def freeze(address: int = 0, size: int = 0) -> list:
+def mount_frozen_modules(address: int = 0, size: int = 0) -> list:
     """Mount the ROMFS image at `address` in place of frozen modules, and return the sys.path.
 
     The mount point is `/.frozen`, because MicroPython uses `.frozen` for its own modules.
@@ -233,9 +236,10 @@ def run(name: str, namespace: dict) -> bool:
 
 
 def main(namespace: dict) -> None:
+    """Boot as a chip does: mount the file system, and run boot.py and main.py in `namespace`."""
     with open(sys.argv[1]) as file:
         settings = json.load(file)
-    modules = map(int, sys.argv[2:])
+    romfs_address_and_size = map(int, sys.argv[2:])
     applied_log = open(settings["applied_log"], "a") if "applied_log" in settings else None
     esp32 = install(settings)
     if not mount(esp32):
@@ -243,7 +247,7 @@ def main(namespace: dict) -> None:
             print("The filesystem appears to be corrupted.")
             utime.sleep(3)
 
-    sys.path[:] = freeze(*modules)
+    sys.path[:] = mount_frozen_modules(*romfs_address_and_size)
     if applied_log:
         log_commands(applied_log)
     sys.argv[:] = []
@@ -252,4 +256,5 @@ def main(namespace: dict) -> None:
     # main.py does not run after an exception in boot.py, nor if a host has switched on raw mode.
     if run("boot.py", namespace) and not settings.get("raw"):
         run("main.py", namespace)
+    # The scripts may have disabled Ctrl-C, but it always works at the REPL.
     sys.modules["micropython"].kbd_intr(_CTRL_C)

@@ -69,14 +69,14 @@ def test_float_and_switch_flow_both_ways_without_configuration(broker, tmp_path)
         number = "homeassistant/number/raftnow_demo/store_goal/config"
         switch = "homeassistant/switch/raftnow_demo/store_pump/config"
         person.until(lambda: person.last(number) and person.last(switch))
-        assert json.loads(person.told[number][-1])["step"] < 1
+        assert json.loads(person.payloads[number][-1])["step"] < 1
 
         for key, text, value in (
             ("goal", "19", 19.0),
             ("goal", "21.5", 21.5),
             ("pump", "OFF", False),
         ):
-            person.want(key, text)
+            person.request_write(key, text)
             person.until(partial(is_stored, key, value))
 
 

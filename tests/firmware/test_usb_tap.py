@@ -25,11 +25,11 @@ class Overloaded(WatchedLife):
 
     def _play(self):
         world = self._world
-        yield from self._write(KEYS // 20, batch=20, keys=KEYS)
+        yield from self._peer_writes(KEYS // 20, batch=20, keys=KEYS)
         yield from self._pause(1000)
         if self._leads:
-            yield from self._lead()
-        yield from self._open()
+            yield from self._make_chip_leader()
+        yield from self._attach_viewer()
         client = self.viewer.client
         client.polls_in_background = False
         self.terms = set()

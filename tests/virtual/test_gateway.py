@@ -25,7 +25,7 @@ def test_writes_flow_both_ways_and_survive_gateway_and_broker_failures(broker):
         user.until(lambda: user.last("store/lamp") == "OFF")
         assert user.last("online") == "online"
 
-        user.want("lamp", "ON")
+        user.request_write("lamp", "ON")
         user.until(lambda: user.last("store/lamp") == "ON")
         assert link.set(None, 2, 34, REAL_WAIT_S).state == "committed"
         user.until(lambda: user.last("store/2") == "34")
@@ -33,9 +33,9 @@ def test_writes_flow_both_ways_and_survive_gateway_and_broker_failures(broker):
         leader = link.wait_leader(REAL_WAIT_S)
         active, *_ = link.read(leader, REAL_WAIT_S, STALE, GATEWAY_STATUS).values
         running.kill(active)
-        user.want("lamp", "OFF")
+        user.request_write("lamp", "OFF")
         user.until(lambda: user.last("store/lamp") == "OFF")
-        assert "offline" not in user.told["online"]
+        assert "offline" not in user.payloads["online"]
 
         summary = status.collect(running.cluster)
         assert summary["gateway"]["active"] != active

@@ -46,7 +46,7 @@ def test_new_wifi_password_and_unit_take_effect(broker):
             def units():
                 configs = [
                     payloads[-1]
-                    for topic, payloads in user.told.items()
+                    for topic, payloads in user.payloads.items()
                     if topic.endswith("/config")
                 ]
                 return [json.loads(config).get("unit_of_meas") for config in configs if config]

@@ -69,7 +69,9 @@ def test_the_soak_finds_nodes_that_forget_their_log(tmp_path, monkeypatch):
 def test_history_records_boots_and_result_codes():
     notes = Notes()
     for node, epoch in ((1, 5), (2, 5), (1, 5), (1, 6)):
-        notes.read("a", 10, Reading(1, node, 0, level=STALE, values={0: 7, 1: 8}, boot=(1, epoch)))
+        notes.record_read(
+            "a", 10, Reading(1, node, 0, level=STALE, values={0: 7, 1: 8}, boot=(1, epoch))
+        )
     assert [read.boot for read in notes.history.reads] == [
         (1, 1, 5),
         (2, 1, 5),
@@ -86,6 +88,6 @@ def test_history_records_boots_and_result_codes():
     ):
         command.state = state
         command.code = code
-        notes.changed("a", 10, command)
+        notes.record_write("a", 10, command)
     codes = [write.code for write in notes.history.writes]
     assert codes == [COMMITTED, INDETERMINATE, MISMATCH, REJECTED], "the last one was never sent"

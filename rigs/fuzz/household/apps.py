@@ -110,7 +110,10 @@ async def call_server():
 
 
 def modules(name: str, version: int, features: Sequence[str]) -> dict[str, bytes]:
-    """Return the module and files of the app `name`. Each `version` is another app to a node."""
+    """Return {module name or file path: content} of the app `name`.
+
+    The `version` is written into the source, so that nodes see each version as a new app.
+    """
     statements = indent((GOOD | BAD)[name], 4 * " ")
     values = {"version": version, "features": features, "statements": statements}
     # An app that imports `network` gets a thread, which makes its steps slower.

@@ -56,7 +56,7 @@ class Ending:
         self._note = note
 
     def play(self) -> None:
-        """Raise Violation unless the run ends well."""
+        """End the faults, and check that every feature recovers. Raises Violation otherwise."""
         self._house.await_calm()
         self._world.repair()
         self._note("the faults are over")
@@ -68,7 +68,7 @@ class Ending:
         self._demand_gateway()
         self._note("all nodes restart")
         for node in self._house.nodes(with_battery=True):
-            node.kill(0.5)
+            node.kill(lasts_s=0.5)
 
         self._demand_write()
         self._demand_holders()
@@ -79,15 +79,19 @@ class Ending:
         self._invariants.check_history()
 
     def _demand(self, what: str, is_done: Callable[[], object], limit_ms: int = _LIMIT_MS) -> None:
-        """Like `demand`, but cheaper, because it calls `is_done` only every _POLL_MS."""
+        """Run until `is_done()` is true, or raise Violation after `limit_ms`.
+
+        This is cheaper than `demand` alone, because it calls `is_done` only every _POLL_MS.
+        """
         end_ms = self._world.now_ms + limit_ms
         while not is_done() and self._world.now_ms < end_ms:
             self._world.run(_POLL_MS)
-        demand(self._world, is_done, f"{what}, after {limit_ms // 1000} s", 0)
+        demand(self._world, is_done, f"{what}, after {limit_ms // 1000} s", limit_ms=0)
 
     def _finish_recipes(self) -> None:
         """Let the owner complete every procedure that is still unfinished."""
         for _ in range(_CHORES_MAX):
+            # Even if nothing is left to do, a new chore may come up while the cluster settles.
             if not self._owner.next_chore():
                 self._demand_write()
                 self._demand(
@@ -111,13 +115,15 @@ class Ending:
         if is_on_trial or restarting_node:
             return False
 
-        return all(
-            (node.apps.running_app, node.config.pushed) == (metadata[APP], metadata[SETTINGS])
-            and node.identity.numbers.get(nvs.TRIAL) <= 0
-            and members.contains(node.durable.identity)
-            and (node.alive or node.board.is_on_battery)
-            for node in self._house.nodes(with_battery=True)
-        )
+        for node in self._house.nodes(with_battery=True):
+            if node.apps.running_app != metadata[APP] or node.config.pushed != metadata[SETTINGS]:
+                return False
+            has_own_trial = node.identity.numbers.get(nvs.TRIAL) > 0
+            if has_own_trial or not members.contains(node.durable.identity):
+                return False
+            if not node.alive and not node.board.is_on_battery:
+                return False
+        return True
 
     def _demand_write(self) -> None:
         """Demand that a write of each node that does not sleep is committed."""
@@ -141,9 +147,10 @@ class Ending:
         self._demand(f"a write of node {node.id}", is_written)
 
     def _report_late_failures(self) -> None:
-        """Let all nodes report that the app and the settings fail.
+        """Let all nodes falsely report that the current app and settings fail.
 
-        Both have passed their trials, so a rollback would now violate the trial rule.
+        Both have passed their trials, so the leader must ignore the reports. The invariants catch a
+        rollback.
         """
 
         def report_failure(number: int, driver: Driver) -> None:
@@ -156,6 +163,8 @@ class Ending:
         self._world.run(300)
 
     def _demand_time(self) -> None:
+        """Demand that all nodes know the right time of day, unless none of them knows any."""
+
         def has_spread() -> bool:
             nodes = self._house.nodes()
             times_ms = [node.time_of_day.unix_ms() if node.alive else None for node in nodes]
@@ -206,29 +215,31 @@ class Ending:
             node.set_input(apps.IS_LOGGING, False)
 
         def delete_log() -> bool:
+            """Request the deletion of up to eight log keys. Return True once none is left."""
             keys = [key for key, _ in self._world.checks.store.items("log/")]
             if keys and (leader := self._world.leader()):
-                self._world.propose(leader, update_command(dict.fromkeys(keys[:8]), {}))
+                deletions = dict.fromkeys(keys[:8], None)
+                self._world.propose(leader, update_command(deletions, {}))
             return not keys
 
         self._demand("room in the store", delete_log)
 
     def _demand_keys(self) -> None:
-        """Demand the ephemeral and expiring keys of all nodes that do not sleep.
+        """Demand that each node that is always awake has its ephemeral key and its expiring key.
 
         A node on a battery may have such keys too, but a node that is gone must have none.
         """
         awake = {node.id for node in self._house.nodes()}
         present = {node.id for node in self._house.nodes(with_battery=True)}
+
+        def are_keys_right(prefix: str) -> bool:
+            pairs = self._world.checks.store.items(prefix)
+            writers = {int(key.removeprefix(prefix)) for key, _ in pairs}
+            return writers.issuperset(awake) and writers.issubset(present)
+
         for feature, prefix in ("ephemeral", "here/"), ("expiring", "seen/"):
-
-            def are_right(prefix: str = prefix) -> bool:
-                keys = self._world.checks.store.items(prefix)
-                writers = {int(key.removeprefix(prefix)) for key, _ in keys}
-                return awake <= writers <= present
-
             if feature in self._house.features:
-                self._demand(f"the right {feature} keys", are_right)
+                self._demand(f"the right {feature} keys", partial(are_keys_right, prefix))
 
     def _demand_gateway(self) -> None:
         """Demand that a change from the broker is committed, and published."""
@@ -237,6 +248,7 @@ class Ending:
         goal = str(int(self._world.now_ms))
 
         def is_published() -> bool:
+            """Return True once the gateway has published the goal. Until then, request it."""
             self._follow_router_advice()
             if broker.kept.get(topic) != goal and not broker.unacknowledged():
                 broker.want(topic + "/set", goal)
@@ -259,6 +271,7 @@ class Ending:
             (leader,) = near
             channels = self._router_channels(leader)
             if leader.channels.home not in channels and len(self._house.boards) > 1:
+                # Move the cluster to the router's channel.
                 leader.call(
                     lambda driver: driver.replica.send_admin(leader.id, ADMIN_MOVE, channels[0])
                 )
@@ -282,16 +295,17 @@ class Ending:
         """Require that `raftnow status` reports no problem that a healthy house should not have."""
         problems: list[dict] = []
 
-        def ask() -> None:
+        def collect_problems() -> None:
             report = status.collect(ClusterConfig.load(self._owner.file))
             problems[:] = [
                 each for each in report["problems"] if not self._is_excused(each, report)
             ]
 
         for _ in range(_STATUS_TRIES):
-            is_answered = self._owner.command("status", ask)
+            is_answered = self._owner.command("status", collect_problems)
             if is_answered and not problems:
                 return
+            # Other problems may pass with time, but one that `status` calls a bug does not.
             if any("bug" in problem["do"] for problem in problems):
                 break
             self._world.run(5000)
@@ -316,11 +330,12 @@ class Ending:
         return what.startswith(labels)
 
     def _may_be_only_voter(self, leader: HouseNode) -> bool:
-        """Return True unless the leader should have promoted two more nodes by now."""
+        """Return True if `leader` has a good reason for still being the only voter."""
         house = self._house
         followers = [node for node in house.nodes() if node is not leader]
         eligible = [node for node in followers if node.config.settings.vote]
         is_one_in_range = any(house.are_in_range(node, leader) for node in eligible)
         wants_voters = leader.config.settings.planned_voters > 1
         could_promote = wants_voters and is_one_in_range and len(eligible) >= 2
+        # With the real timers, the promotions may not be due yet.
         return not could_promote or "real_timers" in house.features

@@ -66,7 +66,12 @@ class Usb:
         """Do nothing: there is no port."""
 
     def identify(self) -> provision.BoardIdentity:
-        return provision.BoardIdentity(self.port, "simulated", True, self._board.identity.joined)
+        return provision.BoardIdentity(
+            chip=self.port,
+            machine="simulated",
+            is_ours=True,
+            has_joined=self._board.identity.joined,
+        )
 
     def files(self) -> dict[str, str]:
         paths = ["/" + name for name in self._board.files.contents]
@@ -91,6 +96,7 @@ class Usb:
                 self._board.files.remove(path[1:])
 
         def find_journal(*_: object, **__: object) -> tuple[()]:
+            """Replace `Partition.find`, which a command calls only to erase the journal."""
             assert self._board.node is None, "a command erases the journal of a node"
             return ()
 
@@ -112,6 +118,7 @@ class Usb:
         return output.getvalue()
 
     def restart(self) -> None:
+        """Reset the board. If its config file makes it a node, that node boots with the file."""
         self._is_stopped = False
         world = self._house.world
         world.run(_USB_MS)
@@ -120,9 +127,10 @@ class Usb:
             node = self._board.node or world.add_node(settings["id"], voters=[])
             node.install(self._board, settings)
             node.is_halted = False
-            node.kill(BOOT_MS / 1000)
+            node.kill(lasts_s=BOOT_MS / 1000)
 
     def wait_for(self, text: str, timeout_s: float) -> str:
+        """Give the board time to boot, and pretend that it has printed `text`."""
         self._house.world.run(BOOT_MS)
         return text
 
@@ -147,7 +155,7 @@ class Host:
         self.usb(house.collector.mac).write(provision.CONFIG, config)
 
     def usb(self, mac: str) -> Any:
-        """Return the SerialBoard of the board with this address, which is also its port."""
+        """Return a fake SerialBoard for the board with the address `mac`."""
         boards = [*self._house.boards, self._house.collector]
         return Usb(self._house, next(board for board in boards if board.mac == mac))
 
@@ -163,7 +171,7 @@ class Host:
             yield
 
     def run(self, command: Callable[[], object]) -> str:
-        """Call `command()`. Return "" if it succeeds, else the error that the user reads last."""
+        """Run `command()` in the simulation. Return its error message, or "" if it succeeds."""
         self.accepted = []
         with self.in_simulation(), contextlib.ExitStack() as stack:
             output = stack.enter_context(contextlib.redirect_stdout(io.StringIO()))
@@ -187,7 +195,7 @@ class Host:
         def change(
             host_link: link.Link, node: int | None, data: bytes, timeout_s: float
         ) -> Command:
-            """Add the write to the world's history."""
+            """Call the real `Link.change`, and record the write in the world's history."""
             proposal = world.history.begin_proposal(FIRST_CLIENT_ID, data)
             command = _CHANGE(host_link, node, data, timeout_s)
             if command.state == DONE:
@@ -219,10 +227,20 @@ class Host:
             pass
 
         config = Config(provision.config_of(self.usb(self._house.collector.mac))).collector
-        identity = config.clusters, config.discovery_key, config.secret_number
-        # The collector need not tune, because its radio is always on the cluster's channel.
-        tunings = [lambda channel: None] * 2
-        finder = ChannelFinder(*identity, radio, random_bytes, int(self._world.now_ms), *tunings)
+
+        def skip_tuning(channel: int) -> None:
+            """Do nothing, because the simulated radio is always on the cluster's channel."""
+
+        finder = ChannelFinder(
+            config.clusters,
+            config.discovery_key,
+            config.secret_number,
+            radio,
+            random_bytes,
+            int(self._world.now_ms),
+            skip_tuning,
+            skip_tuning,
+        )
         udp, host_end = pipe()
         self._collector = Collector(
             radio, udp, config.discovery_key, config.clusters, random_bytes, finder
@@ -245,6 +263,7 @@ class Host:
         pass
 
     def confirm(self, question: str) -> None:
+        """Answer yes if `question` matches a pattern in `agreed`. Otherwise raise BoardError."""
         if not any(re.search(pattern, question) for pattern in self.agreed):
             raise BoardError(question + " No, so nothing was changed")
         self.accepted.append(question)

@@ -103,7 +103,7 @@ class HouseNode(AppNode):
     has_crashed = False
 
     def install(self, board: Board, settings: dict) -> None:
-        """Run on `board` from the next boot on, with the `settings` of its config file."""
+        """Make this node run on `board` from its next boot on. `settings` is the board's config."""
         # A new board gets its own random stream, so that it does not draw the epoch of an earlier
         # board with this node id.
         if board.node is None:
@@ -128,6 +128,7 @@ class HouseNode(AppNode):
             super().power_on()
 
     def boot(self) -> None:
+        """Boot, and act out the harmful settings: one mutes the radio, and one causes a crash."""
         super().boot()
         self.radio.is_mute = lambda: getattr(self.config, UNHEARD.name) == UNHEARD.value
         if getattr(self.config, CRASHING.name) == CRASHING.value:
@@ -143,6 +144,7 @@ class HouseNode(AppNode):
             self.reset("by a crash", is_crash=True)
 
     def restart(self, reason: str) -> None:
+        """Restart at the firmware's request. Only new settings or a repair justify that."""
         if "settings" not in reason and "repair" not in reason:
             facts = f"node {self.id} restarts, because {reason}"
             raise self.world.violation("needless restart", facts)
@@ -153,7 +155,11 @@ class HouseNode(AppNode):
             super().give_app_a_turn()
 
     def _decode(self, frame: Buffer, length: int, message: Message) -> str | None:
-        """Share the world's decoding only if the sender has this node's generation and secret."""
+        """Decode a received frame.
+
+        To save time, the world decodes each frame once for all nodes. That shared result is valid
+        for this node only if the frame has this node's generation and secret.
+        """
         codec = self.running.transport.codec
         if _cluster_and_secret_of(frame) == (codec.cluster, codec.secrets.secret_number):
             return super()._decode(frame, length, message)
@@ -219,7 +225,10 @@ class House(Observer[HouseNode]):
         self.close_gaps()
 
     def _set_up_router(self, random: Random) -> None:
-        """Make the router as awkward as real ones are."""
+        """Draw the router's channel and its flaws: slow DHCP, missed probes and nodes out of range.
+
+        Sometimes a repeater on another channel is added, with flaws of its own.
+        """
         router = self.wifi.broker
         router.channel = random.choice((1, random.randint(1, CHANNELS)))
         if random.random() < _REPEATER_SHARE:
@@ -230,8 +239,8 @@ class House(Observer[HouseNode]):
             access_point.address_ms = random.choice((0, random.randint(0, _ADDRESS_MAX_MS)))
             access_point.misses_probe = lambda: random.random() < missed_share
             node_ids = range(1, len(self.boards) + 1)
-            far_nodes = random.choice((0, random.randrange(len(node_ids))))
-            access_point.out_of_range = set(random.sample(node_ids, far_nodes))
+            far_node_count = random.choice((0, random.randrange(len(node_ids))))
+            access_point.out_of_range = set(random.sample(node_ids, far_node_count))
 
     def _new_file(self, voters: int) -> ClusterConfig:
         file = ClusterConfig(CLUSTER, bytes.fromhex(SECRET_HEX), [], timezone="UTC")
@@ -257,7 +266,11 @@ class House(Observer[HouseNode]):
         return Board(self._board_count, room, is_on_battery)
 
     def has_space(self) -> bool:
-        """Return True if a board may be added: six in a row may need minutes to elect."""
+        """Return True if another board may be added.
+
+        A house with rooms in a row is limited to five, because six may need minutes to elect a
+        leader.
+        """
         return len(self.boards) < (5 if "row" in self.features else 6)
 
     def nodes(self, with_battery: bool = False) -> list[HouseNode]:
@@ -266,7 +279,10 @@ class House(Observer[HouseNode]):
         return [board.node for board in boards if board.node]
 
     def close_gaps(self) -> None:
-        """Move the boards together until each is in range of a board that does not sleep."""
+        """Renumber the rooms, so that no room without a mains-powered board splits the house.
+
+        A board on a battery ends up at most one room beyond the last mains-powered board.
+        """
         rooms = sorted({board.room for board in self.boards if not board.is_on_battery})
         for board in self.boards:
             if board.is_on_battery:
@@ -289,9 +305,11 @@ class House(Observer[HouseNode]):
     def _is_received(
         self, sender: HouseNode | None, receiver: HouseNode | None, frame: Frame
     ) -> bool:
+        """Decide whether `frame` gets from `sender` to `receiver`. None means the collector."""
         if sender is None or receiver is None:  # The collector is in range of every node.
             return True
         if "weak_links" in self.features:
+            # Each link draws its loss rate once. Longer frames are lost more often.
             link = frozenset((sender.mac, receiver.mac))
             random = self._random.random
             full_frame_loss = self._link_losses.setdefault(link, _WEAK_LOSS * random())
@@ -310,8 +328,8 @@ class House(Observer[HouseNode]):
         """Create a decoder for each secret of `node`, for use by `_message_of`."""
         config = node.config
         cluster = node.running.transport.codec.cluster
-        for at, secret in enumerate(filter(None, (config.secret, config.next_secret))):
-            number = config.secret_number + at
+        secrets = [secret for secret in (config.secret, config.next_secret) if secret]
+        for number, secret in enumerate(secrets, start=config.secret_number):
             if (cluster, number) not in self._readers:
                 codec = Codec(cluster, SecretRing(secret, number), 0, 0)
                 self._readers[cluster, number] = reader_of(codec)
@@ -331,6 +349,7 @@ class House(Observer[HouseNode]):
             self.world.after(0, self.world.checks.broken, "own files", f"node {node.id} {text}")
 
     def repaired(self) -> None:
+        """End the house's own faults. The world calls this when it ends all faults."""
         self._length_max = FRAME_MAX
         broker = self.wifi.broker
         broker.reason = 0
@@ -343,7 +362,7 @@ class House(Observer[HouseNode]):
 
     # Faults. Each `fault_` method returns a description, or "" if it does not apply to this house.
 
-    def suffer(self, fault: Callable[[], object], delay_s: float, seconds: float) -> None:
+    def schedule_fault(self, fault: Callable[[], object], delay_s: float, seconds: float) -> None:
         """Call `fault()` after `delay_s`, and end all faults `seconds` later."""
         self.world.after(round(1e6 * delay_s), fault)
         end_us = self.world.now_us + round(1e6 * (delay_s + seconds))
@@ -362,6 +381,7 @@ class House(Observer[HouseNode]):
         return random.choice(candidates)
 
     def fault_power(self, random: Random, seconds: float) -> str:
+        """Cut the power of one node, of all nodes, or of all but one. Return a description."""
         victim = self._choose_victim(random)
         nodes = self.nodes(with_battery=True)
         others = [node for node in nodes if node is not victim]
@@ -381,6 +401,7 @@ class House(Observer[HouseNode]):
         return f"frames of over {self._length_max} bytes are lost"
 
     def fault_storm(self, random: Random, seconds: float) -> str:
+        """Begin a random mix of the simulator's faults. Return a description."""
         faults = AssumedFaults(self.world, seconds, random.getrandbits(20))
         return "there are " + ", ".join(faults.kinds)
 
@@ -390,14 +411,20 @@ class House(Observer[HouseNode]):
         return "all sensors fail, so the apps raise"
 
     def fault_router(self, random: Random, seconds: float) -> str:
+        """Switch the router off, or restart it, possibly on another channel.
+
+        Returns a description, or "" if this house does not use Wi-Fi.
+        """
         if "gateway" not in self.features and "wifi" not in self.features:
             return ""
         broker = self.wifi.broker
+        # Channel 0 switches the router off.
         channel = random.choice((0, broker.channel, random.randint(1, CHANNELS)))
         self.wifi.set_router(channel)
         if channel and random.random() < 0.3:
             broker.reason = 0x88  # The server is unavailable.
-        # In addition, either DNS or the server that the apps call stops answering.
+        # In addition, either DNS or the server that the apps call stops answering. The channel's
+        # parity serves as the coin toss.
         if channel % 2:
             broker.has_internet = False
         else:

@@ -53,6 +53,7 @@ class _Generation(Checks):
     sending = _in_generation(Checks.sending)
 
     def __init__(self, invariants: "Invariants", generation: int) -> None:
+        """Create the checker for `generation`, and install it as the world's checker."""
         world = invariants.world
         self._world = world
         super().__init__(world, world.nodes[1].config)
@@ -74,6 +75,7 @@ class _Generation(Checks):
         intact = {node.durable.identity for node in nodes}
         configurations = [self.configuration]
         for node in nodes:
+            # A node uses a configuration as soon as it is in its log, even before the commit.
             if node.alive and node.raft.configuration_index > len(self.committed):
                 configurations.append(node.raft.configuration)
         return all(len(intact.intersection(c.voters)) >= c.majority for c in configurations)
@@ -84,12 +86,14 @@ class _Generation(Checks):
             super().booted(node)
 
     def others(self) -> list[tuple[int, Raft]]:
+        """Return (id, core) for each running node of this generation."""
         nodes = self._world.nodes
         return [
             (node_id, raft) for node_id, raft in super().others() if self.includes(nodes[node_id])
         ]
 
     def answered(self, proposal: Proposal) -> None:
+        """Check a write's result, unless the write comes from a node of another generation."""
         if proposal.node >= FIRST_CLIENT_ID or self.includes(self._world.nodes[proposal.node]):
             super().answered(proposal)
 
@@ -98,6 +102,7 @@ class _Generation(Checks):
             super().read_confirmed(read)
 
     def commits(self, node_id: int, raft: Raft, seen: Seen, index: int) -> None:
+        """Check a commit as usual, and also any change of the app or settings that it makes."""
         before = self.metadata
         super().commits(node_id, raft, seen, index)
         for field in APP, SETTINGS:
@@ -105,7 +110,11 @@ class _Generation(Checks):
                 self._invariants.check_change(field, before, self.metadata[field])
 
     def broken(self, name: str, template: str, *facts: object) -> None:
-        """Raise a Violation, unless a store that was damaged on purpose or a repair explains it."""
+        """Raise a Violation of the property `name`, unless the run itself has caused it.
+
+        A store that was damaged on purpose may differ and raise the alarm. A node whose repair was
+        requested may raise the alarm too.
+        """
         if name in ("store", "no false alarm"):
             node_id = facts[0]
             if node_id in self._invariants.damaged:
@@ -138,10 +147,15 @@ class Invariants(Observer[HouseNode]):
         self.world.observers.insert(0, self)
 
     def check_change(self, field: int, before: tuple, number: int) -> None:
-        """Check that the metadata `before` allow `field` to become `number`."""
+        """Check that a change of the app or settings was requested, or is a rollback during a
+        trial.
+
+        `field` is APP or SETTINGS, and `number` is its new value. `before` is the metadata before
+        the change.
+        """
         self.changes.append((field, number))
         previous = before[field + 1]  # PREVIOUS_APP follows APP, and likewise for SETTINGS.
-        is_rollback = previous == number | ON_TRIAL
+        is_rollback = previous == (number | ON_TRIAL)
         if (field, number) not in self.permitted and not is_rollback:
             what = "app" if field == APP else "settings"
             facts = f"the nodes replace the {what} {before[field]} by {number}, unasked"
@@ -149,7 +163,11 @@ class Invariants(Observer[HouseNode]):
         self.permitted.discard((field, number))
 
     def check_history(self) -> None:
-        """Check that the history of this generation is linearizable."""
+        """Check that the history of this generation is linearizable.
+
+        Reads from other generations, and reads of a store that was damaged on purpose, are left
+        out.
+        """
         self.world.history.readings = [
             read
             for read in self.world.history.readings
@@ -189,9 +207,10 @@ class Invariants(Observer[HouseNode]):
         if message.operation == ADMIN_REPAIR and message.argument == node.id:
             self.repairing.add(node.id)
         if field := _FIELDS.get(message.operation):
-            self.requests.append((field, message.argument))
+            request = (field, message.argument)
+            self.requests.append(request)
             if message.argument != self.checks.metadata[field]:
-                self.permitted.add(self.requests[-1])
+                self.permitted.add(request)
 
     def holders(self, lock: str) -> list[HouseNode]:
         """Return the nodes that have the output of `lock` on."""

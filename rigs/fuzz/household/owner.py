@@ -85,7 +85,11 @@ class Owner:
         self._settings: int | None = 0
 
     def command(self, text: str, function: Callable[[], object]) -> bool:
-        """Run the command `text`, maybe twice, and return whether it has succeeded."""
+        """Run a command by calling `function`, and return whether it has succeeded.
+
+        `text` is the command line for the diary. A careless owner sometimes runs the command twice,
+        and then one success is enough.
+        """
         has_succeeded = self._run(text, function)
         if self._makes_mistake() and self._run(text + " (again)", function):
             return True
@@ -95,17 +99,22 @@ class Owner:
         """Decide at random whether the owner makes a mistake now."""
         return "careless" in self._house.features and self.random.random() < _MISTAKE_SHARE
 
-    def _wrong_node(self, right: int) -> int:
-        """Return an id that the owner might type instead of `right`: unused, or another node's."""
-        others = [node.id for node in self._house.nodes(with_battery=True) if node.id != right]
+    def _wrong_node(self, intended_id: int) -> int:
+        """Return an id that the owner might type by mistake: unused, or another node's."""
+        others = [
+            node.id for node in self._house.nodes(with_battery=True) if node.id != intended_id
+        ]
         return self.random.choice([_UNKNOWN_NODE, *others])
 
     def _follow_recipe(self, *steps: Callable[[], bool]) -> bool:
-        """Take the steps of a recipe, two of them maybe swapped. Return whether all succeed."""
+        """Take the steps of a recipe, and return whether all succeed.
+
+        A careless owner sometimes swaps two consecutive steps.
+        """
         order = list(steps)
         if self._makes_mistake():
             at = self.random.randrange(len(order) - 1)
-            order.insert(at, order.pop(at + 1))
+            order[at], order[at + 1] = order[at + 1], order[at]
         results = [step() for step in order]
         return all(results)
 
@@ -120,7 +129,7 @@ class Owner:
         if content not in self._file_versions:
             self._file_versions.append(content)
 
-        configs_before = self._configs()
+        configs_before = self._board_configs()
         requests_before = len(invariants.requests)
         changes_before = len(invariants.changes)
         self._note("raftnow " + text)
@@ -133,7 +142,7 @@ class Owner:
             requested = set(invariants.requests[requests_before:])
             invariants.permitted -= requested
             committed = requested.intersection(invariants.changes[changes_before:])
-            if self._configs() != configs_before or committed:
+            if self._board_configs() != configs_before or committed:
                 raise self._world.violation("rejected command", "it has an effect: " + error)
         return not error
 
@@ -157,11 +166,12 @@ class Owner:
             if _USER_FILE not in boards[entry.chip].files.contents and entry.label not in warning:
                 raise self._world.violation("data loss", f"{entry.label} loses its files unasked")
 
-    def _configs(self) -> list[dict]:
+    def _board_configs(self) -> list[dict]:
         return [provision.config_of(self.host.usb(board.mac)) for board in self._house.boards]
 
     @contextmanager
     def _editing(self) -> Iterator[ClusterConfig]:
+        """Yield the contents of the cluster file, and save the changes afterwards."""
         cluster = ClusterConfig.load(self.file)
         yield cluster
         cluster.save(self.file)
@@ -172,6 +182,7 @@ class Owner:
     # Apps and settings
 
     def do_push_app(self, kinds: dict[str, str] = apps.GOOD) -> bool:
+        """Push a new version of a random app from `kinds`. Return whether the push succeeds."""
         name = self.random.choice(list(kinds))
         self._app_version += 1
         app = pack(apps.modules(name, self._app_version, self._house.features))
@@ -196,19 +207,21 @@ class Owner:
 
     def do_push_bad_app(self) -> bool:
         """Push an app that fails. Return True if the cluster rolls back."""
-        changes = len(self._invariants.changes)
+        earlier_changes = len(self._invariants.changes)
         self.do_push_app(apps.BAD)
-        return self._is_rolled_back(APP, changes)
+        return self._is_rolled_back(APP, earlier_changes)
 
     def do_go_back(self) -> bool:
+        """Run `app rollback`. If no app has been pushed yet, usually push one first."""
         if not self._app_version and self.random.random() < 0.7:
             self.do_push_app()
         return self.command("app rollback", partial(app_commands.rollback, self.file))
 
-    def _push_settings(self, what: str = "") -> bool:
+    def _push_settings(self, remark: str = "") -> bool:
+        """Run `config push`, and return whether it succeeds. `remark` is for the diary."""
         self._settings = None
         push = partial(config_commands.push, yes=True, cluster=self.file)
-        if self.command("config push " + what, push):
+        if self.command("config push " + remark, push):
             self._settings = self._world.checks.metadata[SETTINGS]
         return self._settings is not None
 
@@ -224,35 +237,42 @@ class Owner:
         """Push a bad setting, then correct the file. Return True if the cluster rolls back."""
         name, value = self.random.choice((CRASHING, CRASHING, CRASHING, UNHEARD))
         board = self.random.choice(self._house.boards)
-        changes = len(self._invariants.changes)
+        earlier_changes = len(self._invariants.changes)
         with self._editing() as cluster:
             entry = self._entry(cluster, board)
             setattr(entry, name, value)
 
-        before = self._settings
+        settings_before = self._settings
         self._push_settings(f"({name} = {value} on node {entry.id})")
         with self._editing() as cluster:
             setattr(self._entry(cluster, board), name, None)
-        is_rolled_back = self._is_rolled_back(SETTINGS, changes)
-        self._settings = before if is_rolled_back else None
+        is_rolled_back = self._is_rolled_back(SETTINGS, earlier_changes)
+        # Without a rollback, the corrected file still has to be pushed.
+        self._settings = settings_before if is_rolled_back else None
         return is_rolled_back
 
     # Boards
 
-    def _flash(self, board: Board, file: str = "", vote: bool | None = None) -> bool:
+    def _flash(self, board: Board, old_file: str = "", vote: bool | None = None) -> bool:
+        """Run `raftnow flash` on `board`, and return whether it succeeds.
+
+        `old_file` is the path of an outdated cluster file to use instead of the current one.
+        """
+
         def flash() -> None:
-            if not Flasher(file or self.file, self.host, vote=vote).run([Port(board.mac)]):
+            if not Flasher(old_file or self.file, self.host, vote=vote).run([Port(board.mac)]):
                 raise SystemExit(1)
 
-        words = "flash"
+        command_line = "flash"
         if vote is False:
-            words += " --no-vote"
-        if file:
-            words += " --cluster old.toml"
-        which = f"node {board.node.id}" if board.node else "a new board"
-        return self.command(f"{words} ({which}, in room {board.room})", flash)
+            command_line += " --no-vote"
+        if old_file:
+            command_line += " --cluster old.toml"
+        board_label = f"node {board.node.id}" if board.node else "a new board"
+        return self.command(f"{command_line} ({board_label}, in room {board.room})", flash)
 
     def _add(self, room: int, is_on_battery: bool) -> bool:
+        """Flash a new board and put it into `room`. Return whether it has become a node."""
         board = self._house.new_board(room, is_on_battery)
         self._house.boards.append(board)
         if not self._flash(board, vote=False if is_on_battery else None):
@@ -262,18 +282,21 @@ class Owner:
 
     def do_add(self) -> bool:
         is_on_battery = "battery" in self._house.features and self.random.random() < 0.3
-        return self._house.has_space() and self._add(self.random.randrange(ROOMS), is_on_battery)
+        if not self._house.has_space():
+            return False
+        return self._add(self.random.randrange(ROOMS), is_on_battery)
 
-    def _spare_nodes(self, count: int, voters: bool) -> list[HouseNode]:
+    def _choose_dispensable_nodes(self, count: int, only_voters: bool) -> list[HouseNode]:
         """Choose `count` nodes that the house can do without, or return [] if there are too few.
 
-        One node that has healthy data and may vote is always kept. With `voters`, only voters are
-        chosen.
+        One node that has healthy data and may vote is always kept. With `only_voters`, only voters
+        are chosen.
         """
         members = self._world.checks.configuration
         cluster = ClusterConfig.load(self.file)
 
         def could_carry_on(node: HouseNode) -> bool:
+            """Return True if the cluster could be recovered from `node` alone."""
             return (
                 members.contains(node.durable.identity)
                 and node.durable.last_index > 0
@@ -288,17 +311,18 @@ class Owner:
         keeper = self.random.choice(keepers)
 
         nodes = [node for node in self._house.nodes(with_battery=True) if node is not keeper]
-        if voters:
+        if only_voters:
             nodes = [node for node in nodes if node.durable.identity in members.voters]
         return self.random.sample(nodes, count) if len(nodes) >= count else []
 
-    def _spare_node(self, voters: bool = False) -> HouseNode | None:
-        """Like `_spare_nodes`, but return one node, or None."""
-        nodes = self._spare_nodes(1, voters)
+    def _choose_dispensable_node(self, only_voters: bool = False) -> HouseNode | None:
+        """Like `_choose_dispensable_nodes`, but return one node, or None."""
+        nodes = self._choose_dispensable_nodes(1, only_voters)
         return nodes[0] if nodes else None
 
     def do_demote(self) -> bool:
-        node = self._spare_node(voters=True)
+        """Take a voter's vote away, either over USB or by pushing the settings."""
+        node = self._choose_dispensable_node(only_voters=True)
         if node is None:
             return False
 
@@ -309,6 +333,7 @@ class Owner:
         return self._push_settings(f"(vote = false on node {node.id})")
 
     def _lose(self, nodes: list[HouseNode]) -> None:
+        """Take `nodes` out of the house as broken, and wait until they count as silent."""
         node_ids = [node.id for node in nodes]
         self._note(f"nodes {node_ids} break")
         for node in nodes:
@@ -317,6 +342,8 @@ class Owner:
         self._world.run(_SILENT_MS)
 
     def _remove(self, node_id: int) -> bool:
+        """Run `cluster remove`. A careless owner sometimes types a wrong id first."""
+
         def confirm(question: str) -> None:
             """Agree if the question names the intended node. Otherwise, let the host decide."""
             if not re.search(rf"(node|id) {node_id}\b", question):
@@ -331,6 +358,7 @@ class Owner:
         return remove(node_id)
 
     def _restore_quorum(self) -> bool:
+        """Recover the cluster if it has no majority, or else await a leader. Return success."""
         if self._lacks_majority():
             return self._recover()
         return bool(self._world.run_until_true(self._world.leader, _ELECTION_MS))
@@ -341,7 +369,7 @@ class Owner:
         return [self._restore_quorum, partial(self._remove, node.id), add]
 
     def do_remove(self) -> bool:
-        node = self._spare_node()
+        node = self._choose_dispensable_node()
         if node is None:
             return False
 
@@ -350,7 +378,7 @@ class Owner:
         return self._follow_recipe(self._restore_quorum, partial(self._remove, node.id))
 
     def do_replace(self) -> bool:
-        node = self._spare_node()
+        node = self._choose_dispensable_node()
         if node is None:
             return False
 
@@ -358,7 +386,10 @@ class Owner:
         return self._follow_recipe(*self._replacement_steps(node))
 
     def do_erase(self) -> bool:
-        node = self._spare_node()
+        """Erase a node's flash, flash it again, and recover the cluster if that has cost its
+        majority.
+        """
+        node = self._choose_dispensable_node()
         if node is None:
             return False
 
@@ -372,6 +403,7 @@ class Owner:
 
     def do_use_old_file(self) -> bool:
         """Run a command with an outdated cluster file. Return True if the command rejects it."""
+        # An outdated file exists only once the file has changed.
         if len(self._file_versions) < 2:
             change_file = self.random.choice((self.do_add, self.do_push_settings, self.do_rotate))
             change_file()
@@ -385,6 +417,7 @@ class Owner:
             push = partial(config_commands.push, yes=True, cluster=str(old))
             is_accepted = self.command("config push --cluster old.toml", push)
         if is_accepted:
+            # The settings of the current file must be pushed again later.
             self._settings = None
         return not is_accepted
 
@@ -397,7 +430,9 @@ class Owner:
         def recover() -> None:
             cluster = ClusterConfig.load(self.file)
             survey = recovery.examine(cluster)
-            with self.host.usb(self._world.nodes[survey.seed[0]].board.mac) as board:
+            # The seed is the node from whose data the cluster starts again.
+            seed_id = survey.seed[0]
+            with self.host.usb(self._world.nodes[seed_id].board.mac) as board:
                 recovery.recover(cluster, self.file, survey, board)
 
         # The guide tells the owner to power on all remaining boards first.
@@ -408,7 +443,7 @@ class Owner:
     def do_recover(self) -> bool:
         """Break so many voters that no majority is left, and recover the cluster."""
         voters = self._world.checks.configuration.voters
-        lost = self._spare_nodes((len(voters) + 1) // 2, voters=True)
+        lost = self._choose_dispensable_nodes((len(voters) + 1) // 2, only_voters=True)
         if not lost:
             return False
 
@@ -463,7 +498,8 @@ class Owner:
         return self._rotate(boards)
 
     def do_lock_out(self) -> bool:
-        node = self._spare_node()
+        """Have a board stolen, maybe replace it, lock it out, and check that a push still works."""
+        node = self._choose_dispensable_node()
         if node is None:
             return False
 
@@ -473,6 +509,8 @@ class Owner:
         return self._follow_recipe(*steps, self._lock_out) and self.do_push_app()
 
     def _repair(self, node_id: int) -> bool:
+        """Run `cluster repair`. A careless owner sometimes types a wrong id first."""
+
         def repair(typed_id: int) -> bool:
             function = partial(cluster_commands.repair, str(typed_id), yes=True, cluster=self.file)
             return self.command(f"cluster repair {typed_id}", function)
@@ -495,7 +533,8 @@ class Owner:
         voters = world.checks.configuration.voters
         nodes = [node for node in self._house.nodes() if node.alive]
         nodes = [node for node in nodes if node.running.replica.is_current()]
-        is_detectable = len(nodes) >= 3 and {node.raft.identity for node in nodes} >= set(voters)
+        identities = {node.raft.identity for node in nodes}
+        is_detectable = len(nodes) >= 3 and identities.issuperset(voters)
         if damaged or not is_detectable or not world.checks.store.get(SERIAL):
             return False
 
@@ -512,7 +551,9 @@ class Owner:
             return numbers.get(nvs.DIVERGED) > 0 or node.boots > boots
 
         demand(world, is_detected, "its detection", _DETECTION_MS)
-        return self.random.random() < 0.6 and self._repair(node.id)
+        if self.random.random() < 0.6:
+            return self._repair(node.id)
+        return False
 
     # The store
 
@@ -562,7 +603,11 @@ class Owner:
         return self._push_settings if self.must_push_settings() else None
 
     def must_push_settings(self) -> bool:
-        """Return True if the file's settings were not kept, or failed three times on a node."""
+        """Return True if the owner has to run `config push` again.
+
+        That is so if the cluster's settings differ from the file's, or if a node has given them up
+        after three failed trials.
+        """
         settings = self._world.checks.metadata[SETTINGS]
         if settings != self._settings:
             return True

@@ -36,7 +36,11 @@ _FAULT_SHARE = 0.4  # This share of the steps is a fault, and the rest are the o
 
 
 def _choose_steps(random: Random, seconds: float, words: list[str]) -> dict[int, str]:
-    """Return {number: the name of a step}. `words` may name the kinds or numbers to keep."""
+    """Draw the steps of a run, and return {step number: name of a fault or action}.
+
+    `words` come from `--only`. If they name faults or actions, the steps are drawn from those
+    alone. Otherwise, if there are any words, only the steps whose numbers they list are kept.
+    """
     named = [word for word in words if word in FAULTS + ACTIONS]
     steps = {}
     for number in range(1, 1 + math.ceil(seconds / _STEP_S)):
@@ -110,7 +114,7 @@ class HouseholdRun:
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
             owner = Owner(house, self._invariants, folder, self._note)
 
-            demand(world, world.leader, "a first leader", 30_000)
+            demand(world, world.leader, "a first leader", limit_ms=30_000)
             world.propose(world.leader() or 1, update_command({SERIAL: 1, "goal": 0}, {}))
             if "time" in house.features:
                 world.admin.set_time(round(owner.host.unix_s()))
@@ -143,7 +147,7 @@ class HouseholdRun:
                 self._note(f"for {seconds:.1f} s, {text}")
 
         if random.random() < 0.5:
-            self._house.suffer(begin, random.uniform(0, 3), seconds)
+            self._house.schedule_fault(begin, random.uniform(0, 3), seconds)
         else:
-            self._house.suffer(begin, 0, seconds)
+            self._house.schedule_fault(begin, 0, seconds)
             self._house.await_calm()

@@ -65,7 +65,7 @@ def end(reason: str, **details: object) -> None:
     if reason == "soft":
         import network
 
-        details["wlan"] = network.survivors()
+        details["wlan"] = network.state_for_soft_reset()
     tell(dict(reset=reason, **details))
     while True:
         utime.sleep(1)
@@ -81,7 +81,7 @@ def set_pad(pin: int, output: float | None, pull: int) -> None:
 
 
 def read_pin(pin: int) -> int:
-    """Return the level at `pin`. A held button pulls it away from its resistor."""
+    """Return the level at `pin`. An input follows its pull resistor, unless its button is held."""
     output_at_boot = 1 if pin in settings.get("high_pins", ()) else None
     output, pull = pads.get(pin, (output_at_boot, 0))
     if output is None:
@@ -90,11 +90,11 @@ def read_pin(pin: int) -> int:
 
 
 def watch(pin: int, on_edge: object) -> None:
-    """Register `on_edge` for button presses. Buttons never change while a virtual board runs."""
+    """Do nothing, because buttons never change while a virtual board runs."""
 
 
 def explain(text: str, advice: str) -> str:
-    """Return the `text` of an error as a chip words it."""
+    """Return an error's `text` without the `advice`, which a real chip would not give."""
     return text
 
 
@@ -107,7 +107,8 @@ def start_timer(
     # An activation identifies both the timer and this start of it, in one integer.
     activation = _starts * _TIMERS + number
     _timers[number] = activation, callback, timer
-    call = id(_ring), activation
+    # The supervisor schedules the function by its address, with one small integer as the argument.
+    call = id(_on_timer), activation
     tell({"timer": number, "ms": period_ms, "is_periodic": is_periodic, "call": call})
 
 
@@ -115,7 +116,7 @@ def stop_timer(number: int) -> None:
     _timers.pop(number, None)
 
 
-def _ring(activation: int) -> None:
+def _on_timer(activation: int) -> None:
     """Run a timer's callback, unless that timer has since been stopped or restarted."""
     latest, callback, timer = _timers.get(activation % _TIMERS, (None, None, None))
     if latest == activation:
@@ -125,8 +126,8 @@ def _ring(activation: int) -> None:
 def memory_left() -> int:
     """Return the bytes that MicroPython's heap leaves for ESP-IDF, and so for Wi-Fi.
 
-    As on a chip, the heap collects its garbage before it takes a further step. Collecting at every
-    call would take most of a node's time.
+    The heap grows in _GROWTH_STEPS. As on a chip, garbage is collected only when the heap would
+    have to grow. Collecting at every call would take most of a node's time.
     """
     global _most_in_use
     in_use = heap_in_use()
@@ -141,13 +142,16 @@ def memory_left() -> int:
 
 
 def heap_free() -> int:
-    """Return a chip's gc.mem_free(): the free bytes of two heap areas, plus a possible third."""
-    most, spare = _GROWTH_STEPS[-1]
-    third_area = max(0, memory_left() - in_frames)
-    if heap_in_use() > most:
+    """Return what gc.mem_free() would on a chip.
+
+    That is the free part of the heap, plus the memory that the heap could still take from ESP-IDF.
+    """
+    capacity, left_before_third_area = _GROWTH_STEPS[-1]
+    obtainable = max(0, memory_left() - in_frames)
+    if heap_in_use() > capacity:
         # The heap has already taken the third area.
-        most += spare - _LEFT_AT_LAST
-    return max(0, most - heap_in_use()) + third_area
+        capacity += left_before_third_area - _LEFT_AT_LAST
+    return max(0, capacity - heap_in_use()) + obtainable
 
 
 def heap_in_use() -> int:

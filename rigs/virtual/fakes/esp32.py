@@ -85,9 +85,10 @@ class Partition:
         )
 
     def info(self) -> tuple:
-        return self._entry + (False,)
+        is_encrypted = False
+        return self._entry + (is_encrypted,)
 
-    def _at(self, block: int, offset: int, size: int) -> int:
+    def _flash_address(self, block: int, offset: int, size: int) -> int:
         """Check a range against the partition's bounds, and return its flash address."""
         at = block * nor.SECTOR + offset
         if at < 0:
@@ -99,18 +100,18 @@ class Partition:
     def readblocks(self, block: int, buffer: bytearray, offset: int = 0) -> None:
         if not len(buffer):
             raise _error("INVALID_ARG")
-        _chip.flash.read(self._at(block, offset, len(buffer)), buffer)
+        _chip.flash.read(self._flash_address(block, offset, len(buffer)), buffer)
 
     def writeblocks(self, block: int, buffer: bytearray, offset: int | None = None) -> None:
         """Write `buffer`. Without an offset, erase the range first, in whole sectors."""
         if offset is None:
-            at = self._at(block, 0, len(buffer))
+            at = self._flash_address(block, 0, len(buffer))
             if len(buffer) % nor.SECTOR:
                 raise _error("INVALID_SIZE")
             for sector in range(at, at + len(buffer), nor.SECTOR):
                 _chip.flash.erase(sector)
         else:
-            at = self._at(block, offset, len(buffer))
+            at = self._flash_address(block, offset, len(buffer))
         _chip.flash.program(at, buffer)
 
     def ioctl(self, op: int, arg: int = 0) -> int | None:
@@ -119,7 +120,7 @@ class Partition:
         if op == _BLOCK_SIZE:
             return nor.SECTOR
         if op == _BLOCK_ERASE:
-            _chip.flash.erase(self._at(arg, 0, nor.SECTOR))
+            _chip.flash.erase(self._flash_address(arg, 0, nor.SECTOR))
             return 0
         if op in (_INIT, _DEINIT, _SYNC):
             return 0
@@ -132,7 +133,8 @@ class _Storage:
         data = bytearray(_NVS_BYTES)
         self._address = Partition("nvs").info()[2]
         _chip.flash.read(self._address, data)
-        self.numbers = {} if data[0] == 0xFF else json.loads(data)
+        is_erased = data[0] == 0xFF
+        self.numbers = {} if is_erased else json.loads(data)
 
     def set(self, name: str, value: int) -> None:
         # NVS writes a new value before it erases the old one, so updates fail when it is full.
@@ -163,7 +165,7 @@ class NVS:
     def __repr__(self) -> str:
         return "<NVS namespace>"
 
-    def _name(self, key: str) -> str:
+    def _full_name(self, key: str) -> str:
         # Reading and erasing silently truncate long keys (measured).
         return self._namespace + "/" + key[:_NAME_MAX]
 
@@ -172,7 +174,7 @@ class NVS:
             raise TypeError("can't convert %s to int" % type(value).__name__)
         if not -(2**31) < value < 2**31:
             raise OverflowError("overflow converting long int to machine word")
-        name = self._name(key)
+        name = self._full_name(key)
         if self._storage.numbers.get(name) == value:
             return
         if len(key) > _NAME_MAX:
@@ -180,13 +182,14 @@ class NVS:
         self._storage.set(name, value)
 
     def get_i32(self, key: str) -> int:
-        if self._name(key) not in self._storage.numbers:
+        if self._full_name(key) not in self._storage.numbers:
             raise _error("NVS_NOT_FOUND")
-        return self._storage.numbers[self._name(key)]
+        return self._storage.numbers[self._full_name(key)]
 
     def erase_key(self, key: str) -> None:
+        # This raises NVS_NOT_FOUND if there is no such key.
         self.get_i32(key)
-        self._storage.erase(self._name(key))
+        self._storage.erase(self._full_name(key))
 
     def commit(self) -> None:
         """Do nothing: each value is written when it is set."""

@@ -88,7 +88,7 @@ def _error(name: str) -> OSError:
     return OSError(_ERRORS[name], "ESP_ERR_ESPNOW_" + name)
 
 
-def _address(value: bytes) -> bytes:
+def _check_mac(value: bytes) -> bytes:
     data = memoryview(value)
     if len(data) != ADDR_LEN:
         raise ValueError("invalid buffer length")
@@ -104,21 +104,27 @@ class _PeersTable(dict):
 
     def __init__(self) -> None:
         self._is_locked = True
+        # The firmware unlocks the real table through `machine.mem32`, in the dict's second word.
+        # This object stands in for that word.
         _chip.words[id(self) + 4] = self
 
     def read(self) -> int:
+        """Return the dict's header word, which holds its length and its read-only flag."""
         word = len(self) << _LENGTH_SHIFT
         if self._is_locked:
             word |= _READ_ONLY
         return word
 
     def write(self, word: int) -> None:
+        """Set the dict's header word. Changing the length would corrupt a chip's heap, so it
+        panics.
+        """
         if word >> _LENGTH_SHIFT != len(self):
             _chip.panic()
         self._is_locked = bool(word & _READ_ONLY)
 
-    def note(self, mac: bytes, rssi: int, ms: int) -> bytes:
-        """Update an entry, and return the MAC object that is the table's key."""
+    def record_sender(self, mac: bytes, rssi: int, ms: int) -> bytes:
+        """Record a sender's RSSI and time. Return the table's own object for that MAC."""
         for known in self:
             if known == mac:
                 self[known][:] = rssi, ms
@@ -184,6 +190,7 @@ class _ESPNow(io.IOBase):
                 self._buffer = None
                 self._partial_frame = None
                 self._peers.clear()
+                # Frames that are still queued are forgotten, and their completions are ignored.
                 self._sent = self._answered
                 self._answered_serial = self._serial
         return self._buffer is not None
@@ -204,6 +211,7 @@ class _ESPNow(io.IOBase):
             network.driver.publish()
 
     def stats(self) -> tuple:
+        """Return the numbers of frames sent, confirmed, failed, received and dropped."""
         self._drain()
         return self._sent, self._answered, 0, self._rx_packets, self._dropped
 
@@ -219,7 +227,7 @@ class _ESPNow(io.IOBase):
 
     def add_peer(self, mac: bytes) -> None:
         self._check_driver()
-        mac = _address(mac)
+        mac = _check_mac(mac)
         self._check_active()
         if mac in self._peers:
             raise _error("EXIST")
@@ -278,7 +286,7 @@ class _ESPNow(io.IOBase):
 
         # Hand the frame to the caller, and record its sender in the peers table.
         message[:length] = body
-        items[0] = self.peers_table.note(mac, rssi, ms)
+        items[0] = self.peers_table.record_sender(mac, rssi, ms)
         if len(items) >= 4:
             items[2:4] = rssi, ms
 
@@ -307,15 +315,18 @@ class _ESPNow(io.IOBase):
             if len(self._buffer) >= _HEADER:
                 return True
             left_ms = timeout_ms - utime.ticks_diff(utime.ticks_ms(), start)
-            # A negative timeout never expires.
-            if left_ms <= 0 <= timeout_ms:
+            if timeout_ms < 0:
+                # A negative timeout never expires.
+                _chip.link.wait(100)
+            elif left_ms > 0:
+                _chip.link.wait(min(left_ms, 100))
+            else:
                 return False
-            _chip.link.wait(min(left_ms, 100) if timeout_ms >= 0 else 100)
 
     def _drain(self) -> None:
         """Put all frames that have arrived into the buffer, as the Wi-Fi task does."""
         if self._partial_frame is not None:
-            self._finish(*self._partial_frame)
+            self._finish_frame(*self._partial_frame)
         # While a frame is partial, the other core is still writing it, and later frames must wait.
         while self._partial_frame is None:
             datagram = _chip.link.receive()
@@ -324,30 +335,34 @@ class _ESPNow(io.IOBase):
             if datagram[0] == airlink.WAKE:
                 self._is_woken = False
             elif datagram[0] == airlink.SENT:
-                self._answer(airlink.unpack_sent(datagram))
+                self._on_sent(airlink.unpack_sent(datagram))
             elif self._buffer is not None:
                 self._store(datagram)
 
     def _store(self, frame: bytes) -> None:
         """Append a frame to the receive buffer, or count it as dropped if the buffer is full."""
         arrive_us, rssi, length, _ = airlink.unpack_frame(frame)
-        if _PACKET + length >= self._buffer_bytes - 1 - len(self._buffer):
+        # The real ring buffer always leaves one byte unused.
+        free_bytes = self._buffer_bytes - 1 - len(self._buffer)
+        if _PACKET + length >= free_bytes:
             self._dropped += 1
             return
         ms = time._host_to_ms(arrive_us) & 0xFFFFFFFF
-        # Long frames arrive truncated, and `_finish` pads them to their full length.
+        # Long frames arrive truncated, and `_finish_frame` pads them to their full length.
         missing = airlink.FRAME_HEADER + length - len(frame)
         # The v1 length field has 8 bits, so a longer v2 frame corrupts the buffer.
         length &= 0xFFFF if _V2 else 0xFF
         self._buffer.extend(struct.pack(_LAYOUT, _MAGIC, length, ms, rssi))
-        partial_frame = memoryview(frame)[airlink.FRAME_HEADER - ADDR_LEN :], missing
+
+        mac_and_body = memoryview(frame)[airlink.FRAME_HEADER - ADDR_LEN :]
         self._arrived += 1
         if _TORN_EVERY and self._arrived % _TORN_EVERY == 0:
-            self._partial_frame = partial_frame
+            # Now and then, a reader sees the header before the rest has been written.
+            self._partial_frame = mac_and_body, missing
         else:
-            self._finish(*partial_frame)
+            self._finish_frame(mac_and_body, missing)
 
-    def _finish(self, data: bytes, missing: int) -> None:
+    def _finish_frame(self, data: bytes, missing: int) -> None:
         """Append the rest of a frame after its header, padded with `missing` zeros."""
         self._partial_frame = None
         self._buffer.extend(data)
@@ -384,26 +399,28 @@ class _ESPNow(io.IOBase):
         """Broadcast `message`, whichever peer `mac` names. With `sync`, wait until it is sent."""
         self._check_active()
         message = memoryview(message)
-        mac = _address(mac)
+        mac = _check_mac(mac)
         if sync:
-            self._settle()
+            self._wait_until_sent()
         if not 0 < len(message) <= _MAX_V2:
             raise _error("ARG")
         if mac not in self._peers:
             raise _error("NOT_FOUND")
         self._transmit(message)
         if sync:
-            self._settle()
+            self._wait_until_sent()
         return True
 
     def _transmit(self, message: bytes) -> None:
         if not network.driver.is_active(network.STA_IF):
             raise _error("IF")
         self._broadcasts += 1
-        leaked = 0 < _LEAK_AFTER < self._broadcasts
+        # With the option `leak_after`, the driver's queue is used up for good after some frames.
+        has_leaked = _LEAK_AFTER > 0 and self._broadcasts > _LEAK_AFTER
         size = _SENDING + len(message)
-        free_slots = 0 if leaked else min(_QUEUE_MAX, self._memory_left() // size)
-        if not self._wait_for_answers(free_slots - 1, _QUEUE_TIMEOUT_MS):
+        queue_slots = 0 if has_leaked else min(_QUEUE_MAX, self._memory_left() // size)
+        # Wait until one slot is free for this frame.
+        if not self._wait_for_answers(queue_slots - 1, _QUEUE_TIMEOUT_MS):
             raise _error("NO_MEM")
 
         self._serial = (self._serial + 1) & 0xFFFF
@@ -412,16 +429,16 @@ class _ESPNow(io.IOBase):
         self._sizes.append(size)
         _chip.in_frames += size
 
-    def _settle(self) -> None:
+    def _wait_until_sent(self) -> None:
         """Wait until all queued frames have been sent. Raises OSError on a timeout."""
         if not self._wait_for_answers(0, _RESPONSE_TIMEOUT_MS):
             raise OSError(errno.ETIMEDOUT)
 
-    def _wait_for_answers(self, most: int, timeout_ms: int) -> bool:
-        """Wait until at most `most` frames are queued. Return False after `timeout_ms`."""
+    def _wait_for_answers(self, queued_max: int, timeout_ms: int) -> bool:
+        """Wait until at most `queued_max` frames are queued. Return False after `timeout_ms`."""
         self._drain()
         start = utime.ticks_ms()
-        while self._sent - self._answered > most:
+        while self._sent - self._answered > queued_max:
             left_ms = timeout_ms - utime.ticks_diff(utime.ticks_ms(), start)
             if left_ms <= 0:
                 return False
@@ -430,7 +447,7 @@ class _ESPNow(io.IOBase):
             self._drain()
         return True
 
-    def _answer(self, serial: int) -> None:
+    def _on_sent(self, serial: int) -> None:
         """Handle a transmit completion."""
         if self._sizes:
             _chip.in_frames -= self._sizes.popleft()
@@ -441,6 +458,7 @@ class _ESPNow(io.IOBase):
             self._answered += 1
 
     def _memory_left(self) -> int:
+        """Return the memory that Wi-Fi has left. The result is cached for _LOOK_MS."""
         now_ms = utime.ticks_ms()
         if self._looked_ms is None or utime.ticks_diff(now_ms, self._looked_ms) >= _LOOK_MS:
             self._looked_ms = now_ms

@@ -30,6 +30,7 @@ def __getattr__(name: str) -> object:
 def getaddrinfo(
     host: str, port: int, family: int = 0, kind: int = 0, protocol: int = 0, flags: int = 0
 ) -> list:
+    """Resolve a numeric address. Looking up a name blocks the whole board, and then fails."""
     host = host or "0.0.0.0"
     if all(part.isdigit() and int(part) < 256 for part in host.split(".")):
         return [(_host.AF_INET, kind or _host.SOCK_STREAM, protocol, host, (host, port))]
@@ -40,7 +41,11 @@ def getaddrinfo(
     raise OSError(_EAI_FAIL)
 
 
-def _on_loopback(address: tuple) -> bytes:
+def _loopback_address(address: tuple) -> bytes:
+    """Return the host's socket address that stands in for (host, port).
+
+    Name servers map to the board's `dns_port`. Other addresses beyond loopback are unreachable.
+    """
     host, port = getaddrinfo(*address)[0][-1]
     if (host, port) in _NAME_SERVERS:
         port = _chip.settings["dns_port"]
@@ -69,10 +74,10 @@ class socket(io.IOBase):
         return self._socket.fileno() if request == _GET_FILENO else -errno.EINVAL
 
     def bind(self, address: tuple) -> None:
-        self._socket.bind(_on_loopback(address))
+        self._socket.bind(_loopback_address(address))
 
     def connect(self, address: tuple) -> None:
-        self._socket.connect(_on_loopback(address))
+        self._socket.connect(_loopback_address(address))
 
     def sendto(self, data: bytes, address: tuple) -> int:
-        return self._socket.sendto(data, _on_loopback(address))
+        return self._socket.sendto(data, _loopback_address(address))

@@ -63,7 +63,7 @@ class _Driver:
 
 
 def _access_points() -> list:
-    """Return the router as it is now, if there is one in range."""
+    """Return a list with the router on its present channel, or [] if none is in range."""
     router = _chip.settings.get("wifi")
     if router is None:
         return []
@@ -131,12 +131,13 @@ class WLAN:
 
     def _get(self, name: str) -> object:
         if name == "mac":
+            # The access point's MAC is the station's plus one.
             mac = _chip.link.mac
             return mac[:5] + bytes([(mac[5] + self._number) & 0xFF])
         if name == "channel":
             driver.station.advance()
-            started = any(map(driver.is_active, (STA_IF, AP_IF)))
-            return driver.channel if started or self._number == AP_IF else 0
+            is_started = any(map(driver.is_active, (STA_IF, AP_IF)))
+            return driver.channel if is_started or self._number == AP_IF else 0
         if name not in self._values:
             raise ValueError("unknown config param")
         if name == "txpower" and not self._active:
@@ -199,7 +200,7 @@ def restore(channel: int, active_interfaces: list) -> None:
     driver.publish()
 
 
-def survivors() -> tuple | None:
+def state_for_soft_reset() -> tuple | None:
     """Return the (channel, active interfaces) that survive a soft reset, or None without a WLAN."""
     if not driver.interfaces:
         return None

@@ -59,6 +59,7 @@ _second = None  # a second console
 
 class _BothConsoles(io.IOBase):
     def write(self, data: bytes) -> int:
+        """Write to the console, and to the second console if `dupterm` has set one."""
         sys.stdout.write(data)
         if _second is not None:
             try:

@@ -49,10 +49,11 @@ class Notes:
         self._value += _VALUE_STEP
         return self._value
 
-    def changed(self, client: str, called_us: int, command: Command) -> None:
+    def record_write(self, client: str, called_us: int, command: Command) -> None:
         """Record a write, with the result that `command` has now."""
         code = COMMITTED if command.state == DONE else INDETERMINATE
         if command.state == STATE_REJECTED:
+            # A command that has no rejection code of its own is recorded as REJECTED.
             code = max(command.code, REJECTED)
         write = Write(
             client=client,
@@ -65,7 +66,7 @@ class Notes:
         )
         self.history.writes.append(write)
 
-    def read(self, client: str, called_us: int, reading: Reading) -> None:
+    def record_read(self, client: str, called_us: int, reading: Reading) -> None:
         """Record a read of the store by `client`."""
         values = reading.values_as(dict)
         if values is None:
@@ -88,11 +89,11 @@ class Notes:
     def load_applied(self, log: Path) -> None:
         """Record when each command in the boards' `applied_log` was first applied."""
         lines = [line.split(" ") for line in log.read_text().splitlines()]
-        first = {}
+        first_applications = {}
         for at_us, index, position, command in sorted(lines, key=lambda line: int(line[0])):
             applied = Applied(int(at_us), int(index), bytes.fromhex(command))
-            first.setdefault((index, position, command), applied)
-        self.history.applied = list(first.values())
+            first_applications.setdefault((index, position, command), applied)
+        self.history.applied = list(first_applications.values())
 
 
 class SoakClient:
@@ -114,7 +115,7 @@ class SoakClient:
         self._next_s = time.monotonic() + random.uniform(0, THINK_S)
 
     @property
-    def idle(self) -> bool:
+    def is_idle(self) -> bool:
         return self._pending is None
 
     def step(self) -> None:
@@ -129,9 +130,9 @@ class SoakClient:
     def end(self) -> None:
         """Record the pending request with its current result, even if it has not finished."""
         if isinstance(self._pending, Reading):
-            self._notes.read(self.name, self._called_us, self._pending)
+            self._notes.record_read(self.name, self._called_us, self._pending)
         elif self._pending is not None:
-            self._notes.changed(self.name, self._called_us, self._pending)
+            self._notes.record_write(self.name, self._called_us, self._pending)
             if self._pending.state == DONE:
                 self.commits += 1
         self._pending = None
@@ -169,7 +170,10 @@ class SoakClient:
         self._pending = client.ask(kind, self._choose_node(), key, arguments, clock_ms())
 
     def _retry(self) -> bool:
-        """Maybe retry an indeterminate write with the same sequence number. Return True if so."""
+        """If the pending write is indeterminate, decide at random whether to send it again.
+
+        The retry keeps its sequence number. Returns True if the write was sent again.
+        """
         if not isinstance(self._pending, Command) or self._pending.state != STATE_INDETERMINATE:
             return False
         if self._tries == TRIES or self._random.random() > RETRY_PROBABILITY:

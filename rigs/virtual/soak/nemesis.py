@@ -76,7 +76,7 @@ class Nemesis:
         self._injector = FaultInjector(link.client, demo)
         self._random = random
         self._on_progress = on_progress
-        self._switched_on = self._boots()
+        self._switched_on = self._total_boots()
 
     @property
     def next_s(self) -> float | None:
@@ -90,7 +90,7 @@ class Nemesis:
             self.heal()
             return
         self.is_healed = False
-        fault = self._fault(kind)
+        fault = self._choose_fault(kind)
         try:
             self._injector.do(fault, clock_ms())
         except FaultError:
@@ -99,7 +99,7 @@ class Nemesis:
         self.done[kind] += 1
         self._on_progress(f"{at_s:6.1f} s  {fault}")
 
-    def _fault(self, kind: str) -> Fault:
+    def _choose_fault(self, kind: str) -> Fault:
         """Pick a fault of this kind. Half of them target the leader, which does the most harm."""
         random = self._random
         nodes = list(self._nodes)
@@ -132,7 +132,7 @@ class Nemesis:
 
     def resets(self) -> int:
         """Return how often boards have crashed and restarted by themselves."""
-        return self._boots() - self._switched_on
+        return self._total_boots() - self._switched_on
 
-    def _boots(self) -> int:
+    def _total_boots(self) -> int:
         return sum(map(self._demo.boards.boots, self._demo.boards.names))

@@ -161,7 +161,7 @@ class _Soak:
 
         for client in self._clients:
             client.is_active = False
-        self._step_until(time.monotonic() + DRAIN_S, lambda: all(c.idle for c in self._clients))
+        self._step_until(time.monotonic() + DRAIN_S, lambda: all(c.is_idle for c in self._clients))
         for client in self._clients:
             client.end()
         for link in [self._control_link, *self._links]:
@@ -178,7 +178,7 @@ class _Soak:
             command = self._control_link.client.ask("add", None, "series", (1,), clock_ms())
             while not command.finished:
                 self._step()
-            self.notes.changed("nemesis", called_us, command)
+            self.notes.record_write("nemesis", called_us, command)
             if command.state == DONE:
                 return
 
@@ -187,15 +187,18 @@ class _Soak:
             self._step()
 
     def _step(self) -> None:
+        """Wait briefly for frames, process them, and let each client act."""
         links = [self._control_link, *self._links]
         select.select(links, [], [], STEP_S)
         for link in links:
             link.poll()
+            # Empty the list of finished requests, because each client watches its own request.
             link.client.finished()
         for client in self._clients:
             client.step()
 
     def _on_frame(self, received: ReceivedFrame) -> None:
+        """Record the sender of each Append as a leader of that term."""
         message = received.message
         if message is not None and message.type == APPEND and not received.ours:
             self.leaders.setdefault(message.term, set()).add(message.src)
@@ -235,24 +238,25 @@ class _Soak:
         return failures
 
     def _are_voters_back(self) -> bool:
-        reading = self._control_link.read(self._control_link.wait_leader(SETTLE_S), 5, part=MEMBERS)
+        leader = self._control_link.wait_leader(SETTLE_S)
+        reading = self._control_link.read(leader, timeout_s=5, part=MEMBERS)
         roles = [role for _, _, role, _ in reading.values_as(tuple) or ()]
         return roles.count(VOTER) == self._voters
 
     def _try_write(self) -> bool:
         called_us = now_us()
         value = self.notes.new_value()
-        command = self._control_link.set(None, 0, value, 15)
-        self.notes.changed("final", called_us, command)
+        command = self._control_link.set(node=None, key=0, value=value, timeout_s=15)
+        self.notes.record_write("final", called_us, command)
         return command.state == DONE
 
     def _are_stores_equal(self) -> bool:
-        """Return whether the reads of every level through every node all agree."""
+        """Read the store from every node at every consistency level. Return True if all agree."""
         stores = []
         for node in self._nodes:
             for level in (LINEARIZABLE, LEASE, STALE):
                 called_us = now_us()
-                reading = self._control_link.read(node, 5, level)
-                self.notes.read("final", called_us, reading)
+                reading = self._control_link.read(node, timeout_s=5, level=level)
+                self.notes.record_read("final", called_us, reading)
                 stores.append(reading.values)
         return None not in stores and all(values == stores[0] for values in stores)
