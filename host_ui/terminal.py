@@ -130,23 +130,26 @@ class Terminal(App):
             self._event_log.write(text.append(printable(words), COLOURS.get(event.kind, "")))
 
     def _show(self) -> None:
+        """Update the status line and the table, unless the display is paused."""
         if self._paused:
             return
         model = self._watching.live.model
         link = self._watching.link
-        self._state.update(printable(_state(self._watching.live, link)))
+        self._state.update(printable(_status_line(self._watching.live, link)))
 
+        # Rebuild the table only if its rows or columns have changed.
         nodes = model.node_ids()
         keys = model.keys()
-        names = [f"[{shortened(printable(str(key)), LETTERS_MAX)}]" for key in keys]
-        widths = _column_widths(model, keys, names)
+        key_headers = [f"[{shortened(printable(str(key)), LETTERS_MAX)}]" for key in keys]
+        widths = _column_widths(model, keys, key_headers)
         hidden = [*DETAILS, MEMORY] if self.size.width < NARROW else []
         if all(node.free_kb is None for node in model.nodes.values()):
             hidden.append(MEMORY)
         if (nodes, keys, widths, hidden) != self._columns:
             self._columns = nodes, keys, widths, hidden
-            self._lay_out(nodes, [*FACTS, *names], widths, hidden)
+            self._lay_out(nodes, [*FACTS, *key_headers], widths, hidden)
 
+        # Fill in the cells.
         simulated = link.client.subscription.state
         for node_id in nodes:
             parts = simulated.nodes.get(node_id, []) if simulated else []
@@ -197,6 +200,7 @@ class Terminal(App):
             self._show()
 
     def action_move(self, rows: int) -> None:
+        """Move the selection down by `rows`, or up if negative. It wraps around at the ends."""
         nodes = self._watching.live.model.node_ids()
         if nodes:
             row = nodes.index(self._selected) + rows if self._selected in nodes else 0
@@ -258,6 +262,7 @@ class Terminal(App):
 def _column_widths(model: Model, keys: list[Key], headers: list[str]) -> list[int]:
     """Return the widths of the columns for FACTS and for `keys`, which have these `headers`."""
     widths: list[int] = list(WIDTHS)
+    # The first column grows to fit each node's heading. "●" stands in for any role's sign.
     for node in model.nodes.values():
         widths[0] = max(widths[0], len(_heading("●", node)) + 1)
 
@@ -267,7 +272,7 @@ def _column_widths(model: Model, keys: list[Key], headers: list[str]) -> list[in
     return widths
 
 
-def _state(live: Live, link: Link) -> str:
+def _status_line(live: Live, link: Link) -> str:
     """Return the status line at the top of the terminal."""
     model = live.model
     problem = link.diagnosis() or live.warning
@@ -277,6 +282,7 @@ def _state(live: Live, link: Link) -> str:
         return "looking for the nodes …"
 
     leader = model.leader()
+    # A distant node is online, although the collector does not hear it.
     online = len([node for node in model.nodes.values() if not node.silent or node.is_distant])
     if leader is None:
         facts = [f"no leader, term {model.term}", f"{online} of {len(model.nodes)} nodes online"]
@@ -286,7 +292,8 @@ def _state(live: Live, link: Link) -> str:
             following(len(model.followers()), len(model.nodes)),
         ]
 
-    if failed := [node_id for node_id, node in model.nodes.items() if _has_app_error(node)]:
+    failed = [node_id for node_id, node in model.nodes.items() if _has_app_error(node)]
+    if failed:
         facts.append(f"{APP_ERROR} on {node_names(failed, online, link.client.names)}")
     if model.commit_index is not None:
         facts.append(f"commit {model.commit_index}")
@@ -310,6 +317,7 @@ def _heading(sign: str, node: NodeState) -> str:
 
 
 def _memory_text(node: NodeState) -> str | None:
+    """Return "free/lowest free" heap in KB, or None if the node has not reported its memory."""
     if node.free_kb is None:
         return None
     text = f"{node.free_kb}/{node.lowest_free_kb}"
@@ -317,7 +325,10 @@ def _memory_text(node: NodeState) -> str | None:
 
 
 def _role_and_sign(node: NodeState, parts: list[dict] | None) -> tuple[str | None, str]:
-    """Return the word and symbol for a node's state. `parts` is None if it is switched off."""
+    """Return the word and the symbol for a node's state.
+
+    `parts` is None for a simulated node that is switched off.
+    """
     if parts is None:
         return "off", "✕"
     if is_asleep(parts):
@@ -330,7 +341,7 @@ def _role_and_sign(node: NodeState, parts: list[dict] | None) -> tuple[str | Non
 
 
 def _row(model: Model, node_id: int, keys: list[Key], parts: list[dict] | None) -> Iterator[Text]:
-    """Yield the cells of a node. `parts` is None if it is simulated and switched off."""
+    """Yield the cells of a node's row. `parts` is None for a simulated node that is off."""
     node = model.nodes[node_id]
     role, sign = _role_and_sign(node, parts)
     style = ""
@@ -343,10 +354,10 @@ def _row(model: Model, node_id: int, keys: list[Key], parts: list[dict] | None) 
         style = style + " red"
 
     vote = "–" if node.vote == NOBODY else node.vote
-    short = "pre-cand." if role == "pre-candidate" else role
+    short_role = "pre-cand." if role == "pre-candidate" else role
     facts = [
         _heading(sign, node),
-        short,
+        short_role,
         node.term,
         vote,
         node.last_index,

@@ -14,7 +14,7 @@ from raftnow.host_ui.model.timeline import History
 from raftnow.host_ui.model.watch import POLL_S, Watch
 
 
-def line(event: Event, since_ms: int, label: Callable[[int], str]) -> str:
+def format_event(event: Event, since_ms: int, label: Callable[[int], str]) -> str:
     """Format an event as one line, with its time relative to `since_ms`. `label` names a node."""
     node = "     -" if event.node is None else label(event.node)
     at_s = (event.at_ms - since_ms) / 1000
@@ -22,7 +22,7 @@ def line(event: Event, since_ms: int, label: Callable[[int], str]) -> str:
 
 
 @contextlib.contextmanager
-def quietly() -> Iterator[None]:
+def suppress_interruption() -> Iterator[None]:
     """Suppress Ctrl+C, and a broken pipe from a reader such as `head`."""
     try:
         yield
@@ -67,10 +67,12 @@ def watch(
             Terminal(watching, seconds, hints).run()
         return
 
-    with quietly(), Watch(cluster, record, with_output) as watching:
+    with suppress_interruption(), Watch(cluster, record, with_output) as watching:
         while not seconds or watching.link.now_ms() - watching.started_ms < seconds * 1000:
             for event in watching.poll():
-                echo(line(event, watching.started_ms, watching.live.model.label), sys.stdout)
+                echo(
+                    format_event(event, watching.started_ms, watching.live.model.label), sys.stdout
+                )
             time.sleep(POLL_S)
 
 

@@ -43,12 +43,16 @@ class PasswordCheck:
 
     def __init__(self, password: str) -> None:
         self._password = password
-        self._due_s = 0.0
+        self._due_s = 0.0  # the earliest time of the next attempt
         self._turn = asyncio.Lock()  # This lock serves its waiters in the order of their arrival.
+        # Each address has a lock of its own, so only one of its attempts waits for `_turn`.
         self._queues = weakref.WeakValueDictionary[str | None, asyncio.Lock]()
 
     async def accepts(self, address: str | None, candidate: str) -> bool:
-        """Wait for the turn of `address`, and return True if `candidate` is the password."""
+        """Wait for the turn of `address`, and return True if `candidate` is the password.
+
+        After a wrong password, the next attempt from any address waits for GUESS_S.
+        """
         queue = self._queues.setdefault(address, asyncio.Lock())
         async with queue, self._turn:
             await asyncio.sleep(self._due_s - time.monotonic())
@@ -110,7 +114,7 @@ class Server:
 
     @web.middleware
     async def _check_access(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        if not is_ours(request.host):
+        if not is_own_host(request.host):
             text = "Unknown host name: open the address that 'raftnow web' printed."
             raise web.HTTPForbidden(text=text)
         if self._password and not await self._knows_password(request):
@@ -121,6 +125,7 @@ class Server:
         return await handler(request)
 
     async def _knows_password(self, request: web.Request) -> bool:
+        """Return whether `request` has the session cookie, or the password with any user name."""
         if _matches_secret(request.cookies.get(COOKIE, ""), self._ticket):
             return True
 
@@ -143,6 +148,7 @@ class Server:
         response = web.Response(text=path.read_text("utf-8"), content_type=TYPES[path.suffix])
         # A browser must not use stale files after raftnow has been updated.
         response.headers["Cache-Control"] = "no-cache"
+        # Other sites must not embed the page in a frame.
         response.headers["Content-Security-Policy"] = "frame-ancestors 'none'"
         # The cookie is needed because browsers send no basic authentication with a WebSocket.
         if self._password:
@@ -154,6 +160,8 @@ class Server:
         return web.json_response({})
 
     async def _serve_socket(self, request: web.Request) -> web.WebSocketResponse:
+        """Serve one page's WebSocket: send it view states, and execute its commands."""
+        # A page from another site must not control the cluster through the user's browser.
         _, _, origin = request.headers.get("Origin", "").partition("://")
         if origin != request.host:
             raise web.HTTPForbidden
@@ -187,7 +195,7 @@ class Server:
                 await asyncio.sleep(REFRESH_S)
 
 
-def is_ours(host: str) -> bool:
+def is_own_host(host: str) -> bool:
     """Return True if the Host header ("name:port") is an IP address or a name of this host.
 
     Other names are rejected because anyone can point a domain at this host (DNS rebinding).
@@ -196,11 +204,12 @@ def is_ours(host: str) -> bool:
     if not port.isdigit():
         name = host
 
+    # `ip_address` raises ValueError for anything but an address. IPv6 comes in brackets.
     with contextlib.suppress(ValueError):
         ipaddress.ip_address(name.strip("[]"))
         return True
-    own = socket.gethostname().lower()
-    return name.lower() in ("localhost", own, own + ".local")
+    own_name = socket.gethostname().lower()
+    return name.lower() in ("localhost", own_name, own_name + ".local")
 
 
 def execute(presenter: Presenter, text: str) -> None:

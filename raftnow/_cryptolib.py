@@ -37,6 +37,7 @@ def _encrypt(key: bytes, iv: bytes | None, data: bytes) -> bytes:
         return encrypt(data)
     blocks = []
     for at in range(0, len(data), _BLOCK):
+        # In CBC, each encrypted block is the IV of the next block.
         iv = encrypt(_xor(data[at : at + _BLOCK], iv))
         blocks.append(iv)
     return b"".join(blocks)
@@ -80,6 +81,7 @@ class aes:  # noqa: N801  its name in MicroPython
         encrypted = _encrypt(self._key, self._iv, bytes(data))
         out[: len(encrypted)] = encrypted
         if self._iv and encrypted:
+            # In CBC mode, the next call continues the chain.
             self._iv = encrypted[-_BLOCK:]
 
     def decrypt(self, data: _Buffer, out: bytearray | memoryview) -> None:
@@ -87,9 +89,11 @@ class aes:  # noqa: N801  its name in MicroPython
         encrypted = bytes(data)
         out[: len(encrypted)] = _decrypt(self._key, self._iv, encrypted)
         if self._iv and encrypted:
+            # In CBC mode, the next call continues the chain.
             self._iv = encrypted[-_BLOCK:]
 
 
 def _check_length(data: bytes) -> None:
+    """Raise ValueError, with MicroPython's message, unless `data` consists of whole blocks."""
     if len(data) % _BLOCK:
         raise ValueError("blksize % 16")

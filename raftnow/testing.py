@@ -127,7 +127,10 @@ class SimulationNode:
         return []
 
     def displays(self, text: str) -> bool:
-        """Return True if `text` is anywhere on the display, as `framebuf` draws it on black."""
+        """Return True if the display shows `text` anywhere.
+
+        Only lit text on a dark background, in the font of `framebuf.text`, is recognized.
+        """
         rows = self.display()
         wanted = _render_text(text)
         tops = range(len(rows) - _FONT_HEIGHT + 1)
@@ -168,7 +171,7 @@ class SimulationNode:
             ValueError: There is no control of that name, or `Board.drive` controls the pin.
         """
         circuit = self._node.circuit
-        controls = {control["name"]: at for at, control in circuit.controls.items()}
+        controls = {control["name"]: number for number, control in circuit.controls.items()}
         is_unknown = isinstance(pin, str) and pin not in controls
         if is_unknown or pin in circuit.drivers:
             names = ", ".join(map(repr, controls)) or "none"
@@ -192,7 +195,7 @@ def _render_text(text: str) -> list[str]:
 
 
 def _contains(rows: list[str], picture: list[str]) -> bool:
-    """Return whether `rows` show `picture`, which is equally high, at some column."""
+    """Return whether `picture` appears in `rows` at some column. Both have the same height."""
     pairs = list(zip(rows, picture, strict=True))
     # Skip the slow search by column if a row does not contain its part of the picture at all.
     if not all(part in row for row, part in pairs):
@@ -229,7 +232,7 @@ class _Watcher(Observer[AppNode]):
         return SimulationFailure("\n  ".join([head, *self._console[-_LINES_SHOWN:]]))
 
     def record(self, reason: str, cause: BaseException | None = None) -> None:
-        """Keep a failure, unless there has been one before."""
+        """Record a failure with `reason`. Only the first failure of a simulation is kept."""
         if self.failure is None:
             self.failure = self.new_failure(reason)
             self.failure.__cause__ = cause
@@ -244,6 +247,7 @@ class _Watcher(Observer[AppNode]):
                 self.record(f"{_describe(condition)} raised {error!r}", error)
 
     def app_failed(self, node: AppNode, error: BaseException) -> None:
+        """Record a failure, unless the test allows this kind of `error` from the app."""
         if isinstance(error, Violation):
             self.record(_bug_report(error), error)
         elif not isinstance(error, self._allow):
@@ -268,6 +272,7 @@ class _Watcher(Observer[AppNode]):
         self.check_conditions()
 
     def stepped(self, node: AppNode) -> None:
+        """If the node's applied index has changed, note its storage and check the conditions."""
         if self.applied.get(node.id) != node.raft.applied_index:
             self.applied[node.id] = node.raft.applied_index
             self.storages.setdefault(node.id, set()).add(node.storage)
@@ -332,18 +337,11 @@ class Simulation:
     ) -> None:
         voters = _settings_of("nodes", nodes)
         non_voters = _settings_of("learners", learners, vote=False)
-        node_settings = dict(
-            enumerate(voters + non_voters, 1)
-        )  # {node id: the node's own settings}
+        node_settings = dict(enumerate(voters + non_voters, start=1))  # by node id
         check_size(len(voters))
         check_size(len(node_settings))
-        check_names(
-            {
-                node_id: node_settings[node_id]["name"]
-                for node_id in node_settings
-                if "name" in node_settings[node_id]
-            }
-        )
+        names = {node_id: own["name"] for node_id, own in node_settings.items() if "name" in own}
+        check_names(names)
 
         footprint = Footprint(Path(app))
         self.seed: int = seed
@@ -385,6 +383,7 @@ class Simulation:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *details: object) -> None:
+        """Run the final checks, unless the block has raised an exception, and close the world."""
         try:
             if kind is None:
                 self._call_checked(check_linearizability, self._world)
@@ -393,7 +392,7 @@ class Simulation:
             self._world.close()
 
     def _warn_of_wear(self) -> None:
-        """Estimate the flash's life as a node does, if the app went on writing like this."""
+        """Warn if the app's rate of writes would wear out a board's flash within YEARS_LOW."""
         entries = max(self._watcher.applied.values(), default=0)
         app_entries = entries - self._own_writes
         if app_entries < _ENTRIES_MIN:
@@ -405,6 +404,7 @@ class Simulation:
             most_bytes = max(most_bytes, sum(storage.written for storage in storages))
         app_sectors = most_bytes * app_entries / entries / SECTOR
 
+        # Extrapolate to one day, and estimate the flash's life as a node does.
         one_day = WearCounters()
         one_day.sectors = SECTORS
         one_day.erases = round(app_sectors * _DAY_S / self.now)
@@ -465,24 +465,31 @@ class Simulation:
     def _write(self, command: bytes, timeout: float) -> None:
         """Propose `command` until it is committed, for up to `timeout` simulated seconds."""
         world = self._world
-        end = self.now + timeout
-        while self._run(world.leader, end - self.now) and self.now < end:
-            code = self._propose(command, end)
+        deadline = self.now + timeout
+        # Each attempt first runs the simulation until there is a leader.
+        while self._run(world.leader, deadline - self.now) and self.now < deadline:
+            code = self._propose(command, deadline)
             if code == COMMITTED:
                 self._own_writes += 1
                 return
             if code == FULL:
                 raise self._watcher.new_failure("the write was " + RESULT_TEXTS[FULL])
+            # Any other failure may be temporary, so try again after a pause.
             self.run(0.05)
         raise self._watcher.new_failure(
             f"the write was not committed within {timeout:g} s: is there a quorum?"
         )
 
-    def _propose(self, command: bytes, end: float) -> int | None:
-        """Propose `command` to the leader. Return its result code, if there is one by `end`."""
-        leader = self._world.nodes[self._world.leader() or 0]
+    def _propose(self, command: bytes, deadline: float) -> int | None:
+        """Propose `command` to the leader, and return its result code.
+
+        There is no result if the leader dies first, or if the simulated time reaches `deadline`.
+        """
+        leader_id = self._world.leader()
+        assert leader_id is not None  # The caller has waited for a leader.
+        leader = self._world.nodes[leader_id]
         proposal = self._call_checked(self._world.propose, leader.id, command)
-        self._run(lambda: proposal.code or not leader.alive, end - self.now)
+        self._run(lambda: proposal.code or not leader.alive, deadline - self.now)
         return proposal.code
 
     # Time
@@ -502,16 +509,19 @@ class Simulation:
         Raises:
             ValueError: `when` is malformed, or not in the years 2025 to 2058.
         """
-        text = f'{when!r} is not a time from 2025 to 2058, like "2026-06-01 05:59" or "05:59"'
+        error_message = (
+            f'{when!r} is not a time from 2025 to 2058, like "2026-06-01 05:59" or "05:59"'
+        )
         try:
             if isinstance(when, str):
+                # A date has "-" right after its year. A later "-" may begin a UTC offset.
                 has_date = "-" in when[:5]
                 when = datetime.fromisoformat(when if has_date else f"{self._date} {when}")
             if isinstance(when, datetime):
                 when = int(when.replace(tzinfo=when.tzinfo or self._zone).timestamp())
             check_unix_time(when)
         except ValueError:
-            raise ValueError(text) from None
+            raise ValueError(error_message) from None
 
         self._date = datetime.fromtimestamp(when, self._zone).date()
         if self._world.now_ms < BOOT_SPREAD_MS:
@@ -552,6 +562,7 @@ class Simulation:
         cut hits it.
         """
         self._chaos_calls += 1
+        # Creating this object schedules the faults.
         AssumedFaults(self._world, seconds, self._chaos_calls)
         self.run(seconds)
         self._call_checked(self._world.repair)
@@ -591,7 +602,7 @@ class Simulation:
 
     def router_off(self) -> None:
         """Switch off the Wi-Fi router. At first it is on, and accepts any name and password."""
-        self._world.set_router(0)
+        self._world.set_router(0)  # Channel 0 means off.
 
     def router_on(self, channel: int = 1) -> None:
         """Switch on the Wi-Fi router, on `channel`. The cluster begins on channel 1.
@@ -662,16 +673,20 @@ class Simulation:
         return result
 
 
-def _settings_of(what: str, nodes: int | Sequence[str], **settings: object) -> list[dict]:
-    """Return the settings of each of `nodes`. `what` names that argument in error messages."""
+def _settings_of(argument_name: str, nodes: int | Sequence[str], **settings: object) -> list[dict]:
+    """Return a dict of settings for each node: `settings`, plus the node's name if it has one.
+
+    `nodes` is a number or a list of names. `argument_name` identifies it in error messages.
+    """
     if isinstance(nodes, str):
-        raise ValueError(f"{what} must be a number or a list of names, like [{nodes!r}]")
+        raise ValueError(f"{argument_name} must be a number or a list of names, like [{nodes!r}]")
     if isinstance(nodes, int):
         return [settings] * nodes
     return [settings | {"name": name} for name in nodes]
 
 
 def _report_heap(footprint: Footprint) -> None:
+    """Print the forecast of the app's heap use. Its warnings become Python warnings."""
     for line in footprint.forecast():
         if line.startswith(WARNING):
             warnings.warn(line.removeprefix(WARNING), stacklevel=3)

@@ -75,7 +75,8 @@ def modules(root: pathlib.Path | str = ROOT, scripts: Iterable[bytes] = ()) -> d
     """
     sources = inlined_sources(root, scripts)
     paths = sorted(sources.keys() - start_files(root).keys())  # deterministic order
-    return {path[1:]: compiled(path[1:], sources[path]) for path in paths}
+    names = {path: path.removeprefix("/") for path in paths}
+    return {name: compiled(name, sources[path]) for path, name in names.items()}
 
 
 def inlined_sources(
@@ -86,7 +87,9 @@ def inlined_sources(
     Each global name costs a node 9 bytes of heap, and MicroPython folds `const` only within one
     module. So a constant loses its name here, unless some code looks it up at run time. If a module
     keeps many constants, its `__getattr__` serves them from a tuple, which stays in flash.
-    Docstrings of classes and plain modules become _FORGET_NAMES. Line numbers do not change.
+
+    The docstring of each class and plain module is replaced by the code in _FORGET_NAMES. Line
+    numbers do not change.
 
     Args:
         root: The source tree.
@@ -97,6 +100,7 @@ def inlined_sources(
         ValueError: An inlined name is also a variable, an argument or the like.
     """
     sources = {path: file.read_bytes() for path, file in firmware_files(root).items()}
+    # Boards lack the RawNode that this file exports, so they get an empty file.
     sources[_LIBRARY] = b""
     text = b"\n".join([_MEASURE_SCRIPT.read_bytes(), *scripts]).decode()
     mentioned = frozenset(re.findall(r"\b[A-Z][A-Z0-9_]*\b", text))
@@ -121,7 +125,8 @@ def _inlined(sources: tuple[tuple[str, bytes], ...], mentioned: frozenset[str]) 
         An imported firmware module appears as a namespace that holds its own constants.
         """
         namespace: dict = {"const": lambda value: value}
-        for node in trees[path].body if path in trees else ():
+        statements = trees[path].body if path in trees else []
+        for node in statements:
             if isinstance(node, ast.ImportFrom):
                 package = "/" + str(node.module).replace(".", "/")
                 for alias in node.names:
@@ -140,10 +145,12 @@ def _inlined(sources: tuple[tuple[str, bytes], ...], mentioned: frozenset[str]) 
                         namespace[name] = value
         return namespace
 
+    # A constant also keeps its name if any module looks it up at run time.
     kept = set(mentioned)
     for path, tree in trees.items():
         _check_names(path, tree, constants(path))
         kept.update(_runtime_lookups(tree, constants(path)))
+
     inlined = dict(sources)
     for path, tree in trees.items():
         inlined[path] = _inline(path, inlined[path], tree, constants(path), kept)
@@ -160,6 +167,7 @@ def _runtime_lookups(tree: ast.Module, constants: dict) -> Iterator[str]:
             case ast.ImportFrom() if node not in tree.body:
                 yield from (alias.name for alias in node.names)
             case ast.Attribute() if node.attr.isupper():
+                # `x.NAME` is inlined only if `x` is a module that `constants` knows.
                 if ast.unparse(node.value) not in constants:
                     yield node.attr
 
@@ -180,7 +188,7 @@ def _is_literal(value: object) -> bool:
 
 
 def _defined_constant(node: ast.AST) -> str | None:
-    """Return the name if `node` assigns to one name in upper case."""
+    """Return the name that `node` assigns to, if it is a single name in upper case, or None."""
     match node:
         case ast.Assign(targets=[ast.Name(id=name)]) if name.isupper():
             return name
@@ -204,11 +212,15 @@ def _bindings(scope: ast.AST) -> Iterator[tuple[str, int]]:
 
 
 def _check_names(path: str, tree: ast.Module, constants: dict) -> None:
-    """Raise ValueError if a name in `constants` has a second meaning: `_inline` ignores scopes."""
+    """Raise ValueError if the module binds the name of one of its `constants` a second time.
+
+    `_inline` ignores scopes, so it would replace that variable with the constant's value too.
+    """
     inlined = {name for name, value in constants.items() if isinstance(value, _LITERALS)}
     modules = {name for name, value in constants.items() if isinstance(value, SimpleNamespace)}
     for module in modules:
         inlined |= {module + "." + name for name in vars(constants[module]) if name.isupper()}
+
     # The first top-level binding of a constant is its definition. Any further binding is a clash.
     undefined = set(constants)
     for statement in tree.body:
@@ -264,6 +276,8 @@ def _inline(path: str, source: bytes, tree: ast.Module, constants: dict, kept: s
             edits.append((node, ""))
         else:
             public[name] = node
+
+    # Many kept constants go into one table at the end. A few stay as plain assignments.
     has_table = len(public) >= _TABLE_MIN
     for name, node in public.items():
         edits.append((node, "" if has_table else f"{name} = {constants[name]!r}"))
@@ -280,9 +294,11 @@ def _import_edits(tree: ast.Module, unused: set[str]) -> Iterator[tuple[ast.stmt
     """Yield the edits that remove the `unused` names from a module's top-level imports."""
     for node in tree.body:
         if isinstance(node, ast.ImportFrom):
-            names = [alias for alias in node.names if (alias.asname or alias.name) not in unused]
-            shortened = ast.ImportFrom(node.module, names, level=0)
-            yield node, ast.unparse(shortened) if names else ""
+            remaining = [
+                alias for alias in node.names if (alias.asname or alias.name) not in unused
+            ]
+            shortened = ast.ImportFrom(node.module, remaining, level=0)
+            yield node, ast.unparse(shortened) if remaining else ""
 
 
 def _apply_edits(source: bytes, edits: list) -> bytes:

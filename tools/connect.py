@@ -23,6 +23,7 @@ def nearest_cluster_file() -> Path:
 
 
 def _chosen_file(cluster_file: str | os.PathLike | None, demo: bool) -> Path:
+    """Return the cluster file that the arguments of `connect` select. See there for the errors."""
     if demo:
         if cluster_file:
             raise ValueError("pass either a cluster file or demo=True, not both")

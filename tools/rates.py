@@ -49,9 +49,10 @@ _ELEMENT_MAX = 250
 @cache
 def airtime_us(length: int, rate: float = 1) -> int:
     """Return the airtime of a frame with `length` payload bytes at `rate`, a key of RATES."""
-    row = RATES[rate]
+    timing = RATES[rate]
+    # ESP-NOW splits the payload into elements, each of which has a header.
     elements = max(1, math.ceil(length / _ELEMENT_MAX))
-    bits = row.extra_bits + 8 * (_FRAME_BYTES + _ELEMENT_BYTES * elements + length)
-    bits_per_symbol = rate * row.symbol_us
+    bits = timing.extra_bits + 8 * (_FRAME_BYTES + _ELEMENT_BYTES * elements + length)
+    bits_per_symbol = rate * timing.symbol_us
     symbols = math.ceil(bits / bits_per_symbol)
-    return row.preamble_us + row.symbol_us * symbols + row.extension_us
+    return timing.preamble_us + timing.symbol_us * symbols + timing.extension_us

@@ -42,7 +42,7 @@ class Actions:
             self.by_name[row.name] = action
             self.rows.append(row)
 
-        # The actions without a menu all concern the nodes.
+        # Keep the rows in the order of the menus. Rows without a menu sort with the Node menu.
         self.rows.sort(key=lambda row: MENUS.index(row.menu or NODE))
 
     def add_digits(self, act: Callable[[int], None]) -> None:

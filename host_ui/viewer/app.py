@@ -53,6 +53,7 @@ def teach(name: str, run_scenario: Callable[[str], History]) -> int:
 
 
 def _show(link: Link | None, title: str, seconds: float = 0, **options: Any) -> int:
+    """Run a window until it closes, and return the exit code. See `run` for the arguments."""
     old_handlers = {}
     try:
         app = application() if QApplication.instance() else QApplication([title])

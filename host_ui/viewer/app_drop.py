@@ -55,6 +55,7 @@ class AppDrop:
         self._advance_upload(now_ms)
 
     def _poll_status(self, now_ms: int) -> None:
+        """Ask every node for its app status, once, when the time for that has come."""
         if self._poll_ms is not None and now_ms >= self._poll_ms:
             self._poll_ms = None
             for node in self._link.client.nodes:
@@ -62,6 +63,10 @@ class AppDrop:
                 self._link.client.read(node, now_ms, STALE, APP_STATUS)
 
     def _advance_upload(self, now_ms: int) -> None:
+        """Continue the upload, if any, and start the app when the upload is complete.
+
+        The upload waits while there is no leader, and is abandoned after LEADER_MS without one.
+        """
         leader = self._link.leader()
         if leader is not None:
             self._leader_seen_ms = now_ms

@@ -17,18 +17,21 @@ class Appearance:
 
     def __init__(self, preferences: Preferences, look: theme.Theme | None = None) -> None:
         self._preferences = preferences
-        theme.apply(look or theme.chosen(preferences.get("theme", "")))
+        theme.apply(look or theme.resolve(preferences.get("theme", "")))
         self.scale(preferences.get("letters", 100))
 
     def toggle_theme(self) -> None:
-        """Toggle light and dark. A choice that matches the system's theme is not saved."""
+        """Toggle between light and dark, and save the choice.
+
+        If the choice is the system's theme, the viewer follows the system again.
+        """
         theme.apply(theme.LIGHT if theme.look.name == "dark" else theme.DARK)
-        matches_system = theme.look == theme.chosen()
+        matches_system = theme.look == theme.resolve()
         self._preferences.put("theme", "" if matches_system else theme.look.name)
 
     def follow_system(self) -> None:
         """Follow a change of the system's theme, unless the user has chosen a theme."""
-        theme.apply(theme.chosen(self._preferences.get("theme", "")))
+        theme.apply(theme.resolve(self._preferences.get("theme", "")))
 
     def scale(self, percent: int) -> None:
         """Set the font size, in percent of the default."""
@@ -40,8 +43,8 @@ class Appearance:
         QApplication.setFont(font)
         theme.apply(theme.look)
 
-    def bigger(self) -> None:
+    def enlarge_font(self) -> None:
         self.scale(self.percent + FONT_PERCENT_STEP)
 
-    def smaller(self) -> None:
+    def shrink_font(self) -> None:
         self.scale(self.percent - FONT_PERCENT_STEP)

@@ -27,8 +27,8 @@ class Banner(QFrame):
         self.label.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Preferred)
 
         layout = QHBoxLayout(self)
-        vertical = theme.MARGIN if name == "guide" else 4
-        layout.setContentsMargins(theme.MARGIN, vertical, theme.MARGIN, vertical)
+        vertical_margin = theme.MARGIN if name == "guide" else 4
+        layout.setContentsMargins(theme.MARGIN, vertical_margin, theme.MARGIN, vertical_margin)
         layout.addWidget(self.label, 1)
 
         self.buttons: dict[str, QPushButton] = {}
@@ -50,6 +50,7 @@ class Banner(QFrame):
         self.label.setMinimumHeight(lines * self.label.fontMetrics().lineSpacing())
         if text != self.label.text():
             self.label.setText(text)
-        must_hide = not text
-        if self.isHidden() != must_hide:
-            self.setVisible(not must_hide)
+        is_shown = not self.isHidden()
+        has_text = bool(text)
+        if is_shown != has_text:
+            self.setVisible(has_text)

@@ -44,6 +44,7 @@ class ClusterControls:
         self._faults = faults
         self._show_error = show_error
 
+        # Build the Node menu. A replay has no feed, so its actions are disabled.
         actions.add(self._rows(), is_enabled=feed is not None)
         self._menu = actions.menus[NODE]
         links = not_null(self._menu.insertMenu(actions.by_name["fault"], faults.links))
@@ -52,6 +53,7 @@ class ClusterControls:
         self._menu.aboutToShow.connect(lambda: faults.update_labels(actions.by_name))
         self._menu.aboutToHide.connect(lambda: faults.enable_shortcuts(actions.by_name))
 
+        # Handle the user's clicks in the topology view.
         topology.switched.connect(faults.switch)
         topology.menu_wanted.connect(self._open_menu)
         if feed is not None:
@@ -63,10 +65,10 @@ class ClusterControls:
             Row("slow", TIME, "Nodes in slow &motion", "S", lambda: self._run_nodes_at(SLOW)),
             Row("still", TIME, "Stop the nodes' &time", "Shift+S", lambda: self._run_nodes_at(0)),
             Row("clock", TIME, "Set the time of &day from this computer", "", self._set_time),
-            Row("power", NODE, "Switch off", "K", lambda: faults.offered("power")),
-            Row("split", NODE, "Split off", "P", lambda: faults.offered("split")),
-            Row("stall", NODE, "Pause for 2 s", "U", lambda: faults.offered("stall")),
-            Row("lead", NODE, "Make it leader", "L", lambda: faults.offered("lead")),
+            Row("power", NODE, "Switch off", "K", lambda: faults.apply_action("power")),
+            Row("split", NODE, "Split off", "P", lambda: faults.apply_action("split")),
+            Row("stall", NODE, "Pause for 2 s", "U", lambda: faults.apply_action("stall")),
+            Row("lead", NODE, "Make it leader", "L", lambda: faults.apply_action("lead")),
             Row("fault", NODE, "Other faults…", "O", faults.ask),
             Row("press", "", "Press the selected node's button", "T", self._press),
             Row("menu", "", "Open the selected node's menu", "Menu; Shift+F10", self._open_menu),
@@ -101,7 +103,7 @@ class ClusterControls:
         link.flush()
 
     def _press(self) -> None:
-        """Press the first button of the selected node, or else of the leader."""
+        """Press and release the first button of the selected node, or else of the leader."""
         node = self._faults.node
         card = None if node is None else self._topology.scene.nodes.get(node)
         pin = first_button(card.parts) if card else None

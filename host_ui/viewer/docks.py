@@ -33,8 +33,11 @@ BELOW = {"timeline": 200, "output": 130}  # the panels below the nodes, and thei
 HEIGHT_SHARE_MAX = 0.55  # A panel that has others below it takes at most this share of the height.
 
 
-def is_seen(widget: QWidget) -> bool:
-    """Return whether any part of `widget` is on screen. Qt calls background tabs visible, too."""
+def is_on_screen(widget: QWidget) -> bool:
+    """Return whether any part of `widget` is on screen.
+
+    `isVisible` alone is not enough, because it is also true for a tab in the background.
+    """
     return widget.isVisible() and not widget.visibleRegion().isEmpty()
 
 
@@ -72,6 +75,7 @@ class Docks:
     ) -> None:
         self._window = window
         if shows:
+            # A lesson opens the panels for its topics, and ignores the user's saved layout.
             panel_of = {"store": "store", "log": "logs"}
             self._preferences = Preferences()
             self._default_panels = [panel_of[topic] for topic in shows if topic in panel_of]
@@ -133,6 +137,7 @@ class Docks:
         for name in BELOW:
             if name in self.docks:
                 self._window.addDockWidget(BOTTOM, self.docks[name], Qt.Orientation.Vertical)
+        # The panels of a group are tabs in one place on the right.
         for group in GROUPS:
             first, *others = (self.docks[name] for name in group)
             self._window.addDockWidget(RIGHT, first)
@@ -165,7 +170,7 @@ class Docks:
 
     def fit(self) -> None:
         """Resize the panels if they or their numbers of rows have changed. Update the titles."""
-        visible = [name for name, dock in self.docks.items() if is_seen(dock.widget())]
+        visible = [name for name, dock in self.docks.items() if is_on_screen(dock.widget())]
         for name, action in self.actions.items():
             action.setChecked(name in visible)
             subtitle = theme.dimmed(SUBTITLES.get(name, ""))
@@ -205,7 +210,7 @@ class Docks:
         self.docks[name].raise_()
 
     def offer(self, name: str, is_needed: bool) -> None:
-        """Open a panel of BELOW when it becomes needed, and close it when the need ends.
+        """Open a bottom panel when it becomes needed, and close it when the need ends.
 
         A panel that the user had already opened stays open.
         """
@@ -220,14 +225,14 @@ class Docks:
 
     def _toggle(self, name: str) -> None:
         """Close the panel if it is on screen, otherwise show it."""
-        if is_seen(self.docks[name].widget()):
+        if is_on_screen(self.docks[name].widget()):
             self.docks[name].close()
         else:
             self.show(name)
 
 
 def _share_height(docks: list[QDockWidget]) -> dict[QDockWidget, int]:
-    """Return the height in px for each of a column of `docks`.
+    """Return the height in px for each of `docks`, which form a column.
 
     From the top down, each dock gets the height that its rows need, but at most the share
     HEIGHT_SHARE_MAX of the column. The lowest dock gets the rest.
@@ -237,8 +242,10 @@ def _share_height(docks: list[QDockWidget]) -> dict[QDockWidget, int]:
     for dock in docks:
         panel = not_null(dock.widget())
         title_height = dock.height() - panel.height()
-        wanted = panel.sizeHint().height() + title_height
-        wanted = total if dock is docks[-1] else min(wanted, int(HEIGHT_SHARE_MAX * total))
+        if dock is docks[-1]:
+            wanted = total
+        else:
+            wanted = min(panel.sizeHint().height() + title_height, int(HEIGHT_SHARE_MAX * total))
         missing = wanted - heights[dock]
         spare = total - sum(heights.values())
         heights[dock] += max(0, min(missing, spare))

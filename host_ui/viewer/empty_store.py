@@ -19,7 +19,7 @@ class EmptyStoreOffer(Banner):
         self._command: Command | None = None
 
     def refresh(self, model: Model, is_live: bool) -> None:
-        """Show or hide the offer. The demo has examples instead."""
+        """Offer to add keys while the store of real boards is empty. Otherwise hide the banner."""
         store = model.newest_store()
         is_empty = store is not None and not store.values
         is_offered = is_empty and is_live and not self._link.is_simulated
@@ -27,6 +27,7 @@ class EmptyStoreOffer(Banner):
         self.buttons[ADD].setEnabled(self._command is None or self._command.finished)
 
     def _add(self) -> None:
+        """Create each of _KEYS with the value 0."""
         # The update succeeds only if the keys are still missing, so that it cannot overwrite a
         # value that an app has just written.
         command = update_command(dict.fromkeys(_KEYS, 0), expect=dict.fromkeys(_KEYS))

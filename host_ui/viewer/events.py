@@ -94,16 +94,18 @@ class FilteredList(QWidget):
         self._names = names
         self.filter = Filter("", names)
 
+        # Build the filter's input line, and the label for its syntax errors.
         self.line = QLineEdit()
         self.line.setPlaceholderText(f"Filter, for example: {example}")
         self.line.setToolTip("You can filter by: " + ", ".join(names))
         self.line.setClearButtonEnabled(True)
         self.line.setAccessibleName(f"Filter for {name}")
         self.line.textChanged.connect(self._set_filter)
-        self.wrong = QLabel()
-        self.wrong.setWordWrap(True)
-        self.wrong.hide()
+        self.error_label = QLabel()
+        self.error_label.setWordWrap(True)
+        self.error_label.hide()
 
+        # Build the list.
         self.model = _Rows(text, colour)
         self.view = QListView()
         self.view.setModel(self.model)
@@ -118,7 +120,7 @@ class FilteredList(QWidget):
 
         layout = QVBoxLayout(self)
         layout.setContentsMargins(theme.GAP, 0, theme.GAP, theme.GAP)
-        for widget in (self.line, self.wrong, self.view):
+        for widget in (self.line, self.error_label, self.view):
             layout.addWidget(widget)
 
     def _set_filter(self, text: str) -> None:
@@ -128,8 +130,8 @@ class FilteredList(QWidget):
             self.filter = Filter(text, self._names)
         except FilterError as error:
             problem = str(error)
-        self.wrong.setText(theme.plain(problem))
-        self.wrong.setVisible(bool(problem))
+        self.error_label.setText(theme.plain(problem))
+        self.error_label.setVisible(bool(problem))
 
     def show_rows(self, rows: list) -> None:
         """Show `rows`, preserving the selection. Follow the end, unless scrolled up."""
@@ -141,16 +143,17 @@ class FilteredList(QWidget):
 
         # Remember the selected row and, if the user has scrolled up, the first visible row.
         bar = not_null(view.verticalScrollBar())
-        row = view.currentIndex().row()
+        selected_index = view.currentIndex().row()
         top_index = bar.value()
         is_scrolled_up = top_index < min(bar.maximum(), len(old_rows))
         top_row = old_rows[top_index] if is_scrolled_up else None
-        selected_row = old_rows[row] if 0 <= row < len(old_rows) else None
+        selected_row = old_rows[selected_index] if 0 <= selected_index < len(old_rows) else None
 
         model.beginResetModel()
         model.rows = rows
         model.endResetModel()
 
+        # Restore the selection and the scroll position, if those rows still exist.
         if selected_row in rows:
             view.setCurrentIndex(model.index(rows.index(selected_row)))
         view.scrollToBottom()
@@ -222,7 +225,10 @@ class Frames(QSplitter):
         self.fields.hide()  # The fields appear when a frame is selected.
 
     def refresh(self, number: int, seconds: float = SEARCH_S) -> None:
-        """Show the frames up to history item `number`. A longer search resumes in the next call."""
+        """Show the matching frames up to history item `number`.
+
+        The search stops after `seconds`, and resumes in the next call.
+        """
         if self._search.filter is not self.list.filter:
             self._search = frames.Search(self._history, self.list.filter)
         until = time.perf_counter() + seconds

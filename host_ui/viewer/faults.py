@@ -92,8 +92,9 @@ class FaultBanner(Banner):
         for fault, at_ms in active_faults(self._model, now_ms).items():
             if fault.kind in LASTING:
                 left_s = math.ceil((at_ms + fault.lasts_ms - now_ms) / 1000)
-                # The default duration is substituted, so that the fault's text omits its duration.
-                texts.append(f"{replace(fault, lasts_s=LASTS_S)}: {left_s} s left")
+                # A fault's text omits the default duration. Only the time left is wanted here.
+                description = str(replace(fault, lasts_s=LASTS_S))
+                texts.append(f"{description}: {left_s} s left")
         if not texts and self._topology.scene.groups:
             texts = ["The network is partitioned."]
         self.show_text(escape(" · ".join(texts)))
@@ -102,21 +103,26 @@ class FaultBanner(Banner):
         """Update the Node menu's labels for the selected node, and grey out what would fail."""
         for name, (label, words) in self._offers().items():
             actions[name].setText(label)
-            actions[name].setEnabled(self._is_allowed(words.split()[0]))
+            fault_kind = words.split()[0]
+            actions[name].setEnabled(self._is_allowed(fault_kind))
         if self._link is not None:
             self.links.setEnabled(self._is_allowed("cut"))
             self.hint.setVisible(not self._is_allowed("cut"))
 
+        # List the other nodes in the submenu that cuts a link.
         model = self._model
         node = self.node
         self.links.clear()
         for other in model.node_ids():
-            if node not in (None, other):
+            if node is not None and other != node:
                 action = not_null(self.links.addAction(model.label(other)))
                 action.triggered.connect(lambda _, other=other: self._cut(node, other))
 
     def enable_shortcuts(self, actions: dict[str, QAction]) -> None:
-        """Undo the greying when the menu closes, so that a shortcut can say why it fails."""
+        """Enable the actions that `update_labels` has greyed out. Call this when the menu closes.
+
+        A disabled action ignores its shortcut, so the user would not learn why nothing happens.
+        """
         for name in self._offers():
             actions[name].setEnabled(True)
 
@@ -126,16 +132,18 @@ class FaultBanner(Banner):
         return config is None or config.faults or kind in (*ALWAYS_ALLOWED, *POWER)
 
     def _cut(self, one: int | None, other: int) -> None:
+        """Cut the link between two nodes in both directions."""
         self.inject(f"cut {one} to {other}")
         self.inject(f"cut {other} to {one}")
 
     def _offers(self) -> dict[str, tuple[str, str]]:
-        """Return `NodeActions.offers` for the target node, or {} in a replay."""
+        """Return {action name: (label, fault)} for the target node, or {} in a replay."""
         if not (self._actions and self._link):
             return {}
-        node = self._model.nodes.get(self.node or 0)
+        node_id = self.node or 0  # No node has the id 0.
+        node = self._model.nodes.get(node_id)
         is_gone = node is not None and self._topology.is_gone(node)
-        return self._actions.offers(self.node or 0, is_gone, self._link.now_ms())
+        return self._actions.offers(node_id, is_gone, self._link.now_ms())
 
     @property
     def node(self) -> int | None:
@@ -147,7 +155,7 @@ class FaultBanner(Banner):
         kind = "start" if on else "kill"
         self.inject(f"{kind} {node}")
 
-    def offered(self, name: str) -> None:
+    def apply_action(self, name: str) -> None:
         """Apply the action `name`, a key of NodeActions.offers, to the target node."""
         if self.node is None:
             self._show_error("Select a node first: click it, or press its number.")
@@ -187,6 +195,7 @@ class FaultBanner(Banner):
         nodes = self._model.node_ids()
         node = self.node or min(nodes, default=1)
         faults = examples(node, [other for other in nodes if other != node])
+        # Only simulated nodes can be switched on and off.
         possible = [fault for fault in faults if self._simulated or fault.kind not in POWER]
         FaultDialog(self.window(), possible, self._inject_or_raise, self._is_allowed).open()
 
@@ -205,14 +214,15 @@ class FaultDialog(QDialog):
         self,
         parent: QWidget | None,
         faults: Sequence[Fault],
-        do: Callable[[str], object],
+        inject_or_raise: Callable[[str], object],
         is_allowed: Callable[[str], bool],
     ) -> None:
         super().__init__(parent)
-        self._inject_or_raise = do
+        self._inject_or_raise = inject_or_raise
         self.setWindowTitle("Inject a fault")
         self.setAttribute(Qt.WidgetAttribute.WA_DeleteOnClose)
 
+        # List the faults, and grey out those that the boards would reject.
         self.list = QTreeWidget()
         self.list.setColumnCount(2)
         self.list.setHeaderHidden(True)
@@ -227,10 +237,12 @@ class FaultDialog(QDialog):
             items.append(item)
         allowed = [item for item in items if not item.isDisabled()]
 
+        # Selecting a fault copies it to the input line, where the user can edit it.
         self.line = QLineEdit()
         self.line.setAccessibleName("fault")
-        self.wrong = QLabel("" if allowed == items else f"{HOW_TO_ALLOW}.")
-        self.wrong.setWordWrap(True)
+        are_all_allowed = allowed == items
+        self.error_label = QLabel("" if are_all_allowed else f"{HOW_TO_ALLOW}.")
+        self.error_label.setWordWrap(True)
         self.list.currentItemChanged.connect(lambda item: self.line.setText(item.text(0)))
         self.list.itemDoubleClicked.connect(self.accept)
         self.list.setCurrentItem(allowed[0])
@@ -243,7 +255,7 @@ class FaultDialog(QDialog):
         buttons.rejected.connect(self.reject)
 
         layout = QVBoxLayout(self)
-        for widget in (QLabel(HELP), self.list, self.line, self.wrong, buttons):
+        for widget in (QLabel(HELP), self.list, self.line, self.error_label, buttons):
             layout.addWidget(widget)
         self.list.resizeColumnToContents(0)
         self.resize(560, 440)
@@ -253,7 +265,7 @@ class FaultDialog(QDialog):
         try:
             self._inject_or_raise(self.line.text())
         except FaultError as error:
-            self.wrong.setText(theme.plain(str(error)))
+            self.error_label.setText(theme.plain(str(error)))
             self.line.setFocus()
         else:
             super().accept()

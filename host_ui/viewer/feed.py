@@ -41,7 +41,7 @@ class Feed:
         history.output.follow(self.link)
 
         for command in self.link.client.finished():
-            # A committed write needs no note, because the leader's log has given it an event.
+            # A committed write needs no note, because its log entry already appears as an event.
             is_logged = command.state == DONE and not command.is_admin_request
             if is_news(command) and not is_logged:
                 history.note(now_ms, command.node, f"{command.words}: {command.text}")
@@ -58,6 +58,7 @@ class Feed:
 
     def problems(self) -> list[str]:
         """Return what is wrong with the connection or the nodes, as sentences for the user."""
+        # Just after the start, silence is normal, because nobody has had time to answer.
         if self.link.now_ms() - self._opened_ms <= OPENING_MS:
             return []
         texts = self._status.diagnosis(), self.history.warning.capitalize()

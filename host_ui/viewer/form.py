@@ -72,9 +72,11 @@ class Form(QWidget):
         self.button.setObjectName("main")
         self.button.setAutoDefault(True)
         self.button.clicked.connect(self.submit)
-        self.again = QPushButton("Try again")
-        self.again.setToolTip("Retry through another node. The write is applied at most once.")
-        self.again.clicked.connect(lambda: self._run_and_show(self._retry))
+        self.retry_button = QPushButton("Try again")
+        self.retry_button.setToolTip(
+            "Retry through another node. The write is applied at most once."
+        )
+        self.retry_button.clicked.connect(lambda: self._run_and_show(self._retry))
 
         self.result = QLabel()
         self.result.setWordWrap(True)
@@ -95,6 +97,7 @@ class Form(QWidget):
         return field
 
     def _lay_out(self) -> None:
+        """Arrange the widgets in three rows: the labels, the fields, and the result."""
         grid = QGridLayout(self)
         grid.setContentsMargins(theme.MARGIN, theme.GAP, theme.MARGIN, theme.GAP)
         grid.setHorizontalSpacing(theme.GAP)
@@ -111,9 +114,9 @@ class Form(QWidget):
             grid.addWidget(field, 1, column)
 
         grid.addWidget(self.button, 1, len(fields))
-        grid.addWidget(self.again, 2, len(fields))
+        grid.addWidget(self.retry_button, 2, len(fields))
         grid.addWidget(self.result, 2, 0, 1, len(fields))
-        self.again.hide()
+        self.retry_button.hide()
 
     def _show_fields_for(self, what: str) -> None:
         """Show only the fields that the operation `what` needs."""
@@ -123,7 +126,7 @@ class Form(QWidget):
             self._labels[field].setVisible(is_shown)
 
     def clear(self) -> None:
-        """Forget the most recent write."""
+        """Empty the key and value fields, and forget the most recent write."""
         self.command = None
         self._shown = None
         for field in (self.key, self.expected, self.value):
@@ -163,22 +166,24 @@ class Form(QWidget):
         """Return the field whose name begins the message `error`, or else the value field."""
         fields = {"node": self.node, "key": self.key, "expected": self.expected}
         for name, field in fields.items():
+            # The name may follow an article, as in "a key ...".
             if error.removeprefix("a ").startswith(name):
                 return field
         return self.value
 
     def _submit(self) -> None:
+        """Send the write that the fields describe. Raises ValueError if a field is invalid."""
         what = self.what.currentText()
         node = self._entered_node()
         key = read_key(_required_text(self.key, "key"))
-        texts = []
+        operands = []
         if what == CAS:
-            texts.append(_required_text(self.expected, "expected value"))
+            operands.append(_required_text(self.expected, "expected value"))
         if what != DELETE:
-            texts.append(_required_text(self.value, "value"))
+            operands.append(_required_text(self.value, "value"))
 
         operation = "cas" if what == CAS else what
-        self.command = write(self._link, self._model, operation, key, *texts, node=node)
+        self.command = write(self._link, self._model, operation, key, *operands, node=node)
         self._link.flush()
 
     def _entered_node(self) -> int | None:
@@ -209,7 +214,9 @@ class Form(QWidget):
         self.result.setMinimumHeight(3 * metrics.height())
 
         command = self.command
-        self.again.setVisible(command is not None and command.state == requests.STATE_INDETERMINATE)
+        self.retry_button.setVisible(
+            command is not None and command.state == requests.STATE_INDETERMINATE
+        )
         if command is None:
             return
         text = f"{SIGNS.get(command.state, '→')}  {command.words}: {command.text}"
@@ -233,6 +240,7 @@ class Form(QWidget):
             wrong.selectAll()
 
     def _show_text(self, text: str, colour: str) -> None:
+        """Show `text` as the result, in the theme's colour with the name `colour`."""
         rgb = getattr(look, colour)
         shown = text, rgb
         if shown != self._shown:

@@ -39,12 +39,14 @@ class InvariantBanner(Banner):
             text = f"✘ violated: {', '.join(checker.broken)}"
         self.summary.setText(text)
 
-        new = min(checker.alarm_count - self._dismissed, len(checker.alarms))
-        # The oldest new alarm is shown, because it is usually the cause of the others.
-        self._alarm = checker.alarms[-new] if new > 0 else None
-        self.show_text(self._text(self._alarm) if self._alarm else "")
+        # The checker keeps only some of the alarms that it has counted.
+        undismissed = min(checker.alarm_count - self._dismissed, len(checker.alarms))
+        # The oldest of them is shown, because it is usually the cause of the others.
+        self._alarm = checker.alarms[-undismissed] if undismissed > 0 else None
+        self.show_text(self._alarm_html(self._alarm) if self._alarm else "")
 
-    def _text(self, alarm: Alarm) -> str:
+    def _alarm_html(self, alarm: Alarm) -> str:
+        """Return HTML with the violated invariant and the two claims that contradict each other."""
         wall_ms = self._player.history.wall_ms
         lines = [f"<b>✘ {alarm.property} is violated:</b> {escape(alarm.text)}"]
         lines += [
@@ -66,10 +68,10 @@ class InvariantBanner(Banner):
         """Return an HTML table of all invariants and whether each holds."""
         checker = self._player.model.checker
         rows = ""
-        holds = "✔" if checker.frames else "–"
+        sign_if_unbroken = "✔" if checker.frames else "–"
         for name, invariant in PROPERTIES.items():
-            sign = "✘" if name in checker.broken else holds
+            sign = "✘" if name in checker.broken else sign_if_unbroken
             text = checker.broken.get(name, invariant)
             rows += f"<tr><td>{sign}</td><td><b>{name}</b>&nbsp;</td><td>{escape(text)}</td></tr>"
-        received = f"This host has checked {checker.frames} frames, and missed {checker.missed}."
-        return f"<table cellpadding='2'>{rows}</table><p>{received}</p>"
+        summary = f"This host has checked {checker.frames} frames, and missed {checker.missed}."
+        return f"<table cellpadding='2'>{rows}</table><p>{summary}</p>"

@@ -45,15 +45,18 @@ PANELS = (
 SHOWN_KEYS = (("Left", "←"), ("Right", "→"), ("+-", "+−"), (";", " "))
 
 
-def _sheet(rows: Iterable[Row], panels: Container[str]) -> Iterator[tuple[str, str]]:
+def _shortcut_descriptions(
+    rows: Iterable[Row], panels: Container[str]
+) -> Iterator[tuple[str, str]]:
     """Yield (shortcut, description) for the help sheet."""
     for row in rows:
         keys = row.keys
         for written, shown in SHOWN_KEYS:
             keys = keys.replace(written, shown)
         if keys:
-            where = f"{row.menu}: " if row.menu else ""
-            yield keys, f"{where}{row.text}".replace("&", "")
+            menu_prefix = f"{row.menu}: " if row.menu else ""
+            # In Qt's labels, "&" marks the mnemonic letter.
+            yield keys, f"{menu_prefix}{row.text}".replace("&", "")
     for name, title, key in PANELS:
         if name in panels:
             yield key, f"Show or hide the {title} panel"
@@ -62,7 +65,10 @@ def _sheet(rows: Iterable[Row], panels: Container[str]) -> Iterator[tuple[str, s
 
 def help_text(rows: Iterable[Row], panels: Container[str]) -> str:
     """Return the help sheet as HTML, for a window that has these `panels`."""
-    cells = [f"<td><b>{keys}</b> </td><td>{does} </td>" for keys, does in _sheet(rows, panels)]
+    cells = [
+        f"<td><b>{keys}</b> </td><td>{does} </td>"
+        for keys, does in _shortcut_descriptions(rows, panels)
+    ]
     # The sheet has two columns, so that it fits on a small screen.
     half = math.ceil(len(cells) / 2)
     pairs = zip_longest(cells[:half], cells[half:], fillvalue="")

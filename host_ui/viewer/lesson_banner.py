@@ -27,8 +27,8 @@ class LessonBanner(Banner):
             },
         )
         self.lesson = Lesson(name, player)
-        _, *forward = self.buttons.values()
-        for button in forward:
+        _back, *forward_buttons = self.buttons.values()
+        for button in forward_buttons:
             button.setObjectName("main")
         self.label.setAlignment(Qt.AlignmentFlag.AlignTop)
         self._step = None  # the step that was shown last
@@ -43,13 +43,13 @@ class LessonBanner(Banner):
         lesson = self.lesson
         lesson.hold()
 
-        back, yes, no, resume, following = self.buttons.values()
+        back, yes, no, resume, next_lesson = self.buttons.values()
         back.setEnabled(lesson.can_go_back)
-        for one in (yes, no):
-            one.setVisible(lesson.asks)
+        for answer in (yes, no):
+            answer.setVisible(lesson.asks)
         resume.setVisible(not lesson.asks and not lesson.is_over)
         resume.setEnabled(lesson.can_continue)
-        following.setVisible(lesson.is_over and lesson.following is not None)
+        next_lesson.setVisible(lesson.is_over and lesson.following is not None)
 
         position = theme.dimmed(lesson.position)
         verdict, rest = (escape(text, quote=False) for text in lesson.text)
@@ -58,7 +58,7 @@ class LessonBanner(Banner):
         self.show_text(f"<b>{title}</b> &nbsp; {position}<br>{verdict}{rest}", lines=4)
 
         # At each new step, a button gets the focus, so that the user can go on by keyboard.
-        if lesson.step not in (None, self._step):
+        if lesson.step is not None and lesson.step != self._step:
             button = yes if lesson.asks else resume
             button.setFocus()
         self._step = lesson.step

@@ -20,7 +20,10 @@ class Menu(QMenu):
             action.trigger()
 
     def _action_for(self, event: QKeyEvent) -> QAction | None:
-        """Return the enabled action that has this shortcut, unless the menu needs the key."""
+        """Return the enabled action whose shortcut is the key of `event`, or None.
+
+        Keys with which the user operates the menu itself never match.
+        """
         key = Qt.Key(event.key())
         modifiers = event.modifiers() & ~Qt.KeyboardModifier.KeypadModifier
         if key in NAVIGATION_KEYS or (key == Qt.Key.Key_Space and self.activeAction()):
@@ -29,7 +32,8 @@ class Menu(QMenu):
         pressed = [QKeySequence(QKeyCombination(modifiers, key))]
         # Many keyboard layouts need Shift for symbols such as "?", so a symbol also matches its
         # shortcut without Shift.
-        if key < Qt.Key.Key_AsciiTilde and not chr(key).isalnum():
+        is_symbol = key < Qt.Key.Key_AsciiTilde and not chr(key).isalnum()
+        if is_symbol:
             modifiers &= ~Qt.KeyboardModifier.ShiftModifier
             pressed.append(QKeySequence(QKeyCombination(modifiers, key)))
 

@@ -55,6 +55,7 @@ class _Departure(NamedTuple):
 
 def paint_arrow(painter: QPainter, flight: Flight, radius: float) -> None:
     """Paint the arrow that shows where a mark is going, even while it stands still."""
+    # The points of ARROW are in radii: x along the flight, and y across it.
     ahead = flight.direction * radius
     aside = QPointF(-ahead.y(), ahead.x())
     painter.setPen(QPen(theme.colour("dim"), radius / 5))
@@ -81,14 +82,16 @@ class MovingMarks:
         """Start animating `marks`. A broadcast moves towards each node in `receivers(sender)`."""
         for mark in marks:
             delay_ms = 0 if self.beats else self._journeys.schedule(mark)
-            if delay_ms is not None:
-                leaves_ms = mark.at_ms + delay_ms
-                targets = receivers(mark.src) if mark.dst is None else (mark.dst,)
-                for node in targets:
-                    if node != mark.src:
-                        self._marks.append(_Departure(mark, node, leaves_ms))
+            if delay_ms is None:
+                continue  # This frame is not shown.
 
-    def at(
+            leaves_ms = mark.at_ms + delay_ms
+            targets = receivers(mark.src) if mark.dst is None else (mark.dst,)
+            for node in targets:
+                if node != mark.src:
+                    self._marks.append(_Departure(mark, node, leaves_ms))
+
+    def flights_at(
         self, now_ms: float, boxes: dict[int, QRectF], radius: float = REACH
     ) -> Iterator[Flight]:
         """Yield each mark that is in flight between the boxes.
@@ -98,6 +101,7 @@ class MovingMarks:
             boxes: Maps each node id to its card. FIRST_CLIENT_ID stands for all clients.
             radius: The radius of a mark in px. A mark passes behind the boxes in its way.
         """
+        # Forget the marks that have arrived.
         while self._marks and now_ms - self._marks[0].leaves_ms >= self._lasts_ms:
             self._marks.popleft()
 
@@ -108,11 +112,14 @@ class MovingMarks:
             if sender is None or receiver is None or not 0 <= progress < 1:
                 continue
 
+            # A mark flies from edge to edge. `start` and `end` are fractions of the path between
+            # the centres.
             path = receiver.center() - sender.center()
             start = _share_inside(sender, path, radius)
             end = 1 - _share_inside(receiver, path, radius)
             flown = progress if self.motion else STANDS_AT
             if mark.dst is None:
+                # A broadcast flies only part of the way.
                 flown *= BROADCAST_SHARE
 
             direction = path / max(1, math.hypot(path.x(), path.y()))
@@ -125,7 +132,11 @@ class MovingMarks:
 
 
 def _share_inside(box: QRectF, path: QPointF, radius: float) -> float:
-    """Return the share of `path`, from the centre of `box`, over which a mark overlaps the box."""
+    """Return the fraction of `path` that a mark must travel to get clear of `box`.
+
+    `path` is a vector from the centre of `box`, and `radius` is the mark's radius.
+    """
+    # Add a margin of one and a half radii on each side.
     width = box.width() + 3 * radius
     height = box.height() + 3 * radius
     length_in_boxes = max(abs(path.x()) / width, abs(path.y()) / height, 1)

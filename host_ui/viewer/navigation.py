@@ -73,6 +73,7 @@ class Navigation:
         """Show or hide the form, and update it."""
         form = self._panels.form
         if form is not None:
+            # While the demo runs an app, the form appears only on request.
             is_permanent = self._demo is None or self._demo.example == NO_APP
             form.setVisible(is_permanent or self._is_form_wanted)
             form.setEnabled(self._player.live)
@@ -97,7 +98,10 @@ class Navigation:
             field.setFocus()
 
     def _on_store_click(self, row: int, column: int) -> None:
-        """Handle a click in the Store panel: select the node, plot the key, and fill the form."""
+        """Handle a click in the Store panel: select the node, plot the key, and fill the form.
+
+        `row` is negative for a click on the column's header.
+        """
         model = self._player.model
         node = model.nodes[model.node_ids()[column]]
         self.select(node.node_id)
@@ -114,12 +118,16 @@ class Navigation:
                 form.fill(keys[row], node.node_id if can_answer else None)
 
     def _on_log_click(self, row: int, column: int) -> None:
-        """Handle a click in the Log panel: if Details is on, list the frames with that entry."""
+        """Handle a click in the Log panel: if Details is on, list the frames with that entry.
+
+        `row` is negative for a click on the column's header.
+        """
         if row >= 0 and self._details.isChecked():
             index = not_null(self._panels.logs.horizontalHeaderItem(column)).text()
             self._show_frames(f"entry:{index}")
 
     def _on_mark_click(self, mark: Mark) -> None:
+        """Show the frame that `mark` stands for in the Frames panel."""
         self._show_frames(f"src:{mark.author or mark.src} seq:{mark.seq} term:{mark.term}")
 
     def _show_frames(self, filter_text: str) -> None:

@@ -11,8 +11,8 @@ class Output(QPlainTextEdit):
     def __init__(self, output: NodeOutput) -> None:
         super().__init__()
         self._output = output
-        self._shown = 0
-        self._clears = 0
+        self._shown = 0  # `output.count` at the last refresh
+        self._clears = 0  # `output.clears` at the last refresh
         self.setReadOnly(True)
         # The minimum height is small, so that the tables get the space that they need first.
         self.setMinimumHeight(40)
@@ -21,7 +21,7 @@ class Output(QPlainTextEdit):
         self.setPlaceholderText("Nothing has been printed yet.")
 
     def refresh(self) -> None:
-        """Show the new lines."""
+        """Append the new lines. If the output has been cleared meanwhile, clear the panel first."""
         if self._clears != self._output.clears:
             self._clears = self._output.clears
             self.clear()

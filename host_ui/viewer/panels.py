@@ -10,7 +10,7 @@ from PyQt6.QtWidgets import (
 
 from raftnow.host_ui.model.player import Player
 from raftnow.host_ui.model.store_table import node_heads, store_table
-from raftnow.host_ui.viewer.docks import column, is_seen
+from raftnow.host_ui.viewer.docks import column, is_on_screen
 from raftnow.host_ui.viewer.empty_store import EmptyStoreOffer
 from raftnow.host_ui.viewer.events import Events, Frames
 from raftnow.host_ui.viewer.feed import Feed
@@ -18,7 +18,7 @@ from raftnow.host_ui.viewer.form import Form
 from raftnow.host_ui.viewer.keys import PANELS
 from raftnow.host_ui.viewer.output import Output
 from raftnow.host_ui.viewer.plot import PlotPanel
-from raftnow.host_ui.viewer.tables import LogTable, Table, of_nodes
+from raftnow.host_ui.viewer.tables import LogTable, Table, nodes_table
 from raftnow.host_ui.viewer.timeline import Timeline
 
 
@@ -66,17 +66,17 @@ class Panels:
             self.offer.refresh(model, player.live)
 
         heads = node_heads(model, is_narrow=True)
-        if is_seen(self.store):
+        if is_on_screen(self.store):
             self.store.show_lines(heads, store_table(model, player.at_ms))
-        if is_seen(self.nodes):
-            self.nodes.show_lines(heads, of_nodes(model))
-        if is_seen(self.logs):
+        if is_on_screen(self.nodes):
+            self.nodes.show_lines(heads, nodes_table(model))
+        if is_on_screen(self.logs):
             self.logs.refresh(model)
-        if is_seen(self.events):
+        if is_on_screen(self.events):
             self.events.refresh(model)
-        if is_seen(self.frames):
+        if is_on_screen(self.frames):
             self.frames.refresh(player.number)
-        for panel in filter(is_seen, (self.timeline, self.plot)):
+        for panel in filter(is_on_screen, (self.timeline, self.plot)):
             panel.refresh()
         if self.output is not None:
             self.output.refresh()

@@ -65,13 +65,16 @@ class Parts:
             left = top.x() - size_of(row, metrics).width() / 2
             for part in row:
                 width = _full_width(part, metrics)
-                box = QRectF(
-                    left + (width - _width(part)) / 2, top.y(), _width(part), _height(part)
-                )
-                getattr(self, "_paint_" + part["kind"])(painter, box, part)
+                part_left = left + (width - _width(part)) / 2
+                box = QRectF(part_left, top.y(), _width(part), _height(part))
+                paint_part = getattr(self, "_paint_" + part["kind"])
+                paint_part(painter, box, part)
+
                 painter.setPen(QColor(look.dim))
-                below = QRectF(left - 1, box.bottom() + 1, width + 2, metrics.height())
-                painter.drawText(below, Qt.AlignmentFlag.AlignCenter, _caption(part))
+                caption_box = QRectF(left - 1, box.bottom() + 1, width + 2, metrics.height())
+                painter.drawText(caption_box, Qt.AlignmentFlag.AlignCenter, _caption(part))
+
+                # Remember where the part is on screen, for mouse clicks.
                 self._areas.append(_Area(painter.transform().mapRect(box), card.node_id, part))
                 left += width + GAP
             top = top + QPointF(0, size_of(row, metrics).height())
@@ -80,10 +83,13 @@ class Parts:
         _draw_lamp(painter, box.center(), PART_HEIGHT / 2 - 3, QColor(look.light), part["level"])
 
     def _paint_lights(self, painter: QPainter, box: QRectF, part: dict) -> None:
+        """Paint an LED strip. Each LED is a lamp with its colour and its brightness."""
         for number, colour in enumerate(part["colours"][:LIGHTS_MAX]):
+            # An RGBW LED has a fourth channel, white, which adds to the other three.
             red, green, blue, *white = colour
             channels = [min(255, level + sum(white)) for level in (red, green, blue)]
             brightest = max(channels)
+            # Scale the colour to full brightness, because `_draw_lamp` dims it.
             full_colour = QColor()
             if brightest:
                 full_colour = QColor(*(255 * level // brightest for level in channels))
@@ -132,13 +138,14 @@ class Parts:
     # Mouse.
 
     def _area_at(self, point: QPointF) -> _Area | None:
+        """Return the area of the part at `point`. Its caption and a margin of 4 px count too."""
         for area in self._areas:
             if area.box.adjusted(-4, -4, 4, self._caption_px).contains(point):
                 return area
         return None
 
     def press(self, point: QPointF, stays: bool = False) -> bool:
-        """Handle a mouse press at `point`. With `stays`, a button is latched.
+        """Handle a mouse press at `point`. With `stays`, a button stays down after the click.
 
         Returns:
             Whether there is a button or slider at `point`.
@@ -168,17 +175,18 @@ class Parts:
         return True
 
     def release(self) -> None:
-        """Handle a mouse release."""
+        """Handle a mouse release: let go of the held button, unless it is latched."""
         if self._held is not None and self._held.part["kind"] == "button" and not self._is_latched:
             self._touch(self._held.node, self._held.part["pin"], 0)
         self._held = None
 
-    def words(self, point: QPointF) -> str:
+    def tip_at(self, point: QPointF) -> str:
         """Return the tooltip for `point`, or "" if there is none."""
         area = self._area_at(point)
         if area is None:
             return ""
         part = area.part
+        # The controls of the user's own hardware have negative pin numbers.
         if part["pin"] < 0:
             return "part of your own hardware\n" + ("drag it" if range_of(part) else "click it")
         return f"pin {part['pin']}: {TOOLTIPS[part['kind']]}"
@@ -200,19 +208,25 @@ def _caption(part: dict) -> str:
 
 
 def _full_width(part: dict, metrics: QFontMetricsF) -> float:
+    """Return the width in px of `part` or of its caption, whichever is wider."""
     return max(_width(part), metrics.horizontalAdvance(_caption(part)))
 
 
 def _rows(parts: list[dict]) -> list[list[dict]]:
-    """Split `parts` into rows. If the user's own controls need several, they form a keypad."""
-    own = [part for part in parts if part["pin"] < 0]
-    if len(own) <= ROW_MAX:
+    """Split `parts` into rows.
+
+    The controls of the user's own hardware have negative pin numbers. If they do not fit in one
+    row, they are arranged in a square, like a keypad.
+    """
+    own_controls = [part for part in parts if part["pin"] < 0]
+    if len(own_controls) <= ROW_MAX:
         return _split(parts, ROW_MAX)
-    on_pins = [part for part in parts if part not in own]
-    return _split(on_pins, ROW_MAX) + _split(own, isqrt(len(own)))
+    on_pins = [part for part in parts if part not in own_controls]
+    return _split(on_pins, ROW_MAX) + _split(own_controls, isqrt(len(own_controls)))
 
 
 def _split(parts: list[dict], size: int) -> list[list[dict]]:
+    """Split `parts` into rows of at most `size`."""
     return [parts[at : at + size] for at in range(0, len(parts), size)]
 
 

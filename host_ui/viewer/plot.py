@@ -46,9 +46,11 @@ class Curve(TimeChart):
         lowest, highest = _limits(steps)
 
         def y_of(value: float) -> float:
+            """Return the y in px of `value`. A constant curve lies at half height."""
             share = (highest - value) / (highest - lowest) if highest > lowest else 0.5
             return line_height / 2 + share * (self.bottom_px() - line_height)
 
+        # Draw a labelled grid line at the lowest and at the highest value.
         for value in (lowest, highest):
             y = y_of(value)
             painter.setPen(QColor(look.line))
@@ -57,6 +59,7 @@ class Curve(TimeChart):
             box = QRectF(0, y - line_height / 2, self._left - theme.GAP, line_height)
             painter.drawText(box, Qt.AlignmentFlag.AlignRight, format_text(value))
 
+        # Draw the values as a step curve.
         path = QPainterPath()
         previous_end_ms = None
         for start_ms, end_ms, value in steps:
@@ -101,7 +104,7 @@ class PlotPanel(QWidget):
             self.refresh()
 
     def refresh(self) -> None:
-        """Update the list of keys. At first, plot the one that has changed last."""
+        """Update the list of keys and the curve. By default, plot the key that changed last."""
         keys = sorted(self._points, key=natural_order)
         if keys != self._keys:
             self._keys = keys

@@ -20,16 +20,16 @@ def follow_end(bar: QScrollBar) -> None:
     """Keep `bar` at its end while its range changes, unless the user has scrolled away from it."""
     is_following = True
 
-    def scrolled() -> None:
+    def on_scroll() -> None:
         nonlocal is_following
         is_following = bar.sliderPosition() >= bar.maximum()
 
-    def range_changed(_start: int, end: int) -> None:
+    def on_range_change(_start: int, end: int) -> None:
         if is_following:
             bar.setValue(end)
 
-    bar.actionTriggered.connect(scrolled)
-    bar.rangeChanged.connect(range_changed)
+    bar.actionTriggered.connect(on_scroll)
+    bar.rangeChanged.connect(on_range_change)
 
 
 def application() -> QApplication:

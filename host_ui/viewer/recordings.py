@@ -20,8 +20,8 @@ def ask_to_open(parent: QWidget) -> str:
 def ask_to_save(parent: QWidget, history: History) -> None:
     """Let the user choose a new file, and save `history` in it. Raises RecordingError."""
     # The dialog must not offer to overwrite a file, because RecordingWriter never does.
-    never = QFileDialog.Option.DontConfirmOverwrite
-    path, _ = QFileDialog.getSaveFileName(parent, "Save recording", "", FILTER, options=never)
+    options = QFileDialog.Option.DontConfirmOverwrite
+    path, _ = QFileDialog.getSaveFileName(parent, "Save recording", "", FILTER, options=options)
     if path:
         RecordingWriter(path.removesuffix(SUFFIX) + SUFFIX, history.written()).close()
 

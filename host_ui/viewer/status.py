@@ -24,6 +24,7 @@ class _Counts(NamedTuple):
     lost_datagrams: int = 0  # datagrams from the collector that did not arrive
 
     def since(self, earlier: "_Counts") -> "_Counts":
+        """Return how much each counter has grown since `earlier`."""
         return _Counts(*(now - then for now, then in zip(self, earlier, strict=True)))
 
 
@@ -38,7 +39,7 @@ class StatusMonitor:
         self._app_error = ""  # an app error that a node has reported
 
     def tick(self, model: Model, now_ms: int) -> None:
-        """Sample the counters, once per second."""
+        """Once per second, sample the frame counters and pick an app error to show."""
         if now_ms < self._due_ms:
             return
         self._due_ms = now_ms + 1000
@@ -54,7 +55,7 @@ class StatusMonitor:
 
         errors = {node.node_id: node.app_error for node in nodes}
         error_text = min(app_error_texts(errors, client.names), default="")
-        # A node's name keeps its spelling at the start of a sentence.
+        # Capitalize the text, unless it starts with a node's name.
         is_named = any(name and error_text.startswith(name) for name in client.names.values())
         self._app_error = error_text if is_named else _as_sentence(error_text)
 
@@ -71,6 +72,7 @@ class StatusMonitor:
             )
             return f"{versions} of the protocol, this host {VERSION}: update the older one."
 
+        # These are the counts of the last LOSS_S seconds.
         recent = self._counts[-1].since(self._counts[0])
         if recent.rejected:
             return f"The collector rejected frames from this host: {client.subscription.rejection}"
@@ -81,6 +83,7 @@ class StatusMonitor:
         return self._app_error
 
     def _loss_advice(self, recent: _Counts) -> str:
+        """Return the likely cause of the `recent` frame loss, or what to do about it."""
         if recent.dropped:
             return (
                 f"The USB link dropped {recent.dropped} in {LOSS_S} s, because it is too slow for"

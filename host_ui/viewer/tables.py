@@ -58,10 +58,12 @@ class Table(QTableWidget):
 
         self.cellClicked.connect(self.chosen)
         self.cellActivated.connect(self.chosen)
+        # A click on the header is reported as row -1.
         header.sectionClicked.connect(lambda column: self.chosen.emit(-1, column))
 
     def show_lines(self, heads: Sequence[str], lines: Sequence[Line]) -> bool:
         """Show `lines` under the column headers `heads`, and return whether anything changed."""
+        # A new theme or font size needs a redraw too.
         shown = heads, lines, look.name, self.fontMetrics().height()
         if shown == self._shown:
             return False
@@ -79,6 +81,7 @@ class Table(QTableWidget):
             for column, cell in enumerate(line.cells):
                 self.setItem(row, column, self._item(cell))
 
+        # Make every column at least as wide as the widest cell.
         widths = map(self.sizeHintForColumn, range(len(heads)))
         not_null(self.horizontalHeader()).setMinimumSectionSize(max(widths, default=0))
         row_height = self.fontMetrics().height() + round(self.row_padding)
@@ -95,6 +98,7 @@ class Table(QTableWidget):
         return item
 
     def minimumSizeHint(self) -> QSize:
+        """Return Qt's minimum size, but no more than the rows need."""
         return super().minimumSizeHint().boundedTo(self.sizeHint())
 
     def sizeHint(self) -> QSize:
@@ -115,6 +119,7 @@ class LogTable(Table):
         super().__init__("logs of the nodes", QHeaderView.ResizeMode.Fixed)
         self._shows = shows
         self.cells: list[list[LogCell | None]] = []
+        # Only a lesson passes `shows`, and its rows are taller.
         self.row_padding = self.fontMetrics().height() * (2.6 if shows else 1.3)
         self.setItemDelegate(_EntryPainter(self))
         follow_end(not_null(self.horizontalScrollBar()))
@@ -134,7 +139,9 @@ class LogTable(Table):
             cells = [Cell(entry.text, entry.tip) if entry else Cell("") for entry in log]
             lines.append(Line(head, "", cells))
 
-        if self.show_lines([str(index) for index in indexes], lines):
+        has_changed = self.show_lines([str(index) for index in indexes], lines)
+        if has_changed:
+            # Fit each column to its header and its widest entry.
             not_null(self.horizontalHeader()).setMinimumSectionSize(MARK)
             for column, index in enumerate(indexes):
                 entries = {entry for log in self.cells if (entry := log[column])}
@@ -143,7 +150,7 @@ class LogTable(Table):
 
     def _width(self, entry: LogCell) -> int:
         """Return the width of `entry` in px, which does not depend on its state."""
-        # The entry is measured with a sign, and with the widest of the states.
+        # Measure the entry as if it were committed, because that is its widest state.
         text = f"{entry.text} ✓" if entry.text else ""
         note = entry.note.replace(entry.state, "committed")
         if text and not note:
@@ -177,6 +184,7 @@ class _EntryPainter(QStyledItemDelegate):
 
         box = QRectF(option.rect).adjusted(2.5, 2.5, -2.5, -2.5)
         if not entry.text:
+            # An entry without text is drawn as a small square.
             side = min(box.width(), 2 * MARK) if entry.note else MARK
             box = QRectF(box.center().x() - side / 2, box.center().y() - side / 2, side, side)
 
@@ -188,6 +196,7 @@ class _EntryPainter(QStyledItemDelegate):
         painter.restore()
 
     def _paint_box(self, painter: QPainter, entry: LogCell, box: QRectF) -> None:
+        """Draw a filled box for a committed entry, and a dotted outline for any other."""
         if entry.is_committed:
             ground = theme.colour(f"{entry.colour}_ground")
             painter.setPen(QPen(ground))
@@ -216,7 +225,7 @@ def _draw_elided(painter: QPainter, box: QRectF, text: str, font: QFont) -> None
 # Nodes.
 
 
-def _role(node: NodeState) -> str | None:
+def _role_text(node: NodeState) -> str | None:
     if node.is_off:
         return f"✕ {node.role_name}"
     if node.silent:
@@ -226,7 +235,8 @@ def _role(node: NodeState) -> str | None:
     return f"{ROLE_SIGNS[node.role_name]} {node.role_name}"
 
 
-def _loss(node: NodeState) -> str:
+def _loss_text(node: NodeState) -> str:
+    """Return the percentage of the node's frames that this host has missed."""
     sent = node.frames + node.missed
     percent = 100 * node.missed / max(1, sent)
     return f"{percent:.0f}"
@@ -240,7 +250,7 @@ def _flash_years(node: NodeState) -> int | None:
     return node.wear["years"]
 
 
-def _uptime(node: NodeState) -> str | None:
+def _uptime_text(node: NodeState) -> str | None:
     if node.uptime_s is None:
         return None
     minutes, seconds = divmod(node.uptime_s, 60)
@@ -252,7 +262,8 @@ def _lowest_free(node: NodeState) -> str | int | None:
     return f"⚠ {node.lowest_free_kb}" if node.is_low_on_memory else node.lowest_free_kb
 
 
-def _app(node: NodeState) -> str | None:
+def _app_text(node: NodeState) -> str | None:
+    """Return the progress of an upload, or else the app's error, or else the app's name."""
     if node.percent is not None:
         return f"next: {node.percent} %"
     if node.app_error:
@@ -267,7 +278,7 @@ FACTS = (
         "role",
         "leader: accepts all writes and replicates them. follower: replicates the leader's log."
         "\npre-candidate: has no contact with a leader. candidate: requests votes.",
-        _role,
+        _role_text,
     ),
     (
         "term",
@@ -300,7 +311,7 @@ FACTS = (
         "Signal strength of the leader at this node: -40 dBm is very good, -85 dBm very weak.",
         lambda node: node.leader_rssi,
     ),
-    ("lost, %", "The share of the node's frames that did not reach this host.", _loss),
+    ("lost, %", "The share of the node's frames that did not reach this host.", _loss_text),
     (
         "free heap, KB",
         "The memory that the node's app may still allocate. Simulated nodes cannot tell.",
@@ -317,16 +328,16 @@ FACTS = (
         "\nThere is no estimate while the node has written very little since it started.",
         _flash_years,
     ),
-    ("uptime", "Time since the node started, h:mm:ss.", _uptime),
+    ("uptime", "Time since the node started, h:mm:ss.", _uptime_text),
     (
         "app",
         "The node's app, its error, or the transfer progress of the next app.",
-        _app,
+        _app_text,
     ),
 )
 
 
-def of_nodes(model: Model) -> list[Line]:
+def nodes_table(model: Model) -> list[Line]:
     """Return the rows of the Nodes panel: one per entry of FACTS, with a column per node."""
     nodes = [model.nodes[node_id] for node_id in model.node_ids()]
     lines = []
@@ -340,9 +351,12 @@ def _fact_cell(model: Model, node: NodeState, tip: str, read: _Read) -> Cell:
     """Return the cell for `read(node)`. If the text is shortened, the tooltip has all of it."""
     value = read(node)
     text = UNKNOWN if value is None else str(value)
-    if read is _role and len(model.nodes) > WORDS_MAX:
-        text = text[0]  # A narrow column shows only the role's sign.
-    short = text.replace("pre-candidate", "pre-cand.") if read is _role else shortened(text, 12)
+    if read is _role_text:
+        if len(model.nodes) > WORDS_MAX:
+            text = text[0]  # A narrow column shows only the role's sign.
+        short = text.replace("pre-candidate", "pre-cand.")
+    else:
+        short = shortened(text, 12)
     if short != text:
         tip = text
     return Cell(short, tip, "dim" if node.silent else "text")

@@ -20,7 +20,7 @@ class Theme(SimpleNamespace):
         """Return the palette for Qt's Fusion style."""
         palette = QPalette(QColor(self.panel), QColor(self.window))
         role = QPalette.ColorRole
-        for which, colour in (
+        for colour_role, colour in (
             (role.WindowText, self.text),
             (role.Base, self.field),
             (role.Text, self.text),
@@ -31,9 +31,9 @@ class Theme(SimpleNamespace):
             (role.Highlight, self.accent),
             (role.HighlightedText, self.on_accent),
         ):
-            palette.setColor(which, QColor(colour))
-        for which in (role.Text, role.WindowText, role.ButtonText):
-            palette.setColor(QPalette.ColorGroup.Disabled, which, QColor(self.dim))
+            palette.setColor(colour_role, QColor(colour))
+        for colour_role in (role.Text, role.WindowText, role.ButtonText):
+            palette.setColor(QPalette.ColorGroup.Disabled, colour_role, QColor(self.dim))
         return palette
 
     def style_sheet(self, points: float) -> str:
@@ -90,6 +90,7 @@ look = Theme(**vars(DARK))  # the active theme, shared by all windows
 
 def apply(theme: Theme) -> None:
     """Apply `theme` to all windows, at the current font size."""
+    # Other modules have imported `look`, so it is changed in place.
     vars(look).update(vars(theme))
     app = application()
     style_sheet = look.style_sheet(app.font().pointSizeF())
@@ -126,7 +127,7 @@ def show_tip(widget: QWidget, event: QMouseEvent, text: str) -> None:
     QToolTip.showText(event.globalPosition().toPoint(), plain(text), widget)
 
 
-def chosen(name: str = "") -> Theme:
+def resolve(name: str = "") -> Theme:
     """Return the theme `name`. For "", follow the system's colour scheme, defaulting to dark."""
     if not name:
         scheme = not_null(QGuiApplication.styleHints()).colorScheme()

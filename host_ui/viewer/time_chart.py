@@ -74,14 +74,17 @@ class TimeChart(QWidget):
         return max(1.0, self.width() - self.left_px() - theme.MARGIN)
 
     def ticks(self) -> list[tuple[float, str]]:
-        """Return (x position, time of day) for each label of the axis. All of them fit."""
+        """Return (x position, time of day) for each axis label that fits within the widget."""
         first_ms, last_ms = self.time_range()
         wall_ms = self.player.history.wall_ms
 
         # Choose the shortest interval at which the labels do not touch.
         label_width = self.fontMetrics().horizontalAdvance("00:00:00")
-        interval_min_s = 1.6 * label_width / self._plot_width() * (last_ms - first_ms) / 1000
+        spacing_px = 1.6 * label_width
+        interval_min_s = spacing_px / self._plot_width() * (last_ms - first_ms) / 1000
         step_ms = 1000 * next((s for s in TICKS_S if s >= interval_min_s), TICKS_S[-1])
+
+        # The labels lie on round times of day.
         start_ms = math.ceil((first_ms + wall_ms) / step_ms) * step_ms
 
         ticks = []
@@ -94,6 +97,7 @@ class TimeChart(QWidget):
     # Qt event handlers.
 
     def paintEvent(self, _event: QPaintEvent) -> None:
+        """Draw the time axis, the chart's contents, and a line at the playback position."""
         painter = QPainter(self)
         painter.setRenderHint(QPainter.RenderHint.Antialiasing)
 
@@ -112,6 +116,7 @@ class TimeChart(QWidget):
         painter.drawLine(QPointF(x, 0), QPointF(x, bottom))
 
     def wheelEvent(self, event: QWheelEvent) -> None:
+        """Zoom in when the wheel turns up, and out when it turns down."""
         self.zoom(-1 if event.angleDelta().y() > 0 else 1)
 
     def keyPressEvent(self, event: QKeyEvent) -> None:

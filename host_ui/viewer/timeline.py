@@ -37,8 +37,8 @@ class Lanes(TimeChart):
         widths = (self.fontMetrics().horizontalAdvance(f"♛ {label} ") for label in labels)
         return max(widths, default=0) + theme.MARGIN
 
-    def _lane(self, position: int) -> tuple[float, float]:
-        """Return (top, height) of a lane, in px."""
+    def _lane_extent(self, position: int) -> tuple[float, float]:
+        """Return (top, height) in px of the lane at `position`. The top lane has position 0."""
         height = self.bottom_px() / max(1, len(self._roles.lanes))
         return position * height, min(height, 26.0)
 
@@ -47,12 +47,13 @@ class Lanes(TimeChart):
         lane = list(self._roles.lanes[node])
         first_ms, last_ms = self.time_range()
         starts = [start_ms for start_ms, _, _ in lane]
+        # A segment ends where the next one starts. The last one reaches the end of the view.
         ends = [*starts[1:], max(last_ms, starts[-1])]
         for (start_ms, role, term), end_ms in zip(lane, ends, strict=True):
             if end_ms >= first_ms and start_ms <= last_ms:
                 yield max(start_ms, first_ms), min(end_ms, last_ms), role, term
 
-    def _events(self) -> list[Event]:
+    def _visible_events(self) -> list[Event]:
         first_ms, last_ms = self.time_range()
         events = self.player.history.events
         return [event for event in events if first_ms <= event.at_ms <= last_ms]
@@ -60,8 +61,9 @@ class Lanes(TimeChart):
     # Painting.
 
     def paint(self, painter: QPainter) -> None:
+        """Draw a vertical line per commit, a lane per node, and dots for the notable events."""
         nodes = sorted(self._roles.lanes)
-        events = self._events()
+        events = self._visible_events()
         painter.setPen(QPen(QColor(look.line), 1))
         for event in events:
             if event.kind == COMMIT:
@@ -69,27 +71,29 @@ class Lanes(TimeChart):
                 painter.drawLine(QPointF(x, 0), QPointF(x, self.bottom_px()))
 
         for position, node in enumerate(nodes):
-            self._paint_lane(painter, node, *self._lane(position))
+            self._paint_lane(painter, node, *self._lane_extent(position))
 
         for event in events:
             if event.kind in DOT_COLOURS:
+                # An event that belongs to no node goes in the top lane.
                 position = nodes.index(event.node) if event.node in nodes else 0
-                top, height = self._lane(position)
+                top, height = self._lane_extent(position)
                 painter.setPen(QPen(QColor(look.mark_line), 1))
                 painter.setBrush(QColor(getattr(look, DOT_COLOURS[event.kind])))
                 painter.drawEllipse(QPointF(self.x_of(event.at_ms), top + height / 2), 4, 4)
 
     def _paint_lane(self, painter: QPainter, node: int, top: float, height: float) -> None:
+        """Draw a node's name, then a bar wherever it was the leader, and a line elsewhere."""
         middle = top + height / 2
         is_leader = node == self.player.model.leader()
         metrics = QFontMetricsF(self.font())
-        # In low lanes the names would overlap, so only the leader's name is drawn.
+        # In thin lanes the names would overlap, so only the leader's name is drawn.
         if is_leader or height > 0.7 * metrics.height():
             painter.setPen(QColor(look.text))
-            right = Qt.AlignmentFlag.AlignRight | Qt.AlignmentFlag.AlignVCenter
+            right_aligned = Qt.AlignmentFlag.AlignRight | Qt.AlignmentFlag.AlignVCenter
             box = QRectF(0, middle - 20, self.left_px() - theme.GAP, 40)
             label = self.player.history.model.label(node)
-            painter.drawText(box, right, f"♛ {label}" if is_leader else label)
+            painter.drawText(box, right_aligned, f"♛ {label}" if is_leader else label)
 
         for start_ms, end_ms, role, term in self.segments(node):
             left = self.x_of(start_ms)
@@ -113,7 +117,7 @@ class Lanes(TimeChart):
     def _node_at(self, y: float) -> int | None:
         """Return the id of the node whose lane is at `y`, or None."""
         for position, node in enumerate(sorted(self._roles.lanes)):
-            top, height = self._lane(position)
+            top, height = self._lane_extent(position)
             if top <= y < top + height:
                 return node
         return None
@@ -129,7 +133,7 @@ class Lanes(TimeChart):
                 if start_ms <= at_ms <= end_ms:
                     lines.append(f"{label}: {_role_text(role, term)}")
 
-        near = [e for e in self._events() if abs(self.x_of(e.at_ms) - point.x()) < NEAR_PX]
+        near = [e for e in self._visible_events() if abs(self.x_of(e.at_ms) - point.x()) < NEAR_PX]
         lines += [event.text for event in near[:TIP_EVENTS_MAX]]
         return "\n".join(lines)
 
@@ -181,6 +185,6 @@ class Timeline(QWidget):
         """Update the panel for the player's current time."""
         player = self._player
         history = self._player.history
-        of_day = clock_time(player.at_ms + history.wall_ms)
-        self.moment.setText(f"{of_day}, {player.speed_text}")
+        time_of_day = clock_time(player.at_ms + history.wall_ms)
+        self.moment.setText(f"{time_of_day}, {player.speed_text}")
         self.lanes.update()

@@ -116,12 +116,10 @@ class TopologyView(QWidget):
 
     def _receivers(self, node: int) -> list[int]:
         """Return the nodes that can receive frames from `node`."""
+        # Without a partition there are no groups, and all nodes are in reach.
         group = next((group for group in self.scene.groups if node in group), self.scene.nodes)
-        return [
-            n
-            for n, scene_node in self.scene.nodes.items()
-            if n in group and scene_node.style != GONE
-        ]
+        present = [node_id for node_id, card in self.scene.nodes.items() if card.style != GONE]
+        return [node_id for node_id in present if node_id in group]
 
     def is_gone(self, node: NodeState) -> bool:
         """Return whether `node` is switched off or silent."""
@@ -133,10 +131,9 @@ class TopologyView(QWidget):
     def _mark_radius(self) -> float:
         """The radius of a mark. Marks are small where heartbeats at full speed crowd the view."""
         is_crowded = self.moving.beats and not self._is_lesson
-        scale = 1.2
-        if not is_crowded:
-            scale = max(scale, 2 * min(1, self._zoom))
-        return REACH * scale
+        small = REACH * 1.2
+        large = REACH * 2 * min(1, self._zoom)
+        return small if is_crowded else max(small, large)
 
     def _card_size(self, scene_node: SceneNode) -> QSizeF:
         """Return the size of a node's card. It does not shrink while the node is gone."""
@@ -177,12 +174,10 @@ class TopologyView(QWidget):
         column_width = self.width() / max(1, len(self.scene.groups))
         top = CARD_GAP
         if self.scene.groups or self.past:
-            top += (
-                2 * line_height
-            )  # This space is for the groups' titles, or the notice about the past.
-        ring_height = (
-            self.height() - top - CARD_GAP - line_height
-        )  # The last line is for the legend.
+            # Leave space for the groups' titles, or for the notice about the past.
+            top += 2 * line_height
+        legend_height = line_height
+        ring_height = self.height() - top - CARD_GAP - legend_height
         ring_width = min(column_width - 2 * CARD_GAP, STRETCH * ring_height)
         zoom = self._largest_zoom(card_width, card_height, ring_width, ring_height)
         self._zoom = zoom
@@ -196,6 +191,7 @@ class TopologyView(QWidget):
             range_y = ring_height - zoom * card_height
             middle = ring_centre + QPointF((x - 0.5) * range_x, (y - 0.5) * range_y)
             if node in self.boxes and self.moving.motion:
+                # The card glides: each call moves it GLIDE_SHARE of the remaining way.
                 middle += (self.boxes[node].center() - middle) * (1 - GLIDE_SHARE)
             boxes[node] = _centred(middle, self._sizes[node] * zoom)
 
@@ -233,15 +229,19 @@ class TopologyView(QWidget):
 
     def mark_at(self, point: QPointF) -> Mark | None:
         """Return the clickable `Mark` at `point`, or None."""
-        marks = self.marks_in_flight() if self.are_marks_clickable else ()
-        near = [
-            mark for mark, at, *_ in marks if (at - point).manhattanLength() < 3 * self._mark_radius
-        ]
-        return near[-1] if near else None
+        if not self.are_marks_clickable:
+            return None
+
+        # Of several marks, the one that is drawn last lies on top.
+        for flight in reversed(list(self.marks_in_flight())):
+            distance = (flight.position - point).manhattanLength()
+            if distance < 3 * self._mark_radius:
+                return flight.mark
+        return None
 
     def marks_in_flight(self) -> Iterator[Flight]:
         """Yield each mark that is drawn."""
-        return self.moving.at(self._now_ms, self.boxes, self._mark_radius)
+        return self.moving.flights_at(self._now_ms, self.boxes, self._mark_radius)
 
     # Painting.
 
@@ -278,6 +278,7 @@ class TopologyView(QWidget):
             self._paint_node(painter, scene_node, QRectF(QPointF(), self._sizes[node]))
             painter.restore()
 
+        # While the view shows the past, it has a warning frame and a notice.
         if self.past:
             painter.setPen(QPen(colour("warn"), 4))
             painter.setBrush(Qt.BrushStyle.NoBrush)
@@ -304,7 +305,7 @@ class TopologyView(QWidget):
             paint_arrow(painter, flight, radius)
             paint_sign(painter, sign_of(flight.mark), flight.position, radius)
             if self.moving.beats:
-                continue
+                continue  # The legend is shown together with the heartbeats.
             word = word_of(flight.mark)
             box = self._caption_box(flight, word)
             if not any(map(box.intersects, occupied)):
@@ -316,30 +317,34 @@ class TopologyView(QWidget):
         """Return a place for `word` beside the mark, on the side that faces away from its link."""
         size = QFontMetricsF(self.font()).size(0, word)
         aside = QPointF(-flight.direction.y(), flight.direction.x())
-        half = (abs(aside.x()) * size.width() + abs(aside.y()) * size.height()) / 2
-        return _centred(flight.position + aside * (half + 1.6 * self._mark_radius), size)
+        # This is the distance from the caption's centre to its edge, in the direction `aside`.
+        half_extent = (abs(aside.x()) * size.width() + abs(aside.y()) * size.height()) / 2
+        clearance = 1.6 * self._mark_radius
+        return _centred(flight.position + aside * (half_extent + clearance), size)
 
     def _paint_groups(self, painter: QPainter) -> None:
-        """Draw a wall between the groups of a partition, and above each its title."""
+        """Draw a title above each group of a partition, and a wall between the groups."""
         titles = self.scene.titles
         if not titles:
             return
 
         width = self.width() / len(titles)
         font = self._font(1.15, bold=True)
-        if _widest(titles, font) > width - 2 * PAD:
+        if _max_text_width(titles, font) > width - 2 * PAD:
+            # The titles are too wide: break them into two lines, and shrink the font to fit.
             titles = [title.replace(": ", ":\n") for title in titles]
-            fits = 0.85 * width / _widest(titles, self._font(1, bold=True))
-            font = self._font(min(1, fits), bold=True)
+            fitting_scale = 0.85 * width / _max_text_width(titles, self._font(1, bold=True))
+            font = self._font(min(1, fitting_scale), bold=True)
 
         for number, title in enumerate(titles):
             box = QRectF(number * width, CARD_GAP, width, 2 * self.fontMetrics().height())
             _draw_text(painter, box, CENTRE, title, "text", font)
-            if number:
+            if number > 0:
                 painter.setPen(QPen(colour("bad"), 3, Qt.PenStyle.DashLine))
                 painter.drawLine(box.topLeft(), QPointF(box.left(), self.height() - 2 * CARD_GAP))
 
     def _paint_legend(self, painter: QPainter) -> None:
+        """Draw each kind of mark with its name, in a row at the bottom that shrinks to fit."""
         metrics = self.fontMetrics()
         widths = {name: metrics.horizontalAdvance(name) + 30 for name in FRAME_SIGNS}
         total = sum(widths.values())
@@ -357,12 +362,14 @@ class TopologyView(QWidget):
         painter.restore()
 
     def _paint_node(self, painter: QPainter, scene_node: SceneNode, card: QRectF) -> None:
+        """Draw a node's card: its title, its lines of text, its election timer and its parts."""
         self._paint_card(painter, scene_node, card)
         row = self._paint_title(painter, scene_node, card)
 
         for number, text in enumerate(_lines_of(scene_node)):
             row = QRectF(PAD, row.bottom() + 2, row.width(), self.fontMetrics().height())
-            shade = scene_node.colour if number == 0 or text == scene_node.warning else "dim"
+            is_emphasized = number == 0 or text == scene_node.warning
+            shade = scene_node.colour if is_emphasized else "dim"
             _draw_text(painter, row, LEFT, text, shade, self.font())
 
         if scene_node.timer is not None:
@@ -405,21 +412,23 @@ class TopologyView(QWidget):
         return row
 
     def _paint_switch(self, painter: QPainter, scene_node: SceneNode, box: QRectF) -> None:
+        """Draw a node's power switch, and remember where it is for mouse clicks."""
         self.switches[scene_node.node_id] = painter.transform().mapRect(box.adjusted(-4, -4, 4, 4))
         radius = box.height() / 2
-        side = QPointF(1 if scene_node.is_on else -1, 0)
+        knob_side = QPointF(1 if scene_node.is_on else -1, 0)
         painter.setPen(Qt.PenStyle.NoPen)
         painter.setBrush(colour("good" if scene_node.is_on else "dim"))
         painter.drawRoundedRect(box, radius, radius)
 
         painter.setBrush(colour("panel"))
-        knob = box.center() + side * (box.width() / 2 - radius)
+        knob = box.center() + knob_side * (box.width() / 2 - radius)
         painter.drawEllipse(knob, radius - 2, radius - 2)
 
+        # The word goes on the side that the knob leaves free.
         word = "on" if scene_node.is_on else "off"
         font = self._font(1)
         font.setPixelSize(10)
-        _draw_text(painter, box.translated(side * -7), CENTRE, word, "panel", font)
+        _draw_text(painter, box.translated(knob_side * -7), CENTRE, word, "panel", font)
 
     # Mouse.
 
@@ -427,6 +436,7 @@ class TopologyView(QWidget):
         return next((node for node, box in self.switches.items() if box.contains(point)), None)
 
     def mousePressEvent(self, event: QMouseEvent) -> None:
+        """Operate the switch or the part under the mouse, or else pick the node or the mark."""
         point = event.position()
         if event.button() == Qt.MouseButton.LeftButton:
             if node := self._switch_at(point):
@@ -454,8 +464,8 @@ class TopologyView(QWidget):
     def _tip_at(self, point: QPointF) -> str:
         if self._switch_at(point):
             return "its power switch"
-        if words := self._parts.words(point):
-            return words
+        if tip := self._parts.tip_at(point):
+            return tip
 
         node_id = self.node_at(point)
         if node_id in self._model.nodes:
@@ -464,11 +474,12 @@ class TopologyView(QWidget):
             return f"{text}\nright-click: split it off, pause it, and more"
 
         if mark := self.mark_at(point):
-            way = f"{self._name(mark.src)} → {self._name(mark.dst)}"
+            way = f"{self._endpoint_label(mark.src)} → {self._endpoint_label(mark.dst)}"
             return f"{TYPE_NAMES[mark.type]}: {way}\nclick: show its fields"
         return ""
 
-    def _name(self, node: int | None) -> str:
+    def _endpoint_label(self, node: int | None) -> str:
+        """Return the label for a frame's sender or receiver. None stands for a broadcast."""
         if node is None:
             return "all nodes (receivers unknown)"
         return "client" if node >= FIRST_CLIENT_ID else self._model.label(node)
@@ -490,7 +501,7 @@ def _lines_of(scene_node: SceneNode) -> list[str]:
     return [*scene_node.lines, scene_node.warning] if scene_node.warning else scene_node.lines
 
 
-def _widest(texts: list[str], font: QFont) -> float:
+def _max_text_width(texts: list[str], font: QFont) -> float:
     return max(QFontMetricsF(font).size(0, text).width() for text in texts)
 
 

@@ -145,6 +145,7 @@ class Window(QMainWindow):
     # Construction.
 
     def _make_parts(self, lesson: str, offers_examples: bool) -> None:
+        """Create the topology view, the banners, the actions and the panels, and connect them."""
         feed = self._feed
         player = self.player
         show_error = self.messages.show_error
@@ -179,17 +180,18 @@ class Window(QMainWindow):
             Row("save", FILE, "&Save recording…", "Ctrl+S", self._save),
             Row("quit", FILE, "&Quit", "Ctrl+Q", self.close),
             Row("theme", VIEW, "&Light or dark", "Ctrl+T", appearance.toggle_theme),
-            Row("bigger", VIEW, "&Bigger text", "Ctrl++; Ctrl+=", appearance.bigger),
-            Row("smaller", VIEW, "&Smaller text", "Ctrl+-", appearance.smaller),
+            Row("bigger", VIEW, "&Bigger text", "Ctrl++; Ctrl+=", appearance.enlarge_font),
+            Row("smaller", VIEW, "&Smaller text", "Ctrl+-", appearance.shrink_font),
             Row("whole", VIEW, "&Full screen", "F11", self._set_full_screen, is_switch=True),
             Row("details", VIEW, "&Details", "D", self._show_details, is_switch=True),
-            Row("motion", VIEW, "&Animation", "", self._animate, is_switch=True),
+            Row("motion", VIEW, "&Animation", "", self._set_animation, is_switch=True),
             Row("layout", VIEW, "&Reset layout", "", lambda: self.docks.reset()),
             Row("invariants", HELP, "Safety &invariants", "F3", self._show_invariants),
-            Row("help", HELP, "&Keys", "F1; ?", self._help),
+            Row("help", HELP, "&Keys", "F1; ?", self._show_keys),
         ]
 
     def _lay_out(self) -> None:
+        """Stack the header, the details bar and the banners at the top, and size the window."""
         menus = self.commands.menus
         menus[VIEW].addSeparator()
         menus[VIEW].addActions(self.docks.actions.values())
@@ -200,15 +202,16 @@ class Window(QMainWindow):
         for number, (name, title) in enumerate(lessons.items(), 1):
             action = not_null(self.lessons.addAction(f"&{number}  {title}"))
             action.triggered.connect(lambda _, name=name: self._open_lesson(name))
-        choices = [self.lessons, self.demo.menu] if self.demo else [self.lessons]
-        self.header = Header(choices, self.commands.by_name["details"])
+        header_menus = [self.lessons, self.demo.menu] if self.demo else [self.lessons]
+        self.header = Header(header_menus, self.commands.by_name["details"])
 
         banners = self.demo, self.lesson, self.invariants, self.error_banner, self.faults
         self.setMenuWidget(column(self.header, self._bar, *banners))
-        space = not_null(self.screen()).availableSize() - QSize(*FRAME)
-        # Without a minimum size, Qt would reserve the height of banners wrapped to 320 px.
+        available = not_null(self.screen()).availableSize() - QSize(*FRAME)
+        # Without an explicit minimum size, Qt would assume a width of 320 px, and reserve the
+        # height that the banners' wrapped text needs at that width.
         self.setMinimumSize(720, 480)
-        self.resize(space.boundedTo(QSize(*SIZE)))
+        self.resize(available.boundedTo(QSize(*SIZE)))
 
     def _restore_preferences(self) -> None:
         self.docks.restore()
@@ -216,7 +219,7 @@ class Window(QMainWindow):
         self._show_details(has_details)
         self.commands.by_name["details"].setChecked(has_details)
         has_motion = self.preferences.get("motion", True)
-        self._animate(has_motion)
+        self._set_animation(has_motion)
         self.commands.by_name["motion"].setChecked(has_motion)
 
     # Periodic work.
@@ -233,10 +236,12 @@ class Window(QMainWindow):
             self._is_loaded = self.history.read(READ_S)
 
         self.player.advance(now_ms)
-        state = self.link.client.subscription.state if self.link and self.player.live else None
-        is_fast = self.player.live and (state is None or state.speed >= 1)
-        self.topology.are_marks_clickable = not is_fast
-        parts = state.nodes if state else None
+        simulation = None  # Only the live view of simulated nodes has this state.
+        if self.link and self.player.live:
+            simulation = self.link.client.subscription.state
+        is_full_speed = self.player.live and (simulation is None or simulation.speed >= 1)
+        self.topology.are_marks_clickable = not is_full_speed
+        parts = simulation.nodes if simulation else None
         self.topology.show_moment(self.player.model, self.player.at_ms, parts)
 
         # This timer uses the host's clock, because simulated time may be stopped.
@@ -263,7 +268,7 @@ class Window(QMainWindow):
 
         if feed is not None:
             self.error_banner.show_text("<br>".join(map(escape, feed.problems())))
-            # Real boards print at every boot, which is no reason to open the panel.
+            # Only the demo opens this panel by itself, because real boards print at every boot.
             self.docks.offer("output", feed.history.output.has_printed and self.demo is not None)
         is_recording = not player.follows and self.lesson is None
         self.docks.offer("timeline", is_past or is_recording)
@@ -277,7 +282,7 @@ class Window(QMainWindow):
         else:
             self.showNormal()
 
-    def _animate(self, on: bool) -> None:
+    def _set_animation(self, on: bool) -> None:
         self.preferences.put("motion", on)
         self.topology.moving.motion = on
 
@@ -311,7 +316,7 @@ class Window(QMainWindow):
     def _show_invariants(self) -> None:
         self.messages.show("Safety invariants", self.invariants.table())
 
-    def _help(self) -> None:
+    def _show_keys(self) -> None:
         self.messages.show("Keys", help_text(self.commands.rows, self.docks.docks))
 
     def _open_lesson(self, name: str) -> None:
@@ -332,7 +337,10 @@ class Window(QMainWindow):
         """Let a focused button or table handle Space and arrow keys before the shortcuts do."""
         if isinstance(event, QKeyEvent) and event.type() == QEvent.Type.ShortcutOverride:
             focus = self.focusWidget()
-            if any(isinstance(focus, kind) and event.key() in own for kind, own in OWN_KEYS):
+            if any(
+                isinstance(focus, widget_class) and event.key() in keys
+                for widget_class, keys in OWN_KEYS
+            ):
                 event.accept()
                 return True
         return super().event(event)
@@ -355,6 +363,7 @@ class Window(QMainWindow):
     def closeEvent(self, event: QCloseEvent) -> None:
         self._timer.stop()
         if self.link is not None:
+            # The live window takes with it the lessons and recordings that it has opened.
             for other in self.others:
                 other.close()
         # This window saves its layout last, so that the other windows do not overwrite it.

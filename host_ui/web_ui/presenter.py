@@ -90,8 +90,8 @@ class Presenter:
             self._lesson.hold()
 
         model = player.model
-        state = self._simulated.state if player.live else None
-        parts = state.nodes if state else None
+        simulation = self._simulated.state if player.live else None
+        parts = simulation.nodes if simulation else None
         scene = self._builder.show(model, player.at_ms, parts)
         is_new = self._switch_to(model)
         events = self._take_events(model)
@@ -114,8 +114,8 @@ class Presenter:
             "store": [node_heads(model, is_narrow=True), store_table(model, player.at_ms)],
             "keys": self._keys(model),
             "is_new": is_new,
-            "events": [self._event(model, event) for event in events],
-            "marks": [self._mark(mark) for mark in marks],
+            "events": [self._event_state(model, event) for event in events],
+            "marks": [self._mark_state(mark) for mark in marks],
             "hop_ms": HOP_MS,
             "arrow": ARROW,
             "signs": FRAME_SIGNS,
@@ -129,7 +129,10 @@ class Presenter:
         }
 
     def _switch_to(self, model: Model) -> bool:
-        """Start over, and return True, if `model` does not continue the last view state."""
+        """Make `model` the one that the page shows, and return whether the page must start over.
+
+        It must if `model` is another model, or has fewer events than the page has been sent.
+        """
         if model is self._model and model.event_count >= self._sent_events:
             return False
         self._model = model
@@ -139,15 +142,17 @@ class Presenter:
         return True
 
     def _take_events(self, model: Model) -> list[Event]:
+        """Return the newest events that the page has not had yet, and count all as sent."""
         events = model.events_after(self._sent_events)
         self._sent_events = model.event_count
         return events[-EVENTS_MAX:]
 
     def _take_marks(self, model: Model) -> list[Mark]:
+        """Return the newest marks that the page has not had yet, and count all as sent."""
         marks = model.marks_after(self._sent_marks)
         self._sent_marks = model.mark_count
         if self._lesson:
-            return []  # A lesson's frames come from `_in_flight` instead.
+            return []  # A lesson's frames come from `_frames_in_flight` instead.
         return list(routed(marks, model))[-MARKS_MAX:]
 
     def _take_output(self) -> dict:
@@ -163,11 +168,15 @@ class Presenter:
         self._clears = output.clears
         return fields
 
-    def _mark(self, mark: Mark) -> list:
-        """Return [sign, sender, addressee, caption, the result of `Journeys.schedule`]."""
+    def _mark_state(self, mark: Mark) -> list:
+        """Return [sign, sender, addressee, caption, delay in ms or None] for the page.
+
+        `Journeys.schedule` explains the delay.
+        """
         return [sign_of(mark), mark.src, mark.dst, word_of(mark), self._journeys.schedule(mark)]
 
     def _node_state(self, card: SceneNode, model: Model, now_ms: int) -> dict:
+        """Return the part of the view state that describes one node's card."""
         node = model.nodes[card.node_id]
         offers = {}
         if self._player.live and self._simulated and card.style != GONE:
@@ -176,10 +185,12 @@ class Presenter:
         return card._asdict() | {
             "parts": [_part_state(part) for part in card.parts],
             "facts": [term, _memory_text(node), node.app_error],
+            # "power" is left out, because the card has a switch for it.
             "offers": [offer for name, offer in offers.items() if name != "power"],
         }
 
     def _logs(self, model: Model, shows: Collection[str]) -> dict:
+        """Return the part of the view state that describes the table of logs."""
         indexes, logs = log_table(model, ENTRIES_MAX, shows)
         rows = []
         for head, log in zip(node_heads(model), logs.values(), strict=True):
@@ -195,8 +206,11 @@ class Presenter:
             [key, editable_text(values[key]) if key in values else None] for key in model.keys()
         ]
 
-    def _event(self, model: Model, event: Event) -> list:
-        """Return [its time for `do_go`, its Unix time in ms, sign, colour, text, is_detail]."""
+    def _event_state(self, model: Model, event: Event) -> list:
+        """Return `event` as the list of fields that the page expects.
+
+        The first field is the time that the page passes to `do_go` to seek to the event.
+        """
         history = self._player.history
         offset_ms = event.at_ms - history.first_ms
         unix_ms = event.at_ms + history.wall_ms
@@ -225,16 +239,16 @@ class Presenter:
             "can_continue": lesson.can_continue,
             "can_go_back": lesson.can_go_back,
             "is_over": lesson.is_over,
-            "in_flight": self._in_flight(),
+            "in_flight": self._frames_in_flight(),
             "verdict": verdict,
             "text": text,
             "following": lesson.following,
         }
 
-    def _in_flight(self) -> list[list]:
-        """Return [sign, sender, addressee, share of its way] for each frame of a lesson in flight.
+    def _frames_in_flight(self) -> list[list]:
+        """Return [sign, sender, addressee, progress from 0 to 1] for each frame in flight.
 
-        The page cannot animate these by its own clock, because a lesson pauses.
+        Only a lesson needs this: it pauses, so the page cannot animate frames by its own clock.
         """
         model = self._player.model
         at_ms = self._player.at_ms
@@ -280,7 +294,7 @@ class Presenter:
         if isinstance(command, list | tuple) and command:
             name, *args = command
             method = getattr(self, f"do_{name}", None) if isinstance(name, str) else None
-            if method is not None and _accepts(method, args):
+            if method is not None and _matches_signature(method, args):
                 return method, args
         raise ValueError("the page has sent a malformed command: reload it")
 
@@ -346,7 +360,7 @@ class Presenter:
             self._lesson.resume()
 
 
-def _accepts(method: Callable, args: list) -> bool:
+def _matches_signature(method: Callable, args: list) -> bool:
     """Return whether `args` have the types in the signature of `method`, and are not huge."""
     kinds = [parameter.annotation for parameter in inspect.signature(method).parameters.values()]
     if len(args) != len(kinds):
@@ -355,6 +369,7 @@ def _accepts(method: Callable, args: list) -> bool:
 
 
 def _is_valid(arg: Any, kind: type) -> bool:
+    """Return whether `arg` has the type `kind`. A number must also lie within ±NUMBER_MAX."""
     if kind is str:
         return type(arg) is str
     allowed = (int, float) if kind is float else (kind,)

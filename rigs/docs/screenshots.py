@@ -189,8 +189,8 @@ def write(window: Window, key: str, value: object) -> None:
     QTest.keyClick(form.value, Qt.Key.Key_Return)  # pyright: ignore[reportCallIssue]
 
     wait(lambda: qt.not_null(form.command).finished, "the result")
-    if form.again.isVisible():
-        form.again.click()
+    if form.retry_button.isVisible():
+        form.retry_button.click()
         wait(lambda: qt.not_null(form.command).finished, "the second result")
     command = qt.not_null(form.command)
     if command.state != "committed":

@@ -52,7 +52,7 @@ def simulated(tmp_path_factory):
 def verdict(folder, files):
     """Return the check's error or its warnings, as one text."""
     try:
-        _, warning_texts = modules.checked(write(folder, files))
+        _, warning_texts = modules.find_with_warnings(write(folder, files))
         return "".join("warning: " + text for text in warning_texts)
     except UserError as error:
         return f"error: {error}"

@@ -31,7 +31,7 @@ from tests.support.cli import run_cli
 KILLED = -9
 _TABLE_MAGIC = b"\xaaP"  # the first bytes of a partition table
 _NO_IMAGE = b"invalid header: 0xffffffff\r\n"
-_real_official = images._official
+_real_official = images._load_official
 
 
 @functools.cache
@@ -89,7 +89,7 @@ class Bench(contextlib.ExitStack):
             patch.setattr(owner, name, call_both)
 
         self.bus.install(patch)
-        patch.setattr(images, "_official", small_image)
+        patch.setattr(images, "_load_official", small_image)
         patch.setattr("raftnow.tools.image.firmware.freeze", small_freeze.freeze)
         patch.setattr("raftnow.tools.boards.flash._parallel_map", parallel_map)
         patch.setattr("raftnow.host_ui.client.link.NEAR", ("127.0.0.1",))

@@ -6,7 +6,7 @@ from PyQt6.QtWidgets import QLineEdit, QMenuBar, QPushButton, QToolButton
 
 from raftnow.host_ui.model.examples import ABOUT, EXAMPLES, FIRST, NO_APP
 from raftnow.host_ui.model.scene import word_of
-from raftnow.host_ui.viewer.docks import is_seen
+from raftnow.host_ui.viewer.docks import is_on_screen
 from raftnow.host_ui.viewer.keys import NODE
 from raftnow.tools.demo.demo import Demo
 from tests.support.demo_cluster import DemoCluster
@@ -39,7 +39,9 @@ def click_power_switch(window, qtbot, node):
 
 
 def test_first_screen_has_few_controls_and_its_hint_works(window, qtbot):
-    controls = filter(is_seen, window.findChildren((QPushButton, QToolButton, QLineEdit, QMenuBar)))
+    controls = filter(
+        is_on_screen, window.findChildren((QPushButton, QToolButton, QLineEdit, QMenuBar))
+    )
     assert sorted(control.text() for control in controls) == ["Details", "Examples ▾", "Lessons ▾"]
     assert ABOUT in window.demo.label.text()
     assert EXAMPLES[FIRST].hint in window.demo.label.text()
@@ -85,7 +87,7 @@ def test_a_student_needs_three_clicks_at_most(window, qtbot):
     qtbot.waitUntil(
         lambda: any(not flight.mark.loaded for flight in window.topology.marks_in_flight())
     )
-    assert all(map(is_seen, window.docks.buttons))
+    assert all(map(is_on_screen, window.docks.buttons))
     qtbot.waitUntil(lambda: node_fact(window, 1, "term") == str(window.model.term))
 
     window.demo.choices[FIRST].trigger()
@@ -162,8 +164,8 @@ def test_example_replaces_the_users_app_and_its_output(open_window, qtbot, tmp_p
         qtbot.waitUntil(
             lambda: "mine" in window.panels.output.toPlainText() and window.model.leader()
         )
-        assert is_seen(window.panels.output)
-        assert is_seen(window.panels.events)
+        assert is_on_screen(window.panels.output)
+        assert is_on_screen(window.panels.events)
 
         window.demo.choices[NO_APP].trigger()
         qtbot.waitUntil(lambda: window.demo.choices[NO_APP].isChecked())

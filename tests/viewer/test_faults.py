@@ -202,7 +202,7 @@ def test_fault_dialog_accepts_typed_faults_and_stays_open_on_error(window, qtbot
     box = open_fault_dialog(window)
     box.line.setText("mutee 3")
     qtbot.keyClick(box.line, Qt.Key.Key_Return)
-    assert "no such fault" in box.wrong.text()
+    assert "no such fault" in box.error_label.text()
     assert box.line.text() == "mutee 3"
 
     box.line.setText("mute 3 for 5 s")

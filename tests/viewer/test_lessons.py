@@ -7,7 +7,7 @@ from raftnow.host_ui.model.export import frames_csv
 from raftnow.host_ui.model.lessons import LESSONS
 from raftnow.host_ui.model.scene import sign_of
 from raftnow.host_ui.model.timeline import load_history
-from raftnow.host_ui.viewer.docks import is_seen
+from raftnow.host_ui.viewer.docks import is_on_screen
 from raftnow.host_ui.viewer.window import TEXT_MS, Window
 from raftnow.raft.message import LEADER
 from raftnow.tools.sim.scenario.scenario import Scenario, path_of, run_scenario
@@ -33,11 +33,11 @@ def picture(window):
     logs = window.panels.logs
     store = window.panels.store
     nodes = {}
-    for table in filter(is_seen, (store, logs)):
+    for table in filter(is_on_screen, (store, logs)):
         assert table.horizontalScrollBar().maximum() == table.verticalScrollBar().maximum() == 0
 
     for position, (node_id, card) in enumerate(window.topology.scene.nodes.items()):
-        cells = filter(None, logs.cells[position]) if is_seen(logs) else ()
+        cells = filter(None, logs.cells[position]) if is_on_screen(logs) else ()
         log = [Entry(cell.term, cell.is_committed, cell.tip) for cell in cells]
         nodes[node_id] = Node.on_card(card.lines, log)
 
@@ -82,7 +82,7 @@ def test_viewer_shows_what_each_step_says(name, open_window, qtbot):
     assert len(heights) == 1
     assert not resume.isVisible()
     assert next_lesson.isVisible() == (name != list(LESSONS)[-1])
-    assert is_seen(window.panels.logs) == (name != "split_vote")
+    assert is_on_screen(window.panels.logs) == (name != "split_vote")
 
 
 def test_text_is_shown_only_at_its_step_and_the_question_cannot_be_skipped(open_window, qtbot):

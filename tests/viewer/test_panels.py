@@ -116,10 +116,10 @@ def test_invalid_filter_shows_an_error_and_valid_filter_applies(window, qtbot):
     for name, panel in (("events", window.panels.events), ("frames", window.panels.frames.list)):
         window.docks.show(name)
         panel.line.setText("colour:red")
-        assert "no field" in panel.wrong.text()
-        assert panel.wrong.isVisible()
+        assert "no field" in panel.error_label.text()
+        assert panel.error_label.isVisible()
         panel.line.clear()
-        assert panel.wrong.isHidden()
+        assert panel.error_label.isHidden()
 
     window.docks.show("events")
     window.panels.events.line.setText("node:3")
@@ -131,7 +131,7 @@ def test_flash_lifetime_is_unknown_until_a_node_has_an_estimate():
     """A node that has just started reports 0 years, however fast it wears its flash."""
     node = NodeState(node_id=1, last_seen_ms=0, wear={"years": 0})
 
-    rows = {line.head: line.cells for line in tables.of_nodes(Model(nodes={1: node}))}
+    rows = {line.head: line.cells for line in tables.nodes_table(Model(nodes={1: node}))}
 
     assert [cell.text for cell in rows["flash, years"]] == [UNKNOWN]
 

@@ -71,7 +71,7 @@ def test_timeline_shows_leaders_and_click_seeks(recorded, qtbot, cluster):
     assert (role, term) == (LEADER, 2)
 
     start_ms, end_ms, _, _ = segments[roles.index((LEADER, 1))]
-    top, height = lanes._lane(0)
+    top, height = lanes._lane_extent(0)
     point = QPointF((lanes.x_of(start_ms) + lanes.x_of(end_ms)) / 2, top + height / 2)
     assert "node 1: leader in term 1" in lanes.describe(point)
 

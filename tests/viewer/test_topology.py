@@ -76,7 +76,7 @@ def test_cards_do_not_touch_and_no_frame_crosses_one(qtbot, nodes, size):
 
     marks = [Mark(0, ACK, one, other, 7, 1, True) for one in (1, 2) for other in model.nodes]
     topology.moving.start(marks, lambda node: ())
-    flight = [topology.moving.at(ms, topology.boxes) for ms in range(0, HOP_MS, 30)]
+    flight = [topology.moving.flights_at(ms, topology.boxes) for ms in range(0, HOP_MS, 30)]
     points = [point for moment in flight for _, point, *_ in moment]
     assert points
     assert not any(box.contains(point) for box in boxes for point in points)
@@ -122,7 +122,7 @@ def test_unicast_mark_arrives_and_broadcast_mark_fades():
     moving.start(marks, lambda node: boxes)
 
     def flights_at(now_ms):
-        return list(moving.at(now_ms, boxes))
+        return list(moving.flights_at(now_ms, boxes))
 
     unicast, broadcast_to_2, broadcast_to_3 = flights_at(HOP_MS / 2)
     assert (unicast.mark.seq, broadcast_to_2.mark.seq, broadcast_to_3.mark.seq) == (7, 8, 8)

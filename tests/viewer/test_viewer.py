@@ -114,7 +114,7 @@ def test_retry_of_an_indeterminate_write_is_applied_once(window, qtbot, cluster,
 
     write_id = window.panels.form.command.session, window.panels.form.command.sequence
     cluster.network.loses = lambda datagram: False
-    qtbot.mouseClick(window.panels.form.again, Qt.MouseButton.LeftButton)
+    qtbot.mouseClick(window.panels.form.retry_button, Qt.MouseButton.LeftButton)
     qtbot.waitUntil(lambda: "committed" in window.panels.form.result.text())
     assert (window.panels.form.command.session, window.panels.form.command.sequence) == write_id
     qtbot.waitUntil(lambda: column(window, 3)["2"] == "4")

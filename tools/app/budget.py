@@ -78,7 +78,7 @@ class Footprint:
     """
 
     def __init__(self, path: Path) -> None:
-        app_modules, self._suspicions = modules.checked(path)
+        app_modules, self._suspicions = modules.find_with_warnings(path)
         self._name = app_modules[0].file.name
         self._compiled = {module.name: module.compiled() for module in app_modules}
         self._digests = packing.freezable(self._compiled)
@@ -91,6 +91,7 @@ class Footprint:
             )
         self._suspicions += hazards.warnings(app_modules)
 
+        # Find where the app uses TLS, if it does: by an import, a URL or an argument.
         self._tls_use = (
             modules.first_import(app_modules, _TLS)
             or _first_https(app_modules)
@@ -106,15 +107,17 @@ class Footprint:
     @property
     def flashed_bytes(self) -> int:
         """The heap that the code takes after `raftnow flash --app`."""
-        return sum(self.module_bytes(self._digests.values()).values())
+        sizes = self.module_bytes(frozen=self._digests.values())
+        return sum(sizes.values())
 
     @property
     def pushed_bytes(self) -> int:
         """The heap that the code takes on a board on which none of it is frozen."""
-        return sum(self.module_bytes(()).values())
+        sizes = self.module_bytes(frozen=())
+        return sum(sizes.values())
 
     def module_bytes(self, frozen: Collection[str]) -> dict[str, int]:
-        """Return {module path: bytes of heap} on a board with the digests `frozen`."""
+        """Return {module path: bytes of heap}. `frozen` has the digests of the frozen modules."""
         sizes = {}
         for name, data in self._compiled.items():
             if self._digests.get(name) in frozen:
@@ -135,10 +138,11 @@ class Footprint:
             yield from (f"{whose}: {line}" for line in lines)
 
     def describe(self, target: Target) -> Iterator[str]:
-        """Yield what the code takes on `target`, and warnings."""
+        """Yield a line about the heap that the app's code takes on `target`, then any warnings."""
         sizes = self.module_bytes(target.frozen)
+        size = _kb_text(sum(sizes.values()))
         yield (
-            f"the code of {self._name} takes about {_kb(sum(sizes.values()))} of heap, and an app"
+            f"the code of {self._name} takes about {size} of heap, and an app"
             f" may hold {target.app_kb} on {target}"
         )
         yield from self._warnings(target, sizes)
@@ -151,17 +155,19 @@ class Footprint:
         app_wifi = bool(self.wifi_import)
         target = Target(chips.ESP32, may_be_gateway, self._digests.values(), app_wifi)
         yield (
-            f"the code of {self._name} takes about {_kb(self.flashed_bytes)} of heap if it is"
-            f" flashed, and up to {_kb(self.pushed_bytes)} if it is pushed;"
+            f"the code of {self._name} takes about {_kb_text(self.flashed_bytes)} of heap if it is"
+            f" flashed, and up to {_kb_text(self.pushed_bytes)} if it is pushed;"
             f" an app may hold {target.app_kb} on {target}"
         )
         if app_wifi and not may_be_gateway:
             yield "on boards, " + NEEDS_APP_WIFI
-        if self.flashed_bytes <= 1024 * target.app_kb.worst < self.pushed_bytes:
+        fits_only_if_flashed = self.flashed_bytes <= 1024 * target.app_kb.worst < self.pushed_bytes
+        if fits_only_if_flashed:
             yield "so use 'raftnow flash --app' once: a push then loads only the changed modules"
         yield from self._warnings(target, self.module_bytes(target.frozen))
 
     def _warnings(self, target: Target, sizes: dict[str, int]) -> Iterator[str]:
+        """Yield the lines about the app's files, and the warnings for `target`."""
         yield from self._files.describe()
         yield from (WARNING + text for text in self._suspicions)
         yield from self._size_warnings(target, sizes)
@@ -174,14 +180,15 @@ class Footprint:
             yield WARNING + _with_location(self._tls_use, problem)
 
     def _size_warnings(self, target: Target, sizes: dict[str, int]) -> Iterator[str]:
+        """Yield a line if modules of these `sizes` take more heap than `target` may have."""
         size_kb = sum(sizes.values()) / 1024
         ordinary_kb, worst_kb = target.app_kb
         if size_kb > ordinary_kb:
             largest = sorted(sizes, key=lambda name: sizes[name], reverse=True)[:_LARGEST]
-            listed = ", ".join(f"{name}.py ({_kb(sizes[name])})" for name in largest)
+            listed = ", ".join(f"{name}.py ({_kb_text(sizes[name])})" for name in largest)
             advice = "use fewer modules, or a chip with more memory"
             if self.flashed_bytes <= 1024 * ordinary_kb:
-                advice = "'raftnow flash --app' reduces that to " + _kb(self.flashed_bytes)
+                advice = "'raftnow flash --app' reduces that to " + _kb_text(self.flashed_bytes)
             yield WARNING + (
                 f"the code of {self._name} is too large for {target}, even in an ordinary cluster"
                 f" ({ordinary_kb} KB), mostly because of {listed}: {advice}"
@@ -199,7 +206,10 @@ def _with_location(where: tuple[Path, int], text: str) -> str:
 
 
 def _first_https(app_modules: list[modules.AppModule]) -> tuple[Path, int] | None:
-    """Return (file, line) of a URL that needs TLS, if the app sends requests."""
+    """Return (file, line) of the app's first https URL, or None.
+
+    URLs count only if the app imports an HTTP client, and never in a library.
+    """
     if not modules.first_import(app_modules, _HTTP):
         return None
     for module, line, text in modules.strings(app_modules):
@@ -215,8 +225,10 @@ def _frozen_bytes(module: mpy.Module) -> int:
 
 
 def _count_functions(code: mpy.Code) -> int:
+    """Count `code` and all the functions that are nested in it."""
     return 1 + sum(map(_count_functions, code.functions))
 
 
-def _kb(size: int) -> str:
+def _kb_text(size: int) -> str:
+    """Format `size` bytes as KB. A tiny size is shown as 0.1 KB, not as 0.0 KB."""
     return f"{max(0.1, size / 1024):.1f} KB"

@@ -56,6 +56,7 @@ class Model(NamedTuple):
         else:
             on_esp32 = APP_KB
 
+        # The firmware counts as equally large on all models, so only the app's share differs.
         extra_kb = self.heap_kb - MODELS[ESP32].heap_kb
         return Heap(max(0, on_esp32.ordinary + extra_kb), max(0, on_esp32.worst + extra_kb))
 

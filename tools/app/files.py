@@ -50,11 +50,12 @@ def find(path: Path, app_modules: list[modules.AppModule]) -> AppFiles:
     """Return the files of the app in the file or folder `path`, whose modules are `app_modules`."""
     named_paths = {_path_in(text) for _, _, text in modules.strings(app_modules)} - {"", _LIB}
     if not path.is_dir():
+        # An app that is a single file is sent alone. Only report the files that it would miss.
         names = [name.removesuffix("/") for name in named_paths]
         missed = [name for name in names if _may_send(name) and os.path.isfile(path.parent / name)]
-        return AppFiles({}, [], sorted(missed))
+        return AppFiles(sent={}, left_out=[], missed=sorted(missed))
 
-    files = AppFiles({}, [], [])
+    files = AppFiles(sent={}, left_out=[], missed=[])
     for name in sorted(_walk(path, named_paths)):
         # Each path in `named_paths` ends with a slash, so one prefix test finds both a named file
         # and the files in a named folder.
@@ -68,12 +69,15 @@ def find(path: Path, app_modules: list[modules.AppModule]) -> AppFiles:
 
 
 def _path_in(text: str) -> str:
-    """Return the file or folder that a string like "/www/%s.html" may name, with a final slash."""
+    """Return the path that the string `text` may name, with a final slash, or "" if it names none.
+
+    For example, "logo.png" gives "logo.png/", and "/www/%s.html" gives "www/".
+    """
     if len(text) > _PATH_MAX:
         return ""
     # The text may be a format string. Keep only the folders before its first placeholder.
-    known = re.sub(r"[^/]*[%{].*", "", text, flags=re.DOTALL)
-    return "".join(name + "/" for name in known.split("/") if name not in ("", "."))
+    fixed_part = re.sub(r"[^/]*[%{].*", "", text, flags=re.DOTALL)
+    return "".join(name + "/" for name in fixed_part.split("/") if name not in ("", "."))
 
 
 def _may_send(name: str) -> bool:
@@ -86,7 +90,8 @@ def _may_enter(folder: Path) -> bool:
     """Return False for a hidden folder, a board's backup, and a link to an enclosing folder."""
     if folder.name.startswith(".") or _BOARD_COPY.search(folder.absolute().as_posix()):
         return False
-    return not folder.parent.resolve().is_relative_to(folder.resolve())
+    links_to_ancestor = folder.parent.resolve().is_relative_to(folder.resolve())
+    return not links_to_ancestor
 
 
 def _walk(folder: Path, named_paths: Collection[str]) -> Iterator[str]:

@@ -30,6 +30,7 @@ def warnings(app_modules: list[modules.AppModule]) -> Iterator[str]:
             file, line = where
             yield f"{file}, line {line}: {text}"
 
+    # Calls that block in C code matter only to an app that uses a lock.
     if modules.first_call(app_modules, r".*\.lock\(.+"):
         for module, node in modules.nodes_of(app_modules):
             if isinstance(node, ast.Call) and _may_wait_in_c(node):
@@ -39,7 +40,8 @@ def warnings(app_modules: list[modules.AppModule]) -> Iterator[str]:
 
 def _may_wait_in_c(call: ast.Call) -> bool:
     """Return True if `call` may block for long in C code, where no timer handler can run."""
-    match ast.unparse(call.func).rpartition(".")[2]:
+    _, _, function_name = ast.unparse(call.func).rpartition(".")
+    match function_name:
         case "I2S":
             return True  # An audio transfer blocks for as long as its sound lasts.
         case "time_pulse_us":

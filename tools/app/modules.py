@@ -62,7 +62,7 @@ class AppModule(NamedTuple):
         """Return the module's .mpy data. Raises UserError if boards could not load it."""
         if self.is_compiled:
             return _checked_mpy(self.file)
-        return source.compiled(self.file, self.name + ".py")
+        return source.compile_file(self.file, self.name + ".py")
 
 
 class _Import(NamedTuple):
@@ -77,10 +77,11 @@ def find(path: Path) -> list[AppModule]:
     Raises:
         UserError: A board could not run the app. The message names the file and line.
     """
-    return checked(path)[0]
+    app_modules, _warnings = find_with_warnings(path)
+    return app_modules
 
 
-def checked(path: Path) -> tuple[list[AppModule], list[str]]:
+def find_with_warnings(path: Path) -> tuple[list[AppModule], list[str]]:
     """Return the modules as `find` does, and warnings about code that may fail on a board."""
     main = _main_module(path)
     folder = path if path.is_dir() else None
@@ -99,8 +100,8 @@ def _follow_imports(
     """Find all that `main` imports from `folder`, directly or indirectly.
 
     Returns:
-        The modules, and the (file, line, reason) of each import that fails on a board. Both are
-        dicts whose values say whether the app requires that module or import.
+        Two dicts: {module: is required} for the modules found, and {(file, line, reason): is
+        required} for the imports that fail on a board.
     """
     app_modules = {main: True}
     pending = [main]
@@ -108,6 +109,7 @@ def _follow_imports(
     while pending:
         module = pending.pop()
         for name, line, is_required in _imports(module, folder):
+            # Everything that an optional module imports is optional too.
             is_required = is_required and app_modules[module]
             files = _resolve(name, folder)
             if name in subset.RADIO_MODULES:
@@ -115,6 +117,7 @@ def _follow_imports(
             elif is_required and files is None and (why := _why_missing(name, folder)):
                 failing[module.file, line, why] = True
 
+            # Some modules of the image import a module that the app must supply.
             if name in _IMPORTED_BY_THE_IMAGE:
                 files = _resolve(_IMPORTED_BY_THE_IMAGE[name], folder)
             for imported in files or ():
@@ -126,7 +129,7 @@ def _follow_imports(
 
 
 def _why_missing(name: str, folder: Path | None) -> str | None:
-    """Return why a board cannot import `name`, which the app lacks, or None if it can."""
+    """Return why importing `name` fails on a board, or None if it works. The app has no `name`."""
     package = name.partition(".")[0]
     if not _is_on_board(name):
         advice = _ADD_MODULE
@@ -146,6 +149,8 @@ def _check_names(
     `app_modules` and `failing` are the results of `_follow_imports`. A problem that is certain to
     make the app fail raises UserError instead.
     """
+    # Rate how surely each source file runs. Collect the names from compiled modules, and from the
+    # app's replacements for the image's libraries.
     reach_by_file = {}
     compiled_names = set()
     replaced_names = set()
@@ -161,8 +166,10 @@ def _check_names(
             replaced_names |= {module.file.stem, *_names_in_mpy(module.compiled())}
 
     unused_lines = unused.lines(
-        {file: source.parsed(file) for file in reach_by_file}, compiled_names
+        {file: source.parse_file(file) for file in reach_by_file}, compiled_names
     )
+
+    # A failing import is only a warning if it is optional, or if nothing calls its code.
     warnings = []
     for (file, line, why), is_required in failing.items():
         error = source.error_at(file, line, why)
@@ -193,7 +200,7 @@ def nodes_of(app_modules: list[AppModule]) -> Iterator[tuple[AppModule, ast.AST]
     for module in app_modules:
         if module.is_compiled:
             continue
-        for node, _ in _walk(source.parsed(module.file)):
+        for node, _ in _walk(source.parse_file(module.file)):
             yield module, node
 
 
@@ -222,7 +229,7 @@ def _find_mains(path: Path) -> dict[Path, ast.AsyncFunctionDef]:
     files = sorted(path.glob("[!.]*.py")) if path.is_dir() else [path]
     for file in files:
         try:
-            statements = source.parsed(file).body
+            statements = source.parse_file(file).body
         except UserError as error:
             if re.search(rb"(?m)^async def main\(\w", source.read(file)):
                 raise
@@ -253,7 +260,7 @@ def _main_module(path: Path) -> AppModule:
     if path.is_dir() and _locate(path / file.stem) != file:
         raise UserError(f"{file}: the package of the same name would hide it: rename one")
 
-    for node, ancestor_types in _walk(source.parsed(file)):
+    for node, ancestor_types in _walk(source.parse_file(file)):
         runs_on_import = not ancestor_types & _FUNCTIONS
         if isinstance(node, ast.Call) and _starts_event_loop(node) and runs_on_import:
             raise source.error_at(
@@ -325,7 +332,7 @@ def _extends_the_image(package: Path) -> bool:
     """Return True if `package` adds modules to a library of the image, as umqtt.simple2 does."""
     if package.name not in subset.REPLACEABLE:
         return False
-    names = {file.stem for file in package.glob("*py")} - {_INIT}
+    names = {file.stem for file in package.glob("*py")} - {_INIT}  # .py and .mpy files
     return not all(_is_on_board(_join(package.name, name)) for name in names)
 
 
@@ -333,7 +340,8 @@ def _locate(path: Path) -> Path | None:
     """Return the package or file of the module at `path`, which has no extension."""
     # Compare with a listing, because the file systems of macOS and Windows ignore case.
     names = os.listdir(path.parent) if path.parent.is_dir() else []
-    if path.name in names and any(file.suffix in _SUFFIXES for file in path.rglob("*py")):
+    is_package = path.name in names and any(file.suffix in _SUFFIXES for file in path.rglob("*py"))
+    if is_package:
         return path
     files = (path.with_suffix(suffix) for suffix in _SUFFIXES)
     return next((file for file in files if file.name in names), None)
@@ -358,6 +366,7 @@ def _guessed_imports(module: AppModule, folder: Path | None) -> Iterator[_Import
     roots = {".".join(package[:count]) for count in range(len(package) + 1)}
     guesses = {_join(root, name) for root in roots for name in names}
     existing = {guess for guess in guesses if _resolve(guess, folder) is not None}
+    # In `from package import name`, the name may be a module of the package.
     children = {_join(parent, name) for parent in existing for name in names}
     yield from map(_Import, sorted(existing | children))
 
@@ -370,7 +379,7 @@ def _imports_in_source(module: AppModule, folder: Path | None) -> Iterator[_Impo
         # A library often has functions for other platforms, which are never called on a board.
         optional_under.update(_FUNCTIONS)
 
-    nodes = list(_walk(source.parsed(module.file)))
+    nodes = list(_walk(source.parse_file(module.file)))
     attributes = {node.attr for node, _ in nodes if isinstance(node, ast.Attribute)}
     for node, ancestor_types in nodes:
         is_required = not ancestor_types & optional_under
@@ -388,6 +397,7 @@ def _imports_in_source(module: AppModule, folder: Path | None) -> Iterator[_Impo
             yield _Import(name, node.lineno, is_required)
             yield from _lazy_imports(name, {alias.name for alias in node.names}, folder)
             for alias in node.names:
+                # The imported name may itself be a module of the package.
                 if _resolve(_join(name, alias.name), folder) is not None:
                     yield _Import(_join(name, alias.name), node.lineno, is_required)
 
@@ -405,7 +415,7 @@ def _lazy_imports(package: str, names: set[str], folder: Path | None) -> Iterato
     if not is_package or b"__getattr__" not in source.read(file):
         return
 
-    tables = [node for node in ast.walk(source.parsed(file)) if isinstance(node, ast.Dict)]
+    tables = [node for node in ast.walk(source.parse_file(file)) if isinstance(node, ast.Dict)]
     for table in tables:
         for pair in zip(table.keys, table.values, strict=True):
             match pair:
@@ -414,6 +424,7 @@ def _lazy_imports(package: str, names: set[str], folder: Path | None) -> Iterato
 
 
 def _join(*names: str) -> str:
+    """Join the non-empty `names` with dots."""
     return ".".join(filter(None, names))
 
 
@@ -451,7 +462,7 @@ def _checked_mpy(file: Path) -> bytes:
 
 def _names_in_mpy(data: bytes) -> set[str]:
     """Return the names in the qstr table of .mpy `data`, except MicroPython's built-in ones."""
-    file = io.BytesIO(data[4:])
+    file = io.BytesIO(data[4:])  # The header has four bytes.
     names = set()
     # A truncated file raises ValueError. The names read until then are kept.
     with contextlib.suppress(ValueError):
@@ -461,8 +472,9 @@ def _names_in_mpy(data: bytes) -> set[str]:
         count = mpy.read_number(file)
         mpy.read_number(file)  # the number of constants
         for _ in range(count):
+            # The lowest bit marks a built-in name, which has no text in the file.
             size, is_built_in = divmod(mpy.read_number(file), 2)
             if not is_built_in:
-                terminated = file.read(size + 1)
-                names.add(terminated[:-1].decode(errors="replace"))
+                zero_terminated = file.read(size + 1)
+                names.add(zero_terminated[:-1].decode(errors="replace"))
     return names

@@ -69,6 +69,7 @@ class Module:
         self.code = self._read_code()
 
     def _read_string(self) -> int | str:
+        """Read an entry of the qstr table: the number of a static qstr, or the text of another."""
         # The lowest bit says whether the rest is the number of a static qstr, or a length.
         number, is_static = divmod(read_number(self._file), 2)
         if is_static:
@@ -102,7 +103,8 @@ class Module:
         return text
 
     def _read_code(self) -> Code:
+        """Read the bytecode of a module or function, and then the functions nested in it."""
         head = read_number(self._file)
         bytecode = self._file.read(head >> _LENGTH_SHIFT)
-        count = read_number(self._file) if head & _HAS_FUNCTIONS else 0
-        return Code(bytecode, [self._read_code() for _ in range(count)])
+        function_count = read_number(self._file) if head & _HAS_FUNCTIONS else 0
+        return Code(bytecode, [self._read_code() for _ in range(function_count)])

@@ -72,10 +72,10 @@ def _files_to_send(path: Path, app_modules: list[modules.AppModule]) -> dict[str
     return {"/" + name: data for name, data in files.find(path, app_modules).sent.items()}
 
 
-def _compile(app_modules: list[modules.AppModule], sent: dict[str, bytes]) -> PackedApp:
-    """Bundle the compiled modules and the files `sent`. Raises UserError if that is too large."""
+def _compile(app_modules: list[modules.AppModule], app_files: dict[str, bytes]) -> PackedApp:
+    """Bundle the compiled modules and `app_files`. Raises UserError if the bundle is too large."""
     compiled = {module.name: module.compiled() for module in app_modules}
-    app = pack(compiled | sent)
+    app = pack(compiled | app_files)
     if len(app.bundle) <= SIZE_MAX:
         return app
 
@@ -83,8 +83,8 @@ def _compile(app_modules: list[modules.AppModule], sent: dict[str, bytes]) -> Pa
     if len(app_modules) > 1:
         sizes = {str(module.file): len(compiled[module.name]) for module in app_modules}
         advice += f". Its largest modules are {_three_largest(sizes)}"
-    if sent:
-        sizes = {name.removeprefix("/"): len(data) for name, data in sent.items()}
+    if app_files:
+        sizes = {name.removeprefix("/"): len(data) for name, data in app_files.items()}
         advice += f". Its files count too, and the largest are {_three_largest(sizes)}"
     raise UserError(
         f"{app.name}: it has {len(app.bundle) / 1024:.1f} KB when compiled, and boards accept"
@@ -99,11 +99,16 @@ def _three_largest(sizes: dict[str, int]) -> str:
 
 
 def pack(contents: dict[str, bytes]) -> PackedApp:
-    """Bundle an app, given as {module path: .mpy data, absolute path of a file: its contents}."""
+    """Bundle an app.
+
+    `contents` maps the path of each module to its code, and the absolute path of each other file to
+    its data.
+    """
     name = next(iter(contents)) + ".py"  # The first module has `main`.
     contents, packed_files = split_app(contents)
-    digest = digests(contents)
-    head = " ".join(f"{path} {len(data)}:{digest[path]}" for path, data in contents.items())
+    digest_by_path = digests(contents)
+    # The bundle is a line that lists the modules, then the modules, then the other files.
+    head = " ".join(f"{path} {len(data)}:{digest_by_path[path]}" for path, data in contents.items())
     bundle = head.encode() + b"\n" + b"".join(contents.values()) + packed_files
     return PackedApp(name, bundle, number_of(hashlib.sha256(bundle).digest()))
 

@@ -57,7 +57,7 @@ def check(
     Raises:
         UserError: A board would certainly fail. The message names the file and line.
     """
-    trees = {file: source.parsed(file) for file in files}
+    trees = {file: source.parse_file(file) for file in files}
     assigned, defined = _own_names(trees.values())
     assigned.update(other_names)
     defined.update(dir(Cluster))
@@ -70,7 +70,8 @@ def check(
             for text, certainty in scope.problems(node):
                 line = getattr(node, "lineno", None)
                 error = source.error_at(file, line, text)
-                if min(reach, certainty) == Reach.CERTAIN and (file, line) not in unused:
+                is_certain = min(reach, certainty) == Reach.CERTAIN
+                if is_certain and (file, line) not in unused:
                     raise error
                 warnings.setdefault((file, text), str(error))
     return list(warnings.values())
@@ -118,13 +119,14 @@ def _max_reach(node: ast.AST, field: str, function_reach: Reach) -> Reach:
         return Reach.GUARDED
     if isinstance(node, _FUNCTIONS) and field == "body":
         return function_reach
+    # The operands of `and` and `or` run conditionally, like the branches of an `if`.
     if isinstance(node, ast.BoolOp) or (isinstance(node, ast.If | ast.IfExp) and field != "test"):
         test = node if isinstance(node, ast.BoolOp) else node.test
         # A branch that tests the platform is guarded. Any other branch has the same Reach as a
         # function's body: CERTAIN in an app, and POSSIBLE in a library.
         return Reach.GUARDED if _TESTS_PLATFORM.search(ast.unparse(test)) else function_reach
     if isinstance(node, ast.Try) and field != "finalbody":
-        caught = _caught(node)
+        caught = _caught_exceptions(node)
         if caught & _PROBES:
             return Reach.GUARDED
         if caught & _CATCH_ALL:
@@ -132,7 +134,7 @@ def _max_reach(node: ast.AST, field: str, function_reach: Reach) -> Reach:
     return Reach.CERTAIN
 
 
-def _caught(node: ast.Try) -> set[str]:
+def _caught_exceptions(node: ast.Try) -> set[str]:
     """Return the names of the exceptions that `node` catches."""
     names = set()
     for handler in node.handlers:
@@ -142,6 +144,7 @@ def _caught(node: ast.Try) -> set[str]:
 
 
 def _may_leave(statement: ast.stmt) -> bool:
+    """Return whether `statement` contains a `return`, `raise`, `continue` or `break`."""
     leaving = ast.Return | ast.Raise | ast.Continue | ast.Break
     return any(isinstance(node, leaving) for node in ast.walk(statement))
 
@@ -169,6 +172,7 @@ class _Scope:
 
     def problems(self, node: ast.AST) -> Iterator[tuple[str, Reach]]:
         """Yield (problem with `node`, how certainly a board fails if it runs `node`)."""
+        # Check that a board has each (module or class, name) to which `node` refers.
         references = [self._resolve(node)]
         if isinstance(node, ast.ImportFrom) and (module := _imported_from(node)):
             references = [(module, alias.name) for alias in node.names if alias.name != "*"]
@@ -179,6 +183,7 @@ class _Scope:
         match node:
             case ast.Name(id="start_new_thread") | ast.Attribute(attr="start_new_thread"):
                 yield _NO_THREADS, Reach.CERTAIN
+            # This is the same function, imported under another name.
             case ast.Name() if references == [("_thread", "start_new_thread")]:
                 yield _NO_THREADS, Reach.CERTAIN
             case ast.Try():
@@ -190,21 +195,26 @@ class _Scope:
         """Yield the problems of a call, such as arguments that MicroPython rejects."""
         keywords = [keyword.arg for keyword in node.keywords if keyword.arg]
         has_star = any(isinstance(argument, ast.Starred) for argument in node.args)
-        count = None if has_star else len(node.args)
+        positional_count = None if has_star else len(node.args)
         if reference := self._resolve(node.func):
-            if why := subset.why_rejected(*reference, count, keywords):
+            if why := subset.why_rejected(*reference, positional_count, keywords):
                 yield why, Reach.CERTAIN
+            # The first argument of a `struct` function is its format.
             match reference, node.args:
                 case ("struct", _), [ast.Constant(value=str(layout)), *_]:
                     if why := subset.why_bad_struct_format(layout):
                         yield why, Reach.CERTAIN
         elif isinstance(node.func, ast.Attribute):
+            # The type of the object is unknown, so only the method's name can be checked.
             if why := self._probable_problem(node.func.attr, keywords):
                 yield why, Reach.POSSIBLE
 
     def _useless_guards(self, node: ast.Try) -> Iterator[tuple[str, Reach]]:
-        """Yield a problem for each failing import that its `except ImportError` does not catch."""
-        caught = _caught(node)
+        """Yield a problem for each import in `node` that would escape its `except ImportError`.
+
+        Importing a missing name from some of a board's modules raises AttributeError instead.
+        """
+        caught = _caught_exceptions(node)
         if "ImportError" not in caught or caught & {"AttributeError", *_CATCH_ALL}:
             return
 
@@ -221,6 +231,7 @@ class _Scope:
         """Return what is probably wrong with a call of `method` on a value of unknown type."""
         if method in self._defined or method in self._exempt or method in _FILE_METHODS:
             return None
+        # Map each type that has the method to the reason why the call fails on it, or to None.
         if owners := subset.methods_of_boards().get(method):
             reasons = {kind: subset.why_rejected(kind, method, None, keywords) for kind in owners}
         else:
@@ -228,7 +239,7 @@ class _Scope:
             reasons = {kind: subset.why_missing(kind, method) for kind in owners}
 
         # Warn only if the call fails on every type that has the method, and at least one of these
-        # types is in HOST_TYPES.
+        # types is built in, like `str` or `list`.
         built_in = [owner for owner in subset.HOST_TYPES.values() if owner in reasons]
         if not (built_in and all(reasons.values())):
             return None
@@ -245,6 +256,7 @@ class _Scope:
                 is_built_in = hasattr(builtins, name) and "*" not in self._meanings
                 return (subset.BUILTINS, name) if is_built_in else None
             case ast.Name(id=name, ctx=ast.Load()) if len(self._meanings[name]) == 1:
+                # The file gives this name only one meaning.
                 (meaning,) = self._meanings[name]
                 if not meaning:
                     return None
@@ -265,6 +277,7 @@ class _Scope:
         if isinstance(node, ast.Call):
             return "str" if self._resolve(node.func) == (subset.BUILTINS, "str") else None
         reference = self._resolve(node)
+        # A top-level module has the owner "", which leaves a leading dot.
         return subset.path_of(*reference).lstrip(".") if reference else None
 
 
@@ -276,6 +289,7 @@ def _bindings(node: ast.AST) -> Iterator[tuple[str, str | None]]:
     match node:
         case ast.Import(names=aliases):
             for alias in aliases:
+                # `import a.b` binds the package `a`, whereas `import a.b as c` binds `a.b`.
                 name = alias.name if alias.asname else alias.name.partition(".")[0]
                 yield alias.asname or name, subset.module_named(name)
         case ast.ImportFrom(names=aliases):
@@ -290,4 +304,5 @@ def _bindings(node: ast.AST) -> Iterator[tuple[str, str | None]]:
 
 
 def _imported_from(node: ast.ImportFrom) -> str | None:
+    """Return the board's module from which `node` imports, or None if it is not a board's."""
     return None if node.level else subset.module_named(node.module or "")

@@ -54,12 +54,12 @@ def read(path: Path) -> bytes:
 
 
 def check_api_use(path: Path) -> None:
-    """Raise UserError, with the line, if the module in `path` misuses the API."""
-    for node, mistake in _mistakes(parsed(path)):
+    """Raise UserError, with the line, for the first misuse of the API in the module at `path`."""
+    for node, mistake in _mistakes(parse_file(path)):
         raise error_at(path, node.lineno, mistake)
 
 
-def compiled(path: Path, name: str) -> bytes:
+def compile_file(path: Path, name: str) -> bytes:
     """Compile the module in `path` to .mpy. Tracebacks show it as `name`.
 
     Raises:
@@ -76,10 +76,11 @@ def compiled(path: Path, name: str) -> bytes:
         raise error_at(path, line, what) from None
 
 
-def parsed(path: Path) -> ast.Module:
-    """Parse with CPython, whose errors are clearer than MicroPython's. Raises UserError.
+def parse_file(path: Path) -> ast.Module:
+    """Return the syntax tree of the file at `path`. Raises UserError.
 
-    CPython must not compile the tree: only MicroPython can mix `await` and `yield` in any function.
+    CPython parses the file, because its errors are clearer than MicroPython's. Do not compile the
+    tree with CPython, which rejects some uses of `await` and `yield` that MicroPython allows.
     """
     source = read(path)
     try:
@@ -104,6 +105,7 @@ def parse(source: bytes, file: str = "<unknown>") -> ast.Module:
         try:
             return ast.parse(b"".join(lines), file)
         except SyntaxError as error:
+            # Retry once for each line that has an error. A second error in that line is real.
             row = (error.lineno or 0) - 1
             if row in requoted or not 0 <= row < len(lines):
                 raise
@@ -149,6 +151,7 @@ def _call_mistake(call: ast.Call, method: str, function: ast.AST, parents: dict)
             return f"`{name}(...)` needs `async for key, value in`"
     elif method == "lock":
         if isinstance(use, ast.withitem):
+            # Go up to the statement, to tell `with` from `async with`.
             use = parents[use]
         match use:
             case ast.Expr() | ast.Await() | ast.With() | ast.Attribute(attr="acquire"):
@@ -180,6 +183,7 @@ def _misplaced_awaits(tree: ast.Module, parents: dict) -> Iterator[tuple[ast.exp
         function = functions[0] if functions else None
         if not isinstance(function, ast.FunctionDef) or function.name in ("__await__", "__iter__"):
             continue
+        # A function that also has `yield` is meant to be a generator.
         if not any(isinstance(inner, ast.Yield | ast.YieldFrom) for inner in ast.walk(function)):
             effect = f"on a board, a call of `{function.name}` would do nothing"
             yield node, f"`await` needs `async def`: {effect}"
@@ -208,6 +212,7 @@ def _is_never_awaited(call: ast.Call, function: ast.AST, parents: dict) -> bool:
         case ast.Assign(targets=[ast.Name(id=variable)]):
             nodes = list(ast.walk(function))
             if any(isinstance(node, ast.Global | ast.Nonlocal) for node in nodes):
+                # The variable may be shared, so another function could await it.
                 return False
             names = [node for node in nodes if isinstance(node, ast.Name) and node.id == variable]
             uses = [name for name in names if isinstance(name.ctx, ast.Load)]

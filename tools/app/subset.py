@@ -118,7 +118,10 @@ REPLACEMENTS = {
 
 @cache
 def _table() -> dict[str, dict[str, dict[str, bool]]]:
-    """Return {kind of line: {owner: {name: whether it takes no keyword arguments}}}."""
+    """Parse the file TABLE, which lists what a board's MicroPython has.
+
+    The result is {kind of line: {module or class: {name: True if it takes no keyword arguments}}}.
+    """
     table = collections.defaultdict(dict)
     for line in TABLE.read_text("utf-8").splitlines():
         if not line.startswith("#"):
@@ -142,7 +145,10 @@ def module_named(name: str) -> str | None:
 
 
 def names_in(owner: str) -> dict[str, bool]:
-    """Return {name: whether it takes no keyword arguments} of a module or class; {} if unknown."""
+    """Return the names in the module or class `owner`, or {} if they are unknown.
+
+    Each name maps to True if it takes no keyword arguments.
+    """
     names = _table()[MODULE].get(owner) or _table()[TYPE].get(owner, {})
     return {} if UNKNOWN in names else names
 
@@ -189,11 +195,14 @@ def path_of(owner: str, name: str) -> str:
 
 def replacement(path: str) -> str | None:
     """Return what to write instead of the module or name `path`, if there is a usual way."""
-    return next((text for paths, text in REPLACEMENTS.items() if path in paths.split()), None)
+    for paths, advice in REPLACEMENTS.items():
+        if path in paths.split():
+            return advice
+    return None
 
 
 def why_missing(owner: str, name: str) -> str:
-    """Return the error for a name that `lacks` has found."""
+    """Return the message that MicroPython's `owner` has no `name`, with advice if there is any."""
     path = path_of(owner, name)
     return _with_advice(f"MicroPython has no `{path}`", replacement(path))
 
@@ -221,7 +230,7 @@ def why_rejected(owner: str, name: str, count: int | None, keywords: Collection[
     elif takes_no_keywords:
         allowed = ()
     else:
-        allowed = keywords
+        allowed = keywords  # Nothing is known about this function, so accept all.
 
     for keyword in keywords:
         if keyword == "signed" and owner == "int":

@@ -12,12 +12,12 @@ _PLAIN_DECORATORS = {"staticmethod", "classmethod", "property"}
 
 def lines(trees: Mapping[Path, ast.Module], used: Collection[str]) -> set[tuple[Path, int]]:
     """Return (file, line) of the bodies of unused functions. The names in `used` count as used."""
-    names = {"main", *used}
+    mentioned = {"main", *used}
     unused: dict[str, list[tuple[Path, _Function]]] = defaultdict(list)
     pending: list[tuple[Path, ast.AST]] = list(trees.items())
     while pending:
         file, node = pending.pop()
-        if isinstance(node, _Function) and node.name not in names and _needs_a_caller(node):
+        if isinstance(node, _Function) and node.name not in mentioned and _needs_a_caller(node):
             # Nothing has mentioned this function so far, so its body is set aside.
             unused[node.name].append((file, node))
             continue
@@ -28,7 +28,7 @@ def lines(trees: Mapping[Path, ast.Module], used: Collection[str]) -> set[tuple[
                 | ast.alias(name=name)
                 | ast.Constant(value=str(name))
             ):
-                names.add(name)
+                mentioned.add(name)
                 # The functions of this name may be called after all, so search their bodies too.
                 pending += unused.pop(name, [])
         pending += [(file, child) for child in ast.iter_child_nodes(node)]

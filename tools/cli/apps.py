@@ -59,7 +59,7 @@ def show(context: typer.Context, cluster: ClusterName = "", as_json: Json = Fals
     if as_json:
         echo(json.dumps({node: _as_json(status) for node, status in reports.items()}))
     else:
-        echo("\n".join(lines(reports, link.client.names)))
+        echo("\n".join(format_reports(reports, link.client.names)))
 
 
 def _as_json(status: AppStatus | None) -> dict | None:
@@ -88,14 +88,15 @@ def push(
 
         size_kb = len(app.bundle) / 1024
         progress(f"sending {app.name} ({size_kb:.1f} KB) to {len(members)} nodes")
-        await_switch(link, members, deploy(link, app, members), app.number)
+        holders = deploy(link, app, members)
+        await_switch(link, members, holders, app.number)
 
 
 def deploy(link: Link, app: PackedApp, members: dict[int, int]) -> list[int]:
     """Send `app` and activate it. Return the members that have it.
 
-    The old app may block the leader at that moment. The next leader may have missed the transfer,
-    so each retry sends the app again.
+    The activation fails if the old app is blocking the leader. A new leader may have missed the
+    transfer, so each retry sends the app again.
     """
     tries_left = DEPLOY_TRIES
     while True:
@@ -124,7 +125,8 @@ def rollback(cluster: ClusterFile = "") -> None:
             admin.request(link, ADMIN_RUN, status.before, ANSWER_S)
         except LinkError as error:
             fail(f"{error}. If the leader lacks the previous app, use 'raftnow app push'")
-        await_switch(link, members, [node for node in members if reports[node]], status.before)
+        responding = [node for node in members if reports[node]]
+        await_switch(link, members, responding, status.before)
 
 
 @commands.command()
@@ -142,10 +144,11 @@ def restart(nodes: Nodes = None, cluster: ClusterFile = "") -> None:
         for request in failed:
             progress(f"{client.label(request.node or 0)}: {request.text}")
 
+        # Wait, so that an app that fails right after its start has reported its error.
         link.run(lambda: False, ERROR_WAIT_S)
         reports = read_app_statuses(link, chosen)
 
-    echo("\n".join(lines(reports, link.client.names)))
+    echo("\n".join(format_reports(reports, link.client.names)))
     is_healthy = all(status and not status.error for status in reports.values())
     raise typer.Exit(0 if is_healthy and not failed else 1)
 
@@ -158,9 +161,10 @@ def await_switch(link: Link, members: dict[int, int], holders: list[int], number
         holders: The members that are up and have the app. A voter among them that goes silent
             counts as a failure. A silent learner does not, because it may be asleep.
     """
-    expected = [node for node in holders if members[node] == VOTER]
+    voters = [node for node in holders if members[node] == VOTER]
     reports: dict[int, AppStatus | None] = {}
     for _ in range(POLLS):
+        # Give the new app time to start, or to fail.
         link.run(lambda: False, ERROR_WAIT_S)
         # Keep the last error of a node that no longer answers, because its failed app may be
         # blocking the node again.
@@ -170,14 +174,14 @@ def await_switch(link: Link, members: dict[int, int], holders: list[int], number
         if _runs_another_app(link, reports, number):
             _fail_as_replaced(reports, number, link.client.names)
 
-        voter_reports = [reports[node] for node in expected]
+        voter_reports = [reports[node] for node in voters]
         have_switched = all(report and report.running_app == number for report in voter_reports)
         has_errors = any(report and report.error for report in reports.values())
         is_healthy = have_switched and not has_errors
         if is_healthy:
             break
 
-    echo("\n".join(lines(reports, link.client.names)))
+    echo("\n".join(format_reports(reports, link.client.names)))
     raise typer.Exit(0 if is_healthy else 1)
 
 
@@ -205,7 +209,7 @@ def _fail_as_replaced(
         elif report.running_app == number:
             errors[node] = report.error
         else:
-            errors[node] = report.failed
+            errors[node] = report.failed  # This node has already left the failed app.
 
     if not any(errors.values()):
         fail("the nodes run a different app, and report no error for this one: try again")
@@ -220,7 +224,7 @@ def read_app_statuses(link: Link, members: list[int]) -> dict[int, AppStatus | N
     return {reading.node: reading.values_as(AppStatus) for reading in readings}
 
 
-def lines(reports: dict[int, AppStatus | None], names: dict[int, str]) -> Iterator[str]:
+def format_reports(reports: dict[int, AppStatus | None], names: dict[int, str]) -> Iterator[str]:
     """Format each node's app, and then the errors. `names` is {id: the node's name}."""
     labels = {node: node_label(node, names.get(node)) for node in reports}
     width = max(map(len, labels.values()), default=0)

@@ -164,13 +164,13 @@ def recover(
     for text in recovery.warnings(survivors, config.names):
         progress(text)
 
-    chosen = ports.choose(port, want_all=False, cluster=cluster)[0]
+    chosen_port = ports.choose(port, want_all=False, cluster=cluster)[0]
     ConsoleReporter(yes).confirm(
         f"Are the others permanently lost, and should node {survivors.seed_id} continue"
         " without them?"
     )
 
-    with serial.SerialBoard(chosen) as board:
+    with serial.SerialBoard(chosen_port) as board:
         recovered = recovery.recover(config, cluster, survivors, board)
     progress(f"node {survivors.seed_id} leads generation {recovered.generation} of the cluster")
 
@@ -205,19 +205,20 @@ def rotate_secret(
     from raftnow.tools.boards.update import UsbTarget
 
     config = ClusterConfig.load(cluster)
-    chosen = ports.choose(port, want_all=True, cluster=cluster)
+    chosen_ports = ports.choose(port, want_all=True, cluster=cluster)
     reporter = ConsoleReporter(yes)
 
     def is_stolen(board: BoardEntry) -> bool:
+        """Ask the user whether to lock out an unplugged board. Without --stolen, return False."""
         question = f"{board.label} is not plugged in. Is it gone, and should this lock it out?"
         return stolen and reporter.ask(question)
 
     with reporter:
         if stolen or config.is_compromised:
-            lock_out(cluster, chosen, reporter, is_stolen)
+            lock_out(cluster, chosen_ports, reporter, is_stolen)
         else:
             flasher = flashing.Flasher(cluster, reporter)
-            boards = [UsbTarget(port, config, flasher.update) for port in chosen]
+            boards = [UsbTarget(port, config, flasher.update) for port in chosen_ports]
             run_rotation(cluster, boards, lambda text: reporter.info(config.name, text))
 
 
@@ -235,18 +236,19 @@ def destroy(
     from raftnow.tools.boards import ports
 
     name = ClusterConfig.load(cluster).name
-    chosen = [] if force and not port else ports.choose(port, want_all=True)
+    # With --force, no board needs to be plugged in.
+    chosen_ports = [] if force and not port else ports.choose(port, want_all=True)
     with ConsoleReporter(yes) as reporter:
         reporter.confirm(
-            f"Delete cluster {name}: its store, apps and settings on {len(chosen)} boards, and"
-            f" then {cluster} with the secret?"
+            f"Delete cluster {name}: its store, apps and settings on {len(chosen_ports)} boards,"
+            f" and then {cluster} with the secret?"
         )
-        left = flashing.destroy(cluster, reporter, chosen)
+        remaining_boards = flashing.destroy(cluster, reporter, chosen_ports)
 
-    if left and force:
+    if remaining_boards and force:
         pathlib.Path(cluster).unlink()
-    elif left:
-        labels = ", ".join(board.label for board in left)
+    elif remaining_boards:
+        labels = ", ".join(board.label for board in remaining_boards)
         fail(
             f"the cluster still exists, because its data are still on {labels}:"
             " plug those in and try again, or add --force"

@@ -21,8 +21,9 @@ from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
 def find_cluster(named: str) -> str:
     """Return the path of the cluster file to use: `named`, the running demo's, or the nearest.
 
-    The demo has priority, so that experiments do not change real boards. But an unattended script
-    must not change its target because somebody has opened the demo.
+    The demo comes before the nearest file, so that experiments do not change real boards. If both
+    exist and there is no terminal, the command fails instead: a script must not change its target
+    because somebody has opened the demo.
     """
     if named:
         return named
@@ -74,6 +75,7 @@ def fail(why: object) -> NoReturn:
 
 
 def progress(text: str) -> None:
+    """Print `text` to standard error, so that it stays out of the output that scripts read."""
     echo(text, sys.stderr)
 
 
@@ -105,6 +107,7 @@ def import_extra(name: str, extra: str = "flash") -> ModuleType:
 
 def how_to_install(extra: str) -> str:
     """Return the instructions for installing an `extra`."""
+    # In a checkout, `make setup` manages the virtual environment.
     if pathlib.Path(sys.prefix).resolve() == (ROOT / "build" / "venv").resolve():
         return f"run 'make setup FOR={extra}', then try again"
     return f"install raftnow again, with its extra '{extra}'"

@@ -32,13 +32,13 @@ def push(yes: Yes = False, cluster: ClusterFile = "") -> None:
     with Link.to(config) as link:
         plan = settings.plan(link, config)
         if plan.usb_changes:
-            _show(config, plan, plan.usb_changes)
+            _print_changes(config, plan, plan.usb_changes)
             fail("nothing was changed, because that needs USB: undo it, or run 'raftnow flash'")
         if not plan.changes and not plan.silent:
             echo("all nodes have the settings of the file. A collector's settings need USB")
             return
 
-        _show(config, plan, plan.changes)
+        _print_changes(config, plan, plan.changes)
         if plan.silent:
             silent = settings.labels(config, plan.silent)
             echo(f"no answer from {silent}: differences there are unknown, and are applied later")
@@ -46,17 +46,22 @@ def push(yes: Yes = False, cluster: ClusterFile = "") -> None:
             echo(WARNING + text)
 
         ConsoleReporter(yes).confirm("Restart the nodes with these settings, one at a time?")
-        _report(config, settings.push(link, config, plan, progress))
+        outcome = settings.push(link, config, plan, progress)
+        _report(config, outcome)
         if config.gateway:
             _check_gateway(link, config)
 
 
-def _show(config: ClusterConfig, plan: settings.Plan, changes: dict[str, list[int]]) -> None:
+def _print_changes(
+    config: ClusterConfig, plan: settings.Plan, changes: dict[str, list[int]]
+) -> None:
+    """Print each of `changes`, which is {description: node ids}, with the nodes that it affects."""
     for text, nodes in changes.items():
         echo(f"{text}  ({settings.labels(config, nodes, len(plan.members))})")
 
 
 def _report(config: ClusterConfig, outcome: settings.Outcome) -> None:
+    """Print the `outcome` of a push. Exit with an error if any node has failed."""
     if outcome.late:
         late = settings.labels(config, outcome.late)
         echo(f"not reached yet: {late}. Each gets the cluster's settings when it returns")
@@ -71,6 +76,7 @@ def _report(config: ClusterConfig, outcome: settings.Outcome) -> None:
 
 
 def _check_gateway(link: Link, config: ClusterConfig) -> None:
+    """Wait for the gateway, and print its state. If it has a problem, print that and exit."""
     progress("waiting for the gateway")
     state = settings.await_gateway(link, config)
     if state is None:

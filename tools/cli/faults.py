@@ -41,15 +41,18 @@ def fault(
     """
     with connect(cluster) as link:
         simulated = SimulationControl(link)
+        # Wait for a first answer, which also tells whether the nodes are simulated.
         link.run(lambda: simulated or link.client.nodes, WAIT_S)
         injector = FaultInjector(link.client, simulated)
         try:
+            # Replace the word "leader" by the leader's id.
             leader = link.wait_leader(WAIT_S) if "leader" in words else 0
             text = " ".join(str(leader) if word == "leader" else word for word in words)
             wanted = link.with_names(lambda names: parse(text, names))
             if wanted.kind not in POWER:
                 link.wait_node(WAIT_S)
-                link.call_nodes()  # A muted node shows itself only in a handshake.
+                # Discover the other nodes. A muted node shows itself only in a handshake.
+                link.call_nodes()
                 link.run(lambda: False, DISCOVER_S)
             commands = injector.do(wanted, link.now_ms())
         except FaultError as error:
@@ -60,10 +63,10 @@ def fault(
         link.run(lambda: all(command.finished for command in commands), WAIT_S)
 
     for command in commands:
-        # With several commands, prefix each result with its command. The result of a fault needs no
-        # prefix, because it already names its node.
-        is_one_of_several = len(commands) > 1 and command.fault is None
-        echo(f"{command.words}: {command.text}" if is_one_of_several else command.text)
+        # With several commands, prefix each result with its command. A command that carries a
+        # fault needs no prefix, because its result already names the node.
+        needs_prefix = len(commands) > 1 and command.fault is None
+        echo(f"{command.words}: {command.text}" if needs_prefix else command.text)
     raise typer.Exit(0 if all(command.state == "committed" for command in commands) else 1)
 
 
@@ -74,7 +77,7 @@ def _await_power_change(link: Link, simulated: SimulationControl, fault: Fault) 
         return
     if not link.run(lambda: _has_switched(simulated, fault), WAIT_S):
         fail(f"the demo has not confirmed '{fault}': it may or may not be in effect")
-    description = KINDS[fault.kind][0]
+    description, _ = KINDS[fault.kind]
     echo(f"{fault}: {description}")
 
 

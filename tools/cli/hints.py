@@ -27,7 +27,10 @@ SAMPLES = {"key": "goal", "value": "21", "delta": "1"}  # {argument: an example}
 
 
 def for_unknown(words: list[str], commands: Mapping[str, Any]) -> list[str] | None:
-    """Guess what `words` mean, the first of which is not one of `commands`."""
+    """Return the command line that the user probably meant, or None.
+
+    The first of `words` is not in `commands`, but may be a subcommand, a fault or a synonym.
+    """
     for name, command in commands.items():
         if words[0] in getattr(command, "commands", ()):
             return [name, *words]
@@ -39,7 +42,7 @@ def for_unknown(words: list[str], commands: Mapping[str, Any]) -> list[str] | No
 
 
 def for_arguments(words: list[str], command: Any) -> list[str] | None:
-    """Guess what `words` mean if they give `command` too many or too few arguments."""
+    """Return `words` corrected, if they give `command` too many or too few arguments, or None."""
     context = command.context_class(command, resilient_parsing=True, **command.context_settings)
     context.help_option_names = ["--help", "-h"]
     parsed, extra, _ = command.make_parser(context).parse_args(words[1:])
@@ -54,6 +57,7 @@ def for_arguments(words: list[str], command: Any) -> list[str] | None:
     required = [parameter.name for parameter in command.params if parameter.required]
     missing = [name for name in required if parsed.get(name) is None]
     if missing == ["value"] and "=" in words[-1]:
+        # The user has typed `key=value` instead of `key value`.
         key, value = words[-1].split("=", 1)
         return [*words[:-1], key, value]
     if missing and all(name in SAMPLES for name in missing):
@@ -62,15 +66,20 @@ def for_arguments(words: list[str], command: Any) -> list[str] | None:
 
 
 def _for_extra_argument(words: list[str], command: Any, extra: str) -> list[str] | None:
-    """Guess which option or subcommand the user has left out before the word `extra`."""
+    """Return `words` with the option or subcommand that seems to be missing, or None.
+
+    `extra` is the first word that `command` does not accept.
+    """
     option = _option_for(extra)
     if words[0] == "app" and option == "--app" and extra not in command.commands:
+        # The user has typed `app FILE` instead of `app push FILE`.
         return ["app", "push", *words[1:]]
 
     has_subcommands = hasattr(command, "commands")
     has_option = any(option in parameter.opts for parameter in command.params)
     if has_subcommands or not has_option:
         return None
+    # Insert the option before the last occurrence of `extra`.
     position = max(index for index, word in enumerate(words) if word == extra)
     return [*words[:position], str(option), *words[position:]]
 

@@ -11,7 +11,7 @@ from raftnow.host_ui.client.link import NODES_SPEAK_MS, Link
 from raftnow.host_ui.client.logs import SILENT_MS, Line, LogFollower
 from raftnow.host_ui.client.printing import echo, printable
 from raftnow.host_ui.model.output import with_time
-from raftnow.host_ui.watch import quietly
+from raftnow.host_ui.watch import suppress_interruption
 from raftnow.raft.message import REMOVED
 from raftnow.tools.cli.common import All, ClusterFile, Nodes, Ports, fail, node_ids, progress
 
@@ -48,7 +48,7 @@ def logs(
         return
 
     config = ClusterConfig.load(cluster)
-    with quietly(), Link.to(config) as link:
+    with suppress_interruption(), Link.to(config) as link:
         link.client.polls_in_background = False
         named = node_ids(link, nodes)
         link.wait_node(ANSWER_S)
@@ -57,7 +57,7 @@ def logs(
 
         # Show crash logs first, as they are the oldest. The sort keeps each node's lines in order.
         lines = _read_stored_lines(link, follower, expected, discover_others=not named)
-        _show(link, sorted(lines, key=lambda line: (not line.is_crash_log, line.at_ms)))
+        _print_lines(link, sorted(lines, key=lambda line: (not line.is_crash_log, line.at_ms)))
 
         asked = named or _expected_and_heard(link, expected)
         silent = [node for node in asked if not follower.is_complete(node)]
@@ -69,7 +69,8 @@ def logs(
 
         if not follow:
             raise typer.Exit(1 if silent else 0)
-        link.run(lambda: _show(link, follower.tick(link.now_ms())), seconds or float("inf"))
+        # The callback returns None, so `run` calls it until the time is up.
+        link.run(lambda: _print_lines(link, follower.tick(link.now_ms())), seconds or float("inf"))
 
 
 def _awake_members(link: Link, config: ClusterConfig) -> list[int]:
@@ -91,11 +92,13 @@ def _read_stored_lines(
     began_ms = link.now_ms()
 
     def is_done(node: int) -> bool:
+        """Return whether `node` has sent all its lines, or has been silent for too long."""
         seen = link.client.nodes.get(node)
         silent_ms = link.now_ms() - (seen.last_seen_ms if seen else began_ms)
         return follower.is_complete(node) or silent_ms > SILENT_MS
 
     def poll() -> bool:
+        """Collect the new lines, and return whether there is no node left to wait for."""
         lines.extend(follower.tick(link.now_ms()))
         if not discover_others:
             return all(map(is_done, expected))
@@ -106,7 +109,8 @@ def _read_stored_lines(
     return lines
 
 
-def _show(link: Link, lines: list[Line]) -> None:
+def _print_lines(link: Link, lines: list[Line]) -> None:
+    """Print each line with its node and, unless it is from a crash log, its time."""
     for line in lines:
         text = f"{link.client.label(line.node)}: {printable(line.text)}"
         echo(text if line.is_crash_log else with_time(text, line.at_ms, link.now_ms()), sys.stdout)

@@ -123,7 +123,7 @@ def _suggest_keys(missing: str, keys: list[str]) -> str:
         if len(with_prefix) > SHOWN:
             listed += ", ..."
         return f"these begin with it: {listed}"
-    if close := difflib.get_close_matches(missing, keys, 1):
+    if close := difflib.get_close_matches(missing, keys, n=1):
         return f"did you mean {value_text(close[0])}?"
     return "'raftnow get' shows all keys"
 
@@ -191,7 +191,7 @@ def delete(key: Key, node: Through = None, cluster: ClusterFile = "") -> None:
 
 
 def change(cluster: str, node: str | None, write: Callable[[Connection], Awaitable]) -> None:
-    """Perform a `write`, and print the log entry that it became."""
+    """Perform `write`, and print its result, which names its entry in the log."""
 
     async def write_and_describe(store: Connection) -> str:
         await write(store)

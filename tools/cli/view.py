@@ -18,7 +18,12 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.node_names import read_node
 from raftnow.host_ui.client.printing import echo
 from raftnow.host_ui.model.examples import EXAMPLES, FIRST, NO_APP
-from raftnow.host_ui.watch import has_terminal, invariant_report, line, quietly
+from raftnow.host_ui.watch import (
+    format_event,
+    has_terminal,
+    invariant_report,
+    suppress_interruption,
+)
 from raftnow.host_ui.watch import watch as show
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli.common import ClusterFile, fail, has_screen, how_to_install, progress
@@ -50,7 +55,10 @@ def _parse_nodes(nodes: str, learners: str) -> tuple[list[str], list[str]]:
 
 
 def _parse_names(option: str, text: str, earlier: list[str]) -> list[str]:
-    """Return the names of the nodes that one option adds to the `earlier` nodes, or exit."""
+    """Return the names of the nodes that one option adds to the `earlier` nodes, or exit.
+
+    `text` is a number of unnamed nodes, whose names are "", or a comma-separated list of names.
+    """
     try:
         if re.fullmatch(r"-?[0-9]{1,9}", text):
             count = int(text)
@@ -60,6 +68,7 @@ def _parse_names(option: str, text: str, earlier: list[str]) -> list[str]:
 
         names = [name.strip() for name in text.split(",")]
         check_size(len(earlier) + len(names))
+        # Check the new names together with the earlier ones, to find duplicates.
         by_id = {node_id: name for node_id, name in enumerate(earlier, 1) if name}
         by_id.update(enumerate(names, len(earlier) + 1))
         check_names(by_id)
@@ -69,7 +78,8 @@ def _parse_names(option: str, text: str, earlier: list[str]) -> list[str]:
 
 
 def _parse_link(text: str, count: int, names: list[str]) -> set[int]:
-    """Parse a link such as `1-3` or `fan-shed`. A name may itself contain a hyphen."""
+    """Return the two node ids of a link such as `1-3` or `fan-shed`, or exit."""
+    # A name may itself contain a hyphen, so try each hyphen as the separator.
     for hyphen in re.finditer("-", text):
         with contextlib.suppress(ValueError):
             ends = text[: hyphen.start()], text[hyphen.end() :]
@@ -152,11 +162,11 @@ def demo(
 
     if example not in EXAMPLES:
         fail(f"there is no example '{example}': choose one of {', '.join(EXAMPLES)}")
-    new_demo = Demo
+    make_demo = Demo
     if bug:
         if bug not in BUGS:
             fail(f"there is no bug '{bug}': choose one of {', '.join(BUGS)}")
-        new_demo = partial(BrokenDemo, bug)
+        make_demo = partial(BrokenDemo, bug)
         # The bugs are shown on an array of five integers, without an app.
         example = NO_APP
 
@@ -179,14 +189,14 @@ def demo(
     footprint = Footprint(app) if app else None
     forecast = list(footprint.forecast(bool(gateway))) if footprint else []
 
-    voters, sleepers = _parse_nodes(nodes, learners)
-    names = voters + sleepers
+    voter_names, learner_names = _parse_nodes(nodes, learners)
+    names = voter_names + learner_names
     count = len(names)
-    links = [_parse_link(text, count, names) for text in cut or ()]
-    simulation = new_demo(
-        nodes=len(voters),
-        names=voters,
-        learners=sleepers,
+    cut_links = [_parse_link(text, count, names) for text in cut or ()]
+    simulation = make_demo(
+        nodes=len(voter_names),
+        names=voter_names,
+        learners=learner_names,
         port=port,
         app=modules,
         seed=seed or None,
@@ -196,6 +206,7 @@ def demo(
         settings={"app_wifi": True} if footprint and footprint.wifi_import else {},
     )
 
+    # Set up the simulated world before the nodes start.
     if hardware:
         try:
             attach(hardware, simulation.world.nodes.values())
@@ -206,7 +217,7 @@ def demo(
         simulation.live.run_example(example)
     if row:
         simulation.world.links.row()
-    for link in links:
+    for link in cut_links:
         simulation.world.links.cut_link(*link)
 
     with simulation:
@@ -220,7 +231,7 @@ def demo(
         if viewer is None:
             show(cluster, seconds, plain, with_output=True, hints=hints)
             return
-        code = viewer.run(
+        exit_code = viewer.run(
             cluster,
             title="raftnow demo",
             seconds=seconds,
@@ -229,7 +240,7 @@ def demo(
             run_scenario=run_scenario,
             load=load,
         )
-        raise typer.Exit(code)
+        raise typer.Exit(exit_code)
 
 
 def _suggest_command(cluster: ClusterConfig, example: str) -> str:
@@ -264,7 +275,7 @@ def _play_tour(port: int, seed: int, bug: str) -> None:
     from raftnow.tools.demo.bugs import BUGS
 
     say = partial(echo, file=sys.stdout)
-    tour.play(say, port, seed or None, BUGS[bug].special() if bug else None)
+    tour.play(say, port, seed or None, BUGS[bug].node_overrides() if bug else None)
     command = _own_command()
     say("\nTry next:")
     say(f"   {command} demo          on a desktop or in a terminal: play with the nodes")
@@ -286,13 +297,16 @@ def import_viewer() -> ModuleType:
     except ModuleNotFoundError as error:
         raise NoWindow(f"{error.name} is not installed: {how_to_install('viewer')}") from None
     except ImportError as error:
-        raise NoWindow(_missing_library(str(error))) from None
+        raise NoWindow(_missing_library_text(str(error))) from None
     _probe_screen()
     return viewer
 
 
 def _probe_screen() -> None:
-    """Start Qt in a subprocess, because Qt aborts or hangs on failure. Raises NoWindow."""
+    """Raise NoWindow unless Qt can open a window.
+
+    The trial runs in a subprocess, because Qt aborts or hangs if it fails.
+    """
     no_answer = "the screen does not answer: check the variable DISPLAY"
     try:
         probe = subprocess.run(
@@ -310,17 +324,17 @@ def _probe_screen() -> None:
 
     library = re.search(r"Cannot load library .*?: .*?(lib[\w+-]+\.so[.\d]*):", probe.stderr)
     if library and "could not connect to display" not in probe.stderr:
-        raise NoWindow(_missing_library(library[1]))
+        raise NoWindow(_missing_library_text(library[1]))
     raise NoWindow(no_answer)
 
 
-def _missing_library(which: str) -> str:
+def _missing_library_text(which: str) -> str:
     packages = " ".join(QT_PACKAGES.read_text("utf-8").split())
     return f"a library is missing ({which}): on Debian, type 'sudo apt install {packages}'"
 
 
 def _viewer_if_possible() -> ModuleType | None:
-    """Import host_ui.viewer.app, or return None. A user who has a screen is told why."""
+    """Return the viewer's module, or None if it cannot run. If there is a screen, print why."""
     try:
         return import_viewer()
     except NoWindow as cause:
@@ -361,7 +375,8 @@ def run_scenario(name: str) -> "Live":
 def viewer(cluster: ClusterFile = "") -> None:
     """Show your cluster in the graphical viewer."""
     config = ClusterConfig.load(cluster)
-    raise typer.Exit(_viewer_or_exit("watch").run(config, run_scenario=run_scenario, load=load))
+    exit_code = _viewer_or_exit(instead="watch").run(config, run_scenario=run_scenario, load=load)
+    raise typer.Exit(exit_code)
 
 
 @group.command()
@@ -385,7 +400,7 @@ def watch(
         fail("cannot record with a key or --json: run a second 'raftnow watch' with --record")
     from raftnow.tools.cli.store import print_changes
 
-    with quietly():
+    with suppress_interruption():
         print_changes(cluster, key or None, seconds, as_json)
 
 
@@ -396,13 +411,14 @@ def replay(
 ) -> None:
     """Replay a recording in the viewer, where you can pause and seek."""
     if not plain:
-        raise typer.Exit(_viewer_or_exit("replay --plain").replay(file, run_scenario=run_scenario))
+        viewer = _viewer_or_exit(instead="replay --plain")
+        raise typer.Exit(viewer.replay(file, run_scenario=run_scenario))
     from raftnow.host_ui.model.timeline import load_history
 
     history = load_history(file)
-    with quietly():
+    with suppress_interruption():
         for event in history.events:
-            echo(line(event, history.first_ms, history.model.label))
+            echo(format_event(event, history.first_ms, history.model.label))
 
 
 @group.command()
@@ -438,10 +454,10 @@ def lesson(
         raise typer.Exit()
 
     try:
-        code = _viewer_or_exit("play " + name).teach(name, run_scenario)
+        exit_code = _viewer_or_exit(instead=f"play {name}").teach(name, run_scenario)
     except ScenarioError as error:
         fail(str(error))
-    raise typer.Exit(code)
+    raise typer.Exit(exit_code)
 
 
 @group.command()
@@ -479,5 +495,5 @@ def export(file: Recording) -> None:
     from raftnow.host_ui.model.export import frames_csv
     from raftnow.host_ui.model.recording import Recording as Frames
 
-    with quietly():
+    with suppress_interruption():
         sys.stdout.buffer.writelines(frames_csv(Frames(file)))

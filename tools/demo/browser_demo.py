@@ -56,7 +56,7 @@ def pipe() -> tuple[End, End]:
     """Return the two ends of a new datagram pipe."""
     there: deque[bytes] = deque()
     back: deque[bytes] = deque()
-    return End(back, there), End(there, back)
+    return End(received=back, sent=there), End(received=there, sent=back)
 
 
 class BrowserDemo:
@@ -71,12 +71,13 @@ class BrowserDemo:
 
         network_name = self.cluster.network_name
         udp = cast(socket.socket, host_end)
+        # The link uses the pipe as its socket, so its host and port are dummies.
         self._link = Link(
             "here", 0, network_name, self.cluster.secret, config=self.cluster, udp=udp
         )
         self._live = Live(network_name, self._link.now_ms())
         self._presenter = Presenter(self._link, self._live, run_scenario)
-        self._refresh_s = 0.0
+        self._refresh_s = 0.0  # when the next view state is due
 
     def about(self) -> str:
         """Return the web UI's static information (lessons and example apps) as JSON."""

@@ -52,8 +52,8 @@ class Bug:
     show: Callable
     settings: dict = field(default_factory=dict)
 
-    def special(self) -> dict[int, tuple[type[DemoNode], dict]]:
-        """Return the argument of LiveCluster that gives this bug to node NODE."""
+    def node_overrides(self) -> dict[int, tuple[type[DemoNode], dict]]:
+        """Return {NODE: (its class, its settings)}, with which LiveCluster gives it this bug."""
         return {NODE: (self.node_class(), self.settings)}
 
     def node_class(self) -> type[DemoNode]:
@@ -68,7 +68,10 @@ class Bug:
 
 @contextlib.contextmanager
 def _separate_imports(texts: dict[str, str]) -> Iterator[None]:
-    """Import fresh copies of a simulated node's modules, with sources overridden by `texts`."""
+    """Within this context, imports create fresh copies of a simulated node's modules.
+
+    `texts` replaces the source code of some of them. The original modules return at the end.
+    """
     hook = MutatedSources(texts)
     originals = _unload()
     sys.meta_path.insert(0, hook)
@@ -101,9 +104,10 @@ class BugControls:
         self._ended = ended
 
     def pause(self, seconds: float) -> None:
+        """Keep the link running for `seconds`, or until the demo ends."""
         self.link.run(self._ended.is_set, seconds)
 
-    def ensure_correct_leader(self) -> int:
+    def ensure_bug_free_leader(self) -> int:
         """Ensure that a node other than the buggy one is leader, and return its id."""
         leader = self.link.wait_leader(WAIT_S)
         if leader == NODE:
@@ -120,9 +124,10 @@ class BugControls:
 
         Enough nodes are powered off during the election that the candidate needs that vote.
         """
-        leader = self.ensure_correct_leader()
+        leader = self.ensure_bug_free_leader()
         successor, *others = (node for node in self.nodes if node not in (NODE, leader))
-        off = others[: (len(self.nodes) - 1) // 2]
+        largest_minority = (len(self.nodes) - 1) // 2
+        off = others[:largest_minority]
         for node in off:
             self.simulated.kill(node)
         admin.transfer(self.link, successor, WAIT_S)
@@ -143,13 +148,13 @@ class BugControls:
         for node in off:
             self.simulated.start(node)
 
-    def restart(self) -> None:
+    def restart_buggy_node(self) -> None:
         """Power-cycle the buggy node."""
         self.simulated.kill(NODE)
         self.simulated.start(NODE)
 
     def halves(self, leader: int) -> tuple[list[int], list[int]]:
-        """Split the correct nodes into two groups. The first contains `leader`."""
+        """Split the nodes without the bug into two halves. The first contains `leader`."""
         others = [node for node in self.nodes if node not in (NODE, leader)]
         half = (len(self.nodes) - 1) // 2
         return [leader] + others[: half - 1], others[half - 1 :]
@@ -168,7 +173,7 @@ def _restart_after_vote(controls: BugControls) -> None:
     """Restart the buggy node after it has voted."""
     controls.elect_with_buggy_vote()
     controls.pause(2.5)  # The viewer polls each node's state every two seconds.
-    controls.restart()
+    controls.restart_buggy_node()
 
 
 def _lose_write(controls: BugControls) -> None:
@@ -176,11 +181,11 @@ def _lose_write(controls: BugControls) -> None:
 
     That node then restarts, and forms a majority with the nodes that never received the write.
     """
-    leader = controls.ensure_correct_leader()
+    leader = controls.ensure_bug_free_leader()
     with_write, without_write = controls.halves(leader)
     controls.simulated.part([with_write + [NODE], without_write])
-    controls.write(leader, 34)
-    controls.restart()
+    controls.write(leader, value=34)
+    controls.restart_buggy_node()
     controls.simulated.part([with_write, without_write + [NODE]])
     controls.link.wait_leader(WAIT_S, other_than=leader)
     controls.pause(1)
@@ -189,11 +194,11 @@ def _lose_write(controls: BugControls) -> None:
 def _elect_with_old_entries(controls: BugControls) -> None:
     """Make the buggy node a leader that has to replicate many entries of an earlier term.
 
-    The leader, which only reaches the buggy node, appends more entries than fit in a frame and is
-    then isolated. Only the buggy node can now win an election. It sends the old entries frame by
-    frame.
+    The old leader reaches only the buggy node, and appends more entries than fit in one frame.
+    Then it is isolated. The buggy node has the longest log of the remaining majority, so only it
+    can win the election. It then sends the old entries frame by frame.
     """
-    leader = controls.ensure_correct_leader()
+    leader = controls.ensure_bug_free_leader()
     others = [node for node in controls.nodes if node not in (leader, NODE)]
     with contextlib.ExitStack() as stack:
         links = [stack.enter_context(Link.to(controls.cluster)) for _ in range(2)]
@@ -201,13 +206,15 @@ def _elect_with_old_entries(controls: BugControls) -> None:
             link.wait_leader(WAIT_S)
             link.set(leader, KEY, 1, WAIT_S)  # The first write opens the client's session.
 
-        controls.simulated.part([[leader, NODE], *([other] for other in others)])
+        each_alone = [[other] for other in others]
+        controls.simulated.part([[leader, NODE], *each_alone])
         for _ in range(BURST):
             for link in links:
                 link.client.set(leader, KEY, "a long text" * 9, link.now_ms())
                 link.flush()
         # Keep the pause short, or the leader would notice that it has lost its quorum.
         controls.pause(0.15)
+        # Leave one more node out, so that a candidate needs the buggy node's vote.
         controls.simulated.part([[leader], [NODE, *others[1:]]])
         controls.link.wait_leader(WAIT_S, other_than=leader)
         controls.pause(1)
@@ -222,14 +229,16 @@ def _read_from_stale_leader(controls: BugControls) -> None:
     if controls.link.wait_leader(WAIT_S) != NODE:
         admin.transfer(controls.link, NODE, WAIT_S)
     follower, *others = (node for node in controls.nodes if node != NODE)
-    controls.write(NODE, 34)
+    controls.write(NODE, value=34)
     controls.simulated.part([[NODE, follower], others])
-    controls.write(controls.link.wait_leader(WAIT_S, other_than=NODE), 35)
-    controls.link.read(follower, 1)
+    new_leader = controls.link.wait_leader(WAIT_S, other_than=NODE)
+    controls.write(new_leader, value=35)
+    controls.link.read(follower, timeout_s=1)
 
 
 def _write_once(controls: BugControls) -> None:
-    controls.write(controls.ensure_correct_leader(), 34)
+    leader = controls.ensure_bug_free_leader()
+    controls.write(leader, value=34)
 
 
 BUGS = {
@@ -282,7 +291,7 @@ class BrokenDemo(Demo):
         if nodes < 5:
             raise DemoError(f"a bug needs five nodes or more, not {nodes}: use --nodes 5")
         self.bug = BUGS[bug]
-        super().__init__(nodes, special=self.bug.special(), **options)
+        super().__init__(nodes, node_overrides=self.bug.node_overrides(), **options)
         self._stop_faults = threading.Event()
         self._fault_thread = threading.Thread(target=self._inject_faults, daemon=True)
 

@@ -62,6 +62,7 @@ class SimulatedCollector(Collector):
         super().subscribe(subscriber, stays, now_ms)
 
     def handle(self, kind: int, payload: memoryview, subscriber: Subscriber, now_ms: int) -> None:
+        """Perform the action in an ACT datagram. Handle other kinds as a real collector does."""
         if kind != ACT:
             super().handle(kind, payload, subscriber, now_ms)
         elif subscriber in self.subscribers:

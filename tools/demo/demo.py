@@ -26,7 +26,7 @@ from raftnow.tools.sim.node import mac_of
 STEP_S = 0.005
 
 
-def bound(port: int) -> socket.socket:
+def bind_socket(port: int) -> socket.socket:
     """Return a non-blocking UDP socket bound to `port` on loopback, or to any free port for 0.
 
     Raises:
@@ -54,7 +54,7 @@ class Demo:
         seed: See LiveCluster.
         file: Where to write the cluster file, through which other commands find the demo. If
             another demo uses it, the port is added to the name: see `cluster.path`.
-        special: See LiveCluster.
+        node_overrides: See LiveCluster.
         names: The names of the first nodes, which `check_names` must have accepted.
         learners: The names of further nodes that never vote. A name may be empty.
         awaits_client: See LiveCluster.
@@ -71,15 +71,16 @@ class Demo:
         app: dict[str, bytes] | None = None,
         seed: int | None = None,
         file: Path = CLUSTER_FILE,
-        special: dict | None = None,
+        node_overrides: dict | None = None,
         names: Sequence[str] = (),
         learners: Sequence[str] = (),
         awaits_client: bool = False,
         **settings: Any,
     ) -> None:
-        self._udp = bound(port)
+        self._udp = bind_socket(port)
         port = self._udp.getsockname()[1]
         if is_running(file):
+            # Another demo uses this cluster file, so take a name of our own.
             file = file.with_stem(f"{file.stem}-{port}")
 
         self.cluster = ClusterConfig.create(
@@ -97,7 +98,7 @@ class Demo:
             )
             self.cluster.boards.append(board)
 
-        self.live = LiveCluster(self.cluster, seed, special, awaits_client=awaits_client)
+        self.live = LiveCluster(self.cluster, seed, node_overrides, awaits_client=awaits_client)
         self.world = self.live.world
         self._network = HostNetwork(self.world)
         self.world.network = self._network
@@ -120,7 +121,7 @@ class Demo:
         self.close()
 
     def close(self) -> None:
-        """Free the port and the cluster file. The end of the `with` block does that."""
+        """Free the port and the cluster file. Leaving the `with` block calls this method."""
         self.world.close()
         self._network.close()
         self._udp.close()
@@ -129,6 +130,7 @@ class Demo:
     def _run(self) -> None:
         while not self._ended.is_set():
             self._step(time.monotonic())
+            # Sleep until the next step, or until a datagram arrives.
             # Windows raises OSError if a client has closed its socket.
             with contextlib.suppress(OSError):
                 select.select([self._udp], [], [], STEP_S)

@@ -58,6 +58,7 @@ class HostStream:
         self._socket.connect_ex((host, port))
 
     def is_open(self) -> bool:
+        """Return whether connecting has finished. If it has failed, a read or write raises."""
         # Windows reports a failed connection attempt as an exceptional condition.
         return any(select.select([], [self._socket], [self._socket], 0))
 
@@ -92,7 +93,7 @@ class HostNetwork(MemoryNetwork):
         if is_udp:
             raise OSError("simulated nodes have no Internet")
 
-        # A power cut leaves a stream open, as on a board. Such streams are closed only here.
+        # A power cut does not close a node's stream, so close the streams of earlier boots now.
         current = {node.radio.router for node in self._nodes.values()}
         for earlier in self._streams.keys() - current:
             self._streams.pop(earlier).close()

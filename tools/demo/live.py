@@ -47,10 +47,10 @@ def example_app(name: str) -> dict[str, bytes]:
 
 
 def random_ranges(count: int, seed: int | None) -> list[tuple[float, float]]:
-    """Return a disjoint `random_range` for each of `count` nodes, or [] without a seed.
+    """Return a `random_range` for each of `count` nodes, or [] if there is no seed.
 
-    The same `seed` gives the same nodes the shortest election timeouts, so that they become leader
-    in the same order in every run.
+    A node draws its election timeouts from its range, and the ranges do not overlap. So with the
+    same `seed`, the nodes become leader in the same order in every run.
     """
     if seed is None:
         return []
@@ -80,7 +80,7 @@ class LiveCluster(Observer[DemoNode]):
     Args:
         cluster: The cluster's configuration.
         seed: With the same seed, the nodes become leader in the same order. None is random.
-        special: Maps a node id to (class, settings) for nodes that differ from the rest.
+        node_overrides: Maps a node id to (class, settings) for nodes that differ from the rest.
         observers: Further observers of the world.
         awaits_client: Whether to hold the first values back until a client can see them written.
 
@@ -94,7 +94,7 @@ class LiveCluster(Observer[DemoNode]):
         self,
         cluster: ClusterConfig,
         seed: int | None = None,
-        special: dict[int, tuple[type[DemoNode], dict]] | None = None,
+        node_overrides: dict[int, tuple[type[DemoNode], dict]] | None = None,
         observers: Iterable[Observer] = (),
         awaits_client: bool = False,
     ) -> None:
@@ -104,7 +104,7 @@ class LiveCluster(Observer[DemoNode]):
             for node_id in cluster.nodes + cluster.sleepers
         }
         own_kinds = {}
-        for node_id, (kind, differences) in (special or {}).items():
+        for node_id, (kind, differences) in (node_overrides or {}).items():
             own_kinds[node_id] = kind
             own_settings[node_id] |= differences
 
@@ -137,14 +137,16 @@ class LiveCluster(Observer[DemoNode]):
         self._example: tuple[str, dict[str, bytes]] = NO_APP, {}  # the last chosen (name, app)
 
         world.at(0, self._write_first_values, NO_APP)
+        # Set the time of day once all nodes have booted.
         world.at(1000 * spread_ms, self._set_time_of_host)
 
     def hardware_failed(self, node: DemoNode, error: Exception) -> None:
         node.announce(f"its simulated inputs are disconnected: one raised {error!r}")
 
     def transmitted(self, node_id: int, frame: bytes) -> None:
-        # Stop waiting once a client polls the leader's store. The poll proves that their handshake
-        # is complete, so the client will see the first values being written.
+        """Clear `awaits_client` once a client polls the leader's store."""
+        # The poll proves that the client's handshake is complete, so the client will see the first
+        # values being written.
         if self.awaits_client and frame[TYPE_AT] == POLL:
             poll = self.world.message_of(frame)
             if poll and poll.dst == self.world.leader() and poll.part == STORE:
@@ -164,6 +166,7 @@ class LiveCluster(Observer[DemoNode]):
         self.speed = min(max(0.0, float(speed)), SPEED_MAX)
 
     def _set_time_of_host(self) -> None:
+        """Give the nodes the host's time of day, if it lies in the range that they support."""
         if FIRST_S <= time.time() < END_S:
             self.world.admin.set_time(round(time.time()))
 
@@ -196,12 +199,13 @@ class LiveCluster(Observer[DemoNode]):
     @property
     def example(self) -> str:
         """The key of EXAMPLES that the nodes run, or "" if they run another app."""
+        # An app that was pushed by radio takes precedence over the built-in one.
         is_deployed = any(node.apps.running_app for node in self.world.alive())
         name, app = self._example
         return name if self.world.own_app == app and not is_deployed else ""
 
     def run_example(self, name: str, app: dict[str, bytes] | None = None) -> None:
-        """Make an example the built-in app, and start it with nothing but its first values.
+        """Make an example the nodes' built-in app, and reset the store to its initial values.
 
         Args:
             name: A key of EXAMPLES.
@@ -235,9 +239,9 @@ class LiveCluster(Observer[DemoNode]):
     def _write_first_values(self, name: str, codes: Sequence[int] = ()) -> None:
         """Write the example's initial values, unless one of their keys exists already.
 
-        This method schedules itself again until the values are written. `codes` has the result of
-        the last attempt. The store alone does not show whether that attempt has succeeded, because
-        a user may have deleted the keys since.
+        This method schedules itself again until the values are written. `codes` holds the result
+        code of the previous attempt, if any. It keeps the method from writing the values again
+        after a user has deleted them.
         """
         values = EXAMPLES[name].values
         leader = self.world.leader()

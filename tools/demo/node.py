@@ -34,6 +34,7 @@ class DemoNode(AppNode):
             self._boot_message = ""
 
     def sleep(self, ms: float | None) -> None:
+        """Enter deep sleep, and prepare a message about it for the next boot."""
         if ms != 0:
             wake_conditions = [f"for {ms / 1000:g} s"] if ms else []
             wake_conditions += [f"until pin {pin} wakes it" for pin in self.circuit.wake_pins()]
@@ -44,7 +45,10 @@ class DemoNode(AppNode):
         super().sleep(ms)
 
     def parts(self) -> list[dict] | None:
-        """Return the node's peripherals, or None if it is powered off."""
+        """Return the node's peripherals, or None if it is powered off.
+
+        A sleeping node has one extra entry, of the kind ASLEEP.
+        """
         if self.is_asleep:
             return [*self.platform.parts(), {"kind": ASLEEP, "name": self.config.name}]
         return self.platform.parts() if self.alive or self.is_restarting else None
@@ -53,6 +57,7 @@ class DemoNode(AppNode):
         """Press a button (1), release it (0), or move a slider."""
 
         def release(token: object) -> None:
+            """Release the button, unless a newer input has replaced `token`."""
             if self._input_tokens[pin] is token:
                 self.set_input(pin, 0)
 
@@ -61,8 +66,8 @@ class DemoNode(AppNode):
             # Each press toggles a latching button, and a release does nothing.
             if value:
                 self.set_input(pin, not self.circuit.user_inputs[pin])
-        elif value or not self.circuit.user_inputs.get(pin):
-            self.set_input(pin, value)
-        else:
+        elif not value and self.circuit.user_inputs.get(pin):
             # Delay the release, so that an app that polls its button sees the click.
             self.world.after(1000 * CLICK_MS, release, self._input_tokens[pin])
+        else:
+            self.set_input(pin, value)

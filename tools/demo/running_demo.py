@@ -22,12 +22,12 @@ class DemoError(UserError):
 
 def mark_running(cluster_file: Path) -> BinaryIO:
     """Make `is_running(cluster_file)` true, until the returned file is closed."""
-    mark = cluster_file.with_suffix(".lock").open("wb")
+    lock_file = cluster_file.with_suffix(".lock").open("wb")
     if sys.platform != "win32":
         import fcntl
 
-        fcntl.flock(mark, fcntl.LOCK_EX)
-    return mark
+        fcntl.flock(lock_file, fcntl.LOCK_EX)
+    return lock_file
 
 
 def is_running(cluster_file: Path) -> bool:
@@ -40,8 +40,9 @@ def is_running(cluster_file: Path) -> bool:
         else:
             import fcntl
 
-            with path.open("rb") as mark:
-                fcntl.flock(mark, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            with path.open("rb") as lock_file:
+                # This fails while the demo holds its exclusive lock.
+                fcntl.flock(lock_file, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except FileNotFoundError:
         return False
     except (BlockingIOError, PermissionError):

@@ -27,7 +27,10 @@ POLL_S = 0.1
 
 
 def play(
-    say: Callable[[str], None], port: int = 0, seed: int | None = None, special: dict | None = None
+    say: Callable[[str], None],
+    port: int = 0,
+    seed: int | None = None,
+    node_overrides: dict | None = None,
 ) -> None:
     """Run five simulated nodes through the tour.
 
@@ -35,7 +38,7 @@ def play(
         say: Prints a line.
         port: The collector's UDP port, or 0 for any free port.
         seed: See LiveCluster.
-        special: See LiveCluster.
+        node_overrides: See LiveCluster.
 
     Raises:
         UserError: The copies of the store differ, a step has failed, or the port is in use.
@@ -45,7 +48,13 @@ def play(
         # A temporary cluster file hides these nodes from other commands, whose writes would change
         # the tour's result.
         tempfile.TemporaryDirectory() as folder,
-        Demo(len(NODES), port, seed=seed, file=Path(folder, "demo.toml"), special=special) as demo,
+        Demo(
+            len(NODES),
+            port,
+            seed=seed,
+            file=Path(folder, "demo.toml"),
+            node_overrides=node_overrides,
+        ) as demo,
         Link.to(demo.cluster, traffic.count) as link,
     ):
         _Tour(link, traffic, say).play()
@@ -109,14 +118,17 @@ class _Tour:
         self._wait_for_copies(NODES)
 
     def _replicate(self) -> None:
-        self._begin("2. The client writes through a follower. Every node gets a copy.")
+        self._begin_step("2. The client writes through a follower. Every node gets a copy.")
         self._commit(key=1, value=34)
         self._show_copies()
 
     def _fail_over(self) -> int:
-        """Return the ms from the old leader's last frame to the new leader's first heartbeat."""
+        """Cut the leader's power, write again, and return how long the failover took.
+
+        That is the time in ms from the old leader's last frame to the new leader's first heartbeat.
+        """
         leader = self._link.wait_leader(WAIT_S)
-        self._begin(f"3. Node {leader}, the leader, loses power. The others carry on.")
+        self._begin_step(f"3. Node {leader}, the leader, loses power. The others carry on.")
         self._controls.kill(leader)
         self._off.add(leader)
         term = self._announce_leader(other_than=leader)
@@ -124,35 +136,38 @@ class _Tour:
         return self._traffic.first_append_ms[term] - self._traffic.last_frame_ms[leader]
 
     def _partition(self) -> None:
-        isolated = self._follower()
-        self._begin(f"4. Node {isolated} is cut off from the others. Only a majority can write.")
+        isolated = self._pick_follower()
+        self._begin_step(
+            f"4. Node {isolated} is cut off from the others. Only a majority can write."
+        )
         self._controls.part([[isolated], [node for node in NODES if node != isolated]])
         self._cut_off.add(isolated)
-        if self._write(isolated, key=3, value=99, timeout_s=MINORITY_S):
+        is_committed = self._write(isolated, key=3, value=99, timeout_s=MINORITY_S)
+        if is_committed:
             raise DemoError(f"node {isolated} has committed a write without a majority")
         self._commit(key=4, value=89)
         self._show_copies()
 
     def _reunite(self) -> None:
-        self._begin("5. The power and the radio link return. Both nodes catch up.")
+        self._begin_step("5. The power and the radio link return. Both nodes catch up.")
         self._controls.heal()
         self._cut_off.clear()
         self._controls.start(self._off.pop())
         self._show_copies()
 
-    def _begin(self, heading: str) -> None:
+    def _begin_step(self, heading: str) -> None:
         self._pause(PAUSE_S)
         self._say("\n" + heading)
 
     def _pause(self, seconds: float) -> None:
         self._link.run(lambda: False, seconds)
 
-    def _connected(self) -> list[int]:
+    def _connected_nodes(self) -> list[int]:
         return [node for node in NODES if node not in self._off | self._cut_off]
 
-    def _follower(self) -> int:
+    def _pick_follower(self) -> int:
         leader = self._link.wait_leader(WAIT_S)
-        return next(node for node in self._connected() if node != leader)
+        return next(node for node in self._connected_nodes() if node != leader)
 
     def _announce_leader(self, other_than: int | None = None) -> int:
         """Wait for a leader, and return its term."""
@@ -164,7 +179,7 @@ class _Tour:
 
     def _write(self, node: int, key: int, value: int, timeout_s: int) -> bool:
         """Write through `node`, and return whether the write was committed."""
-        # `Link.set` would try another node if this one cannot commit.
+        # Use the client directly, because `Link.set` would try another node after a failure.
         command = self._link.client.set(node, key, value, self._link.now_ms())
         command.result_timeout_ms = 1000 * timeout_s
         self._link.run(lambda: command.finished, timeout_s + WAIT_S)
@@ -175,7 +190,7 @@ class _Tour:
         return command.state == DONE
 
     def _commit(self, key: int, value: int) -> None:
-        if not self._write(self._follower(), key, value, WAIT_S):
+        if not self._write(self._pick_follower(), key, value, WAIT_S):
             raise DemoError("a majority is connected, but it has not committed the write")
         self._expected[str(key)] = value
 
@@ -188,16 +203,16 @@ class _Tour:
         end_s = self._link.passed_s() + WAIT_S
         while True:
             copies = {node: self._read_copy(node) for node in nodes}
-            if not self._differing(copies) or self._link.passed_s() > end_s:
+            if not self._nodes_with_wrong_copy(copies) or self._link.passed_s() > end_s:
                 return copies
             self._pause(POLL_S)
 
-    def _differing(self, copies: dict[int, dict]) -> list[int]:
+    def _nodes_with_wrong_copy(self, copies: dict[int, dict]) -> list[int]:
         return [node for node, copy in copies.items() if copy != self._expected]
 
     def _show_copies(self) -> None:
         """Print each node's copy. Raises DemoError if a connected node's copy is wrong."""
-        copies = self._wait_for_copies(self._connected())
+        copies = self._wait_for_copies(self._connected_nodes())
         leader = self._link.leader()
         for node in NODES:
             if node in self._off:
@@ -209,7 +224,7 @@ class _Tour:
                 state = f"{role:<8}  {self._format_copy(copies[node])}"
             self._say(f"     node {node}  {state}")
 
-        if differing := self._differing(copies):
+        if differing := self._nodes_with_wrong_copy(copies):
             raise DemoError(
                 f"the copies do not agree: node {differing[0]} should have"
                 f" {self._format_copy(self._expected)}"

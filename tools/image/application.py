@@ -24,6 +24,7 @@ class Application:
     """
 
     def __init__(self, data: bytes) -> None:
+        # Bytes 12 and 13 of the image's header identify the chip.
         chip_id = int.from_bytes(data[12:14], "little")
         kind = BY_NUMBER.get(chip_id)
         try:
@@ -31,6 +32,7 @@ class Application:
         except (RuntimeError, KeyError, struct.error):
             raise ImageError(_DAMAGED) from None
 
+        # Copy the segments into mutable ones. The first holds the read-only data.
         segments = [
             ELFSection(b"", segment.addr, bytearray(segment.data), 0)
             for segment in self._image.segments
@@ -68,7 +70,7 @@ class Application:
         self._constants.data += data
 
     def set_flash_to_80_mhz(self) -> None:
-        """Change the header, from which a plain ESP32's application sets the flash clock."""
+        """Set the flash clock in the application's header, which a plain ESP32 reads at boot."""
         self._image.flash_size_freq |= _FLASH_80_MHZ
 
     def read(self, address: int, form: str) -> tuple:

@@ -79,6 +79,7 @@ def app_modules(app: dict[str, bytes]) -> dict[str, bytes]:
     if not digests:
         return {}
 
+    # The package's `__init__` lists the digests of all frozen modules.
     index = f"{FROZEN}/__init__.py"
     distinct = tuple(sorted(set(digests.values())))
     source = f"DIGESTS = {distinct!r}"
@@ -116,7 +117,8 @@ def main(arguments: list[str]) -> None:
     prefix = parser.parse_args(arguments).prefix
     try:
         for kind in KINDS.values():
-            Path(file_name(prefix, kind)).write_bytes(firmware_image(images.get(kind)).data)
+            image = firmware_image(images.get(kind))
+            Path(file_name(prefix, kind)).write_bytes(image.data)
     except (ImageError, OSError) as error:
         sys.exit(f"error: {error}")
 

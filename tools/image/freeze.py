@@ -59,8 +59,9 @@ def freeze(application: bytes, modules: dict[str, bytes]) -> bytes:
         ImageError: The application's layout is not recognised.
         ValueError: A module cannot be frozen.
     """
-    for path in modules.keys() & {"boot.py", "main.py"}:
-        raise ValueError(f"{path} must stay a file, so that users can change it")
+    for path in ("boot.py", "main.py"):
+        if path in modules:
+            raise ValueError(f"{path} must stay a file, so that users can change it")
 
     image = Application(application)
     interpreter = Interpreter(image)
@@ -79,8 +80,9 @@ def freeze(application: bytes, modules: dict[str, bytes]) -> bytes:
 def _intern_strings(image: Application, pool_at: int, tables: "Tables", texts: set[str]) -> None:
     """Add `texts` to the chain of qstr pools, whose last pool is at the address `pool_at`.
 
-    Every lookup starts at that fixed address. So the last pool is moved, the new pool links to it,
-    and an empty pool at the fixed address links to the new one.
+    Every lookup starts at that fixed address, and follows the chain. So the chain becomes:
+
+        an empty pool at `pool_at` -> a new pool with `texts` -> a copy of the old last pool
     """
     _, _, _, length, _, _ = image.read(pool_at, _POOL.format)
     (last_pool,) = image.read(pool_at, f"{_POOL.size + 4 * length}s")
@@ -93,7 +95,7 @@ def _intern_strings(image: Application, pool_at: int, tables: "Tables", texts: s
 def _register_modules(
     image: Application, interpreter: "Interpreter", tables: "Tables", modules: list[Module]
 ) -> None:
-    """Build lists of the official frozen modules and `modules`, and make the code use them."""
+    """Add `modules` to copies of the lists of frozen modules, and point the code to the copies."""
     paths = {module.path for module in modules}
     frozen = {}
     for name, address in interpreter.modules.items():
@@ -159,12 +161,13 @@ class Interpreter:
         strings = []
         # MicroPython has three pools. Each points to the one before. Only the first is unsorted.
         for _ in range(3):
+            # Search for the next pool by its header, which has the address of the previous pool and
+            # the number of strings so far.
             flag = _SORTED if strings else 0
             header = _words(pool, len(strings) | flag, _POOL_CAPACITY)
             candidates = [(at, self._read_pool(at)) for at in self._application.find(header)]
-            pool, pool_strings = _only(
-                [(at, texts) for at, texts in candidates if texts], "strings"
-            )
+            valid_pools = [(at, texts) for at, texts in candidates if texts]
+            pool, pool_strings = _only(valid_pools, "strings")
             strings += pool_strings
         return pool, strings
 
@@ -182,7 +185,7 @@ class Interpreter:
         except ImageError:
             return []
 
-        # The first string is empty, and has no hash.
+        # A stored hash may be 0, because the very first string is empty and has no hash.
         hashes_match = all(
             value in (0, _hash(text)) for value, text in zip(hashes, texts, strict=True)
         )
@@ -201,9 +204,10 @@ class Interpreter:
             (address,) = self._read(at + 4, "<I")
             if application.start <= address < application.end:
                 its_type, its_name = self._read(address, "<I2xH")
-                # Every type object has the type `type`. That one is located first, and points to
-                # itself.
-                if its_type == self.types.get("type", address) and its_name == number:
+                # Every type object has the type `type`. While `type` itself is being located, its
+                # address is not known yet, but it points to itself.
+                expected_type = self.types.get("type", address)
+                if its_type == expected_type and its_name == number:
                     matches.add(address)
         return _only(matches, "types")
 
@@ -218,7 +222,8 @@ class Interpreter:
             # The list of names begins at a multiple of 4. Any matched bytes before that are the end
             # of the preceding pointer.
             start = math.ceil(match.start() / 4) * 4
-            names = match[0][start - match.start() : -2].decode().split("\0")
+            name_list = match[0][start - match.start() :].removesuffix(b"\0\0")
+            names = name_list.decode().split("\0")
             names_at = self._application.start + start
             addresses_at = names_at - 4 * len(names)
             try:
@@ -231,12 +236,13 @@ class Interpreter:
         return _only(matches, "frozen modules")
 
     def _module_name(self, address: int) -> str:
+        """Return the name of the frozen module at `address`: the first entry of its qstr table."""
         (qstr_table,) = self._read(address, "<I")
         (number,) = self._read(qstr_table, "<H")
         return self.strings[number]
 
     def _find_region(self) -> int:
-        """Return the address of the entry for the flash region that has the read-only data."""
+        """Return the address of ESP-IDF's record of the flash region with the read-only data."""
         start = self._application.start
         end = self._application.end
         matches = []
@@ -261,6 +267,7 @@ def _redirect(image: Application, old: int, new: int) -> None:
         old_lui, old_addi = _encode_load(old, register)
         new_lui, new_addi = _encode_load(new, register)
         for lui_at in image.find(old_lui, step=2):
+            # `lui` has 4 bytes, and an instruction in between has 2 or 4.
             for addi_at in (lui_at + 4, lui_at + 6, lui_at + 8):
                 (instruction,) = image.read(addi_at, "4s")
                 if instruction == old_addi:
@@ -315,29 +322,36 @@ class Tables:
         return self._addresses[data, step]
 
     def add_strings(self, texts: set[str], previous: int) -> int:
-        """Add a qstr pool with those `texts` that are not interned yet. Return its address."""
+        """Add a qstr pool with those `texts` that are not interned yet. Return its address.
+
+        `previous` is the address of the pool to which the new pool links.
+        """
         old_count = len(self.strings)
         self.strings = self.strings + sorted(texts.difference(self.strings))
         self._numbers = {text: number for number, text in enumerate(self.strings)}
 
-        new = [text.encode() for text in self.strings[old_count:]]
-        hashes = self.add(struct.pack(f"<{len(new)}H", *map(_hash, new)))
-        sizes = self.add(bytes(map(len, new)))
-        pointers = [self.add(text + b"\0", step=1) for text in new]
+        new_texts = [text.encode() for text in self.strings[old_count:]]
+        hashes_at = self.add(struct.pack(f"<{len(new_texts)}H", *map(_hash, new_texts)))
+        sizes_at = self.add(bytes(map(len, new_texts)))
+        pointers = [self.add(text + b"\0", step=1) for text in new_texts]
 
         # An empty pool is not marked as sorted, because MicroPython would search it forever.
-        flag = _SORTED if new else 0
-        header = previous, old_count | flag, len(new), len(new), hashes, sizes
+        flag = _SORTED if new_texts else 0
+        length = len(new_texts)
+        capacity = length
+        header = previous, old_count | flag, capacity, length, hashes_at, sizes_at
         return self.add(_words(*header, *pointers))
 
     def add_module(self, module: Module) -> int:
         """Add a module, and return its address."""
+        # A static qstr is a number already. Any other is a text, whose number is looked up.
         numbers = [
             entry if isinstance(entry, int) else self._numbers[entry] for entry in module.strings
         ]
-        strings = self.add(struct.pack(f"<{len(numbers)}H", *numbers))
-        constants = self.add(_words(*map(self._encode_constant, module.constants)))
-        return self.add(_words(strings, constants, self._add_code(*module.code)))
+        strings_at = self.add(struct.pack(f"<{len(numbers)}H", *numbers))
+        constants_at = self.add(_words(*map(self._encode_constant, module.constants)))
+        code_at = self._add_code(*module.code)
+        return self.add(_words(strings_at, constants_at, code_at))
 
     def _add_code(self, bytecode: bytes, functions: list) -> int:
         """Add a function and its nested `functions`, and return its address.
@@ -371,7 +385,8 @@ class Tables:
         if isinstance(value, tuple):
             return _words(len(value), *map(self._encode_constant, value))
         if isinstance(value, float):
-            # As on the chip, a literal that is too large for 32 bits is infinite.
+            # `array` turns a value that is too large for 32 bits into infinity, as the chip does.
+            # `struct` alone would raise OverflowError.
             return struct.pack("<f", array("f", [value])[0])
         if isinstance(value, int):
             # A large integer is an array of 16-bit digits, with its sign in the header.
@@ -386,7 +401,7 @@ class Tables:
 
 
 def _only(matches: Collection[_Found], what: str) -> _Found:
-    """Return the single item of `matches`, or raise an ImageError that names `what` was sought."""
+    """Return the single item of `matches`. Otherwise raise an ImageError that mentions `what`."""
     if len(matches) != 1:
         raise ImageError(f"we do not know this version of MicroPython, as its {what} differ")
     return next(iter(matches))
@@ -398,7 +413,7 @@ def _words(*numbers: int) -> bytes:
 
 
 def _qstr_word(number: int) -> int:
-    """Encode qstr `number` as an object word."""
+    """Encode qstr `number` as a MicroPython object. The low three bits, 010, mark a qstr."""
     return number << 3 | 2
 
 

@@ -97,11 +97,13 @@ class Image:
                 f"download {kind.release} from micropython.org/download",
             )
 
+        # MicroPython's banner has its version, in the form "v1.27.0 on 2025-...".
         version = re.search(rb"v(\d+)\.(\d+)\.[^ \0]* on \d{4}-", data)
         if version is None or tuple(map(int, version.groups())) < OLDEST:
             major, minor = OLDEST
             raise ImageError(f"{source} is older than MicroPython {major}.{minor}")
 
+        # The image must have one application partition: the official one, or ours.
         table_start = partitions.TABLE_ADDRESS - kind.offset
         table = data[table_start : table_start + partitions.TABLE_BYTES]
         applications = [
@@ -130,7 +132,7 @@ def get(kind: Kind, file: str | os.PathLike | None = None) -> Image:
         ImageError: The image cannot be read, downloaded or used.
     """
     if not file:
-        return Image(kind, _official(kind))
+        return Image(kind, _load_official(kind))
     try:
         return Image(kind, pathlib.Path(file).read_bytes(), file)
     except OSError as error:
@@ -159,7 +161,8 @@ def cache_path(kind: Kind) -> pathlib.Path:
     return CACHE / f"{kind.release}-{RELEASE}.bin"
 
 
-def _official(kind: Kind) -> bytes:
+def _load_official(kind: Kind) -> bytes:
+    """Return the official image, from the cache or by downloading it. Raises ImageError."""
     path = cache_path(kind)
     if is_cached(kind):
         return path.read_bytes()
