@@ -42,10 +42,13 @@ class CollectorRadio(Observer[SimulatedNode]):
         return self._channel
 
     def transmitted(self, node_id: int, frame: bytes) -> None:
+        """Queue `frame` if it comes from a node that the collector can hear."""
         if node_id and node_id not in self.unheard:
-            self._waiting.append((int(self._world.now_ms) & _TICKS_MAX, mac_of(node_id), frame))
+            ticks_ms = int(self._world.now_ms) & _TICKS_MAX
+            self._waiting.append((ticks_ms, mac_of(node_id), frame))
 
     def receive(self) -> int:
+        """Copy the oldest queued frame to `self.frame`. Return its length, or 0 if none waits."""
         if not self._waiting:
             return 0
         self.ticks_ms, self.mac, frame = self._waiting.popleft()

@@ -77,8 +77,8 @@ def reader_of(codec: Codec) -> Callable[[bytes], Message | None]:
     @lru_cache(64)  # Fewer frames than this are in flight at any time.
     def read(frame: bytes) -> Message | None:
         message = Message()
-        is_good = codec.decode(bytearray(original_of(frame)), len(frame), message) is None
-        return message if is_good else None
+        drop_reason = codec.decode(bytearray(original_of(frame)), len(frame), message)
+        return message if drop_reason is None else None
 
     return read
 
@@ -155,6 +155,7 @@ class Environment:
         return predicate()
 
     def _run(self, end_us: int, is_over: Callable[[], object]) -> None:
+        """Run the events that are due by `end_us` in order, but stop once `is_over()` is true."""
         queue = self._queue
         while not is_over() and queue and queue[0][0] <= end_us:
             self.now_us, _, function, arguments = heappop(queue)
@@ -168,14 +169,16 @@ class Environment:
         return self._hash.hexdigest()
 
     def add_to_hash(self, kind: bytes, node_id: int = 0, data: bytes = b"") -> None:
-        self._hash.update(pack("<QBB", self.now_us, node_id, len(data) & 0xFF) + kind + data)
+        """Add an event and its time to the digest that `hash` returns."""
+        header = pack("<QBB", self.now_us, node_id, len(data) & 0xFF)
+        self._hash.update(header + kind + data)
 
     def note_links(self, text: str) -> None:
         """Add `text`, which describes a link change, to the hash."""
         self.add_to_hash(b"links", 0, text.encode())
 
     def set_router(self, channel: int) -> None:
-        """Switch the router on, on `channel`, or off if that is 0."""
+        """Run the router on `channel`. Channel 0 switches it off."""
         self.note_links(f"the router is on channel {channel}" if channel else "the router is off")
         self.network.set_router(channel)
 
@@ -217,12 +220,14 @@ class Environment:
             self.at(due_us, self._on_air_due, due_us)
 
     def _on_air_due(self, due_us: int) -> None:
+        """Deliver the frames that arrive by `due_us`, and schedule the medium's next event."""
         if due_us != self._air_us:
             return  # This event is obsolete, because the air has been rescheduled since.
         self._air_us = None
         for _, sent, deliveries, _ in self.air.advance(due_us):
             if deliveries:
-                self.receive(sent.token, deliveries)
+                frame = sent.token
+                self.receive(frame, deliveries)
         self._schedule_air(self.air.next_us())
 
     def receive(self, frame: bytes, deliveries: list[tuple[bytes, int]]) -> None:
@@ -234,6 +239,6 @@ class Environment:
                 if interception is not None and self.now_us < interception.until_us:
                     interception.frames.append(frame)
                 else:
-                    receiver_ids.append(mac[-1])
+                    receiver_ids.append(mac[-1])  # A node's address ends with its id.
                     hear(frame, rssi)
         self._hash.update(pack("<Q", self.now_us) + b"heard" + receiver_ids)

@@ -68,8 +68,8 @@ def chip_of(mac: bytes) -> int:
 
 def describe_error(error: BaseException) -> str:
     """Return a string like "KeyError in tick: 3"."""
-    *_, (frame, _) = walk_tb(error.__traceback__)
-    return f"{type(error).__name__} in {frame.f_code.co_name}: {error}"
+    innermost_frame, _ = list(walk_tb(error.__traceback__))[-1]
+    return f"{type(error).__name__} in {innermost_frame.f_code.co_name}: {error}"
 
 
 class SimulatedNode:
@@ -163,7 +163,7 @@ class SimulatedNode:
 
     @property
     def leases(self) -> Leases:
-        """The node's leases, which this loads if necessary."""
+        """The node's Leases service, which is added on first use."""
         return self.running.replica.find_or_add(Leases)
 
     def service(self, kind: type[S]) -> S:
@@ -188,7 +188,7 @@ class SimulatedNode:
     # Flash
 
     def flash(self, settings: dict) -> None:
-        """Make `settings` the contents of its config file. Raises ConfigError."""
+        """Write `settings` to the node's config file. Raises ConfigError."""
         self.config = Config(settings)
         self.files.put(settings_files.FLASHED, json.dumps(settings).encode())
 
@@ -283,6 +283,7 @@ class SimulatedNode:
         self.boot_epoch = driver.transport.codec.epoch
         # Backdate the epoch, so that it ends `epoch_left_ms` after this boot.
         driver.transport.codec.began_ms -= epoch_age_ms
+
         driver.transport.codec.decode = self._decode
         driver.transport.on_accepted = self._on_accepted
         if self._timing is not None:
@@ -312,6 +313,7 @@ class SimulatedNode:
         self._paused_us = None
 
     def _die(self, how: str) -> None:
+        """Stop the node and its radio, and tell the observers `how` it has died."""
         self.halt()
         self.radio.switch_off()
         self.world.receivers.pop(self.mac, None)
@@ -327,7 +329,9 @@ class SimulatedNode:
         if self.busy_until_us > now_us:
             self._schedule_step(self.busy_until_us)
         elif self.processor:
-            self._schedule_step(min(self._wake_us, self.processor.notices_us(now_us)))
+            # A timed processor notices input only when it next polls.
+            noticed_us = self.processor.notices_us(now_us)
+            self._schedule_step(min(self._wake_us, noticed_us))
         else:
             self._run_step()
 
@@ -374,6 +378,7 @@ class SimulatedNode:
                 processor.charge("call", len(calls))
             call(driver)
 
+        # After a stall, the driver first sees the time from before the stall.
         clock.stale_us = self._paused_us
         self._paused_us = None
         deadline_ms = driver.step()
@@ -433,6 +438,7 @@ class SimulatedNode:
             self.world.at(at_us, self._on_timer, at_us)
 
     def _on_timer(self, now_us: int) -> None:
+        """Run the node's step, or set a new timer if the step has been postponed."""
         # The world's queue cannot cancel events, so a superseded timer still fires.
         if self._timer_us != now_us:
             return
@@ -460,7 +466,7 @@ class SimulatedNode:
         self.console.write((text + "\n").replace("\n", "\r\n").encode(errors="replace"))
 
     def _note_time(self) -> None:
-        """Tell the console in which second the last `print` was, as a board's main loop does."""
+        """Timestamp the console's latest output once its second is over, as a board does."""
         if self.clock_ms() // 1000 > self._printed_s:
             self.console.note_time(self._printed_s)
 
@@ -471,6 +477,7 @@ class SimulatedNode:
     # The rest of firmware.interfaces.Hardware. A stall and a reset wait until the step has ended.
 
     def open_storage(self) -> JournalStorage:
+        """Return the journal's storage: a timed flash partition if `timing` has one, or memory."""
         if self._timing is None or not self._timing.has_partition:
             image = self.storage.image
             self.storage = SimulatedStorage(image, self.flash_faults, self.clock, self.random)
@@ -500,14 +507,17 @@ class SimulatedNode:
         return self.console.read_log(query, size)
 
     def sleep_ms(self, ms: int) -> None:
+        """Stall the node for `ms`, once its current step has ended."""
         self.world.at(self.world.now_us, self.stall, ms)
 
     def restart(self, reason: str) -> None:
+        """Reset the node, once its current step has ended."""
         self.world.at(self.world.now_us, self.reset, reason)
 
     # Hooks in the firmware
 
     def _watched_state_machine(self) -> KeyValueStore:
+        """Return a new store that tells the observers of each command before applying it."""
         state_machine = self.config.new_state_machine()
         apply = state_machine.apply
 
@@ -525,6 +535,7 @@ class SimulatedNode:
         if decoded is None:
             # The frame is invalid. The node's own codec returns the reason for dropping it.
             return Codec.decode(self.running.transport.codec, frame, length, message)
+        # Copy all fields. The list of entries is copied too, so that the node may modify it.
         vars(message).update(vars(decoded), entries=list(decoded.entries))
         return None
 

@@ -65,7 +65,7 @@ class LockHolder(Client, Protocol):
 
     @property
     def token(self) -> int:
-        """The fencing token while the app is inside, otherwise 0."""
+        """The fencing token while the app holds the lock, otherwise 0."""
         ...
 
 
@@ -120,6 +120,7 @@ class World(Environment, Generic[Node]):
         self._settings = {
             "cluster": CLUSTER,
             "secret": SECRET_HEX,
+            # A voter is [id, incarnation, chip].
             "voters": [[node_id, 1, chip_of(mac_of(node_id))] for node_id in voter_ids],
             **(settings or {}),
         }
@@ -154,6 +155,7 @@ class World(Environment, Generic[Node]):
                 node.identity.mark_joined()
             boot_us = self.random.randrange(1000 * boot_spread_ms + 1)
             self.at(boot_us, type(node).power_on, node)
+        # The nodes beyond the first voters join as new nodes.
         for node_id in range(len(voter_ids) + 1, nodes + 1):
             self.join(node_id)
         kind.begin(self, self.nodes)
@@ -196,11 +198,8 @@ class World(Environment, Generic[Node]):
 
     def relays(self) -> dict[int, int]:
         """Return {far node's id: id of the node that it asks to relay}, for the running nodes."""
-        return {
-            node.id: node.running.transport.relay.uplink.via
-            for node in self.alive()
-            if node.running.transport.relay.uplink.via
-        }
+        uplinks = {node.id: node.running.transport.relay.uplink for node in self.alive()}
+        return {node_id: uplink.via for node_id, uplink in uplinks.items() if uplink.via}
 
     def stores(self) -> dict[int, Any]:
         """Return {id: store contents} for the running nodes."""
@@ -255,12 +254,14 @@ class World(Environment, Generic[Node]):
             return proposal
 
         def call(driver: Driver) -> None:
+            """Propose the command, and measure how long the app waits for its result."""
             began_us = node.call_began_us if node.processor else proposal.at_us
 
             def resume() -> None:
                 proposal.took_ms = (node.clock.time_us - began_us) / 1000
 
             def answer(*result: int) -> None:
+                """Record the result now, and the duration once the app's call would return."""
                 self.history.end_proposal(proposal, *result)
                 if node.processor:
                     node.processor.resume_app(resume)
@@ -280,7 +281,7 @@ class World(Environment, Generic[Node]):
         node = self.nodes[node_id]
         answer = self.history.begin_read(node, level)
         if node.alive and level == STALE:
-            answer(COMMITTED)
+            answer(COMMITTED)  # A stale read succeeds at once.
         elif node.alive:
             node.call(lambda driver: driver.replica.read(answer, level))
         return self.history.readings[-1]

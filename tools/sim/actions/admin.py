@@ -34,8 +34,9 @@ class AdminActions(Actions):
     def set_time(self, unix_s: int) -> None:
         """Set the time of day of all running nodes, as a host that reaches each of them would."""
         self.environment.unix_offset_us = 1_000_000 * unix_s - self.environment.now_us
+        since_first_s = unix_s - FIRST_S
         for node in running(self.nodes):
-            node.call(lambda _, node=node: node.time_of_day.set(FIRST_CLIENT_ID, unix_s - FIRST_S))
+            node.call(lambda _, node=node: node.time_of_day.set(FIRST_CLIENT_ID, since_first_s))
 
     @action("admin transfer A")
     def transfer(self, target: int) -> bool:
@@ -77,11 +78,13 @@ class AdminActions(Actions):
         until_us = self.environment.now_us + _REQUEST_TIMEOUT_US
 
         def activate(raft: Raft) -> None:
-            operations = self.nodes[raft.id].running.replica.operations
-            operations[operation](FIRST_CLIENT_ID, digest)
+            replica = self.nodes[raft.id].running.replica
+            run_operation = replica.operations[operation]
+            run_operation(FIRST_CLIENT_ID, digest)
 
         def request() -> None:
-            if not self._ask_leader(activate) and self.environment.now_us < until_us:
+            is_accepted = self._ask_leader(activate)
+            if not is_accepted and self.environment.now_us < until_us:
                 self.environment.after(_RETRY_US, request)
 
         request()

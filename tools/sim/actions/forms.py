@@ -46,6 +46,7 @@ def _one_of(meanings: dict[str, int]) -> _ArgumentType:
 
 
 def _read_ms(word: str) -> float:
+    """Parse a time such as `250ms` or `1.5s`, and return it in milliseconds."""
     if word.endswith("ms"):
         return float(word.removesuffix("ms"))
     return 1000 * float(word.removesuffix("s"))
@@ -75,10 +76,12 @@ def read_settings(words: Iterable[str]) -> dict[str, Any]:
 
 
 def _read_groups(text: str) -> list[list[int]]:
+    """Parse `1 2 | 3` as [[1, 2], [3]]."""
     return [[int(word) for word in group.split()] for group in text.split("|")]
 
 
 def _write_groups(groups: list[list[int]]) -> str:
+    """Format [[1, 2], [3]] as `1 2 | 3`."""
     return " | ".join(" ".join(map(str, group)) for group in groups)
 
 
@@ -88,6 +91,7 @@ def _read_percentage(word: str) -> float:
 
 
 def _write_percentage(share: float) -> str:
+    """Format 0.3 as `30%`."""
     return f"{100 * share:.1f}".removesuffix(".0") + "%"
 
 
@@ -137,7 +141,12 @@ def form(*forms: str) -> Callable[[Command], Command]:
 @cache
 def _pattern(form: str) -> re.Pattern[str]:
     """Return the regular expression for `form`, with one group for each argument."""
-    return re.compile(_PLACEHOLDER.sub(lambda name: f"({_ARGUMENT_TYPES[name[0]].pattern})", form))
+
+    def group_for(placeholder: re.Match[str]) -> str:
+        argument_type = _ARGUMENT_TYPES[placeholder.group()]
+        return f"({argument_type.pattern})"
+
+    return re.compile(_PLACEHOLDER.sub(group_for, form))
 
 
 def find(table: dict[str, Any], line: str, nodes: list[int] | None) -> tuple[Any, list]:
@@ -162,10 +171,11 @@ def find(table: dict[str, Any], line: str, nodes: list[int] | None) -> tuple[Any
             arguments = zip(names, match.groups(), strict=True)
             choices = [_parse_argument(name, text, nodes) for name, text in arguments]
             return value, list(product(*choices))
-    examples = [
-        _PLACEHOLDER.sub(lambda name: _ARGUMENT_TYPES[name[0]].example, form) for form in table
-    ]
-    advice = "' or '".join(examples)
+
+    def example_for(placeholder: re.Match[str]) -> str:
+        return _ARGUMENT_TYPES[placeholder.group()].example
+
+    advice = "' or '".join(_PLACEHOLDER.sub(example_for, form) for form in table)
     raise CommandError(f"cannot parse '{line}': write '{advice}'")
 
 
@@ -173,19 +183,24 @@ def spelled(forms: tuple[str, ...], arguments: tuple) -> str:
     """Format `arguments` as a scenario line, using the form with that many arguments."""
     form = next(form for form in forms if len(_PLACEHOLDER.findall(form)) == len(arguments))
     remaining_arguments = iter(arguments)
-    return _PLACEHOLDER.sub(
-        lambda name: _ARGUMENT_TYPES[name[0]].write(next(remaining_arguments)), form
-    )
+
+    def format_next_argument(placeholder: re.Match[str]) -> str:
+        argument_type = _ARGUMENT_TYPES[placeholder.group()]
+        return argument_type.write(next(remaining_arguments))
+
+    return _PLACEHOLDER.sub(format_next_argument, form)
 
 
 def _parse_argument(name: str, text: str, nodes: list[int] | None) -> list:
     """Parse `text` as argument `name`; return one value, or one per node if it names several."""
     if read := _ARGUMENT_TYPES[name].read:
         return [read(text)]
+
+    # An argument type without a `read` function names nodes.
     if not nodes:
         raise CommandError("there are no nodes yet: begin with 'nodes 5'")
     if text == "*":
-        return [None]
+        return [None]  # None stands for any node.
     node_ids = nodes if text == "all" else [int(word) for word in text.split()]
     for node_id in node_ids:
         if node_id not in nodes:

@@ -26,14 +26,14 @@ class HardwareActions(Actions):
         self.nodes[node_id].stall(ms)
 
     @action("slow A TIME", "slow A TIME SHARE TIME")
-    def slow(self, node_id: int, ms: float, stall: float = 0.0, stall_ms: float = 0) -> None:
+    def slow(self, node_id: int, ms: float, stall_share: float = 0.0, stall_ms: float = 0) -> None:
         """Set the duration of each flash write on the node. With SHARE, that share of the writes is
         delayed further by the second TIME.
         """
         faults = self.nodes[node_id].flash_faults
         faults.write_us = round(ms * 1000)
         faults.stall_us = round(stall_ms * 1000)
-        faults.stall = stall
+        faults.stall = stall_share
 
     @action("rxbuf A N")
     def rxbuf(self, node_id: int, size: int) -> None:

@@ -69,6 +69,7 @@ class AppNode(SimulatedNode):
         self.circuit.rtc_time["offset_us"] = 1000 * ms - self.clock.time_us
 
     def random_below(self, n: int) -> int:
+        """Return a random integer below `n`. `random_range` limits it, as two fractions of `n`."""
         low, high = self.random_range
         return int((low + (high - low) * self.random.random()) * n)
 
@@ -140,7 +141,10 @@ class AppNode(SimulatedNode):
             super().power_on()
 
     def power_off(self) -> None:
-        """Cut the power, if the node is running or asleep. A reset that has begun goes on."""
+        """Cut the power, if the node is running or asleep.
+
+        A node in the middle of a reset is not affected: it still boots at the scheduled time.
+        """
         if self.is_asleep:
             self.kill()
         super().power_off()
@@ -204,6 +208,7 @@ class AppNode(SimulatedNode):
 
     def boot(self) -> None:
         self._wake_chip()
+        # The RTC starts at 0, unless it has kept its time from before this boot.
         self.circuit.rtc_time.setdefault("offset_us", -self.world.now_us)
         super().boot()
 

@@ -39,6 +39,7 @@ class Loop(asyncio.BaseEventLoop):
     """An asyncio loop on the clock `now_s()`. It never blocks: `step` runs whatever is due."""
 
     def __init__(self, now_s: Callable[[], float]) -> None:
+        """Create a loop that reads its time from `now_s`, and is its own selector: see `select`."""
         super().__init__()
         self.time = now_s
         self._selector = self
@@ -51,9 +52,11 @@ class Loop(asyncio.BaseEventLoop):
         return ()
 
     def _process_events(self, events: object) -> None:
+        """Do nothing. asyncio requires this method, but the loop has no I/O events."""
         pass
 
     def _write_to_self(self) -> None:
+        """Do nothing. asyncio calls this to wake a waiting loop, but this loop never waits."""
         pass
 
     def is_due(self, now_us: int) -> bool:
@@ -65,12 +68,12 @@ class Loop(asyncio.BaseEventLoop):
     def step(self) -> None:
         """Run what is due, but stop once STEP_MS have passed, so that the node gets its turn."""
         began_s = self.time()
-        # In a browser, another loop is already running.
+        # In a browser, another loop is already running. Hide it during this step.
         outer = asyncio._get_running_loop()  # noqa: SLF001  no public call nests loops
         asyncio._set_running_loop(None)  # noqa: SLF001  no public call nests loops
         try:
             for _ in range(_ITERATIONS_MAX):
-                self.run_forever()
+                self.run_forever()  # `select` stops the loop after one iteration.
                 if self._is_idle or self.time() - began_s >= STEP_MS / 1000:
                     return
         finally:
@@ -99,9 +102,8 @@ class SimulatedPlatform:
         self._random = Random(f"{world.seed}/app {node.id}")
         self._runner: Runner | None = None
         self._is_boot = True
-        self._builtin_app: dict[
-            str, bytes
-        ] = {}  # the node's built-in app when the runner was created
+        # This was the node's built-in app when the runner was created.
+        self._builtin_app: dict[str, bytes] = {}
         self._sources: dict[str, bytes] = {}
         self._can_pause = False  # True if the app may sleep: its time slices then get a thread
         # This thread runs the current time slice. Between steps, it exists only if the app sleeps.
@@ -131,6 +133,7 @@ class SimulatedPlatform:
 
         shown = []
         for part in [*peripherals, *circuit.controls.values()]:
+            # An input shows the value that the user has set.
             if part["pin"] in circuit.user_inputs and part["kind"] not in _OUTPUT_KINDS:
                 part = part | {"value": circuit.user_inputs[part["pin"]]}
             shown.append(part)
@@ -147,7 +150,7 @@ class SimulatedPlatform:
         return not (self._loop.is_due(now_us) or self._runner.run.needs_polling())
 
     def _node_state(self, builtin_app: dict[str, bytes]) -> tuple:
-        """Return what may wake or stop an app, apart from its own timers."""
+        """Return the values whose change may wake or stop an app, for comparison between steps."""
         driver = self._node.running
         state = driver.raft.applied_index, driver.raft.leader, driver.replica.is_diverged
         return state, self._node.apps.running_app, self._node.apps.must_restart, builtin_app
@@ -163,15 +166,23 @@ class SimulatedPlatform:
         self._seen_node_state = () if self._app_thread else self._node_state(builtin_app)
         self._idle_until_us = self._node.clock.began_us + 1000 * IDLE_APP_MS
         runner = self._current_runner(builtin_app)
-        if runner is None or not (runner.run or runner.start_if_due()):
+        if runner is None:
             return
-        if self._app_thread or runner.supervise():
+        is_running = runner.run or runner.start_if_due()
+        if not is_running:
+            return
+
+        should_continue = self._app_thread or runner.supervise()
+        if should_continue:
             self._run_time_slice(runner)
         else:
             runner.finish()
 
     def _run_time_slice(self, runner: Runner) -> None:
-        """Run the app's tasks, report a new failure, and stall the node while they blocked it."""
+        """Run the app's tasks, and report a new failure of the app.
+
+        Then stall the node for as long as the tasks have kept the processor busy.
+        """
         run = runner.run
         assert run is not None
         had_failed = run.error is not None
@@ -206,7 +217,8 @@ class SimulatedPlatform:
             with contextlib.suppress(Exception, SystemExit):
                 while self._app_thread or runner.supervise():
                     self._run_tasks(runner)
-                    node.clock.begin_work(node.clock.began_us + self._chip.held_us + 1000 * STEP_MS)
+                    slice_end_us = node.clock.began_us + self._chip.held_us
+                    node.clock.begin_work(slice_end_us + 1000 * STEP_MS)
             runner.confirm_stopped()
 
     @contextlib.contextmanager
@@ -242,7 +254,10 @@ class SimulatedPlatform:
         self._is_boot = True
 
     def _current_runner(self, builtin_app: dict[str, bytes]) -> Runner | None:
-        """Return the Runner to step. It is replaced only after the previous app has stopped."""
+        """Return the Runner of the current app, or None if the node has no app.
+
+        A new app gets its Runner only after the previous app has stopped.
+        """
         runner = self._runner
         if runner is not None:
             if builtin_app != self._builtin_app and not self._node.apps.running_app:
@@ -309,8 +324,8 @@ class SimulatedPlatform:
     def _sleep_ms(self, ms: int, library_calls: int = 0) -> None:
         """Implement time.sleep_ms as a board does.
 
-        If the node must run during the sleep, and can, the app's thread pauses from step to step
-        until less than one step remains. All other sleeping blocks the node. `library_calls` is as
+        During a long sleep, the app's thread pauses so that the node can run. A short sleep blocks
+        the node, as does one that cannot pause, such as a sleep in a handler. `library_calls` is as
         in `stack.is_too_deep`.
         """
         chip = self._chip
@@ -325,6 +340,7 @@ class SimulatedPlatform:
 
         if thread and may_pause and node_must_run and self._has_stack_for(ms, library_calls):
             run.cancel_if_late(chip.now_ms())
+            # Pause for one step at a time, until less than a step of the sleep remains.
             while True:
                 remaining_ms = (end_us - chip.ticks_us()) // 1000
                 runner.check_sleep(chip.now_ms() + remaining_ms)
@@ -343,7 +359,10 @@ class SimulatedPlatform:
             chip.is_sleeping_in_handler = False
 
     def _has_stack_for(self, ms: int, library_calls: int) -> bool:
-        """Return True if the node can run in this sleep. If it cannot, warn of a long sleep."""
+        """Return True if a board would have enough stack left to run the node during a sleep.
+
+        If not, the sleep of `ms` blocks the node. The first long one prints a warning.
+        """
         if not stack.is_too_deep(self._modules.names, library_calls):
             return True
         if self._chip.slice_ms() + ms >= SLOW_MS and not self._has_warned_of_stack:
@@ -352,6 +371,7 @@ class SimulatedPlatform:
         return False
 
     def _current_line(self) -> str:
+        """Return the file and line that the app is executing, as text for a warning."""
         frames = self._chip.frames()
         if not frames:
             return "the app"
@@ -369,6 +389,7 @@ class SimulatedPlatform:
         """Schedule a pin or timer handler. Unlike a task, it also runs while the app sleeps."""
 
         def handler() -> None:
+            # `_run_handlers` may get here before the loop does, so cancel the loop's call.
             self._handlers.pop(handler).cancel()
             self._chip.is_in_handler = True
             try:
@@ -381,6 +402,7 @@ class SimulatedPlatform:
     # Platform interface.
 
     def log(self, error: BaseException, prefix: str) -> Iterable[object]:
+        """Print the traceback of `error`, and return the steps that write it to the node's log."""
         text = "Traceback (most recent call last):\n"
         for file, line in self.traceback(error):
             if file.removesuffix(".py") in self._sources:
@@ -394,9 +416,11 @@ class SimulatedPlatform:
             pass  # Each iteration performs one step of the write.
 
     def on_stable(self) -> None:
+        """Do nothing: a simulated node has no work to do when its app proves stable."""
         pass
 
     def load(self, number: int) -> tuple[list[str], bool]:
+        """Load app `number`. Return the names of its modules, and whether it has data files."""
         files = self._node.files
         if number:
             self._sources = self._node.modules()
@@ -418,6 +442,7 @@ class SimulatedPlatform:
         def task_factory(
             loop: asyncio.AbstractEventLoop, coroutine: _Coroutine, /, **options: object
         ) -> asyncio.Task:
+            """Create a task that belongs to `run`, and check it for an exception when it ends."""
             task = run.create_task(coroutine)
             task.add_done_callback(lambda task: loop.call_soon(check_done, task, coroutine))
             return task
@@ -427,8 +452,10 @@ class SimulatedPlatform:
             # Closing avoids a warning if the task was cancelled before it started.
             coroutine.close()
             is_unread = task._log_traceback  # noqa: SLF001  asyncio tells this in no other way
-            is_unawaited = is_unread and not task.cancelled()
-            if is_unawaited and (error := task.exception()) is not None:
+            if not is_unread or task.cancelled():
+                return
+            error = task.exception()
+            if error is not None:
                 run.fail(error)
 
         def on_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
@@ -440,6 +467,7 @@ class SimulatedPlatform:
         return loop
 
     def open(self, run: Run) -> None:
+        """Create the event loop, the chip and the modules for a new run of the app."""
         node = self._node
         circuit = self._circuit
         self._loop = self._new_loop(run)
@@ -467,6 +495,7 @@ class SimulatedPlatform:
         vars(self._modules.load("machine")).update(run.power_functions())
 
     def close(self) -> None:
+        """End the run of the app: unwind its tasks, and drop its event loop and its chip."""
         # CPython would run the `finally` blocks of leftover tasks when it collects them. A node
         # never does, so they are unwound now, on a halted chip.
         self._chip.halted = GeneratorExit()
@@ -495,21 +524,29 @@ class SimulatedPlatform:
         return asyncio.Task(coroutine, loop=self._loop)
 
     def origin_of(self, coroutine: Coroutine) -> str:
+        """Return the app's current line, which is the one that creates a task for `coroutine`."""
         return self._current_line()
 
     def begin_import(self) -> Callable[[str], ModuleType]:
+        """Return the function that imports a module of the app."""
         return self._modules.load
 
     def end_import(self) -> None:
         self._chip.begin_slice()  # As on a board, a slow import causes no warning.
 
     def classify(self, error: BaseException) -> str | None:
+        """Return BLOCKED if `error` has interrupted a blocking app, or else None.
+
+        A Reset is raised again, because it ends the app by force.
+        """
         if isinstance(error, Reset):
             raise error
+        # If the trace function has raised `error`, Python has removed that function.
         self._chip.resume_counting()
         return BLOCKED if isinstance(error, Blocked) else None
 
     def traceback(self, error: BaseException) -> list[tuple[str, int]]:
+        """Return the (file, line) of each call in the traceback of `error`, outermost first."""
         frames = [(frame.f_code.co_filename, line) for frame, line in walk_tb(error.__traceback__)]
         if isinstance(error, SyntaxError) and error.filename and error.lineno:
             frames.append((error.filename, error.lineno))

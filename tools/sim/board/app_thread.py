@@ -24,7 +24,10 @@ class PausableCall:
         _thread.start_new_thread(self._run, (function,))
 
     def resume(self) -> bool:
-        """Run the function until it pauses (True) or returns (False). Its errors propagate."""
+        """Run the function until it pauses or ends, and return True if it has paused.
+
+        An exception from the function is raised here.
+        """
         self._own_turn.release()
         self._callers_turn.acquire()
         if self._error is not None:

@@ -103,7 +103,11 @@ class Circuit:
     # Power
 
     def stop(self, cause: int) -> None:
-        """Stop the chip until a boot with this `cause`. Only a reset leaves the outputs on."""
+        """Stop the chip, and record `cause` as the reset cause of the next boot.
+
+        A reset keeps the outputs. Deep sleep keeps only the pull resistors and the RTC. A power cut
+        keeps nothing.
+        """
         self.reset_cause = cause
         self.wake_reason = 0
         if cause != HARD_RESET:
@@ -121,18 +125,18 @@ class Circuit:
     def check_wake_sources(self) -> None:
         """Raise the ValueError of machine.deepsleep if a pin cannot wake this chip."""
         pins, _ = self.wake_sources.get("gpio", ((), False))
-        valid = MODELS[self.chip].gpio
-        if pins and not valid:
+        supported_pins = MODELS[self.chip].gpio
+        if pins and not supported_pins:
             raise ValueError("DEEPSLEEP with gpio pins not supported on this chip")
-        if not set(pins) <= set(valid):
+        if not set(pins) <= set(supported_pins):
             raise ValueError("wake-up pin not supported")
 
     def pin_wake_reason(self) -> int:
         """Return the wake reason if the levels of the pins end a deep sleep now, or else 0."""
-        for source, (pins, level) in self.wake_sources.items():
+        for source, (pins, wake_level) in self.wake_sources.items():
             # WAKEUP_ALL_LOW needs all pins low only on a plain ESP32. Other chips need one pin.
-            needs_all = source == "ext1" and not level and self.chip == "ESP32"
-            matches = (self.level(pin) == level for pin in pins)
+            needs_all = source == "ext1" and not wake_level and self.chip == "ESP32"
+            matches = (self.level(pin) == wake_level for pin in pins)
             is_woken = all(matches) if needs_all else any(matches)
             if pins and is_woken:
                 return _PIN_WAKES[source]

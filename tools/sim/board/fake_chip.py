@@ -114,7 +114,7 @@ class FakeChip:
         self.watch = circuit.watch
         self.runner = node.runner
         self.unix_offset_us = node.unix_offset_us
-        self.sleep_ms = node.sleep_ms or (lambda ms, calls=0: self.sleep_us(1000 * ms))
+        self.sleep_ms = node.sleep_ms or self._block_ms
         self.networking = Networking(
             mac, node.channel, node.router, self.sleep_us, self.sleep_ms, node.holds_lock
         )
@@ -154,7 +154,7 @@ class FakeChip:
         self.node.on_output(message)
 
     def _update_part(self, kind: str, pin: int, **state: object) -> None:
-        """Record the state `state` of the part at `pin`. A part is named when it first appears."""
+        """Record the `state` of the part at `pin`. A part is named when it first appears."""
         if pin in self.parts:
             name = self.parts[pin]["name"]
         elif kind == "display":
@@ -164,16 +164,24 @@ class FakeChip:
         self.parts[pin] = {"kind": kind, "pin": pin, "name": name, **state}
 
     def read_input(self, pin: int, kind: str, default: float) -> float:
-        """Register an input of this `kind` at `pin`. Return its value, by default `default`."""
+        """Return the value of the input at `pin`, or `default` if the user supplies none.
+
+        Unless a function of the user drives the pin, it is also shown as a part of this `kind`.
+        """
         if pin in self.circuit.drivers:
             value = self.circuit.driven(pin)
             return default if value is None else value
-        value = type(default)(self.circuit.user_inputs.get(pin, default))
+
+        number_type = type(default)  # int or float
+        value = number_type(self.circuit.user_inputs.get(pin, default))
         self._update_part(kind, pin, value=value)
         return value
 
     def set_pad(self, pin: int, output: float | None, pull: int) -> None:
-        """Set a pin (Circuit.pads). As on a chip, the handlers that this triggers run at once."""
+        """Set the output of `pin` (None if it is not driven) and the level of its pull resistor.
+
+        As on a chip, any pin handlers that the change triggers run at once.
+        """
         self.circuit.pads[pin] = output, pull
         self.circuit.settle()
         if self._pending_handlers:
@@ -217,17 +225,22 @@ class FakeChip:
 
     def sleep_us(self, us: int) -> None:
         """Block the entire node for `us` microseconds."""
+        # Sleep in parts, so that each periodic check of the app happens on time.
         while us > 0:
             part_us = min(us, self._until_watch_us())
             us -= part_us
             self.held_us += part_us
             self._spend(part_us)
 
+    def _block_ms(self, ms: int, library_calls: int = 0) -> None:
+        """Implement `sleep_ms` where no node has to run during the sleep."""
+        self.sleep_us(1000 * ms)
+
     # The following methods do the job of firmware.board.stopper. They count executed lines,
     # because simulated time does not advance during a step.
 
     def begin_step(self, app_files: set[str], now_ms: int) -> None:
-        """Begin a time slice, in which `resume_counting` counts the lines of `app_files`."""
+        """Reset the counters for a new step. Only the lines of `app_files` will take time."""
         self._app_files = app_files
         self._began_ms = now_ms
         self.held_us = 0
@@ -281,7 +294,8 @@ class FakeChip:
 
     def _until_watch_us(self) -> int:
         """Return the time until a board's timer would next check the app."""
-        return 1000 * WATCH_MS - self.busy_us % (1000 * WATCH_MS)
+        period_us = 1000 * WATCH_MS
+        return period_us - self.busy_us % period_us
 
     def _spend(self, us: int) -> None:
         """Let `us` pass in the step, and check the app as often as a board's timer does."""
@@ -323,9 +337,9 @@ class StandardOutput:
         self._partial_line = ""
 
     def write(self, text: str | bytes) -> int:
-        self._partial_line += (
-            text if isinstance(text, str) else bytes(text).decode(errors="replace")
-        )
+        """Print each line that `text` completes, and keep the rest for the next call."""
+        decoded = text if isinstance(text, str) else bytes(text).decode(errors="replace")
+        self._partial_line += decoded
         *lines, self._partial_line = self._partial_line.split("\n")
         for line in lines:
             self._print_line(line)
@@ -347,6 +361,8 @@ class Modules:
         self._stdout = StandardOutput(on_output)
         self._user_fakes = chip.circuit.modules
         self._files = FileSystem(chip.node.files, chip.sleep_us, lambda: chip.halted is None)
+
+        # The app gets its own builtins, and the user's fakes take precedence among them.
         overrides = {"__import__": self._import, "print": self._print, "open": self._files.open}
         overrides[_CHECKPOINT] = chip.checkpoint
         self._builtins = stdlib.builtins_of_app() | overrides | self._user_fakes_in(subset.BUILTINS)
@@ -363,13 +379,14 @@ class Modules:
             gmtime=time.gmtime,
             mktime=lambda fields: calendar.timegm(tuple(fields)),
         )
-        fake = self.load("time")
-        self._loaded["utime"] = fake  # For the app, both names are the same module.
+        fake_time = self.load("time")
+        self._loaded["utime"] = fake_time  # For the app, both names are the same module.
 
+        # Replace the functions that behave differently for an app.
         app_time = self._run(_module("_app_time"), _compile(_APP_TIME))
-        fake.sleep_ms = chip.sleep_ms
-        fake.gmtime = app_time.gmtime
-        fake.localtime = app_time.gmtime
+        fake_time.sleep_ms = chip.sleep_ms
+        fake_time.gmtime = app_time.gmtime
+        fake_time.localtime = app_time.gmtime
 
     def load(self, name: str) -> Any:
         """Import and return the module `name`. Exceptions from its code propagate."""
@@ -387,16 +404,19 @@ class Modules:
             return self._run(_module(name, **self._library_contents(name)), _compile(fake_path))
         if name == "raftnow" or (name + ".").startswith(BOARD_PACKAGES):
             return importlib.import_module(name)
-        if (full_name := subset.module_named(name)) not in (None, name):
+        full_name = subset.module_named(name)
+        if full_name is not None and full_name != name:
             return self.load(full_name)  # The app has used a legacy name, such as `ujson`.
+        return self._assemble_module(name, exists_on_board=bool(full_name))
 
-        # No file implements this module, so assemble it from single names.
+    def _assemble_module(self, name: str, exists_on_board: bool) -> ModuleType:
+        """Build a module that no file implements, from library functions and the user's fakes."""
         names = (
             self._library_contents(name)
             | self._chip.networking.contents(name)
             | self._user_fakes_in(name)
         )
-        if not (names or full_name):
+        if not (names or exists_on_board):
             raise ImportError(stdlib.why_no_module(name))
         module = _module(name, **names)
         self._loaded[name] = module
@@ -406,7 +426,7 @@ class Modules:
         return module
 
     def _library_contents(self, name: str) -> dict[str, Any]:
-        """Return the contents of a module that needs no hardware, or {} if there is none."""
+        """Return {name: object} for the library module `name`, or {} if it is not one."""
         if name == "framebuf":
             return stdlib.offered(name, vars(framebuf))
         if name == "network" and (runner := self._chip.runner):
@@ -423,10 +443,11 @@ class Modules:
         return names
 
     def _schedule(self, call: Callable[[Any], object], argument: object) -> None:
+        """Implement `micropython.schedule`."""
         self._chip.node.later(0, lambda: call(argument))
 
     def _user_fakes_in(self, name: str) -> dict[str, Any]:
-        """Return the user's fakes of single names in the module `name`."""
+        """Return {attribute: fake} for the attributes of module `name` that the user has faked."""
         fakes = {}
         for dotted_name, fake in self._user_fakes.items():
             module, _, attribute = dotted_name.rpartition(".")
@@ -436,10 +457,11 @@ class Modules:
 
     def _is_app_module(self, name: str) -> bool:
         """Return True if `name` is a module or a package of the app."""
-        path = name.replace(".", "/") + "/"
-        return any((source + "/").startswith(path) for source in self._sources)
+        path = name.replace(".", "/")
+        return any(source == path or source.startswith(path + "/") for source in self._sources)
 
     def _load_app_module(self, name: str) -> ModuleType:
+        """Import the app's module or package `name`, after the package that contains it."""
         package, _, child = name.rpartition(".")
         parent = self.load(package) if package else None
         if name in self._loaded:  # Loading the package may have imported this module.
@@ -491,6 +513,7 @@ class Modules:
         if fromlist is True:  # MicroPython accepts True, and its own lazy loaders pass it.
             return module
 
+        # In `from name import child`, a missing child may be a submodule or have a stand-in.
         for child in fromlist:
             if hasattr(module, child):
                 continue

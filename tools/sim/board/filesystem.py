@@ -82,6 +82,7 @@ class FileSystem:
         return posixpath.normpath(posixpath.join(self._cwd, path)).lstrip("/")
 
     def _kind(self, name: str) -> int:
+        """Return _IS_FILE or _IS_FOLDER. Raises OSError if `name` does not exist."""
         if name in self._files.contents:
             return _IS_FILE
         if name == "" or name in self._files.folders:
@@ -100,7 +101,10 @@ class FileSystem:
         return name != "" and name not in self._files.contents and name not in self._files.folders
 
     def _save(self, name: str, data: bytes, written: int) -> None:
-        """Store a file's `data`, and block while flash is erased for its `written` new bytes."""
+        """Store a file's `data`, unless the power is off or the file has been removed.
+
+        Block while the flash is erased for `written` new bytes. A small file needs no erase.
+        """
         if self._has_power() and name in self._files.contents:
             self._files.put(name, data)
             if len(data) > _INLINE_MAX:
@@ -127,6 +131,7 @@ class FileSystem:
         self._cwd = "/" + self._require_folder(self._name(path))
 
     def ilistdir(self, path: str = "") -> Iterator[tuple[str, int, int, int]]:
+        """Return (name, kind, inode, size) for each entry of the folder. The inode is always 0."""
         folder = self._require_folder(self._name(path))
         files = self._files
         entries = []
@@ -140,6 +145,7 @@ class FileSystem:
         return [name for name, *_ in self.ilistdir(path)]
 
     def stat(self, path: str) -> tuple[int, ...]:
+        """Return the tuple of `os.stat`, with only the mode and the size filled in."""
         name = self._name(path)
         size = len(self._files.contents.get(name, b""))
         return self._kind(name), 0, 0, 0, 0, 0, size, 0, 0, 0
@@ -147,7 +153,9 @@ class FileSystem:
     def statvfs(self, path: str) -> tuple[int, ...]:
         total_blocks = self._files.capacity_kb * 1024 // _BLOCK
         free_blocks = max(0, self._files.space()) // _BLOCK
-        return _BLOCK, _BLOCK, total_blocks, free_blocks, free_blocks, 0, 0, 0, 0, 255
+        max_name_length = 255
+        # The zeros are the three counts of inodes, and the mount flags.
+        return _BLOCK, _BLOCK, total_blocks, free_blocks, free_blocks, 0, 0, 0, 0, max_name_length
 
     def mkdir(self, path: str) -> None:
         if not self._is_new(self._name(path)):
@@ -168,7 +176,8 @@ class FileSystem:
         new = self._name(new_path)
         files = self._files
         kind = self._kind(old)
-        if not self._is_new(new) and old != new:
+        target_exists = not self._is_new(new)
+        if target_exists and old != new:
             if self._kind(new) != kind:
                 raise os_error(errno.EISDIR)
             self.remove(new_path)
@@ -214,8 +223,10 @@ class File:
     def read(self, size: int = -1) -> Any:
         # In text mode, `size` counts characters, each of which has up to 4 bytes.
         if "b" not in self._mode and size > 0:
-            ahead = self._data.getvalue()[self.tell() :][: 4 * size]
-            size = len(ahead.decode(errors="replace")[:size].encode())
+            start = self.tell()
+            next_bytes = self._data.getvalue()[start : start + 4 * size]
+            characters = next_bytes.decode(errors="replace")[:size]
+            size = len(characters.encode())
         return self._decoded(self._data.read(size))
 
     def readline(self, size: int = -1) -> Any:
@@ -263,4 +274,5 @@ class File:
     def __del__(self) -> None:
         """Save a file that was not closed, as a board does at its next garbage collection."""
         if self._written:
+            # Report 0 bytes as written, so that a garbage collection does not block the node.
             self._save(self._name, self._data.getvalue(), 0)

@@ -27,6 +27,7 @@ def text_columns(text: str | bytes) -> bytes:
     data = text.encode() if isinstance(text, str) else text
     if not isinstance(data, bytes):
         raise TypeError(f"can't convert '{type(text).__name__}' object to str implicitly")
+    # As in C, the text ends at the first NUL.
     codes, _, _ = data.partition(b"\0")
     # The font begins with the space. Its last glyph stands for all unknown characters.
     return b"".join(_FONT[code - 32] if 32 <= code < 128 else _FONT[-1] for code in codes)
@@ -60,7 +61,8 @@ class _Canvas:
     def _locate(self, x: int, y: int) -> tuple[int, int]:
         """Return the offset of a pixel's first byte, and of its lowest bit in that byte."""
         if self.format == MONO_VLSB:
-            return (y >> 3) * self.row_bytes + x, y & 7
+            byte_row, shift = divmod(y, 8)
+            return byte_row * self.row_bytes + x, shift
         offset, shift = divmod(x * self.bits, 8)
         if self.format in _LEFT_IS_HIGH:
             shift = 8 - self.bits - shift
@@ -73,12 +75,13 @@ class _Canvas:
         return colour & self.mask
 
     def get(self, x: int, y: int) -> int | None:
+        """Return the colour of a pixel, or None if it is outside the canvas."""
         if not (0 <= x < self.width and 0 <= y < self.height):
             return None
         at, shift = self._locate(x, y)
         if self.format == RGB565:
-            return self.data[at] | self.data[at + 1] << 8
-        return self.data[at] >> shift & self.mask
+            return int.from_bytes(self.data[at : at + 2], "little")
+        return (self.data[at] >> shift) & self.mask
 
     def put(self, x: int, y: int, colour: int) -> None:
         if not (0 <= x < self.width and 0 <= y < self.height):
@@ -88,7 +91,8 @@ class _Canvas:
         if self.format == RGB565:
             self.data[at : at + 2] = colour.to_bytes(2, "little")
         else:
-            self.data[at] = self.data[at] & ~(self.mask << shift) | colour << shift
+            other_pixels = self.data[at] & ~(self.mask << shift)
+            self.data[at] = other_pixels | (colour << shift)
 
     def fill_rect(self, x: int, y: int, width: int, height: int, colour: int) -> None:
         columns = range(max(0, x), min(self.width, x + width))
@@ -106,10 +110,11 @@ class _Canvas:
                 self.put(column, row, colour)
 
     def line(self, x1: int, y1: int, x2: int, y2: int, colour: int) -> None:
-        """Draw Bresenham's line: at each step, the nearest pixel, with ties towards the end."""
+        """Draw a line with the same pixels as Bresenham's algorithm."""
         steps = max(abs(x2 - x1), abs(y2 - y1), 1)
 
         def interpolate(start: int, end: int, step: int) -> int:
+            """Return the coordinate at `step`, rounded to a pixel. A half rounds towards `end`."""
             distance = (2 * step * abs(end - start) + steps) // (2 * steps)
             return start + distance if end > start else start - distance
 
@@ -118,7 +123,11 @@ class _Canvas:
 
 
 def _arc(a: int, b: int) -> list[tuple[int, int]]:
-    """Return the points of an ellipse from (a, 0) until its slope is 1 (Kennedy's algorithm)."""
+    """Return the points of an ellipse with radii `a` and `b`, from (a, 0) until its slope is 1.
+
+    This is Kennedy's algorithm. Each step moves one pixel along y. It also moves one pixel inwards
+    along x if that reduces `error`, the amount by which the point misses the ellipse's equation.
+    """
     points = []
     x = a
     y = 0
@@ -127,8 +136,9 @@ def _arc(a: int, b: int) -> list[tuple[int, int]]:
         points.append((x, y))
         error += a * a * (2 * y + 1)
         y += 1
-        if 2 * error + b * b * (1 - 2 * x) > 0:
-            error += b * b * (1 - 2 * x)
+        inward_change = b * b * (1 - 2 * x)
+        if 2 * error + inward_change > 0:
+            error += inward_change
             x -= 1
     return points
 
@@ -139,6 +149,7 @@ def _divide(a: int, b: int) -> int:
 
 
 def _canvas_of(source: Any) -> _Canvas:
+    """Return the canvas of a FrameBuffer, or of a tuple (buffer, width, height, format, ...)."""
     if isinstance(source, FrameBuffer):
         return source._framebuf_canvas  # noqa: SLF001  a board shows apps no such attribute
     return _Canvas(*source)
@@ -177,6 +188,7 @@ class FrameBuffer:
         self._framebuf_canvas.line(*map(index, (x1, y1, x2, y2, c)))
 
     def rect(self, x: int, y: int, w: int, h: int, c: int, f: bool = False, /) -> None:
+        """Draw a rectangle in colour `c`, filled if `f`."""
         sides = [(x, y, w, 1), (x, y + h - 1, w, 1), (x, y, 1, h), (x + w - 1, y, 1, h)]
         areas = [(x, y, w, h)] if f else sides
         for area in areas:
@@ -188,6 +200,7 @@ class FrameBuffer:
         """Draw an ellipse in colour `c`, filled if `f`. The bits of `m` select its quadrants."""
         x, y, xr, yr, c = map(index, (x, y, xr, yr, c))
         if xr or yr:
+            # One quadrant consists of two arcs. The second is computed with the axes swapped.
             points = _arc(xr, yr) + [(dx, dy) for dy, dx in _arc(yr, xr)]
         else:
             points = [(0, 0)]
@@ -196,8 +209,12 @@ class FrameBuffer:
             if not m & (1 << bit):
                 continue
             for dx, dy in points:
-                left = min(0, x_sign * dx) if f else x_sign * dx
-                width = dx + 1 if f else 1
+                if f:  # Fill the row from the vertical axis to the point.
+                    left = min(0, x_sign * dx)
+                    width = dx + 1
+                else:
+                    left = x_sign * dx
+                    width = 1
                 self._framebuf_canvas.fill_rect(x + left, y + y_sign * dy, width, 1, c)
 
     def poly(self, x: int, y: int, coords: Any, c: int, f: bool = False, /) -> None:
@@ -206,6 +223,7 @@ class FrameBuffer:
         numbers = memoryview(coords).tolist()
         x, y, c = map(index, (x, y, c))
         corners = list(zip(numbers[::2], numbers[1::2], strict=False))
+        # An edge is (x1, y1, x2, y2), and joins a corner to the previous one.
         edges = [(*corner, *corners[at - 1]) for at, corner in enumerate(corners)]
         if not f:
             for x1, y1, x2, y2 in edges:
@@ -218,12 +236,13 @@ class FrameBuffer:
             for x1, y1, x2, y2 in edges:
                 if min(y1, y2) <= row < max(y1, y2):
                     # Compute the crossing in 1/32 of a pixel, and then round it.
-                    fine = 32 * x1 + _divide(32 * (x2 - x1) * (row - y1), y2 - y1)
-                    crossings.append(_divide(fine + 16, 32))
+                    x_32nds = 32 * x1 + _divide(32 * (x2 - x1) * (row - y1), y2 - y1)
+                    crossings.append(_divide(x_32nds + 16, 32))
                 elif row == y1 == y2:  # The edge is horizontal.
                     canvas.line(x + x1, y + row, x + x2, y + row, c)
                 elif row == max(y1, y2):  # The edge ends here: draw its lowest pixel.
-                    canvas.put(x + (x1 if y1 > y2 else x2), y + row, c)
+                    end_x = x1 if y1 > y2 else x2
+                    canvas.put(x + end_x, y + row, c)
             crossings.sort()
             for left, right in zip(crossings[::2], crossings[1::2], strict=True):
                 canvas.fill_rect(x + left, y + row, right - left + 1, 1, c)
@@ -232,7 +251,7 @@ class FrameBuffer:
         x, y, c = map(index, (x, y, c))
         for dx, column in enumerate(text_columns(s)):
             for dy in range(8):
-                if column >> dy & 1:
+                if column & (1 << dy):
                     self._framebuf_canvas.put(x + dx, y + dy, c)
 
     def scroll(self, xstep: int, ystep: int, /) -> None:
@@ -254,6 +273,7 @@ class FrameBuffer:
         palette: "FrameBuffer | Sequence | None" = None,
         /,
     ) -> None:
+        """Draw `fbuf` at (x, y). `palette` maps its colours, and the colour `key` is skipped."""
         source = _canvas_of(fbuf)
         x = index(x)
         y = index(y)

@@ -43,7 +43,9 @@ class Board:
     def now_us(self) -> int:
         """The simulated time in microseconds. It also advances while the app blocks."""
         chip = self._node.platform.chip
-        self._now_us = max(self._now_us, self._node.world.now_us, chip.ticks_us() if chip else 0)
+        chip_us = chip.ticks_us() if chip else 0
+        # The previous result is included, so that the time never goes backwards.
+        self._now_us = max(self._now_us, self._node.world.now_us, chip_us)
         return self._now_us
 
     def set_chip(self, name: str) -> None:
@@ -118,6 +120,7 @@ class Board:
             )
 
     def _add_control(self, name: str, value: float, **properties: object) -> Callable[[], float]:
+        """Add a button or slider that starts at `value`, and return a function that reads it."""
         controls = self._circuit.controls
         user_inputs = self._circuit.user_inputs
         if not isinstance(name, str) or not name:
@@ -172,6 +175,7 @@ def attach(file: Path, nodes: Iterable[AppNode]) -> None:
     except UserError:
         raise
     except Exception as error:
+        # Name the innermost line of the user's file that the error passed through.
         frames = walk_tb(error.__traceback__)
         lines = [line for frame, line in frames if frame.f_code.co_filename == str(file)]
         where = f"{file}, line {lines[-1]}" if lines else file

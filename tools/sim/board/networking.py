@@ -126,15 +126,19 @@ class Networking:
         return {}
 
     def _bind_class(self, kind: type) -> type:
-        """Return a subclass of `kind` for this node, from which an app may derive its own."""
+        """Return a subclass of `kind` whose `_network` is this object. An app may subclass it."""
         return type(kind.__name__, (kind,), {"_network": self, "__module__": kind.__module__})
 
     def refuse(self, *arguments: object, **options: object) -> NoReturn:
+        """Raise the error of a refused connection, or of an unreachable host without Wi-Fi."""
         raise os_error(errno.ECONNRESET if self.is_connected() else errno.EHOSTUNREACH)
 
     def wait(self, seconds: float | None) -> None:
         """Block for `seconds`. None, or a negative number, means for ever."""
-        self.block(_FOREVER_US if seconds is None or seconds < 0 else int(seconds * 1_000_000))
+        if seconds is None or seconds < 0:
+            self.block(_FOREVER_US)
+        else:
+            self.block(int(seconds * 1_000_000))
 
     def is_silent(self, host: str) -> bool:
         """Return True if the node can send to this name or address, but nothing comes back."""
@@ -173,7 +177,7 @@ class Networking:
             raise os_error(_NO_SUCH_HOST)
 
     def connect(self, host: str, timeout_s: float | None, library_calls: int) -> NoReturn:
-        """Fail to connect to `host`, with a timeout of `timeout_s`."""
+        """Raise OSError, because no server is simulated: a silent host times out, others refuse."""
         self.look_up(host, library_calls)
         if not self.is_silent(host):
             self.refuse()
@@ -186,11 +190,14 @@ class Networking:
         if not self.is_connected():
             raise os_error(errno.EHOSTUNREACH if is_ip_address(host) else _NO_SUCH_HOST)
         if self.is_silent(host):
-            self.connect(host, timeout_s, _LIBRARY_CALLS)
+            self.connect(host, timeout_s, _LIBRARY_CALLS)  # This waits, and then raises.
         self.sleep_ms(_ROUND_TRIPS_MS, _LIBRARY_CALLS)
 
     def _getaddrinfo(self, host: str | bytes, port: int, *others: object) -> list[tuple]:
-        """Resolve `host`. Only a silent server's name is known, and it serves as the address."""
+        """Implement `socket.getaddrinfo`, with `host` itself as the address.
+
+        Names raise OSError, except that of a silent server, so that connecting to it can time out.
+        """
         host = _text(host) or "0.0.0.0"
         self.look_up(host, _SOCKET_CALLS)
         if not (is_ip_address(host) or self.is_silent(host)):
@@ -205,15 +212,19 @@ class Networking:
         timeout: float | None = None,
         **options: object,
     ) -> NoReturn:
+        """Implement `requests.request`, which always fails to connect."""
         self.connect(urlsplit(url).hostname or "", timeout, _LIBRARY_CALLS)
 
     async def _open_connection(self, host: str, *others: object, **options: object) -> NoReturn:
+        """Implement `asyncio.open_connection`: wait while `host` is silent, then raise OSError."""
+        # On a board, `open_connection` itself is one more call on the stack.
         self.look_up(_text(host), _SOCKET_CALLS + 1)
         while self.is_silent(_text(host)):
             await asyncio.sleep(1)
         self.refuse()
 
     def _select(self, read: list, write: list, errors: list, seconds: float | None = None) -> tuple:
+        """Implement `select.select`: wait for the timeout, because no socket is ever ready."""
         self.wait(seconds)
         return [], [], []
 
@@ -242,6 +253,7 @@ class WLAN:
     def __init__(self, network: Networking, interface: int) -> None:
         self._network = network
         self._is_ap = interface == self.IF_AP
+        # The access point (interface 1) has the address after that of the station (interface 0).
         mac = network.mac[:5] + bytes([network.mac[5] + interface])
         self._values = {
             "mac": mac,
@@ -255,19 +267,23 @@ class WLAN:
 
     def config(self, *names: str, **values: Any) -> Any:
         """Get one setting, as in `config("mac")`, or set several, as in `config(pm=0)`."""
+        router = self._network.router
         if not names:
-            if self._network.router and not self._is_ap:
+            if router and not self._is_ap:
                 # The Wi-Fi driver raises an error if it is connecting.
-                self._network.router.wlan.config(**values)
+                router.wlan.config(**values)
             self._values.update(values)
             return None
-        ssid = self._network.router.wlan.ssid if self._network.router else ""
-        values = {"ssid": ssid, "essid": ssid, **self._values, "channel": self._network.channel()}
-        if names[0] not in values:
+
+        name = names[0]
+        ssid = router.wlan.ssid if router else ""
+        settings = {"ssid": ssid, "essid": ssid, **self._values, "channel": self._network.channel()}
+        if name not in settings:
             raise ValueError("unknown config param")
-        return values[names[0]]
+        return settings[name]
 
     def ifconfig(self, *addresses: Any) -> tuple[str, ...] | None:
+        """Return (address, mask, gateway, name server), or set them to a tuple or to "dhcp"."""
         if addresses:
             self._addresses = () if addresses[0] == "dhcp" else tuple(addresses[0])
             return None
@@ -280,9 +296,11 @@ class WLAN:
         return address, "255.255.255.0", router, router
 
     def ipconfig(self, *names: str, **values: object) -> Any:
+        """Get one setting, as in `ipconfig("addr4")`. Attempts to set one are ignored."""
         address, mask, gateway, _ = self.ifconfig() or _NO_ADDRESSES
-        known = {"addr4": (address, mask), "gw4": gateway, "has_dhcp4": address != _NO_ADDRESSES[0]}
-        return known[names[0]] if names else None
+        has_address = address != _NO_ADDRESSES[0]
+        settings = {"addr4": (address, mask), "gw4": gateway, "has_dhcp4": has_address}
+        return settings[names[0]] if names else None
 
     def isconnected(self) -> bool:
         # This is called only for the board's own access point, which never has a client.
@@ -323,18 +341,22 @@ class socket:
         self._timeout_s = None if blocks else 0
 
     def connect(self, address: tuple) -> None:
+        """Raise OSError, except for a UDP socket with Wi-Fi, which needs no answer to connect."""
         if not (self._is_udp and self._network.is_connected()):
             self._network.connect(_text(address[0]), self._timeout_s, _SOCKET_CALLS)
 
     def sendto(self, data: Any, address: tuple = ()) -> int:
+        """Discard a UDP datagram as if it were sent. Raise OSError for TCP, or without Wi-Fi."""
         if not (self._is_udp and self._network.is_connected()):
             self._network.refuse()
         return len(data)
 
     def accept(self) -> NoReturn:
+        """Wait until the timeout, because no client ever connects."""
         self._network.time_out(self._timeout_s, _SOCKET_CALLS, is_limited=False)
 
     def recv(self, *arguments: object) -> NoReturn:
+        """Raise OSError: a UDP socket times out, and a TCP socket is never connected."""
         if self._is_udp:
             self._network.time_out(self._timeout_s, _SOCKET_CALLS)
         raise os_error(errno.ENOTCONN)
@@ -367,6 +389,7 @@ class MQTTClient:
         self.server = server
 
     def connect(self, clean_session: bool = True, timeout: float | None = None) -> NoReturn:
+        # On a board, this method is one more call on the stack.
         self._network.connect(_text(self.server), timeout, _SOCKET_CALLS + 1)
 
     def publish(self, *arguments: object, **options: object) -> NoReturn:

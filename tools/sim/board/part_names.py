@@ -23,15 +23,19 @@ def name_in_caller(sources: Mapping[str, bytes]) -> str:
         source = sources.get(frame.f_code.co_filename.removesuffix(".py"))
         if source is not None:
             # Find where the running call ends. `f_lasti` counts bytes, and an instruction has two.
-            _, line, _, column = list(frame.f_code.co_positions())[frame.f_lasti // 2]
-            if name := _call_names(source).get((line, column)):
+            positions = list(frame.f_code.co_positions())
+            _, end_line, _, end_column = positions[frame.f_lasti // 2]
+            if name := _call_names(source).get((end_line, end_column)):
                 return name
     return ""
 
 
 @lru_cache(16)
 def _call_names(source: bytes) -> dict[tuple[int | None, int | None], str]:
-    """Return {(line, column) at which a call ends: its name}."""
+    """Return {(line, column) at which a call ends: the variable that the call belongs to}.
+
+    The variable is `fan` for both `fan = Pin(4)` and `fan.on()`.
+    """
     names = {}
     # The walk visits an assignment before the calls in it, so a method call gets the name of its
     # object rather than that of the assigned variable.

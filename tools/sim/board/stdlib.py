@@ -52,13 +52,13 @@ _ASYNC_FOR = "__async_for__"
 _BUFFER = "__as_buffer__"
 
 
-def not_simulated(path: str, supplied: str = "") -> str:
+def not_simulated(path: str, fake_path: str = "") -> str:
     """Return the error for the name `path`, which only real boards have.
 
-    The error advises the user to supply a fake of `supplied`, by default of `path` itself.
+    The error advises the user to supply a fake of `fake_path`, by default of `path` itself.
     """
     name = path.removeprefix("builtins.")
-    fake = f'board.modules["{supplied or path}"]'
+    fake = f'board.modules["{fake_path or path}"]'
     return f"boards have `{name}`, but it is not simulated: supply `{fake}` {HOW_TO_SUPPLY}"
 
 
@@ -73,7 +73,8 @@ def why_absent(owner: str, name: str) -> str | None:
 
     # The user can supply a fake of one name in a module, but a class only as a whole.
     path = f"{owner}.{name}"
-    return not_simulated(path, supplied=path if subset.module_named(owner) else owner)
+    fake_path = path if subset.module_named(owner) else owner
+    return not_simulated(path, fake_path)
 
 
 class _NotSimulated(type):
@@ -85,11 +86,15 @@ class _NotSimulated(type):
         raise NotImplementedError(cls._why)
 
     def __getattr__(cls, name: str) -> NoReturn:
+        """Explain that the class is not simulated. Special names get a plain AttributeError."""
         raise AttributeError(name if name.startswith("__") else cls._why)
 
 
 def stand_in(module: str, name: str) -> type | None:
-    """Return what `from module import name` gets if only boards have that name.
+    """Return a placeholder for `from module import name`, where the simulated module lacks `name`.
+
+    The placeholder can be imported, but raises an error when it is used. The result is None if
+    `subset` cannot tell whether boards have the name.
 
     Raises:
         ImportError, AttributeError: `subset` says that boards lack it too.
@@ -122,11 +127,10 @@ def explain(error: BaseException | None) -> None:
         why = why_absent(subset.BUILTINS, error.name or "")
     elif isinstance(error, AttributeError) and error.name:
         value = error.obj
-        owners = (
-            [value.__name__]
-            if isinstance(value, ModuleType)
-            else map(_name_in_subset, _classes(value))
-        )
+        if isinstance(value, ModuleType):
+            owners = [value.__name__]
+        else:
+            owners = [_name_in_subset(kind) for kind in _classes(value)]
         for owner in owners:
             why = why_absent(owner, error.name)
             if why:
@@ -137,11 +141,13 @@ def explain(error: BaseException | None) -> None:
 
 def _classes(value: object) -> tuple[type, ...]:
     """Return the class of `value` and its base classes. A class counts as its own class."""
-    return (value if isinstance(value, type) else type(value)).__mro__
+    kind = value if isinstance(value, type) else type(value)
+    return kind.__mro__
 
 
 def _name_in_subset(kind: type) -> str:
     """Return the name under which `subset` may list the class `kind`."""
+    # Some fakes are defined in another module than the one that has the class on a board.
     module = "machine" if kind.__module__ in ("_buses", "_pin") else kind.__module__
     if module.endswith(".networking"):
         module = "network" if kind.__name__ == "WLAN" else "socket"
@@ -156,6 +162,7 @@ def builtins_of_app() -> dict[str, Any]:
     names = offered(subset.BUILTINS, vars(builtins))
     names |= {"__build_class__": builtins.__build_class__, "getattr": _getattr, "hasattr": _hasattr}
     names["const"] = _unchanged  # MicroPython's compiler knows `const` without an import
+    # `Checks` inserts calls of these functions into the app's code.
     return names | {
         _ATTRIBUTE: _check_attribute,
         _SLICE: _check_slice,
@@ -180,7 +187,8 @@ def contents(
         case "asyncio":
             names = {
                 attribute: getattr(asyncio, attribute) for attribute in _ASYNCIO_SAME_AS_CPYTHON
-            } | _ASYNCIO
+            }
+            names |= _ASYNCIO
         case "builtins":
             names = dict(built_in)
         case "collections":
@@ -192,6 +200,7 @@ def contents(
             names |= {"LOG_" + level: number for number, level in enumerate(_LOG_LEVELS)}
         case "esp32":
             names = {"Partition": Partition, "HEAP_EXEC": 1, "HEAP_DATA": 4}
+            # The heap has one region: (total, free, largest free block, lowest free so far).
             names["idf_heap_info"] = lambda capabilities: [(_FREE_HEAP,) * 4]
             # The first temperature is in °C, and the second in °F.
             names |= {"mcu_temperature": lambda: 40, "raw_temperature": lambda: 104}
@@ -206,11 +215,12 @@ def contents(
             names |= dict.fromkeys(("alloc_emergency_exception_buf", "mem_info"), _do_nothing)
         case "random":
             names = {attribute: getattr(random, attribute) for attribute in subset.names_in(name)}
-        case "struct":  # MicroPython's `unpack` accepts a longer buffer, and drivers rely on that
+        case "struct":
             names = {
                 attribute: _adapt_struct_function(getattr(struct, attribute))
                 for attribute in subset.STRUCT_FUNCTIONS
             }
+            # MicroPython's `unpack` accepts a longer buffer, and drivers rely on that.
             names["unpack"] = names["unpack_from"]
         case "sys":
             names = vars(sys) | _platform_identity()
@@ -233,11 +243,21 @@ def offered(owner: str, names: Mapping[str, Any]) -> dict[str, Any]:
 
 def _platform_identity() -> dict[str, object]:
     """Return the names in `sys` by which a library chooses its code for a board."""
-    implementation = SimpleNamespace(name="micropython", version=(*subset.version(), ""))
     # These are the values in tests/golden/identity.txt.
-    vars(implementation).update(_machine=UNAME.machine, _mpy=11014, _build="ESP32_GENERIC")
-    names = {"implementation": implementation, "platform": "esp32", "maxsize": (1 << 31) - 1}
-    return names | {"version": "3.4.0; MicroPython " + UNAME.version, "version_info": (3, 4, 0)}
+    implementation = SimpleNamespace(
+        name="micropython",
+        version=(*subset.version(), ""),
+        _machine=UNAME.machine,
+        _mpy=11014,
+        _build="ESP32_GENERIC",
+    )
+    return {
+        "implementation": implementation,
+        "platform": "esp32",
+        "maxsize": (1 << 31) - 1,
+        "version": "3.4.0; MicroPython " + UNAME.version,
+        "version_info": (3, 4, 0),
+    }
 
 
 def _unchanged(value: object) -> object:
@@ -307,6 +327,7 @@ class deque(collections.deque):
     """MicroPython's deque, which needs a size. With the flag 1, it raises when it is full."""
 
     def __init__(self, *arguments: Any, **keywords: Any) -> None:
+        """Accept MicroPython's arguments: the items, the maximum length and optional flags."""
         if why := subset.why_rejected("collections", "deque", len(arguments), keywords):
             raise TypeError(why)
         items, size, *flags = arguments
@@ -382,8 +403,13 @@ async def _wait_for(aw: Any, timeout: float | None) -> Any:
     task = _as_task(aw)
     if timeout is None:
         return await task
-    # Retrieving the exception marks the task as awaited, so its failure does not end the app.
-    task.add_done_callback(lambda task: task.cancelled() or task.exception())
+
+    def mark_as_awaited(task: asyncio.Task) -> None:
+        """Retrieve the exception of `task`, so that its failure does not end the app."""
+        if not task.cancelled():
+            task.exception()
+
+    task.add_done_callback(mark_as_awaited)
     try:
         await asyncio.wait([task], timeout=timeout)
     finally:
@@ -391,7 +417,7 @@ async def _wait_for(aw: Any, timeout: float | None) -> Any:
         has_timed_out = task.cancel()
 
     if has_timed_out:
-        await asyncio.wait([task])
+        await asyncio.wait([task])  # Let the task handle its cancellation.
         raise TimeoutError
     return task.result()
 
@@ -414,12 +440,14 @@ class Checks(ast.NodeTransformer):
     """Adds a test of the value to each expression that a board may reject, like `text.zfill`."""
 
     def visit_Attribute(self, node: ast.Attribute) -> ast.AST:
+        """Insert a check where the app reads an attribute that may exist only in CPython."""
         self.generic_visit(node)
         if isinstance(node.ctx, ast.Load) and node.attr in subset.methods_of_hosts_only():
             node.value = _wrap_in_check(_ATTRIBUTE, node.value, node.attr)
         return node
 
     def visit_Call(self, node: ast.Call) -> ast.AST:
+        """Insert a check of a method's keyword arguments, and let `memoryview` accept a string."""
         self.generic_visit(node)
         keywords = [keyword.arg for keyword in node.keywords if keyword.arg]
         if keywords and isinstance(node.func, ast.Attribute):
@@ -434,6 +462,7 @@ class Checks(ast.NodeTransformer):
         return node
 
     def visit_Subscript(self, node: ast.Subscript) -> ast.AST:
+        """Insert a check where the app slices with a literal step, as in `text[::-1]`."""
         self.generic_visit(node)
         match node.slice:
             case ast.Slice(step=ast.Constant() | ast.UnaryOp(operand=ast.Constant()) as step):
@@ -474,7 +503,9 @@ def _builtin_class_providing(value: object, name: str) -> type | None:
         if kind in subset.HOST_TYPES:
             is_plain_instance = not isinstance(value, type | asyncio.BaseEventLoop)
             is_set_by_app = is_plain_instance and name in getattr(value, "__dict__", ())
-            return None if is_set_by_app or not hasattr(kind, name) else kind
+            if is_set_by_app or not hasattr(kind, name):
+                return None
+            return kind
         if name in vars(kind):  # The app's own class defines the attribute.
             return None
     return None
@@ -499,6 +530,7 @@ def _check_async_for(value: object) -> object:
 
 
 def _getattr(value: object, name: str, /, *default: object) -> object:
+    """Implement `getattr` for the app, without the attributes that a board lacks."""
     try:
         return getattr(_check_attribute(value, name), name)
     except AttributeError:

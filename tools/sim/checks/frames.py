@@ -71,8 +71,11 @@ class FrameChecks(Observer[SimulatedNode]):
         # Receivers derive a frame's age from its `seq`. In a burst, `seq` runs ahead of the clock,
         # so frames look newer than they are. Record the largest lead as a tolerance.
         codec = node.running.transport.codec
-        self._seq_lead_us = max(self._seq_lead_us, 1000 * (codec.seq - codec.clock(codec.now_ms)))
-        if original_of(frame) != frame:
+        lead_ms = codec.seq - codec.clock(codec.now_ms)
+        self._seq_lead_us = max(self._seq_lead_us, 1000 * lead_ms)
+
+        is_relayed = original_of(frame) != frame
+        if is_relayed:
             self._check_relaying(node, original_of(frame))
         elif message := self._world.message_of(frame):
             if message.type == HELLO:
@@ -84,8 +87,10 @@ class FrameChecks(Observer[SimulatedNode]):
         # Record only original frames, because a relayed copy is as old as its original.
         if original_of(frame) == frame:
             while len(self._sent_at) >= _FRAMES_KEPT:
-                del self._sent_at[next(iter(self._sent_at))]
-            self._sent_at[frame] = self._world.real_us, set()
+                oldest_frame = next(iter(self._sent_at))
+                del self._sent_at[oldest_frame]
+            receivers = set()
+            self._sent_at[frame] = self._world.real_us, receivers
 
     def accepted(self, node: SimulatedNode, frame: bytes, message: Message) -> None:
         """Check that a `frame` accepted by `node` is neither too old nor a duplicate."""
@@ -147,7 +152,8 @@ class FrameChecks(Observer[SimulatedNode]):
             self._reads = 0
             self._repeat_counts.clear()
 
-        signature = node.id, kind, *[str(getattr(message, name)) for name in _REPEAT_FIELDS[kind]]
+        fields = [str(getattr(message, name)) for name in _REPEAT_FIELDS[kind]]
+        signature = (node.id, kind, *fields)
         self._repeat_counts[signature] += 1
         # Each read may cost the leader an extra heartbeat, identical to the others.
         allowed = _REPEATS_MAX + self._reads if kind == APPEND else _REPEATS_MAX

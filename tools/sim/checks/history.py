@@ -34,6 +34,7 @@ class History:
             observer.read_begun()
 
         def answer(code: int) -> None:
+            """Record the result `code` and, if the read has succeeded, the state that it saw."""
             reading.code = code
             reading.answered_us = self.environment.now_us
             if code == COMMITTED:

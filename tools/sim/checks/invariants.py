@@ -123,6 +123,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         self._erased = []  # DurableViews of nodes whose flash was erased later
         # The reference store has applied all committed entries.
         self.store = config.new_state_machine()
+        # Route the store's commands through `_execute`, which records them.
         self._apply = self.store.apply
         self.store.apply = self._execute
         self._sessions = Sessions(self.store)
@@ -160,6 +161,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         self._answers.append(proposal)
 
     def read_confirmed(self, read: SimulatedRead) -> None:
+        """Check that `read` has seen every entry that a client knew of when the read began."""
         self.counts["reads"] += 1
         if read.index < read.known_index:
             template = (
@@ -168,6 +170,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             self.broken("linearizable reads", template, read.node, read.index, read.known_index)
 
     def applying(self, node: SimulatedNode, command: bytes) -> None:
+        """Record `command` with the index of its entry, to be checked after this step."""
         self._commands.append((node.raft.applied_index + 1, command))
 
     def sending(self, node: SimulatedNode, frame: bytes) -> None:
@@ -246,16 +249,23 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         self._check(node)
         seen = self._seen[node.id]
         # A restart must preserve everything that the node applied more than _RESTART_LOSS_MS ago.
-        before_ms = node.clock.local_ms(node.clock.began_us) - _RESTART_LOSS_MS
-        while seen.recent and seen.recent[0][0] <= before_ms:
-            _, seen.restart_index = seen.recent.popleft()
+        cutoff_ms = node.clock.local_ms(node.clock.began_us) - _RESTART_LOSS_MS
+        while seen.recent:
+            applied_ms, index = seen.recent[0]
+            if applied_ms > cutoff_ms:
+                break
+            seen.restart_index = index
+            seen.recent.popleft()
+
         if node.raft.applied_index < len(self._committed_us):
             self._check_freshness(node)
 
     def _check_freshness(self, node: SimulatedNode) -> None:
         """Check that `node` does not consider itself current while it lacks an old commit."""
         index = node.raft.applied_index
-        since_us = max(self._committed_us[index], self.clocks_wrong_until_us)
+        # The list begins with entry 1, so this is the commit time of the first missing entry.
+        committed_us = self._committed_us[index]
+        since_us = max(committed_us, self.clocks_wrong_until_us)
         lag_ms = (self.world.now_us - since_us) / 1000
         limit_ms = _FRESH_TIMEOUTS * node.raft.settings.election_max_ms
         if lag_ms > limit_ms and node.running.replica.is_current():
@@ -306,9 +316,8 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
 
     def configurations(self) -> list[membership.Configuration]:
         """Return the configurations in use: the last committed one, and each node's latest."""
-        return [self.configuration] + [
-            seen.configuration for seen in self._seen.values() if seen.configuration.members
-        ]
+        latest = [seen.configuration for seen in self._seen.values() if seen.configuration.members]
+        return [self.configuration, *latest]
 
     def all_equal(self) -> bool:
         """Return True if every node is running and has applied every entry of every log."""
@@ -354,6 +363,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         for index, entry in node.durable.fresh:
             if not seen.commit_index < index <= log.base_index:
                 continue
+            # As in a log, a conflicting entry replaces the old one and all that follow it.
             if index <= len(seen.entries) and seen.entries[index - 1] != entry:
                 del seen.entries[index - 1 :]
             if index == len(seen.entries) + 1:
@@ -363,6 +373,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         """Check that a snapshot ends at a committed entry. The store digest checks its contents."""
         base = log.base_index
         snapshot = node.raft.snapshot
+        # Count a new snapshot, and queue it for `_check_snapshot`.
         if snapshot.index != seen.snapshot_index:
             seen.snapshot_index = snapshot.index
             if self._has_skipped_commands(seen.applied_index, snapshot.index):
@@ -372,7 +383,10 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             self._fresh_snapshots.append((node, snapshot))
 
         commit_index = len(self.committed)
-        has_other_term = 0 < base <= commit_index and log.base_term != self.committed[base - 1][0]
+        has_other_term = False
+        if 0 < base <= commit_index:
+            committed_term, _, _ = self.committed[base - 1]
+            has_other_term = log.base_term != committed_term
         covers_unknown_entries = base > max(commit_index, len(seen.entries))
         if has_other_term or covers_unknown_entries:
             template = "node %d has a snapshot up to entry %d of term %d, but %d are committed"
@@ -409,6 +423,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             self.broken("store", template, node.id, node.raft.applied_index)
 
     def leads(self, term: int, node_id: int) -> None:
+        """Count the election, if it is a new one, and check election safety."""
         if term not in self.leaders:
             self.counts["elections"] += 1
             if self._transfer_targets.get(term) == node_id:
@@ -429,6 +444,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             self.broken("durable before sent", template, *facts)
 
     def holders(self, index: int, term: int) -> list[int]:
+        """Return the identities that have this entry on flash, or had it until they were wiped."""
         views = [node.durable for node in self._nodes] + self._erased
         return [view.identity for view in views if view.holds(index, term)]
 
@@ -483,6 +499,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         return code
 
     def _check_applied_once(self, index: int, command: bytes) -> None:
+        """Check that `command` has neither been applied at another index nor been rejected."""
         if self.proposal_counts[command] != 1:
             return  # Several proposals of the same command cannot be told apart.
         first_index = self._committed_at.setdefault(command, index)
@@ -537,6 +554,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
                 if code != proposal.code:
                     self._report_false_rejection(proposal, proposal.index)
                 return
+            # Any other rejection promises that the command is never applied, earlier or later.
             self._rejected[proposal.command] = proposal
             if proposal.command in self._committed_at:
                 self._report_false_rejection(proposal, self._committed_at[proposal.command])
@@ -547,7 +565,8 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         if proposal.index <= len(self.committed):
             entry = self.committed[proposal.index - 1]
             term, _, data = entry
-            if proposal.command in data and proposal.term in (0, term):
+            term_matches = proposal.term in (0, term)  # 0 means that no term was reported.
+            if proposal.command in data and term_matches:
                 return
 
         template = "node %d reported %s as committed in entry %d of term %d, but that is %s"

@@ -157,16 +157,19 @@ def check(history: OperationHistory) -> None:
         codes.append(code)
         totals.append(total)
 
-    for write, code, total in zip(_match_writes(history, codes), codes, totals, strict=True):
+    # Compare each client's result with the replayed one. Only an `add` has a total.
+    writes = _match_writes(history, codes)
+    for write, code, total in zip(writes, codes, totals, strict=True):
         if write.code not in (code, INDETERMINATE):
             raise NotLinearizable(f"{write}: the result should be: {RESULT_TEXTS[code]}")
-        if write.value not in (total or 0, None):
+        expected_value = 0 if total is None else total
+        if write.value is not None and write.value != expected_value:
             raise NotLinearizable(f"{write}: returned {write.value} instead of {total}")
     _check_reads(history, states)
 
 
 def execute(store: Values, command: bytes, bytes_max: int) -> tuple[Values, int, int | None]:
-    """The sequential specification of the store. It does not modify `store`.
+    """Apply `command` to a copy of `store`. This is the sequential specification of the store.
 
     Returns:
         The new contents, the result code, and the sum if `command` is a successful `add`.
@@ -229,12 +232,14 @@ def _outgrows_capacity(before: Values, after: Values, bytes_max: int) -> bool:
 
 
 def _may_change(store: Values, command: bytes, changes: Values) -> bool:
-    """Return False if one of the changed keys is ephemeral, and `command` is not its owner's."""
+    """Return True unless `command` changes an ephemeral key without being from its owner."""
     lease = command[1 : 1 + LEASE_SIZE] if command[0] in (AS_OWNER, AS_EPHEMERAL) else b""
     for key in changes:
         owner_lease = store.get(_OWNER_OF + key)
+        if not owner_lease:
+            continue
         # The command needs the key's lease, or a newer lease of the same node.
-        if owner_lease and (lease < owner_lease or lease[OWNER_ID_AT] != owner_lease[OWNER_ID_AT]):
+        if lease < owner_lease or lease[OWNER_ID_AT] != owner_lease[OWNER_ID_AT]:
             return False
     return True
 
@@ -248,12 +253,15 @@ def _size(store: Values) -> int:
 
 
 def _side_effects(store: Values, command: bytes, key: str, value: Any) -> Values:
-    """Return what else changes when `command` sets `key` to `value`."""
+    """Return what else changes when `command` sets `key` to `value`. None deletes a key."""
     header = command[1 : 1 + LEASE_SIZE]
     if key.startswith(_LEASE_PREFIXES):
         # When a key's owner lease or timer ends, the key itself is deleted.
         has_ended = value is None and key in store
-        return {key[1:]: None} if has_ended and key[0] != _LOCK else {}
+        if has_ended and not key.startswith(_LOCK):
+            leased_key = key[1:]
+            return {leased_key: None}
+        return {}
     if value is None:
         return {_OWNER_OF + key: None, _TTL_OF + key: None}
 
@@ -281,15 +289,15 @@ def _match_writes(history: OperationHistory, codes: list[int]) -> list[Write]:
             same_command.append(
                 Write(client="a node", command=applied.command, called_us=applied.at_us)
             )
-        possible = [write for write in same_command if _may_cause(write, applied)]
-        if not possible:
+        candidates = [write for write in same_command if _may_cause(write, applied)]
+        if not candidates:
             text = f"{applied} is applied, but no such write is pending then"
             others = [write for write in history.writes if write.command == applied.command]
             raise NotLinearizable("\n  ".join(map(str, [text, *others[-_STATES_SHOWN:]])))
         # Among equal writes with the right result, choose the one that returns first: the others
         # can still explain later entries.
-        with_right_result = [write for write in possible if write.code in (code, INDETERMINATE)]
-        cause = min(with_right_result or possible, key=_deadline_us)
+        with_right_result = [write for write in candidates if write.code in (code, INDETERMINATE)]
+        cause = min(with_right_result or candidates, key=_deadline_us)
         causes.append(cause)
         same_command.remove(cause)
 
@@ -309,6 +317,7 @@ def _changes_a_lease(command: bytes) -> bool:
 
 
 def _deadline_us(write: Write) -> float:
+    """Return the latest time at which `write` can have taken effect."""
     return inf if write.returned_us is None else write.returned_us
 
 
@@ -331,26 +340,28 @@ def _check_reads(history: OperationHistory, states: list[Values]) -> None:
     # as (its return time, the index of the oldest state that later reads may see).
     floors = defaultdict(lambda: [(-inf, 0)])
     for read in sorted(history.reads, key=attrgetter("returned_us")):
-        earlier = floors[read.boot]
+        boot_floors = floors[read.boot]
         # Only the reads that had returned when this read was called limit what it may see.
-        last_returned = bisect_right(earlier, (read.called_us, inf)) - 1
-        _, oldest = earlier[last_returned]
+        last_returned = bisect_right(boot_floors, (read.called_us, inf)) - 1
+        _, oldest = boot_floors[last_returned]
         if read.level != STALE:
             state_at_call = bisect_left(apply_times_us, read.called_us)
             oldest = max(oldest, state_at_call)
         state_at_return = bisect_right(apply_times_us, read.returned_us)
-        possible = range(oldest, state_at_return + 1)
+        visible_states = range(oldest, state_at_return + 1)
 
         # The oldest matching state leaves the most choices to later reads.
-        match = next((n for n in possible if _is_same(read.view(states[n]), read.values)), None)
+        match = next(
+            (n for n in visible_states if _is_same(read.view(states[n]), read.values)), None
+        )
         if match is None:
             lines = [f"{read} matches none of the states that it may see:"]
-            lines += [repr(read.view(states[n])) for n in possible[-_STATES_SHOWN:]]
+            lines += [repr(read.view(states[n])) for n in visible_states[-_STATES_SHOWN:]]
             raise NotLinearizable("\n  ".join(lines))
-        _, floor = earlier[-1]
-        earlier.append((read.returned_us, max(match, floor)))
+        _, floor = boot_floors[-1]
+        boot_floors.append((read.returned_us, max(match, floor)))
 
 
 def _is_same(one: Values, other: Values) -> bool:
-    """Compare types too, because `1 == 1.0 == True`."""
+    """Return True if the values and their types are equal. `==` alone has 1 == 1.0 == True."""
     return one == other and all(type(value) is type(other[key]) for key, value in one.items())

@@ -98,17 +98,21 @@ class SafetyChecks:
 
     def leads(self, term: int, node_id: int) -> None:
         """Record that node `node_id` leads `term`, and check election safety."""
-        if self.leaders.setdefault(term, node_id) != node_id:
+        first_leader = self.leaders.setdefault(term, node_id)
+        if first_leader != node_id:
             template = "nodes %d and %d both lead term %d"
-            self.broken("election safety", template, self.leaders[term], node_id, term)
+            self.broken("election safety", template, first_leader, node_id, term)
 
     def _check_stable_candidate(self, node_id: int, raft: Raft, seen: Seen) -> None:
-        """Check that a candidate keeps the log, and so the configuration, it campaigned with.
+        """Check that a candidate's log, and so its configuration, is unchanged during its term.
 
-        A bug of this kind breaks election safety only if two voter changes follow, which is rare.
-        This check finds the bug without them.
+        Such a change breaks election safety only if two voter changes follow, which is rare. This
+        check finds the bug without them.
         """
-        before = (len(seen.entries), seen.entries[-1][0] if seen.entries else 0)
+        last_term = 0
+        if seen.entries:
+            last_term, _, _ = seen.entries[-1]
+        before = (len(seen.entries), last_term)
         after = (raft.log.last_index, raft.log.last_term)
         if after != before:
             template = (
@@ -125,6 +129,7 @@ class SafetyChecks:
             template = "%s %d shortens its log from %d to %d entries, commit index %d"
             facts = (ROLE_NAMES[raft.role], node_id, len(seen.entries), log.last_index)
             self.broken(name, template, *facts, raft.commit_index)
+        # Only a leader's uncommitted entries are compared: for other nodes, the range is empty.
         for index in range(max(seen.commit_index, log.base_index) + 1, protected_index + 1):
             if log.entry(index) != seen.entries[index - 1]:
                 template = "leader %d replaces %s at index %d by %s"
@@ -154,9 +159,11 @@ class SafetyChecks:
             if known != (entry, prev_term):
                 template = "node %d holds %s after term %d at index %d, elsewhere it is %s after %d"
                 self.broken("log matching", template, node_id, entry, prev_term, index, *known)
+
             if kind == CONFIGURATION and (index, term) not in self.known_changes:
                 self.known_changes.add((index, term))
                 self._check_single_voter_change(node_id, raft, index, entry)
+            # Terms never fall along the log, and never exceed the node's own term.
             if term > raft.term or term < prev_term:
                 template = "node %d in term %d holds an entry of term %d after one of %d, index %d"
                 self.broken("log matching", template, node_id, raft.term, term, prev_term, index)
@@ -202,6 +209,7 @@ class SafetyChecks:
                 self.broken("state machine safety", template, *facts)
             return
 
+        # This node is the first to commit the entry.
         self._check_durable_majority(node_id, raft, seen, index)
         self.committed.append(entry)
         self.committed_in.append(raft.term)

@@ -25,7 +25,8 @@ class Attacker:
 
     def keep_replaying(self, mean_ms: float) -> None:
         """Replay a random frame to a random node, and repeat that about every `mean_ms`."""
-        self._world.links.play_back(self._random.randrange(1 << 30), self._random.choice(self._ids))
+        frame_number = self._random.randrange(1 << 30)  # `play_back` wraps this number around.
+        self._world.links.play_back(frame_number, self._random.choice(self._ids))
         delay_us = 1 + int(1000 * self._random.expovariate(1 / mean_ms))
         self._later(delay_us, self.keep_replaying, mean_ms)
 
@@ -55,11 +56,8 @@ class Attacker:
             self._world.links.hold_back(node_id, _HELD_MS)
         self._later(1000 * _HELD_MS, self._world.hardware.skip, _HOUR_MS)
         for node_id in self._ids:
-            self._later(
-                1000 * (_HELD_MS + self._random.randrange(1000)),
-                self._world.links.give_back,
-                node_id,
-            )
+            delay_ms = _HELD_MS + self._random.randrange(1000)
+            self._later(1000 * delay_ms, self._world.links.give_back, node_id)
 
     def send_bad_frame(self) -> None:
         """Send a node a recorded frame with flipped bits, a truncated frame, or random bytes."""
@@ -68,8 +66,10 @@ class Attacker:
         if recorded and random.random() < 0.8:
             frame = bytearray(recorded[random.randrange(len(recorded))])
             if random.random() < 0.7:
-                for _ in range(random.choice((1, 1, 3))):
-                    frame[random.randrange(len(frame))] ^= 1 << random.randrange(8)
+                flips = random.choice((1, 1, 3))
+                for _ in range(flips):
+                    offset = random.randrange(len(frame))
+                    frame[offset] ^= 1 << random.randrange(8)
             else:
                 frame = frame[: random.randrange(1, len(frame))]
         else:
@@ -79,7 +79,7 @@ class Attacker:
 
 def flood(world: World, random: Random, ms: float, per_second: float) -> None:
     """For the next `ms`, replay frames that trigger a handshake: Hellos and client frames."""
-    numbers = [
+    frame_numbers = [
         number
         for number, frame in enumerate(world.sent)
         if frame[TYPE_AT] == HELLO or frame[SRC_AT] >= FIRST_CLIENT_ID
@@ -89,6 +89,6 @@ def flood(world: World, random: Random, ms: float, per_second: float) -> None:
         for node_id in world.nodes:
             world.links.play_back(number, node_id)
 
-    if numbers:
-        for number in random.choices(numbers, k=int(per_second * ms / 1000)):
+    if frame_numbers:
+        for number in random.choices(frame_numbers, k=int(per_second * ms / 1000)):
             world.after(random.randrange(int(1000 * ms)), play, number)

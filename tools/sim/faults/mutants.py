@@ -84,6 +84,7 @@ class MutatedSources(importlib.abc.Loader, importlib.abc.MetaPathFinder):
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> importlib.machinery.ModuleSpec | None:
+        """Take over the import of a mutated module. Return None for any other module."""
         file = name.replace(".", "/") + ".py"
         return importlib.util.spec_from_loader(name, self) if file in self._texts else None
 
@@ -106,17 +107,20 @@ def read_catalogue(path: Path) -> list[Mutant]:
         name, source, killers, patch = match.group(1, 2, 3, 4)
         if name in mutants:
             raise CatalogueError(f"{location}: there are two mutants '{name}': rename one")
-        changes = [
-            (function, old, "\n".join(line.removeprefix("+ ") for line in new.splitlines()))
-            for function, old, new in _CHANGE.findall(patch)
-        ]
+
+        changes = []
+        for function, old, plus_lines in _CHANGE.findall(patch):
+            new = "\n".join(line.removeprefix("+ ") for line in plus_lines.splitlines())
+            changes.append((function, old, new))
         mutants[name] = Mutant(name, location, source, killers.split(", "), changes)
         line_number += part.count("\n")
     return list(mutants.values())
 
 
 def _edit(function: str, old: str, new: str) -> tuple[str, int, int, str]:
-    """Return (file, begin, end, code): the code replaces that range of characters.
+    """Return the edit that replaces the code `old` in `function` with `new`.
+
+    The edit is (file, begin, end, code): `code` replaces the characters from `begin` to `end`.
 
     Raises:
         LookupError: `old` does not occur exactly once in `function`.
@@ -130,6 +134,7 @@ def _edit(function: str, old: str, new: str) -> tuple[str, int, int, str]:
         raise LookupError(f"`{old}` is not in {function}, but in {places}")
 
     [(file, _, node)] = occurrences
+    # `new` is parsed only to check that it is an expression or a statement, as `old` is.
     if isinstance(node, ast.expr):
         ast.parse(new, mode="eval")
         code = f"({new})"
@@ -141,7 +146,8 @@ def _edit(function: str, old: str, new: str) -> tuple[str, int, int, str]:
     assert node.end_lineno is not None
     assert node.end_col_offset is not None
     begin = _offset(text, node.lineno, node.col_offset)
-    return file, begin, _offset(text, node.end_lineno, node.end_col_offset), code
+    end = _offset(text, node.end_lineno, node.end_col_offset)
+    return file, begin, end, code
 
 
 def _occurrences(code: str, function: str = "") -> Iterator[tuple[str, str, ast.expr | ast.stmt]]:
@@ -149,14 +155,16 @@ def _occurrences(code: str, function: str = "") -> Iterator[tuple[str, str, ast.
 
     Without a `function`, all functions are searched.
     """
-    wanted = ast.unparse(ast.parse(code))
-    definition = "def " + function.rpartition(".")[2]
+    wanted = ast.unparse(ast.parse(code))  # This normalizes the formatting.
+    definition = "def " + function.split(".")[-1]
     for file, text in _sources().items():
         if definition not in text:
             continue  # Skip the file without parsing it, which is slow.
         for name, tree in _functions(text):
-            if not function or function in (name, name.rpartition(".")[2]):
-                yield from ((file, name, node) for node in _matches(tree, wanted))
+            name_without_class = name.split(".")[-1]
+            if not function or function in (name, name_without_class):
+                for node in _matches(tree, wanted):
+                    yield file, name, node
 
 
 def _matches(tree: ast.AST, wanted: str) -> Iterator[ast.expr | ast.stmt]:
@@ -197,5 +205,6 @@ def _functions(text: str) -> list[tuple[str, ast.AST]]:
 
 @functools.cache
 def _sources() -> dict[str, str]:
+    """Return {path: source} for every Python file that a mutant may change."""
     paths = sorted(path for folder in FOLDERS for path in (ROOT / folder).rglob("*.py"))
     return {path.relative_to(ROOT).as_posix(): path.read_text("utf-8") for path in paths}

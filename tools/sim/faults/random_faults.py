@@ -86,6 +86,7 @@ class RandomFaults:
         stream: str = "faults",
         start_holder: Callable[[World, int], None] = start_holder,
     ) -> None:
+        """Schedule random faults, restarts, writes and reads for the next `seconds`."""
         self._start_holder = start_holder
         self.world = world
         random = Random(f"{world.seed}/{stream}")
@@ -128,27 +129,34 @@ class RandomFaults:
     # The kinds of faults; `strength` is 0..1.
 
     def kind_loss(self, strength: float) -> None:
+        """Lose 2 % to 42 % of the frames."""
         self.world.links.lose(round(0.02 + 0.4 * strength, 3))
 
     def kind_delay(self, strength: float) -> None:
+        """Delay frames by up to a limit of 5 to 105 ms. Low limits are more common."""
         self.world.links.delay(round(5 + 100 * strength * strength, 3))
 
     def kind_duplicates(self, strength: float) -> None:
+        """Deliver 5 % to 55 % of the frames twice."""
         self.world.links.duplicate(round(0.05 + 0.5 * strength, 3))
 
     def kind_cuts(self, strength: float) -> None:
+        """Cut single links in one direction, and mend them after a while."""
         self._heal_us = 1000 * self.random.randrange(100, 3000)
         self._every(2000 - 1800 * strength, self._cut)
 
     def kind_partitions(self, strength: float) -> None:
+        """Partition the network, or isolate the leader, for a while."""
         self._heal_us = 1000 * self.random.randrange(100, 3000)
         self._every(4000 - 3500 * strength, self._split)
         self._every(4000 - 3500 * strength, self._replace_leader)
 
     def kind_crashes(self, strength: float) -> None:
+        """Crash a node every 5 s on average, or every 0.5 s at full strength."""
         self._every(5000 - 4500 * strength, self.world.crash, self._pick_victim)
 
     def kind_power_cuts(self, strength: float) -> None:
+        """Cut a node's power in one of its next 3 flash writes. On most nodes, the write tears."""
         for node_id in self._ids:
             if self.random.random() < 0.7:
                 self.world.hardware.tear(node_id)
@@ -161,6 +169,7 @@ class RandomFaults:
         )
 
     def kind_blackouts(self, strength: float) -> None:
+        """Crash all nodes at once, every 5 to 15 s on average."""
         self._every(15_000 - 10_000 * strength, self._crash_all)
 
     def kind_slow_flash(self, strength: float) -> None:
@@ -170,10 +179,10 @@ class RandomFaults:
         """
         for node_id in self._ids:
             write_us = self.random.randrange(int(1000 + 60_000 * strength))
+            # A stall takes 50 ms to 3 s, on a logarithmic scale.
             stall_us = int(50_000 * 60 ** self.random.random())
-            self.world.hardware.slow(
-                node_id, write_us / 1000, round(0.05 * strength, 3), stall_us / 1000
-            )
+            stall_share = round(0.05 * strength, 3)
+            self.world.hardware.slow(node_id, write_us / 1000, stall_share, stall_us / 1000)
 
     def kind_replays(self, strength: float) -> None:
         """Replay frames, as an attacker without the secret can. Part of every run.
@@ -187,11 +196,11 @@ class RandomFaults:
     def kind_jams(self, strength: float) -> None:
         """Intercept frames and deliver them up to an hour later. Part of every run."""
         self._every(3000 - 2700 * strength, self._attacker.hold_back, self._any_node)
-        self._later(
-            self.random.randrange(self._end_us - self.world.now_us), self._attacker.pass_an_hour
-        )
+        remaining_us = self._end_us - self.world.now_us
+        self._later(self.random.randrange(remaining_us), self._attacker.pass_an_hour)
 
     def kind_transfers(self, strength: float) -> None:
+        """Transfer leadership to a random node, every 0.1 to 1 s on average."""
         self._every(1000 - 900 * strength, self.world.admin.transfer, self._any_node)
 
     def kind_successions(self, strength: float) -> None:
@@ -206,7 +215,8 @@ class RandomFaults:
 
     def kind_programs(self, strength: float) -> None:
         """Deploy new apps."""
-        self._every(5000 - 4000 * strength, self.world.admin.app, partial(self.random.randrange, 4))
+        draw_app_number = partial(self.random.randrange, 4)
+        self._every(5000 - 4000 * strength, self.world.admin.app, draw_app_number)
 
     def kind_wipes(self, strength: float) -> None:
         """Erase the flash of nodes, but never of a majority of the voters."""
@@ -218,6 +228,7 @@ class RandomFaults:
         self._every(1000 - 900 * strength, self._pause)
 
     def kind_small_buffers(self, strength: float) -> None:
+        """Shrink all receive buffers, down to 300 bytes at full strength."""
         for node_id in self._ids:
             self.world.hardware.rxbuf(node_id, int(300 + 2000 * (1 - strength)))
 
@@ -256,35 +267,33 @@ class RandomFaults:
 
     def kind_floods(self, strength: float) -> None:
         """Replay hundreds of frames per second to all nodes."""
-        play = partial(flood, self.world, self.random, 500, 50 + 450 * strength)
+        play = partial(flood, self.world, self.random, ms=500, per_second=50 + 450 * strength)
         self._every(8000, play)
 
     def kind_one_way_links(self, strength: float) -> None:
         """Cut one direction of one link for the rest of the run."""
         if len(self._ids) > 1:
+            src, dst = self.random.sample(self._ids, 2)
             # Repeat the cut, because other faults occasionally heal all links.
-            self._every(
-                500 - 400 * strength,
-                partial(self.world.links.cut, *self.random.sample(self._ids, 2)),
-            )
+            self._every(500 - 400 * strength, partial(self.world.links.cut, src, dst))
 
     def kind_topologies(self, strength: float) -> None:
         """Keep the nodes in a row, or keep some links cut, so that frames are relayed."""
         if self.random.random() < 0.5:
+            # A node reaches its neighbours only, about a quarter of the row, or half of it.
             reach = self.random.choice((1, 1 + len(self._ids) // 4, max(1, len(self._ids) // 2)))
-            apply = partial(self.world.links.row, reach)
+            apply_cuts = partial(self.world.links.row, reach)
         else:
             pairs = [pair for pair in combinations(self._ids, 2) if self.random.random() < 0.35]
-            apply = partial(self._cut_links, pairs)
+            apply_cuts = partial(self._cut_links, pairs)
         # Repeat the cuts, because other faults occasionally heal all links.
-        self._every(300 - 250 * strength, apply)
+        self._every(300 - 250 * strength, apply_cuts)
 
     def kind_epochs(self, strength: float) -> None:
         """Make nodes boot shortly before their epoch ends."""
         for node_id in self._ids:
-            self.world.hardware.age(
-                node_id, self.random.randrange(100, int(8000 - 6000 * strength))
-            )
+            left_ms = self.random.randrange(100, int(8000 - 6000 * strength))
+            self.world.hardware.age(node_id, left_ms)
 
     def kind_locks(self, strength: float) -> None:
         """Run apps that compete for a lock, and cut off its holder. Part of every run."""
@@ -297,7 +306,7 @@ class RandomFaults:
         self._every(10_000 - 7000 * strength, self._roll_out_settings)
 
     def kind_bare_majorities(self, strength: float) -> None:
-        """End with a stuck election, after erasing every node that a majority can do without."""
+        """In the last 4 to 8 s, make elections fail, and wipe all nodes but a bare majority."""
         begin_us = self._end_us - int(1_000_000 * (4 + 4 * strength))
         self._later(max(0, begin_us - self.world.now_us), self._leave_bare_majority)
 
@@ -312,6 +321,7 @@ class RandomFaults:
             self.world.at(due_us, self._recur, mean_ms, action, draws)
 
     def _recur(self, mean_ms: float, action: Callable[..., object], draws: tuple) -> None:
+        """Call `action` with newly drawn arguments, and schedule its next call."""
         action(*[draw() for draw in draws])
         self._every(mean_ms, action, *draws)
 
@@ -329,14 +339,15 @@ class RandomFaults:
         return self._any_node()
 
     def _cut(self) -> None:
-        a = self._pick_victim()
-        b = self._any_node()
+        """Cut one direction of a random link for a while. The link is often one of the leader's."""
+        src = self._pick_victim()
+        dst = self._any_node()
         if self.random.random() < 0.5:
-            a, b = b, a
-        if a != b:
-            self.world.links.cut(a, b)
+            src, dst = dst, src
+        if src != dst:
+            self.world.links.cut(src, dst)
             self._later_unless_ended(
-                self.random.randrange(2 * self._heal_us), self.world.links.mend, a, b
+                self.random.randrange(2 * self._heal_us), self.world.links.mend, src, dst
             )
 
     def _cut_links(self, pairs: list[tuple[int, int]]) -> None:
@@ -362,6 +373,7 @@ class RandomFaults:
             )
 
     def _isolate_holder(self) -> None:
+        """Cut off the node that holds the lock, for a random time."""
         for holder in self.world.holders:
             if holder.token:
                 isolate(self.world, holder.node.id)
@@ -399,6 +411,7 @@ class RandomFaults:
         self._later_unless_ended(self.random.randrange(2 * self._heal_us), self._heal)
 
     def _heal(self) -> None:
+        """Restore all links, and redeliver recent frames to a random node."""
         self.world.links.heal()
         self._attacker.deliver_late(self._any_node())
 
@@ -424,14 +437,19 @@ class RandomFaults:
     def _roll_out_settings(self) -> None:
         """Restart most nodes, one after another, with the same random edits to their configs."""
         random = self.random
-        edits = random.sample(_EDITS, random.choice((0, 0, 1, 1, 3)))
+        edit_count = random.choice((0, 0, 1, 1, 3))  # No edits restore the original config.
+        edits = random.sample(_EDITS, edit_count)
         words = " ".join(edits).split()
         apart_us = random.choice((1, 100_000, 1_000_000))
-        for position, node_id in enumerate(random.sample(self._ids, len(self._ids))):
-            if random.random() < 0.8 and self.world.now_us + position * apart_us < self._end_us:
-                self._later(position * apart_us, self._configure, node_id, words)
+        shuffled_ids = random.sample(self._ids, len(self._ids))
+
+        for position, node_id in enumerate(shuffled_ids):
+            delay_us = position * apart_us
+            if random.random() < 0.8 and self.world.now_us + delay_us < self._end_us:
+                self._later(delay_us, self._configure, node_id, words)
 
     def _configure(self, node_id: int, words: Sequence[str]) -> None:
+        """Restart the node with its config edited by `words`, which are `name=value` settings."""
         # An edit before the first commit could create the cluster with another capacity.
         if not self.world.checks.committed:
             return
@@ -463,7 +481,7 @@ class RandomFaults:
             self._propose(node_id)
 
     def _transfer_leadership(self) -> None:
-        """Transfer leadership while the leader's app writes, then often cut its outgoing links."""
+        """Transfer leadership amid writes on the leader. Half the time, also silence that node."""
         leader = self.world.leader()
         if leader is None:
             return
@@ -510,6 +528,7 @@ class RandomFaults:
             self._read_at(self.random.choice(alive).id)
 
     def _read_at(self, node_id: int) -> None:
+        """Read at a random consistency level, but not with a lease if the clocks may jump."""
         level = self.random.choice((LINEARIZABLE, LEASE, LEASE, STALE))
         is_unsafe = level == LEASE and "clock_jumps" in self.kinds
         self.world.read(node_id, LINEARIZABLE if is_unsafe else level)
@@ -518,6 +537,7 @@ class RandomFaults:
         """Lose most frames, and erase nodes until only a bare majority of the voters is intact."""
         self.world.links.lose(0.9)
         for node_id in self.random.sample(self._ids, len(self._ids)):
+            # Every node crashes, but `_wipe` spares the flash of those that a majority needs.
             self._wipe(node_id)
             self._later(_SILENT_US + 1, self.world.restart, node_id)
 
@@ -535,7 +555,8 @@ class RandomFaults:
         """Erase the node's flash, unless the intact voters could then never form a majority."""
         world = self.world
         if world.nodes[node_id].alive or world.nodes[node_id].boots != boots:
-            return
+            return  # The node has restarted since `_wipe` crashed it.
+
         intact = {node.durable.identity for node in world.nodes.values() if node.id != node_id}
         for configuration in world.checks.configurations():
             if len(intact.intersection(configuration.voters)) < configuration.majority:
@@ -543,6 +564,7 @@ class RandomFaults:
         world.wipe(node_id)
 
     def _pause(self) -> None:
+        """Stall a node for a random time. If it is the leader, also probe it for stale reads."""
         node_id = self._pick_victim()
         ms = round(self.random.uniform(1, self._longest_pause_ms), 3)
         self.world.hardware.stall(node_id, ms)
@@ -596,16 +618,20 @@ class AssumedFaults(RandomFaults):
 
     def __init__(self, world: World, seconds: float, number: int) -> None:
         random = Random(f"{world.seed}/kinds {number}")
-        kinds = [*self._ALWAYS, *(kind for kind in self._SOMETIMES if random.random() < _SHARE)]
-        super().__init__(world, seconds, ",".join(kinds), f"faults {number}")
+        drawn_kinds = [kind for kind in self._SOMETIMES if random.random() < _SHARE]
+        kinds = [*self._ALWAYS, *drawn_kinds]
+        super().__init__(world, seconds, only=",".join(kinds), stream=f"faults {number}")
 
     def kind_slow_flash(self, strength: float) -> None:
+        """Slow down some flash writes, but by less than 80 ms."""
+        write_ms = 2
+        stall_share = round(0.05 * strength, 3)
         for node_id in self._ids:
-            self.world.hardware.slow(
-                node_id, 2, round(0.05 * strength, 3), self.random.randrange(20, 80)
-            )
+            stall_ms = self.random.randrange(20, 80)
+            self.world.hardware.slow(node_id, write_ms, stall_share, stall_ms)
 
     def kind_pauses(self, strength: float) -> None:
+        """Stall a node's processor, but for at most 250 ms."""
         self._longest_pause_ms = 20 + 230 * strength
         self._next_pause_us = 0
         self._every(1000 - 900 * strength, self._pause)
@@ -617,9 +643,11 @@ class AssumedFaults(RandomFaults):
             super()._pause()
 
     def _later(self, delay_us: int, function: Callable[..., object], *arguments: object) -> None:
+        """Unlike the base class, schedule nothing beyond the end of the faults."""
         self._later_unless_ended(delay_us, function, *arguments)
 
     def _propose(self, node_id: int) -> None:
+        """Make no random writes, so that only the app changes the store."""
         pass
 
 

@@ -42,14 +42,18 @@ class NodeClock:
         return self.began_us + self.elapsed_us
 
     def now_ms(self) -> int:
-        """Return the node's time. After a stall, it is outdated until the next frame is read."""
+        """Return the node's time in ms.
+
+        After a stall, the result stays at the outdated time `stale_us` until a frame is read.
+        """
         if self.stale_us is not None:
             return self.local_ms(self.stale_us)
         return self.local_ms(self.began_us + self.elapsed_us)
 
     def local_ms(self, at_us: int) -> int:
         """Convert the world's time to the node's."""
-        ms = (at_us + self._world.skipped_us - self._zero_us) * self._rate // (_MILLION * 1000)
+        since_zero_us = at_us + self._world.skipped_us - self._zero_us
+        ms = since_zero_us * self._rate // (_MILLION * 1000)
         return ms if ms > self._stopped_ms else self._stopped_ms
 
     def world_us(self, local_ms: int) -> int:
@@ -60,5 +64,6 @@ class NodeClock:
     def shift(self, ms: float) -> None:
         """Move the clock forward by `ms`, or stop it for `-ms` if `ms` is negative."""
         if ms < 0:
+            # The clock is set back, but shows this value until it has caught up.
             self._stopped_ms = self.local_ms(max(self._world.now_us, self.time_us))
         self._zero_us -= round(ms * 1000) * _MILLION // self._rate

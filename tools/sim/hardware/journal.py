@@ -64,13 +64,16 @@ class SimulatedStorage(MemoryStorage):
 
         Up to `torn_max` of the pending bytes then still reach the flash.
         """
-        if self._faults.cut_at_sync:
-            self._faults.cut_at_sync -= 1
-            if not self._faults.cut_at_sync:
-                self.image += self.pending[: self._random.randrange(torn_max + 1)]
-                raise PowerCut()
+        if not self._faults.cut_at_sync:
+            return  # No power cut is planned.
+        self._faults.cut_at_sync -= 1
+        if self._faults.cut_at_sync == 0:
+            torn_bytes = self._random.randrange(torn_max + 1)
+            self.image += self.pending[:torn_bytes]
+            raise PowerCut()
 
     def _take_time(self) -> None:
+        """Advance the node's clock by the duration of a write, which sometimes includes a stall."""
         self._clock.elapsed_us += self._faults.write_us
         if self._faults.stall and self._random.random() < self._faults.stall:
             self._clock.elapsed_us += self._faults.stall_us
@@ -114,11 +117,12 @@ class DurableView:
         self.vote = vote
 
     def append(self, index: int, term: int) -> None:
+        """Store the `term` of entry `index`, after dropping any entries from `index` on."""
         del self.terms[index - self.base - 1 :]
         self.terms.append(term)
 
     def install_snapshot(self, index: int, term: int) -> None:
-        """Replace all entries up to `index` with a snapshot."""
+        """Replace the entries up to `index` with a snapshot, or all entries if the log differs."""
         if self.holds(index, term):
             del self.terms[: index - self.base]
         else:
@@ -145,6 +149,7 @@ class WatchedJournal(Journal):
         self._unsynced_changes = []
 
     def recover(self) -> Recovered:
+        """Recover the journal, and make the DurableView match what was recovered."""
         recovered = super().recover()
         view = self._durable
         view.identity = identity(*recovered.identity[:2]) if recovered.identity else 0

@@ -100,9 +100,11 @@ class MemoryFlash:
                 buffer[at - begin] &= ~(bits & self._rng.below(256))
 
     def writeblocks(self, sector: int, data: "Buffer", offset: int) -> None:
-        self._perform((self._address_of(sector, offset, len(data)), bytes(data)))
+        address = self._address_of(sector, offset, len(data))
+        self._perform((address, bytes(data)))
 
     def ioctl(self, op: int, arg: int) -> int:
+        """Perform the block device operation `op`. For an erase, `arg` is the sector."""
         if op == _BLOCK_COUNT:
             return self.sectors
         if op == _BLOCK_SIZE:
@@ -111,7 +113,8 @@ class MemoryFlash:
             return 0
         if arg in self.bad:
             raise OSError(_EIO)
-        self._perform((self._address_of(arg, 0, SECTOR), None))
+        address = self._address_of(arg, 0, SECTOR)
+        self._perform((address, None))  # An operation without data is an erase.
         return 0
 
     def _address_of(self, sector: int, offset: int, size: int) -> int:
@@ -141,7 +144,10 @@ class MemoryFlash:
 
 
 def do(image: bytearray, operation: "Operation", weak: "dict[int, int] | None" = None) -> None:
-    """Apply an operation to `image` in full."""
+    """Apply an operation to `image` in full.
+
+    The operation is (offset, data) to program bytes, or (offset, None) to erase a sector.
+    """
     at, data = operation
     if weak:
         _update_weak_bits(weak, at, data)
@@ -150,6 +156,7 @@ def do(image: bytearray, operation: "Operation", weak: "dict[int, int] | None" =
     elif image[at : at + len(data)] == ERASED[: len(data)]:
         image[at : at + len(data)] = data
     else:
+        # Programming can only clear bits, so the new bytes are ANDed with the old ones.
         old = _as_integer(image[at : at + len(data)])
         image[at : at + len(data)] = (old & _as_integer(data)).to_bytes(len(data), "little")
 
@@ -160,7 +167,10 @@ def _as_integer(data: "Buffer") -> int:
 
 
 def _update_weak_bits(weak: "dict[int, int]", at: int, data: "bytes | None") -> None:
-    """Update the weak bits after a complete operation."""
+    """Forget the weak bits that a complete operation has made stable.
+
+    An erase (`data` is None) does so for its whole sector, and a write for the bits that it clears.
+    """
     for address in list(weak):
         if data is None:
             if at <= address < at + SECTOR:
@@ -186,13 +196,13 @@ def do_partly(image: bytearray, operation: "Operation", rng: "Rng", weak: "dict[
     elif data is None:
         _erase_partly(image, at, effect, rng)
     elif effect == _A_PART:
-        done = rng.below(len(data))
-        do(image, (at, data[:done]), weak)
+        written_bytes = rng.below(len(data))
+        do(image, (at, data[:written_bytes]), weak)
     else:
         # Write some whole bursts, and then random bits of the next burst.
-        done = rng.below(len(data)) // BURST * BURST
-        do(image, (at, data[:done]), weak)
-        for i in range(done, min(done + BURST, len(data))):
+        written_bytes = rng.below(len(data)) // BURST * BURST
+        do(image, (at, data[:written_bytes]), weak)
+        for i in range(written_bytes, min(written_bytes + BURST, len(data))):
             image[at + i] &= data[i] | rng.below(256)
 
 
@@ -219,6 +229,8 @@ def _do_with_weak_bits(
     for _ in range(1 + rng.below(3)):
         # Favour the first bytes, because they decide how the bytes after them are interpreted.
         i = rng.below(min(size, rng.pick((32, SECTOR))))
-        changed = old[i] ^ image[at + i]
-        image[at + i] |= changed
-        weak[at + i] = changed & (1 << rng.below(8) | 1 << rng.below(8))
+        changed_bits = old[i] ^ image[at + i]
+        # A weak bit is stored as 1, and a read clears it at random.
+        image[at + i] |= changed_bits
+        chosen_bits = (1 << rng.below(8)) | (1 << rng.below(8))
+        weak[at + i] = changed_bits & chosen_bits

@@ -23,9 +23,13 @@ class MemorySpool:
         self._data = bytearray(b"\xff" * size)
 
     def write(self, offset: int, data: "Buffer") -> None:
+        """Write as flash does, which can only clear bits. Data beyond the end is dropped."""
         old = self.read(offset, len(data))
         is_blank = old == b"\xff" * len(old)
-        new = data[: len(old)] if is_blank else bytes([a & b for a, b in zip(old, data)])  # noqa: B905
+        if is_blank:
+            new = data[: len(old)]
+        else:
+            new = bytes([a & b for a, b in zip(old, data)])  # noqa: B905
         self._data[offset : offset + len(old)] = new
 
     def read(self, offset: int, size: int) -> "Buffer":
@@ -45,18 +49,22 @@ class MemoryStorage(WearCounters):
         self.failing = False
 
     def find(self) -> None:
+        """Do nothing, because the journal always begins at the start of `image`."""
         pass
 
     def next_part(self) -> None:
+        """Return None, because this journal has only one part."""
         return None
 
     def location(self, at: int) -> str:
         return "byte %d of the journal" % at
 
     def is_torn(self, at: int, is_short: bool) -> bool:
+        """Return True if the record at `at` is torn. Here a power cut can only shorten a record."""
         return is_short
 
     def mark(self, at: int) -> None:
+        """Do nothing, because records in memory need no mark to show that they are complete."""
         pass
 
     def read(self, n: int) -> "Buffer":
@@ -77,9 +85,11 @@ class MemoryStorage(WearCounters):
         self.pending = bytearray()
 
     def begin(self) -> None:
+        """Begin a compaction, whose records collect in `pending`."""
         self.pending = bytearray()
 
     def finish(self) -> None:
+        """Finish a compaction: its records replace the journal."""
         if self.failing:
             raise OSError(errno.EIO)
         self.image = self.pending
@@ -87,9 +97,11 @@ class MemoryStorage(WearCounters):
         self.pending = bytearray()
 
     def discard(self) -> None:
+        """Do nothing, because `finish` replaces the old journal anyway."""
         pass
 
     def background_erase(self) -> None:
+        """Do nothing, because memory needs no erasing."""
         pass
 
     def needs_erase(self) -> bool:
@@ -100,6 +112,7 @@ class MemoryStorage(WearCounters):
         return growth_bytes > 24 * 1024
 
     def cut(self, at: int) -> None:
+        """Truncate the journal to `at` bytes."""
         self.image = bytearray(self.image[:at])
 
 
@@ -117,9 +130,11 @@ class MemoryFiles:
         self.folders: set[str] = set()
 
     def names(self) -> "list[str]":
+        """Return the names of the files in APP_FOLDER."""
         return [name for name in self.contents if name.startswith(APP_FOLDER)]
 
     def open(self, name: str, mode: str) -> "Any":
+        """Open a file to read ("rb"), append ("ab") or overwrite it. Writing creates its folder."""
         if mode != "rb":
             if "/" in name:
                 self.make_folder(name.split("/")[0])
@@ -134,6 +149,7 @@ class MemoryFiles:
         self.contents[name] = data
 
     def make_folder(self, folder: str) -> bool:
+        """Create `folder` and return True, or return False if that name is taken."""
         is_new = folder not in self.folders and folder not in self.contents
         if is_new:
             self.folders.add(folder)
@@ -156,9 +172,11 @@ class MemoryFiles:
         return 1024 * self.capacity_kb - sum([len(data) for data in self.contents.values()])
 
     def keep_reserve(self) -> tuple:
+        """Return no steps to run, because this file system keeps no reserve of space."""
         return ()
 
     def release_reserve(self) -> None:
+        """Report that the file system is full, because it has no reserve to release."""
         raise OSError(FULL)
 
 
@@ -210,6 +228,7 @@ class MemoryIdentity:
         self.joined = True
 
     def channel(self) -> int:
+        """Return the stored channel, or 0 if there is none or the node has not joined a cluster."""
         return self.numbers.get("channel") if self.joined else 0
 
     def keep_channel(self, channel: int) -> None:

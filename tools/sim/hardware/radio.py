@@ -93,6 +93,7 @@ class SimulatedRadio:
         return self.router
 
     def _time_us(self) -> int:
+        """Return the world's time, or the node's if its current work has run ahead of that."""
         return max(self._world.now_us, self._clock.time_us)
 
     def _follow_wifi(self, channel: int) -> None:
@@ -134,24 +135,28 @@ class SimulatedRadio:
 
     def send(self, view: Buffer) -> bool:
         """Transmit a frame once the work so far is done, unless the power is cut first."""
-        if not (self.is_mute() or self._wifi_has_changed_channel()):
-            frame = bytes(view)
-            self._on_send(frame)
-            if self._clock.elapsed_us:
-                self._world.after(self._clock.elapsed_us, self._transmit, self._power_cuts, frame)
-            else:
-                self._transmit(self._power_cuts, frame)
+        if self.is_mute() or self._wifi_has_changed_channel():
+            return True  # The frame is lost, and the sender does not notice.
+
+        frame = bytes(view)
+        self._on_send(frame)
+        if self._clock.elapsed_us:
+            self._world.after(self._clock.elapsed_us, self._transmit, self._power_cuts, frame)
+        else:
+            self._transmit(self._power_cuts, frame)
         return True
 
     def _transmit(self, power_cuts: int, frame: bytes) -> None:
         """Put `frame` on the air, unless the power was cut since it was scheduled."""
         if power_cuts == self._power_cuts:
-            self._world.transmit(self._mac[-1], self._mac, frame)
+            node_id = self._mac[-1]
+            self._world.transmit(node_id, self._mac, frame)
 
     def sleep_us(self, us: int) -> None:
         self._clock.elapsed_us += us
 
     def tune(self, channel: int) -> bool:
+        """Change to `channel` unless Wi-Fi is using the radio. Return True if now on `channel`."""
         if self.router is None:
             self.channel = channel
             self.switch_on()

@@ -179,6 +179,7 @@ class Air(Links):
         frame = Frame(sender, length, token, self._next_serial(), sender.medium)
         if len(sender.queue) >= QUEUE_MAX:
             self.lost["overflow"] += 1
+            # Report the frame as done at once, with no deliveries.
             self._output.append((now_us, frame, [], True))
             return now_us
 
@@ -194,7 +195,7 @@ class Air(Links):
         """Return the time at which to call `advance` next, or None if nothing is pending."""
         if self._output:
             return self._now_us
-        return self._events[0][0] if self._events else None
+        return self._events[0][0] if self._events else None  # An event begins with its time.
 
     def advance(self, now_us: int) -> list[tuple[int, Frame, list[tuple[bytes, int]], bool]]:
         """Run the model until `now_us`.
@@ -210,6 +211,7 @@ class Air(Links):
         return output
 
     def _run(self, now_us: int) -> None:
+        """Run the events that are due by `now_us`, in order."""
         events = self._events
         while events and events[0][0] <= now_us:
             self._now_us, _, _, method, argument = heappop(events)
@@ -221,6 +223,7 @@ class Air(Links):
         return self._serial
 
     def _at(self, at_us: int, phase: int, method: Callable[[T], None], argument: T) -> None:
+        """Schedule `method(argument)`. Simultaneous events run in the order of their `phase`."""
         heappush(self._events, (at_us, phase, self._next_serial(), method, argument))
 
     def _find_listeners(self, frame: Frame) -> None:
@@ -287,6 +290,7 @@ class Air(Links):
             return  # This event is obsolete, because the next start time has changed since.
         self._due_us = None
         ready = [station for station in self._contending if station.start_us == due_us]
+        # The station whose frame was submitted first goes first.
         for station in sorted(ready, key=lambda station: station.queue[0].order):
             # The station may have deferred to a frame that began earlier in this loop.
             if station.start_us == due_us:
@@ -305,6 +309,8 @@ class Air(Links):
         frame.begin_us = now_us
         end_us = now_us + airtime_us(frame.length, frame.rate)
         frame.end_us = end_us
+
+        # Record which frames overlap, because they may collide at a receiver.
         for other in medium.active:
             if other.end_us > now_us:
                 frame.overlapping.append(other.sender)
@@ -315,6 +321,7 @@ class Air(Links):
             if waiting.medium is medium:
                 self._defer(waiting, frame)
 
+        # Update the statistics. Time in which frames overlap counts as busy only once.
         station.frames += 1
         station.airtime_us += end_us - now_us
         medium.busy_us += max(0, end_us - max(now_us, medium.busy_until_us))
@@ -336,7 +343,10 @@ class Air(Links):
                 self.lose(frame.sender.mac, station.mac, reason)
 
         frame.medium.active.remove(frame)
-        self._output.append((self._now_us, frame, self._deliver(frame, received), True))
+        deliveries = self._deliver(frame, received)
+        is_done = True
+        self._output.append((self._now_us, frame, deliveries, is_done))
+
         sender = frame.sender
         sender.ready_us = frame.begin_us + self.profile.frame_us
         sender.queue.popleft()
@@ -366,9 +376,11 @@ class Air(Links):
         return deliveries
 
     def _deliver_delayed(self, delivery: tuple[Frame, Station, int]) -> None:
+        """Report a delayed delivery, if its station still listens on the frame's channel."""
         frame, station, level = delivery
         if self._is_tuned(station, frame):
-            self._output.append((self._now_us, frame, [(station.mac, level)], False))
+            ends_transmission = False
+            self._output.append((self._now_us, frame, [(station.mac, level)], ends_transmission))
 
     def _try_to_receive(self, frame: Frame, station: Station) -> tuple[int, str | None]:
         """Return (RSSI in dBm, reason for the loss), with reason None if `frame` is received."""

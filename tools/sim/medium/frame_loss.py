@@ -70,6 +70,7 @@ class Links:
         return True
 
     def lose(self, src: bytes, dst: bytes, reason: str) -> None:
+        """Count a lost frame. Unless normal contention caused it, mark the link as faulty now."""
         self.lost[reason] += 1
         if reason not in ("collision", "deaf"):
             self.faulty_us[src, dst] = self._now_us

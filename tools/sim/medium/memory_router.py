@@ -33,7 +33,7 @@ class MemoryNetwork(AccessPoint):
         self.repeaters: list[AccessPoint] = []
 
     def set_router(self, channel: int) -> None:
-        """Switch the router on, on `channel`, or off if that is 0."""
+        """Run the router on `channel`. Channel 0 switches it off."""
         self.has_router = channel > 0
         if channel:
             self.channel = channel
@@ -45,7 +45,7 @@ class MemoryNetwork(AccessPoint):
         return [point for point in [self] + self.repeaters if node_id not in point.out_of_range]
 
     def connect(self, router: "MemoryRouter", host: str, port: int, is_udp: bool) -> "Stream":
-        """Open a stream to a server, for the node that has `router`."""
+        """Raise OSError, because this network has no servers. A subclass may open a stream."""
         raise OSError(errno.EHOSTUNREACH)
 
 
@@ -59,6 +59,7 @@ class MemoryRouter(Router):
         self.network = network
 
     def make_room(self) -> None:
+        """Do nothing, because a simulated node has no heap that could fragment."""
         pass
 
     def dns_server(self) -> str:
@@ -82,6 +83,7 @@ class _WirelessStream:
         return self._stream.read() if self._wlan.has_link() else b""
 
     def write(self, data: "Buffer") -> int:
+        """Write `data`. Without a link, the data is lost but still reported as written."""
         return self._stream.write(data) if self._wlan.has_link() else len(data)
 
     def close(self) -> None:

@@ -115,7 +115,8 @@ class WifiDriver:
             self._key = key or ""
             self._first_channel = 1
         # With reconnecting disabled, only the first attempt reports STAT_CONNECTING.
-        self._status = STAT_IDLE if self.scans and not self._reconnects else STAT_CONNECTING
+        is_first_attempt = self.scans == 0
+        self._status = STAT_CONNECTING if is_first_attempt or self._reconnects else STAT_IDLE
         self._scan(self._clock())
 
     def disconnect(self) -> None:
@@ -127,7 +128,8 @@ class WifiDriver:
         return self.status() == STAT_GOT_IP
 
     def status(self, name: str = "") -> int:
-        self._block_caller(0)
+        """Return the connection's status, or its signal strength in dBm if `name` is "rssi"."""
+        self._block_caller(0)  # This blocks only if a key must be derived.
         if name != "rssi":
             return self._status
         if self._state in (_IDLE, _SCANNING):
@@ -159,13 +161,14 @@ class WifiDriver:
             self._block(ms)
 
     def _require_no_attempt(self) -> None:
+        """Raise the driver's error if an attempt to connect is in progress."""
         if self._state in (_SCANNING, _ASSOCIATED):
             raise OSError("Wifi Internal State Error")
 
     # The fakes of the radio and of sockets call the following methods.
 
     def is_idle(self) -> bool:
-        """Return True unless a scan or a router determines the channel."""
+        """Return True if the driver is neither scanning nor associated with a router."""
         self.advance()
         return self._state == _IDLE
 
@@ -198,6 +201,7 @@ class WifiDriver:
             self._follow_router(now_ms)
 
     def _scan(self, at_ms: float) -> None:
+        """Begin a scan of all channels at `at_ms`, starting with `_first_channel`."""
         self.scans += 1
         self._state = _SCANNING
         self._remaining = list(range(1, _LAST_CHANNEL + 1))
@@ -205,6 +209,7 @@ class WifiDriver:
         self._visit(self._first_channel, at_ms)
 
     def _visit(self, channel: int, at_ms: float) -> None:
+        """Move the scan to `channel` at `at_ms`, and note the router that answers there, if any."""
         self.tune(channel)
         self._since_ms = at_ms
         router = self._access_point()
@@ -221,6 +226,7 @@ class WifiDriver:
         return self._since_ms + _ANSWER_MS
 
     def _access_point(self) -> "AccessPoint | None":
+        """Return an access point in range with the current channel and the wanted SSID, or None."""
         for router in self._in_range():
             if router.channel == self.channel and router.ssid in (None, self.ssid):
                 return router

@@ -94,11 +94,9 @@ class ScenarioOutput(ABC):
         abbreviated as `1x40`.
         """
         rows = [(node, *_terms_and_commit_index(node)) for node in self.world.nodes.values()]
-        format_terms = (
-            _abbreviate_terms
-            if max(len(terms) for _, terms, _ in rows) > _LONG_LOG
-            else _format_terms
-        )
+        longest_log = max(len(terms) for _, terms, _ in rows)
+        format_terms = _abbreviate_terms if longest_log > _LONG_LOG else _format_terms
+
         lines = []
         for node, terms, commit in rows:
             glyph = _GLYPHS[node.raft.role] if node.alive else "x"
@@ -128,16 +126,17 @@ class ScenarioOutput(ABC):
     def picture(self) -> list[str]:
         """Return what a step of a lesson shows: the role, term, vote and log of each node."""
         lines = ["  role           term  vote  log, [committed]"]
-        committed = [term for term, _, _ in self.world.checks.committed]
+        committed_terms = [term for term, _, _ in self.world.checks.committed]
         for node in self.world.nodes.values():
-            role = NodeState(node.id, 0, **report_of(self.world, node).facts).role_name
+            facts = report_of(self.world, node).facts
+            role = NodeState(node.id, 0, **facts).role_name
             state = node.raft if node.alive else node.durable
             terms, _ = _terms_and_commit_index(node)
             # The brackets enclose what the cluster has committed, even if this node is unaware.
-            pairs = zip(terms, committed, strict=False)
-            count = sum(1 for term, committed_term in pairs if term in ("s", committed_term))
-            log = f"[{_format_terms(terms[:count])}]" if count else " "
-            log += _format_terms(terms[count:])
+            pairs = zip(terms, committed_terms, strict=False)
+            commit_index = sum(1 for term, committed_term in pairs if term in ("s", committed_term))
+            log = f"[{_format_terms(terms[:commit_index])}]" if commit_index else " "
+            log += _format_terms(terms[commit_index:])
             vote = _id_text(id_of(state.vote))
             lines.append(f"{node.id} {role:<14} {state.term:4}  {vote:>4}  {log}".rstrip())
         return lines
@@ -150,9 +149,9 @@ class ScenarioOutput(ABC):
             return ["no leader"]
         raft = self.world.nodes[node_id].raft
         lines = [f"{node_id} leads, its log ends at {raft.log.last_index}"]
-        for who, follower in raft.followers.items():
+        for follower_identity, follower in raft.followers.items():
             behind = ", catching up" if follower.is_behind() else ""
-            lines.append(f"{id_of(who)} matches {follower.match_index}{behind}")
+            lines.append(f"{id_of(follower_identity)} matches {follower.match_index}{behind}")
         return lines
 
     @form("results")
@@ -202,7 +201,9 @@ class ScenarioOutput(ABC):
         for kind in kinds:
             check_kind(kind)
         sent = self._frames[self._shown :]
-        counts = Counter(frame.text for frame in sent if not kinds or any(map(frame.fits, kinds)))
+        if kinds:
+            sent = [frame for frame in sent if any(frame.fits(kind) for kind in kinds)]
+        counts = Counter(frame.text for frame in sent)
         self.forget()
         lines = [f"{text}  ({n} times)" if n > 1 else text for text, n in counts.items()]
         return lines or ["none"]
@@ -232,7 +233,10 @@ def _id_text(node_id: int) -> str:
 
 
 def _format_store(values: dict[str, object]) -> str:
-    """Format a store. A key is left out if it equals the position of its value."""
+    """Format a store, leaving out each key that equals its position.
+
+    For example, {"0": 5, "1": 6, "7": 1} becomes `5 6 7=1`.
+    """
     words = []
     for position, key in enumerate(sorted(values, key=natural_order)):
         value = values[key]
@@ -253,6 +257,7 @@ def _group_by_text(texts: Iterable[tuple[int, str]]) -> list[str]:
 
 
 def _format_members(node: SimulatedNode) -> str:
+    """Return `voters [learners]` as the node sees them; `x` if it is off, `!` if not joined."""
     if not node.alive:
         return "x"
     if node.running.persistence.lost:
@@ -270,7 +275,8 @@ def _terms_and_commit_index(node: SimulatedNode) -> tuple[list[int | str], int]:
     A compacted entry is "s".
     """
     if not node.alive:
-        return [*["s"] * node.durable.base, *node.durable.terms], 0
+        compacted = ["s"] * node.durable.base
+        return [*compacted, *node.durable.terms], 0
     raft = node.raft
     terms = [raft.log.term_at(index) for index in range(1, raft.log.last_index + 1)]
     return ["s" if term is None else term for term in terms], raft.commit_index

@@ -44,12 +44,14 @@ class Recorder(Observer[SimulatedNode]):
         self._codec = codec_of(config, 0, 0)
         now_ms = world.now_us // 1000
         self.live = Live(config.cluster, now_ms)
+        # Each node starts as a follower, with the term and the log that are on its flash.
         for node_id, node in world.nodes.items():
             log = ObservedLog.segment(0, 0, node.durable.terms)
             state = NodeState(node_id, now_ms, role=FOLLOWER, term=node.durable.term, log=log)
             state.last_index = log.last
             state.durable_index = log.last
             self.live.model.nodes[node_id] = state
+        # Rewinding to the start must show this state too.
         self.live.checkpoints[0].model = self.live.model.copy()
         self._world = world
         world.observers.append(self)
@@ -58,6 +60,7 @@ class Recorder(Observer[SimulatedNode]):
         self.live.take([ReceivedFrame.by(self._codec, self._world.now_us // 1000, bytes(frame))])
 
     def acted(self, forms: tuple[str, ...], arguments: tuple) -> None:
+        """Add the action to the event list, marked as a fault if it is one."""
         line = spelled(forms, arguments)
         command, *words = line.split()
         if command in _FAULT_NAMES:
@@ -98,18 +101,18 @@ def report_of(world: World, node: SimulatedNode) -> Report:
     """Return the true state of `node`."""
     durable = node.durable
     now_ms = world.now_us // 1000
-    member = _membership_role(world, node.id)
+    member_role = _membership_role(world, node.id)
     state = node.raft if node.alive else durable
     new_report = partial(Report, now_ms, node.id, state.term, id_of(state.vote))
     if not node.alive:
         if durable.base and durable.terms:
             # A DurableView lacks the snapshot's term, so the report begins at the next entry.
-            first = durable.base + 1
+            first_index = durable.base + 1
             terms = list(durable.terms)
         else:
-            first = 0
-            terms = [0, *durable.terms]
-        return new_report(first, terms, durable.last_index, member)
+            first_index = 0
+            terms = [0, *durable.terms]  # Index 0 precedes the first entry, and has term 0.
+        return new_report(first_index, terms, durable.last_index, member_role)
 
     raft = node.raft
     log = node.raft.log
@@ -122,7 +125,7 @@ def report_of(world: World, node: SimulatedNode) -> Report:
         log.base_index,
         terms,
         durable.last_index,
-        member,
+        member_role,
         role=raft.role,
         commit_index=raft.commit_index,
         applied_index=raft.applied_index,

@@ -52,6 +52,7 @@ def run_line(runner: "ScenarioRunner", line: str) -> list[str]:
 
     node_ids = None if runner.created_world is None else list(runner.created_world.nodes)
     command, argument_lists = find(COMMANDS[name], line, node_ids)
+    # An action is a method of the world or one of its parts. The runner has all other commands.
     target = _ACTIONS[command](runner.world) if command in _ACTIONS else runner
     printed = []
     for arguments in argument_lists:
@@ -74,11 +75,13 @@ class _Events(Observer[SimulatedNode]):
         self._before = {}  # node -> (role, term) after its last step
 
     def take(self) -> list[str]:
+        """Return the lines collected since the last call."""
         lines = self._lines
         self._lines = []
         return lines
 
     def stepped(self, node: SimulatedNode) -> None:
+        """Add a line if the node has begun a campaign, become leader or stepped down."""
         role = node.raft.role
         term = node.raft.term
         old_role, old_term = self._before.get(node.id, (FOLLOWER, 0))
@@ -98,6 +101,7 @@ class _Events(Observer[SimulatedNode]):
             self._lines.append(f"{node.id} steps down")
 
     def died(self, node: SimulatedNode, how: str) -> None:
+        """Add a line on how the node has died, unless it was simply switched off."""
         self._before.pop(node.id, None)
         if how != "power off":
             self._lines.append(f"{node.id}: {how}")
@@ -117,6 +121,7 @@ class _Rule:
     count: int | None = None
 
     def intercepts(self, frame: SentFrame, node_id: int) -> bool:
+        """Return True if this rule is not used up, and matches `frame` on its way to `node_id`."""
         return (
             self.count != 0
             and frame.fits(self.kind)
@@ -168,8 +173,10 @@ def _all_equal(world: World) -> bool:
     """Return True if there is a leader, and all running nodes have applied the same whole log."""
     rafts = [node.raft for node in world.alive()]
     ends = {(raft.log.last_index, raft.log.last_term, raft.applied_index) for raft in rafts}
-    equal = len(ends) == 1 and rafts[0].applied_index == rafts[0].log.last_index
-    return equal and world.leader() is not None
+    if len(ends) != 1:
+        return False
+    last_index, _, applied_index = ends.pop()
+    return applied_index == last_index and world.leader() is not None
 
 
 def _parse_terms(text: str) -> list[int]:
@@ -202,7 +209,7 @@ class ScenarioRunner(ScenarioOutput):
         """The World, with its nodes started."""
         world = self._world
         if not world.events:
-            world.run(0)
+            world.run(0)  # No event has run yet, so run the boots that are due now.
         return world
 
     @property
@@ -222,14 +229,20 @@ class ScenarioRunner(ScenarioOutput):
         `drift_ppm` (0: no clock drift) or `mhz` (work takes as long as on such an ESP32).
         """
         check_size(count)
-        joined = "blank" not in words[:1]
-        settings = read_settings(words if joined else words[1:])
-        world_options = {name: settings.pop(name) for name in _WORLD_OPTIONS if name in settings}
-        world_options = {"seed": 1, "boot_spread_ms": 0, **world_options}
+        is_blank = bool(words) and words[0] == "blank"
+        settings = read_settings(words[1:] if is_blank else words)
+
+        # Separate the options of the world from those of the nodes' config.
+        given_options = {name: settings.pop(name) for name in _WORLD_OPTIONS if name in settings}
+        world_options = {"seed": 1, "boot_spread_ms": 0, **given_options}
         if "mhz" in settings:
             world_options["timing"] = Timing(settings.pop("mhz"), has_partition=False)
         self.created_world = World(
-            **world_options, nodes=count, settings=settings, joined=joined, observers=[self.events]
+            **world_options,
+            nodes=count,
+            settings=settings,
+            joined=not is_blank,
+            observers=[self.events],
         )
         self.created_world.air.reach = self._filter_receivers
 
@@ -293,10 +306,13 @@ class ScenarioRunner(ScenarioOutput):
         """Pause a lesson, and show the header's `Moral:`. Prints `yes` if the condition holds now,
         else `no`, and then the nodes. Conditions are as for `until`.
         """
-        return ["yes" if self._condition(words)() else "no", *self.picture()]
+        holds = self._condition(words)
+        return ["yes" if holds() else "no", *self.picture()]
 
     def _condition(self, words: Sequence[str]) -> Callable[[], object]:
-        condition, (arguments,) = find(_CONDITIONS, " ".join(words), list(self.world.nodes))
+        """Parse a condition such as `2 leads`, and return a function that tests it."""
+        condition, argument_lists = find(_CONDITIONS, " ".join(words), list(self.world.nodes))
+        [arguments] = argument_lists
         return lambda: condition(self, *arguments)
 
     @form("elect A")
@@ -316,10 +332,8 @@ class ScenarioRunner(ScenarioOutput):
     @form("timer A.. TIME")
     def timer(self, node_id: int, ms: float) -> None:
         """Set the node's election timer to expire after this time, unless it is reset."""
-
-        self.world.admin.touch(
-            self._running_node(node_id).id, lambda raft: raft.set_election_timer(int(ms))
-        )
+        node = self._running_node(node_id)
+        self.world.admin.touch(node.id, lambda raft: raft.set_election_timer(int(ms)))
 
     # Clients.
 
@@ -330,6 +344,7 @@ class ScenarioRunner(ScenarioOutput):
         """
         if len(words) < 2 or words[0] not in _CHANGES:
             raise CommandError("write 'propose A set KEY VALUE', or add, or cas")
+        # Each argument becomes [first, last] if it is a range, and [number] otherwise.
         spans = [[int(end) for end in word.split("..")] for word in words[1:]]
         count = max(span[-1] - span[0] for span in spans) + 1
         new_command = _CHANGES[words[0]]
@@ -340,7 +355,8 @@ class ScenarioRunner(ScenarioOutput):
             commands.append(new_command(*numbers))
 
         text = f"{self._running_node(node_id).id}, " + " ".join(words)
-        self.proposed.append((text, [self.world.propose(node_id, command) for command in commands]))
+        proposals = [self.world.propose(node_id, command) for command in commands]
+        self.proposed.append((text, proposals))
 
     @form("write A WORDS")
     def write(self, node_id: int, words: Sequence[str]) -> None:
@@ -348,7 +364,7 @@ class ScenarioRunner(ScenarioOutput):
         if self._client is None:
             client_id = FIRST_CLIENT_ID + len(self.world.clients)
             self._client = SimulatedClient(self.world, client_id, Random(client_id), LIMIT_MS)
-            self._client.keeps_running = False
+            self._client.keeps_running = False  # The client makes no random writes of its own.
             self._client.loss = 0
             self.world.clients.append(self._client)
         proposal = self._client.write(node_id, update_command(read_settings(words)))
@@ -400,7 +416,7 @@ class ScenarioRunner(ScenarioOutput):
     @form("release", "release WHICH")
     def release(self, which: slice = ALL) -> None:
         """Deliver all held frames now, or only the `first` or `last` one."""
-        self.world.run(0)
+        self.world.run(0)  # First run the events that are already due.
         if not self._held:
             raise CommandError("no frame is held: 'hold' one before 'release'")
         for frame, node_id in self._held[which]:
@@ -412,6 +428,7 @@ class ScenarioRunner(ScenarioOutput):
         """`play back Ack 3 -> 1`: replay the last Ack from node 3 to node 1. `play back all * * ->
         *`: replay all frames to all nodes.
         """
+        # `which` is empty, or holds the slice for a word such as `all`.
         *which, kind, src, dst = selector
         check_kind(kind)
         matching = [sent for sent in self._frames if sent.fits(kind) and src in (None, sent.src)]
@@ -437,10 +454,12 @@ class ScenarioRunner(ScenarioOutput):
         nodes = {node.mac: node for node in self._world.nodes.values()}
         if sent.sender.mac not in nodes:
             return stations  # A client has sent the frame.
-        message = self._world.message_of(sent.token)
+        raw = sent.token
+        message = self._world.message_of(raw)
         assert message is not None
-        frame = SentFrame(sent.token, message)
+        frame = SentFrame(raw, message)
         self._frames.append(frame)
+
         for rule in self._rules:
             intercepted = [
                 station
@@ -475,7 +494,8 @@ def _commands() -> dict[str, dict[str, Callable]]:
     commands = {}
     pairs = [(syntax, method) for method in METHODS for syntax in method.forms]
     for syntax, method in sorted(pairs, key=lambda pair: "WORDS" in pair[0]):
-        commands.setdefault(syntax.split()[0], {})[syntax] = method
+        name = syntax.split()[0]
+        commands.setdefault(name, {})[syntax] = method
     return commands
 
 

@@ -59,9 +59,9 @@ class Scenario:
         self.source = self._header_field("Source")
         self.shows = re.findall(r"\w+", self._header_field("Shows")) or ["log", "votes"]
 
-    def _header_field(self, head: str) -> str:
-        """Return the header field `head`, joined with its indented continuation lines."""
-        match = re.search(rf"^# {head}: (.+(?:\n#   .+)*)", self.text, re.M)
+    def _header_field(self, name: str) -> str:
+        """Return the header field `name`, joined with its indented continuation lines."""
+        match = re.search(rf"^# {name}: (.+(?:\n#   .+)*)", self.text, re.M)
         return re.sub(r"\n# +", " ", match[1]) if match else ""
 
     @property
@@ -128,11 +128,8 @@ class Scenario:
         def before_line(runner: ScenarioRunner, line: str) -> None:
             """Record a line's events. Recording begins once the nodes are created and flashed."""
             nonlocal recorder
-            if (
-                recorder is None
-                and runner.created_world is not None
-                and not line.startswith("flash")
-            ):
+            is_set_up = runner.created_world is not None and not line.startswith("flash")
+            if recorder is None and is_set_up:
                 recorder = StateRecorder(runner.world)
                 recorder.note(self.title)
                 recorder.note(SHOWS + " ".join(self.shows))
@@ -145,6 +142,7 @@ class Scenario:
                 return
 
             recorder.report()
+            # The comment above a command becomes a note. Above `explain`, it is a lesson step.
             if comment or command == "explain":
                 prefix = STEP if command == "explain" else ""
                 recorder.note(prefix + " ".join(comment))
@@ -163,8 +161,8 @@ class Scenario:
         if command == "guess":
             recorder.note(QUESTION + self.question)
         elif command == "answer":
-            answer = runner.answer(words)[0].capitalize()
-            recorder.note(f"{ANSWER}{answer}. {self.moral}")
+            yes_or_no, *_ = runner.answer(words)
+            recorder.note(f"{ANSWER}{yes_or_no.capitalize()}. {self.moral}")
         elif command in ("propose", "write"):
             recorder.note(" ".join((command, *words)))
 
@@ -177,6 +175,7 @@ class Scenario:
             raise ScenarioError(f"{self._location(number)}: broken: {error}") from error
 
     def _location(self, number: int) -> str:
+        """Return `path:number` for an error message about line `number`."""
         path = self.path.resolve()
         shown = path.relative_to(ROOT) if path.is_relative_to(ROOT) else path
         return f"{shown}:{number}"

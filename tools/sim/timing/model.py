@@ -49,9 +49,13 @@ _WATCH_US = 1000  # A loop that stays awake polls the radio this often.
 
 
 def duration_us(instructions: float, misses: float, mhz: int, flash_mhz: int = FLASH_MHZ) -> float:
-    """Return an ESP32's time for work that has these counts on the ESP32-C3's image."""
+    """Return how long some work takes on an ESP32, from counts measured on an ESP32-C3 image.
+
+    `misses` counts the cache misses, each of which waits for the flash.
+    """
     cycles = INSTRUCTIONS_FACTOR * instructions * CYCLES_PER_INSTRUCTION
-    return cycles / mhz + MISSES_FACTOR * misses * MISS_US * FLASH_MHZ / flash_mhz
+    flash_wait_us = MISSES_FACTOR * misses * MISS_US * FLASH_MHZ / flash_mhz
+    return cycles / mhz + flash_wait_us
 
 
 def program_us(size: int) -> int:
@@ -87,11 +91,13 @@ class Costs:
         Sizes between measured ones are interpolated. A frame type that was not measured in either
         role costs as much as an AppendEntries.
         """
+        # The names are in order of preference: this frame type and this role come first.
         names = [
             cost_name(kind, measured_type, as_leader)
             for measured_type in (frame_type, APPEND)
             for as_leader in (is_leader, not is_leader)
         ]
+        # Each point is [size, *counts], and the points are sorted by size.
         points = next(self.work[name] for name in names if name in self.work)
         above = bisect(points, [size])
         if above == 0:
@@ -187,6 +193,7 @@ class Processor:
             self._collect()
 
     def _collect(self) -> None:
+        """Charge the time of one garbage collection."""
         self._allocated = 0
         self.charge("collect")
 
@@ -236,6 +243,8 @@ class Processor:
         """Begin the main loop's wait, and return when it will end if no frame arrives."""
         sleep_ms = 0 if has_input else self._driver.sleep_ms()
         self._poll_us = TICK_US if sleep_ms else _WATCH_US
+
+        # The loop sleeps if it can. Otherwise it goes on at once if it has work, or else polls.
         if sleep_ms:
             return self.notices_us(now_us + 1000 * sleep_ms)
         if has_input or self._results:
@@ -244,8 +253,8 @@ class Processor:
 
     def notices_us(self, at_us: int) -> int:
         """Return when the waiting loop notices something that happens at `at_us`."""
-        # Round up to the node's next poll. The factor, the golden section of a tick, spreads the
-        # polls of different nodes evenly.
+        # Round up to the node's next poll. Each node polls at its own phase. Multiples of 3819 us
+        # (a tick divided in the golden ratio) spread the phases evenly.
         phase_us = self._driver.raft.id * 3819
         return at_us + (phase_us - at_us) % self._poll_us
 
@@ -267,5 +276,6 @@ class FlashTime:
         self._clock = clock
 
     def append(self, operation: tuple) -> None:
+        """Advance the clock by the time that a flash write, or an erase (no data), takes."""
         _, data = operation
         self._clock.elapsed_us += ERASE_US if data is None else program_us(len(data))

@@ -103,6 +103,7 @@ def attach(driver: "Driver", mark: "Mark") -> None:
         mark(ENTER, None, 0, 0)
         heartbeat_ms = raft.heartbeat_at_ms
         tick(now_ms)
+        # If the next heartbeat has been rescheduled, this tick has sent a broadcast.
         if raft.heartbeat_at_ms == heartbeat_ms:
             mark(LABEL, "tick", 0, 0)
         else:
@@ -115,6 +116,7 @@ def attach(driver: "Driver", mark: "Mark") -> None:
         mark(LEAVE, None, 0, 0)
 
     def marked_entry(index: int, entry: "Entry", applied_index: int = 0) -> None:
+        # An entry is (term, kind, data), and its cost depends on the size of the data.
         mark(ENTER, "entry", 0, len(entry[2]))
         add_entry(index, entry, applied_index)
         mark(LEAVE, None, 0, 0)
@@ -139,6 +141,7 @@ def attach(driver: "Driver", mark: "Mark") -> None:
 
 
 def _attach_proposals(replica: "Replica", mark: "Mark") -> None:
+    """Mark the work of proposing commands, sending them in batches and delivering their results."""
     proposals = replica.proposals
     propose = replica.propose
     send = proposals.send_batch
@@ -171,6 +174,7 @@ def _attach_proposals(replica: "Replica", mark: "Mark") -> None:
 
 
 def _attach_spool(spool: "Spool", mark: "Mark") -> None:
+    """Mark each read and write of `spool`, with its size in bytes."""
     read = spool.read
     write = spool.write
 
@@ -220,12 +224,14 @@ def _attach_leases(replica: "Replica", mark: "Mark") -> None:
         attach_to(service)
         add(service)
 
+    # Attach now if the service already exists. Otherwise `attach_to` gets None, and ignores it.
     module = sys.modules.get("raftnow.firmware.services.leases")
     attach_to(module and replica.find(module.Leases))
     replica.add = attach_and_add
 
 
 def _attach_relay(relay: "Relay", mark: "Mark") -> None:
+    """Mark the work of examining frames for relaying, and of sending their copies."""
     inspect = relay.inspect
     on_frame = relay.on_frame
     send_copy = relay.repeater.send_copy
@@ -252,6 +258,7 @@ def _attach_relay(relay: "Relay", mark: "Mark") -> None:
 
 
 def _attach_frames(driver: "Driver", mark: "Mark") -> None:
+    """Mark the work of receiving, decoding and sending frames."""
     radio = driver.transport.radio
     codec = driver.transport.codec
     # Take the methods from the class, because a simulated radio outlives its driver, and so the
@@ -265,14 +272,17 @@ def _attach_frames(driver: "Driver", mark: "Mark") -> None:
     def marked_receive() -> int:
         length = receive(radio)
         if length:
+            # Every frame costs "skip". Only a frame that is then decoded also costs "in".
             mark(SWITCH, "skip", 0, 0)
         return length
 
     def marked_decode(frame: "Buffer", length: int, message: "Message") -> "str | None":
+        # The low bits of byte 1 hold the frame's type.
         mark(SWITCH, "in", frame[1] & _TYPE, length)
         return decode(frame, length, message)
 
     def marked_to_radio(message: "Message") -> None:
+        # The work has no name yet: `marked_send` labels it once the frame is encoded.
         mark(ENTER, None, 0, 0)
         to_radio(message)
         mark(LEAVE, None, 0, 0)
@@ -297,6 +307,7 @@ def _attach_frames(driver: "Driver", mark: "Mark") -> None:
 
 
 def _attach_state_machine(driver: "Driver", mark: "Mark") -> None:
+    """Mark the work of applying entries, and of packing and restoring snapshots."""
     raft = driver.raft
     state_machine = driver.state_machine
     apply_entries = raft.apply
@@ -307,6 +318,7 @@ def _attach_state_machine(driver: "Driver", mark: "Mark") -> None:
 
     def marked_apply_entries(applied: "Callable") -> None:
         nonlocal position
+        # `marked_apply` counts the commands of this call in `position`.
         position = 0
         mark(ENTER, "apply", 0, 0)
         apply_entries(applied)
@@ -315,12 +327,14 @@ def _attach_state_machine(driver: "Driver", mark: "Mark") -> None:
     def marked_apply(command: bytes) -> int:
         nonlocal position
         position += 1
+        # A command's cost depends on its position among the commands that are applied together.
         mark(SWITCH, "command", 0, position)
         return apply(command)
 
     def marked_pack() -> "Snapshot":
         mark(ENTER, None, 0, 0)
         snapshot = pack()
+        # The work is labelled afterwards, because only then is the size known.
         mark(LABEL, "pack", 0, snapshot.size)
         mark(LEAVE, None, 0, 0)
         return snapshot
@@ -330,6 +344,7 @@ def _attach_state_machine(driver: "Driver", mark: "Mark") -> None:
         try:
             restore(parts)
         finally:
+            # The work is labelled afterwards, because only then is the size known.
             mark(LABEL, "restore", 0, len(state_machine.snapshot_view()))
             mark(LEAVE, None, 0, 0)
 

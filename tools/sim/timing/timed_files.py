@@ -69,6 +69,7 @@ class TimedFiles(MemoryFiles):
         self._clock.elapsed_us += round(count * READ_US)
 
     def charge_program(self, count: int) -> None:
+        """Charge the time to write `count` full caches to flash, with one read for each."""
         self._clock.elapsed_us += count * (program_us(_CACHE) + READ_US)
 
     def charge_erase(self) -> None:
@@ -108,15 +109,18 @@ class _TimedFile:
     def read(self, size: int = -1) -> bytes:
         data = self._file.read(size)
         # Filling the cache costs as much as four reads of 32 bytes.
-        self._files.charge_read(max(size, len(data)) * 4 // _CACHE + 1)
+        requested_bytes = max(size, len(data))
+        self._files.charge_read(requested_bytes * 4 // _CACHE + 1)
         return data
 
     def write(self, data: Buffer) -> None:
+        """Write `data`, and charge an erase for each new block and a write for each full cache."""
         start = self.tell()
         end = self.tell() + len(data)
         self._file.write(data)
         if end <= _CACHE:
-            return
+            return  # The whole file still fits in the cache.
+
         if not self._has_block:
             # To append, littlefs copies what the last block holds to a new one.
             self._has_block = True

@@ -56,15 +56,15 @@ class SimulatedClient:
     loss = 0.05
 
     def __init__(
-        self, world: World, node_id: int, random: Random, result_timeout_ms: float
+        self, world: World, client_id: int, random: Random, result_timeout_ms: float
     ) -> None:
         self.world = world
-        self.me = node_id
+        self.me = client_id
         self.random = random
         self.keeps_running = True
         self._result_timeout_ms = result_timeout_ms
         self._workload = Workload(world.nodes[1].config.new_state_machine())
-        self._value = node_id << _COUNTER_BITS
+        self._value = client_id << _COUNTER_BITS
         self._restart_share = random.choice((0.0, 0.0, 0.3))
         self._request = 0
         self._proposal: Proposal | None = None  # the write in flight
@@ -118,7 +118,10 @@ class SimulatedClient:
         self.write(node_id, data)
 
     def write(self, node_id: int | None, data: bytes) -> Proposal:
-        """Send the command `data` to a node, or to any. Raises ValueError if one is in flight."""
+        """Send the command `data` to node `node_id`, or to any node if that is None.
+
+        Raises ValueError if the previous write has no result yet.
+        """
         if self._proposal is not None:
             raise ValueError("the last write has no result yet: put 'until answered' first")
         self._proposal = self.world.history.begin_proposal(self.me, data)
@@ -141,11 +144,15 @@ class SimulatedClient:
         message = self.world.message_of(frame)
         if message is None:
             return
-        if self._handshake.drop_reason(message, self._now_ms) is None and message.type == RESULT:
-            addressee = message.dst_incarnation, message.dst_epoch
-            if addressee == (self._codec.incarnation, self._codec.epoch):
-                self._commands.on_result(message, self._now_ms)
-                self._take_finished()
+        drop_reason = self._handshake.drop_reason(message, self._now_ms)
+        if drop_reason is not None or message.type != RESULT:
+            return
+
+        # Ignore results that were meant for this client before it restarted.
+        addressee = message.dst_incarnation, message.dst_epoch
+        if addressee == (self._codec.incarnation, self._codec.epoch):
+            self._commands.on_result(message, self._now_ms)
+            self._take_finished()
 
     def _take_finished(self) -> None:
         """Record the results of finished commands, but retry most indeterminate commands."""
@@ -162,6 +169,7 @@ class SimulatedClient:
             elif command.state == STATE_INDETERMINATE:
                 code = INDETERMINATE
             else:
+                # The command has definitely failed, which the codes from REJECTED upwards mean.
                 code = max(command.code, REJECTED)
             proposal = self._proposal
             self._proposal = None

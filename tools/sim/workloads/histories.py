@@ -26,7 +26,8 @@ class _Proxy:
     """A read-only stand-in for `target`, with some attributes replaced."""
 
     def __init__(self, target: object, **replaced: object) -> None:
-        vars(self).update(replaced, _target=target)
+        self._target = target
+        vars(self).update(replaced)
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._target, name)
@@ -52,7 +53,8 @@ def recorded(world: World, node: SimulatedNode) -> Replica:
         return replica.propose(command, _chain(record, answer), *fence)
 
     def read(done: Callable[[int], object], level: int = LINEARIZABLE) -> None:
-        replica.read(_chain(world.history.begin_read(node, level), done), level)
+        record = world.history.begin_read(node, level)
+        replica.read(_chain(record, done), level)
 
     return cast(Replica, _Proxy(replica, propose=propose, read=read))
 
@@ -79,6 +81,7 @@ def _as_write(proposal: Proposal) -> Write:
     """Convert `proposal` to a Write, which is indeterminate unless committed or rejected."""
     client = f"node {proposal.node}"
     code = proposal.code
+    # All codes from REJECTED upwards are rejections.
     if code is None or (code != COMMITTED and code < REJECTED):
         return Write(client=client, command=proposal.command, called_us=proposal.at_us)
 

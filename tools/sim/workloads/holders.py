@@ -36,16 +36,16 @@ def start_holder(world: World, node_id: int) -> None:
 
 
 def require_lock_retention(world: World) -> None:
-    """From now on, let a Holder that loses its lock without a cause raise a Violation.
+    """From now on, raise a Violation if a Holder loses its lock although no fault explains it.
 
-    A loss has no cause if the holder, a majority of the voters and all recent leaders have had
-    power and lossless links among each other since shortly before the holder's last renewal.
+    No fault explains a loss if the holder, a majority of the voters and all recent leaders have had
+    power, and lossless links to each other, since shortly before the holder's last renewal.
 
-    The default TTL outlasts an election. With at least that TTL, a leader's power cut is therefore
-    no cause by itself. With a shorter TTL it is a cause, and so is a router's first answer, which
-    blocks a node for 235 ms.
+    A TTL of at least the default outlasts an election, so a leader's power cut alone is no
+    explanation. With a shorter TTL it is one, as are the 235 ms for which a node blocks to derive
+    its Wi-Fi key.
 
-    Stalls, delays, jamming and clock jumps are not recognised as causes: do not inject them.
+    Stalls, delays, jamming and clock jumps are not recognised as faults: do not inject them.
     """
     world.observers.append(_Retention(world))
 
@@ -83,7 +83,7 @@ class _Retention(Observer[SimulatedNode]):
                 self._last_leading_us[node.id] = self._world.now_us
 
     def _blocked_by_wifi(self, since_us: int) -> set[int]:
-        """Return the ids of the nodes that have derived a Wi-Fi key since then."""
+        """Return the ids of the nodes that have blocked to derive a Wi-Fi key since `since_us`."""
         blocked = set()
         for node in self._world.nodes.values():
             derived_ms = node.radio.router.wlan.derived_ms if node.radio.router else None
@@ -146,7 +146,7 @@ class Holder:
 
     @property
     def token(self) -> int:
-        """The fencing token while the app is inside, otherwise 0."""
+        """The fencing token while the app holds the lock, otherwise 0."""
         claim = self._claim
         node = self.node
         is_running = node.alive and node.boots == self._boot
@@ -155,6 +155,7 @@ class Holder:
         return 0
 
     def _wake(self) -> None:
+        """Run the app once more, as soon as the node's current work is done."""
         self._world.at(self.node.clock.time_us, lambda: self._poll(repeats=False))
 
     def _poll(self, repeats: bool) -> None:
@@ -193,6 +194,7 @@ class Holder:
             leases.release(claim)
             self._claim = None
         elif self._is_lost or not leases.is_valid(claim):
+            # Report the loss once. Like a real app, this one takes a grace period to leave.
             if not self._is_lost:
                 for observer in self._world.observers:
                     observer.lock_lost(self.node, claim)
@@ -205,14 +207,13 @@ class Holder:
 
     def _write(self, leases: Leases, claim: LockClaim) -> None:
         """Write to a key that other clients use too: under the lock, or as an ephemeral key."""
-        command = set_command("lamp", f"holder {self._world.now_us}")
-        command = self._random.choice(
-            (
-                while_held(self.key, claim.lease, command),
-                leases.as_ephemeral(command),
-                leases.as_owner(delete_command("lamp")),
-            )
+        set_lamp = set_command("lamp", f"holder {self._world.now_us}")
+        commands = (
+            while_held(self.key, claim.lease, set_lamp),
+            leases.as_ephemeral(set_lamp),
+            leases.as_owner(delete_command("lamp")),
         )
+        command = self._random.choice(commands)
         recorded(self._world, self.node).propose(command, lambda *result: None)
 
     def _check_mutual_exclusion(self) -> None:
@@ -220,15 +221,15 @@ class Holder:
         world = self._world
         checks = self._world.checks
         checks.counts["locks"] += 1
-        highest = checks.token
+        previous_token = checks.token
         checks.token = max(checks.token, self.token)
         # Leases rely on bounded clock drift, so they guarantee nothing shortly after a clock jump.
         longest_ttl_us = 1000 * max(TTLS_MS)
         if world.now_us < checks.clocks_wrong_until_us + 2 * longest_ttl_us:
             return
-        if self.token <= highest:
+        if self.token <= previous_token:
             template = "node %d enters with token %d, after a holder with token %d"
-            checks.broken(MUTUAL_EXCLUSION, template, self.node.id, self.token, highest)
+            checks.broken(MUTUAL_EXCLUSION, template, self.node.id, self.token, previous_token)
 
         for other in world.holders:
             if not isinstance(other, Holder) or other is self or other.key != self.key:

@@ -40,7 +40,10 @@ def settle(world: World) -> None:
 
 
 def _committed_everywhere(world: World) -> Callable[[], bool]:
-    """Return a predicate that retries a write on the leader until all nodes have applied it."""
+    """Return a function to poll, which returns True once all nodes have applied a new write.
+
+    The function itself proposes the write on the leader, and proposes another if that fails.
+    """
     tries = []
     boots = []  # the proposing node's boot count at each try
 
@@ -52,6 +55,7 @@ def _committed_everywhere(world: World) -> Callable[[], bool]:
         return last.code != COMMITTED
 
     def retry_and_check() -> bool:
+        """Begin or retry the write if necessary, and return True once all nodes have applied it."""
         if not tries or has_failed():
             leader = world.leader()
             if leader is None:

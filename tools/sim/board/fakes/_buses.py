@@ -24,6 +24,7 @@ def _pin_number(pin: Pin | int) -> int:
 
 
 def _block(bits: int, hz: int) -> None:
+    """Block for as long as it takes to send `bits` at a clock rate of `hz`."""
     time.sleep_us(bits * 1000000 // hz)
 
 
@@ -144,6 +145,7 @@ class SoftSPI:
         _block(8 * len(_bytes_of(buf)), self._hz)
 
     def read(self, nbytes: int, write: int = 0) -> bytes:
+        """Return zeros, because no device is connected to the bus."""
         _block(8 * nbytes, self._hz)
         return bytes(nbytes)
 
@@ -203,6 +205,7 @@ class UART:
         pass
 
     def _backlog_us(self) -> int:
+        """Return the time until all written bytes have been sent."""
         return max(0, self._sent_at_us - time.time_ns() // 1000)
 
     def write(self, buf: bytes | bytearray | str) -> int:
@@ -221,9 +224,11 @@ class UART:
         time.sleep_us(self._backlog_us())
 
     def any(self) -> int:
+        """Return 0 bytes to read, because nothing is connected to the UART."""
         return 0
 
     def read(self, *limits: int) -> None:
+        """Wait for the timeout and return None, because nothing is connected to the UART."""
         time.sleep_ms(self._timeout_ms)
 
     readline = readinto = read

@@ -15,6 +15,7 @@ MODEL = MODELS[_CHIP]
 
 
 def pin_error(text: str, pin: object, problem: str) -> ValueError:
+    """Return the chip's error `text` as a ValueError, with advice on the `problem` of `pin`."""
     advice = "pin %r %s on an %s. Change it, or call `board.set_chip`" % (pin, problem, _CHIP)
     return ValueError(_chip.explain(text, advice))
 
@@ -36,6 +37,7 @@ class Pin:
     _pins = {}
 
     def __new__(cls, id: "Pin | int", *args: int, **options: object) -> Self:
+        """Return the one Pin object for `id`, as a board does. It is created on first use."""
         if isinstance(id, Pin):
             return id
         pin = cls._pins.get(id)
@@ -115,7 +117,8 @@ class Pin:
 
     def value(self, level: object = None) -> int | None:
         if level is not None:
-            return self._set(1 if level else 0)
+            self._set(1 if level else 0)
+            return None
         if self._mode is None:
             # Reading a pin that has no mode registers the pin as a button.
             _chip.read_input(self._id, "button", 0)
@@ -148,7 +151,8 @@ class Pin:
             if ext0_pins and self._id not in ext0_pins:
                 raise ValueError("no resources")
             if wake & DEEPSLEEP:
-                _chip.wake_sources["ext0"] = (self._id,), trigger == Pin.WAKE_HIGH
+                wakes_on_high = trigger == Pin.WAKE_HIGH
+                _chip.wake_sources["ext0"] = ((self._id,), wakes_on_high)
             return
 
         if self._id in ext0_pins:

@@ -45,7 +45,8 @@ class SSD1306:
 
     def read(self, count: int) -> bytes:
         """Return the status register, `count` times."""
-        return bytes([0 if self._is_on else 0x40]) * count
+        status = 0 if self._is_on else 0x40  # Bit 6 means that the display is off.
+        return bytes([status]) * count
 
     def write(self, data: bytes) -> None:
         """Handle one I2C transfer (datasheet, 8.1.5).
@@ -71,6 +72,8 @@ class SSD1306:
         first_page, last_page = self._pages
         column_wraps = self._column == last_column
         page_wraps = self._page == last_page
+        # Vertical mode moves through the pages, then to the next column. Horizontal mode moves
+        # through the columns, then to the next page. Page mode stays on its page.
         if self._mode != _VERTICAL or page_wraps:
             self._column = first_column if column_wraps else (self._column + 1) % _WIDTH
         if self._mode == _VERTICAL or (self._mode == _HORIZONTAL and column_wraps):
@@ -79,7 +82,9 @@ class SSD1306:
     def _collect(self, byte: int) -> None:
         """Add `byte` to the current command, and execute the command once it is complete."""
         self._command.append(byte)
-        if len(self._command) > _ARGUMENTS.get(self._command[0], 0):
+        opcode = self._command[0]
+        full_length = 1 + _ARGUMENTS.get(opcode, 0)
+        if len(self._command) >= full_length:
             self._execute(*self._command)
             self._command = []
 
@@ -128,6 +133,7 @@ class SSD1306:
         elif self._is_inverse:
             ram = bytes([255 - byte for byte in ram])
 
+        # Find the line of the RAM that each row of the display shows.
         lines = [(row + self._start_line + self._offset) % _ROWS for row in range(self._height)]
         if self._is_upside_down:
             lines.reverse()
@@ -135,12 +141,15 @@ class SSD1306:
             return
 
         self._shown = ram, lines, self._is_mirrored
-        rows = []
-        for line in lines:
-            page = line // 8 * _WIDTH
-            bit = 1 << line % 8
-            pixels = ["1" if byte & bit else "0" for byte in ram[page : page + _WIDTH]]
-            if self._is_mirrored:
-                pixels.reverse()
-            rows.append("{:032x}".format(int("".join(pixels), 2)))
+        rows = [self._format_row(ram, line) for line in lines]
         _chip.tell({"pin": self._pin, "rows": rows})
+
+    def _format_row(self, ram: bytes, line: int) -> str:
+        """Return the pixels of one `line` of `ram` in hexadecimal, left pixel first."""
+        # A page holds 8 lines. Each of its bytes is a column, with one bit for each line.
+        page, bit = divmod(line, 8)
+        columns = ram[page * _WIDTH : (page + 1) * _WIDTH]
+        pixels = ["1" if column & (1 << bit) else "0" for column in columns]
+        if self._is_mirrored:
+            pixels.reverse()
+        return "{:032x}".format(int("".join(pixels), 2))

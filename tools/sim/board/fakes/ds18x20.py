@@ -29,6 +29,7 @@ class DS18X20:
         return self.ow.scan()
 
     def _dropped_bits(self) -> int:
+        """Return how many of the 12 bits of a temperature the configured resolution drops."""
         resolution = (self._settings[2] >> 5) & 3  # 0 means 9 bits, and 3 means all 12.
         return 3 - resolution
 
@@ -36,6 +37,7 @@ class DS18X20:
         self._settings = bytes(settings)
 
     def read_scratch(self, rom: bytes) -> bytearray:
+        """Return the 9-byte scratchpad: the temperature in 1/16 degrees, the settings, zeros."""
         sixteenths = round(16 * self.read_temp(rom)) & 0xFFFF
         return bytearray(sixteenths.to_bytes(2, "little") + self._settings + bytes(4))
 

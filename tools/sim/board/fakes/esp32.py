@@ -11,14 +11,17 @@ _UNCHANGED = object()
 
 
 def _wake_on(
-    source: str, pins: list[machine.Pin | int] | None, level: bool | None, valid: tuple[int, ...]
+    source: str,
+    pins: list[machine.Pin | int] | None,
+    level: bool | None,
+    valid_pins: tuple[int, ...],
 ) -> None:
     """Set the `pins` and the `level` of a wake-up source. None leaves either unchanged."""
     numbers, old_level = _chip.wake_sources.get(source, ((), False))
     if pins is not None:
         numbers = tuple([_pin.number_of(machine.Pin(pin)) for pin in pins])
     for number in numbers:
-        if number not in valid:
+        if number not in valid_pins:
             raise _pin.pin_error("invalid pin", number, "is no wake-up pin")
     _chip.wake_sources[source] = numbers, bool(old_level if level is None else level)
 
@@ -26,6 +29,7 @@ def _wake_on(
 if _pin.MODEL.ext0:
 
     def wake_on_ext0(pin: object = _UNCHANGED, level: bool | None = None) -> None:
+        """Set the ext0 wake-up source. A `pin` of None disables it, and no `pin` keeps the pin."""
         if pin is _UNCHANGED:
             pins = None
         elif pin is None:

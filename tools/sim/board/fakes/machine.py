@@ -40,6 +40,7 @@ _BUSES = ("I2C", "SoftI2C", "SPI", "SoftSPI", "UART")
 
 
 def __getattr__(name: str) -> type:
+    """Import the bus classes, such as `machine.I2C`, only when they are used."""
     if name in _BUSES:
         import _buses
 
@@ -111,7 +112,7 @@ class WDT:
 
     def __init__(self, id: int = 0, timeout: int = 5000) -> None:
         if id != 0:
-            raise ValueError("")
+            raise ValueError("")  # A board's error has no text either.
         if timeout <= 0:
             raise ValueError("WDT timeout too short")
         WDT._timeout_ms = timeout
@@ -142,6 +143,7 @@ class Timer:
     _timers = {}
 
     def __new__(cls, id: int, **options: object) -> Self:
+        """Return the one Timer object for `id`, as a board does. It is created on first use."""
         if not 0 <= id < _pin.MODEL.timers:
             raise ValueError("invalid Timer number")
         if id not in cls._timers:
@@ -157,7 +159,7 @@ class Timer:
             self.init(**options)
 
     def __repr__(self) -> str:
-        mode = ("ONE_SHOT", "PERIODIC")[self._mode]
+        mode = "PERIODIC" if self._mode == Timer.PERIODIC else "ONE_SHOT"
         return "Timer(%d, mode=%s, period=%d)" % (self._id, mode, self._period_ms)
 
     def init(
@@ -172,8 +174,8 @@ class Timer:
     ) -> None:
         """Restart the timer, at `freq` Hz or else with a `period` in ticks of `tick_hz`.
 
-        This follows ports/esp32/machine_timer.c, but rounds the period to milliseconds. A chip
-        calls even a `callback` of None, which raises TypeError.
+        This follows ports/esp32/machine_timer.c, but rounds the period to milliseconds. As on a
+        chip, a timer without a `callback` raises TypeError when it expires.
         """
         self.deinit()
         if hard:
@@ -201,6 +203,7 @@ class RTC:
         return "<RTC>"
 
     def memory(self, data: bytes | str | None = None) -> bytes | None:
+        """Return the contents of the RTC memory, or replace them with `data`."""
         # The memory holds a length of two bytes, and then the data.
         store = _chip.rtc
         if data is None:
@@ -214,6 +217,7 @@ class RTC:
         store.write(len(data).to_bytes(2, "little") + data)
 
     def datetime(self, new: tuple[int, ...] | None = None) -> tuple[int, ...] | None:
+        """Return the date and time, or set them to `new`, whose weekday is ignored."""
         if new is not None:
             year, month, day, _, hour, minute, second, microsecond = new
             seconds = time.mktime((year, month, day, hour, minute, second, 0, 0))
@@ -283,7 +287,7 @@ class PWM:
         self._pin = _pin.number_of(dest if isinstance(dest, Pin) else Pin(dest, Pin.OUT))
         if self._pin in _pin.MODEL.input_only:
             raise ValueError("invalid pin")
-        self._duty = _U16_MAX // 2 + 1
+        self._duty = _U16_MAX // 2 + 1  # The default is 50 %.
         self._hz = 0
         self.init(freq, **duty)
 
@@ -301,6 +305,7 @@ class PWM:
             if not 0 < freq <= _PWM_HZ_MAX:
                 raise ValueError("frequency must be from 1Hz to 40MHz")
             self._hz = freq
+        # The duty cycle may be given in 10 bits or in nanoseconds, but is stored in 16 bits.
         if duty is not None:
             duty_u16 = _check_duty(duty, 1023) * _U16_MAX // 1023
         if duty_ns is not None:
@@ -315,20 +320,25 @@ class PWM:
         _chip.set_pad(self._pin, 0, 0)
 
     def freq(self, hz: int | None = None) -> int | None:
-        return self._hz if hz is None else self.init(freq=hz)
+        if hz is None:
+            return self._hz
+        self.init(freq=hz)
 
     def duty(self, duty: int | None = None) -> int | None:
-        if duty is not None:
-            return self.init(duty=duty)
-        return (self._duty * 1023 + _U16_MAX // 2) // _U16_MAX
+        if duty is None:
+            # Scale from 16 bits to 10 bits, and round to the nearest value.
+            return (self._duty * 1023 + _U16_MAX // 2) // _U16_MAX
+        self.init(duty=duty)
 
     def duty_u16(self, duty: int | None = None) -> int | None:
-        return self._duty if duty is None else self.init(duty_u16=duty)
+        if duty is None:
+            return self._duty
+        self.init(duty_u16=duty)
 
     def duty_ns(self, duty: int | None = None) -> int | None:
-        if duty is not None:
-            return self.init(duty_ns=duty)
-        return self._duty * 1000000000 // _U16_MAX // self._hz
+        if duty is None:
+            return self._duty * 1_000_000_000 // _U16_MAX // self._hz
+        self.init(duty_ns=duty)
 
 
 def _check_duty(duty: int, maximum: int) -> int:
@@ -376,7 +386,8 @@ class ADC:
         self._bits = bits
 
     def read(self) -> int:
-        return round(self._read_slider() * ((1 << self._bits) - 1))
+        full_scale = (1 << self._bits) - 1
+        return round(self._read_slider() * full_scale)
 
     def read_u16(self) -> int:
         return round(self._read_slider() * _U16_MAX)

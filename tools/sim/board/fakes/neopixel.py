@@ -19,6 +19,7 @@ class NeoPixel:
         return self.n
 
     def __setitem__(self, at: int, colour: tuple[int, ...]) -> None:
+        # The errors have the same texts as in MicroPython's driver.
         if len(colour) < self.bpp:
             raise IndexError("tuple index out of range")
         if not 0 <= at < self.n:

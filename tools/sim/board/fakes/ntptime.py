@@ -9,8 +9,10 @@ _EPOCH_2000 = 946684800
 
 
 def time() -> int:
+    """Ask the simulated time server, and return the seconds since the year 2000."""
     _chip.networking.ask_time_server(host, timeout)
-    return (_chip.ticks_us() + _chip.unix_offset_us()) // 1_000_000 - _EPOCH_2000
+    unix_us = _chip.ticks_us() + _chip.unix_offset_us()
+    return unix_us // 1_000_000 - _EPOCH_2000
 
 
 def settime() -> None:

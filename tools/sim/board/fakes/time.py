@@ -18,6 +18,7 @@ _offset_us = _chip.settings.get("uptime_us", 0)
 
 
 def _configure(offset_ms: int) -> None:
+    """Set the value that `ticks_ms` has at an uptime of zero."""
     global _offset_us
     _offset_us = offset_ms * 1000
 
@@ -46,6 +47,7 @@ def ticks_add(ticks: int, delta: int) -> int:
 
 
 def ticks_diff(end: int, start: int) -> int:
+    """Return `end - start` with its sign, even if the ticks have wrapped around in between."""
     return ((end - start + _HALF) & _MASK) - _HALF
 
 
@@ -71,11 +73,16 @@ def time() -> int:
 
 
 def time_ns() -> int:
-    return (_host.ticks_us() + _chip.rtc_time.get("offset_us", -_start_us)) * 1000
+    # An RTC that has not been set counts from the boot.
+    offset_us = _chip.rtc_time.get("offset_us", -_start_us)
+    return (_host.ticks_us() + offset_us) * 1000
 
 
 def gmtime(seconds: int | None = None) -> tuple[int, ...]:
-    return _host.gmtime((time() if seconds is None else seconds) + _EPOCH_2000)[:8]
+    if seconds is None:
+        seconds = time()
+    # A board counts from the year 2000, and its result has only 8 fields.
+    return _host.gmtime(seconds + _EPOCH_2000)[:8]
 
 
 localtime = gmtime
