@@ -21,7 +21,13 @@ from raftnow.raft.log import Log
 from raftnow.raft.message import COMMAND, NOOP
 from raftnow.raft.snapshot import Snapshot, snapshot_digest
 from raftnow.raft.wire import COMMAND_MAX
-from raftnow.tools.sim.hardware.memory_flash import ERASED, SECTOR, MemoryFlash, do, do_partly
+from raftnow.tools.sim.hardware.memory_flash import (
+    ERASED,
+    SECTOR,
+    MemoryFlash,
+    apply_interrupted,
+    apply_operation,
+)
 from rigs.rng import Rng
 from rigs.workers import workers
 
@@ -384,7 +390,7 @@ class PowerCutChecker:
                 self.operations += 1
                 self._cut_before_operation()
                 self._cut_during(value)
-            do(self._image, value)
+            apply_operation(self._image, value)
 
     def _cut_before_operation(self) -> None:
         self._trial[:] = self._image
@@ -393,7 +399,7 @@ class PowerCutChecker:
     def _cut_during(self, operation: tuple) -> None:
         self._trial[:] = self._image
         weak = {}
-        do_partly(self._trial, operation, self._rng, weak)
+        apply_interrupted(self._trial, operation, self._rng, weak)
         self._restart(self._states, weak, _FURTHER_CUTS)
 
     def end(self) -> None:
@@ -450,9 +456,9 @@ class PowerCutChecker:
                 update_states(states, kind, value)
             elif left_to_complete:
                 left_to_complete -= 1
-                do(self._trial, value, base_weak)
+                apply_operation(self._trial, value, base_weak)
             else:
-                do_partly(self._trial, value, rng, base_weak)
+                apply_interrupted(self._trial, value, rng, base_weak)
                 break
         self._restart(states, base_weak, further_cuts - 1)
 

@@ -485,7 +485,7 @@ class _StepChecker(SafetyChecks):
             committed = tuple(zip(self.committed, self.committed_in, strict=True))
         return leaders, committed
 
-    def broken(self, name: str, what: str, *facts: object) -> None:
+    def fail(self, name: str, what: str, *facts: object) -> None:
         raise Broken(f"{name}: {what % facts}")
 
     def holders(self, index: int, term: int) -> list[int]:
@@ -497,7 +497,7 @@ class _StepChecker(SafetyChecks):
                 holders.append(identity(node_id, 1))
         return holders
 
-    def others(self) -> Iterator[tuple[int, Raft]]:
+    def running_cores(self) -> Iterator[tuple[int, Raft]]:
         for node_id, (packed, durable) in enumerate(self._nodes, 1):
             if packed[_ROLE] == LEADER:
                 unpack(self._cores[node_id], packed, durable)

@@ -57,7 +57,7 @@ from raftnow.tools.sim.checks.linearizability import NotLinearizable, Read, Writ
 from raftnow.tools.sim.faults.random_faults import RandomFaults, isolate
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
-from raftnow.tools.sim.workloads.histories import history_of, recorded
+from raftnow.tools.sim.workloads.histories import history_of, recording_replica
 from raftnow.tools.sim.workloads.holders import TTLS_MS, Holder
 from raftnow.tools.sim.workloads.liveness import LIVENESS_MS, demand, settle
 from raftnow.tools.sim.world import World
@@ -123,7 +123,7 @@ class _ApiApp:
         self._waiting: dict[tuple, dict] = {}
         # The store's revision at which each watcher was last checked, by (key, prefix).
         self._checked: dict[tuple, int] = {}
-        self.backend = Backend(recorded(node.world, node))
+        self.backend = Backend(recording_replica(node.world, node))
         self.cluster = Cluster(self.backend)
 
         # Each watcher has the arguments of `_watch`: (key, prefix, slowness_s).

@@ -119,7 +119,7 @@ class Overload(HealthyRun):
         """
         world = self._world
         if max(world.checks.leaders) != self._term:
-            world.checks.broken(SERVICE, "the leader of term %d is replaced", self._term)
+            world.checks.fail(SERVICE, "the leader of term %d is replaced", self._term)
         if not node.alive or node.boots != boots:
             return
 
@@ -134,7 +134,7 @@ class Overload(HealthyRun):
         else:
             what = "a write" if call == self._write else "a read"
             text = RESULT_TEXTS[request.code]
-            world.checks.broken(SERVICE, "%s of node %d fails: %s", what, node.id, text)
+            world.checks.fail(SERVICE, "%s of node %d fails: %s", what, node.id, text)
 
     # Outages.
 
@@ -175,4 +175,4 @@ class Overload(HealthyRun):
             self._later(_POLL_MS, self._await_return, leader, until_ms)
         else:
             template = "nodes %s have not caught up %d ms after their return"
-            world.checks.broken("liveness", template, sorted(self._away), LIVENESS_MS)
+            world.checks.fail("liveness", template, sorted(self._away), LIVENESS_MS)

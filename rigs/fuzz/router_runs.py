@@ -20,7 +20,7 @@ from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import NOBODY
 from raftnow.tools.sim.faults.random_faults import isolate
 from raftnow.tools.sim.observer import Observer
-from raftnow.tools.sim.workloads.histories import recorded
+from raftnow.tools.sim.workloads.histories import recording_replica
 from raftnow.tools.sim.workloads.holders import TTLS_MS, Holder
 from raftnow.tools.sim.workloads.liveness import demand, settle
 from raftnow.tools.sim.world import World
@@ -79,7 +79,9 @@ class RouterFaults(HealthyRun, Observer):
         for node in random.sample(world.alive(), _CONTENDERS):
             world.holders.append(Holder(world, node, self._ttls_ms(per_node_ms)))
             command = set_command(f"sensor {node.id}", 1)
-            recorded(world, node).propose(node.leases.as_ephemeral(command), lambda *result: None)
+            recording_replica(world, node).propose(
+                node.leases.as_ephemeral(command), lambda *result: None
+            )
         if "own_locks" in self.kinds:
             self._lock_all()
 
@@ -143,13 +145,13 @@ class RouterFaults(HealthyRun, Observer):
         if self._may_lose_leader():
             self._term = max(checks.leaders)
         elif max(checks.leaders) != self._term:
-            checks.broken(HOUSEKEEPING, "the leader of term %d is replaced", self._term)
+            checks.fail(HOUSEKEEPING, "the leader of term %d is replaced", self._term)
         else:
             self._leader = self._world.leader() or self._leader
 
         sensors = {key for key, _ in checks.store.items() if key.startswith("sensor")}
         if self._sensors - sensors:
-            checks.broken(HOUSEKEEPING, "%s has expired", min(self._sensors - sensors))
+            checks.fail(HOUSEKEEPING, "%s has expired", min(self._sensors - sensors))
         self._sensors = sensors
         self._later(100, self._check_housekeeping)
 

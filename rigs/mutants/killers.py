@@ -94,7 +94,7 @@ class Killer:
         return False, "passes"
 
     def _play(self, scenario: "Scenario") -> tuple[bool, str]:
-        if scenario.played() == scenario.text:
+        if scenario.play() == scenario.text:
             return False, "passes"
         return not self.violates, "prints something else"
 

@@ -237,14 +237,14 @@ def _play(run: str) -> None:
         world.run_until(_FAULTS_S * 1000)
         settle(world)
     else:
-        scenarios.named(run).played()
+        scenarios.named(run).play()
 
 
 def main() -> None:
     sys.meta_path.insert(0, MutatedSources(json.load(sys.stdin)))
     from raftnow.tools.sim.checks.invariants import Checks
 
-    mock.patch.object(Checks, "broken", lambda *_: None).start()
+    mock.patch.object(Checks, "fail", lambda *_: None).start()
     signal.signal(signal.SIGPROF, signal.default_int_handler)
     tracer = CoreTracer()
     for run in sys.argv[1:]:

@@ -51,10 +51,10 @@ class CheckedRun(RandomRun, SafetyChecks):
             seen.commit_index = base_index
         self.check_step(core.id, core, seen, durable_term=core.term)
 
-    def broken(self, name, template, *facts):
+    def fail(self, name, template, *facts):
         raise AssertionError(name + ": " + template % facts)
 
-    def others(self):
+    def running_cores(self):
         return [(node_id, node._raft) for node_id, node in self.nodes.items()]
 
     def holders(self, index, term):

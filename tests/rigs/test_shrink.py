@@ -59,10 +59,10 @@ def test_failing_seed_shrinks_to_a_scenario_with_the_same_violation(
     size_after = int(progress[-1].split()[0])
     assert size_after < size_before / 2
     with pytest.raises(ScenarioError, match="broken: " + violated):
-        write_scenario(tmp_path, text).played()
+        write_scenario(tmp_path, text).play()
 
     monkeypatch.undo()
-    assert write_scenario(tmp_path, text).played().splitlines()[-1].startswith("safe; ")
+    assert write_scenario(tmp_path, text).play().splitlines()[-1].startswith("safe; ")
 
 
 @pytest.mark.costly

@@ -480,7 +480,7 @@ def play(
         if not name:
             echo(scenario.manual())
             return
-        output = scenario.Scenario(scenario.path_of(name)).played()
+        output = scenario.Scenario(scenario.path_of(name)).play()
         echo(output.removesuffix("\n"))
     except scenario.ScenarioError as error:
         fail(str(error))

@@ -102,7 +102,7 @@ class Observer(Generic[Node]):
     # Actions
 
     def acted(self, forms: tuple[str, ...], arguments: tuple) -> None:
-        """An action begins. tools.sim.actions.forms.spelled turns it into a scenario line."""
+        """An action begins. tools.sim.actions.forms.format_command gives its scenario line."""
 
     def repaired(self) -> None:
         """All faults were cleared."""

@@ -257,16 +257,16 @@ class World(Environment, Generic[Node]):
             """Propose the command, and measure how long the app waits for its result."""
             began_us = node.call_began_us if node.processor else proposal.at_us
 
-            def resume() -> None:
+            def record_duration() -> None:
                 proposal.took_ms = (node.clock.time_us - began_us) / 1000
 
             def answer(*result: int) -> None:
                 """Record the result now, and the duration once the app's call would return."""
                 self.history.end_proposal(proposal, *result)
                 if node.processor:
-                    node.processor.resume_app(resume)
+                    node.processor.resume_app(record_duration)
                 else:
-                    resume()
+                    record_duration()
 
             driver.replica.propose(command, answer)
 

@@ -346,7 +346,7 @@ class House(Observer[HouseNode]):
             node.crash_soon()
         elif text == apps.WRONG_FILES:
             # Raise the violation in a later event, because the app could catch it here.
-            self.world.after(0, self.world.checks.broken, "own files", f"node {node.id} {text}")
+            self.world.after(0, self.world.checks.fail, "own files", f"node {node.id} {text}")
 
     def repaired(self) -> None:
         """End the house's own faults. The world calls this when it ends all faults."""

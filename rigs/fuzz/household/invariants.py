@@ -24,7 +24,7 @@ from raftnow.tools.sim.checks.invariants import Checks
 from raftnow.tools.sim.checks.safety import Seen
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer, Proposal, SimulatedRead
-from raftnow.tools.sim.workloads.histories import check_linearizability, recorded
+from raftnow.tools.sim.workloads.histories import check_linearizability, recording_replica
 from rigs.fuzz.household import apps
 from rigs.fuzz.household.house import House, HouseNode
 
@@ -85,11 +85,13 @@ class _Generation(Checks):
             self.boots.add((node.id, node.boots))
             super().booted(node)
 
-    def others(self) -> list[tuple[int, Raft]]:
+    def running_cores(self) -> list[tuple[int, Raft]]:
         """Return (id, core) for each running node of this generation."""
         nodes = self._world.nodes
         return [
-            (node_id, raft) for node_id, raft in super().others() if self.includes(nodes[node_id])
+            (node_id, raft)
+            for node_id, raft in super().running_cores()
+            if self.includes(nodes[node_id])
         ]
 
     def answered(self, proposal: Proposal) -> None:
@@ -101,15 +103,15 @@ class _Generation(Checks):
         if (read.node, read.boot) in self.boots:
             super().read_confirmed(read)
 
-    def commits(self, node_id: int, raft: Raft, seen: Seen, index: int) -> None:
+    def record_commit(self, node_id: int, raft: Raft, seen: Seen, index: int) -> None:
         """Check a commit as usual, and also any change of the app or settings that it makes."""
         before = self.metadata
-        super().commits(node_id, raft, seen, index)
+        super().record_commit(node_id, raft, seen, index)
         for field in APP, SETTINGS:
             if self.metadata[field] != before[field]:
                 self._invariants.check_change(field, before, self.metadata[field])
 
-    def broken(self, name: str, template: str, *facts: object) -> None:
+    def fail(self, name: str, template: str, *facts: object) -> None:
         """Raise a Violation of the property `name`, unless the run itself has caused it.
 
         A store that was damaged on purpose may differ and raise the alarm. A node whose repair was
@@ -121,7 +123,7 @@ class _Generation(Checks):
                 return
             if name == "no false alarm" and node_id in self._invariants.repairing:
                 return
-        super().broken(name, template, *facts)
+        super().fail(name, template, *facts)
 
 
 class Invariants(Observer[HouseNode]):
@@ -189,7 +191,7 @@ class Invariants(Observer[HouseNode]):
             # earlier requests are permitted again.
             self.permitted.update(self.requests)
         if gateway := node.running.replica.find(Gateway):
-            gateway.replica = recorded(self.world, node)
+            gateway.replica = recording_replica(self.world, node)
             gateway.writer.replica = gateway.replica
 
     def stepped(self, node: HouseNode) -> None:
@@ -224,4 +226,4 @@ class Invariants(Observer[HouseNode]):
             if len(holders) > 1:
                 # Raise the violation in a later event, because the app could catch it here.
                 facts = f"nodes {holders} switch on the {lock}"
-                self.world.after(0, self.checks.broken, "one output", facts)
+                self.world.after(0, self.checks.fail, "one output", facts)

@@ -31,12 +31,12 @@ def action(*forms: str) -> Callable[[Command], Command]:
 
     def mark(function: Command) -> Command:
         @wraps(function)
-        def observed(owner: Environment | Actions, *arguments: object) -> object:
+        def report_and_call(owner: Environment | Actions, *arguments: object) -> object:
             environment = owner.environment if isinstance(owner, Actions) else owner
             for observer in environment.observers:
                 observer.acted(forms, arguments)
             return function(owner, *arguments)
 
-        return form(*forms)(cast(Command, observed))
+        return form(*forms)(cast(Command, report_and_call))
 
     return mark

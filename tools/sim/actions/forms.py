@@ -179,7 +179,7 @@ def find(table: dict[str, Any], line: str, nodes: list[int] | None) -> tuple[Any
     raise CommandError(f"cannot parse '{line}': write '{advice}'")
 
 
-def spelled(forms: tuple[str, ...], arguments: tuple) -> str:
+def format_command(forms: tuple[str, ...], arguments: tuple) -> str:
     """Format `arguments` as a scenario line, using the form with that many arguments."""
     form = next(form for form in forms if len(_PLACEHOLDER.findall(form)) == len(arguments))
     remaining_arguments = iter(arguments)

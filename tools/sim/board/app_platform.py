@@ -24,7 +24,7 @@ from raftnow.tools.sim.board.app_thread import HAS_THREADS, PausableCall
 from raftnow.tools.sim.board.circuit import Circuit
 from raftnow.tools.sim.board.fake_chip import Blocked, FakeChip, Modules, Reset, Surroundings
 from raftnow.tools.sim.node import SimulatedNode
-from raftnow.tools.sim.workloads.histories import recorded
+from raftnow.tools.sim.workloads.histories import recording_replica
 from raftnow.tools.sim.world import World
 
 STEP_MS = 10  # interval at which an app is scheduled, as in firmware.board.loop
@@ -268,7 +268,7 @@ class SimulatedPlatform:
         self._builtin_app = builtin_app
         self._runner = None
         if self._node.apps.running_app or builtin_app:
-            replica = recorded(self._world, self._node)
+            replica = recording_replica(self._world, self._node)
             self._runner = Runner(replica, self._node.apps, self, self._node.crashes, self._is_boot)
         else:
             self._node.apps.started("")

@@ -70,12 +70,12 @@ class Circuit:
         if output is not None:
             return int(output > 0)
         if pin in self.drivers:
-            driven = self.driven(pin)
+            driven = self.read_driver(pin)
             return pull if driven is None else int(driven >= 0.5)
         is_pressed = self.user_inputs.get(pin)
         return 1 - pull if is_pressed else pull
 
-    def driven(self, pin: int) -> float | None:
+    def read_driver(self, pin: int) -> float | None:
         """Return the result of the user's function for `pin`. Raises TypeError if it is invalid."""
         value = self.drivers[pin]()
         if not (value is None or hasattr(value, "__float__")):
@@ -94,7 +94,7 @@ class Circuit:
     def settle(self) -> None:
         """Let the user's hardware see the outputs, and report the edges since the last call."""
         for pin in list(self.drivers):
-            self.driven(pin)
+            self.read_driver(pin)
         for pin, (last_level, on_edge) in self._watchers.items():
             if (level := self.level(pin)) != last_level:
                 self._watchers[pin] = level, on_edge

@@ -169,7 +169,7 @@ class FakeChip:
         Unless a function of the user drives the pin, it is also shown as a part of this `kind`.
         """
         if pin in self.circuit.drivers:
-            value = self.circuit.driven(pin)
+            value = self.circuit.read_driver(pin)
             return default if value is None else value
 
         number_type = type(default)  # int or float
@@ -372,7 +372,7 @@ class Modules:
     def _load_time(self) -> None:
         """Load the fake `time`, which is built on a `utime` that has the chip's clock."""
         chip = self._chip
-        self._loaded["utime"] = _module(
+        self._loaded["utime"] = _new_module(
             "utime",
             ticks_us=chip.ticks_us,
             sleep_us=chip.sleep_us,
@@ -383,7 +383,7 @@ class Modules:
         self._loaded["utime"] = fake_time  # For the app, both names are the same module.
 
         # Replace the functions that behave differently for an app.
-        app_time = self._run(_module("_app_time"), _compile(_APP_TIME))
+        app_time = self._execute_module(_new_module("_app_time"), _compile(_APP_TIME))
         fake_time.sleep_ms = chip.sleep_ms
         fake_time.gmtime = app_time.gmtime
         fake_time.localtime = app_time.gmtime
@@ -401,7 +401,9 @@ class Modules:
 
         fake_path = FAKES / f"{name}.py"
         if fake_path.exists():
-            return self._run(_module(name, **self._library_contents(name)), _compile(fake_path))
+            return self._execute_module(
+                _new_module(name, **self._library_contents(name)), _compile(fake_path)
+            )
         if name == "raftnow" or (name + ".").startswith(BOARD_PACKAGES):
             return importlib.import_module(name)
         full_name = subset.module_named(name)
@@ -418,7 +420,7 @@ class Modules:
         )
         if not (names or exists_on_board):
             raise ImportError(stdlib.why_no_module(name))
-        module = _module(name, **names)
+        module = _new_module(name, **names)
         self._loaded[name] = module
         if "." in name:
             package, _, child = name.rpartition(".")
@@ -428,14 +430,14 @@ class Modules:
     def _library_contents(self, name: str) -> dict[str, Any]:
         """Return {name: object} for the library module `name`, or {} if it is not one."""
         if name == "framebuf":
-            return stdlib.offered(name, vars(framebuf))
+            return stdlib.keep_board_names(name, vars(framebuf))
         if name == "network" and (runner := self._chip.runner):
             new_wlan = partial(WLAN, self._chip.networking)
             return {"WLAN": runner.guard_wlan(new_wlan, self._chip.sleep_ms)}
         if name == "os":
             names = {attribute: getattr(self._files, attribute) for attribute in dir(self._files)}
             names |= {"urandom": self._chip.node.random.randbytes, "uname": lambda: stdlib.UNAME}
-            return stdlib.offered(name, names)
+            return stdlib.keep_board_names(name, names)
 
         names = stdlib.contents(name, self._chip.node.random, self._schedule, self._builtins)
         if name == "sys":
@@ -476,12 +478,12 @@ class Modules:
         source = self._sources.get(path, b"")
         _show_in_tracebacks(source, path + ".py")
         code = _compile_app(source, path + ".py")
-        module = self._run(_module(name, __package__=package), code)
+        module = self._execute_module(_new_module(name, __package__=package), code)
         if parent is not None:
             setattr(parent, child, module)
         return module
 
-    def _run(self, module: ModuleType, code: CodeType) -> ModuleType:
+    def _execute_module(self, module: ModuleType, code: CodeType) -> ModuleType:
         """Execute `code` as the body of `module`, then add the user's fakes to the module."""
         vars(module)["__builtins__"] = self._builtins
         self._loaded[module.__name__] = module
@@ -562,7 +564,7 @@ def _show_in_tracebacks(source: bytes, file: str) -> None:
     linecache.cache[file] = (len(source), None, lines, file)
 
 
-def _module(name: str, **names: object) -> ModuleType:
+def _new_module(name: str, **names: object) -> ModuleType:
     module = ModuleType(name)
     vars(module).update(names)
     return module

@@ -182,13 +182,13 @@ class FileSystem:
                 raise os_error(errno.EISDIR)
             self.remove(new_path)
 
-        def moved(name: str) -> str:
+        def name_after_move(name: str) -> str:
             is_affected = name == old or name.startswith(old + "/")
             return new + name.removeprefix(old) if is_affected else name
 
         for name in list(files.contents):
-            files.contents[moved(name)] = files.contents.pop(name)
-        files.folders = set(map(moved, files.folders))
+            files.contents[name_after_move(name)] = files.contents.pop(name)
+        files.folders = set(map(name_after_move, files.folders))
 
     def sync(self) -> None:
         pass
@@ -217,7 +217,7 @@ class File:
         if "a" in mode:
             self.seek(0, io.SEEK_END)
 
-    def _decoded(self, data: bytes) -> Any:
+    def _decode_if_text(self, data: bytes) -> Any:
         return data if "b" in self._mode else data.decode()
 
     def read(self, size: int = -1) -> Any:
@@ -227,10 +227,10 @@ class File:
             next_bytes = self._data.getvalue()[start : start + 4 * size]
             characters = next_bytes.decode(errors="replace")[:size]
             size = len(characters.encode())
-        return self._decoded(self._data.read(size))
+        return self._decode_if_text(self._data.read(size))
 
     def readline(self, size: int = -1) -> Any:
-        return self._decoded(self._data.readline(size))
+        return self._decode_if_text(self._data.readline(size))
 
     def readlines(self) -> list:
         return list(self)

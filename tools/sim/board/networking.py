@@ -104,7 +104,7 @@ class Networking:
         match module:
             case "network":
                 settings = {"hostname": "mpy-esp32", "country": "XX"}
-                return _NETWORK | {name: partial(_setting, settings, name) for name in settings}
+                return _NETWORK | {name: partial(_get_or_set, settings, name) for name in settings}
             case "socket":
                 return _SOCKET | {
                     "socket": self._bind_class(socket),
@@ -198,7 +198,7 @@ class Networking:
 
         Names raise OSError, except that of a silent server, so that connecting to it can time out.
         """
-        host = _text(host) or "0.0.0.0"
+        host = _as_str(host) or "0.0.0.0"
         self.look_up(host, _SOCKET_CALLS)
         if not (is_ip_address(host) or self.is_silent(host)):
             raise os_error(_NO_SUCH_HOST)
@@ -218,8 +218,8 @@ class Networking:
     async def _open_connection(self, host: str, *others: object, **options: object) -> NoReturn:
         """Implement `asyncio.open_connection`: wait while `host` is silent, then raise OSError."""
         # On a board, `open_connection` itself is one more call on the stack.
-        self.look_up(_text(host), _SOCKET_CALLS + 1)
-        while self.is_silent(_text(host)):
+        self.look_up(_as_str(host), _SOCKET_CALLS + 1)
+        while self.is_silent(_as_str(host)):
             await asyncio.sleep(1)
         self.refuse()
 
@@ -229,7 +229,7 @@ class Networking:
         return [], [], []
 
 
-def _setting(settings: dict[str, Any], name: str, *value: object) -> Any:
+def _get_or_set(settings: dict[str, Any], name: str, *value: object) -> Any:
     """Get a setting, or set it to `value`."""
     if not value:
         return settings[name]
@@ -312,7 +312,7 @@ class WLAN:
         return {"rssi": -60, "stations": []}.get(name)
 
 
-def _text(host: str | bytes) -> str:
+def _as_str(host: str | bytes) -> str:
     return host if isinstance(host, str) else host.decode()
 
 
@@ -343,7 +343,7 @@ class socket:
     def connect(self, address: tuple) -> None:
         """Raise OSError, except for a UDP socket with Wi-Fi, which needs no answer to connect."""
         if not (self._is_udp and self._network.is_connected()):
-            self._network.connect(_text(address[0]), self._timeout_s, _SOCKET_CALLS)
+            self._network.connect(_as_str(address[0]), self._timeout_s, _SOCKET_CALLS)
 
     def sendto(self, data: Any, address: tuple = ()) -> int:
         """Discard a UDP datagram as if it were sent. Raise OSError for TCP, or without Wi-Fi."""
@@ -390,7 +390,7 @@ class MQTTClient:
 
     def connect(self, clean_session: bool = True, timeout: float | None = None) -> NoReturn:
         # On a board, this method is one more call on the stack.
-        self._network.connect(_text(self.server), timeout, _SOCKET_CALLS + 1)
+        self._network.connect(_as_str(self.server), timeout, _SOCKET_CALLS + 1)
 
     def publish(self, *arguments: object, **options: object) -> NoReturn:
         self._network.refuse()

@@ -44,10 +44,10 @@ def _call_names(source: bytes) -> dict[tuple[int | None, int | None], str]:
             for target, value in _assigned_pairs(node):
                 for call in ast.walk(value):
                     if isinstance(call, ast.Call):
-                        names[call.end_lineno, call.end_col_offset] = _name(target)
+                        names[call.end_lineno, call.end_col_offset] = _variable_name(target)
         elif isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute):
             if node.func.attr.islower():  # This is a method, not a class like `machine.Pin`.
-                names[node.end_lineno, node.end_col_offset] = _name(node.func.value)
+                names[node.end_lineno, node.end_col_offset] = _variable_name(node.func.value)
     return names
 
 
@@ -60,7 +60,7 @@ def _assigned_pairs(assignment: ast.Assign) -> list[tuple[ast.expr, ast.expr]]:
     return [(target, value)]
 
 
-def _name(node: ast.expr) -> str:
+def _variable_name(node: ast.expr) -> str:
     """Return "fan" for `fan`, `self.fan` and `self._fan`, and "" for any other expression."""
     if isinstance(node, ast.Name):
         return node.id.strip("_")

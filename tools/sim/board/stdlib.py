@@ -52,7 +52,7 @@ _ASYNC_FOR = "__async_for__"
 _BUFFER = "__as_buffer__"
 
 
-def not_simulated(path: str, fake_path: str = "") -> str:
+def why_not_simulated(path: str, fake_path: str = "") -> str:
     """Return the error for the name `path`, which only real boards have.
 
     The error advises the user to supply a fake of `fake_path`, by default of `path` itself.
@@ -74,7 +74,7 @@ def why_absent(owner: str, name: str) -> str | None:
     # The user can supply a fake of one name in a module, but a class only as a whole.
     path = f"{owner}.{name}"
     fake_path = path if subset.module_named(owner) else owner
-    return not_simulated(path, fake_path)
+    return why_not_simulated(path, fake_path)
 
 
 class _NotSimulated(type):
@@ -159,9 +159,9 @@ def _name_in_subset(kind: type) -> str:
 
 def builtins_of_app() -> dict[str, Any]:
     """Return the built-in names of an app."""
-    names = offered(subset.BUILTINS, vars(builtins))
+    names = keep_board_names(subset.BUILTINS, vars(builtins))
     names |= {"__build_class__": builtins.__build_class__, "getattr": _getattr, "hasattr": _hasattr}
-    names["const"] = _unchanged  # MicroPython's compiler knows `const` without an import
+    names["const"] = _identity  # MicroPython's compiler knows `const` without an import
     # `Checks` inserts calls of these functions into the app's code.
     return names | {
         _ATTRIBUTE: _check_attribute,
@@ -211,7 +211,7 @@ def contents(
         case "machine":
             names = {"idle": _do_nothing, "disable_irq": lambda: 0, "enable_irq": _do_nothing}
         case "micropython":
-            names = {"const": _unchanged, "schedule": schedule}
+            names = {"const": _identity, "schedule": schedule}
             names |= dict.fromkeys(("alloc_emergency_exception_buf", "mem_info"), _do_nothing)
         case "random":
             names = {attribute: getattr(random, attribute) for attribute in subset.names_in(name)}
@@ -233,10 +233,10 @@ def contents(
             names = vars(importlib.import_module(name)) | {"open": built_in["open"]}
         case _:
             return {}
-    return offered(name, names)
+    return keep_board_names(name, names)
 
 
-def offered(owner: str, names: Mapping[str, Any]) -> dict[str, Any]:
+def keep_board_names(owner: str, names: Mapping[str, Any]) -> dict[str, Any]:
     """Return `names` without the entries that the module `owner` lacks on a board."""
     return {name: names[name] for name in subset.names_in(owner) if name in names}
 
@@ -260,7 +260,7 @@ def _platform_identity() -> dict[str, object]:
     }
 
 
-def _unchanged(value: object) -> object:
+def _identity(value: object) -> object:
     return value
 
 

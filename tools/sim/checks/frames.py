@@ -99,9 +99,7 @@ class FrameChecks(Observer[SimulatedNode]):
         self._check_age(node, message, sent_us)
         if (node.id, node.boots) in receivers:
             template = "node %d accepts a %s of node %d twice"
-            self._checks.broken(
-                "presence", template, node.id, TYPE_NAMES[message.type], message.src
-            )
+            self._checks.fail("presence", template, node.id, TYPE_NAMES[message.type], message.src)
         receivers.add((node.id, node.boots))
 
         # Record what `_check_relaying` needs to know if the node goes on to relay a frame.
@@ -126,22 +124,22 @@ class FrameChecks(Observer[SimulatedNode]):
         if age_us > limit_us + tolerance_us:
             template = "node %d accepts a %s of node %d that is %d ms old"
             facts = (node.id, TYPE_NAMES[message.type], message.src, age_us // 1000)
-            self._checks.broken("presence", template, *facts)
+            self._checks.fail("presence", template, *facts)
 
     def _check_relaying(self, node: SimulatedNode, frame: bytes) -> None:
         """Check that `node` is allowed to relay `frame`."""
         self._checks.counts["relayed"] += 1
         if self._accepted.pop(node.id, None) != frame:
             template = "node %d relays a frame of node %d that it has not just accepted"
-            self._checks.broken("relaying", template, node.id, frame[SRC_AT])
+            self._checks.fail("relaying", template, node.id, frame[SRC_AT])
         if frame[TYPE_AT] in (VOTE_REQUEST, VOTE) and not _is_election_stuck(node):
-            self._checks.broken(
+            self._checks.fail(
                 "relaying", "node %d relays a %s", node.id, TYPE_NAMES[frame[TYPE_AT]]
             )
         asked_ms = self._relay_requested_ms.get((node.id, node.boots))
         limit_ms = _RELAYS_BEATS * node.config.settings.heartbeat_ms
         if asked_ms is None or node.clock_ms() - asked_ms > limit_ms:
-            self._checks.broken("relaying", "node %d relays without a recent request", node.id)
+            self._checks.fail("relaying", "node %d relays without a recent request", node.id)
 
     def _check_repeats(self, node: SimulatedNode, message: Message) -> None:
         """Check that `node` does not send the same frame too often within one second."""
@@ -159,4 +157,4 @@ class FrameChecks(Observer[SimulatedNode]):
         allowed = _REPEATS_MAX + self._reads if kind == APPEND else _REPEATS_MAX
         if self._repeat_counts[signature] > allowed:
             template = "node %d sends the same %s more than %d times a second"
-            self._checks.broken("airtime", template, node.id, TYPE_NAMES[kind], _REPEATS_MAX)
+            self._checks.fail("airtime", template, node.id, TYPE_NAMES[kind], _REPEATS_MAX)

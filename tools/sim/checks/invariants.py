@@ -167,7 +167,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             template = (
                 "node %d answers a read at applied index %d, but a client already knew entry %d"
             )
-            self.broken("linearizable reads", template, read.node, read.index, read.known_index)
+            self.fail("linearizable reads", template, read.node, read.index, read.known_index)
 
     def applying(self, node: SimulatedNode, command: bytes) -> None:
         """Record `command` with the index of its entry, to be checked after this step."""
@@ -184,12 +184,12 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         durable = node.durable
         if term > durable.term:
             template = "node %d sends %s of term %d, its flash holds term %d"
-            self.broken(
+            self.fail(
                 "durable before sent", template, node.id, TYPE_NAMES[kind], term, durable.term
             )
 
         if kind == APPEND:
-            self.leads(term, node.id)
+            self.record_leader(term, node.id)
         elif kind == ACK:
             # Within one step, a node may ack an entry and then overwrite it for a newer leader, so
             # only acks of the current term are checked.
@@ -197,7 +197,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             if is_current_success and message.index > durable.last_index:
                 template = "node %d acknowledges entry %d, its flash ends at %d"
                 facts = (node.id, message.index, durable.last_index)
-                self.broken("durable before sent", template, *facts)
+                self.fail("durable before sent", template, *facts)
         elif kind == VOTE_REQUEST:
             if not message.flags & PRE_VOTE:
                 # A candidate votes for itself.
@@ -216,13 +216,13 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         min_term = max([node.raft.log.last_term, *voted_terms])
         if node.raft.term < min_term:
             template = "node %d voted or wrote in term %d, but restarts in term %d"
-            self.broken("monotonicity", template, node.id, min_term, node.raft.term)
+            self.fail("monotonicity", template, node.id, min_term, node.raft.term)
 
         has_kept_state = node.running.persistence.lost is None
         min_applied = self._seen[node.id].restart_index if has_kept_state else 0
         if node.raft.applied_index < min_applied:
             template = "node %d restarts at applied index %d, but had applied %d long before"
-            self.broken(
+            self.fail(
                 "fresh after restart", template, node.id, node.raft.applied_index, min_applied
             )
 
@@ -270,7 +270,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         limit_ms = _FRESH_TIMEOUTS * node.raft.settings.election_max_ms
         if lag_ms > limit_ms and node.running.replica.is_current():
             template = "node %d has a quorum, but has lacked entry %d for %d ms"
-            self.broken("freshness", template, node.id, index + 1, lag_ms)
+            self.fail("freshness", template, node.id, index + 1, lag_ms)
 
     def writing(self, node: SimulatedNode) -> None:
         """Check new commits before a flash write, which must not yet count towards a majority."""
@@ -299,9 +299,9 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
 
         if node.running.transport.drops["contradiction"]:
             template = "node %d has received a frame that contradicts its own state"
-            self.broken("no node fails", template, node.id)
+            self.fail("no node fails", template, node.id)
         if node.running.replica.is_diverged:
-            self.broken("no false alarm", "node %d is told that its store has diverged", node.id)
+            self.fail("no false alarm", "node %d is told that its store has diverged", node.id)
         node.durable.fresh.clear()
 
     @property
@@ -337,7 +337,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
                 if log.entry(i) != self.committed[i - 1]:
                     template = "node %d holds %s at index %d, but %s was committed"
                     facts = (node.id, log.entry(i), i, self.committed[i - 1])
-                    self.broken("durability", template, *facts)
+                    self.fail("durability", template, *facts)
 
     # The properties.
 
@@ -390,9 +390,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         covers_unknown_entries = base > max(commit_index, len(seen.entries))
         if has_other_term or covers_unknown_entries:
             template = "node %d has a snapshot up to entry %d of term %d, but %d are committed"
-            self.broken(
-                "state machine safety", template, node.id, base, log.base_term, commit_index
-            )
+            self.fail("state machine safety", template, node.id, base, log.base_term, commit_index)
         if base != seen.base_index:
             # Fill in the compacted entries that are known to be committed. Any others were in the
             # node's log before this event, so `seen` has them already.
@@ -416,19 +414,19 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         if snapshot.configuration.members != expected.members:
             template = "node %d has a snapshot up to entry %d with the members %s, expected %s"
             facts = (node.id, snapshot.index, snapshot.configuration.members, expected.members)
-            self.broken("membership", template, *facts)
+            self.fail("membership", template, *facts)
         digest = snapshot_digest(node.raft.sessions.snapshot_parts())
         if digest != self._session_digests[node.raft.applied_index]:
             template = "the sessions of node %d after entry %d do not match the committed entries"
-            self.broken("store", template, node.id, node.raft.applied_index)
+            self.fail("store", template, node.id, node.raft.applied_index)
 
-    def leads(self, term: int, node_id: int) -> None:
+    def record_leader(self, term: int, node_id: int) -> None:
         """Count the election, if it is a new one, and check election safety."""
         if term not in self.leaders:
             self.counts["elections"] += 1
             if self._transfer_targets.get(term) == node_id:
                 self.counts["transfers"] += 1
-        super().leads(term, node_id)
+        super().record_leader(term, node_id)
 
     def _check_vote(self, node: SimulatedNode, term: int, voter: int, candidate: int) -> None:
         """Check that the identity `voter` votes for only one candidate in `term`, and durably."""
@@ -436,23 +434,23 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         if first_choice != candidate:
             template = "node %d votes for %s and for %s in term %d"
             facts = (node.id, format_identity(first_choice), format_identity(candidate), term)
-            self.broken("one vote per term", template, *facts)
+            self.fail("one vote per term", template, *facts)
         durable = node.durable
         if durable.term == term and durable.vote != candidate:
             template = "node %d votes for %s in term %d, but its flash holds a vote for %s"
             facts = (node.id, format_identity(candidate), term, format_identity(durable.vote))
-            self.broken("durable before sent", template, *facts)
+            self.fail("durable before sent", template, *facts)
 
     def holders(self, index: int, term: int) -> list[int]:
         """Return the identities that have this entry on flash, or had it until they were wiped."""
         views = [node.durable for node in self._nodes] + self._erased
         return [view.identity for view in views if view.holds(index, term)]
 
-    def others(self) -> list[tuple[int, Raft]]:
+    def running_cores(self) -> list[tuple[int, Raft]]:
         return [(node.id, node.raft) for node in self._nodes if node.alive]
 
-    def commits(self, node_id: int, raft: Raft, seen: Seen, index: int) -> None:
-        super().commits(node_id, raft, seen, index)
+    def record_commit(self, node_id: int, raft: Raft, seen: Seen, index: int) -> None:
+        super().record_commit(node_id, raft, seen, index)
         # The reference store applies an entry only when the first node commits it.
         if index == len(self._digests):
             self._apply_committed(index)
@@ -505,13 +503,13 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         first_index = self._committed_at.setdefault(command, index)
         if first_index != index:
             template = "the command %s is applied at index %d and again at %d"
-            self.broken("exactly once", template, command.hex(), first_index, index)
+            self.fail("exactly once", template, command.hex(), first_index, index)
         if command in self._rejected:
             self._report_false_rejection(self._rejected[command], index)
 
     def _report_false_rejection(self, proposal: Proposal, index: int) -> None:
         template = "node %d definitely rejected %s (code %d), but it is applied at index %d"
-        self.broken(
+        self.fail(
             "exactly once", template, proposal.node, proposal.command.hex(), proposal.code, index
         )
 
@@ -521,7 +519,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             if command not in self._executions.get(index, ()):
                 entry = self.committed[index - 1] if index <= len(self.committed) else None
                 template = "node %d applies %s at index %d, but the committed entry is %s"
-                self.broken("state machine safety", template, node.id, command.hex(), index, entry)
+                self.fail("state machine safety", template, node.id, command.hex(), index, entry)
 
         self._commands.clear()
         for owner, snapshot in self._fresh_snapshots:
@@ -530,17 +528,17 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         if raft.applied_index > raft.commit_index:
             template = "node %d has applied up to %d and committed up to %d"
             facts = (node.id, raft.applied_index, raft.commit_index)
-            self.broken("state machine safety", template, *facts)
+            self.fail("state machine safety", template, *facts)
 
         if raft.applied_index != seen.applied_index:
             if node.running.state_machine.digest() != self._digests[raft.applied_index]:
                 template = "node %d has %s after entry %d, which does not match the committed log"
                 values = contents(node.running.state_machine)
-                self.broken("store", template, node.id, values, raft.applied_index)
+                self.fail("store", template, node.id, values, raft.applied_index)
 
         if node.apps.running_app not in self._apps:
             template = "node %d runs app %d, which was never committed"
-            self.broken("apps", template, node.id, node.apps.running_app)
+            self.fail("apps", template, node.id, node.apps.running_app)
 
     def _check_answer(self, proposal: Proposal) -> None:
         """Check that the result which a proposer has received agrees with the committed log."""
@@ -571,7 +569,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
 
         template = "node %d reported %s as committed in entry %d of term %d, but that is %s"
         facts = (proposal.node, proposal.command.hex(), proposal.index, proposal.term, entry)
-        self.broken("durability", template, *facts)
+        self.fail("durability", template, *facts)
 
-    def broken(self, name: str, template: str, *facts: object) -> None:
+    def fail(self, name: str, template: str, *facts: object) -> None:
         raise self.world.violation(name, template % facts)

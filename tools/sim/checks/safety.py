@@ -31,7 +31,7 @@ class Seen:
 class SafetyChecks:
     """The safety checker, with the history of all cores.
 
-    A subclass provides access to the nodes by defining `broken`, `holders` and `others`.
+    A subclass provides access to the nodes by defining `fail`, `holders` and `running_cores`.
     """
 
     def __init__(self) -> None:
@@ -42,7 +42,7 @@ class SafetyChecks:
         self.counts = Counter()  # how often each kind of event has happened
         self.known_changes = set()  # (index, term) of configurations that were checked
 
-    def broken(self, name: str, template: str, *facts: object) -> None:
+    def fail(self, name: str, template: str, *facts: object) -> None:
         """Raise an exception: property `name` is violated, as `template % facts` describes."""
         raise NotImplementedError
 
@@ -50,7 +50,7 @@ class SafetyChecks:
         """Return the identities of the nodes that have this entry on flash."""
         raise NotImplementedError
 
-    def others(self) -> list[tuple[int, Raft]]:
+    def running_cores(self) -> list[tuple[int, Raft]]:
         """Return (id, core) for each running node."""
         raise NotImplementedError
 
@@ -66,15 +66,13 @@ class SafetyChecks:
         log = raft.log
         if raft.term < seen.term:
             template = "the term of node %d fell from %d to %d"
-            self.broken("monotonicity", template, node_id, seen.term, raft.term)
+            self.fail("monotonicity", template, node_id, seen.term, raft.term)
         if raft.commit_index < seen.commit_index:
             template = "the commit index of node %d fell from %d to %d"
-            self.broken("monotonicity", template, node_id, seen.commit_index, raft.commit_index)
+            self.fail("monotonicity", template, node_id, seen.commit_index, raft.commit_index)
         if raft.commit_index > log.last_index:
             template = "node %d commits up to %d, its log ends at %d"
-            self.broken(
-                "state machine safety", template, node_id, raft.commit_index, log.last_index
-            )
+            self.fail("state machine safety", template, node_id, raft.commit_index, log.last_index)
 
         leads = raft.role == LEADER
         still_leads = leads and seen.role == LEADER and raft.term == seen.term
@@ -84,24 +82,24 @@ class SafetyChecks:
         self._check_append_only(node_id, raft, seen, still_leads)
         self._check_log_matching(node_id, raft, seen, durable_term)
         if leads and not still_leads:
-            self.leads(raft.term, node_id)
+            self.record_leader(raft.term, node_id)
             for index, term in enumerate(self.committed_in, 1):
                 if term < raft.term:
                     self._check_leader_completeness(node_id, raft, index)
         for index in range(seen.commit_index + 1, raft.commit_index + 1):
-            self.commits(node_id, raft, seen, index)
+            self.record_commit(node_id, raft, seen, index)
 
         seen.term = raft.term
         seen.configuration = raft.configuration
         seen.role = raft.role
         seen.commit_index = raft.commit_index
 
-    def leads(self, term: int, node_id: int) -> None:
+    def record_leader(self, term: int, node_id: int) -> None:
         """Record that node `node_id` leads `term`, and check election safety."""
         first_leader = self.leaders.setdefault(term, node_id)
         if first_leader != node_id:
             template = "nodes %d and %d both lead term %d"
-            self.broken("election safety", template, first_leader, node_id, term)
+            self.fail("election safety", template, first_leader, node_id, term)
 
     def _check_stable_candidate(self, node_id: int, raft: Raft, seen: Seen) -> None:
         """Check that a candidate's log, and so its configuration, is unchanged during its term.
@@ -118,7 +116,7 @@ class SafetyChecks:
             template = (
                 "candidate %d campaigned with last (index, term) %s in term %d, and now has %s"
             )
-            self.broken("stable candidate", template, node_id, before, raft.term, after)
+            self.fail("stable candidate", template, node_id, before, raft.term, after)
 
     def _check_append_only(self, node_id: int, raft: Raft, seen: Seen, still_leads: bool) -> None:
         """Check that no node removes a committed entry, and that a leader removes none at all."""
@@ -128,14 +126,12 @@ class SafetyChecks:
         if log.last_index < protected_index:
             template = "%s %d shortens its log from %d to %d entries, commit index %d"
             facts = (ROLE_NAMES[raft.role], node_id, len(seen.entries), log.last_index)
-            self.broken(name, template, *facts, raft.commit_index)
+            self.fail(name, template, *facts, raft.commit_index)
         # Only a leader's uncommitted entries are compared: for other nodes, the range is empty.
         for index in range(max(seen.commit_index, log.base_index) + 1, protected_index + 1):
             if log.entry(index) != seen.entries[index - 1]:
                 template = "leader %d replaces %s at index %d by %s"
-                self.broken(
-                    name, template, node_id, seen.entries[index - 1], index, log.entry(index)
-                )
+                self.fail(name, template, node_id, seen.entries[index - 1], index, log.entry(index))
 
     def _check_log_matching(self, node_id: int, raft: Raft, seen: Seen, durable_term: int) -> None:
         """Check that index and term determine an entry and the preceding term.
@@ -158,7 +154,7 @@ class SafetyChecks:
                 known = self.entries.setdefault((index, term), known)
             if known != (entry, prev_term):
                 template = "node %d holds %s after term %d at index %d, elsewhere it is %s after %d"
-                self.broken("log matching", template, node_id, entry, prev_term, index, *known)
+                self.fail("log matching", template, node_id, entry, prev_term, index, *known)
 
             if kind == CONFIGURATION and (index, term) not in self.known_changes:
                 self.known_changes.add((index, term))
@@ -166,7 +162,7 @@ class SafetyChecks:
             # Terms never fall along the log, and never exceed the node's own term.
             if term > raft.term or term < prev_term:
                 template = "node %d in term %d holds an entry of term %d after one of %d, index %d"
-                self.broken("log matching", template, node_id, raft.term, term, prev_term, index)
+                self.fail("log matching", template, node_id, raft.term, term, prev_term, index)
             prev_term = term
             seen.entries.append(entry)
 
@@ -185,7 +181,7 @@ class SafetyChecks:
         changed = [format_identity(voter) for voter in sorted(set(before) ^ set(after))]
         if len(changed) > 1:
             template = "node %d has a configuration at index %d that changes the voters %s at once"
-            self.broken("membership", template, node_id, index, changed)
+            self.fail("membership", template, node_id, index, changed)
 
     def _check_leader_completeness(self, node_id: int, raft: Raft, index: int) -> None:
         """Check that leader `raft` has entry `index`, committed in an earlier term (§5.4.3)."""
@@ -197,23 +193,23 @@ class SafetyChecks:
         if held != entry:
             template = "node %d leads term %d with %s at index %d, but term %d committed %s"
             facts = (node_id, raft.term, held, index, self.committed_in[index - 1], entry)
-            self.broken("leader completeness", template, *facts)
+            self.fail("leader completeness", template, *facts)
 
-    def commits(self, node_id: int, raft: Raft, seen: Seen, index: int) -> None:
+    def record_commit(self, node_id: int, raft: Raft, seen: Seen, index: int) -> None:
         """Check and record that core `raft` commits the entry at `index`."""
         entry = seen.entries[index - 1]
         if index <= len(self.committed):
             if self.committed[index - 1] != entry:
                 template = "node %d commits %s at index %d, elsewhere %s is committed there"
                 facts = (node_id, entry, index, self.committed[index - 1])
-                self.broken("state machine safety", template, *facts)
+                self.fail("state machine safety", template, *facts)
             return
 
         # This node is the first to commit the entry.
         self._check_durable_majority(node_id, raft, seen, index)
         self.committed.append(entry)
         self.committed_in.append(raft.term)
-        for peer_id, peer in self.others():
+        for peer_id, peer in self.running_cores():
             # A leader of a later term may exist already, and must hold this entry too.
             if peer.role == LEADER and peer.term > raft.term:
                 self._check_leader_completeness(peer_id, peer, index)
@@ -231,4 +227,4 @@ class SafetyChecks:
 
         names = ", ".join(map(format_identity, holders)) if holders else "nobody"
         template = "node %d commits entry %d of term %d, which is on the flash of %s only"
-        self.broken("durable majority", template, node_id, index, term, names)
+        self.fail("durable majority", template, node_id, index, term, names)

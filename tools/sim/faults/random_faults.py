@@ -437,7 +437,7 @@ class RandomFaults:
     def _roll_out_settings(self) -> None:
         """Restart most nodes, one after another, with the same random edits to their configs."""
         random = self.random
-        edit_count = random.choice((0, 0, 1, 1, 3))  # No edits restore the original config.
+        edit_count = random.choice((0, 0, 1, 1, 3))  # With 0, the original config returns.
         edits = random.sample(_EDITS, edit_count)
         words = " ".join(edits).split()
         apart_us = random.choice((1, 100_000, 1_000_000))

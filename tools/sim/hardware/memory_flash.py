@@ -138,12 +138,14 @@ class MemoryFlash:
             if not self.cut_at:
                 self.is_off = True
                 assert self._rng is not None, "a power cut needs an rng"
-                do_partly(self.image, operation, self._rng, self.weak)
+                apply_interrupted(self.image, operation, self._rng, self.weak)
                 raise FlashPowerCut()
-        do(self.image, operation, self.weak)
+        apply_operation(self.image, operation, self.weak)
 
 
-def do(image: bytearray, operation: "Operation", weak: "dict[int, int] | None" = None) -> None:
+def apply_operation(
+    image: bytearray, operation: "Operation", weak: "dict[int, int] | None" = None
+) -> None:
     """Apply an operation to `image` in full.
 
     The operation is (offset, data) to program bytes, or (offset, None) to erase a sector.
@@ -179,7 +181,9 @@ def _update_weak_bits(weak: "dict[int, int]", at: int, data: "bytes | None") -> 
             weak[address] &= data[address - at]
 
 
-def do_partly(image: bytearray, operation: "Operation", rng: "Rng", weak: "dict[int, int]") -> None:
+def apply_interrupted(
+    image: bytearray, operation: "Operation", rng: "Rng", weak: "dict[int, int]"
+) -> None:
     """Apply an operation that is interrupted by a power cut.
 
     The effect is chosen at random: nothing, everything, a part, random bits, or all but a few bits,
@@ -190,18 +194,18 @@ def do_partly(image: bytearray, operation: "Operation", rng: "Rng", weak: "dict[
     if effect == _NOTHING:
         return
     if effect == _EVERYTHING:
-        do(image, operation, weak)
+        apply_operation(image, operation, weak)
     elif effect == _NEARLY_ALL:
-        _do_with_weak_bits(image, operation, rng, weak)
+        _apply_with_weak_bits(image, operation, rng, weak)
     elif data is None:
         _erase_partly(image, at, effect, rng)
     elif effect == _A_PART:
         written_bytes = rng.below(len(data))
-        do(image, (at, data[:written_bytes]), weak)
+        apply_operation(image, (at, data[:written_bytes]), weak)
     else:
         # Write some whole bursts, and then random bits of the next burst.
         written_bytes = rng.below(len(data)) // BURST * BURST
-        do(image, (at, data[:written_bytes]), weak)
+        apply_operation(image, (at, data[:written_bytes]), weak)
         for i in range(written_bytes, min(written_bytes + BURST, len(data))):
             image[at + i] &= data[i] | rng.below(256)
 
@@ -218,14 +222,14 @@ def _erase_partly(image: bytearray, at: int, effect: int, rng: "Rng") -> None:
         image[at : at + SECTOR] = (old | random_bits).to_bytes(SECTOR, "little")
 
 
-def _do_with_weak_bits(
+def _apply_with_weak_bits(
     image: bytearray, operation: "Operation", rng: "Rng", weak: "dict[int, int]"
 ) -> None:
     """Apply an operation except to a few bytes, in which up to two bits each become `weak`."""
     at, data = operation
     size = SECTOR if data is None else len(data)
     old = bytes(image[at : at + size])
-    do(image, operation, weak)
+    apply_operation(image, operation, weak)
     for _ in range(1 + rng.below(3)):
         # Favour the first bytes, because they decide how the bytes after them are interpreted.
         i = rng.below(min(size, rng.pick((32, SECTOR))))

@@ -9,7 +9,7 @@ from raftnow.host_ui.model.recording import FAULT
 from raftnow.host_ui.model.report import Report
 from raftnow.host_ui.model.timeline import Live
 from raftnow.raft.message import FOLLOWER, VOTER, id_of
-from raftnow.tools.sim.actions.forms import spelled
+from raftnow.tools.sim.actions.forms import format_command
 from raftnow.tools.sim.environment import codec_of
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
@@ -30,7 +30,7 @@ class Transcript(Observer[SimulatedNode]):
         world.observers.append(self)
 
     def acted(self, forms: tuple[str, ...], arguments: tuple) -> None:
-        self._lines.append((self._world.now_us, spelled(forms, arguments)))
+        self._lines.append((self._world.now_us, format_command(forms, arguments)))
 
 
 class Recorder(Observer[SimulatedNode]):
@@ -61,7 +61,7 @@ class Recorder(Observer[SimulatedNode]):
 
     def acted(self, forms: tuple[str, ...], arguments: tuple) -> None:
         """Add the action to the event list, marked as a fault if it is one."""
-        line = spelled(forms, arguments)
+        line = format_command(forms, arguments)
         command, *words = line.split()
         if command in _FAULT_NAMES:
             self.note(FAULT + " ".join([_FAULT_NAMES[command], *words]))

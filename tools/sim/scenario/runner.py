@@ -288,7 +288,7 @@ class ScenarioRunner(ScenarioOutput):
         N`. `answered`: all proposals have a result. `equal`: all running nodes have applied the
         same log. `A votes`: A is a voter in all logs. `A belongs`: A is a member.
         """
-        if not self.world.run_until_true(self._condition(words), limit_ms):
+        if not self.world.run_until_true(self._parse_condition(words), limit_ms):
             return [f"not within {int(limit_ms)} ms"]
 
     @form("explain")
@@ -306,10 +306,10 @@ class ScenarioRunner(ScenarioOutput):
         """Pause a lesson, and show the header's `Moral:`. Prints `yes` if the condition holds now,
         else `no`, and then the nodes. Conditions are as for `until`.
         """
-        holds = self._condition(words)
+        holds = self._parse_condition(words)
         return ["yes" if holds() else "no", *self.picture()]
 
-    def _condition(self, words: Sequence[str]) -> Callable[[], object]:
+    def _parse_condition(self, words: Sequence[str]) -> Callable[[], object]:
         """Parse a condition such as `2 leads`, and return a function that tests it."""
         condition, argument_lists = find(_CONDITIONS, " ".join(words), list(self.world.nodes))
         [arguments] = argument_lists

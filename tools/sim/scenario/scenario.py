@@ -3,7 +3,7 @@
 docs/how-to/teaching.md is the introduction.
 
     scenario = Scenario(path)
-    scenario.played() == scenario.text      # what the test asserts
+    scenario.play() == scenario.text        # what the test asserts
     scenario.rewrite()                      # what `make regen` does
 
 An invalid line and a violated property both raise ScenarioError, which names the file and line.
@@ -71,7 +71,7 @@ class Scenario:
         assert match is not None, "the scenario has no answer"
         return match[1].capitalize()
 
-    def played(self, before: Callable[[ScenarioRunner, str], None] | None = None) -> str:
+    def play(self, before: Callable[[ScenarioRunner, str], None] | None = None) -> str:
         """Run the scenario and return the file's text with the actual output.
 
         Args:
@@ -107,7 +107,7 @@ class Scenario:
 
     def rewrite(self) -> None:
         """Update the expected output in the file. On ScenarioError, the file is unchanged."""
-        self.path.write_text(self.played(), "utf-8", newline="\n")
+        self.path.write_text(self.play(), "utf-8", newline="\n")
 
     def frames_and_events(self) -> Live:
         """Run the scenario and record it.
@@ -149,7 +149,7 @@ class Scenario:
                 comment.clear()
             self._note_command(recorder, runner, command, words)
 
-        self.played(before_line)
+        self.play(before_line)
         if recorder is None:
             raise ScenarioError(f"{self.path} has no nodes: begin with 'nodes 5'")
         return recorder.live

@@ -167,7 +167,7 @@ class Processor:
         self._costs = costs()
         self._allocated = 0
         self._frames = 0
-        self._garbage = IdleGc(self._collect, lambda: 0)
+        self._garbage = IdleGc(self._collect_garbage, lambda: 0)
         self._poll_us = _WATCH_US
         # Each pending result is a pair: the value of `_waits` at which the app's call returns, and
         # the function that resumes the app.
@@ -190,9 +190,9 @@ class Processor:
         self.busy_us += time_us
         self._allocated += allocated
         if self._allocated >= GARBAGE_MAX:
-            self._collect()
+            self._collect_garbage()
 
-    def _collect(self) -> None:
+    def _collect_garbage(self) -> None:
         """Charge the time of one garbage collection."""
         self._allocated = 0
         self.charge("collect")

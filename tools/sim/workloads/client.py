@@ -79,7 +79,7 @@ class SimulatedClient:
         epoch = 1 + self.random.randrange(1 << 23)
         self._codec = codec_of(self.world.nodes[1].config, self.me, incarnation, epoch)
         self._commands = Commands(
-            self._codec, self._send, self._new_request, lambda *_: self._random_node()
+            self._codec, self._send, self._next_request_number, lambda *_: self._random_node()
         )
         self._handshake = Handshake(self._codec, self._send, self._commands.on_handshake)
 
@@ -87,7 +87,7 @@ class SimulatedClient:
     def _now_ms(self) -> int:
         return self.world.real_us // 1000
 
-    def _new_request(self) -> int:
+    def _next_request_number(self) -> int:
         self._request += 1
         return self._request
 
@@ -126,7 +126,7 @@ class SimulatedClient:
             raise ValueError("the last write has no result yet: put 'until answered' first")
         self._proposal = self.world.history.begin_proposal(self.me, data)
         self._commands.note_commit(len(self.world.checks.committed), self._now_ms)
-        command = Command(self._new_request(), node_id, self._now_ms, "", data)
+        command = Command(self._next_request_number(), node_id, self._now_ms, "", data)
         command.result_timeout_ms = self._result_timeout_ms
         command.any_node = node_id is None
         self._commands.start(command)
@@ -169,7 +169,7 @@ class SimulatedClient:
             elif command.state == STATE_INDETERMINATE:
                 code = INDETERMINATE
             else:
-                # The command has definitely failed, which the codes from REJECTED upwards mean.
+                # The command has definitely failed, so its code must be at least REJECTED.
                 code = max(command.code, REJECTED)
             proposal = self._proposal
             self._proposal = None

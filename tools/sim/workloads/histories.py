@@ -41,7 +41,7 @@ def _chain(first: Callable, second: Callable) -> Callable:
     return call_both
 
 
-def recorded(world: World, node: SimulatedNode) -> Replica:
+def recording_replica(world: World, node: SimulatedNode) -> Replica:
     """Return the node's replica, wrapped so that the world's history records its requests."""
     replica = node.running.replica
     if not world.is_checked:

@@ -16,7 +16,7 @@ from raftnow.raft.message import LEADER, id_of
 from raftnow.tools.sim.actions.action import action
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
-from raftnow.tools.sim.workloads.histories import recorded
+from raftnow.tools.sim.workloads.histories import recording_replica
 from raftnow.tools.sim.world import World
 
 # A Violation reports these names of properties.
@@ -113,7 +113,7 @@ class _Retention(Observer[SimulatedNode]):
             is_lossless = all(world.air.faulty_us.get(link, -1) < since_us for link in links)
             if is_lossless and off.isdisjoint(group):
                 template = "node %d loses its lock, although nodes %s have power and lossless links"
-                world.checks.broken(LOCK_RETENTION, template, node.id, group)
+                world.checks.fail(LOCK_RETENTION, template, node.id, group)
 
 
 class Holder:
@@ -214,7 +214,7 @@ class Holder:
             leases.as_owner(delete_command("lamp")),
         )
         command = self._random.choice(commands)
-        recorded(self._world, self.node).propose(command, lambda *result: None)
+        recording_replica(self._world, self.node).propose(command, lambda *result: None)
 
     def _check_mutual_exclusion(self) -> None:
         """Check that every other holder has left, or was paused for longer than the margin."""
@@ -229,14 +229,14 @@ class Holder:
             return
         if self.token <= previous_token:
             template = "node %d enters with token %d, after a holder with token %d"
-            checks.broken(MUTUAL_EXCLUSION, template, self.node.id, self.token, previous_token)
+            checks.fail(MUTUAL_EXCLUSION, template, self.node.id, self.token, previous_token)
 
         for other in world.holders:
             if not isinstance(other, Holder) or other is self or other.key != self.key:
                 continue
             if other.token and world.real_us < other.valid_us + _GRACE_US:
                 template = "node %d enters while node %d holds the lock"
-                checks.broken(MUTUAL_EXCLUSION, template, self.node.id, other.node.id)
+                checks.fail(MUTUAL_EXCLUSION, template, self.node.id, other.node.id)
 
 
 class Keeper(Holder):

@@ -29,7 +29,7 @@ def settle(world: World) -> None:
         demand(world, lambda: not world.checks.store.has_leases(), "the end of all leases")
 
     demand(world, has_converged, "a leader, equal logs")
-    demand(world, _committed_everywhere(world), "a write on every node")
+    demand(world, _write_poller(world), "a write on every node")
 
     def all_run_one_app() -> object:
         # Agreeing on the app takes one more entry, which may not be on all nodes yet.
@@ -39,7 +39,7 @@ def settle(world: World) -> None:
     world.checks.finish()
 
 
-def _committed_everywhere(world: World) -> Callable[[], bool]:
+def _write_poller(world: World) -> Callable[[], bool]:
     """Return a function to poll, which returns True once all nodes have applied a new write.
 
     The function itself proposes the write on the leader, and proposes another if that fails.
