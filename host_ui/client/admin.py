@@ -32,7 +32,7 @@ def transfer(link: Link, target: int, timeout_s: float) -> None:
     _check_member(link, target)
     command = link.client.admin_request(leader, ADMIN_TRANSFER, target, link.now_ms())
     link.run(lambda: command.state == STATE_REJECTED or link.leader() == target, timeout_s)
-    link.client.finished()
+    link.client.finished()  # This empties the client's queue of finished commands.
 
     if link.leader() != target:
         if command.state == STATE_REJECTED:
@@ -54,8 +54,8 @@ def request(link: Link, operation: int, target: int, timeout_s: float) -> None:
         LinkError: If the leader rejects the request or does not respond in time.
         ValueError: If the node id is invalid.
     """
-    # For all but these three operations, `target` is a node id.
-    if operation not in (ADMIN_MOVE, ADMIN_RUN, ADMIN_CONFIGURE):
+    target_is_node = operation not in (ADMIN_MOVE, ADMIN_RUN, ADMIN_CONFIGURE)
+    if target_is_node:
         _check_member(link, target)
 
     end_s = link.passed_s() + timeout_s
@@ -98,15 +98,16 @@ def restart(link: Link, node: int, timeout_s: float) -> None:
     if reading.boot is None:
         raise LinkError(f"{label} does not answer, and was not restarted: is it on?")
 
-    boot = reading.boot
-    _, epoch = boot
+    # A node's `boot` changes each time that the node starts.
+    old_boot = reading.boot
+    _, epoch = old_boot
     request = link.client.admin_request(node, ADMIN_RESTART, epoch, link.now_ms())
     # The reply may be lost, so a change of the node's `boot` also counts as success.
-    link.run(lambda: nodes[node].boot != boot or request.state == STATE_REJECTED, timeout_s)
+    link.run(lambda: nodes[node].boot != old_boot or request.state == STATE_REJECTED, timeout_s)
     link.client.cancel(request, link.now_ms())
-    link.client.finished()
+    link.client.finished()  # This empties the client's queue of finished commands.
 
-    if nodes[node].boot == boot:
+    if nodes[node].boot == old_boot:
         if request.state != DONE:
             raise LinkError(request.text)
         raise LinkError(f"{label} has not come back within {timeout_s:g} s: see 'raftnow status'")
@@ -126,8 +127,8 @@ def repair(link: Link, node: int, timeout_s: float) -> None:
     if leader != node and link.is_diverged(leader):
         raise LinkError("the leader's store has diverged: see 'raftnow status' first")
 
-    # When two stores differ, neither node knows that its own is the wrong one. A node may therefore
-    # be repaired without reporting a divergence, unless another node reports one.
+    # Refuse if `node` reports no divergence but another node does: the user probably means that
+    # other node. If no node reports one, go ahead, because a store can be wrong unnoticed.
     if not link.is_diverged(node):
         for other in sorted(link.present().keys() - {node}):
             if link.is_diverged(other):

@@ -41,10 +41,14 @@ def read_modules(app: AppFile) -> dict[str, bytes]:
 
 
 def split_app(app: Mapping[str, bytes]) -> tuple[dict[str, bytes], bytes]:
-    """Split an app into {name: contents} of its modules, and its other files packed for a bundle.
+    """Separate the modules of an app from its other files.
 
     Args:
-        app: {name of a module, or absolute path of a file: its contents}.
+        app: The contents of each module by its name, and of each other file by its absolute path.
+
+    Returns:
+        {name: contents} of the modules, and the other files joined into one byte string. In that
+        string, each file follows a line with its size, a hash of its contents and its path.
     """
     modules = {}
     files = b""
@@ -94,17 +98,19 @@ class AppStatus:
     @classmethod
     def read(cls, data: bytes) -> AppStatus:
         """Decode a node's response. Raises ValueError if it is too short."""
-        size = calcsize(HEAD)
-        if len(data) < size:
+        head_size = calcsize(HEAD)
+        if len(data) < head_size:
             raise ValueError("the app status is too short")
-        running, desired, before, incoming, since_s, free_kb, length = unpack_from(HEAD, data)
+        running, desired, before, incoming, since_s, free_kb, bitmap_size = unpack_from(HEAD, data)
+        bitmap_end = head_size + bitmap_size
 
-        # Bit n is set if the node still needs chunk n.
-        bits = int.from_bytes(data[size : size + length], "little")
+        # A bitmap follows the head. Bit n is set if the node still needs chunk n.
+        bits = int.from_bytes(data[head_size:bitmap_end], "little")
         chunks = [n for n in range(bits.bit_length()) if bits & (1 << n)]
         missing = frozenset(APP_CHUNK_MAX * chunk for chunk in chunks)
 
-        module, _, errors = data[size + length :].decode(errors="replace").partition("\n")
+        # The rest is lines of text: the app's main module, its error, and why a newer app failed.
+        module, _, errors = data[bitmap_end:].decode(errors="replace").partition("\n")
         error, _, failed = errors.partition("\n")
         name = f"{module}.py" if module else ""
         return cls(

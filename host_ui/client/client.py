@@ -114,7 +114,7 @@ class ReceivedFrame:
         mac: bytes | None = None,
         ours: bool = False,
     ) -> Self:
-        """Decode `frame` with `codec`."""
+        """Decode `frame`. If `codec` rejects it, the result has a `reason` and no `message`."""
         message = Message()
         original = original_of(frame)
         reason = codec.decode(original, len(original), message)
@@ -136,10 +136,11 @@ def original_of(frame: bytes) -> bytes:
 
 def decrypted_frame(secrets: Sealer, frame: bytes) -> bytes:
     """Decrypt an authentic `frame`, keeping its tag."""
-    end = len(frame) - TAG_SIZE
-    plaintext = secrets.open(frame, end, frame[0] % _SECRET_NUMBERS)
+    tag_offset = len(frame) - TAG_SIZE
+    secret_number = frame[0] % _SECRET_NUMBERS
+    plaintext = secrets.open(frame, tag_offset, secret_number)
     assert plaintext is not None
-    return bytes(plaintext[:end]) + frame[end:]
+    return bytes(plaintext[:tag_offset]) + frame[tag_offset:]
 
 
 class Client:
@@ -166,8 +167,9 @@ class Client:
         names: dict[int, str] | None = None,
     ) -> None:
         self._random_bytes = random_bytes
+        # A session is identified by (id, incarnation, epoch). All three are random, so that they
+        # differ between clients.
         incarnation = 1 + int.from_bytes(random_bytes(2), "little") % 0xFFFF
-        # A session is identified by (id, incarnation, epoch), which must be unique among clients.
         epoch = 1 + self._draw_number() % (EPOCH_LIMIT // 2)
         self.codec = Codec(
             cluster_hash(cluster), SecretRing(secret), self._draw_id(()), incarnation, epoch
@@ -189,7 +191,7 @@ class Client:
         self.names = dict(names or {})  # {node: its name, or "" if it has none}
         self.leader: tuple[int, int] | None = None  # (term, node) of the current leader
         self._last_appender: tuple | None = None  # (sender, epoch, term) of the last AppendEntries
-        self._leader_alive_ms = -REACHABLE_MS  # the last frame of a leader or a follower
+        self._leader_alive_ms = -REACHABLE_MS  # when a frame last showed that a leader exists
 
         self._handshake = Handshake(self.codec, self._send, self._on_handshake)
         self._buf = bytearray(FRAME_MAX)
@@ -318,6 +320,7 @@ class Client:
         """
         words = ADMIN_TEXTS[operation]
         if operation not in (ADMIN_RUN, ADMIN_CONFIGURE, ADMIN_RESTART, ADMIN_RESTART_APP):
+            # The target is a node id or a channel, which the description then includes.
             check_node(target)
             words += f" ({target})"
         return self._start(node, now_ms, words, target=target, operation=operation)
@@ -340,8 +343,9 @@ class Client:
                 node = leader
 
         words = ADMIN_TEXTS[ADMIN_SET_TIME]
-        target = round(1000 * (unix_s - FIRST_S))
-        return self._start(node, now_ms, words, target=target, operation=ADMIN_SET_TIME)
+        # The request's `target` field carries the time, in ms since FIRST_S.
+        time_ms = round(1000 * (unix_s - FIRST_S))
+        return self._start(node, now_ms, words, target=time_ms, operation=ADMIN_SET_TIME)
 
     def send_app_chunk(self, app: int, bundle: bytes, offset: int, now_ms: int) -> int:
         """Broadcast the chunk of `bundle` at `offset`. Return the frame's length in bytes."""
@@ -373,7 +377,7 @@ class Client:
             amount: Frame loss in percent, or a time in ms, depending on the kind.
             lasts_s: The duration.
             members: The peers whose frames a DEAFEN drops; empty for all.
-            words: The user's description of the fault, of which this may be one part.
+            words: The fault as the user described it, for messages.
 
         Returns:
             The Command that tracks the request.
@@ -441,8 +445,8 @@ class Client:
                 _, leader = self.leader
                 if now_ms - self.nodes[leader].last_seen_ms < REACHABLE_MS:
                     return leader
-            # A leader exists, but this client has not received it lately. Wait a moment for the
-            # leader before using another node.
+            # A leader exists, but none of its frames has reached this client lately. Wait a moment
+            # for such a frame before using another node.
             if now_ms - command.started_ms < LEADER_SILENCE_MAX_MS:
                 return None
 
@@ -457,9 +461,11 @@ class Client:
         return free[int.from_bytes(self._random_bytes(2), "little") % len(free)]
 
     def _draw_number(self) -> int:
+        """Return a random number below FIRST_REQUEST_MAX."""
         return int.from_bytes(self._random_bytes(4), "little") % FIRST_REQUEST_MAX
 
     def _new_request(self) -> int:
+        """Return the next request number."""
         self._request += 1
         return self._request
 
@@ -484,7 +490,7 @@ class Client:
         """Decode one frame from the collector, and handle the frame if it is fresh."""
         ticks_ms, rssi, mac, frame = record
         self.frames += 1
-        # A zero means that the collector does not know the value, as for a frame that it has sent.
+        # The MAC address and the RSSI are zero if unknown, as for a frame that the collector sent.
         mac = mac if any(mac) else None
         received = ReceivedFrame.by(self.codec, now_ms, frame, ticks_ms, rssi or None, mac)
         self._received.append(received)
@@ -495,21 +501,23 @@ class Client:
             return
 
         if message.src == self.id and message.incarnation != self.codec.incarnation:
+            # Another client has drawn the same id.
             self._change_id(now_ms)
         if message.src == NOBODY or message.type in (DISCOVER, ANNOUNCE):
             # Discovery frames are not trusted, because an old secret may have authenticated them.
             return
-        if message.src < FIRST_CLIENT_ID:
+        is_from_node = message.src < FIRST_CLIENT_ID
+        if is_from_node:
             # A node only accepts frames with a secret number that it has, so use the sender's.
             self.codec.secrets.secret_number = frame[0] % _SECRET_NUMBERS
 
-        # The sender of an AppendEntries is noted even if the frame is dropped as unverified.
+        # An AppendEntries reveals the leader, so its sender is noted even if it is dropped below.
         if message.type == APPEND:
             self._last_appender = (message.sender, message.epoch, message.term)
         received.reason = self._handshake.drop_reason(message, now_ms)
         if received.reason is not None:
             received.message = None
-        elif message.src < FIRST_CLIENT_ID:
+        elif is_from_node:
             self._on_node_frame(received, message, now_ms)
 
     def _on_node_frame(self, received: ReceivedFrame, message: Message, now_ms: int) -> None:
@@ -563,12 +571,14 @@ class Client:
             elif message.type == RESULT:
                 addressee = (message.dst_incarnation, message.dst_epoch)
                 is_ours = addressee == (self.codec.incarnation, self.codec.epoch)
+                # A result either rejects a read or answers a command.
                 if is_ours and not self._reads.on_rejection(message):
                     self._commands.on_result(message, now_ms)
 
     def _note_commit(self, index: int, now_ms: int) -> None:
-        # The index is ignored if the subscription expired while this host paused, because the
-        # frames that waited in the socket report an outdated commit index.
+        """Tell the commands that the log is committed up to `index`, unless that news is old."""
+        # An expired subscription means that this host has paused. The frames that waited in the
+        # socket meanwhile report an outdated commit index.
         if not self.subscription.has_expired(now_ms):
             self._commands.note_commit(index, now_ms)
 

@@ -65,13 +65,20 @@ _HEADER = re.compile(r"\s*\[\s*([A-Za-z_]+)")
 def flatten(document: dict) -> dict:
     """Merge the table [state] of a valid file into the user's values, and return the result."""
     values = document | document["state"]
-    states = values.pop("state").get("boards", {})
+    del values["state"]
+
+    # Each board has a table in both parts, so those tables are merged too.
+    board_states = document["state"].get("boards", {})
     boards = document.get("boards", {})
-    return values | {"boards": {chip: own | states[chip] for chip, own in boards.items()}}
+    values["boards"] = {chip: board | board_states[chip] for chip, board in boards.items()}
+    return values
 
 
 def text_of(values: dict, old_text: str = "") -> str:
-    """Return the file's text for `values`, a result of `flatten`, with `old_text`'s comments."""
+    """Return the text of a cluster file that holds `values` and keeps the comments of `old_text`.
+
+    `values` has the form that `flatten` returns.
+    """
     user_values = _select(values, cluster_schema.TOP, cluster_schema.BOARD)
     state = _select(values, cluster_schema.STATE, cluster_schema.BOARD_STATE)
     document = tomlkit.parse(_without_state(old_text) or _TEMPLATE)
@@ -89,15 +96,15 @@ def _select(values: dict, top: cluster_schema.Section, board: cluster_schema.Sec
     `top` is the schema of that part, and `board` is the schema of each board's table in it.
     """
 
-    def only(table: dict, section: cluster_schema.Section) -> dict:
+    def select_settings(table: dict, section: cluster_schema.Section) -> dict:
         return {name: table[name] for name in section.settings if name in table}
 
-    boards = {chip: only(table, board) for chip, table in values["boards"].items()}
-    return only(values, top) | {"boards": boards}
+    boards = {chip: select_settings(table, board) for chip, table in values["boards"].items()}
+    return select_settings(values, top) | {"boards": boards}
 
 
 def _without_state(text: str) -> str:
-    """Return the user's part of `text`, including the sections and comments added at its end."""
+    """Return `text` without its [state] tables. The user's comments in those tables are kept."""
     kept = []
     is_state = False
     for line in text.replace(_STATE_HEADING, "").splitlines(keepends=True):
@@ -112,7 +119,8 @@ def _label_board(section: object, node: int) -> None:
     """Add a comment like `# node 3` to a board's header, unless the user has a comment there."""
     if not isinstance(section, Table):
         return
-    if re.fullmatch(r"|# node \d+|# the collector", section.trivia.comment):
+    old_comment = section.trivia.comment
+    if not old_comment or re.fullmatch(r"# node \d+|# the collector", old_comment):
         section.comment(f"node {node}" if node else "the collector")
 
 

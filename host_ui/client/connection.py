@@ -133,7 +133,8 @@ class Connection(StoreApi):
             Unavailable: There is no quorum.
         """
         key = lock_key(name)
-        reading = await self._fetch((key, key + b"\0"), STALE if stale else LINEARIZABLE)
+        only_this_key = (key, key + b"\0")
+        reading = await self._fetch(only_this_key, STALE if stale else LINEARIZABLE)
         node = lock_holders(store_of(reading.mirror.snapshot())).get(name)
         if node is None:
             return None
@@ -147,6 +148,7 @@ class Connection(StoreApi):
         return {node: role for node, _, role, _ in members}
 
     async def _member(self, node: int, role: int) -> Member:
+        """Return the Member for `node`, after a read that tests whether the node is reachable."""
         # If the node answers, the handshake also gives the client the node's name.
         reading = await self._read_once(node, ALL_KEYS, STALE, MEMBERS)
         name = self._client.names.get(node) or f"node{node}"
@@ -179,10 +181,10 @@ class Connection(StoreApi):
     async def _wait(self, is_done: Callable[[], object], timeout_ms: float = float("inf")) -> None:
         """Poll the link until `is_done()`, or for `timeout_ms`."""
         end_ms = self._link.now_ms() + timeout_ms
-        await asyncio.sleep(0)
+        await asyncio.sleep(0)  # Other tasks get a turn even if there is nothing to wait for.
         while True:
             self._link.poll()
-            self._client.finished()
+            self._client.finished()  # This empties the client's queue of finished commands.
             if is_done() or self._link.now_ms() >= end_ms:
                 return
             await pause()
@@ -195,6 +197,7 @@ class Connection(StoreApi):
         return Unavailable(f"{why}: run 'raftnow status' for details")
 
     async def _write(self, command: bytes, ttl: float | None = None) -> tuple[int, int]:
+        """Submit `command`, with retries where that is safe. Return its (result code, output)."""
         if ttl is not None:
             command = with_ttl(command, ttl, os.urandom(8))
         end_ms = self._link.now_ms() + self._timeout_ms
@@ -207,7 +210,8 @@ class Connection(StoreApi):
             if write.code not in (0, BUSY, NO_LEADER):
                 self.last_write = write
                 return write.code, write.output
-            # With little time left, another attempt would only turn Unavailable into Indeterminate.
+            # Give up after half of the timeout. A later attempt might run out of time, and the
+            # caller would then no longer know that nothing has changed.
             if end_ms - self._link.now_ms() < self._timeout_ms / 2:
                 raise self._unavailable(write.reason.removeprefix("rejected: "))
             await self._wait(lambda: False, RETRY_MS)
@@ -266,14 +270,18 @@ class Connection(StoreApi):
         return reading
 
     def _best_node(self, failed: dict[int, int]) -> int:
-        """Choose a reachable node that has not failed lately: the leader, or the most current."""
+        """Choose the node to read from. `failed` is {node: when a read from it last failed}."""
         leader = self._link.leader()
 
         def rank(node: int) -> tuple[float, bool, int]:
-            failed_ms = failed.get(node, float("-inf"))
-            return failed_ms, node != leader, -self._applied_index(node)
+            """Return a sort key that is lowest for the best node to read from."""
+            return (
+                failed.get(node, float("-inf")),  # Prefer no failure, or else the oldest failure.
+                node != leader,  # Then prefer the leader.
+                -self._applied_index(node),  # Then prefer the node that has applied the most.
+            )
 
-        candidates = self._reachable()
+        candidates = self._reachable_nodes()
         if not candidates:
             candidates = list(self._client.nodes)
         return min(candidates, key=rank)
@@ -286,7 +294,7 @@ class Connection(StoreApi):
         index, _ = reported
         return index
 
-    def _reachable(self) -> list[int]:
+    def _reachable_nodes(self) -> list[int]:
         since_ms = self._link.now_ms() - REACHABLE_MS
         return [node for node, known in self._client.nodes.items() if known.last_seen_ms > since_ms]
 
@@ -302,15 +310,17 @@ class Connection(StoreApi):
         warned_ms = self._warned_ms
 
         def has_changed() -> bool:
-            return self._copy_index >= 0 and self._copy.revision != revision
+            has_copy = self._copy_index >= 0
+            return has_copy and self._copy.revision != revision
 
-        def is_lost() -> bool:
+        def is_quorum_lost() -> bool:
+            # The timeout starts again with each confirmation by a quorum, and with each warning.
+            waited_ms = self._link.now_ms() - max(self._confirmed_ms, warned_ms)
             # A single failed read does not prove that the quorum is lost, because the script may
             # have blocked the event loop during that read.
-            since_ms = self._link.now_ms() - max(self._confirmed_ms, warned_ms)
-            return self._failures > 1 and since_ms >= self._timeout_ms
+            return self._failures > 1 and waited_ms >= self._timeout_ms
 
-        await self._wait(lambda: copy_task.done() or has_changed() or is_lost())
+        await self._wait(lambda: copy_task.done() or has_changed() or is_quorum_lost())
         if copy_task.done():
             # The task ends only with an exception, which this call raises.
             copy_task.result()
@@ -349,10 +359,11 @@ class Connection(StoreApi):
             await self._wait(lambda: self._is_copy_behind() or self._is_confirmation_due())
 
     def _is_confirmation_due(self) -> bool:
+        """Return True if it is time to confirm the copy of the store with a linearizable read."""
         every_ms = self._timeout_ms / _CONFIRMATIONS
         has_copy = self._copy_index >= 0
         return has_copy and self._link.now_ms() - self._confirmed_ms >= every_ms
 
     def _is_copy_behind(self) -> bool:
         """Return True if a reachable node has applied more entries than `_copy` reflects."""
-        return self._copy_index < max(map(self._applied_index, self._reachable()), default=0)
+        return self._copy_index < max(map(self._applied_index, self._reachable_nodes()), default=0)

@@ -179,11 +179,12 @@ def expand(entities: dict[str, Any]) -> dict[str, dict]:
                 entries[key] = _inherited_entry(key, entries)
             if entries[key].get("exclude"):
                 raise EntityError("names a key that is excluded", name, option)
+            # An empty component means that the key is not an entity of its own.
             entries[key].setdefault("component", "")
             if role.like is not None:
-                _merge_fields(
-                    entries[key], {"like": role.like} | _pick(declared, "ttl"), name, option
-                )
+                # The key gets the entity's ttl, and the type of the sample value `role.like`.
+                fields = {"like": role.like} | _pick(declared, "ttl")
+                _merge_fields(entries[key], fields, name, option)
     return entries
 
 
@@ -197,7 +198,7 @@ def readable(entry: dict) -> dict:
 
 
 def state_class(declared: dict[str, Any]) -> str | None:
-    """Return the state class with which Home Assistant keeps statistics of a sensor, if it can."""
+    """Return a sensor's state class, or None. Home Assistant needs one to keep statistics."""
     device_class = declared.get("device_class")
     unit = declared.get("unit_of_measurement")
     kind = _STATE_CLASSES.get(str(device_class), "measurement")
@@ -213,7 +214,7 @@ def _pick(table: dict, *names: str) -> dict:
 
 
 def _roles(declared: dict[str, Any]) -> dict[str, Role]:
-    """Return {option: role} for the keys that an entry names."""
+    """Return {option: role} for those options of an entity whose value is a key of the store."""
     if "component" not in declared or declared.get("exclude"):
         return {}
     return {
@@ -232,7 +233,9 @@ def _gateway_entry(name: str, declared: dict[str, Any]) -> dict:
     roles = _roles(declared)
     options = _options_for_named_keys(declared)
 
-    own_topics = ("stat_t", "cmd_t")  # the gateway's topics for the entry's own key
+    # Find out which MQTT topics refer to the key `name` itself. By default these are the state
+    # topic and the command topic, which Home Assistant abbreviates to "stat_t" and "cmd_t".
+    own_topics = ("stat_t", "cmd_t")
     if "component" in declared:
         own_role = COMPONENTS[declared["component"]].own
         if own_role is None or "cmd_t" in options:
@@ -241,6 +244,7 @@ def _gateway_entry(name: str, declared: dict[str, Any]) -> dict:
             own_topics = (own_role.state, *own_role.commands)
             _add_own_key(name, declared, own_role, entry, options)
 
+    # All remaining options are passed on to Home Assistant.
     for option in declared.keys() - roles.keys() - {"component", "exclude", "ttl"}:
         options[ABBREVIATIONS.get(option, option)] = declared[option]
 
@@ -272,7 +276,10 @@ def _options_for_named_keys(declared: dict[str, Any]) -> dict[str, Any]:
 def _add_own_key(
     name: str, declared: dict[str, Any], own_role: Role, entry: dict, options: dict
 ) -> None:
-    """Add to `entry` and `options` what an entity needs for the key of its own name."""
+    """Complete the gateway's `entry` and Home Assistant's `options` for an entity's own key.
+
+    That is the key `name`, under which the user has declared the entity.
+    """
     component = declared["component"]
 
     # The default options assume ON and OFF, so they do not apply if the user chooses the payloads.
@@ -294,9 +301,9 @@ def _add_own_key(
 
 
 def _sample_value(words: list) -> bool | int | str:
-    """Return False, 0 or "", as a sample of the type for a key that holds one of `words`.
+    """Choose the type of a key whose value is one of `words`, and return False, 0 or "" for it.
 
-    The type is chosen so that a gateway publishes the words unchanged.
+    A gateway must publish the words unchanged. So "7" may become an int, but "07" stays a string.
     """
     texts = {str(word) for word in words}
     if texts <= {"ON", "OFF", "PRESS"}:
@@ -313,9 +320,11 @@ def _inherited_entry(key: str, entries: dict[str, dict]) -> dict:
 
 
 def _merge_fields(entry: dict, wanted: dict, name: str, option: str) -> None:
-    """Add the fields `wanted` to the `entry` of a key that other entities may set too.
+    """Add the fields `wanted` to a key's `entry`, which several entities may share.
 
-    If a field already has another value, raise EntityError for the `option` of the entry `name`.
+    Raises:
+        EntityError: If a field already has a different value. The error points to `option` of the
+            entity `name`.
     """
     for field, value in wanted.items():
         present = entry.setdefault(field, value)
@@ -327,6 +336,7 @@ def _merge_fields(entry: dict, wanted: dict, name: str, option: str) -> None:
 
 
 def _check_entry(name: str, declared: object) -> None:
+    """Raise EntityError unless `declared` is a valid table for the key or prefix `name`."""
     if not isinstance(declared, dict):
         raise EntityError('must be a table, like { component = "switch" }', name)
     _check_key(name, name)
@@ -345,10 +355,12 @@ def _check_entry(name: str, declared: object) -> None:
         raise EntityError(problem + choice, name)
 
     for option in declared:
-        _check_option(name, declared, option)
+        _check_option_name(name, declared, option)
+        _check_option_value(name, option, declared[option])
 
 
 def _check_key(key: str, *path: str) -> None:
+    """Raise EntityError if `key` is not a valid key. `path` locates it in the cluster file."""
     try:
         encode_key(key)
     except ValueError as error:
@@ -356,6 +368,7 @@ def _check_key(key: str, *path: str) -> None:
 
 
 def _check_component(name: str, declared: dict[str, Any], component: Component) -> None:
+    """Raise EntityError if the options of the entity `name` do not suit its `component`."""
     kind = declared["component"]
     roles = _roles(declared)
     for option in component.required:
@@ -368,7 +381,9 @@ def _check_component(name: str, declared: dict[str, Any], component: Component) 
         if not isinstance(declared[option], str) or "*" in declared[option]:
             raise EntityError("must be the full name of a key, in quotes", name, option)
         _check_key(declared[option], name, option)
-    if "ttl" in declared and component.own and not component.own.commands:
+
+    is_read_only = component.own and not component.own.commands
+    if "ttl" in declared and is_read_only:
         raise EntityError(
             f"applies to Home Assistant's writes, and a {kind} makes none: set it in the app",
             name,
@@ -376,8 +391,8 @@ def _check_component(name: str, declared: dict[str, Any], component: Component) 
         )
 
 
-def _check_option(name: str, declared: dict[str, Any], option: str) -> None:
-    value = declared[option]
+def _check_option_name(name: str, declared: dict[str, Any], option: str) -> None:
+    """Raise EntityError, with advice, if the entity `name` cannot have this `option`."""
     known = {"component", "exclude", "ttl", *COMMON_OPTIONS.split()}
     kinds = [declared["component"]] if "component" in declared else _DEFAULT_COMPONENTS
     for kind in kinds:
@@ -390,6 +405,9 @@ def _check_option(name: str, declared: dict[str, Any], option: str) -> None:
             advice = f"did you mean {similar[0]!r}?"
         raise EntityError("is not an option: " + advice, name, option)
 
+
+def _check_option_value(name: str, option: str, value: Any) -> None:
+    """Raise EntityError if `value` is invalid for this `option` of the entity `name`."""
     is_strings = isinstance(value, list) and value and all(isinstance(item, str) for item in value)
     if option in ("options", "modes") and not is_strings:
         raise EntityError('must be a list of strings, like ["off", "heat"]', name, option)
@@ -400,6 +418,6 @@ def _check_option(name: str, declared: dict[str, Any], option: str) -> None:
         raise EntityError(problem, name, option) from None
     if option == "ttl":
         try:
-            with_ttl(b"", declared["ttl"], b"")
+            with_ttl(b"", value, b"")  # Encoding an empty command validates the ttl.
         except (TypeError, ValueError) as error:
             raise EntityError(f"is wrong: {error}", name, option) from None

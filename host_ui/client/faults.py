@@ -98,6 +98,7 @@ class Fault:
 
     def __post_init__(self) -> None:
         if self.lasts_s is None and self.kind in LASTING:
+            # The dataclass is frozen, so a plain assignment would raise.
             object.__setattr__(self, "lasts_s", LASTS_S)
         problem = self._validation_error()
         if problem:
@@ -163,11 +164,13 @@ class Fault:
         """Return True if injecting this fault ends `other`."""
         if self.kind == "partition":
             return other.kind == "partition"
+        # A fault that names no nodes, such as a plain "heal", applies to all nodes.
         covers_its_nodes = not self.nodes or set(other.nodes) <= set(self.nodes)
         ending_kinds = ("start",) if other.kind == "kill" else ("heal", "reboot")
         return self.kind in ending_kinds and covers_its_nodes
 
     def __str__(self) -> str:
+        """Return the fault in the syntax of `parse`."""
         separator = " to " if self.kind == "cut" else " / "
         groups = [" ".join(map(str, group)) for group in self.groups]
         words = [self.kind, separator.join(groups)]
@@ -181,14 +184,16 @@ class Fault:
         return " ".join(word for word in words if word)
 
 
-def _with_ids(text: str, names: Mapping[int, str]) -> str:
+def _replace_names_by_ids(text: str, names: Mapping[int, str]) -> str:
     """Replace the node names in `text` by ids, except names that are keywords, such as "to"."""
     # Longer names go first, because one name may be the beginning of another.
     usable = sorted(set(names.values()) - {"", *_KEYWORDS}, key=len, reverse=True)
     any_name = "|".join([*map(re.escape, usable), DEFAULT_NAME])
-    name_between_separators = rf"(?<![^\s/|>])({any_name})(?=[\s/|]|->|$)"
+    after_separator_or_start = r"(?<![^\s/|>])"
+    before_separator_or_end = r"(?=[\s/|]|->|$)"
+    whole_name = f"{after_separator_or_start}({any_name}){before_separator_or_end}"
     try:
-        return re.sub(name_between_separators, lambda match: str(read_node(match[1], names)), text)
+        return re.sub(whole_name, lambda match: str(read_node(match[1], names)), text)
     except ValueError as error:
         raise FaultError(str(error)) from None
 
@@ -196,7 +201,7 @@ def _with_ids(text: str, names: Mapping[int, str]) -> str:
 def parse(text: str, names: Mapping[int, str] | None = None) -> Fault:
     """Parse `text` into a Fault. `names` is {node id: name}. Raises FaultError if it is invalid."""
     kind, _, rest = text.strip().partition(" ")
-    rest = _with_ids(rest, names or {})
+    rest = _replace_names_by_ids(rest, names or {})
 
     groups = [[]]
     amount = None
@@ -212,7 +217,7 @@ def parse(text: str, names: Mapping[int, str] | None = None) -> Fault:
         if separator:
             groups.append([])
         elif duration and kind == "pause":
-            amount = 1000 * int(duration)
+            amount = 1000 * int(duration)  # The length of a pause is its amount, in ms.
         elif duration:
             lasts_s = int(duration)
         elif number:
@@ -261,7 +266,10 @@ class PowerSwitch(Protocol):
     """What powers simulated or virtual nodes off and on."""
 
     def kill(self, node: int, /) -> None:
-        """Power `node` off. A fault's duration, if any, is a second argument, in seconds."""
+        """Power `node` off.
+
+        For a kill with a duration, the caller passes the seconds as an additional argument.
+        """
 
     def start(self, node: int, /) -> None:
         """Power `node` on."""
@@ -296,7 +304,8 @@ class FaultInjector:
             return self._ask_leader(fault, now_ms)
         if kind == "reboot" and not self._power:
             return [self._restart(node, now_ms) for node in fault.nodes]
-        if fault == Fault("heal") and self._power and isinstance(self._power, SimulatedRadio):
+        heals_everything = fault == Fault("heal")
+        if heals_everything and self._power and isinstance(self._power, SimulatedRadio):
             self._power.heal()
 
         # The frame has a duration field even for a fault that has no duration.

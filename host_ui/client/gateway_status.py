@@ -31,10 +31,11 @@ def described(cluster: ClusterConfig, status: tuple | None) -> dict | None:
 
     Returns:
         None if `status` is None. Otherwise a dict with "active", "channel", "broker", "since_s",
-        "what" (the error) and "do" (the remedy). The last two are None if the gateway works.
+        "what" (the error) and "do" (the remedy). The last two are None if there is no error.
     """
     if status is None:
         return None
+    # `number` is the seconds for which the gateway has been active, or else an error code.
     active, channel, kind, number = status
     label = node_label(active, cluster.names.get(active))
     settings = {"wifi": "?", "broker": "?", "user": ""} | cluster.gateway
@@ -101,7 +102,12 @@ def _diagnose_rejection(code: int, broker: str, user: str) -> tuple[str, str]:
 
 
 def line(details: dict, name: str | None = None) -> str:
-    """Format the result of `described` as one sentence, for a gateway that works on node `name`."""
+    """Return a sentence that says which node is the active gateway, and for how long it has been.
+
+    Args:
+        details: A result of `describe` that reports no error.
+        name: The name of the gateway's node, if it has one.
+    """
     label = node_label(details["active"], name)
     broker = details["broker"]
     channel = details["channel"]

@@ -14,7 +14,7 @@ class Handshake:
     Args:
         codec: The client's codec.
         send: `send(message, now_ms)` sends a frame.
-        introduced: `introduced(node, epoch, now_ms)` is called when `node` has completed the
+        on_handshake: `on_handshake(node, epoch, now_ms)` is called when `node` has completed the
             handshake in that epoch.
     """
 
@@ -22,11 +22,11 @@ class Handshake:
         self,
         codec: Codec,
         send: Callable[[Message, int], int],
-        introduced: Callable[[int, int, int], None],
+        on_handshake: Callable[[int, int, int], None],
     ) -> None:
         self._peers = Peers(codec, 0, Random(codec.epoch).randrange)
         self._send = send
-        self._introduced = introduced
+        self._on_handshake = on_handshake
 
     def drop_reason(self, message: Message, now_ms: int) -> str | None:
         """Check that an authentic frame is fresh, and challenge an unverified sender with a HELLO.
@@ -48,5 +48,6 @@ class Handshake:
         hello.dst = EVERYONE
         echoed = self._peers.fill(hello, now_ms)
         self._send(hello, now_ms)
+        # A node whose challenge this HELLO echoes will accept the client's frames from now on.
         for node, epoch in echoed:
-            self._introduced(node, epoch, now_ms)
+            self._on_handshake(node, epoch, now_ms)

@@ -70,7 +70,10 @@ class _Reader:
         self.is_complete = False  # True once the log is read up to its end at the first poll
 
     def turn_ms(self) -> int:
-        """Return the time that ranks the readers that are due. The earliest is served first."""
+        """Return the sort key by which due readers are polled, lowest first.
+
+        A crash log counts as due later than it is, so that printed output has priority.
+        """
         if self.log == _OUTPUT:
             return self.due_ms
         return self.due_ms + _CRASH_WAITS_MS
@@ -102,7 +105,10 @@ class _OutputReader(_Reader):
         # `boot`, which would otherwise look like a restart.
         if self.boot is None and incarnation:
             self.boot = boot
-        if self.boot not in (None, boot) and self._node_s < _EPOCH_S:
+
+        # A node that has run for _EPOCH_S may change its `boot` without restarting.
+        has_boot_changed = self.boot not in (None, boot)
+        if has_boot_changed and self._node_s < _EPOCH_S:
             yield from self._start_over(boot, now_ms)
 
     def _start_over(self, boot: tuple | None, now_ms: int) -> Iterator[Line]:
@@ -116,6 +122,7 @@ class _OutputReader(_Reader):
 
     def take(self, piece: LogPiece, boot: tuple | None, now_ms: int) -> Iterator[Line]:
         """Add a `piece` of output, yield the lines that it completes, and plan the next poll."""
+        # A node begins a new epoch when it restarts, but also after many days of running.
         has_new_epoch = self.boot not in (None, boot)
         has_kept_running = _EPOCH_S <= self._node_s <= piece.now_s
         if has_new_epoch and not has_kept_running:
@@ -127,22 +134,22 @@ class _OutputReader(_Reader):
         self._node_s = piece.now_s
 
         # If the piece begins after `position`, the node has overwritten the bytes in between.
-        lost_bytes = (piece.end - piece.left - self.position) & POSITION_MASK
+        piece_start = piece.end - piece.left
+        lost_bytes = (piece_start - self.position) & POSITION_MASK
         self.position = (self.position + lost_bytes + len(piece.data)) & POSITION_MASK
         if lost_bytes:
-            yield from self._pop_lines(len(self._text), now_ms)
-            is_first_piece = self._backlog_bytes is None
-            self._gap_notice = EARLIER if is_first_piece else GAP
-            self._text = _CUT_TIME.sub(b"", piece.data)
+            yield from self._resume_after_gap(piece.data, now_ms)
         else:
             self._text += piece.data
         yield from self._pop_timed_lines(piece.now_s, now_ms)
 
-        # Count down the bytes that the node had at the first poll, whether read or lost.
-        backlog_before = (
-            piece.left if self._backlog_bytes is None else self._backlog_bytes - lost_bytes
-        )
-        self._backlog_bytes = backlog_before - len(piece.data)
+        # The backlog is the output that the node had at the first poll, less what is read or lost.
+        if self._backlog_bytes is None:
+            self._backlog_bytes = piece.left - len(piece.data)
+        else:
+            self._backlog_bytes -= lost_bytes + len(piece.data)
+
+        # At the end of the output or of the backlog, also yield the lines that have no time yet.
         is_at_end = piece.left == len(piece.data)
         if is_at_end and self._text:
             self._text += b"\n"  # The node may never finish its last line.
@@ -153,6 +160,14 @@ class _OutputReader(_Reader):
         is_overrun = lost_bytes > 0 and self._had_gap
         self._had_gap = lost_bytes > 0
         self.due_ms = self._next_poll_ms(is_at_end, is_overrun, now_ms)
+
+    def _resume_after_gap(self, data: bytes, now_ms: int) -> Iterator[Line]:
+        """Yield the complete lines from before a gap in the output, and go on with `data`."""
+        yield from self._pop_lines(len(self._text), now_ms)
+        is_first_piece = self._backlog_bytes is None
+        self._gap_notice = EARLIER if is_first_piece else GAP
+        # The gap may have cut a time marker in two. The remainder of that marker is removed.
+        self._text = _CUT_TIME.sub(b"", data)
 
     def _next_poll_ms(self, is_at_end: bool, is_overrun: bool, now_ms: int) -> int:
         """Return when to poll again. `is_overrun` means that output was lost twice in a row."""
@@ -203,16 +218,18 @@ class _CrashLogReader(_Reader):
     def take(self, piece: LogPiece, boot: tuple | None, now_ms: int) -> Iterator[Line]:
         """Add a `piece` of a crash log. Once the last piece has arrived, yield all the lines."""
         self.due_ms = now_ms
-        # A crash log that has become shorter is a new file.
-        if piece.end < self.position < POSITION_MASK:
+        is_skipping_old_content = self.position >= POSITION_MASK
+        if piece.end < self.position and not is_skipping_old_content:
+            # The crash log has become shorter, so it is a new file. Read it from its start.
             self.position = 0
             return
 
         self._text += piece.data
         self.position = piece.end - piece.left + len(piece.data)
         if piece.data and self.position < piece.end:
-            return
+            return  # More pieces of this file follow.
         if self.log == _OLD_CRASH_LOG:
+            # The older file is complete. Continue with the current one.
             self.log = _CRASH_LOG
             self.position = 0
             return
@@ -293,7 +310,10 @@ class LogFollower:
         return node in self._readers and all(reader.is_complete for reader in self._readers[node])
 
     def skip_to(self, positions: dict[int, int]) -> None:
-        """Leave out the output before {node id: position}, also of nodes that are not known yet."""
+        """Skip each node's output up to a position, given as {node id: position}.
+
+        For a node that has not been seen yet, this takes effect once it appears.
+        """
         self._starts = positions
         for node in positions.keys() & self._readers.keys():
             output, _ = self._readers[node]

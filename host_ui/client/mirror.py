@@ -28,6 +28,20 @@ def key_range(key: str | None, prefix: str = "") -> KeyRange:
     return (first, first + RESERVED) if first else pages.ALL_KEYS
 
 
+def _split_records(page: bytes) -> dict[bytes, bytes]:
+    """Return {key: its encoded record} for the records in `page`. A deleted key maps to b""."""
+    records = {}
+    start = pages.PAGE_HEAD_SIZE
+    while start < len(page):
+        value_start = key_end(page, start)
+        end = value_end(page, value_start)
+        key = page[start + 1 : value_start]  # The record's first byte is the key's length.
+        is_deleted = page[value_start:end] == ABSENT
+        records[key] = b"" if is_deleted else page[start:end]
+        start = end
+    return records
+
+
 class Mirror:
     """The records of the range `keys`, as far as they have been received.
 
@@ -56,28 +70,22 @@ class Mirror:
         if len(page) < pages.PAGE_HEAD_SIZE:
             raise ValueError(f"a page has at least {pages.PAGE_HEAD_SIZE} bytes")
 
-        records = {}
-        at = pages.PAGE_HEAD_SIZE
-        while at < len(page):
-            value_at = key_end(page, at)
-            end = value_end(page, value_at)
-            key = page[at + 1 : value_at]
-            is_deleted = page[value_at:end] == ABSENT
-            records[key] = b"" if is_deleted else page[at:end]
-            at = end
+        records = _split_records(page)
 
         self._revision, flags = unpack_from(pages.PAGE_HEAD, page)
+        range_start, range_end = self.keys
         if flags & pages.RESTART:
             self._records = {}
-            self.cursor = self.keys[0]
+            self.cursor = range_start
         for key, record in records.items():
+            # Move the cursor just past this key.
             self.cursor = max(self.cursor, key + b"\0")
             if record:
                 self._records[key] = record
             else:
                 self._records.pop(key, None)
         if flags & pages.COMPLETE:
-            self.cursor = self.keys[1]
+            self.cursor = range_end
         return bool(flags & pages.COMPLETE)
 
     def snapshot(self) -> bytes:

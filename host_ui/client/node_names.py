@@ -30,9 +30,12 @@ def read_node(text: str | int, names: Mapping[int, str]) -> int:
 
 
 def node_names(nodes: Iterable[int], count: int, names: Mapping[int, str]) -> str:
-    """Name `nodes` for a message: "node 3", "nodes 1, 2", or "all nodes" if there are `count`.
+    """Name `nodes` for a message: "node 3", "nodes 1, 2", "shed, node 3" or "all nodes".
 
-    Nodes that are in `names`, {node id: name}, are called by their name: "shed, node 3".
+    Args:
+        nodes: The ids of the nodes.
+        count: The number of nodes in the cluster. With 0, the result is never "all nodes".
+        names: {node id: name} of the nodes that have a name.
     """
     ids = sorted(nodes)
     if count > 1 and len(ids) == count:

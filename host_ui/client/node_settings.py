@@ -52,13 +52,14 @@ def json_for_board(value: object) -> bytes:
 
 
 def digests(config: dict) -> dict[str, int]:
-    """Return the keys `digest` and `usb_digest` for a node's `config`. They are never 0.
+    """Return two nonzero hashes of a node's `config`, under the keys "digest" and "usb_digest".
 
-    `digest` covers the settings that a push can change. `usb_digest` covers the settings that can
-    only be changed over USB.
+    The first covers the settings that 'raftnow config push' can change. The second covers the
+    settings that can only be changed over USB.
     """
 
     def digest(names: tuple[str, ...]) -> int:
+        """Hash the settings `names`, except for the two that only identify their version."""
         values = {name: config.get(name) for name in names if name not in ("digest", "revision")}
         encoded = json.dumps(values, sort_keys=True).encode()
         return number_of(tag(newest_secret(config), encoded))
@@ -67,16 +68,21 @@ def digests(config: dict) -> dict[str, int]:
 
 
 def bundle_of(configs: Mapping[int, dict]) -> bytes:
-    """Return the bundle of {node id: its config}. All have the same secret and revision."""
-    # The settings are grouped by the nodes that have them, so that a shared value is sent once.
-    owners: dict[str, list[int]] = {}
+    """Pack the nodes' settings into one encrypted bundle, which is broadcast to all of them.
+
+    `configs` is {node id: its config}. All configs must have the same secret and revision.
+    """
+    # Find the nodes that have each setting. A setting is keyed as JSON, which makes it hashable.
+    nodes_by_setting: dict[str, list[int]] = {}
     for node_id, config in configs.items():
         for name in PUSHED:
             if name in config:
-                owners.setdefault(json.dumps({name: config[name]}), []).append(node_id)
+                setting = json.dumps({name: config[name]})
+                nodes_by_setting.setdefault(setting, []).append(node_id)
 
+    # Group the settings that belong to the same nodes, so that a shared value is sent only once.
     groups: dict[tuple[int, ...], dict] = {}
-    for setting, node_ids in owners.items():
+    for setting, node_ids in nodes_by_setting.items():
         groups.setdefault(tuple(node_ids), {}).update(json.loads(setting))
 
     first = next(iter(configs.values()))

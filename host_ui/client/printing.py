@@ -16,6 +16,9 @@ def node_label(node_id: int, name: str | None) -> str:
 
 
 def echo(text: str, file: TextIO | None = None) -> None:
-    """Print `text`, escaping all but newlines, to standard output or (flushed) to `file`."""
+    """Print `text` with its control characters escaped, except for newlines.
+
+    The text goes to standard output by default. If `file` is given, that file is also flushed.
+    """
     lines = map(printable, text.split("\n"))
     print("\n".join(lines), file=file or sys.stdout, flush=file is not None)

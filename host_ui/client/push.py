@@ -80,7 +80,8 @@ class Push:
         length = self._client.send_app_chunk(self._number, self._bundle, offset, now_ms)
         self._due_ms = now_ms + airtime_us(length, FAR) / 1000 / AIRTIME_SHARE
 
-        # The nodes are asked for their status in turn, so that all viewers overhear the progress.
+        # Every ASK_EVERY chunks, ask another node for its status. The answer is not used here:
+        # viewers overhear it, and show the progress.
         turn, rest = divmod(len(self._unsent_offsets), ASK_EVERY)
         if rest == 0:
             node = self._nodes[turn % len(self._nodes)]
@@ -88,11 +89,9 @@ class Push:
 
     def _take_answers(self, now_ms: int) -> bool:
         """Collect the chunks that the nodes still need. Return True when the transfer is over."""
-        needed_kb = len(self._bundle) // 1024 + SPARE_KB
         needed_offsets = set()
-        # If no node is receiving this app after the first round, another client is probably
-        # deploying an app, and this transfer backs off.
-        has_turn = self._rounds == 0
+        is_first_round = self._rounds == 0
+        any_node_knows_app = False
         self.holds = []
         for reading in self._readings:
             node = reading.node
@@ -101,25 +100,17 @@ class Push:
                 self._drop_silent_node(node)
                 continue
 
-            knows_app = status.incoming_app == self._number
-            if knows_app:
-                has_turn = True
+            if status.incoming_app == self._number:
+                any_node_knows_app = True
                 missing = status.missing
             else:
                 # The first chunk announces the app. The node may already have the other chunks.
                 missing = {0}
             needed_offsets |= missing
-            if not missing:
+            if missing:
+                self._check_can_finish(node, status)
+            else:
                 self.holds.append(node)
-            elif self._rounds and not knows_app and 0 < status.free_kb < needed_kb:
-                self.problem = (
-                    f"{self._client.label(node)} has only {status.free_kb} KB free:"
-                    " delete files there ('mpremote fs rm')"
-                )
-            elif self._rounds == ROUNDS_MAX:
-                self.problem = (
-                    f"{self._client.label(node)} did not receive all of it: is it in range?"
-                )
         self._readings = []
 
         has_majority = 2 * len(self.holds) > self._node_count
@@ -130,9 +121,22 @@ class Push:
             offset for offset in needed_offsets if offset < len(self._bundle)
         )
         self._rounds += 1
-        if not has_turn:
+        if not is_first_round and not any_node_knows_app:
+            # The nodes have ignored the chunks, probably because another client is deploying.
             self._due_ms = now_ms + BACK_OFF_MS
         return not self._unsent_offsets
+
+    def _check_can_finish(self, node: int, status: AppStatus) -> None:
+        """Set `problem` if `node`, which still lacks chunks, has no room or no rounds are left."""
+        label = self._client.label(node)
+        needed_kb = len(self._bundle) // 1024 + SPARE_KB
+        has_ignored_app = self._rounds > 0 and status.incoming_app != self._number
+        if has_ignored_app and 0 < status.free_kb < needed_kb:
+            self.problem = (
+                f"{label} has only {status.free_kb} KB free: delete files there ('mpremote fs rm')"
+            )
+        elif self._rounds == ROUNDS_MAX:
+            self.problem = f"{label} did not receive all of it: is it in range?"
 
     def _drop_silent_node(self, node: int) -> None:
         """Stop asking `node`. If it is a learner, it no longer counts towards the majority."""

@@ -112,8 +112,9 @@ class KnownNode:
         """
         waited_ms = now_ms - self.polled_ms
         if now_ms - self.last_seen_ms < REACHABLE_MS:
-            is_begun = self.poll is not None and not self.poll.finished and self.poll.boot
-            if is_begun and waited_ms >= CHUNK_MS:
+            # A read gets its `boot` from the node's first response.
+            is_partly_read = self.poll is not None and not self.poll.finished and self.poll.boot
+            if is_partly_read and waited_ms >= CHUNK_MS:
                 return _PARTLY_READ
             if self._may_have_changed() and waited_ms >= AGAIN_MS:
                 return _STORE_CHANGED_TO_KNOWN if self.reported in known_stores else _STORE_CHANGED
@@ -200,8 +201,9 @@ class ClientReads:
         """Send a POLL for the data that `reading` still lacks, and schedule its retransmission."""
         message = Message()
         if reading.part == STORE:
-            if reading.chunks.moment:
-                # Pages have arrived, so the query changes. It gets a new request number, so that
+            has_received_pages = bool(reading.chunks.moment)
+            if has_received_pages:
+                # This query differs from the previous one. It gets a new request number, so that
                 # late pages of the previous reply are ignored.
                 self.cancel(reading)
                 reading.request = self._new_request()
@@ -226,6 +228,7 @@ class ClientReads:
         wait_ms = RESEND_MS if reading.copies < PROMPT_COPIES else 2 * RESEND_MS
         reading.due_ms = now_ms + wait_ms
         if reading.is_poll:
+            # A background poll pays for its own airtime, and for that of the expected answer.
             peer = self.nodes[reading.node]
             peer.polled_ms = now_ms
             self._charge_airtime(length, now_ms)
@@ -237,12 +240,15 @@ class ClientReads:
         self._poll_at_ms = max(now_ms, self._poll_at_ms) + cost_ms / AIRTIME_SHARE
 
     def tick(self, now_ms: int, timeout_ms: int) -> None:
-        """Retransmit explicit reads, and end all reads that have not advanced for `timeout_ms`."""
+        """End the reads that have not advanced for `timeout_ms`, and retransmit those that are due.
+
+        Background polls are not retransmitted here, because `poll` schedules them.
+        """
         for reading in list(self._pending.values()):
             if now_ms - reading.advanced_ms >= timeout_ms:
                 reading.reason = f"no answer from {self._label(reading.node)}, nothing was read"
-                # If the node has answered lately, the read failed because it could not keep up.
-                if reading.boot and reading.copies < PROMPT_COPIES:
+                has_answered_lately = reading.boot and reading.copies < PROMPT_COPIES
+                if has_answered_lately:
                     reading.reason = (
                         f"the store changes faster than {self._label(reading.node)} can send it:"
                         " try again later"
@@ -253,6 +259,7 @@ class ClientReads:
 
     def poll(self, now_ms: int) -> None:
         """Poll the node with the highest priority, if the airtime budget allows it."""
+        # Polls also pause during a long read, which they would slow down.
         if now_ms < self._poll_at_ms or self._has_long_read(now_ms):
             return
 
@@ -280,7 +287,7 @@ class ClientReads:
         peer.poll = self.start(node, now_ms, STALE, part, is_poll=True)
 
     def _has_long_read(self, now_ms: int) -> bool:
-        """Return True while a caller's read of many pages advances. Polls would slow it down."""
+        """Return True if a read of several pages, other than a background poll, is under way."""
         for reading in self._pending.values():
             has_pages = bool(reading.farthest)
             is_advancing = now_ms - reading.advanced_ms < PAGES_MS
@@ -321,7 +328,7 @@ class ClientReads:
         elif reading.is_poll and reading.part == STORE:
             # Only the first page was charged to the airtime budget when the poll was sent.
             self._charge_airtime(length, now_ms)
-        # This response is newer than the last ack.
+        # A STATUS tells the state of the node's store, as an ACK does.
         peer.reported = message.applied_index, message.digest
 
         try:
@@ -345,7 +352,7 @@ class ClientReads:
             self._finish(reading, _DECODERS[reading.part](whole), message)
 
     def _on_page(self, reading: Reading, message: Message, now_ms: int) -> bytes | None:
-        """Add a page of the store to the read's mirror. The result is as for `on_status`."""
+        """Add a page to the read's mirror. If the whole store is now read, return its snapshot."""
         mirror = reading.mirror
         reply = reading.chunks
         boot = (message.incarnation, message.epoch)
@@ -373,8 +380,10 @@ class ClientReads:
                 return self._on_complete(reading, message)
             # Postpone the retransmission: on a slow link, a second reply would delay the first.
             reading.due_ms = now_ms + RESEND_MS
-        # If this is the reply's last page and the mirror is still incomplete, ask for the rest.
-        if reply.moment and message.offset + len(message.data) == message.total:
+
+        is_last_page = message.offset + len(message.data) == message.total
+        if reply.moment and is_last_page:
+            # The reply has ended, but the mirror is still incomplete, so ask for the rest.
             self._send_poll(reading, now_ms)
         return None
 
@@ -406,6 +415,7 @@ class ClientReads:
         reading.chunks.moment = moment
 
     def _finish(self, reading: Reading, values: object, message: Message) -> None:
+        """End `reading` successfully with `values`. `message` is the node's last response."""
         reading.values = values
         reading.applied_index = message.applied_index
         reading.boot = message.incarnation, message.epoch

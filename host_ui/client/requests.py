@@ -77,7 +77,7 @@ class Command:
 
     @property
     def is_admin_request(self) -> bool:
-        """True if a node executes it directly, rather than as a command in the log."""
+        """True for an admin operation or a fault, and False for a write to the store."""
         return self.operation > 0 or self.fault is not None
 
     @property
@@ -140,9 +140,10 @@ class Chunks:
     moment: tuple | None = None
 
     def take(self, message: Message, is_fixed: bool = False) -> bytes | None:
-        """Add the chunk in a STATUS `message`. Return the part once it is complete.
+        """Add the chunk in a STATUS `message`. Return all the data once complete, otherwise None.
 
-        A part that `is_fixed` changes only at a restart, so writes do not disturb its transfer.
+        The transfer starts over if the node's data may have changed between two chunks. Normally
+        any write may change it. With `is_fixed`, only a restart of the node can.
         """
         state = (message.epoch,) if is_fixed else (message.applied_index, message.digest)
         moment = (*state, message.total)
@@ -193,7 +194,7 @@ class Reading:
         return self.state in _FINAL
 
     def values_as(self, kind: type[T]) -> T | None:
-        """Return `values`, whose type for this `part` is `kind`; None if there was no response."""
+        """Return `values` after asserting that its type is `kind`; None if nothing was read."""
         if self.values is None:
             return None
         assert isinstance(self.values, kind)

@@ -55,7 +55,9 @@ class SimulationControl:
         A deployed app takes precedence over the built-in one, so it is withdrawn.
         """
         leader = self._link.leader()
-        if leader is not None and self.state is not None and not self.state.example:
+        runs_deployed_app = self.state is not None and not self.state.example
+        if leader is not None and runs_deployed_app:
+            # The app number 0 stands for no deployed app.
             self._link.client.admin_request(leader, ADMIN_RUN, 0, self._link.now_ms())
         self._act("run_example", name)
 
@@ -69,5 +71,6 @@ class SimulationControl:
         self._act(what, node, *args)
 
     def _act(self, *words: object) -> None:
+        """Ask the simulation to perform an action. `words` are its name and its arguments."""
         payload = json.dumps(words).encode()
         self._link.send(self._link.client.subscription.signed(ACT, payload))

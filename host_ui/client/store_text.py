@@ -84,10 +84,12 @@ def ephemeral_owners(store: KeyValueStore) -> dict[Key, int]:
 def expiring_keys(store: KeyValueStore) -> dict[Key, str]:
     """Return {key: its TTL, like `60 s`} of the keys that were last written with a TTL."""
     timers = map(store.timer, range(len(store.deadlines)))
+    # A timer is stored under one reserved byte, followed by the key that it belongs to.
     return {key[1:].decode(): _ttl_text(timer) for key, timer in timers}
 
 
 def _owners(store: KeyValueStore, kind: bytes) -> dict[str, int]:
+    """Return {name: owner's node id} of the leases whose key is the byte `kind` plus a name."""
     leases = store.leases().items()
     return {key[1:].decode(): _owner_id(lease) for key, lease in leases if key[:1] == kind}
 
@@ -125,7 +127,10 @@ def commands_of(kind: int, data: bytes) -> Iterator[bytes]:
 
 
 def decode_key(key: bytes) -> Key:
-    """Decode the key of a clause. The reserved byte of a lease's key becomes a lone surrogate."""
+    """Decode a key from UTF-8.
+
+    The key of a lease begins with a byte that is not valid UTF-8. That byte is kept as a surrogate.
+    """
     return key.decode(errors="surrogateescape")
 
 
@@ -133,8 +138,8 @@ def parsed_command(command: bytes) -> tuple[str, Key | None, tuple] | None:
     """Decode a command; None if it is malformed.
 
     Returns:
-        (one of CHANGES, key, values) if one of those encodes it, otherwise
-        ("update", None, (changes, expect)). The key of a lease begins with a lone surrogate.
+        (operation, key, operands) for a "set", "add", "cas" or "delete" of a single key.
+        For any other command, ("update", None, ({key: new value}, {key: expected value})).
     """
     clauses = parse(command)
     if clauses is None:
@@ -163,7 +168,8 @@ def command_text(command: bytes, names: Mapping[int, str] | None = None) -> str:
     if clauses is None:
         return "command " + bytes(command).hex()
     last_op, last_key, last_value = clauses[-1]
-    if last_op == SET and last_key >= RESERVED:
+    changes_lease_or_timer = last_op == SET and last_key >= RESERVED
+    if changes_lease_or_timer:
         return _lease_text(last_key, last_value, names or {})
 
     changes, conditions = _describe_clauses(clauses)
@@ -185,6 +191,7 @@ def _describe_clauses(clauses: list[tuple[int, bytes, bytes]]) -> tuple[list[str
     conditions = []
     for op, encoded_key, encoded_value in clauses:
         if encoded_key >= RESERVED:
+            # This clause checks a lock, whose key is a reserved byte followed by the lock's name.
             conditions.append(f"lock {key_text(encoded_key[1:].decode())} is held")
             continue
         key = key_text(encoded_key.decode())
@@ -204,9 +211,10 @@ def _describe_clauses(clauses: list[tuple[int, bytes, bytes]]) -> tuple[list[str
 
 
 def _lease_text(key: bytes, value: bytes, names: Mapping[int, str]) -> str:
-    """Describe the change of a lease or a timer to the encoded `value`."""
+    """Describe a write to the reserved `key` of a lock, an ephemeral key's owner, or a TTL."""
+    # The key's first byte tells which of the three it is, and the rest is a name.
     name = key_text(key[1:].decode())
-    # Skip the tag and the length of the encoded bytes. Nothing is left if the key is deleted.
+    # The value begins with a type byte and a length byte. For a deletion, `lease` is empty.
     lease = value[2:]
     if key[:1] == TTL_OF:
         return f"{name} expires in {_ttl_text(lease)}" if lease else f"{name} expires"
@@ -266,6 +274,7 @@ def _read_operand(what: str, present: Value, name: str, text: str, needs_string:
     """Parse one operand for `read_values`. `name` is the operand's name in error messages."""
     if what == "add":
         with contextlib.suppress(ValueError):
+            # The second argument of `parse_text` is a sample of the wanted type.
             is_boolean = type(parse_text(text)) is bool
             delta = parse_text(text, 0)
             if type(delta) is int and not is_boolean:
@@ -275,11 +284,12 @@ def _read_operand(what: str, present: Value, name: str, text: str, needs_string:
         return None
 
     if present is None and needs_string:
-        present = ""
-    if present is None and re.fullmatch(r"0[0-9]+", text):
+        present = ""  # The text is parsed as if the key already held a string.
+    has_leading_zero = re.fullmatch(r"0[0-9]+", text)
+    if present is None and has_leading_zero:
         advice = f'write {int(text)} for an integer, or "{text}" with the quotes for a string'
         raise ValueError(f"{name} “{text}” is ambiguous: {advice}")
-    if isinstance(present, str | None) and (string := _unquoted(text)) is not None:
+    if isinstance(present, str | None) and (string := _unquote(text)) is not None:
         return string
 
     try:
@@ -288,7 +298,7 @@ def _read_operand(what: str, present: Value, name: str, text: str, needs_string:
         raise ValueError(f"{name} “{text}” {error}") from None
 
 
-def _unquoted(text: str) -> str | None:
+def _unquote(text: str) -> str | None:
     """Return the string that `text` spells in double quotes, or None if it is not of that form."""
     with contextlib.suppress(ValueError):
         if text.startswith('"') and text.endswith('"'):
@@ -299,8 +309,9 @@ def _unquoted(text: str) -> str | None:
 def editable_text(value: Value) -> str:
     """Format a value for an input field, so that `read_values` gives it back for the same key."""
     assert value is not None
-    is_ambiguous = isinstance(value, str) and (not value or _unquoted(value) is not None)
-    return json.dumps(value, ensure_ascii=False) if is_ambiguous else format_text(value)
+    # A string needs quotes if it is empty, or if it has quotes of its own that would be removed.
+    needs_quotes = isinstance(value, str) and (not value or _unquote(value) is not None)
+    return json.dumps(value, ensure_ascii=False) if needs_quotes else format_text(value)
 
 
 def value_text(value: Value) -> str:

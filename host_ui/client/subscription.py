@@ -90,14 +90,15 @@ class Subscription:
         return []
 
     def _take_welcome(self, datagram: bytes, now_ms: int) -> None:
+        """Handle a WELCOME, with which the collector confirms the subscription."""
         welcome = protocol.read_welcome(self._authenticator, self.name, datagram)
         if welcome is None:
             return
-        answered, ticks_ms, channel, dropped, nonce = welcome
-        if answered <= self._acked_number:
+        acked_number, ticks_ms, channel, dropped, nonce = welcome
+        if acked_number <= self._acked_number:
             return  # A number that does not increase indicates a replay.
 
-        self._acked_number = answered
+        self._acked_number = acked_number
         self._nonce = nonce
         self.channel = channel
         self.last_seen_ms = now_ms
@@ -121,7 +122,7 @@ class Subscription:
         self._sequence = max(sequence, last)
 
     def challenged(self, datagram: bytes) -> bool:
-        """Handle a PROVE datagram, whose nonce our next datagrams must sign to authenticate.
+        """Store the nonce of a PROVE datagram. The collector expects it in our next datagrams.
 
         Returns:
             True if the nonce is new, which means that the collector ignored our earlier datagrams.

@@ -88,6 +88,7 @@ def zone_named(name: str) -> ZoneInfo | None:
 def host_zone_name() -> str:
     """Return the IANA name of the host's time zone, or "" if it has none, as on Windows."""
     name = os.environ.get("TZ") or os.path.realpath("/etc/localtime")
+    # Reduce a path like ":/usr/share/zoneinfo/Europe/Berlin" to "Europe/Berlin".
     _, _, name = name.removeprefix(":").rpartition("zoneinfo/")
     try:
         zone_named(name)
@@ -106,7 +107,10 @@ def encode_zone(name: str) -> bytes:
     zone = zone_named(name)
 
     def offset_at(quarter: int) -> int:
-        """Return the offset from UTC at `quarter` after FIRST_S. Both are in quarter hours."""
+        """Return the zone's offset from UTC, in quarter hours.
+
+        `quarter` is the time at which the offset applies, in quarter hours since FIRST_S.
+        """
         unix_s = FIRST_S + QUARTER_S * quarter
         if zone is None:
             return time.localtime(unix_s).tm_gmtoff // QUARTER_S
@@ -127,7 +131,8 @@ def encode_zone(name: str) -> bytes:
 
 
 def _offset_changes(offset_at: Callable[[int], int]) -> list[int]:
-    """Return the quarters of an hour since FIRST_S at which the offset from UTC changes."""
+    """Return the times at which the offset from UTC changes, in quarter hours since FIRST_S."""
+    # Sample the offset once per day, then search only the days on which it has changed.
     days = range(0, _QUARTERS + 1, _QUARTERS_PER_DAY)
     offsets = [offset_at(day) for day in days]
 

@@ -16,24 +16,24 @@ def copied(record: Record) -> Record:
     duplicate = copy(record)
     for field in fields(record):
         value = getattr(record, field.name)
-        setattr(duplicate, field.name, _copied_value(value))
+        setattr(duplicate, field.name, _copy_value(value))
     return duplicate
 
 
-def _copied_value(value: Any) -> Any:
+def _copy_value(value: Any) -> Any:
     if isinstance(value, dict):
         # The values of a dict all have the same type, so the first one stands for all.
         first = next(iter(value.values()), None)
-        if _can_change(first):
+        if _is_mutable_dataclass(first):
             return {key: copied(item) for key, item in value.items()}
     if isinstance(value, dict | deque):
         return value.copy()
-    if _can_change(value):
+    if _is_mutable_dataclass(value):
         return copied(value)
     return value
 
 
-def _can_change(value: object) -> bool:
+def _is_mutable_dataclass(value: object) -> bool:
     """Return True for an instance of a dataclass that is not frozen."""
     options = getattr(value, "__dataclass_params__", None)
     return options is not None and not options.frozen

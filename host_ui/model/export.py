@@ -16,9 +16,9 @@ _EPOCH = datetime.datetime(1970, 1, 1)
 
 
 def frames_csv(source: Recording | History) -> Iterator[bytes]:
-    """Yield a header, then one CSV line per frame or note. `changes` describes the log entries."""
+    """Yield a header with the COLUMNS, then one CSV line per frame or note."""
     first_ms = None
-    yield _line(COLUMNS)
+    yield _encode_row(COLUMNS)
     for item in source.items():
         if isinstance(item, Report):
             continue
@@ -35,10 +35,10 @@ def frames_csv(source: Recording | History) -> Iterator[bytes]:
             row["note"] = item.text
         else:
             row |= frames.fields(item)
-        yield _line([row.get(name) for name in COLUMNS])
+        yield _encode_row([row.get(name) for name in COLUMNS])
 
 
-def _cell(cell: object) -> object:
+def _format_cell(cell: object) -> object:
     """Format a cell, escaping strings that a spreadsheet would evaluate as a formula."""
     if isinstance(cell, list):
         return " ".join(map(str, cell))
@@ -49,7 +49,7 @@ def _cell(cell: object) -> object:
     return printable(cell)
 
 
-def _line(row: Iterable[object]) -> bytes:
+def _encode_row(row: Iterable[object]) -> bytes:
     text = io.StringIO()
-    csv.writer(text).writerow([_cell(cell) for cell in row])
+    csv.writer(text).writerow([_format_cell(cell) for cell in row])
     return text.getvalue().encode(errors="replace")

@@ -48,8 +48,8 @@ class Filter:
 def _compile_word(word: str, names: Iterable[str]) -> _Test:
     """Compile one word of a filter into a function of (line, field). Raises FilterError."""
     if word.startswith("-") and len(word) > 1:
-        wanted = _compile_word(word[1:], names)
-        return lambda line, field: not wanted(line, field)
+        is_excluded = _compile_word(word[1:], names)
+        return lambda line, field: not is_excluded(line, field)
     match = _WORD.fullmatch(word)
     if match is None:
         return lambda line, field: word.lower() in line.lower()
@@ -64,14 +64,14 @@ def _compile_word(word: str, names: Iterable[str]) -> _Test:
     if operator != ":" and not re.fullmatch("-?[0-9]{1,18}", value):
         raise FilterError(f"{name}{operator}{value}: write a number after {operator}")
 
-    def test(_: str, field: _Field) -> bool:
-        present = field(name)
-        present = present if isinstance(present, list | tuple) else [present]
-        return any(
-            _compare(operator, item, wanted) for item in present for wanted in value.split(",")
-        )
+    def matches_field(_line: str, field: _Field) -> bool:
+        """Return True if any item of the field matches any of the comma-separated alternatives."""
+        content = field(name)
+        items = content if isinstance(content, list | tuple) else [content]
+        alternatives = value.split(",")
+        return any(_compare(operator, item, wanted) for item in items for wanted in alternatives)
 
-    return test
+    return matches_field
 
 
 def _compare(operator: str, present: object, wanted: str) -> bool:

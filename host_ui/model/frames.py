@@ -97,7 +97,7 @@ def line(received: ReceivedFrame) -> str:
 
 
 def described(message: Message) -> str:
-    """Format a message like `line`, but in the ASCII of scenarios: `2 -> 1  term 3  Ack 7`."""
+    """Format a message as one line of ASCII, like `2 -> 1  term 3  Ack 7`."""
     sender = member_name(message.src)
     addressee = member_name(message.dst)
     return f"{sender} -> {addressee}  term {message.term}  {kind_of(message)}{_details(message)}"
@@ -116,6 +116,7 @@ def kind_of(message: Message) -> str:
 
 
 def _append_details(message: Message) -> str:
+    """Return the main fields of an AppendEntries, like ` 5..7 after 4 of term 2, commit 3`."""
     first = message.prev_index + 1
     last = message.prev_index + len(message.entries)
     if not message.entries:
@@ -163,7 +164,10 @@ def explained(received: ReceivedFrame) -> Iterator[tuple[str, str, str]]:
     if message is None:
         yield "dropped", received.reason or "", "why this frame is ignored"
         return
-    for name, _, meaning in (HEADER_FIELDS[1], *HEADER_FIELDS[3:], *FIELDS[message.type]):
+
+    # A decoded Message has no attributes for the header's version and cluster.
+    _version_field, type_field, _cluster_field, *other_header_fields = HEADER_FIELDS
+    for name, _, meaning in (type_field, *other_header_fields, *FIELDS[message.type]):
         yield name, _field_text(message, name), meaning
     if message.type in WITH_ENTRIES:
         for index, (term, kind, data) in enumerate(message.entries, message.prev_index + 1):
@@ -173,6 +177,7 @@ def explained(received: ReceivedFrame) -> Iterator[tuple[str, str, str]]:
 
 
 def _field_text(message: Message, name: str) -> str:
+    """Format the field `name`: its number, followed by the number's meaning if it has one."""
     value = getattr(message, name)
     if name == "operation" and message.type == ADMIN_REQUEST:
         return f"{value}  {ADMIN_TEXTS.get(value, 'unknown request')}"
@@ -202,11 +207,10 @@ class Search:
 
     def go(self, number: int, has_time: Callable[[], bool]) -> None:
         """Update `found` with the matches up to item `number`, while `has_time()` is true."""
-        if (
-            self._newest_searched is not None
-            and self._newest_searched <= number <= self._newest_searched + self._most
-        ):
-            self._add_newer(self._newest_searched, number)
+        searched = self._newest_searched
+        if searched is not None and searched <= number <= searched + self._most:
+            # The position has advanced only a little, so the matches found so far are kept.
+            self._add_newer(searched, number)
         else:
             # The position has moved back, or far ahead, so the search starts over.
             self.found = []

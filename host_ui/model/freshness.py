@@ -44,8 +44,9 @@ class Freshness:
         if self._current_ms is None:
             self._current_ms = now_ms
 
-        # The goal stays fixed until the store reaches it. Under constant writes, the store might
-        # never catch up with the newest commit index.
+        # The goal is a past commit index and its time. Once the store reaches that index, it is
+        # current as of that time. Comparing with the newest commit index would not work, because
+        # under constant writes the store might never catch up.
         if self._goal is None:
             self._goal = self._newest_commit(model)
         if self._goal is not None:
@@ -54,6 +55,7 @@ class Freshness:
                 self._current_ms = max(self._current_ms, goal_ms)
                 self._goal = None
 
+        # Without the leader's frames, only a read can tell the commit index.
         if model.leader() is None:
             self._read_commit_index(link, model, now_ms)
         self.is_behind = now_ms - self._current_ms >= BEHIND_MS

@@ -35,11 +35,11 @@ class Journeys:
         if way in self._arrivals:
             return None
 
+        # A mark waits for those that are on their way to its sender, as they may be its cause.
         leaves_ms = mark.at_ms
         for (_, sender, addressee), arrives_ms in self._arrivals.items():
             is_incoming = sender != mark.src and addressee in (mark.src, None)
-            # A follower learns of the commit from a heartbeat, which is not shown. Its result must
-            # not seem to overtake the acks.
+            # A result waits for all marks, so that it is not shown before the acks that led to it.
             if is_incoming or mark.type == RESULT:
                 leaves_ms = max(leaves_ms, arrives_ms)
         if leaves_ms - mark.at_ms > DELAY_MAX_MS:

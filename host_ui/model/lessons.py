@@ -53,7 +53,7 @@ class Lesson:
     """
 
     def __init__(self, name: str, player: Player) -> None:
-        self.following = dict(pairwise(LESSONS)).get(name)
+        self.following = dict(pairwise(LESSONS)).get(name)  # the name of the next lesson
         self.guessed: str | None = None
         self._player = player
 
@@ -85,7 +85,7 @@ class Lesson:
     @property
     def position(self) -> str:
         """The last step that playback has reached, like `step 2 of 5`; "" if there is none."""
-        reached = len(self._reached())
+        reached = len(self._reached_steps())
         return f"step {reached} of {len(self.steps)}" if reached else ""
 
     @property
@@ -106,22 +106,22 @@ class Lesson:
     @property
     def can_go_back(self) -> bool:
         """True once playback has left the first step."""
-        return self._previous() is not None
+        return self._previous_step() is not None
 
-    def _reached(self) -> list[int]:
+    def _reached_steps(self) -> list[int]:
         """Return the item numbers of the steps that playback has reached."""
         return [number for number in self.steps if number <= self._player.number]
 
-    def _previous(self) -> int | None:
+    def _previous_step(self) -> int | None:
         """Return the number of the last step that playback has left, if any."""
-        reached = self._reached()
+        reached = self._reached_steps()
         if self.step is not None:
             reached.pop()
         return max(reached, default=None)
 
     def back(self) -> None:
         """Return to the previous step. If that is the question, it is asked again."""
-        number = self._previous()
+        number = self._previous_step()
         if number is None:
             return
         if self.steps[number].kind == QUESTION:
@@ -129,8 +129,11 @@ class Lesson:
         self._pause_at(number)
 
     def _pause_at(self, number: int) -> None:
-        # Stepping onto the item from its predecessor also resets the playback time to the item's.
-        self._player.step(number - 1 - self._player.number)
+        """Pause playback at the item `number`, and at exactly that item's time."""
+        # Go to the item before, then step forward. That sets the playback time even if playback is
+        # already at the item.
+        item_before = number - 1
+        self._player.step(item_before - self._player.number)
         self._player.step(1)
 
     def resume(self) -> None:
@@ -162,6 +165,7 @@ class Lesson:
         if step.kind != ANSWER:
             return "", step.text
 
+        # The text of an answer is "Yes." or "No.", followed by the explanation.
         word, _, why = step.text.partition(". ")
         if self.guessed is None:
             verdict = ""

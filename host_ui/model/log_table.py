@@ -55,9 +55,15 @@ class LogCell(NamedTuple):
 def log_table(
     model: Model, entries_max: int, shows: Collection[str] = ()
 ) -> tuple[range, dict[int, list[LogCell | None]]]:
-    """Return the newest `entries_max` log indexes, and {node id: its entry at each, or None}.
+    """Lay out the newest log entries as a table, with a row per node and a column per index.
 
-    In a lesson, `shows` is `Lesson.shows`, and each cell also names its term.
+    Args:
+        model: The state of the cluster.
+        entries_max: The largest number of columns.
+        shows: In a lesson, its topics (`Lesson.shows`). Each cell then also names its term.
+
+    Returns:
+        (the log indexes, {node id: its cells}). A cell is None where no entry is known.
     """
     logs = [node.log for node in model.nodes.values() if node.log]
     last = max((log.last for log in logs), default=0)
@@ -71,7 +77,7 @@ def log_table(
     def cell(node: NodeState, index: int) -> LogCell | None:
         entry = _observed_entry(model, node, index)
         if entry and entry not in cells_by_entry:
-            cells_by_entry[entry] = _cell(model, *entry, shows)
+            cells_by_entry[entry] = _make_cell(model, *entry, shows)
         return cells_by_entry.get(entry)
 
     rows = {}
@@ -81,9 +87,10 @@ def log_table(
 
 
 def _first_known_index(model: Model, log: ObservedLog) -> int:
-    """Return the first index whose term is known, even if this host began to listen after it.
+    """Return the lowest index in `log` whose term is known.
 
-    Terms never decrease along a log. So if a committed entry has term 1, all earlier entries do.
+    That is normally the first entry that this host has observed. But if that entry is committed and
+    has term 1, all earlier entries have term 1 too, because terms never decrease along a log.
     """
     if log.term_at(log.first) == 1 and model.is_committed(log.first, 1):
         return 1
@@ -94,8 +101,8 @@ def _observed_entry(model: Model, node: NodeState, index: int) -> tuple[int, int
     """Return (index, term, state) of the node's entry at `index`, or None if none is known."""
     if node.log is None or index < _first_known_index(model, node.log):
         return None
-    # `_first_known_index` admits entries before the first observed entry only if all are of term 1
-    # and committed. So the first observed entry can stand for them.
+    # An entry before `log.first` was not observed. If it passes the check above, it is committed
+    # and has the same term as the entry at `log.first`, so that entry is looked up instead.
     observed = max(index, node.log.first)
     term = node.log.term_at(observed)
     if term is None:
@@ -111,7 +118,8 @@ def _observed_entry(model: Model, node: NodeState, index: int) -> tuple[int, int
     return index, term, state
 
 
-def _cell(model: Model, index: int, term: int, state: str, shows: Collection[str]) -> LogCell:
+def _make_cell(model: Model, index: int, term: int, state: str, shows: Collection[str]) -> LogCell:
+    """Return the cell for entry `index` of `term`. `shows` holds a lesson's topics, if any."""
     entry = model.entry(index, term)
     text = ""
     what = "written before this host was listening"
@@ -196,7 +204,7 @@ def _changes(clauses: list[tuple[int, bytes, bytes]]) -> Iterator[str]:
 
 
 def _key_name(key: bytes) -> str:
-    """Put an integer key in brackets, because `0 = 7` would read as a wrong sum."""
+    """Format a key. An integer gets brackets, because `0 = 7` would look like a false equation."""
     name = key.decode()
     return f"[{name}]" if name.removeprefix("-").isdecimal() else name
 

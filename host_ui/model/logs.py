@@ -29,7 +29,8 @@ class ObservedLog:
 
     def __post_init__(self) -> None:
         starts = [start for start, _ in self.runs]
-        if not starts or starts != sorted(set(starts)) or starts[-1] > self.last:
+        is_strictly_ascending = starts == sorted(set(starts))
+        if not starts or not is_strictly_ascending or starts[-1] > self.last:
             raise ValueError(f"no log begins at {starts[:3]} and ends at {self.last}")
 
     @classmethod
@@ -51,6 +52,7 @@ class ObservedLog:
         """Return the term of the entry at `index`, or None if it is absent or unknown."""
         if not self.first <= index <= self.last:
             return None
+        # The entry belongs to the last run that starts at or before `index`.
         runs_begun = bisect_right(self.runs, index, key=lambda run: run[0])
         _, term = self.runs[runs_begun - 1]
         return term
@@ -76,7 +78,8 @@ class ObservedLog:
         if first >= self.first and agrees_at_end:
             return self  # This log already contains the segment.
 
-        # Keep the entries before the segment, if they are known to lead up to it.
+        # Keep the entries before the segment, if they are known to lead up to it. Their last run
+        # has the same term as the segment's first run, and so replaces that run.
         if self.term_at(first) == first_term:
             runs[:1] = self._runs_up_to(first)
         elif self.last < first and self.term_at(self.last) == first_term:

@@ -46,7 +46,7 @@ class NodeActions:
         self._heals: int | None = None  # the last `SimulationState.heals` that was seen
 
     def offers(self, node: int, is_gone: bool, now_ms: int) -> dict[str, tuple[str, str]]:
-        """Return {name: (label, fault text)} of the actions for `node`, which may be gone."""
+        """Return the actions to offer the user for `node`, as {name: (label, fault to inject)}."""
         if not self._simulated:
             power = ("Restart", f"reboot {node}")
         elif is_gone:
@@ -103,7 +103,8 @@ class NodeActions:
 
     def _note_begun_faults(self, now_ms: int) -> None:
         for fault, commands in list(self._pending_faults.items()):
-            # A node that does not respond may have applied the fault too.
+            # A fault without commands, such as a kill, begins at once. An indeterminate command
+            # counts, because a node that does not respond may still have applied the fault.
             has_begun = not commands or any(
                 command.state in (DONE, STATE_INDETERMINATE) for command in commands
             )
@@ -117,12 +118,13 @@ class NodeActions:
         state = self._simulated.state if self._simulated else None
         heals_before = self._heals
         self._heals = state.heals if state else None
+        # A simulation counts how often its network has been healed.
         is_healed = heals_before is not None and heals_before != self._heals
 
         for fault, at_ms in active_faults(self._history.model, now_ms).items():
-            if fault.kind in LASTING and (
-                is_healed or self._has_partition_ended(fault, now_ms - at_ms)
-            ):
+            if fault.kind not in LASTING:
+                continue
+            if is_healed or self._has_partition_ended(fault, age_ms=now_ms - at_ms):
                 self._note("heal", now_ms)
                 return
 
@@ -132,7 +134,9 @@ class NodeActions:
         With real boards, a common leader is the only sign that another host has ended the
         partition.
         """
-        if fault.kind != "partition" or fault.amount < 100 or age_ms < NOTICED_MS:
+        # A common leader proves nothing if some frames pass, or if the partition is still new.
+        is_total_partition = fault.kind == "partition" and fault.amount >= 100
+        if not is_total_partition or age_ms < NOTICED_MS:
             return False
         model = self._history.model
         nodes = [model.nodes[node] for node in model.followers()]

@@ -116,7 +116,7 @@ class NodeState:
 
     @property
     def _observed_role(self) -> str | None:
-        """The role that the node's frames show, which is all that a live cluster tells."""
+        """The name of the role that the node's frames show, or None if that is unknown."""
         if self.role == FOLLOWER and not self.votes:
             return "learner"
         return None if self.role is None else ROLE_NAMES[self.role]

@@ -94,7 +94,8 @@ def frame(model: Model, received: ReceivedFrame) -> None:
         _add_mark(model, received, message)
         return
     if message.src == NOBODY or message.type in (DISCOVER, ANNOUNCE):
-        # The frame is from a collector, or has a separate frame counter (raft.wire.Codec).
+        # A collector is not a node. Discovery frames are skipped because they are numbered apart
+        # from a node's other frames (raft.wire.Codec).
         return
 
     node = _get_or_add_sender(model, message, received.at_ms)
@@ -109,13 +110,14 @@ def _get_or_add_sender(model: Model, message: Message, now_ms: int) -> NodeState
         node = NodeState(message.src, now_ms)
         model.nodes[message.src] = node
 
-    # The name is read first, so that the events below can use it. Because of the handshake, a HELLO
-    # is the first frame accepted after a node's boot.
+    # A HELLO carries the node's name, which the event below needs. The handshake ensures that a
+    # node's first accepted frame is a HELLO.
     if message.type == HELLO:
         node.name = name_in(message)
         if message.bytes_max:
             node.settings = {name: getattr(message, name) for name in AGREED_SETTINGS}
-    if node.epoch is None:
+    is_first_frame = node.epoch is None
+    if is_first_frame:
         model.add_event(now_ms, BACK, node.node_id, f"{node.label} is online", is_detail=True)
     return node
 
@@ -139,6 +141,7 @@ def _update_node(model: Model, node: NodeState, message: Message, received: Rece
     elif message.type == RESULT:
         node.leader = message.leader
 
+    # Track the relay node through which this node reaches the leader.
     if message.type == RELAY_REQUEST:
         node.via = message.via
         node.via_ms = received.at_ms
@@ -173,23 +176,29 @@ def _add_mark(
     model: Model, received: ReceivedFrame, message: Message, has_progressed: bool = False
 ) -> None:
     """Add a mark for the topology view, and evict the marks that are too old to be shown."""
-    if message.type == APPEND:
-        loaded = bool(message.entries)
-    elif message.type == ACK:
-        loaded = has_progressed
-    elif message.type in (VOTE_REQUEST, VOTE):
-        loaded = not message.flags & PRE_VOTE
-    elif message.type == RESULT:
-        loaded = message.code != ACCEPTED
-    else:
-        loaded = True
+    is_notable = _is_notable(message, has_progressed)
 
     dst = _addressee(model, message)
-    mark = Mark(received.at_ms, message.type, message.src, dst, message.seq, message.term, loaded)
+    mark = Mark(
+        received.at_ms, message.type, message.src, dst, message.seq, message.term, is_notable
+    )
     model.marks.append(mark)
     model.mark_count += 1
     while received.at_ms - model.marks[0].at_ms > MARK_MS:
         model.marks.popleft()
+
+
+def _is_notable(message: Message, has_progressed: bool) -> bool:
+    """Return False for a routine frame, such as a heartbeat or an ack that reports no progress."""
+    if message.type == APPEND:
+        return bool(message.entries)
+    if message.type == ACK:
+        return has_progressed
+    if message.type in (VOTE_REQUEST, VOTE):
+        return not message.flags & PRE_VOTE
+    if message.type == RESULT:
+        return message.code != ACCEPTED
+    return True
 
 
 def _addressee(model: Model, message: Message) -> int | None:
@@ -205,8 +214,7 @@ def _accept_if_newest(model: Model, node: NodeState, message: Message, now_ms: i
         # Incarnations only increase. A lower one is a replay, unless the node was silent.
         if message.incarnation < node.incarnation and not node.silent:
             return False
-        # A node with incarnation 0 was only waiting to join, so its new incarnation does not mean
-        # an erased flash.
+        # A new incarnation means an erased flash, unless the node has just joined (it had 0).
         if node.incarnation:
             text = f"{node.label} is back with an erased flash"
             model.add_event(now_ms, REBOOT, node.node_id, text)
@@ -219,6 +227,7 @@ def _accept_if_newest(model: Model, node: NodeState, message: Message, now_ms: i
             model.add_event(now_ms, REBOOT, node.node_id, f"{node.label} has restarted")
             _reset_volatile(node)
         else:
+            # `count` numbers a node's frames modulo 256, so a jump shows how many were missed.
             node.missed += (message.count - node.count - 1) % 256
 
     node.incarnation = message.incarnation
@@ -368,6 +377,8 @@ def _advance_commit_index(model: Model, index: int, now_ms: int) -> None:
     """Advance the commit index to `index`, adding an event for each newly committed entry."""
     before = index if model.commit_index is None else model.commit_index
     model.commit_index = max(index, before)
+
+    # After a large jump, only the last COMMITS_MAX entries get an event.
     first = max(before, index - COMMITS_MAX) + 1
     for at in range(first, index + 1):
         term = model.committed_term(at)
@@ -384,6 +395,7 @@ def _advance_commit_index(model: Model, index: int, now_ms: int) -> None:
 
 
 def _on_ack(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
+    """Record what an ack reveals: its sender is a follower, and how far it has got."""
     _record_role(model, node, FOLLOWER, now_ms)
     node.leader = model.leaders.get(message.term)
     if message.flags & SUCCESS:
@@ -495,8 +507,12 @@ def _record_members(model: Model, members: Iterable[tuple]) -> None:
             node.votes = votes.get(node.node_id, False)
 
 
-def _find_distant(model: Model, leader: NodeState, table: dict, now_ms: int) -> None:
-    """Find the silent nodes whose frames the leader has counted since its previous table."""
+def _mark_distant_nodes(model: Model, leader: NodeState, table: dict, now_ms: int) -> None:
+    """Set `is_distant` on the nodes that the leader receives, but this host does not.
+
+    `table` is the leader's neighbour table, which counts the frames from each node. The leader
+    receives a node if that node's row has changed since the previous table.
+    """
     before = model.neighbours
     model.neighbours = NeighbourTable(leader.node_id, leader.epoch, now_ms, table)
     if before is None or (before.leader, before.epoch) != (leader.node_id, leader.epoch):
@@ -549,7 +565,7 @@ def _on_status(model: Model, node: NodeState, message: Message, received: Receiv
         elif message.part == MEMBERS and message.term == model.term:
             _record_members(model, decode(message.data).members)
         elif message.part == NEIGHBOURS and node.role == LEADER and not message.offset:
-            _find_distant(model, node, decode_neighbours(message.data), received.at_ms)
+            _mark_distant_nodes(model, node, decode_neighbours(message.data), received.at_ms)
         elif message.part == APP_STATUS:
             _record_app_status(model, node, AppStatus.read(message.data), received.at_ms)
 

@@ -50,6 +50,7 @@ class NodeOutput:
         state = link.client.subscription.state
         if state is not None:
             if self._app_start not in (None, state.app_start):
+                # The simulation has started another app, so the old app's output is dropped.
                 self.clear(state.app_start)
             self._app_start = state.app_start
 
@@ -58,21 +59,24 @@ class NodeOutput:
         self._merge(link, now_ms)
 
     def _merge(self, link: Link, now_ms: int) -> None:
-        """Publish each waiting line once all nodes have printed it, or once it is due."""
+        """Move waiting lines to the output, merging a text that several nodes print into one line.
+
+        A line waits until all nodes have printed the same text, but no longer than MERGE_MS.
+        """
         # The nodes in the cluster file count even if this host has not received them yet.
-        count = len(link.listed_nodes | link.client.nodes.keys())
+        node_count = len(link.listed_nodes | link.client.nodes.keys())
         while self._waiting:
             heads = [lines[0] for lines in self._waiting.values()]
             due_ms, first = min(heads)
             nodes = [line.node for _, line in heads if line.text == first.text]
-            if now_ms < due_ms and len(nodes) < count:
+            if now_ms < due_ms and len(nodes) < node_count:
                 return
 
             for node in nodes:
                 self._waiting[node].popleft()
             self._waiting = {node: lines for node, lines in self._waiting.items() if lines}
 
-            authors = node_names(nodes, count, link.client.names)
+            authors = node_names(nodes, node_count, link.client.names)
             self._lines.append(
                 with_time(authors + ": " + printable(first.text), first.at_ms, now_ms)
             )

@@ -73,6 +73,7 @@ class Player:
             return
 
         to_ms = self._at_ms + self._played_ms(passed_ms)
+        # If one of a lesson's stops lies on the way, pause there.
         for number, at_ms in self.stops.items():
             if number > self.number and at_ms <= to_ms:
                 self.step(number - self.number)
@@ -90,7 +91,7 @@ class Player:
         played_ms = passed_ms * self.speed
         stops_ahead_ms = [at_ms for number, at_ms in self.stops.items() if number > self.number]
         if stops_ahead_ms and stops_ahead_ms[0] - self._at_ms > FAR_MS:
-            played_ms *= _HURRY
+            played_ms *= _HURRY  # A lesson plays faster while its next stop is far away.
         return played_ms
 
     def toggle(self) -> None:
@@ -140,7 +141,7 @@ class Player:
         """Speed up by `steps`, or slow down if negative. Slow motion leaves live mode."""
         self._speed_index = max(0, min(self._speed_index + steps, len(SPEEDS) - 1))
         if self.live and self.speed > 1:
-            self._speed_index = REAL_TIME
+            self._speed_index = REAL_TIME  # The present cannot be played any faster.
         elif self.live and self.speed < 1:
             self._leave_live()
 

@@ -17,7 +17,7 @@ def write(
 
 
 def steps(command: requests.Command, model: Model) -> list[tuple[str, bool]]:
-    """Return the stages in order, each as (label, whether `model` shows that it was reached)."""
+    """Return the stages that a write goes through, as (label, whether `command` has reached it)."""
     index = command.log_index
     term = command.log_term
     nodes = model.nodes.values()

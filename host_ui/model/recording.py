@@ -97,14 +97,14 @@ def _json_line(values: dict) -> bytes:
 def _item_of(values: dict) -> Item:
     """Build the item that a line's JSON object describes."""
     if "text" in values:
-        values = {"node": None} | _decoded(values, _NOTE_FIELDS)
+        values = {"node": None} | _decode_fields(values, _NOTE_FIELDS)
         return Note(**values)
     if "terms" in values:
-        return Report(**_decoded(values, _REPORT_FIELDS))
-    return ReceivedFrame(message=None, **_decoded(values, _FRAME_FIELDS))
+        return Report(**_decode_fields(values, _REPORT_FIELDS))
+    return ReceivedFrame(message=None, **_decode_fields(values, _FRAME_FIELDS))
 
 
-def _decoded(values: dict, types: dict) -> dict:
+def _decode_fields(values: dict, types: dict) -> dict:
     """Check `values` against {name: type}, and return them with their bytes decoded from hex."""
     decoded = {}
     for name, value in values.items():
@@ -151,6 +151,7 @@ class _AcceptAllSecrets(SecretRing):
     def open(
         self, frame: bytes | bytearray | memoryview, end: int, secret_number: int
     ) -> memoryview:
+        """Return the frame without its tag. A recorded frame is already decrypted."""
         return memoryview(bytearray(frame[:end]))
 
 
@@ -235,7 +236,7 @@ class Recording:
         unpacker = Unpacker(self.cluster)
         since_ms = 0
         with open(self.path, "rb") as file:
-            file.readline(HEADER_MAX)
+            file.readline(HEADER_MAX)  # Skip the header.
             for line in file:
                 try:
                     item = unpacker.unpack(line)

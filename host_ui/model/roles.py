@@ -30,21 +30,22 @@ class Roles:
         for event in model.events_after(self._event_count):
             if event.kind == SILENT and event.node is not None:
                 # The silence began SILENT_MS before it was detected.
-                self._note(event.node, event.at_ms - SILENT_MS, self.SILENT, None)
+                self._record_role(event.node, event.at_ms - SILENT_MS, self.SILENT, None)
         self._event_count = model.event_count
 
         if isinstance(item, Report):
             if item.role is None:
-                self._note(item.node, item.at_ms, self.SILENT, None)
+                self._record_role(item.node, item.at_ms, self.SILENT, None)
             else:
-                self._note(item.node, item.at_ms, item.role, item.term)
+                self._record_role(item.node, item.at_ms, item.role, item.term)
         elif isinstance(item, ReceivedFrame) and item.message:
             node = model.nodes.get(item.message.src)
             # If the sender still counts as silent, the frame was a replay.
             if node and not node.silent:
-                self._note(node.node_id, item.at_ms, node.role, node.term)
+                self._record_role(node.node_id, item.at_ms, node.role, node.term)
 
-    def _note(self, node: int, at_ms: int, role: int | None, term: int | None) -> None:
+    def _record_role(self, node: int, at_ms: int, role: int | None, term: int | None) -> None:
+        """Append the role and term to the node's lane, unless both are unchanged."""
         lane = self.lanes.setdefault(node, deque(maxlen=CHANGES_MAX))
         if lane:
             _, last_role, last_term = lane[-1]

@@ -64,9 +64,9 @@ def word_of(mark: Mark) -> str:
 
 
 def routed(marks: Iterable[Mark], model: Model) -> Iterator[Mark]:
-    """Yield those `marks` that have a sign, which leaves out status polls and the like.
+    """Yield the marks to draw: one for each hop that a frame takes through relay nodes.
 
-    A frame between the leader and a far node is split into one mark for each hop.
+    Marks whose frame type has no symbol, such as status polls, are left out.
     """
     leader = model.leader()
     is_relaying = any(len(model.route(node_id)) > 1 for node_id in model.nodes)
@@ -87,7 +87,7 @@ def routed(marks: Iterable[Mark], model: Model) -> Iterator[Mark]:
 
 
 def _hops_from(leader: int, targets: list[int], model: Model) -> list[tuple[int, int]]:
-    """Return each (sender, receiver) on the ways from `leader` to `targets`, once."""
+    """Return the distinct hops, as (sender, receiver), of the routes from `leader` to `targets`."""
     hops = set()
     for target in targets:
         way = [leader, *reversed(model.route(target))]
@@ -176,7 +176,7 @@ def _ring(count: int) -> list[tuple[float, float]]:
     """Return `count` points on a ring, clockwise from its top, stretched to the unit square."""
     angles = [2 * math.pi * at / count for at in range(count)]
 
-    def stretched(values: list[float]) -> list[float]:
+    def normalize(values: list[float]) -> list[float]:
         """Scale `values` to span 0 to 1. If they are all about equal, centre them at 0.5."""
         low = min(values)
         span = max(values) - min(values)
@@ -184,7 +184,7 @@ def _ring(count: int) -> list[tuple[float, float]]:
 
     across = [math.sin(angle) for angle in angles]
     down = [-math.cos(angle) for angle in angles]
-    return list(zip(stretched(across), stretched(down), strict=True)) if count else []
+    return list(zip(normalize(across), normalize(down), strict=True)) if count else []
 
 
 def _leader_headline(model: Model, leader: int) -> str:
@@ -271,9 +271,9 @@ class SceneBuilder:
         for leader, group in model.groups().items():
             votes, voters = self._count_voters(model, group)
             if 2 * votes > voters and self._may_be_out_of_range(model, leader):
-                return _leader_headline(
-                    model, leader
-                ), "say the others: this host does not receive it"
+                # The summary continues the headline: "Node 3 leads", "say the others".
+                summary = "say the others: this host does not receive it"
+                return _leader_headline(model, leader), summary
 
         votes, voters = self._count_voters(model, nodes)
         if 2 * votes <= voters:
@@ -314,6 +314,7 @@ class SceneBuilder:
                 sides = [list(group) for group in fault.groups]
         self._off_since_ms |= {node_id: now_ms for node_id in parts if parts[node_id] is None}
 
+        # Without an injected partition, infer one if there are several leaders for over APART_MS.
         gone = {node_id for node_id, node in model.nodes.items() if self.is_gone(node)}
         live_groups = [group for group in model.groups().values() if not gone.issuperset(group)]
         if sides or len(live_groups) < 2:
@@ -368,7 +369,7 @@ class SceneBuilder:
                 word = f"{word} via {model.label(route[1])}"
 
         title = f"{node.label} ({node_id})" if node.name else node.label
-        lines = self._lines(model, node, word, term)
+        lines = self._card_lines(model, node, word, term)
         is_on = None  # A real board has no power switch.
         if node_id in simulated:
             is_on = simulated[node_id] is not None
@@ -388,19 +389,19 @@ class SceneBuilder:
             parts=parts,
             warning=warning,
             is_on=is_on,
-            timer=self._timer(node),
+            timer=self._timer_fraction(node),
             place=place,
         )
 
     def _why_gone(self, node_id: int) -> str:
         return "switched off" if node_id in self._off_since_ms else "silent"
 
-    def _lines(self, model: Model, node: NodeState, word: str, term: int | None) -> list[str]:
+    def _card_lines(self, model: Model, node: NodeState, word: str, term: int | None) -> list[str]:
         """Return the text of a node's card. `term` is None unless this host receives the node."""
         return [_with_term(word, term)]
 
-    def _timer(self, node: NodeState) -> float | None:
-        """Return SceneNode.timer. No frame of a live cluster tells of an election timer."""
+    def _timer_fraction(self, node: NodeState) -> float | None:
+        """Return None, because frames do not reveal election timers. Lessons override this."""
         return None
 
 
@@ -411,7 +412,7 @@ class LessonSceneBuilder(SceneBuilder):
         super().__init__()
         self._shows = shows
 
-    def _lines(self, model: Model, node: NodeState, word: str, term: int | None) -> list[str]:
+    def _card_lines(self, model: Model, node: NodeState, word: str, term: int | None) -> list[str]:
         lines = [_with_term(word, node.term)]  # A crashed node still has its term in flash.
         if "votes" in self._shows:
             lines.append(f"voted for {model.label(node.vote)}" if node.vote else "has not voted")
@@ -423,7 +424,8 @@ class LessonSceneBuilder(SceneBuilder):
                 lines.append(f"times out in {left_ms:.0f} ms")
         return lines
 
-    def _timer(self, node: NodeState) -> float | None:
+    def _timer_fraction(self, node: NodeState) -> float | None:
+        """Return how much of the election timer is left, from 0 to 1; None if it is not shown."""
         if "timers" not in self._shows:
             return None
         left_ms = self._left_ms(node) or 0

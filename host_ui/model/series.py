@@ -24,7 +24,11 @@ class Series:
         self._store: dict | None = None
 
     def take(self, model: Model, at_ms: int, first_ms: int) -> None:
-        """Record the store of `model`, and forget the keys that were deleted before `first_ms`."""
+        """Add a point at `at_ms` for each key whose numeric value has changed in `model`.
+
+        A key that is deleted or not a number has the value None. If that has been so since before
+        `first_ms`, the start of the history, the key is forgotten.
+        """
         newest = model.newest_store()
         if newest is None or newest.values is self._store:
             return

@@ -119,6 +119,7 @@ def _value_cell(model: Model, node: NodeState, key: Key, newest: Store, now_ms: 
     if not isinstance(value, int):
         text = shortened(text, LETTERS_MAX if len(model.nodes) <= WORDS_MAX else LETTERS_MAX // 2)
 
+    # The background highlights a value that has just changed, or that is out of date.
     is_fresh = now_ms - node.changed_ms.get(key, -FRESH_MS) < FRESH_MS
     ground = "fresh" if is_fresh else "field"
     if model.differs(node.node_id, key, newest):
@@ -130,6 +131,7 @@ def _value_cell(model: Model, node: NodeState, key: Key, newest: Store, now_ms: 
 
 
 def _cell(node: NodeState, text: str, tip: str, ground: str) -> Cell:
-    # Dim text would lack contrast on a coloured background.
+    """Return a cell with the background `ground`, dimmed if `node` is silent or outdated."""
+    # Dim text is readable only on the plain background, which is called "field".
     is_dim = (node.silent or node.outdated) and ground == "field"
     return Cell(text, tip, "dim" if is_dim else "text", ground)

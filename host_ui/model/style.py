@@ -38,7 +38,7 @@ _PAIRS = {  # {name: (in the dark theme, in the light theme)}
 }
 
 
-def _paler(colour: str, background: str) -> str:
+def _blend(colour: str, background: str) -> str:
     """Mix one part of `colour` with two parts of `background`. All colours are #rrggbb."""
     channels = zip(bytes.fromhex(colour[1:]), bytes.fromhex(background[1:]), strict=True)
     mixed = bytes((front + 2 * back) // 3 for front, back in channels)
@@ -46,11 +46,14 @@ def _paler(colour: str, background: str) -> str:
 
 
 def _colours(column: int) -> dict[str, str]:
-    """Return one column of _PAIRS, and for each of TERMS a colour and a paler background."""
+    """Return {name: colour} of the theme in the given `column` of _PAIRS.
+
+    The result also has the colours for Raft terms, each with a paler version for backgrounds.
+    """
     colours = {name: pair[column] for name, pair in _PAIRS.items()}
     for term, colour in enumerate(TERMS):
         colours[f"term_{term}"] = colour
-        colours[f"term_{term}_ground"] = _paler(colour, colours["panel"])
+        colours[f"term_{term}_ground"] = _blend(colour, colours["panel"])
     return colours
 
 
@@ -58,7 +61,7 @@ THEMES = {"dark": _colours(0), "light": _colours(1)}  # {theme: {name of a colou
 
 
 def term_colour(term: int) -> str:
-    """Return the name of the colour of a Raft term. With `_ground`, it names a background."""
+    """Return the name of a Raft term's colour. Append "_ground" for the matching background."""
     return f"term_{term % len(TERMS)}"
 
 

@@ -94,7 +94,7 @@ class History:
 
     def read(self, seconds: float | None = None) -> bool:
         """Load items for up to `seconds` (None for no limit). Return True once all are loaded."""
-        return True
+        return True  # Only the subclass Replay has anything to load.
 
     def _append(self, line: bytes, item: Item) -> None:
         """Store the recording `line` of `item`, and apply the item to the model."""
@@ -130,6 +130,7 @@ class History:
     def item(self, number: int) -> Item:
         """Return item `number`, which must not have been evicted."""
         evicted = self.checkpoints[0].number
+        # Items are numbered from 1.
         return self._unpacker.unpack(self._lines[number - evicted - 1])
 
     def before(self, number: int) -> Iterator[tuple[int, Item]]:
@@ -193,7 +194,7 @@ class Live(History):
         """Poll `link` and add its frames, and a note if contact is lost or regained."""
         self.take(link.poll())
         self.tick(now_ms)
-        self._add_absent(link, now_ms)
+        self._add_absent_nodes(link, now_ms)
         self._ask_about_silent_nodes(link, now_ms)
         self._note_freshness(link, now_ms)
         self._note_contact(link, now_ms)
@@ -211,6 +212,7 @@ class Live(History):
         if diagnosis and not self._has_lost_contact:
             self._has_lost_contact = True
             self.note(now_ms, None, diagnosis)
+            # The wording of the later note depends on what has failed, so it is chosen now.
             self._recovery_note = (
                 "the link works again" if link.silence_reason() else "nodes are online"
             )
@@ -218,15 +220,17 @@ class Live(History):
             self._has_lost_contact = False
             self.note(now_ms, None, self._recovery_note)
 
-    def _add_absent(self, link: Link, now_ms: int) -> None:
+    def _add_absent_nodes(self, link: Link, now_ms: int) -> None:
         """Add the nodes that have been asleep or off from the start: no frame reveals them."""
         nodes = self.model.nodes
         state = link.client.subscription.state
         simulated = state.nodes if state else {}
+        # A simulation reports its sleeping nodes. The last part of such a node holds its name.
         for node_id, parts in simulated.items():
             if parts and is_asleep(parts) and node_id not in nodes:
                 nodes[node_id] = NodeState(node_id, now_ms, silent=True, name=parts[-1]["name"])
 
+        # Any other member is added once it has had enough time to send a frame.
         for node_id, votes in self.model.members.items():
             if node_id not in nodes and now_ms - self.first_ms > SILENT_MS:
                 name = link.client.names.get(node_id, "")
@@ -338,6 +342,8 @@ class Cursor:
         at_ms = max(history.first_ms, min(at_ms, history.last_ms))
         position = bisect_right(history.checkpoints, at_ms, key=lambda point: point.at_ms)
         nearest = history.checkpoints[position - 1]
+        # A model cannot be rewound, so going back needs a checkpoint. Going forward, a checkpoint
+        # is a shortcut.
         if at_ms < self.at_ms or self.number < nearest.number:
             self._begin_at(nearest)
 
@@ -354,7 +360,9 @@ class Cursor:
         history = self._history
         first = history.checkpoints[0].number
         target = max(first, min(self.number + items, history.count))
-        if target < self.number or self.number < first:
+        is_position_evicted = self.number < first
+        if target < self.number or is_position_evicted:
+            # Start again from the last checkpoint at or before the target.
             position = bisect_right(history.checkpoints, target, key=lambda point: point.number)
             self._begin_at(history.checkpoints[position - 1])
         while self.number < target:

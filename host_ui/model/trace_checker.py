@@ -115,7 +115,7 @@ class TraceChecker:
             received.at_ms, message.sender, message.epoch, message.seq, message.type, message.count
         )
         self.now_ms = received.at_ms
-        before = self.alarm_count
+        alarms_before = self.alarm_count
         if message.src >= FIRST_CLIENT_ID:
             if message.type == POLL and message.level != STALE and message.part == STORE:
                 self._on_consistent_read(message, source)
@@ -128,19 +128,21 @@ class TraceChecker:
         self._check_term(message.term, source)
         if message.type in self._HANDLERS:
             self._HANDLERS[message.type](self, message, source)
-        new = self.alarm_count - before
+        new = self.alarm_count - alarms_before
         return list(self.alarms)[-new:] if new else ()
 
     def _check_term(self, term: int, source: Source) -> None:
         """Check that a node's term never decreases, and count missed frames."""
-        known, last = self.terms.setdefault(source.who, Fact(term, source))
-        if not last.before(source):
-            return
+        last_term, last_source = self.terms.setdefault(source.who, Fact(term, source))
+        if not last_source.is_before(source):
+            return  # This is the node's first frame, a duplicate, or a late frame.
 
-        last_count = last.count if source.epoch == last.epoch else 0
+        # `count` numbers a node's frames modulo 256, and starts again in each epoch.
+        last_count = last_source.count if source.epoch == last_source.epoch else 0
         self.missed += (source.count - 1 - last_count) % 256
-        if term < known:
-            first_claim = Claim(f"is in term {known}", last)
+
+        if term < last_term:
+            first_claim = Claim(f"is in term {last_term}", last_source)
             self._add_alarm(MONOTONICITY, first_claim, Claim(f"is in term {term}", source))
         self.terms[source.who] = Fact(term, source)
 
@@ -155,17 +157,19 @@ class TraceChecker:
         _evict_oldest(self.reads)
 
     def _on_append(self, message: Message, source: Source) -> None:
+        """Record what an AppendEntries claims: its sender leads the term, and has these entries."""
         term = message.term
         self._record_leader(term, source)
-        entry_term = message.prev_term
-        index = message.prev_index
-        if index:
-            self._record_leader_entry(term, index, entry_term, source)
-        for entry in message.entries:
-            index += 1
-            self._record_entry(index, entry, entry_term, source)
+        if message.prev_index:
+            self._record_leader_entry(term, message.prev_index, message.prev_term, source)
+
+        prev_term = message.prev_term
+        for index, entry in enumerate(message.entries, message.prev_index + 1):
             entry_term, _, _ = entry
+            self._record_entry(index, entry, prev_term, source)
             self._record_leader_entry(term, index, entry_term, source)
+            prev_term = entry_term
+
         self._record_commit_index(term, message.commit_index, source)
 
     def _on_catch_up(self, message: Message, source: Source) -> None:
@@ -175,7 +179,7 @@ class TraceChecker:
             prev_term, _, _ = entry
 
     def _on_snapshot(self, message: Message, source: Source) -> None:
-        """Only a leader sends a snapshot, and its last entry is committed (§7)."""
+        """Record that the sender leads, and that the snapshot's last entry is committed (§7)."""
         self._record_leader(message.term, source)
         self._record_leader_entry(message.term, message.last_index, message.last_term, source)
         self._record_committed(message.last_index, message.last_term, message.term, source)
@@ -199,7 +203,7 @@ class TraceChecker:
         known = self.votes.get((message.term, source.who))
         if message.vote != NOBODY:
             self._record_vote(message.term, source, message.vote)
-        elif known is not None and known.source.before(source):
+        elif known is not None and known.source.is_before(source):
             first_claim = Claim(_vote_text(known.value, message.term), known.source)
             self._add_alarm(
                 VOTES, first_claim, Claim(f"has not voted in term {message.term}", source)
@@ -240,9 +244,18 @@ class TraceChecker:
         source: Source,
         text: Callable[[_V], str],
     ) -> bool:
-        """Record in `claims` that `key` permanently has `value`. Return True if the key is new.
+        """Record a fact that must never change, and raise an alarm if it has changed.
 
-        A conflicting value violates the invariant `name`; `text(value)` describes it in the alarm.
+        Args:
+            name: The invariant that a different value would violate.
+            claims: The known facts of this kind.
+            key: What the fact is about, such as a term.
+            value: The claimed value, such as the leader of that term.
+            source: The frame that makes the claim.
+            text: A function that describes a value, for the alarm.
+
+        Returns:
+            True if nothing was known about `key` before.
         """
         known = claims.get(key)
         if known is None:
@@ -265,7 +278,8 @@ class TraceChecker:
         key = term, source.who
         known = self.votes.get(key)
         if known is not None:
-            # A STATUS names only the id of the candidate, not its incarnation.
+            # A STATUS names only the id of the candidate, not its incarnation. If either vote is
+            # such a bare id, equal ids count as the same vote.
             lacks_incarnation = min(known.value, candidate) <= _ID_MASK
             is_same_id = (known.value & _ID_MASK) == (candidate & _ID_MASK)
             if lacks_incarnation and is_same_id:
@@ -280,11 +294,11 @@ class TraceChecker:
         """Check that entries of the same index and term have the same content and `prev_term`."""
         term, kind, data = entry
 
-        def text(value: tuple[int, int, bytes]) -> str:
+        def describe(value: tuple[int, int, bytes]) -> str:
             return f"has entry {index} of term {term}, {self._entry_text(*value)}"
 
         self._record_claim(
-            MATCHING, self.entries, (index, term), (prev_term, kind, data), source, text
+            MATCHING, self.entries, (index, term), (prev_term, kind, data), source, describe
         )
 
     def _entry_text(self, prev_term: int, kind: int, data: bytes) -> str:
@@ -298,10 +312,12 @@ class TraceChecker:
     def _record_leader_entry(self, term: int, index: int, entry_term: int, source: Source) -> None:
         """Record that the leader of `term` has an entry of `entry_term` at `index`."""
 
-        def text(entry_term: int) -> str:
-            return _held_text(term, index, entry_term)
+        def describe(entry_term: int) -> str:
+            return _leader_entry_text(term, index, entry_term)
 
-        is_new = self._record_claim(APPEND_ONLY, self.held, (term, index), entry_term, source, text)
+        is_new = self._record_claim(
+            APPEND_ONLY, self.held, (term, index), entry_term, source, describe
+        )
         if not is_new:
             return
 
@@ -321,7 +337,7 @@ class TraceChecker:
         """Raise the alarm that the leader of `term` lacks the entry committed at `index`."""
         first_claim = Claim(_commit_text(index, commit.entry_term), commit.source)
         self._add_alarm(
-            COMPLETENESS, first_claim, Claim(_held_text(term, index, entry_term), source)
+            COMPLETENESS, first_claim, Claim(_leader_entry_text(term, index, entry_term), source)
         )
 
     def _record_commit_index(self, term: int, index: int, source: Source) -> None:
@@ -338,10 +354,11 @@ class TraceChecker:
             # A leader may advance its commit index only to an entry of its own term (§5.4.2).
             held = self.held.get((term, index))
             if held is not None and held.value != term:
-                first_claim = Claim(_held_text(term, index, held.value), held.source)
+                first_claim = Claim(_leader_entry_text(term, index, held.value), held.source)
                 text = f"commits up to entry {index} in term {term}, by counting copies"
                 self._add_alarm(COMMIT_RULE, first_claim, Claim(text, source))
 
+        # Record each newly committed entry that the leader has been seen to hold.
         for at in range(max(first, index - KEPT), index + 1):
             held = self.held.get((term, at))
             if held is not None:
@@ -360,6 +377,7 @@ class TraceChecker:
             )
             return
         elif term < known.term:
+            # The entry was committed earlier than was known, so more leaders must have it.
             self.committed[index] = Commit(entry_term, term, source)
         else:
             return
@@ -378,10 +396,10 @@ class TraceChecker:
         index = message.applied_index
         digest = message.digest
 
-        def text(digest: int) -> str:
+        def describe(digest: int) -> str:
             return f"has store {digest:08x} after entry {index}"
 
-        self._record_claim(STATE_MACHINE_SAFETY, self.states, index, digest, source, text)
+        self._record_claim(STATE_MACHINE_SAFETY, self.states, index, digest, source, describe)
 
     def _confirm(self, index: int, source: Source) -> None:
         """Record that a client has been told that the log is committed up to `index`."""
@@ -418,7 +436,7 @@ def _vote_text(candidate: int, term: int) -> str:
     return f"votes for {format_identity(candidate)} in term {term}"
 
 
-def _held_text(term: int, index: int, entry_term: int) -> str:
+def _leader_entry_text(term: int, index: int, entry_term: int) -> str:
     return f"leads term {term} with an entry of term {entry_term} at index {index}"
 
 

@@ -17,7 +17,7 @@ _IDENTIFY_MS = 3000
 
 
 def now_ms() -> int:
-    """Return the monotonic time of this package, in ms."""
+    """Return monotonic time in ms. All modules of the USB link use this clock."""
     return time.monotonic_ns() // 1_000_000
 
 
@@ -85,7 +85,10 @@ class Cable:
         )
 
     def close(self) -> None:
-        """Close the tap before the port, because a node on native USB blocks if nobody reads."""
+        """Tell the node to stop forwarding frames, wait briefly until it has, and close the port.
+
+        A node on native USB would block if it went on writing to a port that nobody reads.
+        """
         with contextlib.suppress(*ports.PORT_ERRORS):
             self._serial.write(usb_tap.GOODBYE)
             end_ms = now_ms() + _GOODBYE_MS

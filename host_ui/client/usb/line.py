@@ -69,7 +69,7 @@ class Line:
         self._has_probed = False  # True if _ECHO_PROBE was sent during the present silence
 
     def send(self, frame: bytes) -> bool:
-        """Queue `frame` for the node and the air. Return False if too many are queued."""
+        """Queue `frame` to be written to the node. Return False if the queue is full."""
         if len(self._unsent) > _UNSENT_MAX:
             return False
         # The first END separates the frame from any noise before it.
@@ -80,6 +80,7 @@ class Line:
         """Return the bytes to write now, which are no more than the node's console can hold."""
         data = b""
         if now_ms - self.heard_ms >= SILENT_MS and not self._has_probed:
+            # The node has gone silent. If the board is at the REPL, it will echo this probe.
             self.node = None
             self._has_probed = True
             data += _ECHO_PROBE
@@ -87,8 +88,9 @@ class Line:
         if self.node is None:
             self._unsent = b""  # The board may be at the REPL, so it gets no frames.
         if self.node is None or now_ms - self._knocked_ms >= _UNACKNOWLEDGED_MS:
-            self._in_flight = 0
+            self._in_flight = 0  # Stop waiting for acknowledgements that will not come.
 
+        # Each segment ends with a KNOCK, which the node acknowledges once it has read that far.
         while self._is_knock_due(now_ms):
             data += self._unsent[:_SEGMENT_BYTES] + usb_tap.KNOCK
             self._unsent = self._unsent[_SEGMENT_BYTES:]
@@ -97,12 +99,13 @@ class Line:
         return data
 
     def _is_knock_due(self, now_ms: int) -> bool:
+        """Return True if a KNOCK is to be sent: after more data, or alone as a keep-alive."""
         if self._unsent:
             return self._in_flight < _WINDOW
         return not self._in_flight and now_ms - self._knocked_ms >= _KNOCK_MS
 
     def take(self, data: bytes, now_ms: int) -> None:
-        """Handle the board's output, which also has what its app prints, and may be damaged."""
+        """Parse bytes read from the board. They may be damaged, or mixed with the app's output."""
         text = self._text[-_TEXT_MAX:] + data
         *lines, self._text = text.split(b"\n")
         for line in lines:
@@ -112,11 +115,12 @@ class Line:
             elif content == usb_tap.NO_MEMORY:
                 self._lose_node(Notice.NO_MEMORY)
             elif content[:1].isdigit():
+                # The digit is the number of KNOCKs that this chunk acknowledges.
                 acknowledged = int(content[:1])
                 self._in_flight = max(0, self._in_flight - acknowledged)
                 self._take_chunk(content[1:], now_ms)
             elif _BOOT_MESSAGE in line and now_ms - self._opened_ms < SILENT_MS:
-                self.was_reset = True
+                self.was_reset = True  # Opening the port has restarted the board.
 
         if self._has_probed and _ECHO_PROBE in self._text:
             self._lose_node(Notice.AT_REPL)
@@ -136,7 +140,8 @@ class Line:
 
             self.heard_ms = now_ms
             self._has_probed = False
-            # The first byte is STATE or, before a frame, its RSSI or OWN_FRAME.
+            # A record with the node's state begins with STATE. A record with a frame begins with
+            # the frame's RSSI, or with OWN_FRAME if the node has sent the frame itself.
             (kind,) = struct.unpack_from("b", record)
             if kind != usb_tap.STATE:
                 self.frames.append((kind, record[1:]))

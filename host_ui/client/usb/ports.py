@@ -84,9 +84,9 @@ class Port:
         return _port_of(adapter) if adapter else cls(name)
 
     def find_again(self) -> bool:
-        """Refresh `name`. Return False if the port is not on the bus at present."""
+        """Update `name`, which may change when a board restarts. Return False if it is absent."""
         if not self._is_on_usb():
-            return True
+            return True  # Such a port cannot be searched for, so it is assumed to be unchanged.
         for port in map(_port_of, _adapters()):
             if self._is_same_as(port):
                 self.name = port.name
@@ -121,7 +121,7 @@ class Port:
                 except BoardError:
                     if time.monotonic() >= end_s:
                         raise
-                stack.close()
+                stack.close()  # Release the claim before the next attempt.
                 time.sleep(_LOOK_S)
             stack.callback(close_port, transport)
             yield transport
@@ -152,7 +152,8 @@ def _port_of(adapter: ListPortInfo) -> Port:
 
 
 def _canonical_name(name: str) -> str:
-    """Return the canonical name of a port. On Windows, `realpath` would open the port."""
+    """Return the canonical name of a port."""
+    # `realpath` is avoided on Windows, where it would open the port.
     return name.upper() if sys.platform == "win32" else os.path.realpath(name)
 
 
@@ -191,6 +192,7 @@ def locate(identities: Collection[str]) -> dict[str, str]:
     """Return {port name: identity} of those `identities` that are plugged in."""
     present = {adapter.device: _identity(adapter) for adapter in _adapters()}
     usb_ports = {name: identity for name, identity in present.items() if identity in identities}
+    # The identity of a port that is not on USB is its path.
     return usb_ports | {path: path for path in identities if os.path.exists(path)}
 
 
@@ -203,7 +205,7 @@ def _identity(adapter: ListPortInfo) -> str:
 
 
 def try_claim(name: str) -> BinaryIO | None:
-    """Claim the port `name` until the returned file is closed. Return None if it is claimed."""
+    """Claim the port `name` until the returned file is closed; None if it is already claimed."""
     return try_lock(shared_file(_canonical_name(name), "claimed"))
 
 
@@ -214,6 +216,7 @@ def _try_want(name: str) -> BinaryIO | None:
 
 def is_wanted(name: str) -> bool:
     """Return True if a command waits for the claim on the port `name`."""
+    # A waiting command holds this lock, so the attempt to take it fails.
     lock = _try_want(name)
     if lock is not None:
         lock.close()
@@ -235,6 +238,7 @@ def claimed(name: str) -> Iterator[None]:
         while not (claim := try_claim(name)):
             if time.monotonic() >= end_s:
                 raise BoardError(in_use(name))
+            # The USB link releases the port when it sees that this second lock is held.
             if wanted := _try_want(name):
                 waiting.enter_context(wanted)
             time.sleep(_RETRY_S)
@@ -257,25 +261,34 @@ def open_port(name: str, read_s: float, write_s: float) -> SerialTransport:
     try:
         with contextlib.suppress(TransportError):
             transport = SerialTransport(name, BAUD, timeout=read_s)
-            with contextlib.ExitStack() as on_failure:
-                on_failure.callback(close_port, transport)
-                if adapter and adapter.vid != _ESPRESSIF:
-                    _release_lines(serial_of(transport))
-                serial_of(transport).write_timeout = write_s
-                on_failure.pop_all()
+            _configure_or_close(transport, adapter, write_s)
             return transport
-        # mpremote gives no reason, so open the port directly to get one.
+        # mpremote has failed without saying why. Opening the port directly raises the real error.
         serial.serial_for_url(name, exclusive=True).close()
     except (*PORT_ERRORS, ValueError) as error:
         raise BoardError(open_error_text(name, error)) from None
     raise BoardError(f"{name} cannot be opened: try again")
 
 
+def _configure_or_close(
+    transport: SerialTransport, adapter: ListPortInfo | None, write_s: float
+) -> None:
+    """Set the control lines and the write timeout of an open port. Close it if that fails."""
+    try:
+        # Native USB must keep DTR on, or MicroPython takes the port for closed.
+        if adapter and adapter.vid != _ESPRESSIF:
+            _release_lines(serial_of(transport))
+        serial_of(transport).write_timeout = write_s
+    except BaseException:
+        close_port(transport)
+        raise
+
+
 def _release_lines(port: serial.SerialBase) -> None:
     """Switch DTR and RTS off, because they hold an ESP32-CAM in reset (micropython#17532).
 
     Both change at once if possible: RTS alone resets most boards, and DTR alone starts the CAM's
-    bootloader. Native USB must keep DTR, without which MicroPython takes the port for closed.
+    bootloader.
     """
     with contextlib.suppress(OSError):  # Not every port has these lines.
         if sys.platform != "win32":
@@ -296,6 +309,7 @@ def close_port(transport: SerialTransport) -> None:
             time.sleep(_DRAIN_S)
             port.reset_output_buffer()
         transport.close()
+    # If a step above has failed, the port is still open.
     with contextlib.suppress(*PORT_ERRORS):
         port.close()
 
@@ -311,7 +325,8 @@ def gone(name: str) -> str:
 
 
 def serial_of(transport: SerialTransport) -> serial.SerialBase:
-    """Return the underlying serial port. mpremote wraps it only while a folder is mounted."""
+    """Return the pyserial port of `transport`."""
+    # `transport.serial` has another type only while mpremote has a folder mounted.
     assert isinstance(transport.serial, serial.SerialBase)
     return transport.serial
 

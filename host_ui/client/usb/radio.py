@@ -79,6 +79,7 @@ class UsbRadio:
         return self.cable.line.node if self.cable else None
 
     def receive(self) -> int:
+        """Put the next frame into `frame`, and return its length; 0 if there is no frame."""
         if self.cable is None or not self.cable.line.frames:
             return 0
         self.rssi, frame = self.cable.line.frames.popleft()
@@ -86,8 +87,9 @@ class UsbRadio:
         return len(self.frame)
 
     def send(self, frame: bytes | memoryview) -> bool:
-        """Queue `frame`. Without a node it is lost, as on the air, and its client retransmits."""
+        """Queue `frame` for the node in use. Return False if the queue is full."""
         if self.cable is None:
+            # The frame counts as sent and lost, as can happen on the air. Its client retransmits.
             return True
         return self.cable.line.send(bytes(frame))
 
@@ -106,13 +108,14 @@ class UsbRadio:
             if refusal := cable.refusal(self.cluster):
                 self._close(cable, _Failure(now_ms, refusal, was_open=not cable.is_broken))
 
+        # Give up the ports for which another command is waiting.
         if now_ms >= self._claims_ms:
             self._claims_ms = now_ms + _CLAIMS_MS
             wanted = [cable for cable in self._open_cables if ports.is_wanted(cable.port)]
             for cable in wanted:
                 self._close(cable, _Failure(now_ms, ports.in_use(cable.port), was_open=False))
 
-        self._choose(now_ms)
+        self._choose_cable(now_ms)
         if self.node is not None:
             self.channel = self.node.channel
             self._close_the_others(now_ms)
@@ -124,7 +127,7 @@ class UsbRadio:
     def _is_search_paused(self, now_ms: int) -> bool:
         """Return True if no further port is to be opened at present."""
         if self._rank == Rank.FOLLOWER:
-            return True
+            return True  # The node in use has the best rank.
         # If opening a port has restarted one board, it would probably restart the others too.
         return any(
             cable.line.was_reset and now_ms - cable.line.heard_ms < _BOOT_MS
@@ -152,8 +155,8 @@ class UsbRadio:
             return Rank.SLEEPER
         return Rank.LEADER if node.leader == node.id else Rank.FOLLOWER
 
-    def _choose(self, now_ms: int) -> None:
-        """Use the best of the open cables. Among equals, keep the present one."""
+    def _choose_cable(self, now_ms: int) -> None:
+        """Use the open cable with the best (lowest) rank. Among equals, keep the present one."""
         best = min(
             self._open_cables,
             key=lambda cable: (self._rank_of(cable), cable is not self.cable),
@@ -182,8 +185,9 @@ class UsbRadio:
         """Close the cables at which no better node can be expected."""
         others = [cable for cable in self._open_cables if cable is not self.cable]
         for cable in others:
+            # A node that has answered was not chosen, and no node is better than a follower.
             if cable.line.node or self._rank == Rank.FOLLOWER:
-                self._close(cable, _Failure(now_ms, "", was_open=True))
+                self._close(cable, _Failure(now_ms, text="", was_open=True))
             elif now_ms - cable.line.heard_ms >= _BETTER_SILENT_MS:
                 self._close(cable, _Failure(now_ms, cable.silence(), was_open=True))
 
@@ -195,6 +199,7 @@ class UsbRadio:
         """Open one more of the cluster's ports, if there is one to try."""
         boards = [board for board in self.cluster.boards if board.usb]
         present = ports.locate([board.usb for board in boards])
+        # Forget the failures of ports that have been unplugged.
         self._failures = {
             port: failure for port, failure in self._failures.items() if port in present
         }
@@ -206,8 +211,9 @@ class UsbRadio:
             self._unrecorded = [port.name for port in ports.find() if port.name not in present]
 
         for port in self._present_ports:
-            # If the node in use has a leader, there is no gain in trying a node that may sleep.
-            is_needless = present[port] not in awake and self._rank <= Rank.SLEEPER
+            # A node that may sleep is worth trying only if it would outrank the node in use.
+            may_sleep = present[port] not in awake
+            is_needless = may_sleep and self._rank <= Rank.SLEEPER
             if is_needless or not self._may_open(port, now_ms):
                 continue
             try:
@@ -230,6 +236,7 @@ class UsbRadio:
         return now_ms - failure.at_ms >= retry_ms
 
     def _open_port(self, port: str) -> None:
+        """Claim and open `port`. Raises BoardError, also if another command has or wants it."""
         claim = None if ports.is_wanted(port) else ports.try_claim(port)
         if claim is None:
             raise ports.BoardError(ports.in_use(port))

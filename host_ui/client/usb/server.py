@@ -68,9 +68,10 @@ class UsbServer:
         self._thread.join()
 
     def _run(self) -> None:
+        """Serve the USB link, or stand by while another raftnow command serves it."""
         try:
             while not self._is_closed:
-                lock_file = shared_file(self._subject(), "server")
+                lock_file = shared_file(self._lock_name(), "server")
                 report_file = lock_file.with_suffix(".json")
                 if lock := try_lock(lock_file):
                     with lock:
@@ -80,7 +81,7 @@ class UsbServer:
         except OSError as error:
             self.report = UsbReport(problem=f"this host cannot run the link: {error}")
 
-    def _subject(self) -> str:
+    def _lock_name(self) -> str:
         """Return the string that selects the lock file. Commands with the same one share a link."""
         return f"{self.cluster.name} {self.cluster.secret.hex()}"
 
@@ -93,8 +94,8 @@ class UsbServer:
         time.sleep(_STANDBY_S)
 
     def _serve(self, report_file: Path) -> None:
-        """Run the collector until `close`, or until the file has another cluster or secret."""
-        subject = self._subject()
+        """Run the collector until `close`, or until the cluster's name or secret changes."""
+        lock_name = self._lock_name()
         with (
             socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp,
             contextlib.closing(UsbRadio(self.cluster)) as radio,
@@ -103,7 +104,7 @@ class UsbServer:
             udp.setblocking(False)
             collector = Collector(radio, udp, self.cluster.discovery_key, (), os.urandom)
 
-            while not self._is_closed and self._subject() == subject:
+            while not self._is_closed and self._lock_name() == lock_name:
                 radio.cluster = self.cluster
                 radio.step(now_ms())
                 collector.dropped = radio.cable.line.dropped if radio.cable else 0
