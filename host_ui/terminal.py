@@ -18,13 +18,13 @@ from raftnow.host_ui.client.node_names import node_names
 from raftnow.host_ui.client.printing import printable
 from raftnow.host_ui.client.simulated import ASLEEP, first_button, is_asleep
 from raftnow.host_ui.client.simulation_control import SimulationControl
-from raftnow.host_ui.client.store_text import Key, Value, shortened
+from raftnow.host_ui.client.store_text import Key, Value, shorten
 from raftnow.host_ui.model.active_faults import event_text
 from raftnow.host_ui.model.events import FIELDS, Event
 from raftnow.host_ui.model.filter import Filter, FilterError
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_actions import NodeActions
-from raftnow.host_ui.model.node_state import APP_ERROR, ROLE_SIGNS, NodeState, following
+from raftnow.host_ui.model.node_state import APP_ERROR, ROLE_SIGNS, NodeState, followers_text
 from raftnow.host_ui.model.timeline import Live
 from raftnow.host_ui.model.watch import POLL_S, Watch
 from raftnow.raft.message import NOBODY
@@ -140,7 +140,7 @@ class Terminal(App):
         # Rebuild the table only if its rows or columns have changed.
         nodes = model.node_ids()
         keys = model.keys()
-        key_headers = [f"[{shortened(printable(str(key)), LETTERS_MAX)}]" for key in keys]
+        key_headers = [f"[{shorten(printable(str(key)), LETTERS_MAX)}]" for key in keys]
         widths = _column_widths(model, keys, key_headers)
         hidden = [*DETAILS, MEMORY] if self.size.width < NARROW else []
         if all(node.free_kb is None for node in model.nodes.values()):
@@ -289,7 +289,7 @@ def _status_line(live: Live, link: Link) -> str:
     else:
         facts = [
             f"♛ {model.label(leader)} leads term {model.term}",
-            following(len(model.followers()), len(model.nodes)),
+            followers_text(len(model.followers()), len(model.nodes)),
         ]
 
     failed = [node_id for node_id, node in model.nodes.items() if _has_app_error(node)]
@@ -309,7 +309,7 @@ def _has_app_error(node: NodeState) -> bool:
 
 
 def _value_text(value: Value) -> str:
-    return "–" if value is None else shortened(printable(format_text(value)), LETTERS_MAX)
+    return "–" if value is None else shorten(printable(format_text(value)), LETTERS_MAX)
 
 
 def _heading(sign: str, node: NodeState) -> str:

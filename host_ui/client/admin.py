@@ -130,7 +130,7 @@ def repair(link: Link, node: int, timeout_s: float) -> None:
     # Refuse if `node` reports no divergence but another node does: the user probably means that
     # other node. If no node reports one, go ahead, because a store can be wrong unnoticed.
     if not link.is_diverged(node):
-        for other in sorted(link.present().keys() - {node}):
+        for other in sorted(link.current_members().keys() - {node}):
             if link.is_diverged(other):
                 raise LinkError(
                     f"{link.client.label(node)} reports no diverged store, but"

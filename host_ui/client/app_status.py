@@ -88,7 +88,7 @@ class AppStatus:
         text = f"the new app failed ({self.failed}), so the nodes went back to {older_app}"
         return f"{text}, which fails too ({self.error})" if self.error else text
 
-    def share(self, size: int) -> float | None:
+    def received_fraction(self, size: int) -> float | None:
         """Return the received fraction of an incoming `size`-byte app; None if complete."""
         missing = [offset for offset in self.missing if offset < size]
         if not missing:

@@ -104,7 +104,7 @@ class ReceivedFrame:
     is_copy: bool = False
 
     @classmethod
-    def by(
+    def decode(
         cls,
         codec: Codec,
         at_ms: int,
@@ -250,7 +250,7 @@ class Client:
 
     def tick(self, now_ms: int) -> None:
         """Run the timers: renew the subscription, retransmit or time out requests, poll nodes."""
-        self._outgoing += self.subscription.due(now_ms)
+        self._outgoing += self.subscription.due_datagrams(now_ms)
         self._handshake.tick(now_ms)
         self._commands.tick(now_ms)
         self._reads.tick(now_ms, COMMAND_TIMEOUT_MS)
@@ -492,7 +492,7 @@ class Client:
         self.frames += 1
         # The MAC address and the RSSI are zero if unknown, as for a frame that the collector sent.
         mac = mac if any(mac) else None
-        received = ReceivedFrame.by(self.codec, now_ms, frame, ticks_ms, rssi or None, mac)
+        received = ReceivedFrame.decode(self.codec, now_ms, frame, ticks_ms, rssi or None, mac)
         self._received.append(received)
         message = received.message
         if message is None:

@@ -188,7 +188,7 @@ def expand(entities: dict[str, Any]) -> dict[str, dict]:
     return entries
 
 
-def readable(entry: dict) -> dict:
+def decode_entry(entry: dict) -> dict:
     """Return an entry of `expand`, with its options named as in the cluster file where possible."""
     names = {short: name for name, short in ABBREVIATIONS.items()}
     # The options are stored as a JSON object with a comma in place of its opening brace.
@@ -406,10 +406,14 @@ def _check_option_name(name: str, declared: dict[str, Any], option: str) -> None
         raise EntityError("is not an option: " + advice, name, option)
 
 
+def _is_list_of_strings(value: object) -> bool:
+    """Return True for a list of one or more strings."""
+    return isinstance(value, list) and bool(value) and all(isinstance(item, str) for item in value)
+
+
 def _check_option_value(name: str, option: str, value: Any) -> None:
     """Raise EntityError if `value` is invalid for this `option` of the entity `name`."""
-    is_strings = isinstance(value, list) and value and all(isinstance(item, str) for item in value)
-    if option in ("options", "modes") and not is_strings:
+    if option in ("options", "modes") and not _is_list_of_strings(value):
         raise EntityError('must be a list of strings, like ["off", "heat"]', name, option)
     try:
         json.dumps(value, allow_nan=False)

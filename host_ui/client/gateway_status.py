@@ -21,7 +21,7 @@ _SESSION_TAKEN_OVER = 0x8E  # MQTT reason code "session taken over": another cli
 _CORRECT_AND_PUSH = "correct it in cluster.toml, then run 'raftnow config push'"
 
 
-def described(cluster: ClusterConfig, status: tuple | None) -> dict | None:
+def describe(cluster: ClusterConfig, status: tuple | None) -> dict | None:
     """Describe the gateway's status for the user.
 
     Args:
@@ -101,7 +101,7 @@ def _diagnose_rejection(code: int, broker: str, user: str) -> tuple[str, str]:
     return f"the broker rejects the nodes, with MQTT code {code}", "the log of the broker says why"
 
 
-def line(details: dict, name: str | None = None) -> str:
+def format_active(details: dict, name: str | None = None) -> str:
     """Return a sentence that says which node is the active gateway, and for how long it has been.
 
     Args:

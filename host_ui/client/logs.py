@@ -145,15 +145,16 @@ class _OutputReader(_Reader):
 
         # The backlog is the output that the node had at the first poll, less what is read or lost.
         if self._backlog_bytes is None:
-            self._backlog_bytes = piece.left - len(piece.data)
+            backlog_bytes = piece.left - len(piece.data)
         else:
-            self._backlog_bytes -= lost_bytes + len(piece.data)
+            backlog_bytes = self._backlog_bytes - lost_bytes - len(piece.data)
+        self._backlog_bytes = backlog_bytes
 
         # At the end of the output or of the backlog, also yield the lines that have no time yet.
         is_at_end = piece.left == len(piece.data)
         if is_at_end and self._text:
             self._text += b"\n"  # The node may never finish its last line.
-        if is_at_end or (self._backlog_bytes <= 0 and not self.is_complete):
+        if is_at_end or (backlog_bytes <= 0 and not self.is_complete):
             self.is_complete = True
             yield from self._pop_lines(len(self._text), now_ms)
 

@@ -134,7 +134,7 @@ def decode_key(key: bytes) -> Key:
     return key.decode(errors="surrogateescape")
 
 
-def parsed_command(command: bytes) -> tuple[str, Key | None, tuple] | None:
+def decode_command(command: bytes) -> tuple[str, Key | None, tuple] | None:
     """Decode a command; None if it is malformed.
 
     Returns:
@@ -340,6 +340,6 @@ def change_text(key: Key, before: Value, after: Value) -> str:
     return f"{key_text(key)}: {value_text(before)} → {value_text(after)}"
 
 
-def shortened(text: str, most: int = 18) -> str:
+def shorten(text: str, most: int = 18) -> str:
     """Truncate `text` to `most` characters, with an ellipsis."""
     return text if len(text) <= most else text[: most - 1] + "…"

@@ -9,7 +9,7 @@ FIRST_EVERY_MS = 50  # retry interval until the first response: the collector ma
 
 
 class Subscription:
-    """A sans-IO subscription: send what `due` returns, and pass received datagrams to `take`.
+    """A sans-IO subscription: send the `due_datagrams`, and pass received datagrams to `take`.
 
     Args:
         secret: The cluster secret.
@@ -45,7 +45,7 @@ class Subscription:
         self._sequence = None
         self._dropped_total = None
 
-    def due(self, now_ms: int) -> list[bytes]:
+    def due_datagrams(self, now_ms: int) -> list[bytes]:
         """Return the datagrams to send now to keep the subscription alive."""
         if now_ms < self._due_ms:
             return []
@@ -53,7 +53,7 @@ class Subscription:
         return [self.subscribe()]
 
     def has_expired(self, now_ms: int) -> bool:
-        """Return True if the subscription has expired, because `due` was not called in time."""
+        """Return True if the subscription has expired, because it was not renewed in time."""
         renewed_ms = self._due_ms - EVERY_MS
         return now_ms - renewed_ms >= protocol.SUBSCRIPTION_MS
 
@@ -82,7 +82,7 @@ class Subscription:
             state = simulated.SimulationState.read(datagram, self._authenticator, self.name)
             if state is not None:
                 self.state = state
-        elif kind == protocol.PROVE and self.challenged(datagram):
+        elif kind == protocol.PROVE and self.take_challenge(datagram):
             self._due_ms = now_ms
             if self.last_seen_ms is not None:
                 # The collector is alive, but the subscription expired while this host slept.
@@ -121,7 +121,7 @@ class Subscription:
             self.lost -= 1  # This datagram is late, and was already counted as lost.
         self._sequence = max(sequence, last)
 
-    def challenged(self, datagram: bytes) -> bool:
+    def take_challenge(self, datagram: bytes) -> bool:
         """Store the nonce of a PROVE datagram. The collector expects it in our next datagrams.
 
         Returns:

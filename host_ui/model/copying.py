@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 Record = TypeVar("Record", bound="DataclassInstance")
 
 
-def copied(record: Record) -> Record:
+def copy_record(record: Record) -> Record:
     """Copy a dataclass, including the containers and mutable dataclasses in it."""
     duplicate = copy(record)
     for field in fields(record):
@@ -25,11 +25,11 @@ def _copy_value(value: Any) -> Any:
         # The values of a dict all have the same type, so the first one stands for all.
         first = next(iter(value.values()), None)
         if _is_mutable_dataclass(first):
-            return {key: copied(item) for key, item in value.items()}
+            return {key: copy_record(item) for key, item in value.items()}
     if isinstance(value, dict | deque):
         return value.copy()
     if _is_mutable_dataclass(value):
-        return copied(value)
+        return copy_record(value)
     return value
 
 

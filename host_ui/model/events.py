@@ -44,7 +44,7 @@ class Mark:
     dst: int | None
     seq: int
     term: int
-    # `loaded` is False for routine frames: a heartbeat, an ack that reports no progress, a RESULT
-    # that only says ACCEPTED, and the frames of a pre-vote.
-    loaded: bool
+    # `is_notable` is False for routine frames: a heartbeat, an ack that reports no progress, a
+    # RESULT that only says ACCEPTED, and the frames of a pre-vote.
+    is_notable: bool
     author: int | None = None  # for one hop of a relayed frame: the node that created the frame

@@ -89,14 +89,14 @@ def fields(received: ReceivedFrame) -> dict[str, object]:
     return values
 
 
-def line(received: ReceivedFrame) -> str:
+def format_frame(received: ReceivedFrame) -> str:
     """Format a frame as one line: sender, destination, type and the main fields."""
     if received.message is None:
         return f"dropped: {received.reason} ({len(received.frame)} bytes)"
-    return described(received.message).replace("->", "→", 1)
+    return format_message(received.message).replace("->", "→", 1)
 
 
-def described(message: Message) -> str:
+def format_message(message: Message) -> str:
     """Format a message as one line of ASCII, like `2 -> 1  term 3  Ack 7`."""
     sender = member_name(message.src)
     addressee = member_name(message.dst)
@@ -158,7 +158,7 @@ def _details(message: Message) -> str:
     return ""
 
 
-def explained(received: ReceivedFrame) -> Iterator[tuple[str, str, str]]:
+def explain_fields(received: ReceivedFrame) -> Iterator[tuple[str, str, str]]:
     """Yield (name, formatted value, meaning) for each field of a frame."""
     message = received.message
     if message is None:
@@ -214,14 +214,14 @@ class Search:
         else:
             # The position has moved back, or far ahead, so the search starts over.
             self.found = []
-            self._unsearched = self._history.before(number)
+            self._unsearched = self._history.items_back_from(number)
         self._newest_searched = number
         self._add_older(has_time)
 
     def _add_newer(self, searched: int, newest: int) -> None:
         """Add the matches after item number `searched`, up to item number `newest`."""
         new = []
-        for number, item in self._history.before(newest):
+        for number, item in self._history.items_back_from(newest):
             if number <= searched:
                 break
             if self._matches(item):
@@ -244,4 +244,4 @@ class Search:
         if not self.filter:
             return True
         # Fields are only decoded if the filter needs them.
-        return self.filter.matches(line(item), lambda name: fields(item).get(name))
+        return self.filter.matches(format_frame(item), lambda name: fields(item).get(name))

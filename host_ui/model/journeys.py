@@ -28,7 +28,7 @@ class Journeys:
         heartbeats are left out. So is a mark while another of the same type, sender and addressee
         is still under way.
         """
-        if not mark.loaded:
+        if not mark.is_notable:
             return None
         self._arrivals = {way: ms for way, ms in self._arrivals.items() if ms > mark.at_ms}
         way = (mark.type, mark.src, mark.dst)

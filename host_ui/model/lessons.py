@@ -146,7 +146,7 @@ class Lesson:
             self.guessed = word
             self.resume()
 
-    def hold(self) -> None:
+    def hold_at_question(self) -> None:
         """Return to the question, if playback has passed it without an answer."""
         player = self._player
         for number, step in self.steps.items():

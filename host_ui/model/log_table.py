@@ -7,7 +7,7 @@ from raftnow.firmware.store.encoding import LOCK, RESERVED, decode_value
 from raftnow.firmware.store.kvstore import ADD, EXPECT, parse
 from raftnow.firmware.store.text import format_text
 from raftnow.host_ui.client.printing import printable
-from raftnow.host_ui.client.store_text import commands_of, entry_text, shortened
+from raftnow.host_ui.client.store_text import commands_of, entry_text, shorten
 from raftnow.host_ui.model.logs import ObservedLog
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import NodeState
@@ -141,7 +141,7 @@ def _make_cell(model: Model, index: int, term: int, state: str, shows: Collectio
         colour=term_colour(term),
         state=state,
         is_committed=state in (COMMITTED, APPLIED),
-        text=shortened(printable(text), LETTERS_MAX),
+        text=shorten(printable(text), LETTERS_MAX),
         sign=_SIGNS.get(state, "") if text else "",
         note=note,
         tip=f"entry {index} of term {term}: {what}\n{_MEANINGS[state]}",

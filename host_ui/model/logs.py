@@ -91,7 +91,7 @@ class ObservedLog:
             last = self.last
         return ObservedLog(runs[-RUNS_MAX:], last)
 
-    def ending(self, index: int, term: int) -> "ObservedLog":
+    def with_last_entry(self, index: int, term: int) -> "ObservedLog":
         """Return this log updated with the knowledge that its last entry is `index`, of `term`."""
         log = self.with_segment(ObservedLog([(index, term)], index)).up_to(index)
         assert log is not None  # The log contains at least the entry at `index`.

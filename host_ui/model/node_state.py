@@ -136,6 +136,6 @@ class NodeState:
         return self.store is not None and (self.last_applied or 0) > self.store.index
 
 
-def following(count: int, known: int) -> str:
+def followers_text(count: int, known: int) -> str:
     """Say that `count` of the `known` nodes, the leader included, follow the leader."""
     return f"{count} of {known} nodes follow the leader" if known > 1 else "the only node"

@@ -69,7 +69,7 @@ STORES_MAX = 64
 AGREED_SETTINGS = ("bytes_max", "election_min_ms", "drift_percent")  # fields of a HELLO
 
 
-def frame(model: Model, received: ReceivedFrame) -> None:
+def apply_frame(model: Model, received: ReceivedFrame) -> None:
     """Update `model` with the next frame, in the order of reception."""
     model.tick(received.at_ms)
     if received.is_copy:
@@ -152,7 +152,7 @@ def _update_node(model: Model, node: NodeState, message: Message, received: Rece
     _add_mark(model, received, message, has_progressed)
 
 
-def report(model: Model, report: Report) -> None:
+def apply_report(model: Model, report: Report) -> None:
     """Update `model` with a simulator's report of a node's true state."""
     model.tick(report.at_ms)
     node = model.nodes.setdefault(report.node, NodeState(report.node, report.at_ms))
@@ -370,7 +370,7 @@ def _record_log_end(model: Model, node: NodeState, message: Message) -> None:
     if node.log is None:
         node.log = ObservedLog.segment(index, term)
     else:
-        node.log = node.log.ending(index, term)
+        node.log = node.log.with_last_entry(index, term)
 
 
 def _advance_commit_index(model: Model, index: int, now_ms: int) -> None:
@@ -537,7 +537,7 @@ def _record_app_status(model: Model, node: NodeState, status: AppStatus, now_ms:
     """Record a node's app status: the app's name, its error, and the progress of a transfer."""
     node.app = status.name
     app_error = status.app_error
-    share = status.share(model.app_size) if now_ms - model.app_ms < PUSH_MS else None
+    share = status.received_fraction(model.app_size) if now_ms - model.app_ms < PUSH_MS else None
     node.percent = None if share is None else int(100 * share)
 
     # If the same error occurs on several nodes, only the first one gets an event.

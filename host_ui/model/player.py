@@ -25,7 +25,7 @@ class Player:
 
     def __init__(self, history: History, live: bool) -> None:
         self.history = history
-        self.follows = live  # True if the history is still growing
+        self.is_history_growing = live
         self.playing = True
         self.stops: dict[int, int] = {}
         self._speed_index = REAL_TIME
@@ -81,7 +81,7 @@ class Player:
 
         self._seek(to_ms)
         if self._at_ms >= self.history.last_ms:
-            if not self.follows:
+            if not self.is_history_growing:
                 self.playing = False
             elif self.speed >= 1:
                 self.go_live()
@@ -98,7 +98,9 @@ class Player:
         """Pause or resume. A recording that has reached its end restarts."""
         if self.live:
             self._leave_live()
-        elif not self.playing and not self.follows and self._at_ms >= self.history.last_ms:
+        elif (
+            not self.playing and not self.is_history_growing and self._at_ms >= self.history.last_ms
+        ):
             self._seek(self.history.first_ms)
         self.playing = not self.playing
 
@@ -130,7 +132,7 @@ class Player:
 
     def go_live(self) -> None:
         """Seek to the end, and follow it if the history is still growing."""
-        if self.follows:
+        if self.is_history_growing:
             self.playing = True
             self._speed_index = max(self._speed_index, REAL_TIME)
             self._cursor = None

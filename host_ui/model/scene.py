@@ -10,7 +10,13 @@ from raftnow.host_ui.client.simulated import ASLEEP, is_asleep
 from raftnow.host_ui.model.active_faults import active_faults
 from raftnow.host_ui.model.events import Mark
 from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.node_state import APP_ERROR, DISTANT, ROLE_SIGNS, NodeState, following
+from raftnow.host_ui.model.node_state import (
+    APP_ERROR,
+    DISTANT,
+    ROLE_SIGNS,
+    NodeState,
+    followers_text,
+)
 from raftnow.raft.message import (
     ACK,
     APPEND,
@@ -51,7 +57,7 @@ _SIGNS = {
 
 def sign_of(mark: Mark) -> str:
     """Return the frame's symbol in the topology view, one of style.FRAME_SIGNS."""
-    return "entry" if mark.type == APPEND and mark.loaded else _SIGNS[mark.type]
+    return "entry" if mark.type == APPEND and mark.is_notable else _SIGNS[mark.type]
 
 
 def word_of(mark: Mark) -> str:
@@ -63,7 +69,7 @@ def word_of(mark: Mark) -> str:
     return sign_of(mark)
 
 
-def routed(marks: Iterable[Mark], model: Model) -> Iterator[Mark]:
+def route_marks(marks: Iterable[Mark], model: Model) -> Iterator[Mark]:
     """Yield the marks to draw: one for each hop that a frame takes through relay nodes.
 
     Marks whose frame type has no symbol, such as status polls, are left out.
@@ -265,7 +271,7 @@ class SceneBuilder:
                 node for node in model.followers() if self._can_follow(nodes, node, leader)
             ]
             members = [node for node in model.nodes.values() if node.is_member]
-            return _leader_headline(model, leader), following(len(followers), len(members))
+            return _leader_headline(model, leader), followers_text(len(followers), len(members))
 
         # This host receives no leader, but a majority may follow one that is out of its range.
         for leader, group in model.groups().items():

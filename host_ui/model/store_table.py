@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from raftnow.firmware.store.text import format_text
 from raftnow.host_ui.client.printing import printable
-from raftnow.host_ui.client.store_text import Key, key_text, shortened, value_text
+from raftnow.host_ui.client.store_text import Key, key_text, shorten, value_text
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import NodeState, Store
 
@@ -64,7 +64,7 @@ def store_table(model: Model, now_ms: float) -> list[Line]:
 
 
 def _key_line(model: Model, key: Key, newest: Store, now_ms: float) -> Line:
-    name = shortened(printable(str(key)))
+    name = shorten(printable(str(key)))
     tip = f"{key_text(key)}; click a value to change it"
     if key in newest.ephemeral_owners:
         owner = model.label(newest.ephemeral_owners[key])
@@ -84,7 +84,7 @@ def _key_line(model: Model, key: Key, newest: Store, now_ms: float) -> Line:
 def _lock_line(model: Model, lock: str) -> Line:
     cells = [_lock_cell(model, model.nodes[node], lock) for node in model.node_ids()]
     tip = "The holder of this lock, according to each node."
-    return Line(f"lock {shortened(printable(lock))}", tip, cells)
+    return Line(f"lock {shorten(printable(lock))}", tip, cells)
 
 
 def _lock_cell(model: Model, node: NodeState, lock: str) -> Cell:
@@ -98,7 +98,7 @@ def _lock_cell(model: Model, node: NodeState, lock: str) -> Cell:
     if holder is not None:
         tip = f"held by {model.label(holder)}"
         is_wide = len(model.nodes) <= WORDS_MAX
-        text = shortened(model.label(holder), LETTERS_MAX) if is_wide else str(holder)
+        text = shorten(model.label(holder), LETTERS_MAX) if is_wide else str(holder)
     tip = f"{tip}, after entry {node.store.index}"
 
     ground = "field"
@@ -117,7 +117,7 @@ def _value_cell(model: Model, node: NodeState, key: Key, newest: Store, now_ms: 
     text = NOTHING if value is None else printable(format_text(value))
     tip = f"{value_text(value)}, after entry {node.store.index}"
     if not isinstance(value, int):
-        text = shortened(text, LETTERS_MAX if len(model.nodes) <= WORDS_MAX else LETTERS_MAX // 2)
+        text = shorten(text, LETTERS_MAX if len(model.nodes) <= WORDS_MAX else LETTERS_MAX // 2)
 
     # The background highlights a value that has just changed, or that is out of date.
     is_fresh = now_ms - node.changed_ms.get(key, -FRESH_MS) < FRESH_MS

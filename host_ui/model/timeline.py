@@ -118,7 +118,7 @@ class History:
         self.events.extend(self.model.events_after(self._event_count))
         self._event_count = self.model.event_count
 
-    def written(self) -> Iterator[bytes]:
+    def encode_recording(self) -> Iterator[bytes]:
         """Yield a recording of all retained items, in chunks."""
         yield header(self.cluster, self.wall_ms)
         yield b"".join(self._lines)
@@ -133,7 +133,7 @@ class History:
         # Items are numbered from 1.
         return self._unpacker.unpack(self._lines[number - evicted - 1])
 
-    def before(self, number: int) -> Iterator[tuple[int, Item]]:
+    def items_back_from(self, number: int) -> Iterator[tuple[int, Item]]:
         """Yield (number, item) backwards, starting at `number`."""
         # The limit is read each time, because items may be evicted during the iteration.
         while number > self.checkpoints[0].number:
@@ -187,7 +187,7 @@ class Live(History):
             RecordingError: If the file cannot be written. From then on, any method that adds items
                 may raise it too.
         """
-        self._writers.append(RecordingWriter(path, self.written()))
+        self._writers.append(RecordingWriter(path, self.encode_recording()))
         return self._writers[-1]
 
     def follow(self, link: Link, now_ms: int) -> None:
@@ -319,9 +319,9 @@ def apply(model: Model, item: Item) -> None:
     if isinstance(item, Note):
         model.note(item.at_ms, item.node, item.text)
     elif isinstance(item, Report):
-        observe.report(model, item)
+        observe.apply_report(model, item)
     else:
-        observe.frame(model, item)
+        observe.apply_frame(model, item)
 
 
 class Cursor:

@@ -201,7 +201,7 @@ class Frames(QSplitter):
 
         def text(record: _Found) -> str:
             _, received = record
-            return f"{clock_time(received.at_ms + wall_ms)}  {frames.line(received)}"
+            return f"{clock_time(received.at_ms + wall_ms)}  {frames.format_frame(received)}"
 
         def colour(record: _Found) -> str:
             _, received = record
@@ -252,7 +252,7 @@ class Frames(QSplitter):
         rows = "".join(
             f"<tr><td align='right'>{name}</td><td><b>{escape(value)}</b></td>"
             f"<td>{escape(meaning)}</td></tr>"
-            for name, value, meaning in frames.explained(self.received)
+            for name, value, meaning in frames.explain_fields(self.received)
         )
         self.fields.setHtml(f"<table cellpadding='3'>{rows}</table>")
         self.fields.show()

@@ -41,7 +41,7 @@ class LessonBanner(Banner):
     def refresh(self) -> None:
         """Update the text and the buttons for the displayed time."""
         lesson = self.lesson
-        lesson.hold()
+        lesson.hold_at_question()
 
         back, yes, no, resume, next_lesson = self.buttons.values()
         back.setEnabled(lesson.can_go_back)

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from PyQt6.QtCore import QPointF, QRectF, QSizeF, Qt
 from PyQt6.QtGui import QColor, QFontMetricsF, QImage, QPainter, QPen
 
-from raftnow.host_ui.client.store_text import shortened
+from raftnow.host_ui.client.store_text import shorten
 from raftnow.host_ui.model.scene import RANGES, SceneNode, caption_of, label_of, range_of
 from raftnow.host_ui.viewer.theme import look
 
@@ -204,7 +204,7 @@ def size_of(parts: list[dict], metrics: QFontMetricsF) -> QSizeF:
 
 
 def _caption(part: dict) -> str:
-    return f"{shortened(caption_of(part))} {label_of(part)}".strip()
+    return f"{shorten(caption_of(part))} {label_of(part)}".strip()
 
 
 def _full_width(part: dict, metrics: QFontMetricsF) -> float:

@@ -6,7 +6,7 @@ from PyQt6.QtWidgets import QComboBox, QHBoxLayout, QWidget
 
 from raftnow.firmware.store.text import format_text
 from raftnow.host_ui.client.printing import printable
-from raftnow.host_ui.client.store_text import Key, natural_order, shortened
+from raftnow.host_ui.client.store_text import Key, natural_order, shorten
 from raftnow.host_ui.model.player import Player
 from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.theme import look
@@ -109,7 +109,7 @@ class PlotPanel(QWidget):
         if keys != self._keys:
             self._keys = keys
             self.choice.clear()
-            self.choice.addItems(shortened(printable(str(key))) for key in keys)
+            self.choice.addItems(shorten(printable(str(key))) for key in keys)
 
         if self.curve.key not in keys:
             self.curve.key = max(keys, key=self._changed_ms, default=None)

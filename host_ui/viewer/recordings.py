@@ -23,7 +23,7 @@ def ask_to_save(parent: QWidget, history: History) -> None:
     options = QFileDialog.Option.DontConfirmOverwrite
     path, _ = QFileDialog.getSaveFileName(parent, "Save recording", "", FILTER, options=options)
     if path:
-        RecordingWriter(path.removesuffix(SUFFIX) + SUFFIX, history.written()).close()
+        RecordingWriter(path.removesuffix(SUFFIX) + SUFFIX, history.encode_recording()).close()
 
 
 def save_alarm(folder: Path, history: History) -> str:
@@ -31,7 +31,7 @@ def save_alarm(folder: Path, history: History) -> str:
     path = folder / time.strftime("raftnow-%Y%m%d-%H%M%S-alarm" + SUFFIX)
     try:
         folder.mkdir(parents=True, exist_ok=True)
-        RecordingWriter(str(path), history.written()).close()
+        RecordingWriter(str(path), history.encode_recording()).close()
     except (OSError, RecordingError) as error:
         return f"the alarm could not be recorded: {error}"
     return f"alarm: recorded in {path}"

@@ -13,7 +13,7 @@ from PyQt6.QtWidgets import (
     QTableWidgetItem,
 )
 
-from raftnow.host_ui.client.store_text import shortened
+from raftnow.host_ui.client.store_text import shorten
 from raftnow.host_ui.model.log_table import APPENDED, LogCell, log_table
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import DISTANT, ROLE_SIGNS, NodeState
@@ -356,7 +356,7 @@ def _fact_cell(model: Model, node: NodeState, tip: str, read: _Read) -> Cell:
             text = text[0]  # A narrow column shows only the role's sign.
         short = text.replace("pre-candidate", "pre-cand.")
     else:
-        short = shortened(text, 12)
+        short = shorten(text, 12)
     if short != text:
         tip = text
     return Cell(short, tip, "dim" if node.silent else "text")

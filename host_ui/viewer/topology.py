@@ -26,7 +26,7 @@ from raftnow.host_ui.model.scene import (
     Scene,
     SceneBuilder,
     SceneNode,
-    routed,
+    route_marks,
     sign_of,
     word_of,
 )
@@ -109,7 +109,9 @@ class TopologyView(QWidget):
 
         # Build the scene first: marks only move within the sender's group.
         self.scene = self._builder.show(model, now_ms, parts)
-        self.moving.start(routed(model.marks_after(self._started_marks), model), self._receivers)
+        self.moving.start(
+            route_marks(model.marks_after(self._started_marks), model), self._receivers
+        )
         self._started_marks = model.mark_count
         self._arrange()
         self.update()

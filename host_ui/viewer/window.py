@@ -254,7 +254,7 @@ class Window(QMainWindow):
         player = self.player
         feed = self._feed
         ago_s = (self.history.last_ms - player.at_ms) / 1000
-        is_past = player.follows and not player.live
+        is_past = player.is_history_growing and not player.live
         self.topology.past = f"{ago_s:.1f} s ago. Press End to return to now" if is_past else None
         self.commands.by_name["pause"].setText("&Pause" if player.playing else "&Play")
 
@@ -270,7 +270,7 @@ class Window(QMainWindow):
             self.error_banner.show_text("<br>".join(map(escape, feed.problems())))
             # Only the demo opens this panel by itself, because real boards print at every boot.
             self.docks.offer("output", feed.history.output.has_printed and self.demo is not None)
-        is_recording = not player.follows and self.lesson is None
+        is_recording = not player.is_history_growing and self.lesson is None
         self.docks.offer("timeline", is_past or is_recording)
         self.docks.fit()
 

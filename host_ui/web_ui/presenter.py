@@ -28,7 +28,7 @@ from raftnow.host_ui.model.scene import (
     caption_of,
     label_of,
     range_of,
-    routed,
+    route_marks,
     sign_of,
     word_of,
 )
@@ -87,7 +87,7 @@ class Presenter:
         player = self._player
         player.advance(clock_ms() if self._lesson else now_ms)
         if self._lesson:
-            self._lesson.hold()
+            self._lesson.hold_at_question()
 
         model = player.model
         simulation = self._simulated.state if player.live else None
@@ -153,7 +153,7 @@ class Presenter:
         self._sent_marks = model.mark_count
         if self._lesson:
             return []  # A lesson's frames come from `_frames_in_flight` instead.
-        return list(routed(marks, model))[-MARKS_MAX:]
+        return list(route_marks(marks, model))[-MARKS_MAX:]
 
     def _take_output(self) -> dict:
         """Return the fields of the view state that describe the nodes' new output."""
@@ -255,7 +255,7 @@ class Presenter:
         recent = [mark for mark in model.marks if at_ms - mark.at_ms < FLIGHT_MS]
         return [
             [sign_of(mark), mark.src, mark.dst, (at_ms - mark.at_ms) / FLIGHT_MS]
-            for mark in routed(recent, model)
+            for mark in route_marks(recent, model)
         ]
 
     def _take_notices(self) -> list[tuple[str, str]]:

@@ -28,7 +28,7 @@ def make_collector(desk, *options, code=0):
 
 def members(desk):
     with desk.link() as link:
-        return link.present()
+        return link.current_members()
 
 
 @pytest.mark.parametrize(

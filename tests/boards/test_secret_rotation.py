@@ -120,7 +120,7 @@ def test_nothing_that_a_thief_has_pushed_survives_or_sees_the_new_secret(tmp_pat
         assert not cluster.is_compromised
 
         with Link.to(cluster) as link:
-            assert link.present().keys() == {1, 2}
+            assert link.current_members().keys() == {1, 2}
             assert link.run(lambda: link.client.wrong_secret_frames, WAIT_S), "node 3 is in range"
             assert link.read(1, WAIT_S, part=APP_STATUS).values.desired_app == 0
         assert "all nodes have the settings" in output_of("config", "push", on=demo)

@@ -29,7 +29,7 @@ def test_status_radio_and_the_views_show_names():
         assert "gate has no good link" in text
         assert "via shed" in text
 
-        with Link.to(demo.cluster, lambda received: observe.frame(model, received)) as link:
+        with Link.to(demo.cluster, lambda received: observe.apply_frame(model, received)) as link:
             link.run(lambda: False, 2)
             scene = SceneBuilder().show(model, link.now_ms())
 

@@ -178,7 +178,7 @@ def test_20_kb_app_reaches_five_nodes_in_seconds_during_writes(make_testbed):
     assert testbed.run(10_000, step)
 
     statuses = [status for status in testbed.messages(STATUS, 2) if status.part == APP_STATUS]
-    progress = [AppStatus.read(status.data).share(SIZE) for status in statuses]
+    progress = [AppStatus.read(status.data).received_fraction(SIZE) for status in statuses]
     assert progress[-1] is None
     assert any(share and 0.3 < share < 0.8 for share in progress)
     assert sorted(push.holds) == [1, 2, 3, 4, 5]

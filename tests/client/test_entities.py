@@ -7,7 +7,7 @@ import pytest
 
 from raftnow.firmware.store.kvstore import AS_EPHEMERAL
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
-from raftnow.host_ui.client.entities import COMPONENTS, expand, readable
+from raftnow.host_ui.client.entities import COMPONENTS, decode_entry, expand
 from tests.firmware.home_assistant import each_component
 from tests.portable.gateway_home import BASE, Home, expire
 
@@ -51,7 +51,7 @@ def test_each_option_replaces_the_default_of_the_gateway(has_all):
         entry |= dict.fromkeys(["name", "device", *COMPONENTS[component].options.split()], ["mine"])
     for name, config in discovered(Home(expand(unchecked))).items():
         component = name.split("/")[0]
-        options = readable({"options": json.dumps(config)[1:]})
+        options = decode_entry({"options": json.dumps(config)[1:]})
         assert all(options[option] == ["mine"] for option in COMPONENTS[component].options.split())
         assert not [value for value in config.values() if str(value).endswith("~")]
         del unchecked[component]
@@ -135,7 +135,7 @@ def test_key_used_by_an_entity_is_not_excluded_by_a_prefix_and_keeps_its_own_ent
 )
 def test_numeric_sensor_gets_a_state_class(options, expected):
     entry = expand({"t/*": {"component": "sensor"} | options})["t/*"]
-    assert readable(entry).get("state_class") == expected
+    assert decode_entry(entry).get("state_class") == expected
 
 
 def test_key_that_contains_a_node_name_belongs_to_the_device_of_that_node():

@@ -22,12 +22,12 @@ CLUSTER = ClusterConfig(
 
 
 def test_status_names_the_active_gateway_and_its_uptime():
-    described = gateway_status.described(CLUSTER, (NODE, CHANNEL, ACTIVE, 3723))
+    described = gateway_status.describe(CLUSTER, (NODE, CHANNEL, ACTIVE, 3723))
 
     assert described["what"] is None
     text = "node 3 is the gateway to 10.0.0.5, on channel 6, since 1:02:03"
-    assert gateway_status.line(described) == text
-    assert gateway_status.described(CLUSTER, None) is None
+    assert gateway_status.format_active(described) == text
+    assert gateway_status.describe(CLUSTER, None) is None
 
 
 @pytest.mark.parametrize(
@@ -49,7 +49,7 @@ def test_status_names_the_active_gateway_and_its_uptime():
     ],
 )
 def test_each_gateway_error_has_a_description_and_a_remedy(kind, number, what):
-    described = gateway_status.described(CLUSTER, (NODE, CHANNEL, kind, number))
+    described = gateway_status.describe(CLUSTER, (NODE, CHANNEL, kind, number))
 
     assert what in described["what"]
     assert described["do"]

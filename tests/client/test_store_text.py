@@ -9,10 +9,10 @@ from raftnow.host_ui.client.store_text import (
     CHANGES,
     change_text,
     command_text,
+    decode_command,
     editable_text,
     entry_text,
     key_text,
-    parsed_command,
     read_key,
     read_values,
     value_text,
@@ -61,7 +61,7 @@ def test_an_update_is_parsed_and_formatted():
     expect = {"b": 2, "c": None}
     command = update_command(changes, expect)
 
-    assert parsed_command(command) == ("update", None, (changes, expect))
+    assert decode_command(command) == ("update", None, (changes, expect))
     assert command_text(command) == 'set "a" to 1 and delete "b" if "b" is 2 and "c" is missing'
 
 
@@ -88,7 +88,7 @@ def test_invalid_key_is_explained():
 def test_commands_are_encoded_parsed_and_formatted(operation, key, values, text):
     command = CHANGES[operation](key, *values)
 
-    assert parsed_command(command) == (operation, key, values)
+    assert decode_command(command) == (operation, key, values)
     assert command_text(command) == entry_text(COMMAND, command) == text
 
 

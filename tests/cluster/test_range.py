@@ -5,7 +5,7 @@ import importlib
 import pytest
 
 from raftnow.host_ui.model.events import Mark
-from raftnow.host_ui.model.scene import GONE, SceneBuilder, routed
+from raftnow.host_ui.model.scene import GONE, SceneBuilder, route_marks
 from raftnow.host_ui.model.watch import Watch
 from raftnow.raft.message import ACK, APPEND
 from raftnow.tools.cluster import radio, status
@@ -97,9 +97,9 @@ def test_topology_view_shows_each_hop():
     assert SceneBuilder().show(model, world.now_ms).nodes[3].word == "follower via node 2"
 
     marks = [Mark(0, APPEND, 1, None, 1, 1, True), Mark(0, ACK, 3, 1, 1, 1, True)]
-    hops = [(mark.src, mark.dst) for mark in routed(marks, model)]
+    hops = [(mark.src, mark.dst) for mark in route_marks(marks, model)]
     assert hops == [(1, 2), (2, 3), (3, 2), (2, 1)]
 
     world.links.heal()
     world.run(9000)
-    assert list(routed(marks, model)) == marks
+    assert list(route_marks(marks, model)) == marks

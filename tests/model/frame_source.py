@@ -25,7 +25,7 @@ class FrameSource:
         received = ReceivedFrame(
             self.now_ms, b"", message, ticks_ms=1, rssi=-50, mac=b"\2\0\0\0\0\1", store=store
         )
-        observe.frame(self.model, received)
+        observe.apply_frame(self.model, received)
         return message
 
     def status(self, src, values, index, term=1, role=FOLLOWER, **fields):

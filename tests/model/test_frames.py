@@ -61,23 +61,23 @@ def history():
 
 
 def test_reverse_iteration_yields_each_item_once_in_order(history):
-    newest_first = list(history.before(1800))
+    newest_first = list(history.items_back_from(1800))
 
     assert [number for number, _ in newest_first] == list(range(1800, 0, -1))
     assert [pack(item) for _, item in reversed(newest_first)] == [
         pack(item) for item in history.items()
     ]
-    assert [number for number, _ in history.before(700)][:2] == [700, 699]
+    assert [number for number, _ in history.items_back_from(700)][:2] == [700, 699]
 
 
 def test_every_frame_has_a_line_and_all_its_fields(history):
     types = set()
-    for _, received in history.before(history.count):
+    for _, received in history.items_back_from(history.count):
         if isinstance(received, Note):
             continue
-        assert frames.line(received)
+        assert frames.format_frame(received)
         assert set(frames.fields(received)) <= set(frames.NAMES)
-        names = [name for name, value, meaning in frames.explained(received) if meaning]
+        names = [name for name, value, meaning in frames.explain_fields(received) if meaning]
         if received.message is None:
             assert names == ["dropped"]
             continue
@@ -89,8 +89,8 @@ def test_every_frame_has_a_line_and_all_its_fields(history):
 
 
 def test_unknown_hello_state_is_shown_as_a_number():
-    assert frames.described(make_message(HELLO, 1, 1, state=2)).endswith(": joined")
-    assert frames.described(make_message(HELLO, 1, 1, state=4)).endswith(": state 4")
+    assert frames.format_message(make_message(HELLO, 1, 1, state=2)).endswith(": joined")
+    assert frames.format_message(make_message(HELLO, 1, 1, state=4)).endswith(": state 4")
 
 
 def test_search_follows_the_playback_position(history):

@@ -59,7 +59,7 @@ def test_observed_log_never_contradicts_the_real_log(seed):
             assert observed.term_at(index) == real_log[index - 1]
 
         if rng.one_in(3):
-            observed = observed.ending(len(real_log), real_log[-1] if real_log else 0)
+            observed = observed.with_last_entry(len(real_log), real_log[-1] if real_log else 0)
             assert observed.last == len(real_log)
             assert all(observed.term_at(at) in (None, term) for at, term in enumerate(real_log, 1))
 
@@ -78,7 +78,7 @@ def test_only_a_conflict_truncates_the_log():
 
     assert terms(log.with_segment(ObservedLog.segment(1, 1, [1]))) == [1, 1, 1, 2, 2]
     assert terms(log.with_segment(ObservedLog.segment(3, 1, [3]))) == [1, 1, 1, 3]
-    assert terms(log.ending(2, 1)) == [1, 1]
+    assert terms(log.with_last_entry(2, 1)) == [1, 1]
     assert log.up_to(9) is log
     assert ObservedLog.segment(4, 2).up_to(3) is None
 

@@ -33,7 +33,7 @@ def live(items):
 @pytest.fixture
 def replay(tmp_path, live):
     path = tmp_path / "one.raftlog"
-    RecordingWriter(path, live.written()).close()
+    RecordingWriter(path, live.encode_recording()).close()
     return load_history(path)
 
 

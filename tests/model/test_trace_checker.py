@@ -229,7 +229,7 @@ def test_faults_alone_cause_no_alarm(seed, timing, until_ms):
 
     class Sniffer(Observer):
         def transmitted(self, node_id, frame):
-            checker.take(ReceivedFrame.by(codec, world.now_us // 1000, frame))
+            checker.take(ReceivedFrame.decode(codec, world.now_us // 1000, frame))
 
     world.observers.append(Sniffer())
     world.run_until(until_ms)

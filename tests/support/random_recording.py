@@ -70,7 +70,7 @@ class RandomRecording:
             return self._received(rng.damaged(self._frames.some())[:FRAME_MAX])
         if kind == _OWN_POLL:
             frame = self._frames.some(type=POLL, src=0xE0)
-            return ReceivedFrame.by(self._codecs[0], self.now_ms, frame, ours=True)
+            return ReceivedFrame.decode(self._codecs[0], self.now_ms, frame, ours=True)
         if kind == _ARBITRARY_FRAME:
             codec = self._codecs[NODES]
             codec.seq += 1
@@ -136,7 +136,7 @@ class RandomRecording:
         ticks_ms = self.now_ms & 0xFFFF
         rssi = -40
         mac = b"\2" * 6
-        return ReceivedFrame.by(self._codecs[0], self.now_ms, frame, ticks_ms, rssi, mac)
+        return ReceivedFrame.decode(self._codecs[0], self.now_ms, frame, ticks_ms, rssi, mac)
 
 
 def state(model):

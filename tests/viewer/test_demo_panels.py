@@ -85,7 +85,7 @@ def test_a_student_needs_three_clicks_at_most(window, qtbot):
 
     qtbot.mouseClick(window.header.buttons["Details"], LEFT)
     qtbot.waitUntil(
-        lambda: any(not flight.mark.loaded for flight in window.topology.marks_in_flight())
+        lambda: any(not flight.mark.is_notable for flight in window.topology.marks_in_flight())
     )
     assert all(map(is_on_screen, window.docks.buttons))
     qtbot.waitUntil(lambda: node_fact(window, 1, "term") == str(window.model.term))

@@ -132,7 +132,7 @@ def test_back_shows_each_earlier_step_as_it_was_and_asks_again(open_window, qtbo
 def test_saved_lesson_keeps_the_state_of_its_nodes(tmp_path):
     history = run_scenario("missed_change")
     path = tmp_path / "lesson.raftlog"
-    path.write_bytes(b"".join(history.written()))
+    path.write_bytes(b"".join(history.encode_recording()))
 
     assert load_history(str(path)).model.nodes == history.model.nodes
     assert history.model.nodes[1].is_off

@@ -149,7 +149,7 @@ def test_node_health_is_shown_and_recorded(window, qtbot, cluster, tmp_path):
     qtbot.waitUntil(lambda: node_fact(window, 3, "lowest, KB") == "⚠ 2")
     assert node_fact(window, 3, "free heap, KB") == "8"
 
-    RecordingWriter(tmp_path / "one.raftlog", window.history.written()).close()
+    RecordingWriter(tmp_path / "one.raftlog", window.history.encode_recording()).close()
     assert load_history(tmp_path / "one.raftlog").model.nodes[3].wear["years"] == 1
 
 

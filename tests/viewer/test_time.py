@@ -123,7 +123,7 @@ def test_saved_recording_replays_the_same_state(
 @pytest.mark.slow
 def test_a_recording_is_opened_from_the_menu(recorded, qtbot, tmp_path, monkeypatch):
     path = tmp_path / "one.raftlog"
-    RecordingWriter(path, recorded.history.written()).close()
+    RecordingWriter(path, recorded.history.encode_recording()).close()
     (tmp_path / "two.raftlog").write_text("a shopping list")
     # The user chooses a recording, chooses another kind of file, and then cancels the dialog.
     chosen = iter([path, tmp_path / "two.raftlog", ""])

@@ -158,7 +158,7 @@ def test_no_app_disables_a_node_permanently(site):
     with Link.to(site.cluster) as link:
         bundle = b"my lamp 12\n" + bytes(12)
         bad = PackedApp("my lamp.py", bundle, number_of(sha256(bundle).digest()))
-        members = link.present()
+        members = link.current_members()
         send(link, bad, members)
         admin.request(link, ADMIN_RUN, bad.number, WAIT_S)
 

@@ -96,7 +96,7 @@ def _undo_what_a_thief_has_committed(cluster: ClusterConfig) -> None:
         with Link.to(cluster) as link:
             for operation in (ADMIN_RUN, ADMIN_CONFIGURE):
                 admin.request(link, operation, 0, LEADER_S)
-            for node_id in link.present().keys() - cluster.node_ids:
+            for node_id in link.current_members().keys() - cluster.node_ids:
                 remove_member(link, node_id)
     except LinkError as error:
         raise BoardError(

@@ -55,7 +55,7 @@ def show(context: typer.Context, cluster: ClusterName = "", as_json: Json = Fals
         return
 
     with connect(find_cluster(cluster)) as link:
-        reports = read_app_statuses(link, list(link.present()))
+        reports = read_app_statuses(link, list(link.current_members()))
     if as_json:
         echo(json.dumps({node: _as_json(status) for node, status in reports.items()}))
     else:
@@ -76,7 +76,7 @@ def push(
     """Deploy an app to all nodes by radio, and start it on all at once."""
     config = ClusterConfig.load(cluster)
     with Link.to(config) as link:
-        members = link.present()
+        members = link.current_members()
         app = load(file, is_source=link.is_simulated)
         footprint = Footprint(file)
         if link.is_simulated:
@@ -115,7 +115,7 @@ def deploy(link: Link, app: PackedApp, members: dict[int, int]) -> list[int]:
 def rollback(cluster: ClusterFile = "") -> None:
     """Roll back to the previous app. Run it again to undo the rollback."""
     with connect(cluster) as link:
-        members = link.present()
+        members = link.current_members()
         reports = read_app_statuses(link, list(members))
         status = reports[link.wait_leader(ANSWER_S)]
         if status is None or status.before == status.desired_app:
@@ -133,7 +133,7 @@ def rollback(cluster: ClusterFile = "") -> None:
 def restart(nodes: Nodes = None, cluster: ClusterFile = "") -> None:
     """Restart the app, even if it has ended or failed. The nodes keep running."""
     with connect(cluster) as link:
-        chosen = node_ids(link, nodes) or list(link.present())
+        chosen = node_ids(link, nodes) or list(link.current_members())
         link.wait_node(ANSWER_S)
         client = link.client
         now_ms = link.now_ms()

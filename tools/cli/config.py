@@ -84,4 +84,4 @@ def _check_gateway(link: Link, config: ClusterConfig) -> None:
     if state["what"]:
         echo(f"! {state['what']}: {state['do']}")
         raise typer.Exit(EXIT_CODES[DEGRADED])
-    echo(gateway_status.line(state, config.names.get(state["active"])))
+    echo(gateway_status.format_active(state, config.names.get(state["active"])))

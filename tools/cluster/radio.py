@@ -55,7 +55,7 @@ def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
             relays[received.message.src] = received.message.via
 
     with Link.to(cluster, count) as link:
-        nodes = list(link.present())
+        nodes = list(link.current_members())
         tables_before = {node: _read_neighbours(link, node) for node in nodes}
         used_us = 0
         since_ms = link.now_ms()

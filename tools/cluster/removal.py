@@ -66,7 +66,7 @@ def remove_member(link: Link, node_id: int) -> None:
     Raises:
         LinkError: There is no leader, or the other voters cannot do without the node.
     """
-    if node_id in link.present():
+    if node_id in link.current_members():
         admin.request(link, ADMIN_REMOVE, node_id, _REMOVE_S)
     if not link.run(lambda: link.members().get(node_id) != VOTER, _REMOVE_S):
         raise LinkError(f"node {node_id} is still a voter")

@@ -128,12 +128,12 @@ def plan(link: Link, cluster: ClusterConfig) -> Plan:
     if cluster.next_secret or cluster.is_compromised:
         raise UserError("a new secret needs USB: first finish 'raftnow cluster rotate-secret'")
     try:
-        members = link.present()
+        members = link.current_members()
     except LinkError as error:
         raise LinkError(f"{error}. A new secret or cluster name cannot be pushed: it needs USB")
 
     push_plan = Plan(members, read_reports(link, members, ANSWER_S))
-    if text := cluster.lacks(push_plan.reports):
+    if text := cluster.missing_nodes_text(push_plan.reports):
         raise UserError(f"{text}: use the file with which that node was flashed")
     if any(report.revision == COUNTER_LIMIT - 1 for report in push_plan.reports.values()):
         raise UserError(
@@ -219,7 +219,7 @@ def _flatten(table: dict, prefix: str = "") -> dict:
     """Return {dotted name, as in the cluster file: value} of nested settings."""
     flat = {}
     if prefix == "gateway.entities.":
-        table = {name: entities.readable(entry) for name, entry in table.items()}
+        table = {name: entities.decode_entry(entry) for name, entry in table.items()}
     for name, value in table.items():
         if isinstance(value, dict) and value:
             flat |= _flatten(value, prefix + name + ".")
@@ -381,14 +381,14 @@ def _pending_nodes(
 
 
 def await_gateway(link: Link, cluster: ClusterConfig) -> dict | None:
-    """Wait for an active gateway. Return the last result of `gateway_status.described`."""
+    """Wait for an active gateway. Return the last result of `gateway_status.describe`."""
     end_ms = link.now_ms() + 1000 * GATEWAY_S
     last = None
     while link.now_ms() < end_ms:
         reply = None
         if leader := link.leader():
             reply = link.read(leader, POLL_S, STALE, GATEWAY_STATUS).values_as(tuple)
-        if state := gateway_status.described(cluster, reply or None):
+        if state := gateway_status.describe(cluster, reply or None):
             has_problem = state["what"] or (last and last["what"])
             # A single good report may date from before the gateway's restart. Trust the report only
             # once its `since_s` has grown between two polls.

@@ -96,7 +96,7 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
     hellos: dict[tuple[int, int], int] = {}  # {(node id, chip id): its latest join state}
 
     def on_frame(received: ReceivedFrame) -> None:
-        observe.frame(model, received)
+        observe.apply_frame(model, received)
         if received.message is not None and received.message.type == HELLO:
             hellos[received.message.src, received.message.chip] = received.message.state
 
@@ -178,7 +178,7 @@ def _general_facts(
         facts["switched_off"] = [node for node, parts in simulation.nodes.items() if parts is None]
     if cluster.gateway and leader:
         reply = link.read(leader, PART_S, STALE, GATEWAY_STATUS).values_as(tuple)
-        facts["gateway"] = gateway_status.described(cluster, reply)
+        facts["gateway"] = gateway_status.describe(cluster, reply)
     return facts
 
 
@@ -709,7 +709,7 @@ def lines(status: dict) -> Iterator[str]:
 
     gateway = status.get("gateway")
     if gateway and not gateway["what"]:
-        yield gateway_status.line(gateway, _names(status["nodes"]).get(gateway["active"]))
+        yield gateway_status.format_active(gateway, _names(status["nodes"]).get(gateway["active"]))
     if status.get("time"):
         yield time_line(status["time"], _names(status["nodes"]))
     if status.get("via"):

@@ -57,7 +57,7 @@ class Cable:
         node = self.line.node
         return node if node and node.cluster in cluster.hashes else None
 
-    def refusal(self, cluster: ClusterConfig) -> str:
+    def refusal_text(self, cluster: ClusterConfig) -> str:
         """Return why no node of `cluster` will answer at this port, or "" if one still may."""
         if self.is_broken:
             return f"the board at {self.port} is gone: plug it in again"
@@ -75,7 +75,7 @@ class Cable:
             return f"the board at {self.port} belongs to another cluster"
         return ""
 
-    def silence(self) -> str:
+    def silence_text(self) -> str:
         """Return what to check if the board has been silent for too long, or ""."""
         if now_ms() - self.line.heard_ms < SILENT_MS:
             return ""
@@ -106,9 +106,9 @@ def identify(port: str, cluster: ClusterConfig) -> int:
     """
     with ports.claimed(port), contextlib.closing(Cable(port)) as cable:
         end_ms = now_ms() + _IDENTIFY_MS
-        while now_ms() < end_ms and not cable.refusal(cluster):
+        while now_ms() < end_ms and not cable.refusal_text(cluster):
             cable.exchange()
             if node := cable.node_of(cluster):
                 return node.id
             time.sleep(STEP_S)
-        raise ports.BoardError(cable.refusal(cluster) or cable.silence())
+        raise ports.BoardError(cable.refusal_text(cluster) or cable.silence_text())

@@ -111,7 +111,7 @@ class Port:
             while True:
                 try:
                     if not self.find_again():
-                        raise BoardError(gone(self.name))
+                        raise BoardError(gone_text(self.name))
                     stack.enter_context(claimed(self.name))
                     name = self.name
                     # The port may have been renamed while this command waited for the claim.
@@ -237,7 +237,7 @@ def claimed(name: str) -> Iterator[None]:
         end_s = time.monotonic() + _CLAIM_S
         while not (claim := try_claim(name)):
             if time.monotonic() >= end_s:
-                raise BoardError(in_use(name))
+                raise BoardError(in_use_text(name))
             # The USB link releases the port when it sees that this second lock is held.
             if wanted := _try_want(name):
                 waiting.enter_context(wanted)
@@ -314,12 +314,12 @@ def close_port(transport: SerialTransport) -> None:
         port.close()
 
 
-def in_use(name: str) -> str:
+def in_use_text(name: str) -> str:
     """Return the message for a port that another command has claimed."""
     return f"another raftnow command uses {name}: let it finish, or end it if it is suspended"
 
 
-def gone(name: str) -> str:
+def gone_text(name: str) -> str:
     """Return the message for a board that has been disconnected from the port `name`."""
     return f"the board at {name} is gone: plug it in again, and run this again"
 

@@ -105,7 +105,7 @@ class UsbRadio:
         self.ticks_ms = now_ms & _TICKS_MAX
         for cable in list(self._open_cables):
             cable.exchange()
-            if refusal := cable.refusal(self.cluster):
+            if refusal := cable.refusal_text(self.cluster):
                 self._close(cable, _Failure(now_ms, refusal, was_open=not cable.is_broken))
 
         # Give up the ports for which another command is waiting.
@@ -113,7 +113,7 @@ class UsbRadio:
             self._claims_ms = now_ms + _CLAIMS_MS
             wanted = [cable for cable in self._open_cables if ports.is_wanted(cable.port)]
             for cable in wanted:
-                self._close(cable, _Failure(now_ms, ports.in_use(cable.port), was_open=False))
+                self._close(cable, _Failure(now_ms, ports.in_use_text(cable.port), was_open=False))
 
         self._choose_cable(now_ms)
         if self.node is not None:
@@ -137,7 +137,9 @@ class UsbRadio:
     def problem(self) -> str:
         """Return what was found on USB and what to do, while no node is in use."""
         texts = {port: failure.text for port, failure in self._failures.items()}
-        texts |= {cable.port: cable.silence() for cable in self._open_cables if cable.silence()}
+        texts |= {
+            cable.port: cable.silence_text() for cable in self._open_cables if cable.silence_text()
+        }
         problems = [texts[port] for port in self._present_ports if texts.get(port)]
         if not self._present_ports:
             problems.append("plug a node into the socket at which it was flashed")
@@ -189,7 +191,7 @@ class UsbRadio:
             if cable.line.node or self._rank == Rank.FOLLOWER:
                 self._close(cable, _Failure(now_ms, text="", was_open=True))
             elif now_ms - cable.line.heard_ms >= _BETTER_SILENT_MS:
-                self._close(cable, _Failure(now_ms, cable.silence(), was_open=True))
+                self._close(cable, _Failure(now_ms, cable.silence_text(), was_open=True))
 
     def _close(self, cable: Cable, failure: _Failure) -> None:
         self._open_cables.pop(cable).close()
@@ -239,7 +241,7 @@ class UsbRadio:
         """Claim and open `port`. Raises BoardError, also if another command has or wants it."""
         claim = None if ports.is_wanted(port) else ports.try_claim(port)
         if claim is None:
-            raise ports.BoardError(ports.in_use(port))
+            raise ports.BoardError(ports.in_use_text(port))
         with contextlib.ExitStack() as stack:
             stack.enter_context(claim)
             cable = stack.enter_context(contextlib.closing(Cable(port)))

@@ -191,7 +191,7 @@ class Owner:
 
         def push() -> None:
             with connect(self.file) as link:
-                members = link.present()
+                members = link.current_members()
                 holders = app_commands.deploy(link, app, members)
                 app_commands.await_switch(link, members, holders, app.number)
 

@@ -43,7 +43,7 @@ from raftnow.firmware.store.results import (
     OVERFLOW,
     RESULT_TEXTS,
 )
-from raftnow.host_ui.client.store_text import command_text, decode_key, parsed_command
+from raftnow.host_ui.client.store_text import command_text, decode_command, decode_key
 from raftnow.raft.message import BAD_COMMAND, COMMITTED, INDETERMINATE, LEASE, LINEARIZABLE, STALE
 
 Values = dict[Any, Any]  # the contents of a store
@@ -174,7 +174,7 @@ def execute(store: Values, command: bytes, bytes_max: int) -> tuple[Values, int,
     Returns:
         The new contents, the result code, and the sum if `command` is a successful `add`.
     """
-    parsed = parsed_command(command)
+    parsed = decode_command(command)
     if parsed is None:
         return store, BAD_COMMAND, None
     kind, key, arguments = parsed
@@ -309,7 +309,7 @@ def _match_writes(history: OperationHistory, codes: list[int]) -> list[Write]:
 
 
 def _changes_a_lease(command: bytes) -> bool:
-    parsed = parsed_command(command)
+    parsed = decode_command(command)
     if parsed is None:
         return False
     kind, key, _ = parsed

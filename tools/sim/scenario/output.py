@@ -59,7 +59,7 @@ class SentFrame:
         self.src = message.src
         self.dst = message.dst
         self.kind = frames.kind_of(message)
-        self.text = frames.described(message)
+        self.text = frames.format_message(message)
 
     def fits(self, kind: str) -> bool:
         """Return True if a scenario's frame name `kind` matches this frame."""

@@ -57,7 +57,9 @@ class Recorder(Observer[SimulatedNode]):
         world.observers.append(self)
 
     def transmitted(self, node_id: int, frame: bytes) -> None:
-        self.live.take([ReceivedFrame.by(self._codec, self._world.now_us // 1000, bytes(frame))])
+        self.live.take(
+            [ReceivedFrame.decode(self._codec, self._world.now_us // 1000, bytes(frame))]
+        )
 
     def acted(self, forms: tuple[str, ...], arguments: tuple) -> None:
         """Add the action to the event list, marked as a fault if it is one."""
