@@ -23,13 +23,15 @@ FUNCTIONS = "".join(f"def f{number}(): pass\n" for number in range(30 * APP_BUDG
 def test_heap_estimate_depends_on_the_chip_and_the_frozen_modules_of_each_node(tmp_path):
     write(tmp_path, {"lamp.py": "import font\n" + MAIN, "lib/font.py": FONT})
     flashed_modules = provision.modules_of(provision.compiled_app(tmp_path))
-    frozen = " ".join(packing.digests(flashed_modules).values())
+    digests = " ".join(packing.digests(flashed_modules).values())
+    # Nodes 1, 2 and 5 were flashed with the app. Node 4 has another chip, and node 5 is the
+    # gateway.
     boards = [
-        BoardEntry("1", "node", 1, model="ESP32", frozen=frozen),
-        BoardEntry("2", "node", 2, model="ESP32", frozen=frozen),
+        BoardEntry("1", "node", 1, model="ESP32", frozen=digests),
+        BoardEntry("2", "node", 2, model="ESP32", frozen=digests),
         BoardEntry("3", "node", 3),
         BoardEntry("4", "node", 4, model="ESP32-C6"),
-        BoardEntry("5", "node", 5, model="ESP32", frozen=frozen),
+        BoardEntry("5", "node", 5, model="ESP32", frozen=digests),
     ]
     cluster = ClusterConfig.create("garden", [1], boards=boards, gateway={"nodes": [5]})
     # After this edit, only font.py still matches its frozen copy.
@@ -64,6 +66,7 @@ def test_app_that_exceeds_only_the_worst_case_budget_gets_a_note(tmp_path):
 def test_commands_name_the_largest_modules_of_an_app_that_is_too_large(
     tmp_path, monkeypatch, simulated_time, command
 ):
+    # Without any kind of chip, a dry run builds no image, which would be slow.
     monkeypatch.setattr("raftnow.tools.image.firmware.KINDS", {})
     write(tmp_path, {"lamp.py": "import many\n" + MAIN, "many.py": FUNCTIONS})
 
@@ -75,6 +78,7 @@ def test_commands_name_the_largest_modules_of_an_app_that_is_too_large(
 
 @pytest.mark.filterwarnings("error")
 def test_simulation_warns_only_if_flashing_does_not_help(tmp_path, capsys):
+    """A flashed constant takes no heap, whereas flashed functions still do."""
     Simulation(write(tmp_path, {"lamp.py": "import big\n" + MAIN, "big.py": FONT}))
     estimate, advice = capsys.readouterr().out.splitlines()
     assert "takes about 0.2 KB of heap if it is flashed" in estimate
@@ -107,16 +111,24 @@ def test_use_of_tls_gets_a_warning_on_a_chip_with_too_little_memory(
     else:
         assert warnings == []
 
-    assert len([*footprint.describe(Target("ESP32-S2 with PSRAM"))]) == 1
+    _, *warnings_with_psram = footprint.describe(Target("ESP32-S2 with PSRAM"))
+    assert warnings_with_psram == []
 
 
 def test_watchdog_scan_and_wifi_without_app_wifi_each_get_a_warning(tmp_path):
-    code = "import machine, network\nmachine.WDT()\nnetwork.WLAN().connect(network.WLAN().scan())\n"
+    code = (
+        "import machine, network\n"
+        "machine.WDT()  # line 2\n"
+        "network.WLAN().connect(network.WLAN().scan())  # line 3\n"
+    )
     footprint = Footprint(write(tmp_path, {"lamp.py": code + MAIN}))
     _, watchdog, scan, wifi = footprint.describe(Target())
 
     assert "line 2: the chip has one watchdog" in watchdog
     assert "app_wifi = true" in wifi
     assert "line 3: a scan would cut" in scan
+
+    # These nodes may use Wi-Fi, so only the other two warnings remain.
     for target in Target(app_wifi=True), Target(may_be_gateway=True):
-        assert [*footprint.describe(target)][1:] == [watchdog, scan]
+        _, *warnings = footprint.describe(target)
+        assert warnings == [watchdog, scan]

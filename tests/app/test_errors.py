@@ -34,6 +34,7 @@ CPYTHON_ONLY = "async def main(cluster):\n    print([await cluster.get(key) for 
 )
 @pytest.mark.parametrize("is_source", [False, True])
 def test_an_app_that_boards_could_not_run_is_rejected(app_file, source, why, is_source):
+    # A reason with a backslash is a regular expression. Any other is literal text.
     is_pattern = "\\" in why
     with pytest.raises(UserError, match=why if is_pattern else re.escape(why)):
         load(app_file(source, "lamp.py"), is_source)
@@ -70,6 +71,7 @@ def test_syntax_errors_and_misuse_of_the_api_are_reported_with_their_line(app_fi
 
 
 def test_other_ways_to_await_are_accepted(app_file):
+    """A call needs no `await` of its own if it is awaited later, or is not on the cluster."""
     source = """
 import asyncio
 
@@ -128,7 +130,7 @@ def test_folder_is_bundled_as_one_app_whose_modules_import_each_other(tmp_path):
 
 
 def test_module_list_includes_the_modules_of_the_official_build():
-    """The transcript was recorded on an official build."""
+    """tests/golden/language.txt is a transcript that was recorded on an official build."""
     golden = (ROOT / "tests" / "golden" / "language.txt").read_text()
 
     # The transcript lists the modules in import statements with six names or more.
@@ -138,7 +140,7 @@ def test_module_list_includes_the_modules_of_the_official_build():
     assert all(map(subset.module_named, names))
 
 
-def test_examples_can_be_pushed():
+def test_each_example_app_packs_into_less_than_4_kb():
     for path in (ROOT / "examples").glob("*.py"):
         if "async def main" in path.read_text():
             assert len(load(path).bundle) < 4096

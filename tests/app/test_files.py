@@ -23,6 +23,7 @@ FILE_NAMES = "a.json b.json www/a.html www/en/b.css data/c.bin data/.hidden .env
 
 
 def sent_files(folder) -> set[str]:
+    """Return the data files that are sent with the app. Only their bundled names start with /."""
     return {name[1:] for name in packing.sources(folder) if name.startswith("/")}
 
 
@@ -50,7 +51,9 @@ def test_linked_folder_is_sent_once_even_if_it_links_back(tmp_path):
 
 
 def test_board_backup_is_never_sent_whatever_the_name_of_the_cluster_file(tmp_path):
-    names = "garden.toml", "saved/a0b1c2d3e4f5/2026-01-01-120000/wifi.dat", "saved/goal"
+    backup = "saved/a0b1c2d3e4f5/2026-01-01-120000/wifi.dat"
+    names = "garden.toml", backup, "saved/goal"
+    # The code names the folder "saved", which would normally send every file in it.
     write(tmp_path, dict.fromkeys(names, "x") | {"main.py": "print('saved')\n" + MAIN})
     assert sent_files(tmp_path) == {"saved/goal"}
 
@@ -79,6 +82,7 @@ def test_secret_and_the_files_of_the_firmware_are_never_sent(folder, root, inden
         (app / folder / "link").unlink()
         (app / folder / "link").symlink_to(app / "garden.toml")
 
+        # "page" is an ordinary file, so it is sent unless its folder is reserved for raftnow.
         expected = set() if "raftnow" in folder else {folder + "page"}
         assert sent_files(app) == expected
 
@@ -117,9 +121,11 @@ def test_restart_keeps_the_saved_files_of_a_node_and_restores_deleted_ones(tmp_p
         sim.restart(2)
         sim.run(2)
 
+    # Each start prints the saved number of earlier starts, and the text and name of data/gone.
     first, second = sim.nodes
     assert first.output == ["0 back ['gone']"]
     assert second.output[1:] == ["1 back ['gone']"]
+    # At each start the app also writes "lost", but does not flush it.
     assert second.files["log"] == b"flushed flushed "
 
 
@@ -133,7 +139,10 @@ async def main(cluster):
 
 
 def make_bundle(version: str, size: int = 5000) -> bytes:
-    """Return an app whose files depend on `version`, except for data/same, which it overwrites."""
+    """Return an app whose code, data/page and data/goal depend on `version`.
+
+    The file data/same is equal in all versions. The running app overwrites it with "own".
+    """
     contents = {
         "app": READING_APP % version,
         "/data/page": version * size,
@@ -156,7 +165,7 @@ def world_running_app_a(nodes: int, **options) -> tuple[World, list]:
 @pytest.mark.parametrize("final_version", "ab")
 @pytest.mark.costly(fast_cases=1)
 def test_power_cut_at_any_time_of_a_push_leaves_an_app_with_its_own_files(final_version):
-    """While the node is off, the cluster may go back to the old app."""
+    """The push of app "b" is interrupted. After the restart, `final_version` is pushed."""
     for cut_after_ms in range(0, 1000, 50):
         world, lines = world_running_app_a(1)
 
@@ -167,9 +176,10 @@ def test_power_cut_at_any_time_of_a_push_leaves_an_app_with_its_own_files(final_
         world.admin.push(make_bundle(final_version))
         world.run(2000)
 
+        # At each start, the app prints its version and samples of its three files.
         texts = [text for _, text in lines]
         assert set(texts) <= {"a ['aaa', 'aaa', 'own']", "b ['bbb', 'bbb', 'own']"}, cut_after_ms
-        assert texts[-1][0] == final_version
+        assert texts[-1].startswith(final_version)
         world.close()
 
     assert len(texts) > 1, "the last cut came after the push"
@@ -177,7 +187,8 @@ def test_power_cut_at_any_time_of_a_push_leaves_an_app_with_its_own_files(final_
 
 def test_writing_the_largest_files_causes_no_election():
     world, lines = world_running_app_a(3, timing=Timing())
-    world.admin.push(make_bundle("b", 50_000))
+    world.admin.push(make_bundle("b", size=50_000))
 
+    # Each node prints one line when it starts the new app.
     assert world.run_until_true(lambda: len(lines) == 3, 20_000)
     assert len(world.checks.leaders) == 1

@@ -24,9 +24,9 @@ IMPORTED_MODULES = """main crc drivers/bus drivers/sensor rooms/names web/__init
 
 @pytest.mark.parametrize("compiled", [(), "lib/"])
 def test_only_imported_modules_are_bundled(tmp_path, compiled):
-    assert [
-        module.name for module in modules.find(write(tmp_path, FILES, compiled))
-    ] == IMPORTED_MODULES
+    bundled = modules.find(write(tmp_path, FILES, compiled))
+
+    assert [module.name for module in bundled] == IMPORTED_MODULES
 
 
 def test_each_simulated_node_has_its_own_instances_of_the_modules(tmp_path):
@@ -53,7 +53,8 @@ def test_flashed_app_is_read_like_a_pushed_one(tmp_path, monkeypatch):
     )
     ((path, data),) = provision.compiled_app(app).items()
     monkeypatch.chdir(tmp_path)
-    (tmp_path / path[1:]).write_bytes(data)
+    (tmp_path / path.removeprefix("/")).write_bytes(data)
+    # The flashed app has the number 0.
     file_system = AppFileSystem(open_app(Files(), 0))
     assert file_system.names == ["a", "p/" + long_name]
     assert file_system.stat("/p")[0] == stat.S_IFDIR
@@ -77,10 +78,13 @@ def test_commands_check_all_modules_of_a_folder(tmp_path, command):
 def test_simulated_nodes_reject_an_mpy_file_unless_it_has_its_source(tmp_path):
     write(tmp_path, FILES, compiled="lib/crc")
 
+    # Boards accept the app.
     assert load(tmp_path).name == "main.py"
     with pytest.raises(UserError, match=r"crc\.mpy: simulated nodes .* --no-mpy"):
         Simulation(tmp_path)
-    assert load(write(tmp_path), is_source=True).name == "main.py"
+
+    write(tmp_path, FILES)  # This adds crc.py beside crc.mpy.
+    assert load(tmp_path, is_source=True).name == "main.py"
 
 
 @pytest.mark.parametrize(

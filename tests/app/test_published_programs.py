@@ -37,6 +37,7 @@ def warnings_of(folder):
     ],
 )
 def test_what_works_on_a_board_runs_without_a_warning(tmp_path, line, files):
+    """Each `line` prints 1 if it has worked."""
     assert warnings_of(write_app(tmp_path, line, files)) == []
     with Simulation(tmp_path, nodes=1) as sim:
         sim.run_until(lambda: sim.nodes[0].output == ["1"])
@@ -46,7 +47,13 @@ def test_what_works_on_a_board_runs_without_a_warning(tmp_path, line, files):
     "statement", ["import numpy", "import espnow", "format(1)", "_thread.start_new_thread(id, ())"]
 )
 def test_unsupported_statement_is_an_error_only_if_its_function_is_called(tmp_path, statement):
-    files = {"b.py": f"import _thread\ndef inner():\n    {statement}\ndef outer():\n    inner()"}
+    library = f"""\
+import _thread
+def inner():
+    {statement}
+def outer():
+    inner()"""
+    files = {"b.py": library}
     [warning] = warnings_of(write_app(tmp_path, "import b", files))
 
     assert "b.py, line 3" in warning
@@ -92,6 +99,7 @@ def test_import_of_espnow_that_the_check_cannot_see_raises(tmp_path):
 
 @pytest.mark.parametrize("cleanup, count", [("pass", 1), ("task.cancel()", 0)])
 def test_task_that_outlives_its_lock_gets_one_warning(tmp_path, cleanup, count):
+    """The warning is not repeated, and there is none if `cleanup` ends the task in time."""
     lines = f"""import asyncio
     for _ in range(3):
         async with cluster.lock("heater"):

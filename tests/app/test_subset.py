@@ -50,7 +50,7 @@ def simulated(tmp_path_factory):
 
 
 def verdict(folder, files):
-    """Return the check's error or its warnings, as one text."""
+    """Write the app `files`, and return "error: ...", "warning: ..." or "" from its check."""
     try:
         _, warning_texts = modules.find_with_warnings(write(folder, files))
         return "".join("warning: " + text for text in warning_texts)
@@ -74,7 +74,9 @@ class TestOnBoth:
         assert mismatches == {}
 
     @pytest.mark.parametrize("section", SECTIONS)
-    def test_only_the_snippets_that_work_raise_nothing(self, section, on_board):
+    def test_snippets_raise_on_a_board_unless_they_are_in_the_section_works(
+        self, section, on_board
+    ):
         outcomes = {text: on_board[text] for text in SECTIONS[section]}
         raising = {
             text: outcome
@@ -82,7 +84,10 @@ class TestOnBoth:
             if outcome.endswith(("Error", "Exception"))
         }
 
-        assert raising == ({} if section == "works" else outcomes)
+        if section == "works":
+            assert raising == {}
+        else:
+            assert raising == outcomes
 
     def test_known_differences_are_as_documented(self, on_board, simulated):
         observed = [
@@ -98,7 +103,9 @@ class TestOnBoth:
 
 @pytest.mark.parametrize("section", SECTIONS)
 def test_app_check_gives_each_snippet_the_verdict_of_its_section(section, tmp_path):
-    expected = {"error": "error", "rejected": "error", "warning": "warning"}.get(section, "")
+    severities = {"error": "error", "rejected": "error", "warning": "warning"}
+    # The snippets of the other sections get no message.
+    expected = severities.get(section, "")
 
     for snippet in SECTIONS[section]:
         message = verdict(tmp_path, {"a.py": snippets.module([snippet])})
@@ -135,6 +142,7 @@ def test_fakes_have_no_function_class_or_method_that_boards_lack():
 
 
 def test_replacements_are_suggested_only_for_names_that_boards_lack():
+    # Each key of REPLACEMENTS holds one or more dotted names, separated by spaces.
     for path in " ".join(subset.REPLACEMENTS).split():
         owner, _, name = path.rpartition(".")
         assert not subset.module_named(path), path
@@ -219,6 +227,7 @@ def test_module_that_a_package_loads_lazily_is_part_of_the_app(tmp_path, use):
     files = {"a.py": MAIN + f"    {use}\n", "lib/parts/__init__.py": LAZY_PACKAGE}
     files |= {"lib/parts/switch.py": "Switch = print('loaded')", "lib/parts/queue.py": ""}
     app = write(tmp_path, files)
+    # The app does not use parts/queue.py, so that module is left out.
     assert [module.name for module in modules.find(app)] == ["a", "parts/__init__", "parts/switch"]
 
     with Simulation(app, nodes=1) as sim:
@@ -260,12 +269,16 @@ def test_correct_program_passes_without_a_warning(tmp_path, files):
 
 
 def test_missing_name_in_a_library_is_only_a_warning_if_its_line_may_never_run(tmp_path):
-    files = {"a.py": "import b\n" + MAIN, "lib/b.py": "import time\ndef f():\n    time.monotonic()"}
+    def verdict_with(library):
+        return verdict(tmp_path, {"a.py": "import b\n" + MAIN, "lib/b.py": library})
 
-    assert verdict(tmp_path, files).startswith("warning: ")
-    conditional = {"lib/b.py": "import time\nif time.time():\n    time.monotonic()"}
-    assert verdict(tmp_path, files | conditional).startswith("warning: ")
-    assert verdict(tmp_path, files | {"lib/b.py": "from time import clock"}).startswith("error: ")
+    in_function = "import time\ndef f():\n    time.monotonic()"
+    in_branch = "import time\nif time.time():\n    time.monotonic()"
+    at_top_level = "from time import clock"
+
+    assert verdict_with(in_function).startswith("warning: ")
+    assert verdict_with(in_branch).startswith("warning: ")
+    assert verdict_with(at_top_level).startswith("error: ")
 
 
 @pytest.mark.needs("libraries")
@@ -280,6 +293,7 @@ def test_real_libraries_pass_without_a_warning_and_can_be_imported(tmp_path):
 
 
 def test_every_module_of_a_board_can_be_imported(tmp_path):
+    """The app imports each module and each public name. An import that fails ends the run."""
     names = re.findall(r"(?m)^(?:module|alias) ([a-z]\S*):", subset.TABLE.read_text())
     names = [name for name in names if name not in subset.RADIO_MODULES]
     lines = [f"import {name}\n{name}\n" for name in names]

@@ -45,9 +45,11 @@ def firmware(version: int) -> dict[str, bytes]:
 def small_image(kind: images.Kind) -> bytes:
     """Return an unbootable image whose short application is quick to write."""
     official = _real_official(kind)
-    names = re.search(rb"v1.27.0 on [-0-9]+", official)[0] + b"\0Generic ESP32 module with ESP32"
-    start = official[: partitions.APPLICATION.address - kind.offset]
-    return start + small_freeze.application(names, kind.number)
+    version_and_machine = (
+        re.search(rb"v1.27.0 on [-0-9]+", official)[0] + b"\0Generic ESP32 module with ESP32"
+    )
+    before_application = official[: partitions.APPLICATION.address - kind.offset]
+    return before_application + small_freeze.application(version_and_machine, kind.number)
 
 
 class Bench(contextlib.ExitStack):
@@ -78,6 +80,8 @@ class Bench(contextlib.ExitStack):
         self._install(self.enter_context(pytest.MonkeyPatch.context()))
 
     def _install(self, patch: pytest.MonkeyPatch) -> None:
+        """Connect the tools to the simulated bus, and replace their slow parts with small fakes."""
+
         def call_before(owner, name, call):
             """Make the method `name` of the class `owner` first pass its arguments to `call`."""
             method = getattr(owner, name)
@@ -101,6 +105,7 @@ class Bench(contextlib.ExitStack):
         call_before(
             ConsoleReporter, "info", lambda _, port, text: self._react_to_output(port, text)
         )
+        # Each call of these methods is one step for the option `kill_at` of `run`.
         for owner, name in (Chip, "_write"), (SerialBoard, "run"), (SerialBoard, "_verify_digest"):
             call_before(owner, name, lambda *_: self._count_step())
 
@@ -180,7 +185,7 @@ class Bench(contextlib.ExitStack):
                     press = functools.partial(device.board.press_reset, "BOOT" in text)
                     self.bus.after(self.random.uniform(1, 10), press)
 
-    def _load(self, name: str, is_used: bool, had_micropython: bool, board: UsbBoard):
+    def _load(self, name: str, had_firmware: bool, had_micropython: bool, board: UsbBoard):
         """Prepare a virtual board from its flash.
 
         Returns:
@@ -189,7 +194,7 @@ class Bench(contextlib.ExitStack):
         flash = board.flash.data
         table = bytes(flash[partitions.TABLE_ADDRESS :][: partitions.TABLE_BYTES])
         is_table_erased = table.startswith(b"\xff\xff")
-        if is_table_erased and is_used:
+        if is_table_erased and had_firmware:
             # The board has not been flashed yet, so its earlier firmware starts.
             return None if had_micropython else b""
         if not table.startswith(_TABLE_MAGIC):
@@ -208,10 +213,15 @@ class Bench(contextlib.ExitStack):
             file.seek(start)
             file.write(application)
         self.boards.flash(name, modules)
+        # The injected failure affects only our firmware. The official image has none of our
+        # modules.
         return self.failure if modules else None
 
     def _modules_in(self, application: bytes, official: bytes) -> dict[str, bytes] | None:
-        """Return the modules that are frozen in `application`, or None if it is incomplete."""
+        """Return the modules that raftnow has frozen into `application`.
+
+        The result is {} for the `official` application, and None for one that is partly written.
+        """
         app = small_freeze.frozen_app(application)
         for modules in map(firmware, set(self._versions)):
             if application == small_freeze.freeze(official, modules | app):

@@ -151,7 +151,7 @@ def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_upda
 
     with Link(cluster.host, cluster.port, cluster.network_name, cluster.secret) as link:
         leader = link.wait_leader(WAIT_S)
-        assert link.set(leader, 2, 34, WAIT_S).state == "committed"
+        assert link.set(leader, key=2, value=34, timeout_s=WAIT_S).state == "committed"
 
         # The update of a follower is interrupted.
         broken = next(name for name in voters if name != f"board{leader}")
@@ -178,9 +178,11 @@ def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_upda
         assert link.read(link.wait_leader(WAIT_S), WAIT_S).values["2"] == 34
         assert [roles(link)[node] for node in (1, 2, 3)] == [VOTER] * 3
 
+    # The updates have kept the frozen app of the voters. Node 4 was flashed without an app.
     entries = ClusterConfig.load(file).boards
     frozen = {entry.id: entry.frozen for entry in entries if entry.model == "ESP32"}
-    assert frozen[1] == frozen[2] == frozen[3] != ""
+    assert frozen[1] != ""
+    assert frozen[1] == frozen[2] == frozen[3]
     assert frozen[4] == ""
 
     for name in voters:
@@ -237,7 +239,8 @@ def test_wiped_board_rejoins_as_learner_and_destroy_wipes_all_boards(monkeypatch
         names = [demo.board(node) for node in (1, 2, 3)]
         connected_ports = [Port(demo.boards.port(name)) for name in (*names, "collector")]
         with Link.to(demo.cluster) as link:
-            assert link.set(link.wait_leader(WAIT_S), 1, 7, WAIT_S).state == "committed"
+            command = link.set(link.wait_leader(WAIT_S), key=1, value=7, timeout_s=WAIT_S)
+            assert command.state == "committed"
 
             with serial.SerialBoard(connected_ports[2].name) as board:
                 # Leave NVS values, a settings file and an app, which `forget` must all remove.
@@ -257,11 +260,13 @@ def test_wiped_board_rejoins_as_learner_and_destroy_wipes_all_boards(monkeypatch
                 assert not provision.app_on(board)
                 assert board.run(open_nvs + "print(any(map(n.get, names)))").strip() == "False"
                 assert "/" + settings_file not in board.files()
+            # Flash the wiped board again.
             assert flash.Flasher(file, FakeReporter()).run(connected_ports[2:3])
             assert ClusterConfig.load(file).boards[2].was_erased
             assert link.read(link.wait_leader(WAIT_S), WAIT_S).values["1"] == 7
             assert link.run(lambda: roles(link)[3] == LEARNER, WAIT_S)
 
+        # The cluster file is deleted only when the last board has been wiped.
         words = ["cluster", "destroy", "--yes", "--cluster", str(file)]
         output = output_of(*words, "--port", connected_ports[0].name, code=1)
         assert "its data are still on node 2, node 3, collector" in output
@@ -323,12 +328,16 @@ def test_image_of_an_untested_release_gets_a_warning(bench, reporter, small_imag
 
 def test_unknown_custom_image_is_replaced_only_after_confirmation(monkeypatch, small_image):
     monkeypatch.setattr(ImageWriter, "image", lambda *_: images.get(ESP32, small_image))
+    # The board runs an image that the tool does not know.
     monkeypatch.setattr(provision, "runs", lambda *_: False)
     identity = provision.BoardIdentity("0123456789ab", "module with SPIRAM", number=ESP32.number)
     board = SimpleNamespace(port="/dev/ttyX")
     reporter = FakeReporter()
 
-    assert not ImageWriter(NO_FILE, reporter).is_current(board, identity, {})
+    is_current = ImageWriter(NO_FILE, reporter).is_current(board, identity, {})
+
+    # The reporter was asked and agreed, so the image is due to be replaced.
+    assert not is_current
     assert re.search("with SPIRAM.*--image.*Replace", reporter.lines[0])
 
 
@@ -383,7 +392,8 @@ def test_an_adapter_that_fails_at_high_speed_is_used_at_115200_baud(
         esp._port.baudrate = baud
 
     def send(esp, op=None, data=b"", *args, **kwargs):
-        if esp._port.baudrate > 115200 and (failure == "loses all" or len(data) > 256):
+        is_lost_at_high_speed = failure == "loses all" or len(data) > 256
+        if esp._port.baudrate > 115200 and is_lost_at_high_speed:
             raise FatalError("No serial data received.")
         return real_command(esp, op, data, *args, **kwargs)
 
@@ -391,7 +401,7 @@ def test_an_adapter_that_fails_at_high_speed_is_used_at_115200_baud(
     monkeypatch.setattr(ESPLoader, "command", send)
     image = images.get(ESP32, small_image)
     with Chip(plug_in_chip("esp32")) as loader:
-        loader.write(image, True, lambda done, of: None)
+        loader.write(image, keep_data=True, progress=lambda done, of: None)
 
         assert loader.holds(*image.application)
         assert loader._esp._port.baudrate == 115200
@@ -400,23 +410,26 @@ def test_an_adapter_that_fails_at_high_speed_is_used_at_115200_baud(
 def test_failure_to_load_the_stub_names_the_driver_for_a_mac(plug_in_chip, monkeypatch):
     real_command = ESPLoader.command
 
-    def send(esp, op=None, *args, **kwargs):
-        is_lost = op == ESPLoader.ESP_CMDS["MEM_DATA"]
+    def fail_writes_to_ram(esp, op=None, *args, **kwargs):
+        is_write_to_ram = op == ESPLoader.ESP_CMDS["MEM_DATA"]
         error_0107 = 0, b"\1\7\0\0"
-        return error_0107 if is_lost else real_command(esp, op, *args, **kwargs)
+        return error_0107 if is_write_to_ram else real_command(esp, op, *args, **kwargs)
 
-    monkeypatch.setattr(ESPLoader, "command", send)
+    monkeypatch.setattr(ESPLoader, "command", fail_writes_to_ram)
     with pytest.raises(BoardError, match=r"target RAM \(result was 0107.* CH9102 needs WCH's"):
         Chip(plug_in_chip("esp32"))
 
 
 def test_board_with_two_ports_on_a_mac_is_found_once(monkeypatch):
-    present = []
-    for name, location in ("usbmodem5A4B", "1-1"), ("wchusbserial5A4B", "1-1"), ("usbmodem7", "2"):
-        present.append(ListPortInfo("/dev/cu." + name))
-        present[-1].vid = 0x1A86
-        present[-1].location = location
-    monkeypatch.setattr("serial.tools.list_ports.comports", lambda: present)
+    # The first two ports share a USB socket, so they belong to one board.
+    locations = {"usbmodem5A4B": "1-1", "wchusbserial5A4B": "1-1", "usbmodem7": "2"}
+    system_ports = []
+    for name, location in locations.items():
+        info = ListPortInfo("/dev/cu." + name)
+        info.vid = 0x1A86  # WCH
+        info.location = location
+        system_ports.append(info)
+    monkeypatch.setattr("serial.tools.list_ports.comports", lambda: system_ports)
 
     assert [port.name for port in ports.find()] == ["/dev/cu.usbmodem7", "/dev/cu.wchusbserial5A4B"]
 
@@ -439,8 +452,10 @@ def test_board_with_two_ports_on_a_mac_is_found_once(monkeypatch):
 def test_psram_that_the_image_does_not_use_is_reported(
     plug_in_chip, reporter, monkeypatch, name, efuse, image_uses_psram, advice
 ):
+    # The chip's eFuse tells whether it has PSRAM.
     efuse_getter, efuse_value = efuse
     monkeypatch.setattr(CHIP_DEFS[name], efuse_getter, lambda esp: efuse_value)
+    # Skip writing and starting the image.
     monkeypatch.setattr(chip.esptool, "reset_chip", lambda *_: None)
     monkeypatch.setattr(ImageWriter, "write", lambda *_: None)
     monkeypatch.setattr(flash, "connect", lambda *_: contextlib.nullcontext())
@@ -448,7 +463,9 @@ def test_psram_that_the_image_does_not_use_is_reported(
         "025241465401", "", is_ours=False, has_psram=image_uses_psram
     )
     monkeypatch.setattr(provision, "identify", lambda board: identity)
-    flash.Flasher(NO_FILE, reporter)._install(plug_in_chip(name), {}, True, True)
+    flash.Flasher(NO_FILE, reporter)._install(
+        plug_in_chip(name), app={}, is_saved=True, may_erase=True
+    )
 
     expected = f"^warning: .*{advice}" if advice else "^starting"
     assert re.search(expected, reporter.lines[-1])
@@ -494,7 +511,7 @@ def test_failure_to_open_a_port_is_explained(reporter, monkeypatch, error_args, 
 def test_unplugging_during_a_write_is_reported(bench):
     board = bench.add()
     with Chip(*ports.find()) as loader, pytest.raises(BoardError, match="is gone: plug it in"):
-        loader.write(images.get(ESP32), False, lambda done, of: board.unplug())
+        loader.write(images.get(ESP32), keep_data=False, progress=lambda done, of: board.unplug())
 
 
 def test_port_is_found_by_its_socket_and_not_by_its_old_name(bench):
@@ -515,18 +532,19 @@ def test_port_selection_rejects_no_boards_and_ambiguity(monkeypatch):
     connected_ports = []
     monkeypatch.setattr(ports, "find", lambda: connected_ports)
     with pytest.raises(BoardError, match="no board found: plug one in") as rejected:
-        choose(None, True)
+        choose(None, want_all=True)
 
-    head, page = re.search("'(.*)' in (.*)$", str(rejected.value)).groups()
-    assert f"\n## {head}\n" in (ROOT / page).read_text()
+    # The error refers to a section of the documentation, which must exist.
+    heading, page = re.search("'(.*)' in (.*)$", str(rejected.value)).groups()
+    assert f"\n## {heading}\n" in (ROOT / page).read_text()
 
     connected_ports += [Port("/dev/ttyUSB0"), Port("/dev/ttyUSB1")]
     with pytest.raises(
         BoardError, match="there are 2 boards .*: pass --all, or select one with --port"
     ):
-        choose(None, False)
-    assert choose(None, True) == connected_ports
-    assert choose(["/dev/ttyUSB1"], False) == connected_ports[1:]
+        choose(None, want_all=False)
+    assert choose(None, want_all=True) == connected_ports
+    assert choose(["/dev/ttyUSB1"], want_all=False) == connected_ports[1:]
 
 
 def test_used_board_is_erased_only_after_confirmation(plug_in_chip, small_image, monkeypatch):
@@ -578,6 +596,7 @@ def test_flash_erases_stale_data_of_another_layout_after_asking(
 def test_update_never_erases_a_journal(other_layout, small_image, monkeypatch):
     """Otherwise `raftnow update --yes` would erase one voter after another."""
     port, board = other_layout
+    # The board does not run MicroPython, so the update goes straight to its bootloader.
     monkeypatch.setattr(flash, "SerialBoard", lambda name: contextlib.nullcontext())
     monkeypatch.setattr(
         provision, "identify", unittest.mock.Mock(side_effect=serial.NotRunning(""))
@@ -604,8 +623,10 @@ def test_flash_erases_a_file_system_only_if_it_cannot_be_mounted(
         board._write(start, (tmp_path / "flash").read_bytes()[start:][: len(STALE)])
     ImageWriter(NO_FILE, reporter, small_image).write(port, board, is_saved=False)
 
-    assert ("has a damaged file system" in reporter.lines[0]) == is_stale
-    assert board.holds(partitions.JOURNAL.address, STALE) != is_stale
+    was_reported = "has a damaged file system" in reporter.lines[0]
+    was_erased = not board.holds(partitions.JOURNAL.address, STALE)
+    assert was_reported == is_stale
+    assert was_erased == is_stale
     assert board.can_mount()
 
 
@@ -624,7 +645,8 @@ def test_chip_that_is_too_small_for_the_firmware_gets_a_warning(
     flash.Flasher(file, reporter).run([port])
 
     warning = "warning: an ESP32-S2 without PSRAM probably has too little memory"
-    assert any(line.startswith(warning) for line in reporter.lines) != has_psram
+    has_warning = any(line.startswith(warning) for line in reporter.lines)
+    assert has_warning == (not has_psram)
     model = "ESP32-S2 with PSRAM" if has_psram else "ESP32-S2"
     assert ClusterConfig.load(file).boards[0].model == model
 
@@ -657,8 +679,9 @@ def test_only_one_board_becomes_the_collector(file, reporter):
 
 
 def test_cluster_is_reported_lost_only_if_no_board_remembers_it(boards, file, port, reporter):
+    """The file lists the only board as ready, but the board has no config: it was erased."""
     old_copy = file.read_bytes()
-    # In the second round, only the board knows that it was erased.
+    # The second round restores the file, so only the board knows that it was erased.
     for _ in range(2):
         file.write_bytes(old_copy)
         assert not flash.Flasher(file, reporter).run([port])
@@ -688,6 +711,7 @@ def test_board_is_not_flashed_from_an_outdated_or_foreign_cluster_file(
     with serial.SerialBoard(port.name) as board:
         provision.provision(board, {}, newest.node_config(1))
         if "revision" in file_changes:
+            # Give the board pushed settings, whose revision is newer than that of its config.
             board.run(f"import os; os.mkdir({APP_FOLDER!r})")
             board.write("/" + SETTINGS_FILE % 5, b'{"revision": 3}')
 
@@ -699,21 +723,23 @@ def test_board_is_not_flashed_from_an_outdated_or_foreign_cluster_file(
     assert why in reporter.lines[-2]
     assert file.read_bytes() == before
     if "name" in file_changes:
-        assert flash.destroy(file, reporter, [port]) == old.boards
+        # `destroy` also leaves the board of another cluster alone.
+        not_wiped = flash.destroy(file, reporter, [port])
+        assert not_wiped == old.boards
 
 
 def test_new_board_does_not_get_the_id_of_a_member_that_the_cluster_file_lacks(reporter):
     with DemoCluster(3) as demo:
+        # Node 4 is not in the file. The flasher learns about it through the collector.
         demo.world.join(4)
         demo.cluster.boards.append(BoardEntry("0123456789ab", "collector", 0, is_ready=True))
         demo.cluster.save(demo.cluster.path)
         demo.sleep(3)
         flasher = flash.Flasher(demo.cluster.path, reporter)
 
-        assert (
-            flasher._register_boards([provision.BoardIdentity("0123456789ac", "")]).boards[-1].id
-            == 5
-        )
+        cluster = flasher._register_boards([provision.BoardIdentity("0123456789ac", "")])
+
+        assert cluster.boards[-1].id == 5
 
     assert "lacks node 4" in reporter.lines[-1]
 
@@ -749,10 +775,13 @@ def test_unprovisioned_board_is_not_an_initial_voter(boards, port, tmp_path):
     other = plug_in(boards, "board2")
 
     file = tmp_path / "new.toml"
+    # The first board gets id 1, but the user declines to take it from the other cluster.
     assert not flash.Flasher(file, FakeReporter(agrees=False)).run([port])
     assert flash.Flasher(file, FakeReporter()).run([other])
     assert ClusterConfig.load(file).nodes == [2]
     assert config_at(other)["voters"] == [2]
+
+    # When the first board is flashed after all, it has to join the existing cluster.
     assert flash.Flasher(file, FakeReporter()).run([port])
     assert config_at(port)["voters"] == []
 
@@ -773,6 +802,7 @@ def test_concurrent_runs_create_one_cluster(boards, file):
     cluster = ClusterConfig.load(file)
     assert [(board.id, board.is_ready) for board in cluster.boards] == [(1, True), (2, True)]
 
+    # Node 2 was provisioned first, so it founds the cluster, and node 1 has to join.
     voters = [config_at(port)["voters"] for port in connected_ports]
     assert cluster.nodes == [2]
     assert voters == [[], [2]]
@@ -829,6 +859,7 @@ def test_flash_sets_name_and_vote_and_keeps_them(file):
     config = Config(ClusterConfig.load(file).node_config(1))
     assert (config.name, config.settings.vote) == ("shed", False)
 
+    # Both boards are flashed in one run, but the shed (node 1) must not vote.
     flasher = flash.Flasher(file, FakeReporter())
     flasher.chips = {shed.chip, unnamed.chip}
     initial_voters = flasher._save_entry(cluster.boards[0]).nodes
@@ -839,7 +870,8 @@ def test_capacity_can_be_chosen_only_when_the_cluster_is_created(file):
     board = provision.BoardIdentity("0123456789ab", "")
     flasher = flash.Flasher(file, FakeReporter(), bytes_max=6000)
     flasher.chips = {board.chip}
-    cluster = flasher._save_entry(flasher._register_boards([board]).boards[0])
+    (entry,) = flasher._register_boards([board]).boards
+    cluster = flasher._save_entry(entry)
 
     assert Config(cluster.node_config(1)).bytes_max == 6000
     with pytest.raises(ClusterError, match="cannot be changed, so leave it at 6000"):

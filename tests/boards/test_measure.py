@@ -24,7 +24,8 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
     with VirtualCluster("measure", nodes=2, erase_us=ERASE_US) as demo:
         boards = [demo.board(node) for node in demo.cluster.nodes]
         with Link.to(demo.cluster) as link:
-            assert link.set(link.wait_leader(WAIT_S), 2, 34, WAIT_S).state == "committed"
+            command = link.set(link.wait_leader(WAIT_S), key=2, value=34, timeout_s=WAIT_S)
+            assert command.state == "committed"
             words = [word for name in boards for word in ("--port", demo.boards.port(name))]
             output_of("measure", *words)
             reading = link.read(link.wait_leader(WAIT_S), WAIT_S)
@@ -38,10 +39,10 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
 
     first, second, radio = json.loads(text).values()
     for board_report in (first, second):
-        assert board_report["flash MHz"] == "unknown; the model assumes 40", (
-            "virtual boards have no image"
-        )
-        assert float(board_report["erasing a flash sector"].split()[0]) >= ERASE_US / 1000
+        # A virtual board has no image whose header would give the frequency.
+        assert board_report["flash MHz"] == "unknown; the model assumes 40"
+        erase_ms = float(board_report["erasing a flash sector"].split()[0])
+        assert erase_ms >= ERASE_US / 1000
         for work in ("step", "in Ack leader", "out AppendEntries leader", "command", "collect"):
             figures = [value for label, value in board_report.items() if label.startswith(work)]
             assert figures
@@ -67,7 +68,8 @@ def test_failed_measurement_is_reported_with_its_error(monkeypatch):
 
 def test_power_cut_during_a_measurement_preserves_the_journal():
     with VirtualCluster("cut", nodes=1) as demo, Link.to(demo.cluster) as link:
-        assert link.set(link.wait_leader(WAIT_S), 2, 34, WAIT_S).state == "committed"
+        command = link.set(link.wait_leader(WAIT_S), key=2, value=34, timeout_s=WAIT_S)
+        assert command.state == "committed"
         name = demo.board(1)
         with SerialBoard(demo.boards.port(name)) as board:
             board.run(measure.CODE.read_text())
@@ -80,6 +82,7 @@ def test_power_cut_during_a_measurement_preserves_the_journal():
 
         with SerialBoard(demo.boards.port(name)) as board:
             board.run(measure.CODE.read_text())
+            # A later measurement works, and prints its tuple of times.
             assert "(" in board.run("print(flash_us(256))")
 
 

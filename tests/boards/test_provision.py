@@ -36,6 +36,7 @@ class FakeBoard:
         del self.content[path]
 
     def _step(self):
+        """Use up one of the remaining steps. If none is left, fail as with a pulled cable."""
         if self.steps == 0:
             raise BoardError("pulled")
         self.steps -= 1
@@ -53,11 +54,13 @@ def test_config_is_written_only_after_all_other_files(app_file):
         except BoardError:
             if CONFIG in board.content:
                 assert board.content.keys() >= files.keys()
+    # The steps write two start files, the app and the config, and delete the old app.py.
     assert steps == 5
     assert board.content.keys() == {*files, CONFIG, "/notes.txt"}
 
     board.steps = UNLIMITED
-    assert provision(board, files, {"id": 2}) == 1, "only changed files are sent"
+    files_sent = provision(board, files, {"id": 2})
+    assert files_sent == 1, "only the config has changed"
     assert json.loads(board.content[CONFIG]) == {"id": 2}
 
 

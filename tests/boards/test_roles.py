@@ -49,7 +49,7 @@ def test_flash_ends_with_a_summary_of_the_cluster(tmp_path, count, nodes, tolera
     assert f"The leader is node {leader}, as seen through node" in output
     assert tolerance in output
     assert "raftnow viewer" in output
-    assert "\n! " not in output
+    assert "\n! " not in output, "no line reports a problem"
 
 
 def test_flash_reports_a_cluster_that_does_not_form(tmp_path):
@@ -64,6 +64,7 @@ def test_flash_reports_a_cluster_that_does_not_form(tmp_path):
 
 def test_with_one_cable_the_only_voter_does_not_become_the_collector(tmp_path):
     with desk_with(0, tmp_path) as desk:
+        # The boards are flashed in turn at one socket, so only the first becomes a voter.
         for _ in range(3):
             board = desk.add()
             desk.sockets[board] = "1-1"
@@ -85,12 +86,13 @@ def test_spare_board_becomes_the_collector_and_is_preferred_to_usb(desk):
     output = make_collector(desk)
 
     assert "Join its Wi-Fi network 'raftnow desk'" in output
-    assert desk.boots()[:3] == boots
+    assert desk.boots()[:3] == boots, "the three nodes have not restarted"
 
     with desk.link() as link:
         idle(link, 3)
         assert link.via() == "the collector at 127.0.0.1"
 
+        # Without the collector, the link falls back to a node on USB within 3 s.
         desk.unplug(collector)
         assert timed_write(link, 1) < 3
         assert linked_node(link)
@@ -109,11 +111,13 @@ def test_silent_node_is_not_taken_for_a_spare_board(desk):
 
 def test_node_becomes_the_collector_after_a_warning_and_then_a_node_again(desk, monkeypatch):
     assert "Which board should become the collector?" in make_collector(desk, "--yes", code=1)
+    # The user chooses the third board, but without --yes cannot confirm the warning.
     monkeypatch.setattr(ConsoleReporter, "choose", lambda _, question, ports: [*ports][2])
     assert "the cluster survives no failure" in make_collector(desk, code=1)
 
     assert "node 3 has left the cluster" in make_collector(desk, "--yes")
     assert members(desk) == {1: VOTER, 2: VOTER}
+    # Flashing all boards keeps their roles.
     assert "raftnow: collector" in desk.run("flash", "--all")
 
     assert "raftnow: node 4, up" in desk.run("flash", "--port", desk.port(3), "--role", "node")
@@ -153,14 +157,15 @@ def test_station_collector_calls_the_cluster_to_its_channel_only_once(desk, chan
     make_collector(desk)
 
     with desk.link() as link:
-        assert link.wait_leader(15)
+        assert link.wait_leader(timeout_s=15)
         # Wait out the minimum pause of 10 s between two channel changes.
         idle(link, 11)
         index = link.read(link.leader(), WAIT_S).applied_index
         desk.boards.restart(str(collector))
         idle(link, 8)
-        assert link.read(link.wait_leader(1), WAIT_S).applied_index == index
+        assert link.read(link.wait_leader(timeout_s=1), WAIT_S).applied_index == index
 
+    # When it hears no node, `status` explains what the collector is doing.
     for node in "123":
         desk.boards.kill(node)
     assert f"on its router's channel {channel}, and calls the nodes" in desk.run("status", code=1)

@@ -29,10 +29,13 @@ class BackgroundWriter(Thread):
         self.commit_times_s = []
 
     def _write(self):
+        """Write ever higher values until told to stop, and record the time of each commit."""
         with Link.to(self._cluster) as link:
             while not self._should_stop.is_set():
                 try:
-                    command = link.set(link.wait_leader(WAIT_S), 0, len(self.commit_times_s), 5)
+                    command = link.set(
+                        link.wait_leader(WAIT_S), key=0, value=len(self.commit_times_s), timeout_s=5
+                    )
                 except LinkError:
                     continue
                 if command.state == "committed":
@@ -61,34 +64,40 @@ def test_secret_is_rotated_without_downtime():
         boards = demo.boards
         file = demo.boards.directory / "cluster.toml"
         old = ClusterConfig.load(file)
+        # A rotation is refused while a member is missing from the cluster file.
         replace(old, boards=old.boards[1:]).save(file)
         assert "the cluster file lacks node 1" in rotate_secret(demo, "node2", code=1)
 
         old.save(file)
         with BackgroundWriter(ClusterConfig.load(file)) as writer:
+            # The old secret keeps working until the last board has the new one.
             for ports, remaining_work in (
                 (["node1"], "new secret yet: node 2, node 3."),
                 (["node2", "node3"], "plug in the collector"),
             ):
                 assert remaining_work in rotate_secret(demo, *ports, code=1)
                 with Link.to(old) as link:
-                    assert link.set(link.wait_leader(WAIT_S), 1, 6, WAIT_S).state == "committed"
+                    command = link.set(link.wait_leader(WAIT_S), key=1, value=6, timeout_s=WAIT_S)
+                    assert command.state == "committed"
             assert "all boards use the new secret" in rotate_secret(demo, "collector")
 
             rotated_s = time.monotonic()
             wait_until(lambda: writer.commit_times_s[-1] > rotated_s + 1)
         with Link(old.host, old.port, old.network_name, old.secret) as link:
             with pytest.raises(LinkError, match="wrong secret"):
-                link.wait_leader(10)
+                link.wait_leader(timeout_s=10)
 
+        # The new secret survives a power cut of all nodes.
         for node in (1, 2, 3):
             boards.kill(demo.board(node))
         boards.start_all()
         with Link.to(ClusterConfig.load(file)) as link:
-            assert link.set(link.wait_leader(WAIT_S), 1, 7, WAIT_S).state == "committed"
+            command = link.set(link.wait_leader(WAIT_S), key=1, value=7, timeout_s=WAIT_S)
+            assert command.state == "committed"
 
 
 def test_nothing_that_a_thief_has_pushed_survives_or_sees_the_new_secret(tmp_path, monkeypatch):
+    # When asked which nodes were stolen, the owner answers yes only for the shed, node 3.
     monkeypatch.setattr(ConsoleReporter, "ask", lambda _, question: question.startswith("shed"))
     spy = "async def main(cluster):\n    open('loot', 'w').close()\n"
     (tmp_path / "spy.py").write_text(spy + "    print(open('raftnow-config.json').read())\n")
@@ -122,7 +131,7 @@ def test_nothing_that_a_thief_has_pushed_survives_or_sees_the_new_secret(tmp_pat
         with Link.to(cluster) as link:
             assert link.current_members().keys() == {1, 2}
             assert link.run(lambda: link.client.wrong_secret_frames, WAIT_S), "node 3 is in range"
-            assert link.read(1, WAIT_S, part=APP_STATUS).values.desired_app == 0
+            assert link.read(node=1, timeout_s=WAIT_S, part=APP_STATUS).values.desired_app == 0
         assert "all nodes have the settings" in output_of("config", "push", on=demo)
 
         for name in ("node1", "node2"):

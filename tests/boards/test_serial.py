@@ -50,6 +50,7 @@ def test_mpremote_can_soft_reset_and_hard_reset(boards):
     assert mpremote(boards, "reset").returncode == 0
     boards.wait_for("board", BOOT_MESSAGE, start=log_offset)
 
+    # The RTC memory has survived both resets.
     done = mpremote(boards, "exec", "import machine; print(machine.RTC().memory())")
     assert "b'kept'" in done.stdout
 
@@ -72,7 +73,7 @@ def test_files_can_be_written_listed_read_and_deleted(boards):
         board.restart()
         assert BOOT_MESSAGE in board.wait_for(BOOT_MESSAGE)
 
-        board.files()
+        board.files()  # Any request stops the firmware again.
         log_offset = boards.log("board").stat().st_size
     # Leaving the block has restarted the firmware.
     boards.wait_for("board", BOOT_MESSAGE, start=log_offset)
@@ -95,6 +96,7 @@ def test_full_flash_is_reported_and_keeps_the_old_file(boards):
     with SerialBoard(boards.port("board")) as board:
         board.write("/data", b"old")
         board.run("filler = open('/filler', 'wb')")
+        # Fill the flash with large writes, and the rest with small ones. Error 28 is ENOSPC.
         for size in (65536, 4096):
             with pytest.raises(BoardError, match="OSError: 28"):
                 board.run(f"while True: filler.write(bytes({size}))")
@@ -149,12 +151,14 @@ def test_slow_boot_is_not_mistaken_for_an_unresponsive_board(boards):
 
 
 def test_late_responses_to_an_earlier_attempt_are_discarded(boards, monkeypatch):
+    # Allow only one attempt to stop the board.
     monkeypatch.setattr(serial, "_SOFT_RESET_BY_ATTEMPT", (False,))
     monkeypatch.setattr(serial, "_STOPPED_S", 0)
     with SerialBoard(boards.port("board")) as board:
         board.run("import time; from micropython import kbd_intr")
         # The board ignores Ctrl-C for a second, so it responds late.
         board._transport.exec_raw_no_follow("kbd_intr(-1); time.sleep(1); kbd_intr(3)")
+        # Imitate an earlier attempt to stop the board, whose response is still to come.
         board._is_stopped = False
         board._transport.serial.write(b"\r" + ENTER_RAW_REPL)
 

@@ -52,6 +52,7 @@ def assert_each_board_has_its_own_identity(bench, file):
 
 @pytest.mark.parametrize("kind", [*KINDS, "three at once"])
 def test_boards_are_flashed_twice_updated_and_watched(bench, flash, file, app_file, kind):
+    """`kind` is the class of a single board. Any other value stands for a mix of three boards."""
     random = bench.random
     kinds = [kind] if kind in KINDS else [NativeS3, *random.choices(KINDS, k=2)]
     for board_class in kinds:
@@ -112,6 +113,7 @@ def test_port_may_vanish_at_any_moment(bench, flash, file, app_file):
     board = bench.add(random.choice(KINDS))
 
     def pull_the_cable_at(use):
+        """Return an `on_use` hook that unplugs the board for a while at use number `use`."""
         uses = itertools.count()
 
         def on_use(_):
@@ -122,6 +124,7 @@ def test_port_may_vanish_at_any_moment(bench, flash, file, app_file):
         return on_use
 
     for number in range(6):
+        # The cable is pulled after 1 to 10,000 uses of the port, on a logarithmic scale.
         bench.bus.on_use = pull_the_cable_at(round(10 ** random.uniform(0, 4)))
         # The command may report an error, but an unexpected exception fails the test.
         flash("--app", app_file(APP % number), code=None)
@@ -146,7 +149,7 @@ def test_board_that_is_swapped_on_the_way_to_the_bootloader_is_not_written(bench
     error = flash(code=1)
 
     assert "another board is at" in error
-    assert set(second.flash.data) == {0xFF}
+    assert set(second.flash.data) == {0xFF}, "the flash is still blank"
 
 
 def test_watching_neither_restarts_nor_blocks_a_board(bench, flash, file):
@@ -166,6 +169,7 @@ def test_watching_neither_restarts_nor_blocks_a_board(bench, flash, file):
 
 
 def test_watching_restarts_only_one_of_three_cams(bench, flash, file):
+    """Opening the port of an ESP32-CAM restarts it, so the link must open only one port."""
     boards = [bench.add(Esp32Cam) for _ in range(3)]
     flash()
     boots = sum(board.virtual.boots for board in boards)
@@ -178,6 +182,7 @@ def test_watching_restarts_only_one_of_three_cams(bench, flash, file):
 
 
 def test_cam_that_declines_the_link_is_restarted_only_once(bench, flash, file):
+    """Each opening of the port restarts an ESP32-CAM. This one belongs to another cluster."""
     board = bench.add(Esp32Cam)
     flash()
     boots = board.virtual.boots

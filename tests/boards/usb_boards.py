@@ -58,6 +58,7 @@ class Bootloader:
     # The socket that the mock uses.
 
     def recv(self, size: int) -> bytes:
+        """Hand the mock's output to `exchange`, and wait for the host's next request."""
         self._replies.put(self._output)
         self._output = b""
         data = self._requests.get()
@@ -133,10 +134,11 @@ class UsbBoard:
             self._on_lines(*before)
 
     def _on_lines(self, had_dtr: bool, had_rts: bool) -> None:
+        """React to a change of DTR or RTS. RTS alone holds the chip in reset."""
         if self.rts and not self.dtr:
             self._stop()
         elif had_rts and not had_dtr:
-            # A capacitor delays the start, and BOOT is sampled only then.
+            # A capacitor delays the start. If DTR alone is set by then, the bootloader starts.
             self._call_later(0.005, lambda: self._start(self.dtr and not self.rts))
 
     def receive(self, data: bytes) -> bool:
@@ -158,6 +160,7 @@ class UsbBoard:
             self._bootloader = None
 
     def _start(self, into_bootloader: bool) -> None:
+        """Restart the chip into its bootloader, into MicroPython, or else into a boot loop."""
         self._stop()
         self._send(b"rst:0x1 (POWERON_RESET)\r\n")
 
@@ -218,6 +221,7 @@ class UsbBoard:
     # The interface of rigs.virtual.port.SerialPort.
 
     def write(self, data: bytes) -> None:
+        """Send the board's output to the host, with CR LF at the end of each line."""
         self._send(data.replace(b"\r", b"").replace(b"\n", b"\r\n"))
 
     def read(self) -> bytes:
@@ -244,6 +248,7 @@ class Esp32Cam(UsbBoard):
     """An ESP32-CAM on its base: RTS is RESET and DTR is BOOT (micropython#17532, ampy#103)."""
 
     def _on_lines(self, had_dtr: bool, had_rts: bool) -> None:
+        """Hold the chip in reset while RTS is set. On release, DTR selects the bootloader."""
         if self.rts:
             self._stop()
         elif had_rts:
@@ -280,6 +285,7 @@ class JtagC3(UsbBoard):
         self._reconnect()
 
     def _reconnect(self) -> None:
+        """Make the port vanish and return after a random time, as native USB does at a reset."""
         self._detach()
         self._was_host_reading = False
         random = self._bus.random
@@ -290,6 +296,7 @@ class JtagC3(UsbBoard):
         return _ESPRESSIF, 0x1001, self.virtual.mac.hex(":").upper(), f"{self.location}:1.0"
 
     def _on_lines(self, had_dtr: bool, had_rts: bool) -> None:
+        """While RTS is clear, let DTR select what starts next. RTS alone resets the chip."""
         if not self.rts:
             self._selects_bootloader = self.dtr
         elif not self.dtr:
@@ -325,6 +332,7 @@ class JtagC3(UsbBoard):
         return 200 if self._was_host_reading else 0
 
     def write(self, data: bytes) -> None:
+        """Send the board's output. If the host is not reading, drop it and possibly stall."""
         is_host_reading = self._is_host_reading()
         if is_host_reading:
             super().write(data)
@@ -377,6 +385,7 @@ class NativeS3(JtagC3):
             self._reconnect()
 
     def _blocked_ms(self) -> int:
+        """Return how long an unread write blocks. The board waits only while DTR is set."""
         return 500 if self.dtr else 0
 
 
@@ -389,6 +398,7 @@ class NativeS2(NativeS3):
     chip = "esp32s2"
 
     def plug_in(self, holds_boot: bool = False) -> None:
+        """Plug the board in, with BOOT held whenever MicroPython would not start."""
         super().plug_in(holds_boot or self._load(self) is not None)
 
     def _description(self) -> tuple[int, int, str | None, str]:

@@ -61,7 +61,7 @@ class Bus:
         self._order = itertools.count()
 
     def install(self, patch) -> None:
-        """Put the bus in the place of the host's, with a pytest.MonkeyPatch."""
+        """Replace the host's serial ports with this bus. `patch` is a pytest.MonkeyPatch."""
         real_serial = serial.serial_for_url
         real_ioctl = fcntl.ioctl
 
@@ -85,7 +85,10 @@ class Bus:
             patch.setattr(function, lambda: [device.info for device in self.devices])
 
     def attach(self, board, delay_s: float) -> Device:
-        """Give `board` the lowest free name. A vanished port keeps its name while it is open."""
+        """Give `board` a port that can be opened after `delay_s`, and return its Device.
+
+        The port gets the lowest free name. A vanished port keeps its name while it is open.
+        """
         taken = {device.info.device for device in self.devices}
         taken |= {port.port for port in self.open_ports}
         names = (f"{_PREFIX}{number}" for number in itertools.count())
@@ -104,6 +107,7 @@ class Bus:
         return due_us
 
     def waits_for(self):
+        """Tell the clock when the next event is due, in µs. The bus waits for no files."""
         return self._next_due_us(), []
 
     def run(self) -> None:
@@ -176,7 +180,9 @@ class BusSerial(serial.SerialBase):
         return data
 
     def write(self, data: bytes) -> int:
-        if not self._board_or_raise(serial.SerialException).receive(bytes(data)):
+        board = self._board_or_raise(serial.SerialException)
+        is_accepted = board.receive(bytes(data))
+        if not is_accepted:
             time.sleep(self.write_timeout)
             raise serial.SerialTimeoutException("Write timeout")
         return len(data)
@@ -200,6 +206,7 @@ class BusSerial(serial.SerialBase):
         board.set_lines(board.dtr, self.rts)
 
     def ioctl(self, request: int, argument: bytes) -> bytes:
+        """Set (TIOCMSET), clear (TIOCMBIC) or just read DTR and RTS, and return their bits."""
         board = self._board_or_raise(OSError)
         bits = 0
         if board.dtr:

@@ -16,6 +16,7 @@ ROLES = {1: VOTER, 2: VOTER, 3: LEARNER}
 
 
 def app_status(running_app, desired_app, error="", failed=""):
+    """Return the AppStatus of a node. The fields that no test varies have fixed values."""
     return AppStatus(running_app, desired_app, OLD, 0, frozenset(), 0, 0, "app.py", error, failed)
 
 
@@ -42,6 +43,7 @@ def verdict(capsys, answers, current=NEW, holders=(1, 2, 3)):
 
 
 def test_a_node_that_has_just_restarted_does_not_prove_a_rollback(capsys):
+    """Node 2 reports the desired app 0, because it has not applied its log again yet."""
     code, output = verdict(capsys, [RUNS_NEW, app_status(NEW, 0), RUNS_NEW])
 
     assert code == 0
@@ -50,9 +52,9 @@ def test_a_node_that_has_just_restarted_does_not_prove_a_rollback(capsys):
 
 def test_a_rollback_shows_only_the_errors_of_the_new_app(capsys):
     answers = [
-        app_status(OLD, OLD, "old error", "new error"),
-        app_status(OLD, OLD, "old error"),
-        None,
+        app_status(OLD, OLD, error="old error", failed="new error"),
+        app_status(OLD, OLD, error="old error"),
+        None,  # Node 3 is silent.
     ]
 
     code, output = verdict(capsys, answers, current=OLD)
@@ -64,6 +66,7 @@ def test_a_rollback_shows_only_the_errors_of_the_new_app(capsys):
 
 
 def test_a_lost_request_is_not_called_a_rollback(capsys):
+    """All nodes still run the old app, and none reports that the new one has failed."""
     code, output = verdict(capsys, 3 * [app_status(OLD, OLD)], current=OLD)
 
     assert code == 1
@@ -79,6 +82,7 @@ def test_a_voter_that_goes_silent_or_keeps_the_old_app_is_a_failure(capsys, answ
 
 
 def test_a_learner_that_sleeps_and_a_voter_that_was_off_are_no_failure(capsys):
+    """Voter 2 never received the app. Learner 3 received it, and is now silent."""
     code, _ = verdict(capsys, [RUNS_NEW, None, None], holders=(1, 3))
 
     assert code == 0

@@ -17,6 +17,7 @@ NAMES = ["house", "shed", "gate"]
 def test_status_radio_and_the_views_show_names():
     model = Model()
     with DemoCluster(3, names=NAMES) as demo:
+        # The nodes stand in a row, so house and gate reach each other only through shed.
         demo.world.links.row()
         demo.sleep(3)
         text = "\n".join(status.lines(status.collect(demo.cluster)))
@@ -56,6 +57,7 @@ def test_cluster_file_with_a_duplicate_name_is_rejected(tmp_path):
 
 def test_name_reported_by_a_node_overrides_an_outdated_cluster_file():
     with DemoCluster(3, names=["house", "shed"]) as demo:
+        # Node 2 calls itself "shed", but the file gives that name to node 3.
         demo.cluster.boards[1].name = ""
         demo.cluster.boards[2].name = "shed"
         with demo.link() as link:
@@ -65,6 +67,7 @@ def test_name_reported_by_a_node_overrides_an_outdated_cluster_file():
 @pytest.mark.parametrize("is_in_file", [True, False])
 @pytest.mark.costly(fast_cases=1)
 def test_commands_take_a_name_wherever_they_take_an_id(tmp_path, is_in_file):
+    """The names are awkward on purpose: one begins with the word "to", and one with a digit."""
     with DemoCluster(3, names=["house", "to-do", "2 gates"]) as demo:
         # Imitate the cluster file from the install page, which lists no boards.
         if not is_in_file:
@@ -81,6 +84,7 @@ def test_commands_take_a_name_wherever_they_take_an_id(tmp_path, is_in_file):
         output_of("fault", "cut", "to-do", "to", "2", "gates", "for", "1", "s", on=demo)
         demo.kill(1)
         demo.sleep(2)
+        # No node is called "shed". The error lists the names that exist.
         for words in (["get", "--node", "shed"], ["transfer", "shed"], ["fault", "mute", "shed"]):
             output = output_of(*words, on=demo, code=1)
             assert "'shed'" in output

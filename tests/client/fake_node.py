@@ -58,15 +58,15 @@ class FakeNode:
 def welcome(client, ticks_ms=1):
     """Return the collector's response to the client's last datagram."""
     subscription = client.subscription
-    fields = (
+    return protocol.welcome(
+        subscription._authenticator,
         subscription.name,
         subscription._sent_number,
         ticks_ms,
-        1,
-        0,
-        bytes(protocol.NONCE_SIZE),
+        channel=1,
+        dropped=0,
+        nonce=bytes(protocol.NONCE_SIZE),
     )
-    return protocol.welcome(subscription._authenticator, *fields)
 
 
 def sent(client):

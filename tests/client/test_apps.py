@@ -114,6 +114,7 @@ class DeployTestbed(Testbed):
             assert self.run(500, self.has_converged)
 
     def apps(self):
+        """Return the numbers of the apps that are running on the powered nodes."""
         return {node.apps.running_app for node in self.on()}
 
     def has_converged(self):
@@ -123,6 +124,7 @@ class DeployTestbed(Testbed):
 
 
 def bundle_of(letter, size=SIZE):
+    """Return a fake app of `size` bytes, filled with `letter`."""
     return (b"lamp %d\n" % size + letter * size)[:size]
 
 
@@ -132,6 +134,7 @@ NEW = bundle_of(b"b", 500)
 
 @pytest.fixture
 def make_testbed(monkeypatch):
+    """Provide a function that creates a DeployTestbed, in which erasing flash takes time."""
     take = Download.take
     testbeds = []
 
@@ -167,16 +170,18 @@ def test_20_kb_app_reaches_five_nodes_in_seconds_during_writes(make_testbed):
     def assert_committed(code, index, term, output):
         assert code == COMMITTED
 
-    def step():
+    def write_and_push():
         nonlocal writes
-        if writes < (testbed.now_ms - began_ms) // 200:
+        writes_due = (testbed.now_ms - began_ms) // 200
+        if writes < writes_due:
             testbed[2].driver.replica.propose(set_command(0, writes), assert_committed)
             writes += 1
         return push.step(testbed.now_ms)
 
     testbed.frames.clear()
-    assert testbed.run(10_000, step)
+    assert testbed.run(10_000, write_and_push)
 
+    # Node 2 reports its progress during the download, and None when it is complete.
     statuses = [status for status in testbed.messages(STATUS, 2) if status.part == APP_STATUS]
     progress = [AppStatus.read(status.data).received_fraction(SIZE) for status in statuses]
     assert progress[-1] is None
@@ -215,12 +220,12 @@ def test_write_latency_during_a_push_is_bounded_by_one_erase(make_testbed):
     push = testbed.push(bundle_of(b"a"))
     writes = []
 
-    def step():
+    def write_and_push():
         if not writes or writes[-1].finished:
             writes.append(testbed.client.set(testbed.leader().number, 0, 1, testbed.now_ms))
         return push.step(testbed.now_ms)
 
-    assert testbed.run(10_000, step)
+    assert testbed.run(10_000, write_and_push)
     # The first write opens a session, and the last one may be unfinished.
     took_ms = [write.elapsed_ms for write in writes[1:-1]]
     assert len(took_ms) > 50, took_ms
@@ -229,7 +234,7 @@ def test_write_latency_during_a_push_is_bounded_by_one_erase(make_testbed):
 
 @pytest.mark.costly
 def test_nodes_converge_on_one_app_after_any_power_loss(make_testbed):
-    """Cut a follower, the leader, all nodes, the client or the collector, at twenty points."""
+    """A push is interrupted at twenty points. Afterwards, all nodes run the old or the new app."""
     testbed = make_testbed(n=3, loss=0.05)
     app_before = 0
     was_activated = []
@@ -242,9 +247,8 @@ def test_nodes_converge_on_one_app_after_any_power_loss(make_testbed):
         follower = leader % 3 + 1
 
         victim = ("follower", "leader", "all nodes", "client", "collector")[moment % 5]
-        powered_off = {"follower": [follower], "leader": [leader], "all nodes": [1, 2, 3]}.get(
-            victim, []
-        )
+        nodes_by_victim = {"follower": [follower], "leader": [leader], "all nodes": [1, 2, 3]}
+        powered_off = nodes_by_victim.get(victim, [])
         has_client = victim != "client"
         testbed.has_collector = victim != "collector"
 
@@ -265,6 +269,7 @@ def test_nodes_converge_on_one_app_after_any_power_loss(make_testbed):
         was_activated.append(app_after == number_of(bundle))
         app_before = app_after
 
+    # Most pushes succeed, but one whose client stops early is never activated.
     assert was_activated.count(True) >= 15
     assert not all(was_activated)
 
@@ -285,8 +290,9 @@ def test_node_that_was_off_fetches_the_app_from_its_peers(make_testbed):
     testbed.boot(1, 2)
     assert testbed.run(20_000, lambda: testbed.apps() == {number_of(bundle)})
 
-    sent = len(testbed.recorded(APP_CHUNK))
-    assert sent < 1.6 * app_files.count_chunks(SIZE), "a chunk that one node requests reaches both"
+    chunks_sent = len(testbed.recorded(APP_CHUNK))
+    # A chunk that one node requests reaches both, so far fewer than two copies are sent.
+    assert chunks_sent < 1.6 * app_files.count_chunks(SIZE)
 
 
 def test_push_resumes_after_all_nodes_were_unreachable(make_testbed):
@@ -304,11 +310,9 @@ def test_push_resumes_after_all_nodes_were_unreachable(make_testbed):
 
 
 def test_replayed_and_forged_chunks_install_no_app(testbed):
-    sent = []
-    for bundle in (OLD, NEW):
-        testbed.deploy(bundle)
-        sent.append([frame for frame in testbed.from_client if frame[TYPE_AT] == APP_CHUNK])
-        testbed.from_client.clear()
+    testbed.deploy(OLD)
+    old_chunks = [frame for frame in testbed.from_client if frame[TYPE_AT] == APP_CHUNK]
+    testbed.deploy(NEW)
 
     outsider = Client(
         "demo", b"another secret, of 32 bytes or more", lambda size: bytes([8] * size)
@@ -317,10 +321,11 @@ def test_replayed_and_forged_chunks_install_no_app(testbed):
     forged = outsider.outgoing()[-1][protocol.CONTENT_AT : -TAG_SIZE]
 
     for number in testbed.nodes:
+        # Delete the old app, so that its file would reappear if the chunks were accepted.
         app_files.remove(testbed[number].files, number_of(OLD))
         # After a restart, the node knows no peers.
         testbed.boot(number)
-        for frame in (*sent[0], forged):
+        for frame in (*old_chunks, forged):
             testbed[number].radio.inbox.append(frame)
     testbed.run(1000)
 
@@ -333,6 +338,7 @@ def test_replayed_admin_requests_do_not_bring_back_an_earlier_app(testbed):
     recorded = [frame for frame in testbed.from_client if frame[TYPE_AT] == ADMIN_REQUEST]
     assert len(recorded) >= 2
 
+    # Replay every request except the last, which activated the new app.
     for node in testbed.on():
         node.radio.inbox.extend(recorded[:-1])
     testbed.run(2000)
@@ -348,12 +354,12 @@ def test_replayed_chunk_does_not_suppress_chunk_requests(testbed):
     testbed.run(3000)
     testbed.boot(1)
 
-    def has_converged():
+    def replay_until_converged():
         if testbed.now_ms % 1000 < testbed.step_ms:
             testbed[1].radio.inbox.append(recorded)
         return testbed.has_converged()
 
-    assert testbed.run(15_000, has_converged)
+    assert testbed.run(15_000, replay_until_converged)
 
 
 def test_app_that_fails_on_a_majority_is_rolled_back_once(testbed):
@@ -386,6 +392,7 @@ def test_rollback_reason_is_reported_until_the_next_push(testbed):
 
     testbed[1].apps.started("door")
     why = "the new app failed (t.py line 8: NameError: x), so the nodes went back to door.py"
+    # The reason is still reported when the old app has run for over a minute.
     testbed.run(70_000)
     assert app_error() == why
 
@@ -413,12 +420,14 @@ def test_three_apps_sent_at_once_all_arrive(make_testbed):
     waiting = [testbed.push_and_activate(bundle) for bundle in bundles]
 
     def are_done():
+        """Advance each unfinished push by one step, and return whether all have finished."""
         waiting[:] = [push for push in waiting if not next(push)]
         return not waiting
 
     assert testbed.run(60_000, are_done)
     assert testbed.run(10_000, testbed.has_converged)
-    assert testbed.apps() < {number_of(bundle) for bundle in bundles}
+    (running_app,) = testbed.apps()
+    assert running_app in {number_of(bundle) for bundle in bundles}
 
 
 def test_fetch_moves_on_from_a_peer_with_a_corrupt_copy(testbed):
@@ -442,6 +451,7 @@ def test_node_stops_asking_for_a_previous_app_that_no_node_has(testbed, monkeypa
     testbed.boot(*testbed.nodes)
     testbed.run(20_000)
 
+    # The nodes did ask for the old app, and have since given up and freed their state.
     assert testbed.recorded(CHUNK_REQUEST)
     assert all(node.apps._deployment is None for node in testbed.on())
 
@@ -476,12 +486,14 @@ def test_node_with_full_flash_writes_nothing_and_backs_off(testbed):
 
 
 def test_push_names_the_node_whose_flash_is_full(testbed):
+    """With 9 KB free on node 2, the push reports a problem. With 100 KB, it reaches all nodes."""
     for free_kb in (9, 100):
         testbed[2].files = MemoryFiles(free_kb)
         testbed.boot(2)
         push = testbed.push(bundle_of(b"a"))
         assert testbed.run(20_000, lambda push=push: push.step(testbed.now_ms) or push.problem)
-        assert push.problem.startswith("node 2 has only 9 KB free") == (free_kb == 9)
+        is_reported = push.problem.startswith("node 2 has only 9 KB free")
+        assert is_reported == (free_kb == 9)
 
     assert sorted(push.holds) == [1, 2, 3]
 
@@ -568,6 +580,7 @@ def test_node_serves_chunks_at_a_limited_rate(testbed):
     bundle = bundle_of(b"a", 2000)
     testbed.deploy(bundle)
     testbed.frames.clear()
+    # A peer sends 100 requests within half a second.
     for _ in range(100):
         request = make_message(CHUNK_REQUEST, 1, digest=number_of(bundle), offset=0)
         testbed[2].apps.deployment().on_chunk_request(request)
@@ -585,6 +598,7 @@ def test_node_frees_an_idle_deployment_but_still_serves_a_peer_that_asks_rarely(
     assert testbed[2].apps._deployment is None
 
     testbed.frames.clear()
+    # A peer asks twice, more than 5 s apart, and must get an answer at least once.
     for _ in range(2):
         request = make_message(CHUNK_REQUEST, 1, digest=number_of(bundle), offset=0)
         testbed[2].apps._on_chunk_request(request)

@@ -143,12 +143,17 @@ def load(tmp_path_factory):
 
 
 def test_every_setting_of_a_node_is_accepted(load):
+    """The unchanged file, VALID, loads without an error message."""
     assert load({}) == ""
 
 
 @pytest.mark.parametrize("path", FIXED_PATHS, ids=".".join)
 def test_a_misspelled_name_gets_a_suggestion(load, path):
-    assert f"did you mean '{path[-1]}'?" in load({(*path[:-1], path[-1] + "x"): 1})
+    *parents, name = path
+
+    error = load({(*parents, name + "x"): 1})
+
+    assert f"did you mean '{name}'?" in error
 
 
 @pytest.mark.parametrize("path", PATHS, ids=".".join)
@@ -208,10 +213,12 @@ def test_only_a_possible_gateway_gets_its_settings(load):
     assert "gateway" not in plain_config
     assert gateway_config["gateway"] == gateway
     assert plain_config["gateway_nodes"] == gateway_config["gateway_nodes"] == [2]
+    # The settings are checked even if no existing node may be the gateway.
     assert "IP address" in load({("gateway", "nodes"): [9], ("gateway", "broker"): "nas"})
 
 
 def test_key_of_non_ascii_digits_is_a_string(load):
+    """`"²".isdigit()` is true, but `int("²")` raises, which must not break the loading."""
     assert load({("gateway", "entities", "²"): {}}) == ""
 
 

@@ -26,11 +26,13 @@ def demo(monkeypatch):
 
 
 def run(script, **options):
-    async def connected():
+    """Connect to the cluster with `options`, and run `await script(cluster)`."""
+
+    async def connect_and_run():
         async with raftnow.connect(**options) as cluster:
             await script(cluster)
 
-    asyncio.run(connected())
+    asyncio.run(connect_and_run())
 
 
 def as_script(test):
@@ -86,6 +88,7 @@ def test_script_that_has_lost_its_session_during_a_pause_writes_exactly_once(dem
             name = client_name(FIRST_CLIENT_ID, number, 1)
             demo.world.admin.touch(1, lambda raft, name=name: raft.propose(name, OPEN_SESSION))
         demo.sleep(0.5)
+        # Lose only the next FORWARD.
         losses = iter([True])
         demo.network.loses = lambda datagram: is_forward(datagram) and next(losses, False)
         assert await cluster.add("n") == 2
@@ -117,6 +120,7 @@ def test_get_costs_one_frame_and_does_not_wait_for_a_dead_node(demo):
     async def script(cluster):
         assert await cluster.get(2) == 0
         assert demo.world.now_ms - began_ms < 500
+        # Stay connected, so that any background poll would be counted too.
         await cluster.sleep(3)
 
     run(script)
@@ -237,9 +241,15 @@ def test_csv_logger_example_logs_each_change(demo, capsys):
         task.cancel()
 
     run(script)
+    # Drop the first column, which is the time.
     rows = [row[1:] for row in csv.reader(capsys.readouterr().out.splitlines())]
 
-    assert rows == [["key", "value"], *(["temp/bed", text] for text in ("21.5", "off, dry", ""))]
+    assert rows == [
+        ["key", "value"],
+        ["temp/bed", "21.5"],
+        ["temp/bed", "off, dry"],
+        ["temp/bed", ""],
+    ]
 
 
 def test_script_reaches_the_demo_only_if_it_asks_for_it(demo, tmp_path, monkeypatch):
@@ -252,6 +262,8 @@ def test_script_reaches_the_demo_only_if_it_asks_for_it(demo, tmp_path, monkeypa
         run(script)
 
     run(script, demo=True)
+
+    # When the demo has ended, `demo=True` does not fall back to the folder's cluster.toml.
     monkeypatch.setattr(connect, "CLUSTER_FILE", tmp_path / "ended.toml")
     demo.cluster.save("cluster.toml")
     with pytest.raises(raftnow.Unavailable, match="no demo is running"):
@@ -274,13 +286,17 @@ async def test_script_writes_keys_that_expire(cluster, demo):
 @as_script
 async def test_script_reads_the_nodes_and_the_holder_of_a_lock(cluster, demo):
     assert await cluster.holder("pump") is None
+
+    # Node 2 claims the lock. The empty `touch` wakes the node, so that it sends the claim.
     demo.world.nodes[2].leases.claim(LOCK + b"pump", 60_000)
     demo.world.admin.touch(2, lambda raft: None)
     await cluster.sleep(0.3)
     demo.world.nodes[3].kill()
     holder = await cluster.holder("pump")
     nodes = await cluster.nodes()
-    assert holder == nodes[1]
+
+    _, node_2, _ = nodes
+    assert holder == node_2
     assert holder.online
     facts = [(node.id, node.name, node.voter, node.online) for node in nodes]
     assert facts == [(1, "node1", True, True), (2, "node2", True, True), (3, "node3", True, False)]

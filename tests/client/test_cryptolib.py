@@ -32,12 +32,14 @@ def test_cbc_matches_the_reference_library(size):
 
     assert encrypted == library.encryptor().update(plaintext)
     assert decrypted == plaintext
+    # AES accepts only whole blocks of 16 bytes.
     with pytest.raises(ValueError):
         encryptor.encrypt(bytes(15), bytearray(15))
 
 
 @pytest.mark.parametrize("end", range(32, 241, 16))
 def test_sealed_frame_matches_the_protocol_specification(end):
+    # The frame has `end` arbitrary bytes, followed by room for the tag.
     frame = bytearray(itertools.islice(itertools.cycle(range(7, 250)), end)) + bytes(8)
     frame[1] = FORWARD
     plaintext = bytes(frame)
@@ -50,11 +52,13 @@ def test_sealed_frame_matches_the_protocol_specification(end):
     def derive(purpose):
         return hmac.digest(secret, purpose, "sha256")
 
+    # The first 16 bytes stay readable and give the IV. The rest is encrypted with CBC.
     aes_keys = derive(b"secrecy")
     encrypt_ecb = Cipher(algorithms.AES(aes_keys[:16]), modes.ECB()).encryptor().update
     iv = encrypt_ecb(plaintext[:16])
     encrypt_cbc = Cipher(algorithms.AES(aes_keys[16:]), modes.CBC(iv)).encryptor().update
     expected = plaintext[:16] + encrypt_cbc(plaintext[16:end])
+    # The tag is the first 8 bytes of a CMAC of the encrypted frame.
     cmac = CMAC(algorithms.AES(derive(b"tag")[:16]))
     cmac.update(expected)
 

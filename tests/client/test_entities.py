@@ -25,7 +25,7 @@ def start_home(toml: str) -> Home:
     return home
 
 
-def discovered(home: Home) -> dict:
+def discovery_messages(home: Home) -> dict:
     """Return {"component/id": discovery message} for the entities that show store keys."""
 
     def reject_duplicates(pairs: list) -> dict:
@@ -46,13 +46,17 @@ def discovered(home: Home) -> dict:
 
 @pytest.mark.parametrize("has_all", [False, True])
 def test_each_option_replaces_the_default_of_the_gateway(has_all):
+    # Configure one entity per component, with every option set to ["mine"].
     unchecked = each_component(has_all)
     for component, entry in unchecked.items():
         entry |= dict.fromkeys(["name", "device", *COMPONENTS[component].options.split()], ["mine"])
-    for name, config in discovered(Home(expand(unchecked))).items():
+
+    for name, config in discovery_messages(Home(expand(unchecked))).items():
         component = name.split("/")[0]
+        # `decode_entry` expands the abbreviated names. It takes JSON without the opening brace.
         options = decode_entry({"options": json.dumps(config)[1:]})
         assert all(options[option] == ["mine"] for option in COMPONENTS[component].options.split())
+        # Home Assistant would replace a final "~" with the base topic.
         assert not [value for value in config.values() if str(value).endswith("~")]
         del unchecked[component]
 
@@ -85,20 +89,21 @@ def test_keys_lose_their_default_entities_while_a_configured_entity_uses_them():
     home = start_home("")
     for key, value in ("goal", 21), ("mode", "off"), ("temp/hall", 19.5):
         home.set(key, value)
-    defaults = discovered(home).keys()
+    defaults = discovery_messages(home).keys()
     assert defaults == {"number/goal", "text/mode", "number/temp_2f_hall"}
 
     home.connect(entries(HEATING))
-    assert discovered(home).keys() == {"climate/heating"}
+    assert discovery_messages(home).keys() == {"climate/heating"}
     assert home.broker.kept[BASE + "store/mode"] == "off"
 
     home.connect(entries('heating.component = "switch"'))
-    assert discovered(home).keys() == defaults | {"switch/heating"}
+    assert discovery_messages(home).keys() == defaults | {"switch/heating"}
 
 
 def test_entity_follows_a_key_that_is_ephemeral_or_expires():
     home = start_home(HEATING.replace(" }", ", ttl = 60 }"))
-    config = discovered(home)["climate/heating"]
+    config = discovery_messages(home)["climate/heating"]
+    # The wildcard matches both the topic under store/ and the topic under ephemeral/.
     assert (config["curr_temp_t"], config["temp_stat_t"]) == ("~/+/temp%2Fhall", "~/+/goal")
 
     home.set("temp/hall", 19, AS_EPHEMERAL)
@@ -109,16 +114,21 @@ def test_entity_follows_a_key_that_is_ephemeral_or_expires():
     home.set("temp/hall", None)
     expire(home)
     assert not [topic for topic in home.broker.kept if "ephemeral/" in topic]
-    assert discovered(home) == {"climate/heating": config}
+    assert discovery_messages(home) == {"climate/heating": config}
 
 
 def test_key_used_by_an_entity_is_not_excluded_by_a_prefix_and_keeps_its_own_entity():
-    others = '"*".exclude = true\n"temp/*".component = "sensor"\ngoal.component = "number"\n'
+    others = """\
+"*".exclude = true
+"temp/*".component = "sensor"
+goal.component = "number"
+"""
+    # The entities "heating" and "again" both use the keys mode, goal and temp/hall.
     home = start_home(HEATING + others + f"again = {{ {CLIMATE} }}")
 
     assert home.command("mode", "off").endswith("committed")
     names = {"climate/heating", "climate/again", "number/goal", "sensor/temp_2f_hall"}
-    assert discovered(home).keys() == names
+    assert discovery_messages(home).keys() == names
 
 
 @pytest.mark.parametrize(
@@ -145,11 +155,13 @@ def test_key_that_contains_a_node_name_belongs_to_the_device_of_that_node():
     home.connect({}, names=cluster.node_config(1)["gateway"]["names"])
     for key in ("t/shed", "shed/door/open", "sheds"):
         home.set(key, 1)
-    devices = {config["name"]: config["dev"] for config in discovered(home).values()}
+    devices = {config["name"]: config["dev"] for config in discovery_messages(home).values()}
 
     node = json.loads(home.broker.kept["homeassistant/binary_sensor/raftnow_demo/node_1/config"])
+    # The node's name is dropped from the names of its entities.
     assert devices["t"] == devices["door/open"] == node["dev"]
     assert node["dev"]["name"] == "shed"
+    # "sheds" is not the node's name, so that key belongs to the device of the cluster.
     assert node["dev"]["via_device"] == devices["sheds"]["ids"]
     assert devices["sheds"]["ids"] != node["dev"]["ids"]
 
@@ -187,8 +199,19 @@ def test_key_that_contains_a_node_name_belongs_to_the_device_of_that_node():
 )
 def test_mistake_is_reported_with_its_line(tmp_path, toml, advice):
     secret = "5e" * 32
-    head = f'name = "a"\nstate.secret = "{secret}"\nstate.nodes = [\n1]\n[gateway.entities]\n'
-    (tmp_path / "a").write_text(head + 'lamp.component = "light"\n\n' + toml + "\n\n[settings]")
+    # `toml` begins at line 8, after an array that spans two lines and an empty line.
+    text = f"""\
+name = "a"
+state.secret = "{secret}"
+state.nodes = [
+1]
+[gateway.entities]
+lamp.component = "light"
+
+{toml}
+
+[settings]"""
+    (tmp_path / "a").write_text(text)
 
     with pytest.raises(ClusterError, match=", line 8: ") as error:
         ClusterConfig.load(tmp_path / "a")

@@ -98,15 +98,19 @@ def test_in_a_partition_each_node_ignores_the_other_groups():
 
     ignored = {1: (3, 4, 5), 2: (3, 4, 5), 3: (1, 2), 4: (1, 2), 5: (1, 2)}
     deafen_code = KINDS["deafen"][1]
+    # Each node drops 100% of the frames from the nodes that it ignores.
     assert client.faults == [(node, deafen_code, 100, ignored[node]) for node in ignored]
 
 
 @pytest.mark.parametrize("text", ["partition 1 2 / 3 4", "cut 1 to 2", "deafen 2 30%"])
 def test_requests_are_named_after_the_fault_that_the_user_asked_for(text):
-    assert set(FaultInjector(RecordingClient()).do(parse(text), 0)) == {text}
+    # A RecordingClient returns the description of each request instead of the request.
+    descriptions = FaultInjector(RecordingClient()).do(parse(text), 0)
+
+    assert set(descriptions) == {text}
 
 
-def test_a_client_cannot_switch_real_boards_off():
+def test_fault_that_the_client_cannot_inject_is_explained():
     for text, why in (("kill 3", "simulated nodes"), ("transfer 3", "needs a leader")):
         with pytest.raises(FaultError, match=why):
             FaultInjector(RecordingClient()).do(parse(text), 0)
@@ -132,16 +136,20 @@ with Link.to(ClusterConfig.load(sys.argv[1])) as link:
 def test_a_mute_leader_is_replaced_and_recovers_without_the_client(tmp_path):
     with VirtualCluster("faults", 3) as demo, Link.to(demo.cluster) as link:
         old = link.wait_leader(WAIT_S)
+        # Another process mutes the leader for 2 s, and exits without ending the fault.
         path = str(demo.boards.directory / "cluster.toml")
         (tmp_path / "gone.py").write_text(DYING_CLIENT)
         environment = os.environ | {"PYTHONPATH": str(tmp_path)}
         done = run_python("gone", path, f"mute {old} for 2 s", env=environment)
         assert done.stdout == f"node {old}: done\n", done.stderr
         assert link.wait_leader(WAIT_S, other_than=old) != old
+
+        # The old leader is heard again, and has not restarted.
         old_state = link.client.nodes[old]
         muted_ms = old_state.last_seen_ms
         assert link.run(lambda: old_state.last_seen_ms > muted_ms + 1000, WAIT_S)
         assert demo.boards.boots(demo.board(old)) == 1
 
+        # In contrast, the fault "reboot" does restart it.
         output_of("fault", "reboot", old, on=demo)
         assert link.run(lambda: demo.boards.boots(demo.board(old)) == 2, WAIT_S)

@@ -48,7 +48,7 @@ def file(tmp_path):
     return tmp_path / "cluster.toml"
 
 
-def test_file_saved_by_notepad_is_read(file):
+def test_utf_8_file_from_notepad_is_read_and_utf_16_is_explained(file):
     file.write_bytes(b"\xef\xbb\xbf" + COMMENTED.replace("\n", "\r\n").encode())
     assert ClusterConfig.load(file).name == "garden"
 
@@ -66,7 +66,8 @@ def test_saving_preserves_comments(file, text):
     cluster.settings["led"] = 8
     cluster.save(file)
     original = comments_of(text)
-    assert [comment for comment in comments_of(file.read_text()) if comment in original] == original
+    preserved = [comment for comment in comments_of(file.read_text()) if comment in original]
+    assert preserved == original
 
     reloaded = ClusterConfig.load(file)
     assert [vars(board) for board in reloaded.boards] == [vars(board) for board in cluster.boards]
@@ -77,6 +78,7 @@ def test_new_file_has_the_users_settings_first_and_the_state_last(tmp_path):
     file = tmp_path / "new.toml"
     boards = [BoardEntry("aa", "node", 1, name="shed", usb="10c4:ea60 at 1-2")]
     ClusterConfig.create("garden", [1], boards=boards).save(file)
+    # The user appends a table, and uncomments the settings `wifi` and `broker`.
     file.write_text(file.read_text() + '\n[gateway.entities.lamp]\ncomponent = "light"\n')
     file.write_text(re.sub("# (wifi|broker)", r"\1", file.read_text()))
     cluster = ClusterConfig.load(file)
@@ -85,6 +87,7 @@ def test_new_file_has_the_users_settings_first_and_the_state_last(tmp_path):
     cluster.save(file)
 
     user_part, state_part = file.read_text().split("raftnow maintains everything below this line.")
+    # The split was in the middle of a comment, whose remainder needs a "#" again.
     assert tomllib.loads("#" + state_part).keys() == {"state"}
     assert tomllib.loads(user_part)["boards"]["aa"] == {"name": "shed", "vote": True}
     assert "[boards.aa] # node 1" in user_part
@@ -103,6 +106,7 @@ def test_saving_again_changes_nothing(file):
 
 def test_the_comment_of_a_board_is_deleted_with_it(file):
     cluster = ClusterConfig.load(file)
+    # This is the board "bb", whose comment mentions the pond.
     del cluster.boards[1]
     cluster.save(file)
 

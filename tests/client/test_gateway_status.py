@@ -22,11 +22,11 @@ CLUSTER = ClusterConfig(
 
 
 def test_status_names_the_active_gateway_and_its_uptime():
-    described = gateway_status.describe(CLUSTER, (NODE, CHANNEL, ACTIVE, 3723))
+    description = gateway_status.describe(CLUSTER, (NODE, CHANNEL, ACTIVE, 3723))
 
-    assert described["what"] is None
+    assert description["what"] is None, "there is no problem to report"
     text = "node 3 is the gateway to 10.0.0.5, on channel 6, since 1:02:03"
-    assert gateway_status.format_active(described) == text
+    assert gateway_status.format_active(description) == text
     assert gateway_status.describe(CLUSTER, None) is None
 
 
@@ -49,7 +49,7 @@ def test_status_names_the_active_gateway_and_its_uptime():
     ],
 )
 def test_each_gateway_error_has_a_description_and_a_remedy(kind, number, what):
-    described = gateway_status.describe(CLUSTER, (NODE, CHANNEL, kind, number))
+    description = gateway_status.describe(CLUSTER, (NODE, CHANNEL, kind, number))
 
-    assert what in described["what"]
-    assert described["do"]
+    assert what in description["what"]
+    assert description["do"]

@@ -82,6 +82,7 @@ def test_watch_raises_within_its_timeout_only_if_it_is_behind(demo, situation):
             assert isinstance(following.exception(), raftnow.Unavailable)
 
             heal(demo)
+            # The new value arrives now, unless it arrived before the watcher raised.
             assert seen == [1] or await anext(watcher) == ("0", 1), "the watcher can continue"
 
     asyncio.run(script())
@@ -102,6 +103,7 @@ def test_script_that_blocks_is_not_told_that_its_watch_is_behind(demo):
 
 @pytest.mark.costly
 def test_watch_command_says_when_it_falls_behind_and_when_it_catches_up(demo):
+    # The host is cut off from the majority from second 1 to second 12.
     demo.world.after(1_000_000, cut_and_write, demo, "minority")
     demo.world.after(12_000_000, heal, demo)
 
@@ -120,7 +122,8 @@ def test_stale_get_command_warns_if_its_node_has_no_quorum(demo, situation):
     done = run_cli("get", "0", "--stale", on=demo)
 
     assert done.exit_code == 0
-    assert ("may be out of date" in done.stderr) == (situation in BEHIND)
+    has_warning = "may be out of date" in done.stderr
+    assert has_warning == (situation in BEHIND)
 
 
 @pytest.mark.parametrize("situation", CUT_LINKS)
@@ -131,6 +134,7 @@ def test_viewers_warn_within_five_seconds_only_if_they_are_behind(demo, situatio
         events = []
 
         def warnings_after(seconds):
+            """Run for `seconds`. Return whether [the web page, the terminal] shows the warning."""
             for _ in range(round(seconds / 0.05)):
                 events.extend(event.text for event in watching.poll())
                 demo.sleep(0.05)

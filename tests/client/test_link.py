@@ -25,11 +25,12 @@ def link(cluster):
 
 
 def test_write_commits_and_reaches_all_stores(link):
-    assert link.wait_leader(5) == 1
-    command = link.set(4, 2, 34, 5)
+    assert link.wait_leader(timeout_s=5) == 1
+    command = link.set(node=4, key=2, value=34, timeout_s=5)
     assert command.state == requests.DONE
     assert command.log_index == 5
-    expected = [(5, {"0": 0, "1": 0, "2": 34, "3": 0, "4": 0})] * 5
+    values = {"0": 0, "1": 0, "2": 34, "3": 0, "4": 0}
+    expected = [(command.log_index, values)] * 5
     assert link.run(lambda: list(link.stores().values()) == expected, 5)
 
 
@@ -38,14 +39,14 @@ def test_wait_leader_returns_a_leader_that_falls_silent_right_after_it_was_seen(
         answers = iter([3])
         monkeypatch.setattr(link, "leader", lambda: next(answers, None))
 
-        assert link.wait_leader(0) == 3
+        assert link.wait_leader(timeout_s=0) == 3
 
 
 def test_write_and_read_succeed_over_a_slow_network(cluster, link):
     cluster.network.delay_ms = 250
 
-    assert link.set(None, 2, 34, 10).state == requests.DONE
-    assert link.read(1, 5).values["2"] == 34
+    assert link.set(node=None, key=2, value=34, timeout_s=10).state == requests.DONE
+    assert link.read(node=1, timeout_s=5).values["2"] == 34
 
 
 def test_clock_keeps_running_while_the_host_is_suspended(monkeypatch):
@@ -62,6 +63,7 @@ def test_clock_keeps_running_while_the_host_is_suspended(monkeypatch):
 
 
 def test_queued_frames_are_not_backdated_before_the_last_poll():
+    """Three frames are read at 5000 ms, and dated back by the collector's timestamps."""
     last_poll_ms = 3210
     for collector_ticks, expected_ms in (
         # The first frame was delayed.
@@ -79,22 +81,22 @@ def test_queued_frames_are_not_backdated_before_the_last_poll():
 @pytest.mark.parametrize("is_first_write", [True, False])
 def test_write_fails_over_when_the_leader_dies(cluster, link, is_first_write):
     """The write is applied only once, although it was sent to two nodes."""
-    link.wait_leader(5)
+    link.wait_leader(timeout_s=5)
     # An earlier write gives the client a session.
     if not is_first_write:
-        assert link.set(None, 0, 1, 5).state == requests.DONE
+        assert link.set(node=None, key=0, value=1, timeout_s=5).state == requests.DONE
 
     cluster.kill(1)
     began_ms = link.now_ms()
-    command = link.change(None, add_command(2, 34), 10)
+    command = link.change(None, add_command(2, 34), timeout_s=10)
     took_ms = link.now_ms() - began_ms
     assert command.state == requests.DONE, (command.text, took_ms)
     assert took_ms < 1000, (command.text, took_ms)
-    assert link.read(2, 5).values["2"] == 34
+    assert link.read(node=2, timeout_s=5).values["2"] == 34
 
 
 def test_failed_compare_and_set_is_rejected(link):
-    command = link.change(1, cas_command(2, 9, 1), 5)
+    command = link.change(1, cas_command(2, 9, 1), timeout_s=5)
 
     assert command.state == requests.STATE_REJECTED
     assert "compare-and-set failed" in command.text
@@ -121,7 +123,7 @@ def test_silent_collector_is_reported(cluster, link, monkeypatch):
     cluster.network.is_down = True
 
     with pytest.raises(LinkError, match="no answer from the collector"):
-        link.wait_leader(2)
+        link.wait_leader(timeout_s=2)
 
 
 def test_write_whose_response_is_lost_is_reported_as_indeterminate(cluster, link, monkeypatch):
@@ -130,13 +132,13 @@ def test_write_whose_response_is_lost_is_reported_as_indeterminate(cluster, link
     def go_down_after_a_forward(datagram):
         cluster.network.is_down = is_forward(datagram)
 
-    assert link.set(None, 0, 1, 5).state == requests.DONE
+    assert link.set(node=None, key=0, value=1, timeout_s=5).state == requests.DONE
 
     cluster.network.loses = go_down_after_a_forward
     with pytest.raises(
         LinkError, match="^the change may still be committed: no answer from the collector"
     ):
-        link.change(None, add_command(2, 34), 5)
+        link.change(None, add_command(2, 34), timeout_s=5)
 
 
 def test_collector_is_not_reported_as_silent_after_the_host_has_paused(cluster, link, monkeypatch):
@@ -146,20 +148,21 @@ def test_collector_is_not_reported_as_silent_after_the_host_has_paused(cluster, 
         cluster.sleep(1.3)
         link.poll()
         assert link.diagnosis() == ""
-        link.wait_leader(5)
-    cluster.network.is_down = True
+        link.wait_leader(timeout_s=5)
 
+    # A collector that is really silent is still reported.
+    cluster.network.is_down = True
     assert link.run(lambda: "no answer from the collector" in link.diagnosis(), 3)
 
 
 def test_no_diagnosis_during_startup(link):
     diagnoses = set()
 
-    def has_leader():
+    def record_diagnosis_and_check_leader():
         diagnoses.add(link.diagnosis())
         return link.leader() is not None
 
-    link.run(has_leader, 5)
+    link.run(record_diagnosis_and_check_leader, 5)
     assert diagnoses == {""}
 
 
@@ -169,6 +172,7 @@ def test_unknown_host_is_reported():
 
 
 def test_a_flood_does_not_block_the_caller():
+    """The socket never runs out of datagrams, yet `poll` returns after a limited number."""
     received = []
 
     def recvfrom(size):
@@ -184,23 +188,24 @@ def test_a_flood_does_not_block_the_caller():
 def test_noise_does_not_hide_the_leader(cluster, link):
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as other_socket:
 
-        def has_leader():
+        def send_noise_and_check_leader():
             for _ in range(20):
                 cluster.inject(b"noise")
                 other_socket.sendto(b"noise", link._socket.getsockname())
             return link.leader() == 1
 
-        assert link.run(has_leader, 5)
+        assert link.run(send_noise_and_check_leader, 5)
 
 
 def test_queued_frames_are_backdated_to_their_reception_time(cluster, link):
-    link.wait_leader(5)
+    link.wait_leader(timeout_s=5)
     before_ms = link.now_ms()
     cluster.sleep(0.6)
     times = [frame.at_ms for frame in link.poll() if frame.mac is not None]
     assert times == sorted(times)
     assert times[0] >= before_ms - 50
 
+    # One poll has read all frames, yet their times are spread over the pause.
     gaps = [later - earlier for earlier, later in pairwise(times)]
     assert times[-1] - times[0] > 300
     assert max(gaps) < 300

@@ -52,6 +52,7 @@ class LogReader(Viewer):
         self._follow(None)
 
     def _follow(self, _) -> None:
+        """Collect the new lines, and schedule the next call."""
         self.lines += self.logs.tick(int(self._world.now_ms))
         self._world.at(self._world.now_us + POLL_US, self._follow, None)
 
@@ -75,23 +76,24 @@ def texts_of(reader: LogReader, node: int) -> list[str]:
 def check_shown(shown: list[str], printed: list[str]) -> None:
     """Check that `shown` has the `printed` lines in order, with a marker for each omission."""
     positions = {text: position for position, text in enumerate(printed)}
-    last = -1
-    is_marked = False
+    last_position = -1
+    follows_marker = False
     for text in shown:
         if text.startswith("["):
-            is_marked = True
+            follows_marker = True
         elif text.startswith(logs.CUT):
-            assert is_marked
-            assert any(line.endswith(text[1:]) for line in printed[last + 1 :])
+            # Only the end of this line has survived the omission.
+            assert follows_marker
+            assert any(line.endswith(text[1:]) for line in printed[last_position + 1 :])
         else:
-            if is_marked:
-                assert positions[text] > last, text
+            if follows_marker:
+                assert positions[text] > last_position, text
             else:
-                assert positions[text] == last + 1, text
-            last = positions[text]
-            is_marked = False
+                assert positions[text] == last_position + 1, text
+            last_position = positions[text]
+            follows_marker = False
 
-    assert last == len(printed) - 1, "the newest line always arrives"
+    assert last_position == len(printed) - 1, "the newest line always arrives"
 
 
 def stop_apps(world: World) -> None:
@@ -113,6 +115,7 @@ def test_no_line_is_lost_at_five_lines_a_second(seed):
 
     for node in world.nodes:
         assert texts_of(reader, node) == [text for source, text in printed if source == node]
+        # Each app has printed about 60 lines in 12 s.
         assert len(texts_of(reader, node)) >= 55
 
 
@@ -124,6 +127,7 @@ def test_skip_to_works_for_a_node_that_the_host_has_not_seen_yet():
     late.logs.skip_to({3: world.nodes[3].console.end})
     world.run(3000)
 
+    # Nodes 2 and 3 have both printed, but the late reader has skipped the output of node 3.
     assert texts_of(late, 2)
     assert texts_of(first, 3)
     assert not texts_of(late, 3)
@@ -159,27 +163,30 @@ def test_gaps_are_marked_and_no_line_is_repeated_or_out_of_order(seed):
 def test_app_that_prints_without_a_pause_costs_no_election_no_lock_and_no_flash_write(seed):
     world, reader, printed = world_with_log_reader(seed)
     world.own_app = {"app": FLOODING_APP.encode()}
+    # Each app prints "enters" when it gets its lock, and "leaves" if it loses the lock.
     assert world.run_until_true(lambda: [text for _, text in printed].count("enters") == 3, 5000)
 
     # Wait until the applied index of the locks' entries is durable.
     world.run(3500)
 
-    def wear() -> list:
+    def flash_state() -> list:
         return [(node.durable.writes, dict(node.files.contents)) for node in world.alive()]
 
-    before = wear()
+    before = flash_state()
     terms = len(world.checks.leaders)
     replies = []
     world.add_listener(lambda frame: replies.append(world.message_of(frame)))
     world.links.lose(0.05)
     world.run(5000)
+
     assert len(printed) > 1000
-    assert wear() == before
+    assert flash_state() == before
     assert len(world.checks.leaders) == terms
     assert "leaves" not in {text for _, text in printed}
-    count = len([reply for reply in replies if reply.type == STATUS and reply.part == LOGS])
+
+    log_replies = len([reply for reply in replies if reply.type == STATUS and reply.part == LOGS])
     idle_count = len(world.nodes) * 5000 / logs.ROUND_MS
-    assert 0 < count <= 1.5 * idle_count, "a flooding node is polled as rarely as an idle one"
+    assert 0 < log_replies <= 1.5 * idle_count, "a flooding node is polled as rarely as an idle one"
     stop_apps(world)
 
 
@@ -211,6 +218,7 @@ def test_admission_of_a_node_is_not_marked_as_a_restart():
 
 def test_new_epoch_without_a_restart_repeats_no_line():
     world, reader, printed = world_with_log_reader(1)
+    # Restart a follower so that its epoch runs out while the app is printing.
     node = next(node for node in world.alive() if node.id != world.leader())
     node.kill()
     node.epoch_left_ms = 6000
@@ -243,7 +251,9 @@ async def main(cluster):
     world.own_app = {"app": source.encode()}
 
     assert world.run_until_true(lambda: world.nodes[4].boots == 7, 20_000)
-    assert texts_of(reader, 4).count("sleeps") == output.lines.count((4, "sleeps")) == 6
+    # At its seventh boot, the node has slept six times.
+    assert output.lines.count((4, "sleeps")) == 6
+    assert texts_of(reader, 4).count("sleeps") == 6
 
 
 def test_line_has_the_time_at_which_it_was_printed_and_needs_no_newline():
@@ -262,6 +272,7 @@ def test_line_has_the_time_at_which_it_was_printed_and_needs_no_newline():
 
 def test_follow_shows_the_crash_log_entry_of_a_restart_but_no_older_ones():
     world = World(1, 1, kind=AppNode)
+    # `crashes.write` is a generator, and `list` runs it to its end.
     list(crashes.write(world.nodes[1].files, "long ago"))
     reader = LogReader(world)
     world.run(3000)
@@ -281,19 +292,20 @@ def demo():
 
 
 def test_logs_shows_whole_crash_logs_and_the_output_and_restarts_nothing(demo):
+    # These entries are so long that they fill more than one crash log file.
     entries = [f"entry {number} " + "x" * 400 for number in range(10)]
     for entry in entries:
         list(crashes.write(demo.nodes[2].files, entry))
     assert demo.nodes[2].files.size(crashes.OLD_LOG)
 
+    # The app prints an escape sequence, which must be shown in a harmless form.
     demo.world.own_app = {"app": b"async def main(cluster):\n  print('up\\x1b[2J')"}
     done = run_cli("logs", on=demo)
     assert done.exit_code == 0, done.output
     lines = done.stdout.splitlines()
     assert lines[:10] == ["shed: crash log: " + entry for entry in entries]
-    assert sorted(re.sub(TIME, "", line, count=1) for line in lines[10:]) == [
-        name + r": up\u001b[2J" for name in ("fan", "node 3", "shed")
-    ]
+    app_lines = sorted(re.sub(TIME, "", line, count=1) for line in lines[10:])
+    assert app_lines == [name + r": up\u001b[2J" for name in ("fan", "node 3", "shed")]
     assert [node.boots for node in demo.nodes.values()] == [1, 1, 1]
 
 
@@ -330,6 +342,7 @@ def test_restart_restarts_one_node_once_and_needs_no_leader(demo):
 
 @pytest.mark.costly
 def test_ended_app_is_a_problem_until_it_is_restarted(demo):
+    # Each node counts the starts of its app in the store. The app exits only at its first start.
     source = "import sys\nasync def main(c):\n  if await c.add(c.node.name) == 1: sys.exit()"
     demo.world.own_app = {"app": source.encode()}
     demo.sleep(2)
@@ -339,7 +352,10 @@ def test_ended_app_is_a_problem_until_it_is_restarted(demo):
 
     assert done.exit_code == 3
     assert "! shed: app.py has ended" in done.stdout
-    assert [row.split()[1] for row in done.stdout.splitlines() if "app error" in row] == ["shed"]
+    failing_nodes = [row.split()[1] for row in done.stdout.splitlines() if "app error" in row]
+    assert failing_nodes == ["shed"]
+
+    # Without arguments, the command restarts all apps, but no node.
     assert run_cli("app", "restart", on=demo).exit_code == 0
     assert run_cli("status", on=demo).exit_code == 0
     assert [node.boots for node in demo.nodes.values()] == [1, 1, 1]

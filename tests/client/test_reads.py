@@ -34,6 +34,7 @@ class StoreNode(FakeNode):
     """Node 3 with a full store. `states` has its contents at each applied index."""
 
     def __init__(self, value=1000):
+        """Create node 3, and fill its store to capacity with keys that hold `value`."""
         super().__init__(3)
         self.store = KeyValueStore()
         self.keys = []
@@ -108,12 +109,15 @@ def test_read_ends_although_three_keys_change_before_each_reply(value):
     def write():
         for key in node.keys[:3]:
             count = 1000 + len(node.states)
-            node.apply(set_command(key, count if value == 1000 else f"{count:0128d}"))
+            # The store is full, so the new value must have the size of the old one.
+            new_value = count if isinstance(value, int) else f"{count:0128d}"
+            node.apply(set_command(key, new_value))
 
     reading = client.read(3, 0)
     levels = [poll.level for poll in serve(client, node, write)]
 
     assert reading.values == dict(node.store.items())
+    # Only the first poll must be linearizable. The later ones see that state or a newer one.
     assert levels == [LINEARIZABLE] + [STALE] * (len(levels) - 1)
 
 
@@ -126,12 +130,13 @@ def test_background_polls_transfer_only_the_changes():
 
     node.apply(set_command("room/00007", 2000))
     node.apply(delete_command("room/00200"))
-    client.datagram(node.says(ACK, 1, **node.applied_state), 10)
-    (datagram,) = node.answer(poll_in(client, 10))
-    client.datagram(datagram, 10)
+    client.datagram(node.says(ACK, 1, **node.applied_state), now_ms=10)
+    (datagram,) = node.answer(poll_in(client, at_ms=10))
+    client.datagram(datagram, now_ms=10)
 
     assert client.stores() == {3: (2, dict(node.store.items()))}
-    assert [frame.store for frame in client.received() if frame.store][-1] == node.states[-1]
+    received_stores = [frame.store for frame in client.received() if frame.store]
+    assert received_stores[-1] == node.states[-1]
     assert node.bytes_sent == pages.PAGE_HEAD_SIZE + ITEM_BYTES + DELETION_BYTES
 
 
@@ -139,6 +144,7 @@ def test_late_replies_to_retransmitted_polls_cause_no_further_polls():
     client = make_client()
     node = StoreNode()
     reading = client.read(3, 0)
+    # The node stays silent for 3 s, and then answers every copy of the first poll.
     for now_ms in range(0, 3000, 10):
         client.tick(now_ms)
     waiting = polls(client)
@@ -146,9 +152,13 @@ def test_late_replies_to_retransmitted_polls_cause_no_further_polls():
 
     for poll in waiting:
         for datagram in node.answer(poll):
-            client.datagram(datagram, 3000)
-    replies_for_whole_store = len(node.store.buffer) / (pages.PAGES_MAX * (STATUS_DATA_MAX - 21))
-    assert len(serve(client, node, now_ms=3000)) < replies_for_whole_store
+            client.datagram(datagram, now_ms=3000)
+    further_polls = serve(client, node, now_ms=3000)
+
+    # The rest of the store takes no more polls than it would without the duplicates.
+    overhead_per_page = 21
+    bytes_per_reply = pages.PAGES_MAX * (STATUS_DATA_MAX - overhead_per_page)
+    assert len(further_polls) < len(node.store.buffer) / bytes_per_reply
     assert reading.state == DONE
 
 
@@ -158,6 +168,7 @@ def test_read_that_cannot_catch_up_ends_and_says_why():
     reading = client.read(3, 0)
 
     for now_ms in range(0, 2 * COMMAND_TIMEOUT_MS, 100):
+        # Between two polls, more data changes than one reply can carry.
         for key in node.keys[: 2 * pages.PAGES_MAX]:
             node.apply(set_command(key, f"{now_ms:0128d}"))
         for poll in polls(client):
@@ -246,15 +257,17 @@ def test_backup_of_a_full_store_succeeds_while_three_apps_write():
         keys = (f"room/{number:05d}" for number in itertools.count())
         while True:
             fill = update_command(dict.fromkeys(itertools.islice(keys, 10), 1000))
-            if link.change(None, fill, 10).code == FULL:
+            if link.change(None, fill, timeout_s=10).code == FULL:
                 break
 
-        before = link.read(1, 10, part=MEMBERS).applied_index
+        before = link.read(node=1, timeout_s=10, part=MEMBERS).applied_index
         taken = backup.take(link, demo.cluster)
 
     values = taken["values"]
     assert len(values) > 270
     assert taken["applied_index"] > before + 10, "the apps were writing"
+    # Each app writes n and -n in one update, at opposite ends of the store. A backup that mixed two
+    # states would show different numbers.
     assert all(values[f"a{node}"] == -values[f"z{node}"] for node in (1, 2, 3))
 
 
@@ -278,9 +291,11 @@ def test_host_sees_locks_and_ephemeral_keys_but_backup_and_restore_ignore_them()
         assert "pump" in values
         assert not [key for key in values if key.startswith("here/")]
 
+        # Restoring an empty backup deletes the ordinary keys, and nothing else.
         backup.restore(link, {}, lambda: None)
         store = store_of(link.read(1, 10, LINEARIZABLE).mirror.snapshot())
 
+    # The holder of the lock "pump" had written its id to the key "pump".
     assert lock_holders(store) == {"pump": values["pump"]}
     assert ephemeral_owners(store) == {f"here/{node}": node for node in (1, 2, 3)}
     assert list(contents(store)) == list(ephemeral_owners(store))

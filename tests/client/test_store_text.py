@@ -38,21 +38,30 @@ def test_text_of_the_wrong_type_is_rejected_with_advice():
         read_values("set", 21, "warm")
 
 
-def test_the_word_nothing_means_a_missing_key_only_in_a_cas():
+def test_the_word_nothing_means_a_missing_key_only_in_a_cas_of_a_key_that_holds_no_string():
+    """The second argument of `read_values` is the key's current value."""
     assert read_values("set", None, "nothing") == ["nothing"]
     assert read_values("cas", 21, "21", "nothing") == [21, None]
+    # This key holds a string, so "nothing" is read as a string too.
     assert read_values("cas", "off", "nothing", "on") == ["nothing", "on"]
 
 
-def test_add_needs_an_integer_and_cas_uses_the_current_type():
+def test_add_needs_an_integer_whatever_the_current_value():
     assert read_values("add", "on", "22.0") == [22]
     for text in ("on", "1.5", "x"):
         with pytest.raises(ValueError, match=f"value must be an integer, not “{text}”"):
             read_values("add", None, text)
+
+
+def test_cas_reads_its_values_with_the_type_of_the_current_value():
+    """The second argument of `read_values` is the key's current value."""
     assert read_values("cas", "on", "34", "35") == ["34", "35"]
     assert read_values("cas", None, "nothing", "35") == [None, 35]
     with pytest.raises(ValueError, match="^expected value “x” must"):
         read_values("cas", 1, "x", "35")
+
+
+def test_delete_takes_no_values():
     assert read_values("delete", 1) == []
 
 
@@ -96,8 +105,12 @@ def test_entry_text_lists_all_its_commands():
     data = commands_entry(7, 1, 0, set_command(1, 2), add_command("n", -4))
     assert entry_text(SESSION_COMMAND, data) == 'set key 1 to 2, add -4 to "n"'
 
+    # A fence is not shown.
     data = commands_entry(7, 1, 0, set_command(1, 2), fence=metadata_fence(4, 3))
     assert entry_text(SESSION_COMMAND, data) == "set key 1 to 2"
+
+
+def test_unknown_command_and_no_op_entry_have_a_text():
     assert command_text(b"\x09\x01") == "command 0901"
     assert entry_text(NOOP, b"") == "the first entry of a new leader"
 
@@ -115,4 +128,5 @@ def test_control_characters_are_escaped():
 
 @given(st.text('"\\ a0\0') | st.integers(-9, 9) | st.booleans() | st.binary(max_size=2))
 def test_value_in_an_input_field_is_read_back_unchanged(value):
+    # Unlike ==, `repr` tells 1, 1.0 and True apart.
     assert repr(read_values("set", value, editable_text(value))) == repr([value])

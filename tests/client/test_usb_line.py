@@ -25,7 +25,7 @@ def test_encoded_record_has_no_byte_that_stops_a_board_or_runs_a_line(record):
 
     assert not set(data) & set(b"\x03\x04\n\r" + usb_tap.KNOCK + usb_tap.GOODBYE + usb_tap.END)
     assert usb_tap.decode(data) == record
-    assert usb_tap.decode(data[1:]) == b""
+    assert usb_tap.decode(data[1:]) == b"", "a damaged record is discarded"
 
 
 @given(st.lists(frames), st.integers(1, 120), st.text("ab}\n\r"))
@@ -50,6 +50,7 @@ def test_board_that_has_not_answered_gets_no_frames():
 
 def test_unacknowledged_bytes_fit_into_the_console():
     line = Line(0)
+    # The board answers once, and then acknowledges nothing while the host fills its queue.
     line.take(chunk(STATE), 0)
 
     while line.send(bytes(250)):
@@ -61,17 +62,19 @@ def test_unacknowledged_bytes_fit_into_the_console():
 
 def test_adapter_is_known_by_a_unique_serial_number_or_else_by_its_socket(monkeypatch):
     def plug_in(*adapters):
-        present = []
+        system_ports = []
         for name, socket, serial_number in adapters:
             port = ListPortInfo(name)
             vars(port).update(vid=0x10C4, pid=0xEA60, location=socket, serial_number=serial_number)
-            present.append(port)
-        monkeypatch.setattr("serial.tools.list_ports.comports", lambda: present)
+            system_ports.append(port)
+        monkeypatch.setattr("serial.tools.list_ports.comports", lambda: system_ports)
 
+    # Many cheap adapters share the serial number 0001.
     plug_in(("COM3", "1-1", "0001"), ("COM4", "1-2", "5a4b77c1"))
     cheap = ports.identity_of("COM3")
     unique = ports.identity_of("COM4")
 
+    # The unique adapter moves to another socket, and a second cheap one takes its place.
     plug_in(("COM3", "1-2", "0001"), ("COM5", "1-1", "0001"), ("COM6", "1-3", "5a4b77c1"))
 
     assert ports.locate([cheap, unique]) == {"COM5": cheap, "COM6": unique}

@@ -67,9 +67,10 @@ def save_backup(demo, path, values):
     return path
 
 
-def test_a_backup_is_read_back(demo, tmp_path):
+def test_backup_is_read_back_is_private_and_is_never_overwritten(demo, tmp_path):
     path = save_backup(demo, tmp_path / "x", VALUES)
 
+    # Unlike ==, `repr` tells 1, 1.0 and True apart.
     assert repr(sorted(backup.load(path).items())) == repr(sorted(VALUES.items()))
     assert path.stat().st_mode & 0o777 == 0o600
     with pytest.raises(UserError, match="already exists: choose another name"):
@@ -96,8 +97,9 @@ def test_damaged_backup_is_rejected(demo, tmp_path):
     with pytest.raises(UserError, match="cannot read"):
         backup.load(tmp_path / "none")
 
+    # A valid edit is not damage, even with the byte order mark that Notepad adds.
     path.write_text(whole.replace(" 3", " 4"), "utf-8-sig")
-    assert backup.load(path) == {"0": 1, "1": 2, "2": 4}, "edited, as Notepad saves it"
+    assert backup.load(path) == {"0": 1, "1": 2, "2": 4}
 
 
 def test_interrupted_restore_resumes(demo):
@@ -208,28 +210,24 @@ def test_problems_of_a_node_are_reported(overrides, what):
     summary = status_of(node2=overrides)
 
     assert summary["state"] == status.DEGRADED
-    assert [problem["what"][: len(what)] for problem in summary["problems"]] == [what]
+    (problem,) = summary["problems"]
+    assert problem["what"].startswith(what)
     assert json.loads(json.dumps(summary)) == summary
     assert what in "\n".join(status.lines(summary))
 
 
 def test_an_error_of_an_app_is_reported_once_for_all_nodes():
-    name_error, key_error = (
-        {"app_error": f"app.py line 6: {error}"} for error in ("NameError", "KeyError")
-    )
-    for nodes, expected in (
-        (
-            {1: name_error, 2: name_error, 3: name_error, 4: name_error},
-            ["all nodes: app.py line 6: NameError"],
-        ),
-        (
-            {1: name_error, 3: name_error, 4: key_error},
-            ["nodes 1, 3: app.py line 6: NameError", "node 4: app.py line 6: KeyError"],
-        ),
-    ):
-        overrides = {f"node{node}": fields for node, fields in nodes.items()}
-        problems = status_of(**overrides)["problems"]
-        assert [problem["what"] for problem in problems] == expected
+    def problems_with(**nodes):
+        return [problem["what"] for problem in status_of(**nodes)["problems"]]
+
+    name_error = {"app_error": "app.py line 6: NameError"}
+    key_error = {"app_error": "app.py line 6: KeyError"}
+
+    same = problems_with(node1=name_error, node2=name_error, node3=name_error, node4=name_error)
+    mixed = problems_with(node1=name_error, node3=name_error, node4=key_error)
+
+    assert same == ["all nodes: app.py line 6: NameError"]
+    assert mixed == ["nodes 1, 3: app.py line 6: NameError", "node 4: app.py line 6: KeyError"]
 
 
 def test_frames_dropped_by_the_usb_link_are_shown_but_not_blamed_on_a_node():
@@ -240,8 +238,10 @@ def test_frames_dropped_by_the_usb_link_are_shown_but_not_blamed_on_a_node():
 
 
 def test_node_that_restarts_often_is_named(demo):
-    for node, count in (2, status.RESTARTS_HIGH), (3, status.RESTARTS_HIGH - 1):
-        demo.world.nodes[node].identity.numbers.set(nvs.RESTARTS, count)
+    # Node 2 reaches the threshold, and node 3 stays just below it.
+    demo.world.nodes[2].identity.numbers.set(nvs.RESTARTS, status.RESTARTS_HIGH)
+    demo.world.nodes[3].identity.numbers.set(nvs.RESTARTS, status.RESTARTS_HIGH - 1)
+
     (problem,) = status.collect(demo.cluster)["problems"]
 
     assert problem["what"].startswith("node 2 restarts often: 5 times in a row")
@@ -249,6 +249,7 @@ def test_node_that_restarts_often_is_named(demo):
 
 
 def test_a_flash_that_wears_out_is_reported():
+    # For "years", 0 means that the node has no estimate of the flash's lifetime.
     good = {"years": 0, "bad": 0, "sectors": 64}
     wear = {"node2": {"wear": good | {"years": 1}}, "node3": {"wear": good | {"bad": 2}}}
     problems = status_of(**wear)["problems"]
@@ -278,9 +279,9 @@ def test_unavailable_voter_leaves_no_fault_tolerance(overrides, what):
 
 def test_status_lists_switched_off_simulated_nodes_when_no_node_answers():
     summary = status.build_summary(Model(), None, {}, COUNTS | {"switched_off": [1, 2]}, 0)
-    assert "! node 2 is switched off: 'raftnow fault start 2' switches it on" in status.lines(
-        summary
-    )
+
+    lines = list(status.lines(summary))
+    assert "! node 2 is switched off: 'raftnow fault start 2' switches it on" in lines
 
 
 def test_status_explains_how_to_start_a_switched_off_simulated_node():
@@ -295,12 +296,13 @@ def test_a_voter_that_follows_an_old_leader_does_not_count():
     text = "\n".join(status.lines(status_of(node2={"leader": 3})))
 
     assert "3 of 3 voters reachable but only 2 follow it, 0 more may fail" in text
+    # The advice is to move the node, not to switch it on.
     assert "into its range" in text
     assert "switch" not in text
 
 
 def test_cluster_without_a_quorum_is_down():
-    summary = status_of(None, node2={"silent": True}, node3={"silent": True})
+    summary = status_of(leader=None, node2={"silent": True}, node3={"silent": True})
 
     assert summary["state"] == status.DOWN
     problem = summary["problems"][0]
@@ -309,6 +311,7 @@ def test_cluster_without_a_quorum_is_down():
 
 
 def test_leader_that_has_lost_its_followers_is_not_reported_as_leader(demo):
+    # The last follower dies 0.3 s into the collection of the status.
     demo.world.at(demo.world.now_us + 300_000, demo.kill, 2)
     demo.kill(3)
 
@@ -333,6 +336,7 @@ def test_a_recording_is_not_mistaken_for_nodes(demo, monkeypatch):
     demo.sleep(1)
 
     def play(datagrams):
+        """Replay one of `datagrams` every 10 ms while a client is subscribed."""
         if demo.subscribed and datagrams:
             demo.inject(datagrams.pop(0))
         demo.world.at(demo.world.now_us + 10_000, play, datagrams)
@@ -340,7 +344,7 @@ def test_a_recording_is_not_mistaken_for_nodes(demo, monkeypatch):
     unplayed = list(recording)
     play(unplayed)
     summary = status.collect(demo.cluster, 0.5)
-    assert len(unplayed) < len(recording) - 10
+    assert len(unplayed) < len(recording) - 10, "frames were replayed meanwhile"
     assert summary["state"] == status.DOWN
     assert summary["leader"] is None
     assert summary["nodes"] == []
@@ -360,10 +364,16 @@ def test_a_cluster_that_does_not_report_its_members_is_degraded():
 def test_radio_report_gives_advice():
     # A link is (sender, receiver, RSSI, loss).
     links = [(1, 2, -50, 0.0), (2, 1, -88, 0.4), (3, 1, -60, None)]
-    output = list(radio.advice(links, [4], 0.3, 6))
-    assert [text[:11] for text in output] == ["node 4 does", "node 1 miss", "the cluster"]
+    silent_nodes = [4]
+    airtime = 0.3
+    channel = 6
+    about_silence, about_loss, about_airtime = radio.advice(links, silent_nodes, airtime, channel)
+    assert about_silence.startswith("node 4 does")
+    assert about_loss.startswith("node 1 miss")
+    assert about_airtime.startswith("the cluster")
 
-    interference_advice = list(radio.advice([(1, 2, -50, 0.3)], [], 0.1, 6))
+    # Loss despite a strong signal points to interference.
+    interference_advice = list(radio.advice([(1, 2, -50, 0.3)], [], 0.1, channel))
     assert len(interference_advice) == 1
     assert "move to channel 1 or 11" in interference_advice[0]
 
@@ -383,14 +393,16 @@ def test_radio_report_gives_advice():
 
 
 def test_radio_report_names_the_fastest_usable_rate():
-    for weakest, rate in ((-60, "fast"), (-83, "fast"), (-84, "far"), (-89, "farthest")):
-        assert radio.allowed_rate([(1, 2, -50, 0.0), (2, 1, weakest, 0.0)]) == rate
+    for weakest_rssi, rate in ((-60, "fast"), (-83, "fast"), (-84, "far"), (-89, "farthest")):
+        # A link is (sender, receiver, RSSI, loss).
+        assert radio.allowed_rate([(1, 2, -50, 0.0), (2, 1, weakest_rssi, 0.0)]) == rate
 
 
 # --- on virtual boards ---
 
 
 def write_and_read(demo):
+    """Check that `set`, `add`, `delete`, `get` and `watch` work on `demo`."""
     for words, output in (
         (("set", "lamp", "on"), "committed as entry"),
         (("set", "lamp", "off", "--if", "on"), "committed as entry"),
@@ -401,7 +413,9 @@ def write_and_read(demo):
         (("set", "k" * 33, "1"), "must have 1 to 32 bytes"),
         (("delete", "x"), "committed as entry"),
     ):
-        assert output in output_of(*words, on=demo, code=0 if "committed" in output else 1)
+        exit_code = 0 if "committed" in output else 1
+        assert output in output_of(*words, on=demo, code=exit_code)
+
     read = json.loads(run_cli("get", "2", "--node", "2", "--json", on=demo).stdout)
     assert read == -4
     watched = run_cli("watch", "--seconds", "2", on=demo)
@@ -445,6 +459,7 @@ def test_backup_of_one_cluster_is_restored_on_another(tmp_path):
             assert backup.read(link)[1] == VALUES
         assert json.loads(output_of("status", "--json", on=demo))["voters_reachable"] == 3
 
+        # `radio` must find that half of the frames from node 2 to node 3 are lost.
         demo.boards.air.call("set_loss", 0.5, *map(demo.boards.mac, ("node2", "node3")))
         report = json.loads(run_cli("radio", "--seconds", "5", "--json", on=demo).stdout)
     losses = {(sender, to): loss for sender, to, _, loss in report["links"]}
@@ -457,9 +472,11 @@ def test_backup_of_one_cluster_is_restored_on_another(tmp_path):
 
 def test_recovery_requires_the_node_with_the_most_up_to_date_log(tmp_path):
     cluster = ClusterConfig("garden", b"k" * 32, [1, 2, 3])
+    # Node 2 is the only survivor of three voters.
     survivors = recovery.Survivors({2: (7, 12)}, (2, 1, 99), [1, 2, 3])
     assert survivors.missing == [1, 3]
 
+    # The connected board is another node, or node 2 of another cluster.
     for config in ({"id": 1, "cluster": "garden"}, {"id": 2, "cluster": "house"}):
         board = Mock(**{"read.return_value": json.dumps(config).encode()})
         with pytest.raises(BoardError, match="connect node 2"):
@@ -509,6 +526,8 @@ def test_cluster_recovers_from_the_loss_of_its_majority():
             assert link.run(all_joined, WAIT_S), link.stores()
             assert link.leader() == seed_node
             members = link.read(seed_node, WAIT_S, part=MEMBERS).values
+        # The seed node is the only voter. The others have rejoined as learners with a new
+        # incarnation.
         listed = {node: (incarnation, role) for node, incarnation, role, _ in members}
         assert listed == dict.fromkeys(range(1, 6), (2, LEARNER)) | {seed_node: (1, VOTER)}
         types = {
@@ -536,9 +555,8 @@ def test_status_says_why_the_others_refuse_a_node(demo, is_wiped, setting, diffe
 
     assert summary["state"] == status.DEGRADED
     assert summary["may_fail"] == 0
-    assert (
-        summary["problems"][0]["what"] == "the others refuse node 3, because it has " + difference
-    )
+    problem = summary["problems"][0]
+    assert problem["what"] == f"the others refuse node 3, because it has {difference}"
 
 
 @pytest.mark.slow
@@ -567,6 +585,7 @@ def test_status_says_why_a_new_board_cannot_take_the_id_of_a_dead_one(demo):
 
 
 def test_cluster_file_of_twenty_founders_accepts_a_replacement(tmp_path):
+    """Node 21 has replaced node 1, which is still listed among the founders."""
     boards = [BoardEntry(f"{node:012x}", "node", node) for node in range(2, NODES_MAX + 2)]
     ClusterConfig.create("big", range(1, NODES_MAX + 1), boards=boards).save(tmp_path / "file")
 
@@ -608,6 +627,7 @@ def test_reads_and_recovery_prefer_a_healthy_copy_to_a_diverged_one():
         assert "damage" not in json.loads(run_cli("get", "--stale", "--json", on=demo).stdout)
         assert recovery.examine(demo.cluster).seed[0] == 3
 
+        # If only the diverged copy is left, recovery uses it, with a warning.
         demo.kill(3)
         survivors = recovery.examine(demo.cluster)
 
@@ -632,6 +652,7 @@ def test_commands_use_the_current_members_and_not_the_initial_voters(founders):
     with DemoCluster(3, learners=["asleep"]) as demo:
         demo.cluster.nodes = founders
         demo.cluster.save(demo.cluster.path)
+        # A silent learner is no error, whereas the silent voter below is reported.
         demo.kill(4)
         for words in ("transfer 3", "logs", "app", "set x 1", "radio --seconds 1"):
             assert run_cli(*words.split(), on=demo).exit_code == 0, words
@@ -678,6 +699,7 @@ def test_recovery_uses_the_present_identity_of_a_node_that_is_still_catching_up(
     Regression: the recovery used that identity, which made the last node discard its data.
     """
     time.sleep(2)
+    # `listed` is what an earlier configuration says about node 3.
     earlier = Configuration([*demo.nodes[3].raft.configuration.members[:2], *listed])
     demo.world.wipe(3)
     demo.revive(3)
@@ -686,4 +708,7 @@ def test_recovery_uses_the_present_identity_of_a_node_that_is_still_catching_up(
     time.sleep(2)
     demo.nodes[3].raft.configuration = earlier
 
-    assert recovery.examine(demo.cluster).seed == (3, 2, demo.nodes[3].identity.chip)
+    node, incarnation, chip = recovery.examine(demo.cluster).seed
+    assert node == 3
+    assert incarnation == 2, "the node was wiped once"
+    assert chip == demo.nodes[3].identity.chip

@@ -26,7 +26,8 @@ def test_status_and_radio_name_the_relay_node():
     assert row.split()[0] == "3"
     assert "via node 2" in row
     assert "dBm" not in row
-    assert sorted(link[:2] for link in report["links"]) == [(1, 2), (2, 1), (2, 3), (3, 2)]
+    direct_links = sorted((sender, receiver) for sender, receiver, *_ in report["links"])
+    assert direct_links == [(1, 2), (2, 1), (2, 3), (3, 2)]
     assert "node 3 has no good link to the leader, and is served via node 2" in radio.lines(report)
 
 
@@ -48,12 +49,14 @@ def test_topology_view_crosses_out_a_silent_node_only_if_the_leader_misses_it_to
     with DemoCluster(nodes=4) as demo, Watch(demo.cluster) as watching:
 
         def nodes_after(seconds):
+            """Watch for `seconds`, and return the nodes as the topology view shows them."""
             for _ in range(20 * seconds):
                 demo.sleep(0.05)
                 watching.poll()
             return SceneBuilder().show(watching.live.model, demo.world.now_ms).nodes
 
         nodes_after(1)
+        # The host stops hearing nodes 3 and 4, but only node 4 is really off.
         demo.live.radio.unheard.add(3)
         demo.world.nodes[4].kill()
         # Wait for three neighbour tables, because the first may predate the silence.
@@ -62,6 +65,7 @@ def test_topology_view_crosses_out_a_silent_node_only_if_the_leader_misses_it_to
         assert nodes[3].word == "far from host"
         assert nodes[4].style == GONE
 
+        # Node 3 stays out of the host's range, so the view follows what the leader hears of it.
         demo.world.restart(4)
         demo.world.nodes[3].kill()
         assert nodes_after(5)[3].style == GONE
@@ -86,7 +90,7 @@ def test_demo_can_put_a_node_out_of_the_leaders_range(option, monkeypatch):
     done = run_cli("demo", "--plain", "--nodes", "3", *option.split())
 
     assert done.exit_code == 0
-    assert demo.world.relays() == {3: 2}
+    assert demo.world.relays() == {3: 2}, "node 3 is served via node 2"
 
 
 def test_topology_view_shows_each_hop():
@@ -96,7 +100,11 @@ def test_topology_view_shows_each_hop():
     world.run(1500)
     assert SceneBuilder().show(model, world.now_ms).nodes[3].word == "follower via node 2"
 
-    marks = [Mark(0, APPEND, 1, None, 1, 1, True), Mark(0, ACK, 3, 1, 1, 1, True)]
+    # The leader broadcasts an entry, and node 3 acknowledges it.
+    marks = [
+        Mark(0, APPEND, src=1, dst=None, seq=1, term=1, is_notable=True),
+        Mark(0, ACK, src=3, dst=1, seq=1, term=1, is_notable=True),
+    ]
     hops = [(mark.src, mark.dst) for mark in route_marks(marks, model)]
     assert hops == [(1, 2), (2, 3), (3, 2), (2, 1)]
 

@@ -29,9 +29,11 @@ class Garden(DemoCluster):
         return output_of("config", "push", on=self, code=1)
 
     def problems(self):
+        """Return the output of `status`, which must exit with 3 for a degraded cluster."""
         return output_of("status", on=self, code=3)
 
     def edit(self, change):
+        """Load the cluster file, call `change(cluster)`, and save the file."""
         cluster = ClusterConfig.load(self.cluster.path)
         change(cluster)
         cluster.save(self.cluster.path)
@@ -75,6 +77,7 @@ def test_differences_are_shown_and_applied_only_after_confirmation(garden, monke
     tokyo_rules = b"\0\0\x24"  # always 36 quarters of an hour ahead of UTC
     assert garden.values_of("zone_rules") == [tokyo_rules] * 3
 
+    # The status is healthy again, and a second push restarts no node.
     output_of("status", on=garden)
     assert "all nodes have the settings of the file" in garden.push()
     assert [node.boots for node in garden.nodes.values()] == [2, 2, 2]
@@ -98,7 +101,7 @@ def test_setting_that_needs_usb_stops_the_whole_push(garden):
 
     garden.edit(lambda cluster: setattr(cluster, "secret", bytes(32)))
     assert "A new secret or cluster name cannot be pushed" in garden.push(code=1)
-    assert not any(node.files.names() for node in garden.nodes.values())
+    assert not any(node.files.names() for node in garden.nodes.values()), "no file was sent"
 
 
 def test_owner_is_warned_of_fewer_voters_and_of_less_memory_for_the_app(garden):
@@ -139,10 +142,15 @@ def test_edit_made_during_the_confirmation_prompt_is_not_overwritten(garden, mon
 
 
 def test_events_call_a_node_by_its_name(garden, capsys):
-    garden.world.own_app = {
-        "app": b"import asyncio\nasync def main(cluster):\n    await asyncio.sleep(2)\n"
-        b"    async with cluster.lock(cluster.node.name):\n        await asyncio.sleep(9)\n"
-    }
+    source = b"""\
+import asyncio
+async def main(cluster):
+    await asyncio.sleep(2)
+    async with cluster.lock(cluster.node.name):
+        await asyncio.sleep(9)
+"""
+    garden.world.own_app = {"app": source}
+    # Only node 1 has a name, "shed". It dies after 3 s, which causes more events about it.
     garden.world.at(garden.world.now_us + 3_000_000, garden.kill, 1)
     watch(garden.cluster, 6, plain=True)
     out = capsys.readouterr().out
@@ -153,6 +161,7 @@ def test_events_call_a_node_by_its_name(garden, capsys):
 
 
 def mute_at_the_lowest_power(garden):
+    """Make a node inaudible while its txpower is 2, so that a push of that value fails."""
     for node in garden.nodes.values():
         node.radio.is_mute = lambda node=node: node.config.txpower == 2
 
@@ -169,6 +178,7 @@ def test_failure_of_one_node_is_reported(garden):
 
 @pytest.mark.slow
 def test_push_that_fails_after_its_trial_names_the_node_and_can_be_withdrawn(garden, monkeypatch):
+    """Node 3 is off while the others try the settings, and finds them invalid on its return."""
     world = garden.world
     merged = settings_files._merged
 
@@ -182,33 +192,42 @@ def test_push_that_fails_after_its_trial_names_the_node_and_can_be_withdrawn(gar
     monkeypatch.setattr(ConsoleReporter, "confirm", lambda *_: world.nodes[3].kill(25))
     garden.edit(lambda cluster: setattr(cluster.boards[2], "led", 4))
     assert "failed on node 3, so only the others have them" in garden.push(code=1)
-    assert world.now_ms < 60_000
+    assert world.now_ms < 60_000, "the failure is reported within a minute"
 
     garden.edit(lambda cluster: setattr(cluster.boards[2], "led", None))
     assert "withdraw the last push  (node 3)" in garden.push()
-    assert len(set(garden.values_of("pushed"))) == 1
+    assert len(set(garden.values_of("pushed"))) == 1, "all nodes have the same push"
 
 
 @pytest.mark.costly
 def test_single_node_keeps_new_settings_only_if_the_host_reaches_it():
     with Garden(nodes=1, names=["shed"]) as garden:
         mute_at_the_lowest_power(garden)
-        for txpower, code in (8, 0), (2, 1):
-            garden.edit(lambda cluster, dbm=txpower: cluster.settings.update(txpower=dbm))
-            garden.push(code)
-            assert garden.values_of("txpower") == [8]
+        garden.edit(lambda cluster: cluster.settings.update(txpower=8))
+        garden.push()
+        assert garden.values_of("txpower") == [8]
+
+        # The host cannot hear the node at this power, so the node goes back to 8.
+        garden.edit(lambda cluster: cluster.settings.update(txpower=2))
+        garden.push(code=1)
+        assert garden.values_of("txpower") == [8]
 
 
 @pytest.mark.slow
 def test_sleeping_node_stays_awake_until_it_has_applied_pushed_settings(garden):
-    garden.world.own_app = {
-        "app": b"import machine\nasync def main(cluster):\n"
-        b"    if cluster.node.id == 3:\n        machine.deepsleep(40_000)\n"
-    }
+    source = b"""\
+import machine
+async def main(cluster):
+    if cluster.node.id == 3:
+        machine.deepsleep(40_000)
+"""
+    garden.world.own_app = {"app": source}
+    # Make node 3 a learner, and let it fall asleep.
     garden.edit(lambda cluster: setattr(cluster.boards[2], "vote", False))
     garden.push()
     garden.world.reset(3)
     garden.sleep(5)
+
     garden.edit(lambda cluster: setattr(cluster.boards[2], "name", "well"))
     output = garden.push()
 
@@ -221,9 +240,11 @@ def test_sleeping_node_stays_awake_until_it_has_applied_pushed_settings(garden):
 
 
 def test_push_after_the_last_revision_leaves_the_cluster_file_valid(garden):
+    # This push gives the nodes the highest possible revision.
     garden.edit(lambda cluster: setattr(cluster, "revision", 2**30 - 2))
     garden.edit(lambda cluster: cluster.settings.update(ephemeral_s=9))
     garden.push()
+    # Put back the original file, with revision 0. No revision is left for its push.
     garden.cluster.save(garden.cluster.path)
 
     assert "rotate-secret --stolen" in garden.push(code=1)
@@ -255,6 +276,7 @@ def test_wrong_wifi_password_is_kept_and_reported_but_never_shown(garden, monkey
 
     # A node's settings take several frames. Let the store change between those frames.
     def write(_):
+        """Propose a write through node 2, now and then every 15 ms."""
         garden.world.at(garden.world.now_us + 15_000, write, None)
         garden.nodes[2].running.replica.propose(set_command("t", 1), lambda *result: None)
 
@@ -263,6 +285,7 @@ def test_wrong_wifi_password_is_kept_and_reported_but_never_shown(garden, monkey
     output += garden.preview()
     assert output.count("gateway.password: a new password  (all nodes)") == 2
 
+    # The decoded frames do include the pushed settings, but no secret in plain text.
     data = "".join(str(frames.fields(frame).get("data")) for frame in received)
     assert b"settings 1\n".hex() in data
     for secret in "hunter", "at the door", garden.secret.hex()[:16]:
@@ -273,6 +296,7 @@ def test_wrong_wifi_password_is_kept_and_reported_but_never_shown(garden, monkey
 def test_every_setting_of_a_node_can_be_pushed_or_needs_usb():
     assert cluster_schema.SETTINGS.settings.keys() <= {*PUSHED, *USB_ONLY}
     config = ClusterConfig.create("garden", [1], gateway={"nodes": [1]}).node_config(1)
+    # The tools manage these fields themselves, so they are not settings.
     managed = {
         "role",
         "id",

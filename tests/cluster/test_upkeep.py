@@ -18,6 +18,7 @@ def home(tmp_path):
 
 def test_dead_voter_is_reported_until_a_person_removes_it(home):
     home.lose(3)
+    # Meanwhile, the leader gives the vote of the dead node "cellar" to the fourth node.
     home.world.run(32_000)
     report = home.run("status", code=DEGRADED)
     assert "3 of 3 voters" in report
@@ -52,6 +53,7 @@ def test_removal_of_a_wrong_node_changes_nothing(home, node, reason):
 def test_replacement_with_the_same_id_and_name_is_neither_removed_nor_locked_out(home):
     home.lose(4)
     new = home.buy()
+    # The name is taken until the lost board has been removed.
     assert "'raftnow cluster remove'" in home.run("flash --name shed", usb=[new], code=1)
 
     home.run("cluster remove shed", answers="y")
@@ -64,9 +66,11 @@ def test_replacement_with_the_same_id_and_name_is_neither_removed_nor_locked_out
 def test_removal_keeps_the_section_of_a_new_board_that_waits_for_the_id(home):
     home.lose(4)
     new = home.buy()
+    # The owner gives the lost board's section of the cluster file to the new board.
     cluster = home.cluster
     cluster.boards[4].chip = new.mac
     cluster.save(home.file)
+    # Keep the cluster from admitting the new board in place of the lost one by itself.
     for node in home.nodes():
         node.raft.settings.replace_ms = 600_000
     assert "another board has its id" in home.run("flash", usb=[new])
@@ -81,22 +85,26 @@ def test_declined_lock_out_changes_nothing(home):
     home.lose(4)
 
     before = home.cluster
-    assert "all other files of hall, attic, cellar" in home.run(
-        LOCK_OUT_COMMAND, answers="yn", code=1
-    )
+    # The owner confirms that the lost node is gone, but declines the deletion of files.
+    output = home.run(LOCK_OUT_COMMAND, answers="yn", code=1)
+
+    assert "all other files of hall, attic, cellar" in output
     assert home.cluster == before
     assert home.with_saved_file() == [1, 2, 3]
 
 
 def test_lock_out_with_one_cable_asks_before_each_deletion(home):
     hall, attic, cellar, _ = home.boards
-    assert "new secret yet: attic, cellar" in home.run(
-        LOCK_OUT_COMMAND, answers="nnnyy", usb=[hall], code=1
-    )
+    # Of the four unplugged boards, only the last (shed) is gone. The final "y" allows the deletion.
+    output = home.run(LOCK_OUT_COMMAND, answers="nnnyy", usb=[hall], code=1)
+    assert "new secret yet: attic, cellar" in output
+
+    # Either command would continue the lock-out, and asks again for the next board.
     for command in "flash", "cluster rotate-secret":
         assert "all other files of attic" in home.run(command, answers="n", usb=[attic], code=1)
     assert home.with_saved_file() == [2, 3, 4]
 
+    # Finishing the lock-out creates no further secret.
     secret = home.cluster.secret
     home.run(LOCK_OUT_COMMAND + " --yes", usb=[attic, cellar, home.collector])
     assert home.cluster.secret == secret
@@ -105,6 +113,7 @@ def test_lock_out_with_one_cable_asks_before_each_deletion(home):
 
 def test_theft_of_a_board_with_the_new_secret_begins_the_lock_out_again(home):
     home.lose(4)
+    # The collector is unplugged but not gone ("n"), so this lock-out stays unfinished.
     home.run(LOCK_OUT_COMMAND, answers="nyy", usb=home.boards, code=1)
     secret = home.cluster.secret
     home.lose(3)
@@ -130,7 +139,7 @@ def test_boards_that_a_recovery_leaves_behind_are_reported_until_they_are_remove
 
     home.run("cluster remove attic", answers="y")
     home.run("cluster remove shed", answers="y")
-    home.run("status")
+    home.run("status", code=0)
 
 
 def test_flash_asks_before_it_deletes_the_source_of_an_app(home, app_file):

@@ -32,5 +32,6 @@ def test_cluster_is_restored_after_a_failed_attempt(tmp_path):
     with demo:
         wait_until(lambda: len(leaders) > 1)
 
-        assert leaders[1]
+        leader_of_second_attempt = leaders[1]
+        assert leader_of_second_attempt
         assert all(node.alive for node in demo.world.nodes.values())

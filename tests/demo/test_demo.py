@@ -47,6 +47,7 @@ def test_action_is_not_lost_because_another_client_has_just_left(demo):
 )
 def test_demo_suggests_a_command_that_suits_its_app(option, command, monkeypatch):
     monkeypatch.setattr("raftnow.tools.cli.view.show", lambda *_, **__: None)
+    # Without a `raftnow` on the PATH, the suggestion must use `python -m raftnow`.
     monkeypatch.setenv("PATH", "")
     monkeypatch.setattr("sys.argv", ["raftnow/__main__.py"])
 
@@ -68,6 +69,7 @@ def test_second_demo_needs_another_port_and_gets_its_own_cluster_file(demo):
 
 
 def test_cli_controls_power_even_if_all_nodes_are_off(demo):
+    """`simulated.state.nodes` lists the parts of each node, or None if the node is off."""
     with Link.to(demo.cluster) as link:
         simulated = SimulationControl(link)
         first = link.wait_leader(WAIT_S)
@@ -87,6 +89,7 @@ def test_cli_controls_power_even_if_all_nodes_are_off(demo):
 def test_cli_does_not_claim_a_power_cut_if_its_request_was_lost(demo, monkeypatch):
     wait_until(lambda: demo.world.nodes[1].alive)
     monkeypatch.setattr("raftnow.tools.cli.faults.WAIT_S", 0.5)
+    # The command finds a simulation to control, but its requests go nowhere.
     monkeypatch.setattr(SimulationControl, "__bool__", lambda _: True)
     monkeypatch.setattr(SimulationControl, "_act", lambda *words: None)
 
@@ -111,6 +114,7 @@ def test_heal_ends_the_faults_of_other_clients_and_their_views_show_that(demo):
         SimulationControl(link).part([[1], [2, 3]])
         presenter.execute(["fault", "mute 2 1%"])
         wait(lambda: model.followers() == [2, 3] and active_faults(model, link.now_ms()))
+        # Ask for the faults at this fixed time, so that the mute cannot vanish by merely expiring.
         began_ms = link.now_ms()
         output_of("fault", "heal", on=demo)
         wait(lambda: len(model.followers()) == 3 and not active_faults(model, began_ms))
@@ -130,11 +134,13 @@ def test_web_ui_reports_a_rejected_fault(demo):
         presenter.execute(["fault", "transfer 9"])
 
         assert link.run(link.client.finished, WAIT_S)
-        assert [kind for kind, _ in presenter.view_state()["notices"]] in (["bad"], ["warn"])
+        [(severity, _)] = presenter.view_state()["notices"]
+        assert severity in ("bad", "warn")
 
 
 @pytest.mark.parametrize(("alive_count", "prefix"), [(3, "all nodes"), (2, "nodes 1, 2")])
 def test_identical_output_is_merged(demo, alive_count, prefix):
+    """A line that several nodes print is shown once, with a `prefix` that names them all."""
     wait_until(lambda: len(demo.world.alive()) == 3)
     for node in demo.world.alive()[alive_count:]:
         # The node dies before the host has received a frame from it.
@@ -172,6 +178,7 @@ def test_simulation_controls_require_the_secret(demo):
 
         assert intruder.client.subscription.state is None
 
+    # The intruder's request had no effect: every node is on, and none has restarted.
     with Link.to(demo.cluster) as link:
         assert link.run(lambda: link.client.subscription.state, WAIT_S)
         assert all(parts is not None for parts in link.client.subscription.state.nodes.values())

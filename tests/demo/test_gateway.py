@@ -36,7 +36,7 @@ def test_broker_connection_needs_no_select_poll(monkeypatch):
 def test_stream_from_before_a_power_cut_is_closed_at_the_next_connection():
     with DemoCluster(1) as demo, socket.create_server(("127.0.0.1", 0)) as server:
         router = demo.nodes[1].new_router()
-        earlier = router.network.connect(router, *server.getsockname(), False)
+        earlier = router.network.connect(router, *server.getsockname(), is_udp=False)
         demo.world.reset(1)
         demo.nodes[1].new_router().connect(*server.getsockname())
 
@@ -53,7 +53,7 @@ def test_float_and_switch_flow_both_ways_without_configuration(broker, tmp_path)
         closing(MqttUser(broker, "demo")) as person,
     ):
 
-        def is_set(key: str, value: float) -> bool:
+        def try_to_set(key: str, value: float) -> bool:
             # Keep the person's connection to the broker alive.
             person.process()
             return link.set(None, key, value, REAL_WAIT_S).state == "committed"
@@ -62,13 +62,14 @@ def test_float_and_switch_flow_both_ways_without_configuration(broker, tmp_path)
             store = link.read(link.wait_leader(REAL_WAIT_S), REAL_WAIT_S).values_as(dict)
             return store is not None and is_same(store.get(key), value)
 
-        person.until(lambda: is_set("goal", 21.5) and is_set("pump", True))
+        person.until(lambda: try_to_set("goal", 21.5) and try_to_set("pump", True))
         person.until(lambda: person.last("store/goal") == "21.5")
         person.until(lambda: person.last("store/pump") == "ON")
 
         number = "homeassistant/number/raftnow_demo/store_goal/config"
         switch = "homeassistant/switch/raftnow_demo/store_pump/config"
         person.until(lambda: person.last(number) and person.last(switch))
+        # The entity of a float allows fractions.
         assert json.loads(person.payloads[number][-1])["step"] < 1
 
         for key, text, value in (

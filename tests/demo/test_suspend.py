@@ -66,6 +66,7 @@ def test_slow_device_shows_no_error_and_sees_the_first_write(monkeypatch, step_m
 
     first_event_text = events[0][4]
     assert first_event_text.endswith("is online")
+    # The first write appears once in the log of each node.
     assert str(state["logs"]).count("'text': 'lamp = true'") == browser_demo.NODES
 
 
@@ -73,10 +74,15 @@ def test_clock_does_not_jump_after_a_script_has_paused():
     """The first state read after the pause is stale, so the next is 26 s ahead of it."""
     host = SimpleNamespace(ms=0)
     clock = SimulationClock(lambda: host.ms)
-    times_ms = []
-    for host_ms, simulated_ms in ((0, 0), (30_000, 4000), (30_010, 30_010), (30_210, 30_210)):
+
+    def synchronize(host_ms, simulated_ms):
         host.ms = host_ms
         clock.synchronize(SimulationState(simulated_ms, 1, {}, ""))
-        times_ms.append(clock.now_ms())
+        return clock.now_ms()
 
-    assert times_ms[-1] - times_ms[1] == 210
+    synchronize(host_ms=0, simulated_ms=0)
+    after_pause_ms = synchronize(host_ms=30_000, simulated_ms=4000)
+    synchronize(host_ms=30_010, simulated_ms=30_010)
+    end_ms = synchronize(host_ms=30_210, simulated_ms=30_210)
+
+    assert end_ms - after_pause_ms == 210, "the clock advances as much as the host's"

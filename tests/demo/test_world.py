@@ -21,8 +21,10 @@ def election_order(seed, nodes=3):
 
 
 def test_different_seeds_give_different_leaders():
-    assert len({tuple(election_order(seed)) for seed in range(20)}) == 6
-    assert random_ranges(3, None) == []
+    orders = {tuple(election_order(seed)) for seed in range(20)}
+
+    assert len(orders) == 6, "every order of the three nodes occurs"
+    assert random_ranges(3, None) == [], "without a seed, no order is imposed"
 
 
 @pytest.mark.parametrize("seed", range(6))
@@ -39,6 +41,7 @@ def test_seed_determines_the_order_of_leaders(seed):
 def test_collector_does_not_follow_a_node_that_visits_another_channel():
     world, _ = live_world()
     world.run(LEADER_MS)
+    # A follower tunes to another channel, and is switched off there.
     visitor = world.nodes[world.leader() % 3 + 1]
     visitor.radio.tune(7)
     visitor.kill()
@@ -61,6 +64,7 @@ def test_clock_follows_the_caller_without_catching_up_after_a_gap():
     live.advance(500)
     assert world.now_ms == pytest.approx(20 + STEP_MAX_MS)
 
+    # At half speed, 20 ms of the caller are 10 ms of the world.
     live.run_at(0.5)
     live.advance(500.02)
     assert world.now_ms == pytest.approx(30 + STEP_MAX_MS)
@@ -73,6 +77,7 @@ def test_clock_follows_the_caller_without_catching_up_after_a_gap():
 def test_node_restarts_after_a_timed_kill():
     world, _ = live_world()
     world.run(300)
+    # The argument of `kill` is the number of seconds until the restart.
     world.nodes[3].kill(3)
     world.run(2900)
     assert not world.nodes[3].alive
@@ -136,8 +141,11 @@ def test_each_example_starts_in_place_of_the_first_one(name):
 
     assert live.example == name
     assert not [text for _, text in output if "Error" in text]
-    assert all((node.platform.chip is None) == (name == NO_APP) for node in world.nodes.values())
+    for node in world.nodes.values():
+        runs_an_app = node.platform.chip is not None
+        assert runs_an_app == (name != NO_APP)
     assert all(part["name"] for parts in live.parts().values() for part in parts)
+    # No key of an earlier example remains: "lamp" belongs to FIRST, and "0" to NO_APP.
     for store in world.stores().values():
         assert EXAMPLES[name].values.items() <= store.items()
         assert ("lamp" in store) == (name == FIRST)
@@ -157,6 +165,7 @@ def test_editing_the_running_example_keeps_the_store():
     world.run(300)
     assert "kept" in world.stores()[1]
 
+    # In contrast, choosing the unedited example resets the store.
     live.run_example(FIRST)
     assert world.run_until_true(lambda: world.stores()[1] == {"lamp": True}, LEADER_MS)
 
@@ -198,6 +207,7 @@ def test_initial_values_do_not_return_if_the_user_deletes_them_at_once():
     assert world.run_until_true(lambda: any(world.stores().values()), LEADER_MS)
 
     leader = world.leader()
+    # An update to None deletes a key.
     world.propose(leader, update_command(dict.fromkeys(EXAMPLES[NO_APP].values)))
     world.run(2000)
     assert not any(world.stores().values())

@@ -41,6 +41,7 @@ def test_every_python_block_runs(page, tmp_path, monkeypatch):
         elif "raftnow.connect(" in source:
             run_host_script(name)
         elif f'"{app_name}"' not in test_sources:
+            # No test on the page names this app.
             run_untested_app(name)
 
 
@@ -59,6 +60,7 @@ def run_host_script(file):
 
 
 def run_untested_app(file):
+    """Simulate the app `file`, press its button, and wait until it sets one of EXPECTED_KEYS."""
     with Simulation(file, nodes=1) as sim:
         sim.run_until(lambda: sim.leader)
         sim.nodes[0].press(0)
@@ -82,11 +84,14 @@ def test_test_vector_follows_from_the_documented_steps():
     }
     aes_keys = hmac.digest(vector["secret"], b"secrecy", "sha256")
     mac_key = hmac.digest(vector["secret"], b"tag", "sha256")[:16]
-    assert (vector["IV key"] + vector["encryption key"], vector["MAC key"]) == (aes_keys, mac_key)
+    assert vector["IV key"] + vector["encryption key"] == aes_keys
+    assert vector["MAC key"] == mac_key
 
     plaintext = vector["plaintext"]
+    # Bytes 2 and 3 of the header are the hash of the network name.
     assert plaintext[2:4] == hashlib.sha256(b"garden").digest()[:2]
 
+    # Without its padding, the frame ends with a command that sets "lamp".
     unpadder = padding.PKCS7(128).unpadder()
     assert (unpadder.update(plaintext) + unpadder.finalize()).endswith(b"\x01\x04lamp\xfb")
 

@@ -28,6 +28,7 @@ def test_the_generated_parts_are_up_to_date(path):
     text = path.read_text()
     assert tables.rewritten(path, text) == text, "run 'make regen' and read the diff"
 
+    # The check above can fail: each part is really rewritten when it is out of date.
     for table in tables.DOCUMENTS[path]().values():
         outdated = text.replace(table, "something else\n", 1)
         assert outdated != text
@@ -72,10 +73,12 @@ def test_new_cluster_file_accepts_every_documented_setting(tmp_path):
             text = text.replace("[settings]", "[settings]\n" + line)
         file.write_text(text)
         cluster = ClusterConfig.load(file)
-        assert (vars(cluster) | cluster.node_config(1))[name] == tomllib.loads(line)[name]
+        effective_settings = vars(cluster) | cluster.node_config(1)
+        assert effective_settings[name] == tomllib.loads(line)[name]
 
 
 def test_contributing_lists_all_layers_in_their_order():
+    """The first column of its layout table must match the contract of the import linter."""
     layout = (ROOT / "CONTRIBUTING.md").read_text().split("Within `firmware/`")[0]
     rows = re.findall(r"^\| (`.*?) \|", layout, re.M)
     documented = [name.replace("/", ".") for name in re.findall(r"`([^`]+)`", " ".join(rows))]
@@ -152,7 +155,9 @@ def test_site_builds_with_working_links_and_no_external_resources():
 
 def test_api_reference_has_every_public_name_of_an_app():
     page = (ROOT / "docs" / "reference" / "app-api.md").read_text()
-    described = re.findall(r"## (?:Cluster\.)?(\w+)\n", page) + re.findall(r"- `(\w+)` \(", page)
+    headings = re.findall(r"## (?:Cluster\.)?(\w+)\n", page)
+    list_items = re.findall(r"- `(\w+)` \(", page)
+    described = headings + list_items
     members = [name for name in dir(raftnow.Cluster) if not name.startswith("_")]
 
     assert set(raftnow.__all__ + members) - set(described) == set()
@@ -198,4 +203,5 @@ def test_reference_says_what_happens_while_nodes_disagree_about_each_setting():
 
     for table in cluster_schema.TOP, cluster_schema.SETTINGS, cluster_schema.BOARD:
         for name, (kind, _) in table.settings.items():
-            assert f"`{name}`" in section or kind is dict, name
+            is_table = kind is dict
+            assert is_table or f"`{name}`" in section, name

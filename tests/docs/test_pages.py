@@ -39,6 +39,7 @@ def commands_in_blocks(page):
 def check_command(words):
     """Raise an error if the command does not exist, or does not accept these arguments."""
     if words[0] == "make":
+        # A dry run prints the commands of the target. Check those that are ours.
         done = subprocess.run(
             ["make", "-n", *words[1:]], cwd=ROOT, capture_output=True, text=True, check=True
         )
@@ -59,6 +60,7 @@ def check_command(words):
 @pytest.mark.parametrize("page", PAGES)
 def test_commands_exist_and_take_these_arguments(page, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
+    # Create the files that the commands name, because the parser checks that they exist.
     for name in ("app.py", "hardware.py", "file", "weather", *python_files(ROOT / page)):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).touch()
@@ -97,7 +99,7 @@ def test_tutorial_commands_succeed(page, tmp_path, monkeypatch, simulated_time):
                 continue
 
             options = ["--cluster", file] if words[0] not in CLUSTERLESS else []
-            # This command asks for confirmation only on a terminal.
+            # Without a terminal, this command cannot ask for confirmation.
             if words[:2] == ["cluster", "repair"]:
                 options.append("--yes")
             done = CliRunner().invoke(cli.app, [*words, *options], input="y\n")

@@ -30,6 +30,7 @@ def first_code_block(language: str) -> str:
 
 @pytest.fixture(autouse=True)
 def project(tmp_path, monkeypatch):
+    """Set up the tutorial's project in the working directory, with the page's own commands."""
     monkeypatch.chdir(tmp_path)
     for name in ("build", "examples"):
         Path(name).symlink_to(ROOT / name)
@@ -44,10 +45,11 @@ def test_the_test_shown_in_the_tutorial_passes():
 
 
 def test_gateway_settings_of_the_tutorial_are_valid(tmp_path):
-    ClusterConfig.create("cellar", [1], gateway=tomllib.loads(first_code_block("toml"))).save(
-        tmp_path / "a"
-    )
-    assert "humidity/*" in ClusterConfig.load(tmp_path / "a").gateway["entities"]
+    file = tmp_path / "cluster.toml"
+    gateway = tomllib.loads(first_code_block("toml"))
+    ClusterConfig.create("cellar", [1], gateway=gateway).save(file)
+
+    assert "humidity/*" in ClusterConfig.load(file).gateway["entities"]
 
 
 @pytest.mark.slow
@@ -69,10 +71,12 @@ def test_logs_show_the_fault_and_the_pushed_fix_ends_it(simulated_time):
         return fan.output_level(FAN)
 
     with demo:
+        # The fault: the fan switches whenever the humidity crosses 65%.
         assert [fan_level_at_humidity(percent) for percent in (66, 64, 66)] == [1, 0, 1]
         clock = re.compile(r"\d\d:\d\d:\d\d")
         assert clock.sub("", first_code_block("text")) in clock.sub("", run("logs"))
 
+        # With the page's fix, the fan keeps running until the humidity has fallen further.
         app = Path("cellar", "cellar.py")
         app.write_text(re.sub(r" *is_damp = .*\n", first_code_block("py"), app.read_text()))
         run("app", "push", "cellar")

@@ -26,20 +26,24 @@ def test_siren_sounds_only_for_an_intruder_or_a_fire(tmp_path, seed):
 
         may_sound = False
         sim.always(lambda: may_sound or not siren.pin(HORN))
+        # While the alarm is not armed, the door may open.
         for operate, state in (door.press, "open"), (door.release, "shut"):
             operate("open")
             sim.run_until(lambda state=state: sim.get("door") == state and door.asleep)
+        # The code followed by * arms the alarm.
         enter("1234*")
         sim.chaos(2)
         assert sim.get("state") == "armed"
 
         may_sound = True
+        # An intruder opens the door.
         door.press("open")
         sim.chaos(2)
         sim.run_until(lambda: siren.pin(HORN), timeout=15)
 
         # The panel may still be booting.
         sim.run(1)
+        # Only the exact code followed by # disarms the alarm.
         enter("01234#")
         assert sim.get("state") == "intruder"
 
@@ -47,6 +51,7 @@ def test_siren_sounds_only_for_an_intruder_or_a_fire(tmp_path, seed):
         sim.run_until(lambda: not siren.pin(HORN))
 
         may_sound = False
+        # The threshold for a fire is 50 degrees.
         kitchen.set_sensor("celsius", 49)
         sim.run(1.5)
         may_sound = True

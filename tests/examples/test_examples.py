@@ -38,7 +38,7 @@ def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
         leader = sim.leader
         sim.kill(leader)
         sim.run(2)
-        assert levels(sim) == [node != leader for node in sim.nodes]
+        assert levels(sim) == [0 if node == leader else 1 for node in sim.nodes]
 
         sim.restart(leader)
         sim.run_until(lambda: levels(sim) == [1, 1, 1], timeout=2)
@@ -84,6 +84,7 @@ def test_greenhouse_nodes_measure_report_and_ventilate():
         west.set_sensor(THERMOMETER, 28.1)
         sim.run_until(lambda: fan.pin(LAMP), timeout=6)
 
+        # The fan runs only while a temperature is above the limit.
         sim.set("limit", 28.1)
         sim.run_until(lambda: not fan.pin(LAMP), timeout=1)
         assert display.output[-1] == "temp/west 28.1"
@@ -105,6 +106,7 @@ def test_knob_of_any_thermostat_sets_the_goal_of_all():
         sim.run(2)
         assert levels(sim) == [0, 0, 0]
 
+        # Turn the knob all the way up, which means 30 degrees.
         sim.node(1).set_sensor(KNOB, 1)
         sim.run_until(lambda: levels(sim) == [1, 1, 1], timeout=3)
         sim.run_until(lambda: sim.get("mode") == "heat" and sim.get("temperature/node2"))
@@ -121,9 +123,12 @@ def test_rooms_of_the_house_reach_the_goal():
 
 
 def test_rainbow_visits_every_node():
+    def is_lit(node):
+        return any(any(color) for color in node.pixels(PIXELS))
+
     with start_example("rainbow") as sim:
         for node in sim.nodes:
-            sim.run_until(lambda node=node: any(map(any, node.pixels(PIXELS))), timeout=3)
+            sim.run_until(lambda node=node: is_lit(node), timeout=3)
 
 
 def test_every_display_shows_the_presses_of_all_buttons():
@@ -143,6 +148,7 @@ def test_every_display_shows_the_presses_of_all_buttons():
 
 def test_sleeper_shows_what_it_has_missed_and_voters_stay_awake(app_file):
     source = (EXAMPLES / "sleeper.py").read_text()
+    # Shorten the sleep from a minute to 3 s.
     with Simulation(app_file(source.replace("60_000", "3000")), learners=["battery"]) as sim:
         *voters, battery = sim.nodes
         sim.run_until(lambda: battery.output and not battery.alive)
@@ -166,6 +172,7 @@ def test_one_pump_runs_at_a_time():
         for fault in (sim.kill, lambda node: sim.partition([node])):
             [holder] = pumping_nodes(sim)
             fault(holder)
+            # Wait until another node has taken over.
             sim.run_until(lambda holder=holder: pumping_nodes(sim) not in ([], [holder]), timeout=3)
             sim.heal()
             sim.restart(holder)
@@ -177,6 +184,7 @@ def test_one_pump_runs_at_a_time():
 
 def test_pump_keeps_running_when_a_leader_that_does_not_hold_its_lock_dies():
     with start_example("pump", nodes=5) as sim:
+        # Arrange that the leader and the holder of the lock are different nodes.
         while pumping_nodes(sim) == [sim.leader]:
             sim.restart(sim.leader)
             sim.run_until(lambda: sim.leader and pumping_nodes(sim))
@@ -241,11 +249,13 @@ async def main(cluster):
 )
 @pytest.mark.costly(fast_cases=1)
 def test_leases_end_with_their_app_long_before_the_ttl(app_file, ending, timeout):
+    """On node 1, the app holds the pump's lock and the ephemeral key "here" until it ends."""
     with Simulation(app_file(ENDING_APP % ending), allow=BaseException) as sim:
         sim.always(lambda: len(pumping_nodes(sim)) <= 1)
         sim.run(1.9)
         assert pumping_nodes(sim) == [sim.node(1)]
         assert sim.get("here")
+        # Another node takes over the pump.
         sim.run_until(lambda: pumping_nodes(sim) not in ([], [sim.node(1)]), timeout)
         assert sim.get("here") is None
 
@@ -263,6 +273,7 @@ def test_checkup_shows_what_the_hardware_checklist_says():
             lambda: lit_node() and any(line.startswith("count ") for line in lit_node().output)
         )
 
+        # When the lit node loses power, another takes over.
         unplugged = lit_node()
         sim.kill(unplugged)
         sim.run_until(lit_node, timeout=3)
@@ -270,6 +281,7 @@ def test_checkup_shows_what_the_hardware_checklist_says():
         sim.restart(unplugged)
         sim.run(2)
 
+        # The button makes the lit node's app hang, and again another node takes over.
         hung = lit_node()
         hung.click(BUTTON, 0.5)
         sim.run_until(lambda: lit_node() not in (None, hung), timeout=3)
@@ -277,6 +289,7 @@ def test_checkup_shows_what_the_hardware_checklist_says():
         sim.run(2)
         assert "did not leave the lock 'led' in time" in "".join(hung.output)
 
+        # Without a quorum, the light goes out. With the quorum back, the count continues.
         holder = lit_node()
         count = sim.get("count")
         for node in sim.nodes:

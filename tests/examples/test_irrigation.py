@@ -20,6 +20,7 @@ def app(app_file):
 
 
 def waterings(sim):
+    """Return the date of each watering that any node has printed, in order."""
     lines = [line for node in sim.nodes for line in node.output]
     return sorted(line.split()[-1] for line in lines if line.startswith("watering"))
 
@@ -35,6 +36,7 @@ def open_valves(sim):
 def test_irrigation_is_at_six_on_each_day_around_a_change_of_daylight_saving_time(
     app, month, day, utc_hours
 ):
+    """`utc_hours` tells for each of three days which hour in UTC is 06:00 in Berlin."""
     with Simulation(app, timezone="Europe/Berlin") as sim:
         sim.always(lambda: open_valves(sim) <= 1)
         for days_passed, six_in_utc in enumerate(utc_hours):
@@ -52,6 +54,7 @@ def test_irrigation_is_at_six_on_each_day_around_a_change_of_daylight_saving_tim
 def test_irrigation_runs_once_in_the_hour_that_repeats_when_clocks_go_back(app):
     app.write_text(app.read_text().replace("HOUR = 6", "HOUR = 2"))
     with Simulation(app, timezone="Europe/Berlin") as sim:
+        # 02:00 comes twice on this day. Then the clock is even set back to the day before.
         for when in "2026-10-25 02:00+02:00", "2026-10-25 02:00+01:00", "2026-10-24 02:00":
             sim.set_time(when)
             sim.run(3)
@@ -72,6 +75,7 @@ async def main(cluster, main=main):
 
 
 def test_irrigation_is_not_repeated_after_a_failed_claim_while_the_date_was_wrong(app):
+    """The date jumps to 2 June, where the claim fails, and back to the day already watered."""
     app.write_text(app.read_text() + OUTAGE_ON_2_JUNE)
     with Simulation(app) as sim:
         for day in 1, 2, 1:
@@ -86,7 +90,8 @@ def test_irrigation_is_not_repeated_after_a_failed_claim_while_the_date_was_wron
 def test_leader_death_at_six_skips_irrigation_only_if_the_leader_had_claimed_the_day(app, seed):
     with Simulation(app, seed=seed) as sim:
         sim.always(lambda: open_valves(sim) <= 1)
-        for day, delay_ms in enumerate((-200, 0, 0.5, 1, 1.5, 2, 3, 5, 20), 11):
+        # Each day, the leader dies at another time: before 06:00 if the delay is negative.
+        for day, delay_ms in enumerate((-200, 0, 0.5, 1, 1.5, 2, 3, 5, 20), start=11):
             today = f"2026-06-{day}"
             sim.run_until(lambda: sim.leader)
 
@@ -116,6 +121,7 @@ def test_irrigation_happens_although_the_result_of_its_claim_was_lost(app):
         sim.set_time("05:59:58")
         sim.run_until(lambda: sim.get("watered"))
 
+        # The claim is committed, but the winner does not know that yet when it is cut off.
         winner = sim.node(sim.get("watered").split()[1])
         assert winner.get("watered") is None
 
@@ -168,6 +174,7 @@ def test_node_fetches_the_time_again_after_deep_sleep_and_keeps_its_rtc_in_utc(a
 
         # The app prints the local time, the RTC's time, and the seconds from 1970 to 2000.
         time_line = "time (12, 0) (6, 30) 946684800"
+        # After each boot the cluster's time is None at first, but the RTC survives the sleep.
         assert output == ["boot None 2000", time_line, "boot None 2026", time_line]
 
 
@@ -189,6 +196,7 @@ def test_time_set_by_a_node_reaches_the_cluster_although_the_node_sleeps_at_once
         sim.set("x", 1)
         sim.run_until(lambda: sim.node("gps").get("x"))
 
+        # As soon as "gps" knows any time, it sets the time 1800000000 and goes to sleep.
         sim.set_time("12:00")
         sim.run_until(lambda: (sim.nodes[0].time() or 0) >= 1800000000, timeout=3)
 

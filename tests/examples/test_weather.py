@@ -26,6 +26,7 @@ DISPLAY = 0x3C
 def test_node_with_a_display_shows_the_readings_of_the_node_with_a_sensor(tmp_path):
     with Simulation(libraries.example("weather", tmp_path), nodes=["roof", "hall"]) as sim:
         roof, hall = sim.nodes
+        # The roof has a sensor (temperature, humidity, pressure), and no display.
         sensor = BME280(roof.board.slider("celsius", -3.5, -10, 50), lambda: 81, lambda: 998)
         roof.board.i2c.update({SENSOR: sensor, DISPLAY: None})
         sim.run_until(lambda: sim.get("pressure/roof"))
@@ -55,17 +56,20 @@ def test_readings_reach_home_assistant_with_the_documented_settings(tmp_path):
     attach(HARDWARE, world.nodes.values())
     wanted = {"temperature%2Fnode1": "18.5", "humidity%2Fnode2": "54", "pressure%2Fnode2": "1013"}
 
-    def published():
+    def published_readings():
         return {key: broker.kept.get(f"raftnow/{CLUSTER}/store/{key}") for key in wanted}
 
-    def sensors():
+    def sensor_topics():
         return [topic for topic in broker.kept if topic.startswith("homeassistant/sensor/")]
 
-    world.run_until_true(lambda: published() == wanted and len(sensors()) > 6, 20_000)
-    assert published() == wanted
+    # Two nodes with three readings make six sensors, and the cluster has its own too.
+    world.run_until_true(
+        lambda: published_readings() == wanted and len(sensor_topics()) > 6, 20_000
+    )
+    assert published_readings() == wanted
 
     pressure = '"measurement","unit_of_meas":"hPa"'
-    barometers = [topic for topic in sensors() if pressure in broker.kept[topic]]
+    barometers = [topic for topic in sensor_topics() if pressure in broker.kept[topic]]
     assert len(barometers) == 2
 
 

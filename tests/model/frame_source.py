@@ -29,6 +29,7 @@ class FrameSource:
         return message
 
     def status(self, src, values, index, term=1, role=FOLLOWER, **fields):
+        """Let node `src` report that its store holds `values` at the applied index `index`."""
         store = holding(values)
         all_fields = {
             "applied_index": index,
@@ -42,6 +43,7 @@ class FrameSource:
         return self.says(src, STATUS, term, FIRST_CLIENT_ID, role=role, **all_fields)
 
     def append(self, src, term=1, prev=0, prev_term=0, entries=(), commit=0, **fields):
+        """Let node `src` send an AppendEntries. Each of `entries` is (term, kind, data)."""
         return self.says(
             src,
             APPEND,

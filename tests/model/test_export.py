@@ -64,18 +64,21 @@ def test_row_contains_entries_and_timestamps(tmp_path):
     frame.mac = MAC
     [row] = exported_rows(tmp_path / "a.raftlog", [frame])
 
+    # Each entry is shown as term:kind:data.
     assert row["entries"] == "3:0: 4:1:abcd"
     assert row["mac"] == "02:00:00:00:00:07"
     assert (row["utc"], row["rssi_dbm"]) == ("2023-11-14T22:13:21.500Z", "-61")
 
 
-def test_export_and_replay_commands_print_every_item(tmp_path, items):
+def test_export_prints_every_item_and_replay_prints_every_event(tmp_path, items):
     path = write_recording(tmp_path / "a.raftlog", items)
-    assert len(run_cli("export", path).stdout.splitlines()) == 1 + len(items)
+    _header, *rows = run_cli("export", path).stdout.splitlines()
+    assert len(rows) == len(items)
 
     lines = run_cli("replay", path, "--plain").stdout.splitlines()
     assert len(lines) == len(load_history(path).events)
 
 
 def test_spreadsheet_formulas_are_escaped():
+    """A leading apostrophe makes a cell plain text. Negative numbers do not get one."""
     assert export._line(["=HYPERLINK(1)", "@a", -4, "-40"]) == b"'=HYPERLINK(1),'@a,-4,-40\r\n"

@@ -64,9 +64,8 @@ def test_reverse_iteration_yields_each_item_once_in_order(history):
     newest_first = list(history.items_back_from(1800))
 
     assert [number for number, _ in newest_first] == list(range(1800, 0, -1))
-    assert [pack(item) for _, item in reversed(newest_first)] == [
-        pack(item) for item in history.items()
-    ]
+    oldest_first = [pack(item) for _, item in reversed(newest_first)]
+    assert oldest_first == [pack(item) for item in history.items()]
     assert [number for number, _ in history.items_back_from(700)][:2] == [700, 699]
 
 
@@ -100,6 +99,7 @@ def test_search_follows_the_playback_position(history):
     all_matches = [record[0] for record in full_search.found]
     assert len(all_matches) > 100
 
+    # At each position, a limited search has the 50 newest matches up to that item number.
     search = frames.Search(history, filter, most=50)
     for number in (900, 905, 1100, 1100, 1500, 1800, 300):
         search.go(number, lambda: True)

@@ -12,8 +12,9 @@ def test_mark_departs_only_after_earlier_marks_have_reached_its_sender():
     journeys = Journeys()
     # A hop is (frame type, sender, addressee).
     hops = [(FORWARD, 2, 1), (APPEND, 1, None), (ACK, 2, 1), (ACK, 3, 1), (RESULT, 2, 200)]
-    delays = [journeys.schedule(Mark(0, *hop, 0, 1, True)) for hop in hops]
+    delays = [journeys.schedule(Mark(0, *hop, seq=0, term=1, is_notable=True)) for hop in hops]
 
+    # Both ACKs wait for the APPEND. The RESULT for the client 200 waits for the ACKs.
     assert delays == [0, HOP_MS, 2 * HOP_MS, 2 * HOP_MS, 3 * HOP_MS]
 
 
@@ -25,11 +26,11 @@ def test_busy_cluster_neither_crowds_a_link_nor_lets_the_view_fall_behind():
     for at_ms in range(0, 60_000, 20):
         follower = random.randint(2, 5)
         hop = random.choice([(FORWARD, follower, 1), (APPEND, 1, None), (ACK, follower, 1)])
-        delay_ms = journeys.schedule(Mark(at_ms, *hop, 0, 1, True))
+        delay_ms = journeys.schedule(Mark(at_ms, *hop, seq=0, term=1, is_notable=True))
         if delay_ms is not None:
             assert 0 <= delay_ms <= DELAY_MAX_MS
             departures.setdefault(hop, []).append(at_ms + delay_ms)
 
-    assert len(departures) == 9
+    assert len(departures) == 9, "the APPEND, and a FORWARD and an ACK from each of four followers"
     for times in departures.values():
         assert min(later - earlier for earlier, later in pairwise(times)) >= HOP_MS

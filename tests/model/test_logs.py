@@ -10,11 +10,12 @@ from tests.model.frame_source import FrameSource
 
 
 def terms(log, last=None):
+    """Return the term of each entry from index 1 to `last` or the log's end; None if unknown."""
     return [log.term_at(index) for index in range(1, (last or log.last) + 1)]
 
 
-def appended(log, prev, entries):
-    """Apply AppendEntries to a log (a list of terms): only a conflict truncates it (§5.3)."""
+def apply_append_entries(log, prev, entries):
+    """Return `log`, a list of terms, after AppendEntries. Only a conflict truncates it (§5.3)."""
     log = list(log)
     for at, term in enumerate(entries, prev):
         if at < len(log) and log[at] != term:
@@ -47,7 +48,7 @@ def test_observed_log_never_contradicts_the_real_log(seed):
         while prev and real_log[prev - 1] != leader_log[prev - 1]:
             prev -= 1
         segment = leader_log[prev : prev + rng.below(5)]
-        real_log = appended(real_log, prev, segment)
+        real_log = apply_append_entries(real_log, prev, segment)
 
         if rng.one_in(4):
             # The observer misses this frame.
@@ -58,6 +59,7 @@ def test_observed_log_never_contradicts_the_real_log(seed):
         for index in range(max(1, prev), prev + len(segment) + 1):
             assert observed.term_at(index) == real_log[index - 1]
 
+        # Sometimes the node also reports its last entry.
         if rng.one_in(3):
             observed = observed.with_last_entry(len(real_log), real_log[-1] if real_log else 0)
             assert observed.last == len(real_log)
@@ -65,6 +67,7 @@ def test_observed_log_never_contradicts_the_real_log(seed):
 
 
 def test_a_gap_within_a_term_is_filled():
+    """The arguments of `segment` are an index, its term, and the terms of the next entries."""
     log = ObservedLog.segment(3, 1, [1, 2]).with_segment(ObservedLog.segment(9, 2))
 
     assert terms(log) == [None, None, 1, 1, 2, 2, 2, 2, 2]
@@ -74,16 +77,23 @@ def test_a_gap_within_a_term_is_filled():
 
 
 def test_only_a_conflict_truncates_the_log():
+    """The arguments of `segment` are an index, its term, and the terms of the next entries."""
     log = ObservedLog.segment(0, 0, [1, 1, 1, 2, 2])
 
     assert terms(log.with_segment(ObservedLog.segment(1, 1, [1]))) == [1, 1, 1, 2, 2]
     assert terms(log.with_segment(ObservedLog.segment(3, 1, [3]))) == [1, 1, 1, 3]
+
+
+def test_log_can_be_cut_at_an_index():
+    log = ObservedLog.segment(0, 0, [1, 1, 1, 2, 2])
+
     assert terms(log.with_last_entry(2, 1)) == [1, 1]
-    assert log.up_to(9) is log
-    assert ObservedLog.segment(4, 2).up_to(3) is None
+    assert log.up_to(9) is log, "the log ends before index 9"
+    assert ObservedLog.segment(4, 2).up_to(3) is None, "nothing is known before index 4"
 
 
 def test_an_impossible_log_is_rejected():
+    """A run is (first index, term). The runs are missing, unsorted, or start after `last`."""
     for runs, last in (([], 3), ([(4, 1), (2, 2)], 5), ([(4, 1)], 3)):
         with pytest.raises(ValueError):
             ObservedLog(runs, last)
@@ -92,27 +102,27 @@ def test_an_impossible_log_is_rejected():
 def test_logs_of_figure_6_are_inferred_from_frames():
     """Followers hold what they ack. An old leader has an entry that no other node has."""
     source = FrameSource()
-    source.append(1, 1, 0, 0, [(1, 0, b""), (1, 1, b"a"), (1, 1, b"b")])
-    source.says(2, ACK, 1, flags=SUCCESS, index=3)
-    source.says(3, ACK, 1, flags=SUCCESS, index=2)
-    source.append(1, 1, 3, 1, [(1, 1, b"lost")])
-    source.append(2, 2, 3, 1, [(2, 0, b"")], commit=3)
-    source.says(3, ACK, 2, flags=SUCCESS, index=4)
+    source.append(1, term=1, entries=[(1, 0, b""), (1, 1, b"a"), (1, 1, b"b")])
+    source.says(2, ACK, term=1, flags=SUCCESS, index=3)
+    source.says(3, ACK, term=1, flags=SUCCESS, index=2)
+    source.append(1, term=1, prev=3, prev_term=1, entries=[(1, 1, b"lost")])
+    source.append(2, term=2, prev=3, prev_term=1, entries=[(2, 0, b"")], commit=3)
+    source.says(3, ACK, term=2, flags=SUCCESS, index=4)
     nodes = source.model.nodes
     assert [terms(nodes[n].log, 4) for n in (1, 2, 3)] == [[1] * 4, [1, 1, 1, 2], [1, 1, 1, 2]]
-    # The leader does not count as having the entry yet, because only its next frame reports its
-    # durable index.
+    # The arguments are an index and a term. The leader is not yet a holder, because only its next
+    # frame reports its durable index.
     assert source.model.holders(4, 2) == [3]
     assert source.model.entry(4, 2) == (0, b"")
     assert source.model.entry(4, 1) == (1, b"lost")
 
-    source.append(2, 2, 4, 2, commit=4)
+    source.append(2, term=2, prev=4, prev_term=2, commit=4)
     assert source.model.is_committed(4, 2)
     assert not source.model.is_committed(4, 1)
     assert source.model.is_overruled(4, 1)
     assert not source.model.is_overruled(5, 1)
 
-    source.says(1, ACK, 2, flags=SUCCESS, index=4)
+    source.says(1, ACK, term=2, flags=SUCCESS, index=4)
     assert terms(nodes[1].log) == [1, 1, 1, 2]
 
 

@@ -50,12 +50,14 @@ def test_playback_resumes_where_it_was_paused(player, live, items):
     player.advance(1200)
     assert player.at_ms == paused_ms + 200
 
+    # When playback reaches the present, it is live again.
     player.advance(10**9)
     assert player.live
     assert player.model is live.model
 
 
 def test_slow_motion_leaves_live_mode_and_fast_forward_returns_to_it(player, live):
+    # The argument is a number of steps in SPEEDS. A live view cannot go any faster.
     player.change_speed(1)
     assert player.live
     assert player.speed == 1
@@ -81,6 +83,7 @@ def test_slow_motion_leaves_live_mode_and_fast_forward_returns_to_it(player, liv
 
 
 def test_fractions_of_a_ms_add_up(player, live):
+    """At a hundredth of the speed, 1000 steps of 1 ms advance the playback by 10 ms."""
     live.tick(live.last_ms + 1000)
     player.change_speed(-10)
     begin_ms = player.at_ms - 500
@@ -94,6 +97,7 @@ def test_fractions_of_a_ms_add_up(player, live):
 
 
 def test_stepping_and_jumping_to_an_event_pause_playback(player, live, items):
+    """The history ends at items[999]."""
     player.step(-1)
     assert not player.live
     assert not player.playing
@@ -133,10 +137,12 @@ def test_a_recording_plays_from_its_beginning_to_its_end(live, tmp_path):
     assert not player.live
     assert state(player.model) == state(live.model)
 
+    # Playing at the end starts over.
     player.toggle()
     assert player.at_ms == history.first_ms
     assert player.playing
 
+    # A recording has no live mode, so this only jumps to its end.
     player.go_live()
     assert player.at_ms == history.last_ms
     assert not player.live

@@ -118,7 +118,8 @@ def test_corruption_loses_only_the_affected_lines(items, tmp_path):
 
         # A corrupt byte loses its line, or two lines if it replaces the newline between them.
         path.write_bytes(whole[:cut] + b"\xff" + whole[cut + 1 :])
-        assert len(items[:40]) - 2 <= load_history(path).count < len(items[:40])
+        lost_items = 40 - load_history(path).count
+        assert lost_items in (1, 2)
 
 
 json_values = st.recursive(
@@ -164,7 +165,7 @@ def test_a_file_that_is_not_a_recording_is_rejected(tmp_path, content, words):
     assert "\n" not in str(caught.value)
 
 
-def test_an_existing_file_is_not_overwritten(file):
+def test_writer_rejects_an_existing_file_and_an_impossible_path(file):
     before = file.read_bytes()
 
     with pytest.raises(RecordingError, match="exists already"):
@@ -177,6 +178,7 @@ def test_an_existing_file_is_not_overwritten(file):
 @pytest.mark.skipif(not os.path.exists("/dev/full"), reason="there is no /dev/full here")
 def test_full_disk_raises_a_recording_error(tmp_path):
     writer = RecordingWriter(tmp_path / "full.raftlog")
+    # Redirect the open file to /dev/full, where every write fails.
     full = os.open("/dev/full", os.O_WRONLY)
     os.dup2(full, writer._file.fileno())
     os.close(full)
@@ -202,12 +204,12 @@ def test_watch_can_record(tmp_path, capsys):
     history = load_history(path)
     assert history.model.leader() == 1
     assert len(history.model.nodes) == 5
-    assert all(
-        node.store.values == dict.fromkeys("01234", 0) for node in history.model.nodes.values()
-    )
+    for node in history.model.nodes.values():
+        assert node.store.values == dict.fromkeys("01234", 0)
 
     printed = [line.split(maxsplit=3)[-1] for line in capsys.readouterr().out.splitlines()]
-    assert len(printed) == len(history.events) > 5
+    assert len(printed) > 5
+    assert len(printed) == len(history.events)
     for text, event in zip(printed, history.events, strict=True):
         assert text.endswith(event.text)
     with pytest.raises(RecordingError, match="exists already"):
@@ -232,6 +234,7 @@ def test_recording_does_not_change_a_run_of_the_simulator(tmp_path, monkeypatch)
     def raise_violation(world):
         raise world.violation("a property", "facts")
 
+    # A run that fails is recorded too, and ends with its violation.
     monkeypatch.setattr(runs, "settle", raise_violation)
     assert not campaign.run(1, 3, 1, record=tmp_path / "broken.raftlog")["ok"]
 

@@ -72,10 +72,12 @@ def test_cursor_steps_forward_and_back(live, items):
         assert (cursor.number, cursor.at_ms) == (number, item.at_ms)
         assert state(cursor.model) == states[-1]
 
+    # Step back, across the checkpoint at item 40.
     for number in (59, 58, 41, 40, 39, 0):
         cursor.step(number - cursor.number)
         assert (cursor.number, state(cursor.model)) == (number, states[number])
 
+    # The cursor stops at either end of the 900 items.
     cursor.step(-5)
     assert cursor.number == 0
 
@@ -94,6 +96,7 @@ def test_step_back_undoes_silence(live, items):
     cursor.go(items[gap].at_ms - 1)
     assert any(node.silent for node in cursor.model.nodes.values())
 
+    # The last item that the cursor has applied is items[gap - 1]. This step takes it back.
     cursor.step(-1)
     assert state(cursor.model) == state(model_after(items[: gap - 1]))
 
@@ -129,14 +132,14 @@ def test_cursor_skips_evicted_items(items):
 @pytest.mark.parametrize("keep_ms", [10_000, 10**9])
 @pytest.mark.costly(fast_cases=1)
 def test_memory_is_bounded(monkeypatch, keep_ms):
-    """Items are evicted by age, and by count."""
+    """With a `keep_ms` of 10 s, items are evicted by age. With a longer one, by their count."""
     monkeypatch.setattr(timeline, "LINES_MAX", 500)
     live = Live(CLUSTER, 0, keep_ms=keep_ms)
     recording = RandomRecording(5)
     for _ in range(3):
         play(live, recording.items(800))
         kept_ms = live.last_ms - live.first_ms
-        assert len(live.checkpoints) <= 15
+        assert len(live.checkpoints) <= timeline.CHECKPOINTS_MAX
         kept = len(list(live.items()))
         if keep_ms > 10_000:
             assert 400 < kept <= 500

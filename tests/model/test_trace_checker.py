@@ -33,11 +33,13 @@ from tests.support.random_recording import CLUSTER
 
 
 def votes(src, term, candidate, **fields):
+    """Describe, for a FrameSequence, the frame in which `src` grants its vote to `candidate`."""
     defaults = {"dst": candidate, "dst_incarnation": 1, "flags": GRANTED}
     return src, VOTE, term, {**defaults, **fields}
 
 
 def status(src, term, index=0, **fields):
+    """Describe, for a FrameSequence, the STATUS of a follower that has applied `index`."""
     defaults = {"dst": CLIENT_ID, "applied_index": index, "digest": index, "commit_index": index}
     return src, STATUS, term, {**defaults, "role": FOLLOWER, **fields}
 
@@ -180,7 +182,9 @@ def test_violation_raises_an_alarm_immediately(case):
     assert not any(alarms[:-1])
     assert [alarm.property for alarm in alarms[-1]] == [name]
     alarm = alarms[-1][0]
+    # The alarm cites two different statements.
     assert alarm.one.text != alarm.other.text or alarm.one.node != alarm.other.node
+    # The alarm has the time of the last frame. Frames follow every 10 ms after 1000 ms.
     assert alarm.at_ms == 1000 + 10 * len(breaking)
     assert alarm.at_ms > alarm.one.source.at_ms
     assert checker.broken == {name: alarm.text}
@@ -206,6 +210,7 @@ def test_simulator_uses_the_same_invariant_names():
 
 
 def test_replayed_frames_raise_no_alarm():
+    """Node 1 leads term 3 and node 2 leads term 4. Then all their frames arrive again."""
     case = FrameSequence([appends(1, 3, 0, 0, [3], 1), votes(3, 4, 2), appends(2, 4, 1, 3, [4], 1)])
 
     _, alarms = check_frames(case.received * 2)
@@ -251,7 +256,7 @@ def test_a_recording_is_checked_when_it_is_opened(case, tmp_path):
         assert result.exit_code == code, result.output
         is_shown_violated = f"✘ {name}: node " in result.stdout
         is_shown_intact = f"✔ {name} " in result.stdout
-        assert is_shown_violated != is_shown_intact
+        assert is_shown_violated != is_shown_intact, "exactly one verdict is shown"
 
 
 def test_entries_that_contradict_each_other_are_shown_as_text():

@@ -15,21 +15,21 @@ from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.raft.interfaces import StateMachine
 
 
-def state_machine(implementation: KeyValueStore) -> StateMachine:
+def type_check_state_machine(implementation: KeyValueStore) -> StateMachine:
     return implementation
 
 
-def storage(implementation: Journal) -> Storage:
+def type_check_storage(implementation: Journal) -> Storage:
     return implementation
 
 
-def radio(implementation: FaultyRadio) -> Radio:
+def type_check_radio(implementation: FaultyRadio) -> Radio:
     return implementation
 
 
-def hardware(implementation: Board) -> interfaces.Hardware:
+def type_check_hardware(implementation: Board) -> interfaces.Hardware:
     return implementation
 
 
-def crash_counter(implementation: Crashes) -> CrashCounter:
+def type_check_crash_counter(implementation: Crashes) -> CrashCounter:
     return implementation

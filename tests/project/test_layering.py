@@ -95,17 +95,29 @@ def test_no_test_file_is_imported():
         for path in ROOT.glob("tests/**/test_*.py")
     }
 
-    assert __name__ in test_modules
+    assert __name__ in test_modules, "the names have the form that an import uses"
 
     for path in ROOT.glob("tests/**/*.py"):
         assert runtime_imports(path.read_text()) & test_modules == set(), path
 
 
 def test_imports_for_type_checkers_are_not_runtime_imports():
-    text = "if TYPE_CHECKING:\n    import a\nelse:\n    import b\ndef f():\n    from c import d"
+    text = """
+if TYPE_CHECKING:
+    import a
+else:
+    import b
+def f():
+    from c import d
+"""
     assert runtime_imports(text) == {"b", "c", "c.d"}
 
 
 def test_a_foreign_import_is_found():
-    text = "import time, struct\nfrom os.path import join\nfrom raftnow.raft import log"
+    text = """
+import time, struct
+from os.path import join
+from raftnow.raft import log
+"""
+    # The core may import `struct`, but neither `time` nor `os`.
     assert foreign_imports(text, BUILT_INS) == {"time", "os"}

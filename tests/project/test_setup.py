@@ -50,12 +50,11 @@ def pinned_packages(name: str) -> set[str]:
 
 
 def test_core_imports_nothing_from_the_other_packages():
-    modules = run_python(
-        "-c", "import sys; from raftnow.raft import *; print(*sys.modules)"
-    ).split()
-    ours = {name.split(".")[1] for name in modules if name.startswith("raftnow.")}
+    code = "import sys; from raftnow.raft import *; print(*sys.modules)"
+    modules = run_python("-c", code).split()
+    our_packages = {name.split(".")[1] for name in modules if name.startswith("raftnow.")}
 
-    assert ours == {"raft"}
+    assert our_packages == {"raft"}
     assert "cryptography" not in modules
 
 
@@ -94,6 +93,7 @@ def test_make_target_installs_everything_that_its_command_imports(target):
 
     # None of these targets installs the site generator, so this shows that `missing` is filled.
     assert "zensical" in missing
+    # Import the command's modules while everything that the target does not install is blocked.
     run_python("-c", IMPORT_WITHOUT, IMPORTS[target], *missing)
 
 
@@ -118,10 +118,12 @@ def test_make_lists_the_targets_for_users_first():
 
 @pytest.mark.parametrize("missing", [[], ["libxcb-cursor0"]])
 def test_root_installs_only_the_debian_packages_that_are_missing(missing, tmp_path, monkeypatch):
+    """`make qt` runs with fakes of `dpkg-query`, `id` (which says root) and `apt-get`."""
     needed = (ROOT / "host_ui" / "viewer" / "debian-packages.txt").read_text().split()
     rows = {name: f"installed {name} " for name in needed}
     # In Debian 13, a package with another name provides this library.
     rows["libglib2.0-0"] = "installed libglib2.0-0t64 libglib2.0-0 (= 2.84.4)"
+    # dpkg gives a removed package the state "config-files".
     rows |= {name: f"config-files {name} " for name in missing}
     write_program(tmp_path / "dpkg-query", "\n".join(f"echo '{row}'" for row in rows.values()))
     write_program(tmp_path / "id", "echo 0")

@@ -59,9 +59,8 @@ def assert_marked_lines_are_found(clone, config, folders, source):
         if diagnostic["file"].endswith("wrong.py"):
             reported.add((diagnostic["file"], diagnostic["range"]["start"]["line"]))
     marked = [number for number, line in enumerate(source.split("\n")) if line.endswith("# error")]
-    assert reported == {
-        (str(clone / folder / "wrong.py"), line) for folder in folders for line in marked
-    }
+    expected = {(str(clone / folder / "wrong.py"), line) for folder in folders for line in marked}
+    assert reported == expected
 
 
 def test_board_code_is_checked_against_micropython(tmp_path):

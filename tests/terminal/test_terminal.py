@@ -32,7 +32,7 @@ from tests.support.demo_cluster import DemoCluster
 RAFTNOW = [sys.executable, "-m", "raftnow"]
 
 
-def lines(app):
+def screen_lines(app):
     """Return the lines on the screen."""
     screen = app.screen._compositor.render_strips(app.screen.size)
     return ["".join(segment.text for segment in strip).rstrip() for strip in screen]
@@ -50,7 +50,7 @@ def on_screen(nodes, hints=(), **settings):
         ):
             app = Terminal(watching, hints=hints)
             async with app.run_test(size=(80, 24)) as pilot:
-                await until(pilot, lambda: "leads term 1" in lines(app)[0])
+                await until(pilot, lambda: "leads term 1" in screen_lines(app)[0])
                 await test(pilot, app, cluster)
 
     def decorate(test):
@@ -65,43 +65,47 @@ def on_screen(nodes, hints=(), **settings):
 async def until(pilot, condition):
     end_s = time.monotonic() + waiting.CONDITION_S
     while not condition():
-        assert time.monotonic() < end_s, "timed out:\n" + "\n".join(lines(pilot.app))
+        assert time.monotonic() < end_s, "timed out:\n" + "\n".join(screen_lines(pilot.app))
         await pilot.pause(0.05)
 
 
 @on_screen(3)
 async def test_no_widget_hides_a_method_of_textual(pilot, app, cluster):
-    assert [name for name in vars(app) if inspect.isfunction(getattr(App, name, None))] == []
+    hidden_methods = [name for name in vars(app) if inspect.isfunction(getattr(App, name, None))]
+    assert hidden_methods == []
 
 
 @on_screen(1, hints=["try this"])
 async def test_hints_of_the_demo_appear_among_the_events(pilot, app, cluster):
-    await until(pilot, lambda: any("try this" in line for line in lines(app)))
+    await until(pilot, lambda: any("try this" in line for line in screen_lines(app)))
 
 
 @on_screen(2, names=["fan", "shed"])
 async def test_node_with_an_app_error_does_not_look_healthy(pilot, app, cluster):
-    await until(pilot, lambda: "2 of 2 nodes follow" in lines(app)[0])
+    await until(pilot, lambda: "2 of 2 nodes follow" in screen_lines(app)[0])
+    # The app divides by zero only on node 2, "shed".
     cluster.world.own_app = {"app": b"async def main(c):\n  1 / (2 - c.node.id)"}
-    await until(pilot, lambda: "⚠ app error on shed" in lines(app)[0])
+    await until(pilot, lambda: "⚠ app error on shed" in screen_lines(app)[0])
 
-    assert lines(app)[3].split()[:3] == ["⚠", "shed", "(2)"]
+    assert screen_lines(app)[3].split()[:3] == ["⚠", "shed", "(2)"]
 
 
 @on_screen(3)
 async def test_free_memory_is_shown_once_a_node_reports_it(pilot, app, cluster):
+    # Node 2 has 9000 bytes free, and had 2100 at the lowest. The screen shows whole KB.
     cluster.nodes[2].driver.transport._status._free_heap = lambda: (9000, 2100)
-    await until(pilot, lambda: any("8/2 ⚠" in line for line in lines(app)))
-    await until(pilot, lambda: any("node 2 is low on memory" in line for line in lines(app)))
+    await until(pilot, lambda: any("8/2 ⚠" in line for line in screen_lines(app)))
+    await until(pilot, lambda: any("node 2 is low on memory" in line for line in screen_lines(app)))
 
 
 @on_screen(5)
 async def test_everything_fits_in_80_by_24_characters(pilot, app, cluster):
-    await until(pilot, lambda: lines(app)[2].count(" 0") >= 5)
-    await until(pilot, lambda: "5 of 5 nodes follow" in lines(app)[0])
+    # Line 0 is the summary, line 1 the table's header, and one line per node follows.
+    await until(pilot, lambda: screen_lines(app)[2].count(" 0") >= 5)
+    await until(pilot, lambda: "5 of 5 nodes follow" in screen_lines(app)[0])
     # A node's first frame does not always reveal its role.
-    await until(pilot, lambda: " ".join(lines(app)[3:7]).count("follower") == 4)
-    shown = lines(app)
+    await until(pilot, lambda: " ".join(screen_lines(app)[3:7]).count("follower") == 4)
+    shown = screen_lines(app)
     assert len(shown) == 24
     assert "♛ node 1 leads term 1  ·  5 of 5 nodes follow" in shown[0]
     headers = "node role term vote last flash commit apply [0] [1] [2] [3] [4]"
@@ -133,45 +137,53 @@ def replace_store(cluster, **values):
 async def test_each_key_has_a_column(pilot, app, cluster):
     values = {"lamp": "on", "a very long name": "x" * 40}
     replace_store(cluster, **values)
-    await until(pilot, lambda: lines(app)[1].endswith("[a very long…] [lamp]"))
-    await until(pilot, lambda: lines(app)[2].split()[-1] == "on")
+    # Line 1 is the table's header, and line 2 is the row of node 1.
+    await until(pilot, lambda: screen_lines(app)[1].endswith("[a very long…] [lamp]"))
+    await until(pilot, lambda: screen_lines(app)[2].split()[-1] == "on")
 
 
 @on_screen(5)
 async def test_control_characters_from_nodes_are_escaped(pilot, app, cluster):
     app._watching.live.note(app._watching.link.now_ms(), None, "a note \x1b[2J")
     replace_store(cluster, **{"\x1b[31m": "\x9b2J"})
-    await until(pilot, lambda: "[\\u001b[31m]" in lines(app)[1])
-    await until(pilot, lambda: "\\u009b2J" in lines(app)[2])
-    await until(pilot, lambda: any("a note \\u001b[2J" in row for row in lines(app)))
+    await until(pilot, lambda: "[\\u001b[31m]" in screen_lines(app)[1])
+    await until(pilot, lambda: "\\u009b2J" in screen_lines(app)[2])
+    await until(pilot, lambda: any("a note \\u001b[2J" in row for row in screen_lines(app)))
 
-    assert all(map(str.isprintable, lines(app)))
+    assert all(map(str.isprintable, screen_lines(app)))
 
 
 def test_keys_press_a_button_and_switch_a_node_off_and_on(tmp_path, simulated_time, monkeypatch):
+    """A digit or an arrow selects a node, "b" presses its button, and "k" toggles its power."""
+
     async def main(watching):
         app = Terminal(watching)
 
         def lamps():
-            return [row.rpartition(" ")[2] for row in lines(app)[2:5]]
+            """Return the last column, the key "lamp", of the rows of the three nodes."""
+            return [row.rpartition(" ")[2] for row in screen_lines(app)[2:5]]
 
         async with app.run_test(size=(80, 24)) as pilot:
             await until(pilot, lambda: lamps() == ["true"] * 3)
-            assert "b button  k off/on" in lines(app)[-1]
+            assert "b button  k off/on" in screen_lines(app)[-1]
 
             await pilot.press("3", "b")
             await until(pilot, lambda: lamps() == ["false"] * 3)
 
             await pilot.press("up", "k")
-            await until(pilot, lambda: lines(app)[3].split()[:3] == ["✕", "2", "off"])
+            await until(pilot, lambda: screen_lines(app)[3].split()[:3] == ["✕", "2", "off"])
             assert [node.id for node in demo.world.alive()] == [1, 3]
 
+            # Node 2 is off, so it misses this change.
             await pilot.press("1", "b")
-            await until(pilot, lambda: lines(app)[3].endswith("false (old)"))
+            await until(pilot, lambda: screen_lines(app)[3].endswith("false (old)"))
 
             await pilot.press("down", "b", "k")
-            await until(pilot, lambda: any("node 2 has restarted" in row for row in lines(app)))
+            await until(
+                pilot, lambda: any("node 2 has restarted" in row for row in screen_lines(app))
+            )
 
+            # In the filter field, the same keys are only text.
             await pilot.press("slash", "k", "1")
             assert app._filter_input.value == "k1"
             assert len(demo.world.alive()) == 3
@@ -188,7 +200,7 @@ def test_keys_press_a_button_and_switch_a_node_off_and_on(tmp_path, simulated_ti
 async def test_real_boards_are_offered_no_power_switch(pilot, app, cluster):
     await pilot.press("k", "b")
 
-    assert "off/on" not in lines(app)[-1]
+    assert "off/on" not in screen_lines(app)[-1]
     assert cluster.nodes[1].alive
 
 
@@ -196,8 +208,8 @@ def test_simulated_node_in_deep_sleep_is_shown_as_asleep(tmp_path, simulated_tim
     async def main(watching):
         app = Terminal(watching)
         async with app.run_test(size=(80, 24)) as pilot:
-            await until(pilot, lambda: any("battery (2)" in row for row in lines(app)))
-            await until(pilot, lambda: any(" asleep " in row for row in lines(app)))
+            await until(pilot, lambda: any("battery (2)" in row for row in screen_lines(app)))
+            await until(pilot, lambda: any(" asleep " in row for row in screen_lines(app)))
 
     file = tmp_path / "cluster.toml"
     with (
@@ -210,14 +222,15 @@ def test_simulated_node_in_deep_sleep_is_shown_as_asleep(tmp_path, simulated_tim
 @pytest.mark.slow
 @on_screen(5)
 async def test_silent_node_is_shown_and_filter_and_pause_work(pilot, app, cluster):
-    await until(pilot, lambda: any("● 4" in row for row in lines(app)))
+    await until(pilot, lambda: any("● 4" in row for row in screen_lines(app)))
     cluster.kill(4)
-    await until(pilot, lambda: any("✕ 4" in row and "silent" in row for row in lines(app)))
+    await until(pilot, lambda: any("✕ 4" in row and "silent" in row for row in screen_lines(app)))
 
     await pilot.press("slash")
     app._filter_input.value = "node:4"
     await pilot.press("enter")
-    shown = [row for row in lines(app)[8:-1] if "node" in row]
+    # The events are listed between the table and the footer.
+    shown = [row for row in screen_lines(app)[8:-1] if "node" in row]
     assert shown
     assert all("node 4" in row for row in shown)
 
@@ -227,14 +240,15 @@ async def test_silent_node_is_shown_and_filter_and_pause_work(pilot, app, cluste
     assert app._filter_input.display, "a wrong filter can be corrected"
 
     app._filter_input.value = ""
+    # Space pauses the screen, so it does not show the node's return until the next Space.
     await pilot.press("enter", "space")
     cluster.revive(4)
-    await until(pilot, lambda: "paused" in lines(app)[0])
+    await until(pilot, lambda: "paused" in screen_lines(app)[0])
     await until(pilot, lambda: not app._watching.live.model.nodes[4].silent)
-    assert any("✕ 4" in row for row in lines(app))
+    assert any("✕ 4" in row for row in screen_lines(app))
 
     await pilot.press("space")
-    await until(pilot, lambda: any("● 4" in row for row in lines(app)))
+    await until(pilot, lambda: any("● 4" in row for row in screen_lines(app)))
 
 
 @pytest.fixture
@@ -274,7 +288,7 @@ def test_watch_shows_the_terminal_ui_until_a_quit_key(demo, key):
 
     assert child.wait(REAL_WAIT_S) == 0
     assert b"leads term" in shown
-    assert b"\x1b[" in shown
+    assert b"\x1b[" in shown, "the output is the UI, not plain text"
     os.close(controller)
 
 

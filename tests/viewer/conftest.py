@@ -46,6 +46,7 @@ def qtbot(qtbot, simulated_time, monkeypatch):
             running[:] = [timer for timer in running if timer is not self]
 
     def step() -> None:
+        """Let one frame of simulated time pass, fire the timers, and process Qt's events."""
         time.sleep(FRAME_S)
         for timer in list(running):
             timer.timeout.emit()

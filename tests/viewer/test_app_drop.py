@@ -35,11 +35,13 @@ def test_dropped_app_runs_until_an_example_is_chosen(open_window, qtbot, tmp_pat
         assert "count.py, line 1: SyntaxError" in message_boxes(window)[0]
         qtbot.waitUntil(lambda: node_fact(window, 1, "app") == "–")
 
+        # DATA makes the transfer long enough to be seen. Each of the three nodes then adds 1.
         lines = "async def main(cluster):\n    await cluster.add(0, 1)\n"
         app.write_text(f"DATA = {bytes(6000)!r}\n" + lines)
         drop(window, app)
         qtbot.waitUntil(lambda: "next:" in node_fact(window, 1, "app"))
-        qtbot.waitUntil(lambda: getattr(window.model.nodes[1].store, "values", {}).get("0") == 3)
+        node = window.model.nodes[1]
+        qtbot.waitUntil(lambda: node.store is not None and node.store.values.get("0") == 3)
         qtbot.waitUntil(lambda: node_fact(window, 1, "app") == "count.py")
 
         qtbot.mouseMove(window.topology, window.topology.boxes[1].center().toPoint())
@@ -56,9 +58,11 @@ def test_dropped_app_runs_until_an_example_is_chosen(open_window, qtbot, tmp_pat
 
 @pytest.mark.parametrize("is_dropped_first", [False, True])
 def test_dropping_an_app_reports_a_missing_leader(is_dropped_first):
+    """The quorum is lost either after the drop (`is_dropped_first`) or before it."""
     with DemoCluster(nodes=3) as cluster, Watch(cluster.cluster) as watching:
         link = watching.link
         texts = []
+        # The fake loader returns an app's name, bundle and number.
         drop = AppDrop(link, lambda *_: ("a.py", b"a 1\n#", 7), texts.append)
 
         def run(seconds):
@@ -67,11 +71,11 @@ def test_dropping_an_app_reports_a_missing_leader(is_dropped_first):
                 drop.tick(link.now_ms())
                 cluster.sleep(0.05)
 
-        run(1)
+        run(seconds=1)
         if is_dropped_first:
             drop.take("a.py", watching.live.model)
         cluster.kill(1, 2)
-        run(6)
+        run(seconds=6)
 
         if is_dropped_first:
             assert "not deployed" in texts[-1]

@@ -48,6 +48,7 @@ def test_first_screen_has_few_controls_and_its_hint_works(window, qtbot):
     assert not any("session" in event.text for event in window.panels.events.model.rows)
     qtbot.waitUntil(lambda: not list(window.topology.marks_in_flight()))
 
+    # Follow the hint: press a node's button, then switch the leader off and on.
     click(window, qtbot, 2, "button", 0)
     qtbot.waitUntil(lambda: log_texts(window) == [["lamp = true ✓", "lamp = false ✓"]] * 5)
 
@@ -57,6 +58,7 @@ def test_first_screen_has_few_controls_and_its_hint_works(window, qtbot):
 
     click_power_switch(window, qtbot, leader)
     qtbot.waitUntil(lambda: "has restarted" in window.panels.output.toPlainText())
+    # A restart neither opens the Output panel nor adds a text to the log.
     assert not window.panels.output.isVisible()
     assert len(log_texts(window)[0]) == 2
 
@@ -75,6 +77,7 @@ def test_a_student_needs_three_clicks_at_most(window, qtbot):
     qtbot.waitUntil(lambda: all(row[-1] == "[1] = 34 ✓" for row in log_texts(window)))
     assert window.panels.form.command.node == 3
 
+    # "p" in the leader's context menu partitions it from the others.
     leader_position = window.topology.boxes[window.model.leader()].center().toPoint()
     qtbot.mouseClick(window.topology, Qt.MouseButton.RightButton, pos=leader_position)
     qtbot.keyClick(window.commands.menus[NODE], "p")
@@ -83,6 +86,7 @@ def test_a_student_needs_three_clicks_at_most(window, qtbot):
     qtbot.mouseClick(window.faults.buttons["End all faults"], LEFT)
     qtbot.waitUntil(lambda: "5 of 5 nodes follow the leader" in window.header.label.text())
 
+    # The details include routine frames, such as heartbeats.
     qtbot.mouseClick(window.header.buttons["Details"], LEFT)
     qtbot.waitUntil(
         lambda: any(not flight.mark.is_notable for flight in window.topology.marks_in_flight())
@@ -90,6 +94,7 @@ def test_a_student_needs_three_clicks_at_most(window, qtbot):
     assert all(map(is_on_screen, window.docks.buttons))
     qtbot.waitUntil(lambda: node_fact(window, 1, "term") == str(window.model.term))
 
+    # Choosing another example resets the form.
     window.demo.choices[FIRST].trigger()
     assert window.panels.form.result.text().startswith("Any node")
     assert not window.panels.form.value.text()
@@ -102,7 +107,8 @@ def test_write_makes_one_event_and_escape_leaves_the_form(window, qtbot):
     qtbot.waitUntil(lambda: window.panels.form.command.finished)
 
     qtbot.wait(500)
-    assert len([event for event in window.panels.events.model.rows if "false" in event.text]) == 1
+    write_events = [event for event in window.panels.events.model.rows if "false" in event.text]
+    assert len(write_events) == 1
 
     qtbot.keyClick(window.focusWidget(), Qt.Key.Key_Escape)
     assert window.focusWidget() is window.topology
@@ -110,11 +116,15 @@ def test_write_makes_one_event_and_escape_leaves_the_form(window, qtbot):
 
 
 def follow_marks(window, qtbot):
-    """Return the captions of the marks in the order of their appearance, until all have arrived."""
+    """Wait until the marks of one write or election have arrived, and return its stages.
+
+    A stage is the set of captions that first appeared together. Each must have been painted.
+    """
     stages = []
     painted = set()
 
     def has_ended():
+        """Record the captions in flight. Return True once the final acks have arrived."""
         captions = {word_of(flight.mark) for flight in window.topology.marks_in_flight()}
         if new := captions.difference(*stages):
             stages.append(new)
@@ -133,7 +143,8 @@ def test_write_and_election_travel_hop_by_hop_and_each_node_shows_its_term(windo
     # Let the journey of the demo's first value end.
     follow_marks(window, qtbot)
     leader = window.model.leader()
-    click(window, qtbot, leader % 5 + 1, "button", 0)
+    follower = leader % 5 + 1
+    click(window, qtbot, follower, "button", 0)
     assert follow_marks(window, qtbot) == [{"write"}, {"entry"}, {"ack"}]
 
     click_power_switch(window, qtbot, leader)
@@ -154,7 +165,10 @@ def test_titles_of_a_partition_stay_on_their_sides_in_a_small_window(window, qtb
     margin = 4
     titles = [label for label in drawn_texts(window.topology) if "majority" in label.text]
     for side_left, (_, left, _, width, _) in zip((0, half), titles, strict=True):
-        assert side_left + margin < left < left + width < side_left + half - margin
+        side_right = side_left + half
+        assert width > 0
+        assert left > side_left + margin
+        assert left + width < side_right - margin
 
 
 def test_example_replaces_the_users_app_and_its_output(open_window, qtbot, tmp_path):
@@ -180,6 +194,7 @@ def test_example_replaces_the_users_app_and_its_output(open_window, qtbot, tmp_p
 def test_output_and_app_errors_of_real_boards_are_shown(open_window, qtbot):
     with DemoCluster(2, names=["fan", "shed"]) as cluster:
         window = open_window(cluster)
+        # The app prints 1 on node 1, "fan", and divides by zero on node 2, "shed".
         cluster.world.own_app = {"app": b"async def main(c):\n  print(1 // (2 - c.node.id))"}
         qtbot.waitUntil(lambda: "fan: 1" in window.panels.output.toPlainText())
         qtbot.waitUntil(

@@ -28,6 +28,7 @@ def press(qtbot, window, keys):
 
 
 def test_shortcuts_inject_faults_into_selected_node_and_heal_them(window, qtbot, simulated):
+    # A digit selects a node, and a letter injects a fault.
     for keys, wanted in (
         ("1L", "step-down 1"),
         ("4U", "pause 4 2000 ms"),
@@ -37,9 +38,11 @@ def test_shortcuts_inject_faults_into_selected_node_and_heal_them(window, qtbot,
         qtbot.waitUntil(lambda wanted=wanted: injected_faults(window)[-1:] == [wanted])
     qtbot.waitUntil(lambda: "partition 4" in window.faults.label.text())
 
+    # A second P ends the partition.
     press(qtbot, window, "P")
     qtbot.waitUntil(lambda: injected_faults(window)[-1] == "heal")
     qtbot.waitUntil(window.faults.isHidden)
+    # The faults went to the nodes by radio. Only the healing also involves the simulator.
     assert {name for name, _, _ in simulated.method_calls} == {"heal"}
 
 
@@ -54,6 +57,7 @@ def test_node_menu_cuts_one_link_in_both_directions(window, qtbot):
 
 
 def test_rejected_fault_is_not_shown_as_active(window, qtbot, cluster):
+    # Make every node reject faults, and then try to partition node 4.
     for node in cluster.nodes.values():
         node.driver.replica.client_routes[frame_types.FAULT].__self__._inject = None
     press(qtbot, window, "4P")
@@ -72,6 +76,8 @@ def test_faults_are_active_until_they_expire_or_are_ended():
     faults = "mute 3 for 10 s", "cut 1 -> 2", "kill 4", "reboot 3", "mute 3"
     for at_ms, words in enumerate(faults):
         model.note(at_ms, None, FAULT + words)
+
+    # The reboot has ended the first mute. Only a kill lasts longer than a minute.
     assert list(map(str, active_faults(model, 1000))) == ["cut 1 to 2", "kill 4", "mute 3"]
     assert list(map(str, active_faults(model, 61_000))) == ["kill 4"]
 
@@ -85,7 +91,7 @@ def test_fault_needs_a_selected_node_if_there_is_no_leader(window, qtbot, cluste
     cluster.kill(1, 2, 3)
     qtbot.waitUntil(lambda: window.model.leader() is None)
 
-    press(qtbot, window, "UP")
+    press(qtbot, window, ["U", "P"])  # These shortcuts pause and partition a node.
     assert injected_faults(window) == []
     assert len(message_boxes(window)) == 2
     assert all("Select a node first" in text for text in message_boxes(window))
@@ -110,6 +116,7 @@ def test_node_menu_has_six_actions_and_kill_crosses_the_node_out(window, qtbot, 
     assert texts()[:4] == ["Switch off", "Split off", "Pause for 2 s", "Step down"]
     assert texts()[4:] == ["Cut its link to", "Other faults…"]
 
+    # The window's controls are a mock, so the test itself switches the node off and on.
     cluster.kill(1)
     menu.actions()[0].trigger()
     simulated.kill.assert_called_once_with(1)
@@ -139,11 +146,11 @@ def test_nodes_keep_their_positions_when_the_leader_dies(window, qtbot, cluster,
     cluster.kill(1)
     layouts = []
 
-    def is_replaced():
+    def record_layout_until_new_leader():
         layouts.append(positions(window))
         return window.model.nodes[1].silent and window.model.leader() == 2
 
-    qtbot.waitUntil(is_replaced)
+    qtbot.waitUntil(record_layout_until_new_leader)
 
     # Give an unwanted movement time to start.
     qtbot.wait(500)
@@ -212,22 +219,25 @@ def test_fault_dialog_accepts_typed_faults_and_stays_open_on_error(window, qtbot
 
 
 def test_power_faults_are_not_offered_for_real_boards(window, simulated):
+    # The simulation's controls are falsy if the nodes are real boards.
     simulated.__bool__.return_value = False
     box = open_fault_dialog(window)
 
-    assert [text.split()[0] for text in listed_faults(box)] == [
-        kind for kind in KINDS if kind not in POWER
-    ]
+    offered = [text.split()[0] for text in listed_faults(box)]
+    assert offered == [kind for kind in KINDS if kind not in POWER]
 
 
 def test_faults_on_real_boards_need_confirmation(window, qtbot, simulated, monkeypatch):
+    # The simulation's controls are falsy if the nodes are real boards.
     simulated.__bool__.return_value = False
     buttons = QMessageBox.StandardButton
     answers = [buttons.No, buttons.Yes]
     monkeypatch.setattr(QMessageBox, "question", lambda *_: answers.pop(0))
+    # The user declines to pause node 4.
     press(qtbot, window, "4U")
     assert injected_faults(window) == []
 
+    # After one Yes, the next fault needs no confirmation.
     press(qtbot, window, [Qt.Key.Key_U, Qt.Key.Key_K])
     wanted = ["pause 4 2000 ms", "reboot 4"]
     qtbot.waitUntil(lambda: injected_faults(window) == wanted)
@@ -239,7 +249,8 @@ def test_actions_explain_that_they_need_live_mode(window, qtbot):
     for name in ("power", "heal", "write", "menu"):
         window.commands.by_name[name].trigger()
 
-    assert ["press End" in text for text in message_boxes(window)] == [True] * 4
+    assert len(message_boxes(window)) == 4
+    assert all("press End" in text for text in message_boxes(window))
     assert injected_faults(window) == []
 
 

@@ -18,6 +18,7 @@ def deliver(window, frames):
 
 
 def test_missed_frame_raises_no_alarm(window):
+    # Node 6 sends heartbeats in term 90, of which the viewer misses one.
     deliver(window, [appends(6, 90), appends(6, 90, lost=1)])
 
     assert "invariants hold" in window.invariants.summary.text()
@@ -25,6 +26,7 @@ def test_missed_frame_raises_no_alarm(window):
 
 
 def test_each_alarm_shows_both_conflicting_claims_until_dismissed(window):
+    # Nodes 6 and 7 both lead term 90, and nodes 8 and 9 have different stores at index 9.
     deliver(window, [appends(6, 90), appends(7, 90), applied(8, 90, 9, 1), applied(9, 90, 9, 2)])
     invariants = window.invariants
     show, close = invariants.buttons.values()
@@ -59,8 +61,11 @@ def test_strings_from_nodes_are_not_interpreted_as_html(window, qtbot):
     qtbot.waitUntil(lambda: "<img" in column(window, 0).get("lamp", ""))
 
     window.messages.show_error(f"there is no {evil}")
-    contents = [set_command("lamp", evil + end) for end in "ab"]
-    deliver(window, [appends(6 + i, 90, 0, 0, [(90, COMMAND, contents[i])]) for i in (0, 1)])
+
+    # Two conflicting entries put the text into an alarm.
+    entry_a = (90, COMMAND, set_command("lamp", evil + "a"))
+    entry_b = (90, COMMAND, set_command("lamp", evil + "b"))
+    deliver(window, [appends(6, 90, 0, 0, [entry_a]), appends(7, 90, 0, 0, [entry_b])])
     while window.invariants.isVisible() and "elsewhere" not in window.invariants.label.text():
         # Dismiss the alarms that precede the one about the entries.
         window.invariants.buttons["Close"].click()
@@ -70,7 +75,8 @@ def test_strings_from_nodes_are_not_interpreted_as_html(window, qtbot):
     window.docks.show("events")
     qtbot.waitUntil(lambda: any("<img" in event.text for event in window.panels.events.model.rows))
 
-    row = ["<img" in event.text for event in window.panels.events.model.rows].index(True)
+    events = window.panels.events.model.rows
+    row = next(row for row, event in enumerate(events) if "<img" in event.text)
     texts.append(window.panels.events.model.index(row).data(Qt.ItemDataRole.ToolTipRole))
 
     def hover():

@@ -46,8 +46,10 @@ def prepare(window, name):
         box.close()
 
     window.player.go_live()
+    # Go to the opposite end of the speed range.
     speed_steps = {"faster": -100, "slower": 100}
     window.player.change_speed(speed_steps.get(name, 0))
+    # These actions move through the history, so pause in its middle.
     if name in {"back", "step", "next", "before", "live"}:
         window.history.note(window.now_ms(), None, "an event behind it")
         window.player.go((window.history.first_ms + window.history.last_ms) / 2)
@@ -65,11 +67,13 @@ def test_every_shortcut_triggers_its_action(open_window, cluster, simulated, qtb
     window.file_dialogs = 0
 
     def ask_path(*_, **options):
+        """Count the file dialog, and answer as if the user had cancelled it."""
         window.file_dialogs += 1
         return "", ""
 
     monkeypatch.setattr(QFileDialog, "getSaveFileName", ask_path)
     monkeypatch.setattr(QFileDialog, "getOpenFileName", ask_path)
+    # The playback actions need some history to move in.
     qtbot.waitUntil(lambda: window.history.last_ms - window.history.first_ms > 2900)
 
     rows = [(row.name, key) for row in window.commands.rows for key in row.keys.split("; ") if key]
@@ -117,4 +121,4 @@ def test_shortcuts_work_while_their_menu_is_open(window, qtbot):
                 assert pressed == wanted, (title, key.toString())
                 assert QApplication.activePopupWidget() is None
 
-    assert len(pressed) > 29
+    assert len(pressed) > 29, "the loop has found the shortcuts"

@@ -16,6 +16,7 @@ from tests.viewer.user import column
 
 
 def open_lesson(name, open_window):
+    """Open a window that plays the lesson `name` at the highest speed."""
     window = open_window(replay=run_scenario(name), lesson=name)
     window.resize(1366, 720)
     window.player.change_speed(100)
@@ -76,12 +77,15 @@ def test_viewer_shows_what_each_step_says(name, open_window, qtbot):
             assert window.focusWidget() in (yes, resume)
             assert not next_lesson.isVisible()
             window.focusWidget().click()
+
+    # The loop has answered the question with Yes.
     verdict = "✓ Right." if scenario.answer == "Yes" else "✗ Not quite."
     assert f"<b>{verdict}</b> The answer is {scenario.answer.lower()}. {scenario.moral}" in texts
     assert window.model.alarms == 0
-    assert len(heights) == 1
+    assert len(heights) == 1, "the picture keeps its size from step to step"
     assert not resume.isVisible()
     assert next_lesson.isVisible() == (name != list(LESSONS)[-1])
+    # The lesson on a split vote needs no logs, so it hides the Log panel.
     assert is_on_screen(window.panels.logs) == (name != "split_vote")
 
 
@@ -94,6 +98,7 @@ def test_text_is_shown_only_at_its_step_and_the_question_cannot_be_skipped(open_
     assert lesson.text != first
     assert not lesson.asks
 
+    # Jumping to the end stops at the question, and so does resuming without an answer.
     player.go_live()
     wait_for_step(window, qtbot)
     assert lesson.asks
@@ -109,24 +114,24 @@ def test_back_shows_each_earlier_step_as_it_was_and_asks_again(open_window, qtbo
     window = open_lesson("leader_dies", open_window)
     back = window.lesson.buttons["&Back"]
 
-    def shown():
+    def current_step():
         wait_for_step(window, qtbot)
         return window.lesson.label.text(), window.lesson.lesson.asks, picture(window)
 
-    steps = [shown()]
+    steps = [current_step()]
     while not window.lesson.lesson.is_over:
         window.focusWidget().click()
-        steps.append(shown())
+        steps.append(current_step())
     for step in reversed(steps[:-1]):
         back.click()
-        assert shown() == step
+        assert current_step() == step
     assert not back.isEnabled()
 
     # This moment is between two steps.
     window.player.go(window.player.at_ms + 5)
     wait_for_step(window, qtbot)
     back.click()
-    assert shown() == steps[0]
+    assert current_step() == steps[0]
 
 
 def test_saved_lesson_keeps_the_state_of_its_nodes(tmp_path):
@@ -136,7 +141,7 @@ def test_saved_lesson_keeps_the_state_of_its_nodes(tmp_path):
 
     assert load_history(str(path)).model.nodes == history.model.nodes
     assert history.model.nodes[1].is_off
-    assert b"".join(frames_csv(history))
+    assert b"".join(frames_csv(history)), "a lesson can also be exported"
 
 
 @pytest.mark.costly
@@ -181,7 +186,8 @@ def test_lesson_timeline_shows_successive_leaders(open_window):
 
 def test_custom_scenario_plays_without_a_question(tmp_path, open_window, qtbot):
     path = tmp_path / "mine.txt"
-    path.write_text("# Mine\n\nnodes 3\nelect 2\ncheck\n----\n")
+    lines = ["# Mine", "", "nodes 3", "elect 2", "check", "----"]
+    path.write_text("\n".join(lines) + "\n")
     window = open_lesson(str(path), open_window)
     qtbot.waitUntil(lambda: window.model.leader() == 2)
 

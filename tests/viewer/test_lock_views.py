@@ -59,6 +59,7 @@ def test_views_follow_a_lock_to_its_next_holder(demo):
         assert live.model.lock_holders() == {"pump": first}
 
         demo.kill(first)
+        # Each node owns one ephemeral key. Wait until that of the dead node has expired.
         link.run(lambda: len(live.model.ephemeral_owners()) == 2, 15)
         holder = NAMES[pumping_node(demo) - 1]
         dead = NAMES[first - 1]
@@ -68,6 +69,7 @@ def test_views_follow_a_lock_to_its_next_holder(demo):
         rows = {row.head: row.cells for row in store_table(live.model, link.now_ms())}
 
     assert f"up/{holder} (owner: {holder})" in rows
+    # The column of the dead node still shows that node as the holder.
     expected = [dead + " (old)" if name == dead else holder for name in NAMES]
     assert [cell.text for cell in rows["lock pump"]] == expected
 
@@ -94,4 +96,5 @@ def test_new_key_is_a_string_if_its_entity_needs_one(demo, tmp_path):
         assert link.run(lambda: "mode/c" in live.model.keys(), 5)
 
     values = live.model.newest_store().values
-    assert [values[key] for key in ("mode/a", "mode/b", "mode/c", "plain")] == ["off"] * 3 + [False]
+    assert [values[key] for key in ("mode/a", "mode/b", "mode/c")] == ["off"] * 3
+    assert values["plain"] is False, 'without an entity, "off" is read as a boolean'

@@ -44,7 +44,7 @@ def test_the_window_remembers_its_layout_and_settings(
     qtbot.waitUntil(lambda: window.model.leader() == 1)
     assert open_panels(window) == DEFAULT_PANELS
 
-    window.docks.buttons[1].click()
+    window.docks.buttons[1].click()  # This button opens the Nodes panel.
     window.docks.show("events")
     window.docks.docks["events"].setFloating(True)
     for name in ("theme", "bigger", "details"):
@@ -74,14 +74,15 @@ def test_corrupt_preferences_are_ignored(open_window, cluster, load_preferences)
 def test_click_on_a_log_entry_shows_its_frame(window, qtbot):
     submit(window, qtbot, "set", 2, 34)
     window.commands.by_name["details"].trigger()
-    last = 4
-    qtbot.waitUntil(lambda: window.panels.logs.columnCount() == last + 1)
-    qtbot.waitUntil(lambda: window.panels.logs.item(4, last).text() == "[2] = 34")
-    assert "set key 2 to 34\ncommitted" in window.panels.logs.item(4, last).toolTip()
+    # The write is entry 5, in column 4. Row 4 is the log of node 5.
+    last_column = 4
+    qtbot.waitUntil(lambda: window.panels.logs.columnCount() == last_column + 1)
+    qtbot.waitUntil(lambda: window.panels.logs.item(4, last_column).text() == "[2] = 34")
+    assert "set key 2 to 34\ncommitted" in window.panels.logs.item(4, last_column).toolTip()
 
-    window.panels.logs.cellClicked.emit(4, last)
+    window.panels.logs.cellClicked.emit(4, last_column)
     message = window.panels.frames.received.message
-    assert [entry[0] for entry in message.entries] == [1]
+    assert [term for term, *_ in message.entries] == [1]
     assert message.prev_index == 4
 
     fields = window.panels.frames.fields.toPlainText().split("\n")
@@ -102,9 +103,11 @@ def test_frame_search_after_a_click_is_time_limited(qtbot, monkeypatch):
         return read_item(number)
 
     monkeypatch.setattr(history, "item", record_and_read)
+    # Each look at the clock advances it by 1 ms.
     monkeypatch.setattr(events, "time", SimpleNamespace(perf_counter=lambda: next(now_s)))
     panel = events.Frames(history)
     qtbot.addWidget(panel)
+    # No frame matches, so an unlimited search would read all 800 items, backwards.
     panel.show_only("src:99", 800)
 
     assert read_numbers[0] == 800
@@ -157,9 +160,8 @@ def test_a_click_on_a_mark_shows_its_frame(window, qtbot):
     topology = window.topology
     window.commands.by_name["details"].trigger()
     qtbot.waitUntil(lambda: len(list(topology.marks_in_flight())) > 5)
-    assert not any(topology.mark_at(at) for _, at, *_ in topology.marks_in_flight()), (
-        "marks are not clickable at full speed"
-    )
+    # Marks are not clickable at full speed.
+    assert not any(topology.mark_at(flight.position) for flight in topology.marks_in_flight())
 
     window.player.toggle()
     qtbot.waitUntil(lambda: topology.are_marks_clickable)
@@ -178,6 +180,7 @@ def test_mouse_and_keyboard_select_nodes_and_keys(window, qtbot):
     assert window.topology.selected == 1
     assert "Node 1 is selected" in window.topology.accessibleDescription()
 
+    # The rows are the keys "0" to "4", and the columns 0 to 4 are the nodes 1 to 5.
     window.panels.store.cellClicked.emit(4, 2)
     assert (window.topology.selected, window.panels.form.key.text()) == (3, "4")
 
@@ -192,9 +195,8 @@ def test_mouse_and_keyboard_select_nodes_and_keys(window, qtbot):
 
 def test_screen_readers_get_the_text_of_each_label(window):
     """An accessible name would replace the label's text for screen readers."""
-    assert [
-        widget.text() for widget in window.findChildren(QLabel) if widget.accessibleName()
-    ] == []
+    named_labels = [label.text() for label in window.findChildren(QLabel) if label.accessibleName()]
+    assert named_labels == []
 
 
 @pytest.mark.parametrize("look", [theme.DARK, theme.LIGHT])
@@ -273,6 +275,7 @@ def test_a_new_window_fits_on_the_screen_with_its_title_bar(window):
 
 
 def test_a_button_opens_its_panel_in_place_of_the_others_in_its_group(window, qtbot):
+    """ "nodes" replaces the Log panel, and "plot" replaces "frames". "timeline" replaces none."""
     buttons = dict(zip(window.docks.docks, window.docks.buttons, strict=True))
     for name in ("nodes", "frames", "timeline", "plot"):
         buttons[name].click()
@@ -288,6 +291,7 @@ def test_a_button_opens_its_panel_in_place_of_the_others_in_its_group(window, qt
 def test_plot_shows_the_values_of_the_clicked_key_over_a_time_axis(window, qtbot):
     window.docks.show("plot")
     curve = window.panels.plot.curve
+    # The plot follows the key that was clicked last, so the 7 of key 3 disappears.
     for row, value in ((3, 7), (2, 34), (2, -5)):
         window.panels.store.cellClicked.emit(row, 0)
         submit(window, qtbot, "set", row, value)
@@ -296,9 +300,11 @@ def test_plot_shows_the_values_of_the_clicked_key_over_a_time_axis(window, qtbot
     assert window.panels.plot.choice.currentText() == "2"
     qtbot.waitUntil(lambda: bool(curve.ticks()))
 
+    # A tick's label is the time at its position, rounded to a second.
     x, text = curve.ticks()[0]
     assert events.clock_time(curve.ms_at(x) + window.history.wall_ms + 500).startswith(text)
 
+    # Wait until the last step is wide enough to sample one of its pixels.
     start_ms, _, _ = curve.steps()[-1]
     qtbot.waitUntil(lambda: curve.x_of(start_ms) < curve.x_of(window.player.at_ms) - 12)
 

@@ -45,22 +45,24 @@ def part_field(window, node, kind, pin, field):
 
 @pytest.mark.costly
 def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot):
-    def lamp():
+    """On each node, the app lights the lamp at pin 2 while the button at pin 0 is pressed."""
+
+    def lamp_level():
         return part_field(window, 2, "lamp", 2, "level")
 
     click(window, qtbot, 2, "button", 0)
-    qtbot.waitUntil(lamp)
-    qtbot.waitUntil(lambda: not lamp())
+    qtbot.waitUntil(lamp_level)
+    qtbot.waitUntil(lambda: not lamp_level())
 
     click(window, qtbot, 2, "button", 0, modifier=SHIFT)
-    qtbot.waitUntil(lamp)
+    qtbot.waitUntil(lamp_level)
 
     qtbot.wait(500)
-    assert lamp()
+    assert lamp_level()
     assert not part_field(window, 1, "lamp", 2, "level")
 
     click(window, qtbot, 2, "button", 0)
-    qtbot.waitUntil(lambda: not lamp())
+    qtbot.waitUntil(lambda: not lamp_level())
 
     window.navigation.select(3)
     window.commands.by_name["press"].trigger()
@@ -70,14 +72,17 @@ def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot):
 @pytest.mark.costly
 def test_display_shows_its_pixels_and_app_reads_the_value_of_a_slider(window, qtbot):
     def is_lit(across, down):
+        """Return whether the display is bright at these fractions of its width and height."""
         picture = window.topology.grab().toImage()
         box, _ = areas(window)[1, "display", 21]
         x = box.left() + across * box.width()
         y = box.top() + down * box.height()
         return picture.pixelColor(round(x), round(y)).lightness() > 127
 
+    # The app lights the top left of the display.
     qtbot.waitUntil(lambda: is_lit(0.25, 0.1) and not is_lit(0.75, 0.1) and not is_lit(0.25, 0.9))
 
+    # The app copies the slider's position to a PWM output at pin 13, which is drawn as a lamp.
     click(window, qtbot, 1, "slider", 34, share=0.25)
     qtbot.waitUntil(lambda: 0.1 < part_field(window, 1, "lamp", 13, "level") < 0.4)
 

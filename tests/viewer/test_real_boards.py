@@ -34,6 +34,7 @@ def test_user_writes_through_node_2_and_sees_the_next_leader(desk, open_window, 
     window = open_window(desk)
     qtbot.waitUntil(lambda: window.panels.offer.isVisible())
 
+    # The store is empty, so the viewer offers to add five integers.
     window.panels.offer.buttons[ADD].click()
     qtbot.waitUntil(lambda: row_of(window, 4) == ["0"] * 3)
 
@@ -46,6 +47,7 @@ def test_user_writes_through_node_2_and_sees_the_next_leader(desk, open_window, 
     desk.boards.kill(str(leader))
     qtbot.waitUntil(lambda: window.model.leader() not in (None, leader))
 
+    # Give a false warning time to appear.
     qtbot.wait(3000)
 
     assert via in window.header.via.text()
@@ -75,6 +77,7 @@ def test_faults_are_greyed_out_but_restart_works(desk, open_window, qtbot, monke
     window.navigation.select(follower)
     boots = desk.boards.boots(str(follower))
 
+    # On a real board, the action "power" restarts the node.
     window.commands.menus[NODE].aboutToShow.emit()
     window.commands.by_name["power"].trigger()
     window.faults.ask()

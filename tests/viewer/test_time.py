@@ -70,6 +70,7 @@ def test_timeline_shows_leaders_and_click_seeks(recorded, qtbot, cluster):
     _, _, role, term = list(lanes.segments(2))[-1]
     assert (role, term) == (LEADER, 2)
 
+    # Point at the middle of the time in which node 1 was the leader, and click there.
     start_ms, end_ms, _, _ = segments[roles.index((LEADER, 1))]
     top, height = lanes._lane_extent(0)
     point = QPointF((lanes.x_of(start_ms) + lanes.x_of(end_ms)) / 2, top + height / 2)

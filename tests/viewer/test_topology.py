@@ -59,6 +59,7 @@ def test_texts_do_not_overlap_and_are_inside_the_topology_view(
 def test_cards_do_not_touch_and_no_frame_crosses_one(qtbot, nodes, size):
     model = Model(has_client=True)
     model.nodes = {n: NodeState(n, 0, role=FOLLOWER, name="n") for n in range(1, nodes + 1)}
+    # Five lamps and a keypad make the card of node 1 large.
     parts = [{"kind": "lamp", "pin": pin, "level": 0} for pin in range(5)]
     parts += [{"kind": "button", "pin": -1 - key, "name": "k", "value": 0} for key in range(16)]
     topology = TopologyView(model)
@@ -74,7 +75,11 @@ def test_cards_do_not_touch_and_no_frame_crosses_one(qtbot, nodes, size):
     assert not any(one.intersects(other) for one, other in combinations(boxes, 2))
     assert all(map(QRectF(topology.rect()).contains, boxes))
 
-    marks = [Mark(0, ACK, one, other, 7, 1, True) for one in (1, 2) for other in model.nodes]
+    marks = [
+        Mark(0, ACK, src=one, dst=other, seq=7, term=1, is_notable=True)
+        for one in (1, 2)
+        for other in model.nodes
+    ]
     topology.moving.start(marks, lambda node: ())
     flight = [topology.moving.flights_at(ms, topology.boxes) for ms in range(0, HOP_MS, 30)]
     points = [point for moment in flight for _, point, *_ in moment]
@@ -83,12 +88,15 @@ def test_cards_do_not_touch_and_no_frame_crosses_one(qtbot, nodes, size):
 
 
 def test_frames_and_roles_are_distinguishable_without_colour():
+    # The first field of a frame's sign is its colour. The other fields must be unique.
     assert len({sign[1:] for sign in FRAME_SIGNS.values()}) == len(FRAME_SIGNS)
     model = Model()
     roles = (LEADER, FOLLOWER, CANDIDATE, PRE_CANDIDATE)
     model.nodes = {n: NodeState(n, 0, role=role) for n, role in enumerate(roles, 1)}
     model.nodes[9] = NodeState(9, 0, silent=True)
-    assert len({card.sign for card in SceneBuilder().show(model, 0).nodes.values()}) == 5
+    assert len({card.sign for card in SceneBuilder().show(model, 0).nodes.values()}) == len(
+        model.nodes
+    )
 
 
 @pytest.mark.parametrize(
@@ -100,6 +108,7 @@ def test_group_title_counts_live_voters(is_dead, title):
     builder = SceneBuilder()
     for node, leader in enumerate((1, 2, 2, 1, 1), 1):
         model.nodes[node] = NodeState(node, 0, leader=leader, votes=node < 4, role=FOLLOWER)
+    # A split is shown only after it has lasted for a while. {3: None} means that node 3 is off.
     for now_ms in (0, 1500):
         scene = builder.show(model, now_ms, {3: None} if is_dead else {})
 
@@ -118,25 +127,32 @@ def test_headline_names_an_out_of_range_leader_if_a_majority_follows_it():
 def test_unicast_mark_arrives_and_broadcast_mark_fades():
     boxes = {1: QRectF(0, -200, 2, 2), 2: QRectF(200, 0, 2, 2), 3: QRectF(0, 200, 2, 2)}
     moving = MovingMarks()
-    marks = [Mark(0, ACK, 2, 1, 7, 1, False), Mark(0, VOTE_REQUEST, 1, None, 8, 1, False)]
+    marks = [
+        Mark(0, ACK, src=2, dst=1, seq=7, term=1, is_notable=False),
+        Mark(0, VOTE_REQUEST, src=1, dst=None, seq=8, term=1, is_notable=False),
+    ]
     moving.start(marks, lambda node: boxes)
 
     def flights_at(now_ms):
         return list(moving.flights_at(now_ms, boxes))
 
+    # Halfway through the hop, the broadcast has one mark for each receiver.
     unicast, broadcast_to_2, broadcast_to_3 = flights_at(HOP_MS / 2)
     assert (unicast.mark.seq, broadcast_to_2.mark.seq, broadcast_to_3.mark.seq) == (7, 8, 8)
     assert (unicast.position - QPointF(100, -100)).manhattanLength() < 10
     assert unicast.opacity == 1
     assert broadcast_to_3.direction == QPointF(0, 1)
 
+    # At the end, the unicast has arrived, whereas the broadcast has faded on its way.
     unicast, broadcast, _ = flights_at(HOP_MS - 1)
     unicast_gap = unicast.position - boxes[1].center()
     broadcast_gap = broadcast.position - boxes[2].center()
-    assert unicast_gap.manhattanLength() < 40 < broadcast_gap.manhattanLength()
+    assert unicast_gap.manhattanLength() < 40
+    assert broadcast_gap.manhattanLength() > 40
     assert broadcast.opacity < 0.1
     assert flights_at(HOP_MS) == []
 
-    flood = (Mark(0, ACK, 2, 1, seq, 1, True) for seq in range(9999))
+    # The number of marks in flight is limited.
+    flood = (Mark(0, ACK, src=2, dst=1, seq=seq, term=1, is_notable=True) for seq in range(9999))
     moving.start(flood, lambda node: boxes)
     assert len(flights_at(1)) == MARKS_MAX

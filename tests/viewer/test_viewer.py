@@ -43,6 +43,7 @@ def test_write_from_the_form_appears_on_all_five_nodes(window, qtbot):
 
 
 def test_form_supports_add_and_compare_and_set(window, qtbot):
+    """The arguments of "set if" are the key, the expected value and the new value."""
     assert "committed" in submit(window, qtbot, "add", 2, 4)
     assert "rejected" in submit(window, qtbot, "set if", 2, 30, 7)
     assert "committed" in submit(window, qtbot, "set if", 2, 4, 7)
@@ -87,19 +88,15 @@ def test_form_handles_named_keys_strings_and_a_full_store(open_window, qtbot):
         assert "the store is full" in submit(window, qtbot, "set", "third", "x" * 90)
         assert "committed" in submit(window, qtbot, "delete", "lamp")
 
-        window.panels.form.what.setCurrentText("set")
+        form = window.panels.form
+        form.what.setCurrentText("set")
         for key, value, field, words in (
-            ("k" * 33, 1, window.panels.form.key, "must have 1 to 32 bytes"),
-            (
-                "guests",
-                "two",
-                window.panels.form.value,
-                "must be a number, like the current value (2)",
-            ),
+            ("k" * 33, 1, form.key, "must have 1 to 32 bytes"),
+            ("guests", "two", form.value, "must be a number, like the current value (2)"),
         ):
             fill(window, 3, key, value)
-            window.panels.form.submit()
-            assert words in window.panels.form.result.text()
+            form.submit()
+            assert words in form.result.text()
             assert field.property("wrong")
 
 
@@ -140,6 +137,7 @@ def test_dead_node_is_shown_as_silent_with_stale_values(window, qtbot, cluster):
 
 
 def test_write_after_leader_failure_goes_to_another_node(window, qtbot, cluster):
+    # Opening the leader's context menu must not tie later writes to that node.
     at = window.topology.boxes[1].center().toPoint()
     qtbot.mouseClick(window.topology, Qt.MouseButton.RightButton, pos=at)
     QApplication.activePopupWidget().close()
@@ -155,22 +153,23 @@ def test_write_after_leader_failure_goes_to_another_node(window, qtbot, cluster)
 
 @pytest.mark.slow
 def test_error_banner_reports_app_errors_frame_loss_and_version_mismatch(window, qtbot, cluster):
-    def app_fails():
+    def set_error_until_shown():
+        """Set the error again, since a poll may reset it. Return whether the banner shows it."""
         window.model.nodes[4].app_error = "app.py line 6: OSError"
         return "Node 4: app.py line 6: OSError" in window.error_banner.label.text()
 
-    qtbot.waitUntil(app_fails)
+    qtbot.waitUntil(set_error_until_shown)
 
     window.model.nodes[4].app_error = ""
     qtbot.waitUntil(window.error_banner.isHidden)
 
-    def lose_frames():
+    def lose_frames_until_reported():
         for node in cluster.nodes.values():
             # A gap in the frame counter looks like a lost frame.
             node.driver.transport.codec.count += 1
         return "closer to the nodes" in window.error_banner.label.text()
 
-    qtbot.waitUntil(lose_frames)
+    qtbot.waitUntil(lose_frames_until_reported)
     assert window.error_banner.isVisible()
 
     # Node 9 sends a frame whose first byte names version 2 of the protocol.
@@ -210,6 +209,7 @@ def test_rejected_frames_are_reported_for_five_seconds():
     ],
 )
 def test_frame_loss_is_blamed_on_a_busy_host_or_a_serial_line(counter, cause):
+    """Half of the frames are missed. The subscription's `counter` that grows gives the cause."""
     status, subscription = simulated_status()
     node = SimpleNamespace(node_id=1, frames=0, missed=0, app_error="")
     for second in range(10):
@@ -245,15 +245,19 @@ def test_viewer_keeps_up_with_a_flood_of_frames(open_window, qtbot):
 
         def flood_until_repainted():
             for _ in range(50):
+                # This imitates a datagram from the collector with one junk frame of 200 bytes.
                 cluster.inject(b"RN\1\3\0\0\0\0" + bytes(11) + bytes([200]) + frame)
             return window.topology.painted > paints_before + 20 and len(received) > 100
 
         qtbot.waitUntil(flood_until_repainted)
-        assert window.link.client.frames - frames_before > 0.8 * len(received) > 20
+        frames_processed = window.link.client.frames - frames_before
+        assert len(received) > 100
+        assert frames_processed > 0.8 * len(received)
 
 
 def test_stall_of_the_viewer_does_not_mark_nodes_silent(window, qtbot, cluster):
     count = window.history.count
+    # The cluster runs on while the window does not poll, for longer than the silence timeout.
     cluster.sleep(1.8)
     qtbot.waitUntil(lambda: window.history.count > count + 10)
 

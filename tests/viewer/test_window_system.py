@@ -32,6 +32,7 @@ with window_of() as (_, window):
 
 
 def test_write_typed_into_the_form_appears_on_all_nodes(tmp_path):
+    """The script SCREENSHOT makes the write, waits for it on all nodes, and saves a picture."""
     from PyQt6.QtGui import QImage
 
     path = tmp_path / "demo.png"
@@ -77,17 +78,8 @@ main.main()
 @pytest.mark.parametrize("how", ["close", "Ctrl-C", "--seconds"])
 def test_demo_exits_when_its_window_closes(how):
     seconds = "0.1" if how == "--seconds" else "0"
-    command = [
-        *PYTHON_UNDER_XVFB,
-        "-c",
-        CLOSING_SCRIPT,
-        "demo",
-        "--port",
-        "0",
-        "--seconds",
-        seconds,
-        how,
-    ]
+    demo_command = ["demo", "--port", "0", "--seconds", seconds]
+    command = [*PYTHON_UNDER_XVFB, "-c", CLOSING_SCRIPT, *demo_command, how]
 
     done = subprocess.run(
         command, cwd=ROOT, env=ENVIRONMENT, capture_output=True, text=True, timeout=REAL_WAIT_S

@@ -25,7 +25,7 @@ class _Silent(http.server.SimpleHTTPRequestHandler):
 
 
 @contextlib.contextmanager
-def served(folder: Path) -> Iterator[str]:
+def serve_folder(folder: Path) -> Iterator[str]:
     """Serve `folder` over HTTP, and yield its URL."""
     handler = functools.partial(_Silent, directory=folder)
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
@@ -73,6 +73,7 @@ class DemoSite:
             asyncio.run(self._serve())
 
     async def _serve(self) -> None:
+        """Start and stop the server as `is_serving` changes, until the site is closed."""
         while not self._ended.is_set():
             runner = web.AppRunner(Server(self.demo.cluster, "").app(), shutdown_timeout=_STEP_S)
             await runner.setup()

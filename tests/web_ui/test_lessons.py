@@ -17,7 +17,10 @@ STEP = re.compile(r"^((?:# .*\n)*)(explain|guess|answer).*\n----\n((?:.+\n)+)", 
 
 
 def printed_steps(name: str) -> Iterator[tuple[str, Picture]]:
-    """Yield each step as `raftnow play` prints it. test_scenarios.py keeps the file up to date."""
+    """Yield (text, Picture) for each step of a lesson, as `raftnow play` prints it.
+
+    The output is read from the lesson's file, which test_scenarios.py keeps up to date.
+    """
     lesson = Scenario(path_of(name))
     for comment, command, output in STEP.findall(lesson.text):
         texts = {"guess": lesson.question, "answer": lesson.moral}
@@ -86,9 +89,9 @@ def test_web_ui_shows_what_each_step_says_and_agrees_with_the_simulator(name, si
         assert text.endswith(printed), text
         assert disagreements(text, shown) == [], text
         assert facts(shown) == facts(actual), text
-        newest = max(
-            actual.with_role("leader"), key=lambda node_id: actual.nodes[node_id].term, default=None
-        )
+
+        leaders = actual.with_role("leader")
+        newest = max(leaders, key=lambda node_id: actual.nodes[node_id].term, default=None)
         if newest is None:
             assert shown.headline in ("No leader", "No node is reachable"), text
         else:
@@ -117,6 +120,7 @@ def test_false_and_uncheckable_texts_are_rejected(text, expected_problem):
 
 @pytest.mark.parametrize("name", LESSONS)
 def test_no_lesson_would_pass_with_the_picture_of_the_previous_step(name):
+    """Whenever the picture changes, the text must be specific enough not to fit the old one."""
     steps = list(printed_steps(name))
     for (text, shown), (_, before) in zip(steps[1:], steps, strict=False):
         assert shown == before or disagreements(text, before), text

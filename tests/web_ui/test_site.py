@@ -6,7 +6,7 @@ import pytest
 
 from rigs.docs import demo_page
 from rigs.docs.browsing import leader
-from tests.web_ui.browser import served
+from tests.web_ui.browser import serve_folder
 
 pytestmark = pytest.mark.slow
 
@@ -28,7 +28,7 @@ def folder(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def address(folder):
-    with served(folder) as address:
+    with serve_folder(folder) as address:
         yield address
 
 
@@ -57,14 +57,15 @@ def test_lamps_stay_on_when_the_leader_dies(page, address, folder):
     assert size < MB_MAX * 1e6
     assert f"{size / 1e6:.1f} MB" in page.text_content("#size")
 
+    # `nth(4)` waits for the fifth match, that is, for all five nodes.
     lit = page.get_by_role("button", name="lamp on")
     lit.nth(4).wait_for()
     page.locator("#log-table .committed", has_text="lamp = true").nth(4).wait_for()
     page.get_by_text("then switch a node off").wait_for()
-    assert page.locator("figcaption:not(:empty)").count() == 2 * 5
+    assert page.locator("figcaption:not(:empty)").count() == 2 * 5, "a lamp and a button per node"
 
     page.get_by_role("switch", name=f"Power of node {first}").click()
-    leader(page, first)
+    leader(page, other_than=first)
     assert lit.count() == 4
 
     page.get_by_role("switch", name=f"Power of node {first}").click()
@@ -78,9 +79,10 @@ def test_lamps_stay_on_when_the_leader_dies(page, address, folder):
     choose(page, "Five integers")
     page.get_by_role("button", name="4: 0. Change it").wait_for()
     page.locator(".lamp").first.wait_for(state="detached")
-    assert all(url.startswith((address, "blob:" + address)) for url in requested_urls), (
-        requested_urls
-    )
+
+    own_prefixes = address, "blob:" + address
+    foreign_urls = [url for url in requested_urls if not url.startswith(own_prefixes)]
+    assert foreign_urls == []
 
 
 def test_nothing_is_cut_off_on_a_small_laptop(page, address):
@@ -105,13 +107,19 @@ def test_list_stays_scrolled_to_its_end_unless_the_user_scrolls_up(page, address
       const { append, make } = await import("./dom.js");
       const list = document.body.appendChild(make("div"));
       const high = (px) => ({ style: `height: ${px}px; overflow: auto` });
-      return [[high(200), 1], [high(50)], [{ scrollTop: 0 }, 1]].map(([change, ...lines]) => {
+      const distanceAfter = (change, newLines) => {
         Object.assign(list, change);
-        append(list, lines.map(() => make("div", high(300))), 9);
+        append(list, newLines, 9);
         return list.scrollHeight - list.scrollTop - list.clientHeight;
-      });
+      };
+      return [
+        distanceAfter(high(200), [make("div", high(300))]),
+        distanceAfter(high(50), []),
+        distanceAfter({ scrollTop: 0 }, [make("div", high(300))]),
+      ];
     }""")
 
+    # At the top, a list of 50 px hides the other 550 px of its two lines.
     assert distances == [0, 0, 550]
 
 
@@ -142,6 +150,7 @@ def test_lesson_waits_for_a_guess_and_history_can_be_replayed(page, address):
     page.goto(address + "#lesson=one_write")
     for number, button in enumerate(["continue", "continue", "no", "continue", "continue"], 1):
         page.get_by_text(f"step {number} of 6").wait_for()
+        # Only the step after the guess shows a verdict.
         verdicts = 1 if number == 4 else 0
         assert page.get_by_text("✓ Right.").count() == verdicts
         page.click("#" + button)
@@ -153,18 +162,19 @@ def test_lesson_waits_for_a_guess_and_history_can_be_replayed(page, address):
     page.get_by_text("step 5 of 6").wait_for()
     page.locator(".placed .arrow").first.wait_for()
 
+    # Back in the demo, replace the leader, go back to its election, and return to the present.
     page.click("#leave")
     page.wait_for_selector("#lesson", state="hidden")
     first = leader(page)
     page.get_by_role("switch", name=f"Power of node {first}").click()
-    second = leader(page, first)
+    second = leader(page, other_than=first)
     event = page.locator("#events li", has_text=f"node {first} leads term 1")
     event.get_by_role("button").click()
-    assert leader(page, second) == first
+    assert leader(page, other_than=second) == first
     assert page.is_enabled("#live")
 
     page.click("#live")
-    leader(page, first)
+    leader(page, other_than=first)
 
 
 def test_nodes_restart_when_an_app_blocks_the_worker(page, address):
@@ -195,6 +205,7 @@ def test_failing_line_is_marked_and_edits_are_never_lost(page, address):
     page.get_by_text("The holder of a lock runs the pump. Switch").wait_for()
     assert "1 / 0" not in page.inner_text(EDITOR)
 
+    # Restoring the original example can be undone.
     choose(page, "Lamps (edited)")
     page.click("#restore")
     assert "Pin" in page.inner_text(EDITOR)
@@ -208,6 +219,7 @@ def test_a_frozen_tab_is_not_mistaken_for_a_blocking_app(page, address):
     page.clock.install()
     page.goto(address)
     leader(page)
+    # Record whether the page ends its worker, as it would for a blocking app.
     page.evaluate("() => { Worker.prototype.terminate = () => (self.terminated = true); }")
     page.clock.fast_forward("01:00:00")
 
