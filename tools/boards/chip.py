@@ -18,7 +18,7 @@ from esptool import loader
 from esptool.logger import log
 from esptool.util import flash_size_bytes
 
-from raftnow.host_ui.client.usb.ports import PORT_ERRORS, Port, gone, serial_of
+from raftnow.host_ui.client.usb.ports import PORT_ERRORS, Port, gone_text, serial_of
 from raftnow.tools.boards import BUTTON_S, BoardError
 from raftnow.tools.boards.serial import NotRunning
 from raftnow.tools.image import images, partitions
@@ -291,7 +291,7 @@ class Chip:
             advice = _NO_STUB if "write to target RAM" in first else "run this again"
             raise BoardError(f"the board at {self.port}: {first}; {advice}") from None
         except _CONNECTION_ERRORS:
-            raise BoardError(gone(self.port)) from None
+            raise BoardError(gone_text(self.port)) from None
 
 
 def _refuse_to_reopen() -> NoReturn:
