@@ -135,7 +135,7 @@ def spec(
     """Model-check the TLA+ specification, and validate runs of the code against it."""
     from rigs.spec import campaign
 
-    if not set(parts or ()) <= set(campaign.PARTS):
+    if parts and any(part not in campaign.PARTS for part in parts):
         fail("choose from these parts: " + " ".join(campaign.PARTS))
     report(campaign.run(parts or (), seed or int(time.time()), save, progress))
 
@@ -265,13 +265,13 @@ def regen() -> None:
     try:
         report.write_documents()
     except UserError as error:
-        # This is no failure, because it is normal to have run only some of the benchmarks.
+        # Missing results are only reported: it is normal to have run only some of the benchmarks.
         progress(str(error))
 
 
 @group.command()
 def screenshots() -> None:
-    """Take the screenshots in docs/, and the README's lines of the tour, from the demo."""
+    """Run the demo to renew the screenshots in docs/ and the tour's transcript in the README."""
     if not has_screen():
         os.environ["QT_QPA_PLATFORM"] = "offscreen"
     from rigs.docs import browsing, film, screenshots, transcript

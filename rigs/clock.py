@@ -57,7 +57,10 @@ class Task(Protocol):
     """A participant that has no thread of its own."""
 
     def waits_for(self) -> tuple[float, Sequence]:
-        """Return when `run` is due, in us or NEVER, and the files whose input makes it due."""
+        """Return (time in us or NEVER, files).
+
+        `run` is due at that time, or as soon as one of the files is readable.
+        """
         ...
 
     def run(self) -> None:
@@ -71,7 +74,7 @@ class _Waiter:
         self.due_us = due_us
         self.readers = readers
         self.writers = writers
-        # The clock releases this lock when it is the thread's turn.
+        # The gate starts locked. The clock releases it when it is the thread's turn.
         self.gate = threading.Lock()
         self.gate.acquire()
 
@@ -105,7 +108,7 @@ class Clock:
                 self._due.remove(task)
 
     def is_my_turn(self) -> bool:
-        """Return True in a participant, and False in any other thread."""
+        """Return True if the calling thread is the one that this clock now lets run."""
         return self._thread_id == threading.get_ident()
 
     def wait(self, due_us: float, readers: Sequence = (), writers: Sequence = ()) -> None:
@@ -186,8 +189,9 @@ class _RealTimeClock(Clock):
                     task.run()
 
     def _advance(self, next_us: float, readers: Sequence, writers: Sequence) -> None:
+        """Sleep in real time until `next_us` or until a file is ready, and update `now_us`."""
         next_us = int(min(next_us, self.now_us + _IDLE_US))
-        # Any delay beyond _LAG_US is never made up: the clock stays behind by that much.
+        # The clock catches up on at most _LAG_US of lag. Any further lag becomes permanent.
         lag_us = self._real_us() - self.now_us
         self._behind_us += max(0, lag_us - _LAG_US)
 
@@ -213,6 +217,7 @@ class _ChildClock(Clock):
         self._read_time()
 
     def _advance(self, next_us: float, readers: Sequence, writers: Sequence) -> None:
+        """Ask the parent process to wait for `next_us` or the files, and adopt its new time."""
         for file in {*readers, *writers}:
             events = 0
             if file in readers:
@@ -226,7 +231,8 @@ class _ChildClock(Clock):
             self._epoll.unregister(file)
 
     def _read_time(self) -> None:
-        self.now_us = int(*_TIME.unpack(os.read(self._channel, _TIME.size)))
+        (now_us,) = _TIME.unpack(os.read(self._channel, _TIME.size))
+        self.now_us = int(now_us)
 
 
 _shared: Clock | None = None  # the clock that the standard library follows
@@ -251,7 +257,10 @@ def simulated_time(clock: Clock | None = None) -> Iterator[Clock]:
 
 @contextlib.contextmanager
 def real_time() -> Iterator[Clock]:
-    """Provide a clock for tasks whose peer has a clock of its own, such as a broker."""
+    """Provide a clock that follows real time, for tasks that talk to a real program.
+
+    An MQTT broker is such a program.
+    """
     clock = _RealTimeClock()
     thread = threading.Thread(target=clock.run, daemon=True, name="clock")
     thread.start()
@@ -295,8 +304,13 @@ def _my_clock() -> Clock | None:
 
 
 def _read_ns(name: str, zero_ns: int) -> int:
-    clock = _my_clock()
-    return zero_ns + 1000 * clock.now_us if clock else getattr(_real_time, name)()
+    """Stand in for the function `name` of the module `time`, such as "monotonic_ns".
+
+    `zero_ns` is the result at the simulated time 0.
+    """
+    if clock := _my_clock():
+        return zero_ns + 1000 * clock.now_us
+    return getattr(_real_time, name)()
 
 
 def _read_s(name: str, zero_ns: int) -> float:
@@ -325,7 +339,10 @@ def _sleep(seconds: float) -> None:
 def _select(
     readers: Sequence, writers: Sequence, errors: Sequence, timeout: float | None = None
 ) -> tuple:
-    """Replace `select.select`. A wait for a TCP socket takes real time, as its peer does."""
+    """Stand in for `select.select`.
+
+    A wait for a TCP socket takes real time, because the other end runs outside the simulation.
+    """
     clock = _my_clock()
     if not clock or any(map(_is_tcp, [*readers, *writers])):
         return _real_select(readers, writers, errors, timeout)
@@ -337,8 +354,10 @@ def _select(
 
 
 def _select_events(selector: Any, timeout: float | None = None) -> list:
+    """Stand in for the `select` method of asyncio's selector."""
     if not _my_clock():
         return _real_select_events(selector, timeout)
+    # A selector is itself a file, which becomes readable when the selector has events.
     _select([selector], (), (), timeout)
     return _real_select_events(selector, 0)
 
@@ -370,6 +389,7 @@ class Thread(threading.Thread):
             self._clock.hand_over()
 
     def join(self, timeout: float | None = None) -> None:
+        """Wait for the thread by polling. A blocking join would never give the thread a turn."""
         end_s = time.monotonic() + (NEVER if timeout is None else timeout)
         while not self._has_ended and time.monotonic() < end_s:
             time.sleep(_JOIN_S)
@@ -393,18 +413,18 @@ def call_later(seconds: float, function: Callable[..., object], *arguments: obje
 
 
 def run_python(module: str, *arguments: object, **options: Any) -> subprocess.CompletedProcess[str]:
-    """Run `python -m module arguments` as a participant, and capture its output. Needs Linux.
+    """Run `python -m module arguments` on the simulated clock, and capture its output.
 
-    `options` are passed to subprocess.Popen.
+    `options` are passed to subprocess.Popen. This function needs Linux.
     """
     with contextlib.ExitStack() as stack:
         clock = stack.enter_context(simulated_time())
         epoll = stack.enter_context(select.epoll())
-        ours, theirs = map(stack.enter_context, socket.socketpair())
+        parent_socket, child_socket = map(stack.enter_context, socket.socketpair())
         outputs = [stack.enter_context(tempfile.TemporaryFile("w+")) for _ in range(2)]
 
-        files = theirs.fileno(), epoll.fileno()
-        code = f"from rigs.clock import _run_child; _run_child({theirs.fileno()}, {epoll.fileno()})"
+        files = child_socket.fileno(), epoll.fileno()
+        code = f"from rigs.clock import _run_child; _run_child({child_socket.fileno()}, {epoll.fileno()})"
         command = [sys.executable, "-c", code, module, *map(str, arguments)]
         child = subprocess.Popen(
             command,
@@ -416,16 +436,16 @@ def run_python(module: str, *arguments: object, **options: Any) -> subprocess.Co
         )
         stack.enter_context(child)
         stack.callback(child.kill)
-        theirs.close()
+        child_socket.close()
 
         with contextlib.suppress(ConnectionError):
-            ours.send(_TIME.pack(clock.now_us))
+            parent_socket.send(_TIME.pack(clock.now_us))
             # Whenever the child waits, it sends its deadline. This thread waits in its place, and
             # then answers with the new time.
-            while request := ours.recv(_TIME.size):
+            while request := parent_socket.recv(_TIME.size):
                 (due_us,) = _TIME.unpack(request)
                 clock.wait(due_us, [epoll])
-                ours.send(_TIME.pack(clock.now_us))
+                parent_socket.send(_TIME.pack(clock.now_us))
         child.wait()
 
         for output in outputs:
@@ -435,6 +455,8 @@ def run_python(module: str, *arguments: object, **options: Any) -> subprocess.Co
 
 
 def _run_child(channel: int, epoll: int) -> None:
+    """Run the module named on the command line, in the child process of `run_python`."""
+    # Drop "-c", which leaves the module's name and its arguments.
     del sys.argv[0]
     with simulated_time(_ChildClock(channel, epoll)):
         runpy.run_module(sys.argv[0], run_name="__main__", alter_sys=True)

@@ -25,21 +25,24 @@ def hunt(seeds: Iterable[int], paths: Sequence[str], on_progress: Callable[[str]
     seeds = list(seeds)
     commands = []
     for seed in seeds:
-        failed = _failures(seed, *_ON_ALL_CORES, "--shuffle", *paths)
+        failed = _failed_tests(seed, *_ON_ALL_CORES, "--shuffle", *paths)
         on_progress(f"seed {seed}: {len(failed)} failed")
         for test in failed:
-            commands.append(_command(seed, test, paths))
+            commands.append(_command_to_repeat(seed, test, paths))
             on_progress(commands[-1])
     return {"ok": not commands, "seeds": seeds, "failed": commands}
 
 
-def _command(seed: int, test: str, paths: Sequence[str]) -> str:
-    """Return the shortest run in which `test` fails again: alone, with its file, or with all."""
+def _command_to_repeat(seed: int, test: str, paths: Sequence[str]) -> str:
+    """Return the `make` command that repeats the failure of `test` with the fewest tests.
+
+    The test is tried alone, and then with its file. If it passes both, all `paths` are needed.
+    """
     alone = [test]
     with_its_file = ["--shuffle", test.partition("::")[0]]
-    if test in _failures(seed, *alone):
+    if test in _failed_tests(seed, *alone):
         words = alone
-    elif test in _failures(seed, *with_its_file):
+    elif test in _failed_tests(seed, *with_its_file):
         words = with_its_file
     else:
         words = ["--shuffle", *paths]
@@ -48,7 +51,8 @@ def _command(seed: int, test: str, paths: Sequence[str]) -> str:
     return f"make test SEED={seed} ARGS={shlex.quote(escaped_for_make)}"
 
 
-def _failures(seed: int, *arguments: str) -> list[str]:
+def _failed_tests(seed: int, *arguments: str) -> list[str]:
+    """Run pytest with `arguments`, and return the id of each failed test once."""
     environment = os.environ | {"PYTHONHASHSEED": str(seed)}
     command = *_PYTEST, *arguments
     process = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True)

@@ -33,7 +33,7 @@ def library() -> pathlib.Path:
     return pathlib.Path(wheel.origin)
 
 
-def chosen() -> str | None:
+def chosen_path() -> str | None:
     """Return the absolute path of the interpreter that the user has chosen, if any.
 
     Raises:
@@ -52,11 +52,15 @@ def chosen() -> str | None:
 
 def micropython(*arguments: object) -> list[str]:
     """Return the command that runs MicroPython with `arguments`. Raises InterpreterMissing."""
-    if path := chosen():
+    if path := chosen_path():
         return [path, *map(str, arguments)]
     return installed_micropython(*arguments)
 
 
 def installed_micropython(*arguments: object) -> list[str]:
-    """Like `micropython`, but always for the interpreter that virtual boards run."""
-    return [sys.executable, "-I", "-S", *map(str, (_LAUNCHER, library().parent, *arguments))]
+    """Return the command that runs the pip-installed MicroPython, which virtual boards use.
+
+    Unlike `micropython`, this function ignores the user's choice of interpreter.
+    """
+    launch = [sys.executable, "-I", "-S", str(_LAUNCHER), str(library().parent)]
+    return [*launch, *map(str, arguments)]

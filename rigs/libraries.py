@@ -40,22 +40,22 @@ PINS = {
 
 
 def are_fetched() -> bool:
-    return all(cached(name).exists() for name in PINS)
+    return all(cache_path(name).exists() for name in PINS)
 
 
 def install(app: Path) -> Path:
     """Copy all libraries into the `lib` of the folder `app`, and return `app`."""
     for name in PINS:
-        shutil.copytree(cached(name).parent, app / "lib", dirs_exist_ok=True)
+        shutil.copytree(cache_path(name).parent, app / "lib", dirs_exist_ok=True)
     return app
 
 
-def example(name: str, folder: Path) -> Path:
+def copy_example(name: str, folder: Path) -> Path:
     """Copy one of EXAMPLES and the libraries into `folder`, and return `folder`."""
     return install(shutil.copytree(ROOT / "examples" / name, folder, dirs_exist_ok=True))
 
 
-def cached(name: str) -> Path:
+def cache_path(name: str) -> Path:
     """Return the path that the library `name` has once it has been fetched."""
     _, sha256 = PINS[name]
     return FOLDER / sha256[:16] / name
@@ -64,7 +64,8 @@ def cached(name: str) -> Path:
 def _fetch(name: str, folder: Path) -> None:
     """Let pip download and verify the archive of the library `name`, and cache the library.
 
-    The exit status of pip is ignored: pip fails to build a driver, but only after unpacking it.
+    The exit status of pip is ignored. Pip cannot build a MicroPython driver, but by the time it
+    fails, it has unpacked the needed files into `folder`.
     """
     requirement, sha256 = PINS[name]
     (folder / "pin.txt").write_text(f"{requirement} --hash=sha256:{sha256}\n")
@@ -80,18 +81,18 @@ def _fetch(name: str, folder: Path) -> None:
     if unpacked is None:
         raise SystemExit(f"{process.stderr}{requirement} could not be fetched")
 
-    cached(name).parent.mkdir(parents=True, exist_ok=True)
-    unpacked.rename(cached(name))
+    cache_path(name).parent.mkdir(parents=True, exist_ok=True)
+    unpacked.rename(cache_path(name))
 
 
 def main() -> None:
     FOLDER.mkdir(parents=True, exist_ok=True)
     for name in PINS:
-        if not cached(name).exists():
+        if not cache_path(name).exists():
             with tempfile.TemporaryDirectory(dir=FOLDER) as folder:
                 _fetch(name, Path(folder))
     for name in EXAMPLES:
-        example(name, DATA / name)
+        copy_example(name, DATA / name)
 
 
 if __name__ == "__main__":

@@ -42,47 +42,51 @@ _SLEEPS = "while True: time.sleep(5)"
 _CHILD_SLEEPS = f"async def work():\n    {_SLEEPS}\nchild = asyncio.create_task(work())\n"
 
 
-def _inside(work: str, cleanup: str = "pump.off()") -> str:
+def _code_inside_lock(work: str, cleanup: str = "pump.off()") -> str:
     """Return code that enters the lock, starts the pump, runs `work`, and finally `cleanup`."""
     return _INSIDE % (indent(work, 8 * " "), indent(cleanup, 8 * " "))
 
 
-def _retries(work: str) -> str:
+def _code_that_retries(work: str) -> str:
     """Return code that repeats `work` forever, and swallows even a cancellation."""
     return f"while True:\n    try:\n        {work}\n    except:\n        pass"
 
 
 # {name: the body of `hold`}
 BODIES = {
-    "careful": _inside("await forever()"),
-    "short finally": _inside("await forever()", "await asyncio.sleep(0.1)\npump.off()"),
-    "slow finally": _inside("await forever()", "await asyncio.sleep(3)\npump.off()"),
-    "sleeping finally": _inside("await forever()", "time.sleep(3)\npump.off()"),
-    "blocking finally": _inside("await forever()", BLOCK + "\npump.off()"),
-    "bare except": _inside(_retries("await asyncio.sleep(1)")),
-    "bare except in a child": _inside(
+    "careful": _code_inside_lock("await forever()"),
+    "short finally": _code_inside_lock("await forever()", "await asyncio.sleep(0.1)\npump.off()"),
+    "slow finally": _code_inside_lock("await forever()", "await asyncio.sleep(3)\npump.off()"),
+    "sleeping finally": _code_inside_lock("await forever()", "time.sleep(3)\npump.off()"),
+    "blocking finally": _code_inside_lock("await forever()", BLOCK + "\npump.off()"),
+    "bare except": _code_inside_lock(_code_that_retries("await asyncio.sleep(1)")),
+    "bare except in a child": _code_inside_lock(
         "async def child():\n"
-        + indent(_retries("await forever()"), 4 * " ")
+        + indent(_code_that_retries("await forever()"), 4 * " ")
         + "\nawait asyncio.create_task(child())"
     ),
-    "busy when cancelled": _inside("try:\n    await forever()\nexcept:\n    while True: pass"),
-    "sleeps": _inside(_SLEEPS, "time.sleep(0.1)\npump.off()"),
-    "sleeps briefly": _inside("while True: time.sleep_ms(5)"),
-    "sleeps in a bare except": _inside(_retries("time.sleep(1)")),
-    "sleeps in a child": _inside(
+    "busy when cancelled": _code_inside_lock(
+        "try:\n    await forever()\nexcept:\n    while True: pass"
+    ),
+    "sleeps": _code_inside_lock(_SLEEPS, "time.sleep(0.1)\npump.off()"),
+    "sleeps briefly": _code_inside_lock("while True: time.sleep_ms(5)"),
+    "sleeps in a bare except": _code_inside_lock(_code_that_retries("time.sleep(1)")),
+    "sleeps in a child": _code_inside_lock(
         _CHILD_SLEEPS + "await child", "await asyncio.sleep(0.1)\npump.off()"
     ),
-    "another task sleeps": _inside(_CHILD_SLEEPS + "await forever()"),
-    "blocks briefly": _inside(
+    "another task sleeps": _code_inside_lock(_CHILD_SLEEPS + "await forever()"),
+    "blocks briefly": _code_inside_lock(
         "while True:\n    await asyncio.sleep(1)\n    time.sleep_us(400_000)"
     ),
-    "blocks": _inside("await asyncio.sleep(2)\n" + BLOCK),
-    "blocks in a bare except": _inside("await asyncio.sleep(2)\n" + _retries(BLOCK)),
-    "raises": _inside("await asyncio.sleep(2)\n1 / 0"),
-    "exits": _inside("await asyncio.sleep(2)\nsys.exit()"),
-    "resets": _inside("await asyncio.sleep(2)\nmachine.reset()"),
-    "soft reset": _inside("await asyncio.sleep(2)\nmachine.soft_reset()"),
-    "deep sleep": _inside("await asyncio.sleep(2)\nmachine.deepsleep(1000)"),
+    "blocks": _code_inside_lock("await asyncio.sleep(2)\n" + BLOCK),
+    "blocks in a bare except": _code_inside_lock(
+        "await asyncio.sleep(2)\n" + _code_that_retries(BLOCK)
+    ),
+    "raises": _code_inside_lock("await asyncio.sleep(2)\n1 / 0"),
+    "exits": _code_inside_lock("await asyncio.sleep(2)\nsys.exit()"),
+    "resets": _code_inside_lock("await asyncio.sleep(2)\nmachine.reset()"),
+    "soft reset": _code_inside_lock("await asyncio.sleep(2)\nmachine.soft_reset()"),
+    "deep sleep": _code_inside_lock("await asyncio.sleep(2)\nmachine.deepsleep(1000)"),
     "enters with wait_for": (
         "await asyncio.wait_for(lock.__aenter__(), 5)\n"
         "try:\n    pump.on()\n    await forever()\n"
@@ -108,19 +112,22 @@ while True:
         await asyncio.sleep(0.1)"""
 # These bodies need `app_wifi`, and a network in which DNS and SILENT_SERVER do not answer.
 CALLERS = {
-    "asks silent DNS": _inside(_CALLS % ("http://example.org/", 2, 0)),
-    "calls a silent server": _inside(_CALLS % (f"http://{SILENT_SERVER}/", 2, 0)),
-    "calls without a timeout": _inside(_CALLS % (f"http://{SILENT_SERVER}/", None, 0)),
-    "calls too deep in the stack": _inside(_CALLS % ("http://example.org/", 2, 10)),
+    "asks silent DNS": _code_inside_lock(_CALLS % ("http://example.org/", 2, 0)),
+    "calls a silent server": _code_inside_lock(_CALLS % (f"http://{SILENT_SERVER}/", 2, 0)),
+    "calls without a timeout": _code_inside_lock(_CALLS % (f"http://{SILENT_SERVER}/", None, 0)),
+    "calls too deep in the stack": _code_inside_lock(_CALLS % ("http://example.org/", 2, 10)),
 }
 
 
 def line_of(statement: str, name: str) -> int:
-    """Return the number of the first line with `statement` in the app with the body `name`."""
+    """Return the number of the first line of `source(name)` that contains `statement`."""
     text = source(name)
     return text[: text.index(statement)].count("\n") + 1
 
 
 def source(name: str, ttl: float | None = None) -> str:
-    """Return the app with the body `name`, whose lock has this `ttl` in seconds."""
+    """Return the source of the app that `name` selects from BODIES or CALLERS.
+
+    `ttl` is the time to live of the app's lock, in seconds.
+    """
     return _APP % (OUTPUT, LEFT_ON, ttl, indent((BODIES | CALLERS)[name], 4 * " "))

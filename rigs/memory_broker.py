@@ -23,7 +23,11 @@ _TYPE_MASK = 0xF0
 
 # The flags of a PUBLISH.
 _RETAIN = 1
+_QOS_0 = 0
 _QOS_1 = 2
+
+# A PUBLISH with QoS 0 has no packet id.
+_NO_PACKET_ID = 0
 
 # With this subscription option, the client asks for no retained messages.
 _SKIP_RETAINED = 0x20
@@ -55,11 +59,11 @@ def is_legal_topic(topic: str) -> bool:
 
 def _matches(topic_filter: str, topic: str) -> bool:
     """Return True if `topic` matches a filter whose only wildcard is "+"."""
-    wanted = topic_filter.split("/")
+    filter_levels = topic_filter.split("/")
     levels = topic.split("/")
-    if len(wanted) != len(levels):
+    if len(filter_levels) != len(levels):
         return False
-    return all([wanted[at] in ("+", level) for at, level in enumerate(levels)])
+    return all([filter_levels[at] in ("+", level) for at, level in enumerate(levels)])
 
 
 class _Datagrams:
@@ -79,6 +83,7 @@ class _Datagrams:
         return len(data)
 
     def read(self) -> bytes:
+        """Return the next datagram that has arrived by now, or b""."""
         if not self._responses:
             return b""
         arrival_ms, response = self._responses[0]
@@ -123,6 +128,7 @@ class MemoryBroker(MemoryNetwork):
         return _Datagrams(self, host, port) if is_udp else _Stream(self)
 
     def set_router(self, channel: int) -> None:
+        """Restart the router on `channel`, or switch it off if 0. Both end the connection."""
         super().set_router(channel)
         if self.connection is not None:
             self.disconnect(_SHUTTING_DOWN)
@@ -133,20 +139,22 @@ class MemoryBroker(MemoryNetwork):
 
     def publish_to_client(self, topic: str, text: str) -> None:
         """Publish `text` to the client with QoS 0 (at most once)."""
-        self._connection().deliver(0, 0, topic, text)
+        self._connection().deliver(_QOS_0, _NO_PACKET_ID, topic, text)
 
     def want(self, topic: str, text: str) -> None:
         """Publish `text` to the client with QoS 1 (at least once)."""
         self._packet_id += 1
         self._unacked.append((self._packet_id, topic, text))
         if self.connection is not None:
-            self.connection.deliver(_QOS_1, *self._unacked[-1])
+            self.connection.deliver(_QOS_1, self._packet_id, topic, text)
 
     def unacknowledged(self) -> int:
+        """Return the number of QoS 1 messages that the node has not acknowledged."""
         return len(self._unacked)
 
     def unacked_writes(self) -> int:
         """Return the number of writes that the node has read but not yet acknowledged."""
+        # Each write has a topic that ends in "/set".
         return len(self._unacked) - self._connection().count_unread(b"/set")
 
     def disconnect(self, reason: int) -> None:
@@ -162,11 +170,14 @@ class MemoryBroker(MemoryNetwork):
     def check_keep_alive(self, stream: "_Stream") -> None:
         """Disconnect a client that has sent nothing for 1.5 keep-alives (MQTT 5, 3.1.2.10)."""
         silent_ms = self.clock() - stream.sent_ms
-        if stream is self.connection and silent_ms > stream.keep_alive_s * 1500:
+        limit_ms = 1500 * stream.keep_alive_s
+        if stream is self.connection and silent_ms > limit_ms:
             self.disconnect(_KEEP_ALIVE_TIMEOUT)
 
-    def let_in(self, stream: "_Stream") -> None:
+    def answer_connect(self, stream: "_Stream") -> None:
         """Answer the CONNECT of `stream`, which takes over the session if there is one."""
+        # A CONNACK has three bytes: whether a session exists, the reason code, and 0 for no
+        # properties. A reason code other than 0 refuses the client.
         if self.reason:
             stream.send_packet(_CONNACK, bytes([0, self.reason, 0]))
             return
@@ -188,14 +199,14 @@ class MemoryBroker(MemoryNetwork):
         if kind == _CONNECT:
             stream.keep_alive_s = unpack_from(">H", body, _KEEP_ALIVE_AT)[0]
             stream.session_expiry_s = unpack_from(">I", body, _SESSION_EXPIRY_AT)[0]
-            self.let_in(stream)
+            self.answer_connect(stream)
         elif stream is not self.connection:
             return
         elif kind == _PINGREQ:
             stream.send_packet(_PINGRESP, b"")
         elif kind == _PUBACK:
-            number = unpack_from(">H", body)[0]
-            self._unacked = [message for message in self._unacked if message[0] != number]
+            packet_id = unpack_from(">H", body)[0]
+            self._unacked = [message for message in self._unacked if message[0] != packet_id]
         elif kind & _TYPE_MASK == _PUBLISH:
             self._publish(body, is_retained=bool(kind & _RETAIN))
         elif kind == _SUBSCRIBE:
@@ -214,6 +225,7 @@ class MemoryBroker(MemoryNetwork):
         if is_retained and text:
             self.kept[topic] = text
         elif is_retained:
+            # An empty retained message deletes the topic's retained value.
             self.kept.pop(topic, None)
 
     def _subscribe(self, stream: "_Stream", body: bytes) -> None:
@@ -224,15 +236,18 @@ class MemoryBroker(MemoryNetwork):
         at = 3
         while at < len(body):
             end = at + 2 + unpack_from(">H", body, at)[0]
-            filters[str(body[at + 2 : end], "utf-8")] = body[end]
+            topic_filter = str(body[at + 2 : end], "utf-8")
+            filters[topic_filter] = body[end]
             at = end + 1
 
+        # A SUBACK repeats the first three bytes, and adds a reason code for each filter.
         stream.send_packet(_SUBACK, body[:3] + bytes([self.subscription_reason] * len(filters)))
+        is_accepted = self.subscription_reason == 0
         for topic_filter, options in filters.items():
-            if not self.subscription_reason and not options & _SKIP_RETAINED:
+            if is_accepted and not options & _SKIP_RETAINED:
                 for topic in sorted(self.kept):
                     if _matches(topic_filter, topic):
-                        stream.deliver(0, 0, topic, self.kept[topic])
+                        stream.deliver(_QOS_0, _NO_PACKET_ID, topic, self.kept[topic])
 
 
 class _Stream:
@@ -247,12 +262,12 @@ class _Stream:
         self.is_stalled = False
         self._to_node = b""
         self._to_broker = b""
-        self._unpinged = 0  # bytes that the Wi-Fi stack may still have to buffer
+        self._bytes_since_ping = 0  # bytes that the node has written since its last ping
 
     def send_packet(self, kind: int, body: bytes) -> None:
         size = len(body)
         # A length has seven bits in each byte. The top bit says that another byte follows.
-        length = [size] if size < 128 else [size & 127 | 128, size >> 7]
+        length = [size] if size < 128 else [0x80 | (size & 0x7F), size >> 7]
         self.send_raw(bytes([kind] + length) + body)
 
     def send_raw(self, data: bytes) -> None:
@@ -270,6 +285,7 @@ class _Stream:
         return True
 
     def count_unread(self, part: bytes) -> int:
+        """Return how often `part` occurs in the bytes that the node has not read yet."""
         return self._to_node.count(part)
 
     def read(self) -> bytes:
@@ -280,23 +296,25 @@ class _Stream:
         return data
 
     def write(self, data: bytes) -> int:
+        """Accept up to `_WRITE_MAX` bytes from the node, and return how many were accepted."""
         if self.is_stalled:
             return 0
         accepted = data[:_WRITE_MAX]
         self._to_broker += accepted
-        self._unpinged += len(accepted)
-        self._broker.most_at_once = max(self._broker.most_at_once, self._unpinged)
+        self._bytes_since_ping += len(accepted)
+        self._broker.most_at_once = max(self._broker.most_at_once, self._bytes_since_ping)
 
         # Pass each complete packet to the broker.
         while True:
             size, begin = read_length(self._to_broker, 1)
-            if not begin or len(self._to_broker) < begin + size:
+            is_header_complete = begin != 0
+            if not is_header_complete or len(self._to_broker) < begin + size:
                 return len(accepted)
             kind = self._to_broker[0]
             body = self._to_broker[begin : begin + size]
             self._to_broker = self._to_broker[begin + size :]
             if kind == _PINGREQ:
-                self._unpinged = len(self._to_broker)
+                self._bytes_since_ping = len(self._to_broker)
             self._broker.handle_packet(self, kind, body)
 
     def close(self) -> None:

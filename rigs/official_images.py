@@ -35,7 +35,7 @@ OTHERS = {
 OTHERS_FOLDER = images.CACHE.with_name("other-images")
 
 
-def missing() -> dict[Path, str]:
+def missing_images() -> dict[Path, str]:
     """Return {file: its name in the package} of the images that have not been fetched."""
     wanted = {}
     for kind in images.KINDS.values():
@@ -48,7 +48,8 @@ def missing() -> dict[Path, str]:
 
 
 def main() -> None:
-    if not (wanted := missing()):
+    """Download the package that contains the images, and extract the missing images."""
+    if not (wanted := missing_images()):
         return
     with tempfile.TemporaryDirectory() as folder:
         download = [sys.executable, "-m", "pip", "download", "--quiet", "--no-deps"]

@@ -81,15 +81,16 @@ class DataLost(Exception):
 
 def damage(chip: MemoryFlash, rng: Rng) -> str:
     """Flip a bit or destroy a sector, and return a description of the corruption."""
-    # The first byte of the "opened" header is 0xFF in an erased sector, and 0 in an invalid one.
+    # Pick a sector that is in use, or sector 0 if there is none. The byte at `_OPENED_AT` is 0xFF
+    # in an erased sector, and 0 in an invalidated sector.
     opened_bytes = chip.image[_OPENED_AT::SECTOR]
     used = [sector for sector, byte in enumerate(opened_bytes) if byte not in (0, 0xFF)]
     sector = rng.pick(used or [0])
-    how = rng.below(6)
-    if how == 0:
+    die_roll = rng.below(6)
+    if die_roll == 0:
         chip.unreadable = {sector}
         return f"sector {sector} cannot be read"
-    if how == 1:
+    if die_roll == 1:
         fill_byte = rng.pick((0, 0x55, 0xFF))
         chip.image[sector * SECTOR : (sector + 1) * SECTOR] = bytes([fill_byte]) * SECTOR
         return f"sector {sector} holds nothing but {fill_byte}"
@@ -127,6 +128,7 @@ class JournalUser:
     def __init__(
         self, storage: RingStorage, rng: Rng, report: "EventRecorder", states: list[str]
     ) -> None:
+        """Recover the journal. Raises DataLost unless the result is one of `states`."""
         self._rng = rng
         self._report = report
         self._journal = Journal(storage)
@@ -164,6 +166,7 @@ class JournalUser:
         try:
             self._act()
         except OSError as error:
+            # A snapshot in transit must give up its flash when the journal needs the space.
             if error.errno == FULL and self._spool.size:
                 raise DataLost("the spool has taken the journal's space")
             raise
@@ -182,8 +185,8 @@ class JournalUser:
         elif action == "vote and append":
             self._vote()
             self._append()
-        elif action == "truncate" and self._unapplied():
-            for _ in range(1 + rng.below(self._unapplied())):
+        elif action == "truncate" and self._unapplied_count():
+            for _ in range(1 + rng.below(self._unapplied_count())):
                 entries.pop()
             self._append()
         elif action == "snapshot":
@@ -206,13 +209,14 @@ class JournalUser:
     def _last_index(self) -> int:
         return (self.state.snapshot or NO_SNAPSHOT).index + len(self.state.entries)
 
-    def _unapplied(self) -> int:
-        """Return the number of entries that a new leader could still replace."""
+    def _unapplied_count(self) -> int:
+        """Return the number of entries after the applied index. Only these may be truncated."""
         return min(len(self.state.entries), self._last_index() - self.state.applied_index)
 
     def _apply(self) -> None:
         """Advance the applied index by a random number of entries, possibly none."""
-        self.state.applied_index = self._last_index() - self._rng.below(self._unapplied() + 1)
+        left_unapplied = self._rng.below(self._unapplied_count() + 1)
+        self.state.applied_index = self._last_index() - left_unapplied
 
     def _sync(self) -> None:
         self._journal.sync()
@@ -233,12 +237,16 @@ class JournalUser:
         self._journal.entry(self._last_index(), entry, state.applied_index)
 
     def _take_snapshot(self) -> None:
-        """Replace some of the entries by a snapshot, if there are any."""
+        """Replace the oldest entries, if there are any, with a snapshot, and save the result.
+
+        A new snapshot is usually appended to the journal. Otherwise the whole journal is rewritten.
+        """
         state = self.state
         rng = self._rng
         if state.entries:
             index = state.snapshot.index if state.snapshot else 0
-            for _ in range(max(1, len(state.entries) - rng.below(4))):
+            replaced_count = max(1, len(state.entries) - rng.below(4))
+            for _ in range(replaced_count):
                 term, _, _ = state.entries.pop(0)
                 index += 1
             size = rng.pick((0, 100, FULL_CHUNK, 700, 1500))
@@ -253,13 +261,15 @@ class JournalUser:
                     self._journal.snapshot(state.snapshot)
                 self._sync()
                 return
+        # A rewrite may save a new term at the same time.
         state.term += rng.below(2)
         self._rewrite()
 
     def _transfer(self) -> None:
-        """Begin, continue or complete a snapshot in transit. Other operations come in between."""
+        """Advance a snapshot transfer by a few chunks, and check the snapshot once it is complete."""
         rng = self._rng
         spool = self._spool
+        # Begin a transfer if there is none. Now and then, a new transfer replaces the current one.
         if not spool.size or rng.one_in(8):
             pattern = rng.bytes(7) * 700
             size = rng.pick((100, 1500, len(pattern)))
@@ -267,7 +277,8 @@ class JournalUser:
             spool.reset(len(self._in_transit))
             self._missing = list(range(0, spool.size, _CHUNK))
 
-        for _ in range(min(1 + rng.below(4), len(self._missing))):
+        chunk_count = min(1 + rng.below(4), len(self._missing))
+        for _ in range(chunk_count):
             offset = self._missing.pop(rng.below(len(self._missing)))
             spool.write(offset, self._in_transit[offset : offset + _CHUNK])
         if self._missing or not spool.size:
@@ -307,7 +318,10 @@ def use_journal(
     states: list[str],
     actions: int,
 ) -> None:
-    """Boot a node and perform `actions` operations, with restarts at random and after errors."""
+    """Boot a node and perform `actions` operations, with restarts at random and after errors.
+
+    `states` holds the summaries of the states that the first boot may recover.
+    """
     while actions > 0:
         user = JournalUser(open_storage(), rng, report, states)
         try:
@@ -315,11 +329,12 @@ def use_journal(
             while actions > 0:
                 actions -= 1
                 user.act()
+                # Leaving this loop restarts the node.
                 if rng.one_in(12):
                     break
         except OSError:
             actions -= 1
-        # The last write may or may not be complete. The restart shows which.
+        # The next boot may recover the last synced state, or any state written after it.
         states = report.states
 
 
@@ -331,9 +346,11 @@ class EventRecorder:
         self.states = []
 
     def append(self, operation: tuple) -> None:
+        """Record a flash operation. MemoryFlash calls this method on its `log`."""
         self.events.append((_OPERATION, operation))
 
     def __call__(self, kind: int, text: str) -> None:
+        """Record an event other than a flash operation: a new state, a sync or the checkpoint."""
         update_states(self.states, kind, text)
         self.events.append((kind, text))
 
@@ -343,6 +360,7 @@ def update_states(states: list[str], kind: int, text: str) -> None:
     if kind == _STATE:
         states.append(text)
     elif kind == _SYNCED:
+        # After a sync, only the newest state is acceptable.
         del states[:-1]
 
 
@@ -359,6 +377,7 @@ def record_run(make_storage: MakeStorage, seed: int) -> tuple[set[int], list[tup
 
     recorder(_STATE, summarize(Recovered()))
     use_journal(open_storage, rng, recorder, recorder.states, rng.below(_PAST_ACTIONS))
+    # The actions so far only age the flash. Power cuts are tried from the checkpoint on.
     recorder(_CHECKPOINT, "")
     use_journal(open_storage, rng, recorder, recorder.states, _ACTIONS)
     return bad, recorder.events
@@ -397,20 +416,21 @@ class PowerCutChecker:
         self._restart(self._states, weak={}, further_cuts=0)
 
     def _cut_during(self, operation: tuple) -> None:
+        """Interrupt `operation` on a copy of the flash, and check the restart from that copy."""
         self._trial[:] = self._image
         weak = {}
         apply_interrupted(self._trial, operation, self._rng, weak)
         self._restart(self._states, weak, _FURTHER_CUTS)
 
-    def end(self) -> None:
+    def check_corruption(self) -> None:
         """Check that the journal detects corruption, and that a new node can then start on the
         flash.
 
         Raises:
             DataLost: One of these checks failed.
         """
-        # A damaged journal of only one sector may look empty. That is safe, because the node's mark
-        # in NVS shows that the node is not new.
+        # Recovery may return the last state, or an empty state if the journal's only sector was
+        # hit. An empty state is safe: a mark in NVS tells the node that it has lost its journal.
         acceptable = (self._states[-1], summarize(Recovered()))
         for _ in range(_DAMAGES):
             self._trial[:] = self._image
@@ -430,6 +450,9 @@ class PowerCutChecker:
     def _restart(self, states: list[str], weak: dict, further_cuts: int) -> None:
         """Boot a node from the flash image `_trial`, continue its workload, and cut its power
         `further_cuts` more times.
+
+        The node must recover one of `states`. `weak` describes the flash cells that earlier cuts
+        have left half written.
         """
         self.cuts += 1
         rng = self._rng
@@ -441,6 +464,7 @@ class PowerCutChecker:
         recorder = EventRecorder()
         chip.log = recorder
         if not further_cuts:
+            # The constructor recovers the journal, and checks the result.
             JournalUser(self._make_storage(chip), rng, recorder, states)
             return
 
@@ -464,7 +488,7 @@ class PowerCutChecker:
 
 
 def check_run(make_storage: MakeStorage, seed: int) -> tuple[int, int, str | None]:
-    """Cut the power at every point of the run of `seed`, on the storage `make(chip)`.
+    """Cut the power at every point of the run of `seed`, and check each recovery.
 
     Returns:
         (flash operations, power cuts, a description of the lost data or None).
@@ -475,7 +499,7 @@ def check_run(make_storage: MakeStorage, seed: int) -> tuple[int, int, str | Non
     try:
         for event in events:
             checker.observe(*event)
-        checker.end()
+        checker.check_corruption()
     except DataLost as error:
         lost = str(error)
     except Exception as error:
@@ -494,11 +518,12 @@ def run(seeds: int, first: int = 1, report: Callable[[str], object] = print) -> 
     counts: dict[str, float] = {"seeds": seeds, "operations": 0, "cuts": 0, "lost": 0, "false": 0}
     with workers() as pool:
         runs = pool.map(partial(check_run, RingStorage), range(first, first + seeds))
-        for seed, (operations, cuts, text) in enumerate(runs, first):
+        for seed, (operations, cuts, failure) in enumerate(runs, first):
             counts["operations"] += operations
             counts["cuts"] += cuts
-            if text:
-                counts["false" if text.startswith("damaged") else "lost"] += 1
-                report(f"seed {seed}: {text}\n    make powercuts SEED={seed} SEEDS=1")
+            if failure:
+                is_false_alarm = failure.startswith("damaged")
+                counts["false" if is_false_alarm else "lost"] += 1
+                report(f"seed {seed}: {failure}\n    make powercuts SEED={seed} SEEDS=1")
     counts["seconds"] = round(time.monotonic() - began, 1)
     return {"ok": counts["lost"] == 0 and counts["false"] == 0, **counts}

@@ -24,15 +24,16 @@ class Rng:
             self.bits()
 
     def bits(self) -> int:
-        """Return 32 random bits."""
+        """Return 32 random bits, from Marsaglia's xorshift32 generator."""
         x = self._state
-        x ^= x << 13 & 0xFFFFFFFF
+        x ^= (x << 13) & 0xFFFFFFFF
         x ^= x >> 17
-        x ^= x << 5 & 0xFFFFFFFF
+        x ^= (x << 5) & 0xFFFFFFFF
         self._state = x
         return x
 
     def below(self, n: int) -> int:
+        """Return a random integer from 0 to `n` - 1."""
         return self.bits() % n
 
     def one_in(self, n: int) -> bool:
@@ -42,7 +43,7 @@ class Rng:
         return choices[self.bits() % len(choices)]
 
     def bytes(self, n: int) -> "builtins.bytes":
-        return bytes([self.bits() >> 12 & 0xFF for _ in range(n)])
+        return bytes([(self.bits() >> 12) & 0xFF for _ in range(n)])
 
     def number(self, least: int, most: int) -> int:
         """Return an integer from `least` to `most`, biased towards small values and EDGES."""
@@ -54,6 +55,7 @@ class Rng:
         else:
             value = self.bits()
 
+        # Now and then, count down from `most`, to try values near the upper limit too.
         if self.one_in(16):
             value = most - value
         # Wrap the value into the range.

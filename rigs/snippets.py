@@ -112,7 +112,10 @@ def load() -> dict[str, list[str]]:
 
 
 def module(snippets: Iterable[str]) -> str:
-    """Return a module whose `main` runs `snippets`, and prints the class of each exception."""
+    """Return the source of a module whose `main` runs `snippets`.
+
+    If a snippet raises an exception, `main` prints the exception's class.
+    """
     functions = {f"snippet_{number}": text for number, text in enumerate(snippets)}
     texts = []
     for name, snippet in functions.items():
@@ -122,7 +125,7 @@ def module(snippets: Iterable[str]) -> str:
 
 
 def outcomes(lines: Iterable[str]) -> list[str]:
-    """Split the `lines` that a `module` has printed into the output of each snippet."""
+    """Return each snippet's output, given the `lines` that the code from `module` has printed."""
     printed = "".join(line + "\n" for line in lines)
     *finished, _ = printed.split(_END + "\n")
     return [text.strip() for text in finished]

@@ -85,7 +85,8 @@ class Emulator:
 
 @functools.cache
 def _application() -> bytes:
-    official = images.get(images.KINDS["ESP32-C3"]).application[1]
+    """Return the official ESP32-C3 application, with `_START` frozen in as the module `start`."""
+    _address, official = images.get(images.KINDS["ESP32-C3"]).application
     return freeze(official, {"start.py": build.compiled("start.py", _START)})
 
 
@@ -93,7 +94,8 @@ class _Tables:
     """The constant objects in the image of one chip. Their layouts are those of py/obj.h."""
 
     def __init__(self, kind: images.Kind) -> None:
-        self._image = Application(images.get(kind).application[1])
+        _address, application = images.get(kind).application
+        self._image = Application(application)
         interpreter = Interpreter(self._image)
         self._strings = interpreter.strings
         self._type = interpreter.types["type"]
@@ -102,9 +104,9 @@ class _Tables:
         ]
 
     def owners(self) -> Iterator[tuple[tuple[str, str], set[str]]]:
-        """Yield ((MODULE or TYPE, its name), its names) for the C modules and their classes."""
+        """Yield ((MODULE or TYPE, name), attribute names) for each C module and its classes."""
         for module, dictionary in self._modules():
-            entries = self._entries(dictionary)
+            entries = self._read_dictionary(dictionary)
             yield (subset.MODULE, module), self._names(entries)
             for name, value in entries.items():
                 if methods := self._methods(value):
@@ -113,8 +115,8 @@ class _Tables:
     def _modules(self) -> Iterator[tuple[str, int]]:
         """Yield (name, address of its dictionary) for each C module.
 
-        The table of a module's dictionary starts with `__name__`. The pointers to that table lead
-        back to the dictionary, the module, and its entry in a table of modules.
+        A module points to its dictionary, which points to a table whose first key is `__name__`.
+        So this method searches for that key, and follows the pointers backwards.
         """
         name_key = self._strings.index("__name__") << _TAG_BITS | _STRING_TAG
         for table in self._addresses_of(name_key):
@@ -141,36 +143,47 @@ class _Tables:
 
     def _type_name(self, word: int) -> str:
         """Return the name of the type of an object in flash, or "" for any other word."""
-        image = self._image
-        if word % 4 or not image.start <= word < image.end:
+        if not self._is_pointer(word):
             return ""
-        (its_type,) = image.read(word, "<I")
-        if its_type % 4 or not image.start <= its_type < image.end:
+        # The first word of each object points to its type.
+        (type_address,) = self._image.read(word, "<I")
+        if not self._is_pointer(type_address):
             return ""
-        base, name = image.read(its_type, "<I2xH")
-        return self._strings[name] if base == self._type else ""
+        # A real type is itself an object, whose type is `type`.
+        metatype, name_index = self._image.read(type_address, "<I2xH")
+        return self._strings[name_index] if metatype == self._type else ""
 
-    def _entries(self, dictionary: int) -> dict[str, int]:
+    def _is_pointer(self, word: int) -> bool:
+        """Return True if `word` is an aligned address inside the image."""
+        return word % 4 == 0 and self._image.start <= word < self._image.end
+
+    def _read_dictionary(self, dictionary: int) -> dict[str, int]:
         """Return {name: the word of its value} for the dictionary at this address."""
         count, table = self._image.read(dictionary, "<8x2I")
+        # In the dictionary's table, keys and values alternate.
         words = self._image.read(table, f"<{2 * count}I")
         pairs = zip(words[::2], words[1::2], strict=True)
         return {self._strings[key >> _TAG_BITS]: value for key, value in pairs}
 
     def _methods(self, word: int) -> dict[str, int]:
-        """Return the attributes of a class, unless it computes or inherits some."""
+        """Return {name: word} for the attributes of the class at the address `word`.
+
+        Return {} if `word` is no class, or if the class computes or inherits attributes, so that
+        its dictionary is incomplete.
+        """
         if self._type_name(word) != "type":
             return {}
         # These bytes of a type are the numbers of its slots `attr`, `parent` and `locals_dict`.
         # Slots are numbered from 1, and 0 means that the type lacks the slot.
-        computes, parent, slot = self._image.read(word, "<13xB4x2B")
-        if computes or parent or not slot:
+        attr_slot, parent_slot, locals_slot = self._image.read(word, "<13xB4x2B")
+        if attr_slot or parent_slot or not locals_slot:
             return {}
         # The slots are words, and begin at byte 20 of the type.
-        (dictionary,) = self._image.read(word + 20 + 4 * (slot - 1), "<I")
-        return self._entries(dictionary)
+        (dictionary,) = self._image.read(word + 20 + 4 * (locals_slot - 1), "<I")
+        return self._read_dictionary(dictionary)
 
     def _names(self, entries: dict[str, int]) -> set[str]:
+        """Return the names in `entries`. Functions without keywords get the POSITIONAL mark."""
         return {
             name + subset.POSITIONAL if self._is_positional(value) else name
             for name, value in entries.items()
@@ -183,14 +196,18 @@ class _Tables:
             return False
         (field,) = self._image.read(word + 4, "<I")
         if kind != "function":
+            # In a staticmethod or classmethod, the field points to the wrapped function.
             return self._is_positional(field)
         # With a fixed number of arguments, the field is the function's address. Otherwise it is a
         # signature, whose lowest bit says that the function takes keywords.
-        return field >= _CODE or not field & 1
+        has_fixed_arguments = field >= _CODE
+        takes_keywords = not has_fixed_arguments and field & 1
+        return not takes_keywords
 
 
 def text() -> str:
     """Return the contents of tools/app/subset.txt."""
+    # An owner is a module or class, as (category, name). It maps to the names that it contains.
     owners: dict[tuple[str, str], set[str]] = defaultdict(set)
     frozen = set()
     for kind in images.KINDS.values():
@@ -225,8 +242,9 @@ def text() -> str:
             package, _, submodule = name.rpartition(".")
             owners[subset.MODULE, package].add(submodule)
 
-    owners |= {(subset.ALIAS, alias): {alias[1:]} for alias in aliases}
-    owners[subset.VERSION, images.RELEASE.partition("-v")[2]] = set()
+    owners |= {(subset.ALIAS, alias): {alias.removeprefix("u")} for alias in aliases}
+    _, _, version = images.RELEASE.partition("-v")
+    owners[subset.VERSION, version] = set()
     lines = [
         " ".join([f"{category} {name}:", *_public_names(owners[category, name])])
         for category, name in sorted(owners)
@@ -236,17 +254,23 @@ def text() -> str:
 
 def _can_import(emulator: Emulator, name: str) -> bool:
     try:
-        return not emulator.run(f"try: import {name}\nexcept ImportError: print('no')")
+        printed = emulator.run(f"try: import {name}\nexcept ImportError: print('no')")
+        return printed == ""
     except ProgramError:
         # The module exists, but importing it needs a real chip.
         return True
 
 
-def _dir_of_module(emulator: Emulator, name: str, before: str = "") -> set[str]:
+def _dir_of_module(emulator: Emulator, name: str, setup: str = "") -> set[str]:
+    """Return the names in the module `name`, or {UNKNOWN} if importing it fails.
+
+    `setup` is code that runs before the import.
+    """
     try:
-        printed = emulator.run(f"{before}import {name}\nprint('\\n', *dir({name}))")
+        printed = emulator.run(f"{setup}import {name}\nprint('\\n', *dir({name}))")
     except ProgramError:
         return {subset.UNKNOWN}
+    # The import itself may print, so only the last line holds the names.
     return set(printed.splitlines()[-1].split())
 
 

@@ -14,6 +14,8 @@ from rigs.memory_broker import MemoryBroker
 
 # Every node may be the gateway.
 GATEWAY_SETTINGS: dict = {"gateway": gateway_settings("10.0.0.5", 1883)}
+# `set_router` takes this in place of a channel.
+ROUTER_OFF = 0
 
 
 class Wifi(Observer[SimulatedNode]):
@@ -24,12 +26,13 @@ class Wifi(Observer[SimulatedNode]):
         self._nodes: dict[int, SimulatedNode] = {}
 
     def added(self, node: SimulatedNode) -> None:
+        """Remember a new node, and make the broker the network of its world."""
         self._world = node.world
         self._nodes[node.id] = node
         node.world.network = self.broker
 
     def set_router(self, channel: int) -> None:
-        """Restart the router on `channel`, or switch it off if `channel` is 0."""
+        """Restart the router on `channel`, or switch it off if `channel` is ROUTER_OFF."""
         self._world.set_router(channel)
 
     def has_gateway(self) -> bool:
@@ -50,7 +53,7 @@ class _OwnLock(Keeper):
         super().__init__(world, node, (ttl_ms,))
 
     def _check_mutual_exclusion(self) -> None:
-        pass
+        """Skip the check: each node has its own lock, so several holders at once are correct."""
 
 
 def keep_own_lock(world: World, node_id: int, ttl_ms: int) -> Holder:

@@ -10,9 +10,9 @@ from concurrent.futures import Executor, ProcessPoolExecutor
 def workers() -> Iterator[Executor]:
     """Yield a pool with one process per core.
 
-    Leaving the block cancels the tasks that wait, and lets the running ones finish. A worker that
-    is killed instead, as by `multiprocessing.Pool`, may hold the lock of the result queue, and the
-    pool then never shuts down. For the same reason, only the parent handles Ctrl-C.
+    Leaving the block cancels the waiting tasks, and lets the running tasks finish. Workers are
+    never killed, and they ignore Ctrl-C: a worker that died while holding the result queue's lock
+    would keep the pool from shutting down.
     """
     pool = ProcessPoolExecutor(initializer=signal.signal, initargs=(signal.SIGINT, signal.SIG_IGN))
     try:

@@ -19,24 +19,25 @@ def airtime(
     one data frame and the acks of a majority. `idle_share` is the share of time for which an idle
     cluster occupies the channel.
     """
-    return [_airtime(writes, count, loss) for count in nodes for loss in losses]
+    return [_measure_airtime(writes, count, loss) for count in nodes for loss in losses]
 
 
-def _airtime(writes: int, nodes: int, loss: float) -> dict:
+def _measure_airtime(writes: int, nodes: int, loss: float) -> dict:
+    """Return one row of the benchmark `airtime`."""
     cluster = BenchCluster(nodes, loss)
     cluster.warm_up()
-    idle_us = cluster.cost_us(lambda: cluster.world.run(_IDLE_MS))
+    idle_us = cluster.measure_airtime_us(lambda: cluster.world.run(_IDLE_MS))
 
-    # This write only records the frame lengths that `air_us` needs.
-    cluster.cost_us(lambda: cluster.write(cluster.leader()))
+    # Measure one write only for the side effect: `frame_airtime_us` needs its frames' lengths.
+    cluster.measure_airtime_us(lambda: cluster.write(cluster.leader()))
     acks = cluster.world.nodes[cluster.leader()].raft.configuration.majority - 1
-    floor_us = cluster.air_us(APPEND) + acks * cluster.air_us(ACK)
+    floor_us = cluster.frame_airtime_us(APPEND) + acks * cluster.frame_airtime_us(ACK)
 
     def write_all() -> None:
         for node_id in cluster.proposers(writes):
             cluster.write(node_id)
 
-    write_us = cluster.cost_us(write_all, count=writes)
+    write_us = cluster.measure_airtime_us(write_all, count=writes)
     return {
         "nodes": nodes,
         "loss": loss,
@@ -77,6 +78,7 @@ def failover(
 
             cluster.world.restart(dead)
             cluster.settled()
+            # Begin the next round at a random point between two heartbeats.
             cluster.world.run(cluster.world.random.randrange(200))
 
         row = {"loss": loss, "deaths": deaths, "split": round(split_votes / deaths, 4)}
@@ -105,7 +107,8 @@ def hand_over(
         for number in range(2 * times):
             leader = cluster.leader()
             # Each follower in turn writes twice: first without a transfer, and then during one.
-            writer = cluster.followers()[number // 2 % (nodes - 1)]
+            turn = number // 2
+            writer = cluster.followers()[turn % (nodes - 1)]
             is_transferring = number % 2 == 1
             if is_transferring:
                 cluster.world.admin.touch(leader, lambda raft: raft.transfer_to_successor())
@@ -119,6 +122,7 @@ def hand_over(
             else:
                 stays_ms.append(took_ms)
             cluster.settled()
+            # Begin the next round at a random point between two heartbeats.
             cluster.world.run(cluster.world.random.randrange(200))
 
         rows.append(
@@ -143,10 +147,10 @@ def jam(runs: int = 100, nodes: int = 5, seconds: int = 10) -> list[dict]:
         cluster.world.links.lose(0.9)
         writes = cluster.flood(rate=20, seconds=seconds)
         cluster.world.links.lose(0)
-        ends_us = cluster.world.now_us
+        jam_ended_us = cluster.world.now_us
 
         cluster.wait(cluster.world.leader)
-        until_leader_ms.append((cluster.world.now_us - ends_us) / 1000)
+        until_leader_ms.append((cluster.world.now_us - jam_ended_us) / 1000)
         cluster.settled()
 
         log = cluster.world.checks.committed

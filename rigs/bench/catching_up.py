@@ -24,6 +24,7 @@ def mass_return(repeats: int = 3) -> list[dict]:
 
 
 def _mass_return(seed: int) -> dict:
+    """Run the benchmark `mass_return` once, and return its row."""
     cluster = BenchCluster(19, seed=seed)
     world = cluster.world
     writer = cluster.followers()[0]
@@ -31,23 +32,24 @@ def _mass_return(seed: int) -> dict:
     cluster.write(writer)
     for node_id in returning:
         world.crash(node_id)
-    _leave_behind(cluster)
+    _write_until_compacted(cluster)
 
     for node_id in returning:
         world.restart(node_id)
     began_ms = world.now_ms
     writes = []
-    seconds = None
+    catch_up_s = None
     duration_ms = 1000 * _LIMIT_S
     have_caught_up = partial(_have_caught_up, cluster, returning)
     while world.now_ms - began_ms < duration_ms:
         writes.append(cluster.propose(writer))
-        next_ms = world.now_ms + _WRITE_MS
-        if seconds is None and world.run_until_true(have_caught_up, _WRITE_MS):
-            seconds = (world.now_ms - began_ms) / 1000
+        next_write_ms = world.now_ms + _WRITE_MS
+        if catch_up_s is None and world.run_until_true(have_caught_up, _WRITE_MS):
+            catch_up_s = (world.now_ms - began_ms) / 1000
+            # The time limit no longer applies. Keep writing until `_WATCH_MS` after power-on.
             duration_ms = _WATCH_MS
-        world.run_until(next_ms)
-    return _row(cluster, writes, seconds)
+        world.run_until(next_write_ms)
+    return _result_row(cluster, writes, catch_up_s)
 
 
 def loaded_catch_up(repeats: int = 5, tasks: int = 8) -> list[dict]:
@@ -61,33 +63,38 @@ def loaded_catch_up(repeats: int = 5, tasks: int = 8) -> list[dict]:
 
 
 def _loaded_catch_up(seed: int, tasks: int) -> dict:
+    """Run the benchmark `loaded_catch_up` once, and return its row."""
     cluster = BenchCluster(5, seed=seed)
     world = cluster.world
     cluster.warm_up()
-    late = cluster.followers()[0]
-    world.crash(late)
-    _leave_behind(cluster)
+    follower = cluster.followers()[0]
+    world.crash(follower)
+    _write_until_compacted(cluster)
     writers = [node.id for node in world.alive()]
 
     # The delay depends on the seed, so that the follower returns at different points between two
     # compactions of the log.
-    began_ms = world.now_ms + 1000 + 400 * seed
-    first = len(world.history.proposals)
-    world.at(round(1000 * began_ms), world.restart, late)
+    return_ms = world.now_ms + 1000 + 400 * seed
+    first_write = len(world.history.proposals)
+    world.at(round(1000 * return_ms), world.restart, follower)
     cluster.keep_writing(
         writers,
         tasks,
-        seconds=(began_ms - world.now_ms) / 1000 + _LIMIT_S,
-        until=lambda: _have_caught_up(cluster, [late]),
+        seconds=(return_ms - world.now_ms) / 1000 + _LIMIT_S,
+        until=lambda: _have_caught_up(cluster, [follower]),
     )
 
-    seconds = (world.now_ms - began_ms) / 1000 if _have_caught_up(cluster, [late]) else None
-    writes = [write for write in world.history.proposals[first:] if write.at_us >= 1000 * began_ms]
-    return _row(cluster, writes, seconds)
+    seconds = (world.now_ms - return_ms) / 1000 if _have_caught_up(cluster, [follower]) else None
+    writes = world.history.proposals[first_write:]
+    writes_since_return = [write for write in writes if write.at_us >= 1000 * return_ms]
+    return _result_row(cluster, writes_since_return, seconds)
 
 
-def _leave_behind(cluster: BenchCluster) -> None:
-    """Fill the store, and write until the log no longer reaches back to the nodes that are off."""
+def _write_until_compacted(cluster: BenchCluster) -> None:
+    """Fill the store, and write until the leader has compacted all its present log entries.
+
+    The nodes that are switched off then need a snapshot to catch up.
+    """
     raft = cluster.world.nodes[cluster.leader()].raft
     last_index = raft.log.last_index
     cluster.fill_up(at_once=8)
@@ -102,7 +109,7 @@ def _have_caught_up(cluster: BenchCluster, node_ids: list[int]) -> bool:
     return all(nodes[n].alive and nodes[n].raft.log.last_index >= sent_index for n in node_ids)
 
 
-def _row(cluster: BenchCluster, writes: list, seconds: float | None) -> dict:
+def _result_row(cluster: BenchCluster, writes: list, seconds: float | None) -> dict:
     """Return the row of one run. `seconds` is the time to catch up, or None after a timeout."""
     if seconds is None:
         raise RuntimeError(f"a node has not caught up within {_LIMIT_S} s of its return")

@@ -62,15 +62,15 @@ def throughput(
     - `fairness` is the slowest node's number of writes divided by the fastest node's.
     """
     rows = []
-    for count in tasks:
+    for tasks_per_node in tasks:
         cluster = BenchCluster(nodes, flash_mhz=flash_mhz)
         cluster.warm_up()
         before_us = cluster.busy_us()
         leaders_before = len(cluster.world.checks.leaders)
-        commits = cluster.keep_writing(list(cluster.world.nodes), count, seconds)
+        commits = cluster.keep_writing(list(cluster.world.nodes), tasks_per_node, seconds)
         rows.append(
             {
-                "tasks": count,
+                "tasks": tasks_per_node,
                 "committed": round(sum(commits) / seconds, 1),
                 "airtime_share": round((cluster.busy_us() - before_us) / (seconds * 1e6), 3),
                 "fairness": round(min(commits) / max(1, *commits), 3),
@@ -154,6 +154,7 @@ def power_up(
 
 
 def _power_up(nodes: int, voters: int, seed: int) -> dict[str, float]:
+    """Power up a new cluster, cut and restore its power, and return the columns of `power_up`."""
     cluster = BenchCluster(nodes, seed=seed, voters=voters)
     world = cluster.world
     row: dict[str, float] = {
@@ -168,9 +169,13 @@ def _power_up(nodes: int, voters: int, seed: int) -> dict[str, float]:
     for node_id in world.nodes:
         world.restart(node_id)
 
-    leaders = cluster.first_leaders + cluster.elect()
+    leaders_after_cut = cluster.elect()
+    power_up_leaders = cluster.first_leaders + leaders_after_cut
     cluster.settled()
     row["regathered"] = round((world.now_ms - began_ms) / 1000, 1)
     world.run(_WATCH_MS)
-    # All of these leaders were deposed, except for the last leader of each of the two power-ups.
-    return row | {"deposed": leaders - 2, "elections": len(world.checks.leaders) - leaders}
+
+    # The last leader of each of the two power-ups stayed. The leaders before it were deposed.
+    row["deposed"] = power_up_leaders - 2
+    row["elections"] = len(world.checks.leaders) - power_up_leaders
+    return row

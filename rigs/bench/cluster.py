@@ -24,6 +24,7 @@ from raftnow.tools.sim.world import World
 # The nodes stand on a circle that is small enough for all links to be strong.
 _RADIUS_M = 5.0
 _KEY = "sensor %03d"
+_VALUE = 1 << 20
 _KEYS_MAX = 1000
 _LIMIT_MS = 60_000
 
@@ -84,6 +85,7 @@ class BenchCluster:
         self._power_up()
 
     def _power_up(self) -> None:
+        """Run until the new nodes have elected a leader, have all joined, and have equal logs."""
         world = self.world
         # This count includes any leaders that were deposed before all voters followed them.
         self.first_leaders = self.elect()
@@ -93,6 +95,7 @@ class BenchCluster:
         self.settled()
 
     def _place_nodes(self, nodes: int) -> None:
+        """Space the nodes evenly on a circle."""
         for node_id in self.world.nodes:
             angle = 2 * pi * node_id / nodes
             x = _RADIUS_M * cos(angle)
@@ -119,12 +122,15 @@ class BenchCluster:
         self.world.add_listener(record)
         return beats_us
 
-    def air_us(self, kind: int) -> float:
-        """Return the airtime of the longest frame of this type."""
+    def frame_airtime_us(self, kind: int) -> float:
+        """Return the airtime of the longest frame of this type in `lengths`."""
         return airtime_us(self.lengths[kind], self.mbits)
 
-    def cost_us(self, act: Callable[[], object], count: int = 1) -> float:
-        """Return the airtime that `act()` uses, divided by `count`."""
+    def measure_airtime_us(self, act: Callable[[], object], count: int = 1) -> float:
+        """Call `act`, and return the airtime used meanwhile, divided by `count`.
+
+        Afterwards, `lengths` describes only the frames that were sent during the call.
+        """
         self.lengths.clear()
         before_us = self.busy_us()
         act()
@@ -133,11 +139,11 @@ class BenchCluster:
     def elect(self) -> int:
         """Run until all voters follow one leader. Return how many leaders there were until then."""
         world = self.world
-        earlier = len(world.checks.leaders)
+        leaders_before = len(world.checks.leaders)
         self.wait(world.leader)
         voters = list(map(id_of, world.nodes[self.leader()].raft.configuration.voters))
         self.wait(lambda: all(world.nodes[voter].raft.leader == world.leader() for voter in voters))
-        return len(world.checks.leaders) - earlier
+        return len(world.checks.leaders) - leaders_before
 
     def settled(self) -> None:
         """Run until there is a leader and all logs are equal."""
@@ -176,12 +182,16 @@ class BenchCluster:
             self.write(node_id)
 
     def fill_up(self, at_once: int = 1) -> int:
-        """Fill the store with keys of ten letters and integer values. Return how many fit."""
+        """Fill the store with keys of ten letters and integer values. Return how many fit.
+
+        The keys are written in batches of `at_once`.
+        """
         keys = 0
         writer = next(n for n in self.followers() if self.world.nodes[n].alive)
         while keys < _KEYS_MAX:
-            commands = [set_command(_KEY % (keys + n), 1 << 20) for n in range(at_once)]
+            commands = [set_command(_KEY % (keys + n), _VALUE) for n in range(at_once)]
             codes = [proposal.code for proposal in self.try_writes(writer, commands)]
+            # Count the keys up to the first failed write. The next batch begins at that key.
             for code in codes:
                 if code != COMMITTED:
                     break
@@ -209,7 +219,8 @@ class BenchCluster:
         end_ms = world.now_ms + 1000 * seconds
         pending = [self.propose(node_id) for node_id in node_ids for _ in range(tasks)]
 
-        def replace_returned() -> bool:
+        def replace_finished_writes() -> bool:
+            """Replace each finished write with a new one. Return True when it is time to stop."""
             for position, proposal in enumerate(pending):
                 if proposal.took_ms is not None:
                     if proposal.code == COMMITTED:
@@ -217,13 +228,15 @@ class BenchCluster:
                     pending[position] = self.propose(proposal.node)
             return until()
 
-        world.run_until_true(replace_returned, end_ms - world.now_ms)
+        world.run_until_true(replace_finished_writes, end_ms - world.now_ms)
         return list(commits.values())
 
     def propose(self, node_id: int, command: bytes | None = None) -> Proposal:
         """Propose `command` (by default any write) at a node, and return the Proposal at once."""
         self._written += 1
-        default_command = set_command(_KEY % (self._written % 5), (1 << 20) + self._written)
+        # The default write gives one of five keys a value that no other write uses.
+        key = _KEY % (self._written % 5)
+        default_command = set_command(key, _VALUE + self._written)
         return self.world.propose(node_id, command or default_command)
 
     def write(self, node_id: int, command: bytes | None = None) -> Proposal:
@@ -261,9 +274,11 @@ class BenchCluster:
             leader = self.world.leader()
             followers = self.followers()
             if number % 2 == 0 or not followers:
+                # During an election, a follower stands in for the leader.
                 yield leader or followers[0]
             else:
-                yield followers[number // 2 % len(followers)]
+                turn = number // 2
+                yield followers[turn % len(followers)]
 
 
 def longest_gap_ms(times_us: Sequence[int]) -> int:

@@ -14,7 +14,7 @@ from raftnow.tools.app.packing import pack
 from raftnow.tools.sim.node import SimulatedNode
 from rigs.bench.cluster import BenchCluster, longest_gap_ms, median_and_p99
 from rigs.bench.viewer import POLL_US, Viewer
-from rigs.wifi import GATEWAY_SETTINGS, Wifi, keep_own_lock
+from rigs.wifi import ROUTER_OFF, GATEWAY_SETTINGS, Wifi, keep_own_lock
 
 _APP_BYTES = 8000
 _PUSH_MS = 300_000
@@ -55,7 +55,9 @@ class _Pusher:
         """Upload a new app, and make all nodes run it. Yield whenever the host must wait."""
         world = self._world
         client = viewer.client
-        app = pack({"app": (b"#%d" % self._count).ljust(_APP_BYTES)})
+        # The app is only a padded comment, with a number that makes each push different.
+        source = (b"#%d" % self._count).ljust(_APP_BYTES)
+        app = pack({"app": source})
         push = Push(client, app.number, app.bundle, list(world.nodes))
         while not push.step(int(world.now_ms)):
             yield
@@ -64,7 +66,8 @@ class _Pusher:
 
         request = None
         while any(node.apps.running_app != app.number for node in world.alive()):
-            if world.leader() and (request is None or request.finished):
+            is_request_pending = request is not None and not request.finished
+            if world.leader() and not is_request_pending:
                 request = client.admin_request(
                     self._cluster.leader(), ADMIN_RUN, app.number, int(world.now_ms)
                 )
@@ -77,8 +80,8 @@ def file_writes(times: int = 64, nodes: int = 5) -> list[dict]:
     leader logs an exception of its app. The store is full, and three apps write without a pause.
 
     Both events write files. Now and then a file operation is slow, because the file system
-    (littlefs) compacts a folder. So each event is repeated so often that all operations meet
-    that slow case, and `times` is the number of repetitions.
+    (littlefs) compacts a folder. Each event is therefore repeated, until each of its operations has
+    met that slow case. `times` is the number of repetitions.
 
     `longest_gap` is the gap between heartbeats in the worst repetition, and `median_gap` is the gap
     in a typical one. The time to import the app is not included.
@@ -92,7 +95,8 @@ def file_writes(times: int = 64, nodes: int = 5) -> list[dict]:
 
     def log_exception() -> None:
         node = world.nodes[cluster.leader()]
-        node.apps.write_files(node.log("app.py: ZeroDivisionError()", _TRACEBACK))
+        file_steps = node.log("app.py: ZeroDivisionError()", _TRACEBACK)
+        node.apps.write_files(file_steps)
 
     rows = []
     for event, begin in (("app push", pusher.begin), ("exception", log_exception)):
@@ -103,6 +107,7 @@ def file_writes(times: int = 64, nodes: int = 5) -> list[dict]:
             del beats_us[:-1]
             begin()
             writers = [cluster.leader(), *cluster.followers()][:3]
+            # Write for as long as a push is under way, and then during the event's aftermath.
             cluster.keep_writing(writers, tasks=1, seconds=60, until=lambda: pusher.is_done)
             cluster.keep_writing(writers, tasks=1, seconds=_AFTERMATH_MS / 1000)
             cluster.wait(lambda: pusher.is_done and world.leader())
@@ -129,7 +134,7 @@ def router_off(minutes: float = 10.0, nodes: int = 3) -> list[dict]:
         ttl_ms = default_ttl_ms(world.nodes[1].raft.settings)
         holders = [keep_own_lock(world, node_id, ttl_ms) for node_id in world.nodes]
         cluster.wait(lambda: wifi.has_gateway() and all(holder.token for holder in holders))
-        wifi.set_router(0)
+        wifi.set_router(ROUTER_OFF)
 
         leaders_before = len(world.checks.leaders)
         reads = 0
@@ -138,6 +143,7 @@ def router_off(minutes: float = 10.0, nodes: int = 3) -> list[dict]:
             """Act as one task of the app, which reads again as soon as a read has returned."""
 
             def done(code: int) -> None:
+                """Count the read if it succeeded, and begin the next read."""
                 nonlocal reads
                 if code == COMMITTED:
                     reads += 1
@@ -181,6 +187,7 @@ def wake_up(wakes: int = 100, voters: int = 5) -> list[dict]:
     whether they also moved the cluster to another channel.
     """
     rows = []
+    # The sleeping node has the highest id, which is also the number of nodes.
     sleeper = voters + 1
     for missed, moved in ((0, False), (20, False), (0, True)):
         cluster = BenchCluster(sleeper, voters=voters, planned_voters=voters)
@@ -190,6 +197,7 @@ def wake_up(wakes: int = 100, voters: int = 5) -> list[dict]:
         for number in range(wakes):
             world.crash(sleeper)
             if moved:
+                # Cycle through the distances to all 12 other channels.
                 _move_channel(cluster, distance=1 + number % 12)
 
             for _ in range(missed):

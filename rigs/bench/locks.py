@@ -27,15 +27,18 @@ class Contest(BenchCluster):
             world.holders.append(Keeper(world, node, (self.ttl_ms,)))
 
     def holder(self) -> int | None:
-        """Return the id of the node that is inside the lock, or None."""
+        """Return the id of the node that holds the lock, or None."""
         return next((each.node.id for each in self.world.holders if each.token), None)
 
-    def losses(self) -> int:
+    def locks_lost(self) -> int:
         """Return how often a running holder has lost the lock."""
         return self.world.checks.counts["locks lost"]
 
-    def arrange(self, holder_leads: bool) -> None:
-        """Run to a random moment at which the holder leads, or follows if not `holder_leads`."""
+    def arrange_holder_role(self, holder_leads: bool) -> None:
+        """Run until a random moment at which the lock's holder has the wanted role.
+
+        That role is leader if `holder_leads`, else follower. Leadership is transferred as needed.
+        """
         world = self.world
         while True:
             world.run(500 + world.random.randrange(500))
@@ -44,13 +47,14 @@ class Contest(BenchCluster):
             leader = self.leader()
             if holder is None:
                 continue
-            if (holder == leader) == holder_leads:
+            is_holder_leading = holder == leader
+            if is_holder_leading == holder_leads:
                 return
             world.admin.transfer(holder if holder_leads else world.random.choice(self.followers()))
 
     def kill_holder(self, holder_leads: bool) -> float:
-        """Cut the holder's power, and return the ms until another node has entered."""
-        self.arrange(holder_leads)
+        """Cut the holder's power, and return the time in ms until another node holds the lock."""
+        self.arrange_holder_role(holder_leads)
         dead = self.holder()
         died_ms = self.world.now_ms
         assert dead is not None
@@ -60,14 +64,17 @@ class Contest(BenchCluster):
         return self.world.now_ms - died_ms
 
     def kill_leader(self) -> int:
-        """Switch off a leader that is not the holder for one TTL. Return the locks lost."""
-        self.arrange(holder_leads=False)
+        """Switch the leader off for one TTL while a follower holds the lock.
+
+        Return how often the lock was lost in that time.
+        """
+        self.arrange_holder_role(holder_leads=False)
         dead = self.leader()
-        before = self.losses()
+        before = self.locks_lost()
         self.world.crash(dead)
         self.world.run(self.ttl_ms)
         self.world.restart(dead)
-        return self.losses() - before
+        return self.locks_lost() - before
 
 
 def lock_failover(
@@ -103,7 +110,7 @@ def lock_retention(
         cluster = Contest(nodes, loss)
         cluster.wait(cluster.holder)
         cluster.world.run(60_000 * minutes)
-        row = {"nodes": nodes, "loss": loss, "minutes": minutes, "lost_idle": cluster.losses()}
+        row = {"nodes": nodes, "loss": loss, "minutes": minutes, "lost_idle": cluster.locks_lost()}
         lost = sum(cluster.kill_leader() for _ in range(deaths))
         rows.append(row | {"deaths": deaths, "lost_in_deaths": lost})
     return rows

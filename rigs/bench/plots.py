@@ -85,7 +85,9 @@ _STYLE = Style(
 
 def draw(plot: Plot, rows: list[dict]) -> str:
     """Return the SVG of `plot` for the `rows` of its benchmark."""
-    rows = [row for row in rows if plot.nodes in (None, row.get("nodes"))]
+    if plot.nodes is not None:
+        rows = [row for row in rows if row.get("nodes") == plot.nodes]
+    # Frame loss is shown in percent.
     scale = 100 if plot.x == "loss" else 1
     chart = pygal.XY(
         title=plot.title + " (simulated)",
@@ -109,6 +111,7 @@ def draw(plot: Plot, rows: list[dict]) -> str:
     # The default id is random, which would change the file on every run.
     chart.uuid = "plot"
     chart.x_labels = sorted({round(scale * row[plot.x]) for row in rows})
+    # The rows are grouped by the column `plot.split`. Each group gets a line per plotted column.
     for group in sorted({row.get(plot.split, 0) for row in rows}):
         group_rows = [row for row in rows if row.get(plot.split, 0) == group]
         for column, legend in plot.columns.items():

@@ -50,6 +50,7 @@ class RowCluster(BenchCluster):
             self.world.links.place(node_id, node_id * self._topology.apart_m, 0)
 
     def _power_up(self) -> None:
+        """Run until `_START_MS`. If the topology says so, make one link to the leader lossy."""
         world = self.world
         if self._topology.has_weak_link:
             self.wait(world.leader)
@@ -73,7 +74,10 @@ class RowCluster(BenchCluster):
         return count
 
     def time_writes(self, times_ms: list[list[float]]) -> None:
-        """Write from all followers, and add each time to `times_ms[relay nodes on its way]`."""
+        """Measure `_WRITES` writes from each follower.
+
+        The latency of a write that passes through n relay nodes is appended to `times_ms[n]`.
+        """
         for node_id in self.followers() * _WRITES:
             self.world.run(100 + self.world.random.randrange(100))
             hops = self.relays_between(node_id)
@@ -84,12 +88,12 @@ class RowCluster(BenchCluster):
     def kill_relay(self) -> float:
         """Cut a relay node's power. Return the ms until each node that it served has written."""
         relays = self.world.relays()
-        dead = min(relays.values())
-        self.world.crash(dead)
+        dead_relay = min(relays.values())
+        self.world.crash(dead_relay)
         died_ms = self.world.now_ms
-        for far, via in relays.items():
-            if via == dead:
-                self.write(far)
+        for node_id, relay_id in relays.items():
+            if relay_id == dead_relay:
+                self.write(node_id)
         return self.world.now_ms - died_ms
 
 
@@ -112,9 +116,11 @@ def relaying(starts: int = 20, topologies: Sequence[str] = tuple(TOPOLOGIES)) ->
 
 
 def _measure(name: str, seeds: range) -> dict:
+    """Return the row of the benchmark `relaying` for the topology `name`."""
     topology = TOPOLOGIES[name]
     served = 0
     relayed = 0
+    # `writes_ms[n]` collects the latencies of the writes that pass through n relay nodes.
     writes_ms = [[] for _ in range(topology.nodes)]
     recoveries_ms = []
     for seed in seeds:
@@ -135,12 +141,13 @@ def _measure(name: str, seeds: range) -> dict:
         "unrelayed": len(unrelayed),
         "served": served,
         "relayed": relayed,
-        "direct": _median(writes_ms[0]),
-        "one_relay": _median(writes_ms[1]),
-        "two_relays": _median(writes_ms[2]),
-        "relay_dies": _median(recoveries_ms),
+        "direct": _median_cell(writes_ms[0]),
+        "one_relay": _median_cell(writes_ms[1]),
+        "two_relays": _median_cell(writes_ms[2]),
+        "relay_dies": _median_cell(recoveries_ms),
     }
 
 
-def _median(times_ms: list[float]) -> int | str:
+def _median_cell(times_ms: list[float]) -> int | str:
+    """Return the median as a table cell, which is empty if there are no times."""
     return round(median(times_ms)) if times_ms else ""

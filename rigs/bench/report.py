@@ -90,11 +90,12 @@ def write_documents(
             (document.parent / "plots").mkdir(exist_ok=True)
             (document.parent / image).write_text(plots.draw(plot, rows[name]), encoding="utf-8")
             sections.append(f"![{plot.title}: a plot of the table below]({image})\n")
-        sections.append(_markdown(rows[name]))
+        sections.append(_markdown_table(rows[name]))
 
     results = {"results": "\n".join(sections)}
-    for path, parts in (document, results), (readme, {"figures": _key_figures(rows)}):
-        path.write_text(markup.with_parts(path, path.read_text(), parts))
+    figures = {"figures": _key_figures(rows)}
+    document.write_text(markup.with_parts(document, document.read_text(), results))
+    readme.write_text(markup.with_parts(readme, readme.read_text(), figures))
 
 
 def _key_figures(rows: dict[str, list[dict]]) -> str:
@@ -113,8 +114,8 @@ def _key_figures(rows: dict[str, list[dict]]) -> str:
     return markup.table(["Five nodes", *heads], lines)
 
 
-def _markdown(rows: list[dict]) -> str:
-    return markup.table(rows[0], [row.values() for row in rows])
+def _markdown_table(rows: list[dict]) -> str:
+    return markup.table(rows[0].keys(), [row.values() for row in rows])
 
 
 def bench(names: Sequence[str] = (), folder: pathlib.Path = FOLDER, **options: float) -> dict:
@@ -123,7 +124,8 @@ def bench(names: Sequence[str] = (), folder: pathlib.Path = FOLDER, **options: f
     Each benchmark gets those `options` that it has a parameter for, such as `minutes`.
 
     Returns:
-        `ok`, and under `not_zero` each count of elections or losses that should have been zero.
+        A dict with "ok" and "not_zero". The latter names each count of elections or losses that
+        should have been zero.
 
     Raises:
         UserError: There is no benchmark of such a name.
@@ -134,22 +136,23 @@ def bench(names: Sequence[str] = (), folder: pathlib.Path = FOLDER, **options: f
         raise UserError(f"there is no benchmark '{unknown[0]}': choose from {choices}")
 
     console = Console(stderr=True)
-    not_zero = []
+    failures = []
     folder.mkdir(parents=True, exist_ok=True)
     for name in names or BENCHMARKS:
         parameters = inspect.signature(BENCHMARKS[name]).parameters
-        rows = BENCHMARKS[name](**{key: options[key] for key in options.keys() & parameters})
+        arguments = {key: value for key, value in options.items() if key in parameters}
+        rows = BENCHMARKS[name](**arguments)
         (folder / (name + ".json")).write_text(json.dumps(rows, indent=1))
         console.print(f"[bold]{name}[/]: {inspect.getdoc(BENCHMARKS[name])}")
-        console.print(_table(rows))
+        console.print(_terminal_table(rows))
 
         columns = [column for column in _MUST_BE_ZERO if any(row.get(column) for row in rows)]
-        not_zero += [f"{name}: {column}" for column in columns]
-    return {"ok": not not_zero, "not_zero": not_zero}
+        failures += [f"{name}: {column}" for column in columns]
+    return {"ok": not failures, "not_zero": failures}
 
 
-def _table(rows: list[dict]) -> Table:
-    table = Table(*rows[0])
+def _terminal_table(rows: list[dict]) -> Table:
+    table = Table(*rows[0].keys())
     for row in rows:
         table.add_row(*map(str, row.values()))
     return table

@@ -14,7 +14,7 @@ from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.workloads.holders import Keeper
 from rigs.bench.cluster import BenchCluster
-from rigs.wifi import GATEWAY_SETTINGS, Wifi, keep_own_lock
+from rigs.wifi import ROUTER_OFF, GATEWAY_SETTINGS, Wifi, keep_own_lock
 
 LAYOUTS = ("three", "two of three", "three in a row", "nine")
 _TTL_MS = default_ttl_ms(Settings())
@@ -39,8 +39,8 @@ class Home(BenchCluster):
             self.world.links.cut_link(self.leader(), self.followers()[0])
         self.world.run(_SETTLE_MS)
 
-    def gateway_after_s(self, channel: int) -> float:
-        """Switch the router on, on `channel`, and return the time until a gateway is active."""
+    def measure_gateway_return_s(self, channel: int) -> float:
+        """Switch the router on, on `channel`. Return the seconds until a gateway is active."""
         began_ms = self.world.now_ms
         self.wifi.set_router(channel)
         self.wait(self.wifi.has_gateway)
@@ -53,6 +53,7 @@ class _QuorumWatch(Observer[SimulatedNode]):
     losses = 0
 
     def stepped(self, node: SimulatedNode) -> None:
+        """Count each step after which the node has no quorum."""
         if not node.running.replica.is_current():
             self.losses += 1
 
@@ -75,10 +76,11 @@ def router_outage(
     """
     # The nodes print the state of their Wi-Fi, which would clutter the report.
     with contextlib.redirect_stdout(io.StringIO()):
-        return [_outage(layout, minutes, seed) for layout in layouts]
+        return [_measure_outage(layout, minutes, seed) for layout in layouts]
 
 
-def _outage(layout: str, minutes: float, seed: int) -> dict:
+def _measure_outage(layout: str, minutes: float, seed: int) -> dict:
+    """Return the row of the benchmark `router_outage` for one layout."""
     home = Home(layout, seed=seed, **GATEWAY_SETTINGS)
     world = home.world
     holders = [keep_own_lock(world, node.id, _TTL_MS) for node in world.alive()]
@@ -90,7 +92,7 @@ def _outage(layout: str, minutes: float, seed: int) -> dict:
     watch = _QuorumWatch()
     world.observers.append(watch)
 
-    home.wifi.set_router(0)
+    home.wifi.set_router(ROUTER_OFF)
     world.run(60_000 * minutes)
     row = {
         "layout": layout,
@@ -101,12 +103,12 @@ def _outage(layout: str, minutes: float, seed: int) -> dict:
         "log_entries": log.last_index - last_index,
     }
 
-    row["same_channel_s"] = home.gateway_after_s(1)
+    row["same_channel_s"] = home.measure_gateway_return_s(channel=1)
     times_s = []
     for channel in 6, 11, 13:
-        home.wifi.set_router(0)
+        home.wifi.set_router(ROUTER_OFF)
         world.run(_NOTICED_MS)
-        times_s.append(home.gateway_after_s(channel))
+        times_s.append(home.measure_gateway_return_s(channel))
     return row | {"other_channel_s": max(times_s)}
 
 
@@ -128,7 +130,7 @@ def router_lock_failover(
             row: dict = {"layout": layout, "deaths": deaths}
             for name, settings in ("no_wifi", {}), ("router_off", GATEWAY_SETTINGS):
                 home = Home(layout, seed=seed, **settings)
-                home.wifi.set_router(0)
+                home.wifi.set_router(ROUTER_OFF)
                 home.world.run(_NOTICED_MS)
                 times_ms = [_fail_over(home) for _ in range(deaths)]
                 row[name + "_median"] = round(median(times_ms))
@@ -138,7 +140,7 @@ def router_lock_failover(
 
 
 def _fail_over(home: Home) -> float:
-    """Let a follower take the lock and die. Return the ms until another node has entered."""
+    """Let a follower take the lock and die. Return the ms until another node holds the lock."""
     world = home.world
     leader_and_relays = {home.leader(), *world.relays().values()}
     victim = next(node for node in world.alive() if node.id not in leader_and_relays)

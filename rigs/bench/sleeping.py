@@ -26,6 +26,7 @@ def measure(sleep_ms: int, seconds: float, nodes: int = 3) -> dict:
     cluster = BenchCluster(nodes, kind=AppNode, observers=[output])
     world = cluster.world
     world.own_app = {"app": (APP % sleep_ms).encode()}
+    # An app prints "enters" when it gets its lock, and "leaves" when it loses the lock.
     cluster.wait(lambda: [text for _, text in output.lines].count("enters") == nodes)
 
     leaders_before = len(world.checks.leaders)

@@ -12,7 +12,7 @@ import raftnow
 from raftnow import testing
 from raftnow.firmware.api.store import StoreApi
 from raftnow.host_ui.client.connection import Connection, Member
-from rigs.docs.markup import linked
+from rigs.docs.markup import link_documents
 
 _LINE_MAX = 88
 _TITLES = {"parameters": "Arguments", "raises": "Raises"}
@@ -22,6 +22,7 @@ def app_parts() -> dict[str, str]:
     """Return {name: Markdown} for docs/reference/app-api.md."""
     public = [getattr(raftnow, name) for name in raftnow.__all__]
     errors = [kind for kind in public if issubclass(kind, Exception)]
+    # Sort the exceptions by their line number in the source.
     errors.sort(key=lambda kind: inspect.getsourcelines(kind)[1])
     return {
         "keys and values": _format_docstring(StoreApi),
@@ -33,7 +34,9 @@ def app_parts() -> dict[str, str]:
 def host_parts() -> dict[str, str]:
     """Return {name: Markdown} for docs/reference/host-api.md."""
     return {
-        "connect": "\n".join([_signature(raftnow.connect), _format_docstring(raftnow.connect)]),
+        "connect": "\n".join(
+            [_format_signature(raftnow.connect), _format_docstring(raftnow.connect)]
+        ),
         "nodes": _format_members(Connection, ("nodes", "holder"), "cluster"),
         "member": _format_class(Member),
     }
@@ -52,27 +55,30 @@ def _reading_order(kind: type) -> tuple:
 
 
 def _format_class(kind: type, has_constructor: bool = False) -> str:
+    """Return the Markdown section for the class `kind`."""
     members = _public_members(kind)
     properties = [each for each in members.values() if isinstance(each, property)]
-    names = [name for name, each in members.items() if inspect.isroutine(each)]
+    method_names = [name for name, each in members.items() if inspect.isroutine(each)]
     blocks = [f"## {kind.__name__}\n"]
     if has_constructor:
-        blocks.append(_signature(kind.__init__, kind.__name__))
+        blocks.append(_format_signature(kind.__init__, kind.__name__))
     blocks.append(_format_docstring(kind, properties))
-    if names:
-        links = [f"[`{name}`](#{kind.__name__.lower()}{name})" for name in names]
+    if method_names:
+        links = [f"[`{name}`](#{kind.__name__.lower()}{name})" for name in method_names]
         blocks += [
             f"**Methods:** {', '.join(links)}\n",
-            _format_members(kind, names, kind.__name__),
+            _format_members(kind, method_names, kind.__name__),
         ]
     return "\n".join(blocks)
 
 
 def _public_members(kind: type) -> dict[str, Any]:
-    """Return {name: member}, first those inherited from our classes."""
-    ours = [base for base in reversed(kind.__mro__) if base.__module__.startswith("raftnow")]
+    """Return {name: member} for a class and its raftnow base classes, inherited members first."""
+    raftnow_classes = [
+        base for base in reversed(kind.__mro__) if base.__module__.startswith("raftnow")
+    ]
     members = {}
-    for base in ours:
+    for base in raftnow_classes:
         members |= vars(base)
     return {name: member for name, member in members.items() if not name.startswith("_")}
 
@@ -81,7 +87,7 @@ def _format_members(kind: type, names: Iterable[str], prefix: str) -> str:
     blocks = []
     for name in names:
         member = getattr(kind, name)
-        blocks += [f"### {prefix}.{name}\n", _signature(member), _format_docstring(member)]
+        blocks += [f"### {prefix}.{name}\n", _format_signature(member), _format_docstring(member)]
     return "\n".join(blocks)
 
 
@@ -91,33 +97,37 @@ def _format_exception(kind: type) -> str:
 
 
 def _parse(function: Any) -> Any:
+    """Return the syntax tree of a function's definition."""
     return ast.parse(textwrap.dedent(inspect.getsource(function))).body[0]
 
 
-def _signature(function: Any, class_name: str = "") -> str:
+def _format_signature(function: Any, class_name: str = "") -> str:
     """Return the signature of a function or a constructor, as it is in the source."""
     node = _parse(function)
     keyword = "async def" if isinstance(node, ast.AsyncFunctionDef) else "def"
     head = class_name or f"{keyword} {node.name}"
-    tail = " -> " + _hint(node.returns) if node.returns and not class_name else ""
+    return_hint = " -> " + _format_hint(node.returns) if node.returns and not class_name else ""
 
-    parameters = _parameters(node.args)
-    text = f"{head}({', '.join(parameters)}){tail}"
+    parameters = _format_parameters(node.args)
+    text = f"{head}({', '.join(parameters)}){return_hint}"
     if len(text) > _LINE_MAX:
         lines = "".join(f"    {each},\n" for each in parameters)
-        text = f"{head}(\n{lines}){tail}"
+        text = f"{head}(\n{lines}){return_hint}"
     return f"```py\n{text}\n```\n"
 
 
-def _parameters(arguments: ast.arguments) -> list[str]:
+def _format_parameters(arguments: ast.arguments) -> list[str]:
+    """Return each parameter except `self` as source text, like "count: int = 1"."""
+
     def format_parameter(argument: ast.arg, default: ast.expr | None = None) -> str:
-        hinted = f"{argument.arg}: {_hint(argument.annotation)}"
+        hinted = f"{argument.arg}: {_format_hint(argument.annotation)}"
         if default is None:
             return hinted
         value = ast.unparse(default).replace("'", '"')
         return f"{hinted} = {value}"
 
     positional = [each for each in arguments.args if each.arg != "self"]
+    # `arguments.defaults` covers only the last parameters, so pad it at the front.
     defaults = [None] * (len(positional) - len(arguments.defaults)) + arguments.defaults
     parameters = list(map(format_parameter, positional, defaults))
     if arguments.vararg:
@@ -130,7 +140,7 @@ def _parameters(arguments: ast.arguments) -> list[str]:
     return parameters
 
 
-def _hint(node: ast.expr | None) -> str:
+def _format_hint(node: ast.expr | None) -> str:
     """Return a type hint, without the quotes that keep a board from evaluating it."""
     assert node is not None, "a public function needs type hints"
     return ast.unparse(node).replace("'", "")
@@ -143,7 +153,10 @@ def _required_docstring(thing: Any) -> str:
 
 
 def _format_docstring(thing: Any, properties: Iterable[property] = ()) -> str:
-    """Convert a docstring in Google style to Markdown. `properties` join its attributes."""
+    """Convert the Google-style docstring of `thing` to Markdown.
+
+    The `properties` are added to the docstring's list of attributes.
+    """
     options = {"returns_multiple_items": False, "returns_named_value": False, "warnings": False}
     blocks = []
     attributes = []
@@ -155,10 +168,11 @@ def _format_docstring(thing: Any, properties: Iterable[property] = ()) -> str:
     attributes += map(_format_property, properties)
     if attributes:
         blocks.append("**Attributes:**\n\n" + "".join(attributes))
-    return linked("\n".join(blocks))
+    return link_documents("\n".join(blocks))
 
 
 def _format_section(kind: str, value: Any) -> str:
+    """Return the Markdown for one section of a docstring, as griffe has parsed it."""
     if kind == "text":
         return value + "\n"
     if kind == "returns":
@@ -172,7 +186,9 @@ def _format_section(kind: str, value: Any) -> str:
 
 def _format_property(member: property) -> str:
     node = _parse(member.fget)
-    return _format_item(node.name, _required_docstring(member), f" (`{_hint(node.returns)}`)")
+    return _format_item(
+        node.name, _required_docstring(member), f" (`{_format_hint(node.returns)}`)"
+    )
 
 
 def _format_item(name: str, text: str, hint: str = "") -> str:

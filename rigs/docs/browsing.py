@@ -90,8 +90,9 @@ def serving(cluster_file: pathlib.Path, port: int) -> Iterator[str]:
         assert process.wait(30) == 0, process.stderr.read()
 
 
-def leader(page: "Page", other_than: int = 0) -> int:
-    """Wait until `page` shows a leader, and return its id."""
+def wait_for_leader(page: "Page", other_than: int = 0) -> int:
+    """Wait until `page` shows a leader that is not node `other_than`, and return its id."""
+    # The title starts like "Node 3 leads". It never contains "none", which thus excludes no node.
     page.wait_for_function(
         "old => /^Node [0-9]+ leads/.test(title.textContent) && !title.textContent.includes(old)",
         arg=other_than or "none",
@@ -108,15 +109,15 @@ def take(folder: pathlib.Path) -> None:
         with Link.to(demo.cluster) as link, serving(file, free_tcp_port()) as address:
             page = browser.new_page(color_scheme="light")
             page.goto(address)
-            first = leader(page)
-            link.set(None, "lamp", True, 30)
-            link.set(None, "goal", 21, 30)
-            page.get_by_role("switch", name=f"Power of node {first}").click()
-            leader(page, first)
-            for name, (width, height, part) in SHOTS.items():
+            first_leader = wait_for_leader(page)
+            link.set(node=None, key="lamp", value=True, timeout_s=30)
+            link.set(node=None, key="goal", value=21, timeout_s=30)
+            page.get_by_role("switch", name=f"Power of node {first_leader}").click()
+            wait_for_leader(page, other_than=first_leader)
+            for name, (width, height, url_suffix) in SHOTS.items():
                 page.set_viewport_size({"width": width, "height": height})
-                page.goto(address + part)
-                leader(page)
+                page.goto(address + url_suffix)
+                wait_for_leader(page)
                 # The animations need this long to end.
                 page.wait_for_timeout(2000)
                 page.screenshot(path=folder / name)

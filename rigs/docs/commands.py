@@ -7,7 +7,7 @@ from typing import Any
 import typer
 
 from raftnow.tools.cli import main as cli
-from rigs.docs.markup import linked, table
+from rigs.docs.markup import link_documents, table
 
 _HEADS = "parameter", "meaning"
 
@@ -16,7 +16,7 @@ def parts() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of docs/reference/commands.md."""
     root: Any = typer.main.get_command(cli.app)
     # Most commands have the option --cluster, so it is described only once.
-    rows_of_get = _rows(root.get_command(None, "get"))
+    rows_of_get = _parameter_rows(root.get_command(None, "get"))
     cluster_row = next((label, text) for label, text in rows_of_get if "--cluster" in label)
     cluster_label, _ = cluster_row
 
@@ -24,8 +24,9 @@ def parts() -> dict[str, str]:
     without_cluster = []
     for heading, names in cli.SECTIONS.items():
         blocks.append(f"## {heading}\n")
-        for name, command in _runnable({name: root.get_command(None, name) for name in names}):
-            rows = _rows(command)
+        commands = {name: root.get_command(None, name) for name in names}
+        for name, command in _runnable_commands(commands):
+            rows = _parameter_rows(command)
             if cluster_row in rows:
                 rows.remove(cluster_row)
             elif cluster_label not in dict(rows):
@@ -37,35 +38,43 @@ def parts() -> dict[str, str]:
     return {"commands": "\n".join([common, table(_HEADS, [cluster_row]), *blocks])}
 
 
-def _runnable(commands: dict[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
+def _runnable_commands(commands: dict[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
     """Yield (name, command) for `commands` and their subcommands, but not for mere groups."""
     for name, command in commands.items():
+        # Only a group has this attribute, which says whether it runs without a subcommand.
         if getattr(command, "invoke_without_command", True):
             yield prefix + name, command
-        yield from _runnable(getattr(command, "commands", {}), prefix + name + " ")
+        yield from _runnable_commands(getattr(command, "commands", {}), prefix + name + " ")
 
 
 def _describe(name: str, command: Any, rows: list[tuple[str, str]]) -> list[str]:
     """Return the Markdown blocks for `command`. The heading shows how to call it."""
     arguments = [_label(each) for each in command.params if each.param_type_name == "argument"]
     blocks = [f"### raftnow {' '.join([name, *arguments])}\n"]
-    blocks += [_paragraph(text) for text in command.help.strip().split("\n\n")]
+    blocks += [_format_paragraph(text) for text in command.help.strip().split("\n\n")]
     return [*blocks, table(_HEADS, rows)] if rows else blocks
 
 
-def _rows(command: Any) -> list[tuple[str, str]]:
-    return [(f"`{_label(each)}`", _meaning(each)) for each in command.params if not each.hidden]
+def _parameter_rows(command: Any) -> list[tuple[str, str]]:
+    """Return (label, help text) for each visible parameter of `command`."""
+    return [
+        (f"`{_label(each)}`", _help_with_default(each))
+        for each in command.params
+        if not each.hidden
+    ]
 
 
-def _paragraph(text: str) -> str:
-    """Convert a paragraph of help text. One that is aligned with spaces stays as it is."""
+def _format_paragraph(text: str) -> str:
+    """Convert a paragraph of help to Markdown. Text aligned with spaces becomes a code block."""
+    # Remove Click's marker for a paragraph that must not be rewrapped.
     text = text.replace("\b\n", "")
     if "  " in text:
         return f"```text\n{textwrap.dedent(text)}\n```\n"
-    return linked(text) + "\n"
+    return link_documents(text) + "\n"
 
 
 def _label(parameter: Any) -> str:
+    """Return a parameter as a usage line shows it, like "[KEY]" or "--port PORT"."""
     if parameter.param_type_name == "argument":
         label = parameter.name.upper() + ("..." if parameter.nargs == -1 else "")
         return label if parameter.required else f"[{label}]"
@@ -73,7 +82,7 @@ def _label(parameter: Any) -> str:
     return label if parameter.is_flag else f"{label} {parameter.name.upper()}"
 
 
-def _meaning(parameter: Any) -> str:
+def _help_with_default(parameter: Any) -> str:
     text = parameter.help or ""
     if isinstance(parameter.show_default, str):
         return f"{text} Default: {parameter.show_default}."

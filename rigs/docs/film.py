@@ -23,7 +23,7 @@ def shoot(path: pathlib.Path) -> None:
         def record(ms: int, caption: str) -> None:
             for _ in range(ms // STEP_MS):
                 pause(STEP_MS)
-                frame = _frame(window, caption)
+                frame = _capture_frame(window, caption)
                 is_still = frames and frame == frames[-1]
                 # Equal frames share one image, which saves much memory.
                 frames.append(frames[-1] if is_still else frame)
@@ -34,6 +34,7 @@ def shoot(path: pathlib.Path) -> None:
             return (boxes[node].center() - boxes[leader].center()).manhattanLength()
 
         def press_a_button() -> int:
+            """Press the button of the follower farthest from the leader, and return its id."""
             node = max(window.model.followers(), key=distance_to_leader)
             click_button(window, node)
             return node
@@ -44,10 +45,12 @@ def shoot(path: pathlib.Path) -> None:
         leader = qt.not_null(window.model.leader())
 
         record(1500, f"Five nodes share the state of a lamp. Node {leader} leads.")
-        record(3300, f"A button is pressed on node {press_a_button()}. All nodes log the write.")
+        node = press_a_button()
+        record(3300, f"A button is pressed on node {node}. All nodes log the write.")
         window.faults.switch(leader, on=False)
         record(3900, "The leader loses power. The others elect a new one.")
-        record(3300, f"A button is pressed on node {press_a_button()}. Four nodes carry on.")
+        node = press_a_button()
+        record(3300, f"A button is pressed on node {node}. Four nodes carry on.")
         window.faults.switch(leader, on=True)
         record(3600, f"Node {leader} returns, and catches up.")
 
@@ -66,7 +69,7 @@ def _palette(frames: list[Image.Image]) -> Image.Image:
     return sheet.quantize(255, Image.Quantize.FASTOCTREE)
 
 
-def _frame(window: Window, caption: str) -> Image.Image:
+def _capture_frame(window: Window, caption: str) -> Image.Image:
     """Return one frame of the animation: the `window`, above the `caption`."""
     width, height = SIZE
     frame = Image.new("RGB", (width, height + CAPTION_HEIGHT), theme.DARK.panel)

@@ -15,8 +15,11 @@ def table(heads: Iterable[str], rows: Iterable[Iterable[object]]) -> str:
     return "\n".join(lines) + "\n"
 
 
-def linked(text: str) -> str:
-    """Turn each path of a document in `text` into a link, for a page in a folder of docs/."""
+def link_documents(text: str) -> str:
+    """Turn each path like docs/x/y.md in `text` into a Markdown link.
+
+    The links are relative, and work on a page that lies in a subfolder of docs/.
+    """
     return re.sub(r"docs/([\w/-]+\.md)", r"[\g<0>](../\1)", text)
 
 
@@ -31,5 +34,6 @@ def with_parts(path: Path, text: str, parts: Mapping[str, str]) -> str:
         head, found, rest = text.partition(begin)
         if not found:
             raise ValueError(f"{path.name} has no part '{name}': add its two comments")
-        text = head + begin + part + _END + rest.partition(_END)[2]
+        _old_part, _, tail = rest.partition(_END)
+        text = head + begin + part + _END + tail
     return text

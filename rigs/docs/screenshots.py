@@ -50,6 +50,7 @@ def take(folder: pathlib.Path) -> None:
         window.docks.docks["logs"].hide()
         write(window, "door", "open")
         write(window, "goal", 23)
+        # Wait until all five nodes show that the coldest room has reached the goal.
         wait(lambda: cells_of(window, "room 3") == ["23"] * 5, "the coldest room")
         window.panels.plot.choose("room 3")
         photograph(window, folder / "map.png")
@@ -72,6 +73,7 @@ def take_lesson(path: pathlib.Path) -> None:
     lesson = qt.not_null(window.lesson).lesson
     window.resize(*SIZE)
     window.show()
+    # Step through the lesson until its text reaches the commit.
     while "result is in flight" not in lesson.text[1]:
         if lesson.asks:
             lesson.guess("Yes")
@@ -111,6 +113,7 @@ def _open_window(
         window.activateWindow()
         wait(lambda: window.model.leader() is not None, "a leader")
         wait(lambda: len(window.model.node_ids()) == len(demo.cluster.nodes), "all nodes")
+        # Only the example is sure to write keys, so the wait ends at once with another `app`.
         wait(lambda: app or window.model.keys(), "the first values")
         yield demo, window
         window.close()
@@ -119,8 +122,8 @@ def _open_window(
 def photograph(window: Window, path: pathlib.Path) -> None:
     """Save a screenshot of the viewer once it has painted the latest state."""
     # The labels appear only after a few more frames.
-    painted = window.topology.painted
-    wait(lambda: window.topology.painted > painted + 15, "the newest state")
+    frames_before = window.topology.painted
+    wait(lambda: window.topology.painted > frames_before + 15, "the newest state")
     # The marks of the last write need this long to arrive.
     pause(4 * HOP_MS)
     save(window, path)
@@ -136,8 +139,8 @@ def pause(ms: int) -> None:
     """Let the viewer run for `ms`."""
     for _ in range(ms // STEP_MS):
         time.sleep(STEP_MS / 1000)
-        # The viewer's timer runs in real time, so wait in real time too. The type error is false:
-        # PyQt's stubs declare QTest's functions as methods.
+        # The sleep advanced simulated time. The viewer's timer needs real time to pass as well.
+        # Pyright objects only because PyQt's stubs declare QTest's functions as methods.
         QTest.qWait(FRAME_MS + 5)  # pyright: ignore[reportCallIssue]
 
 
@@ -173,7 +176,7 @@ def press(window: Window) -> None:
 
 
 def write(window: Window, key: str, value: object) -> None:
-    """Submit a write through a follower with the form, and wait until all nodes show it."""
+    """Use the viewer's form to write at a follower. Wait until all reachable nodes show `value`."""
     form = qt.not_null(window.panels.form)
     model = window.model
     window.commands.by_name["write"].trigger()
@@ -189,6 +192,7 @@ def write(window: Window, key: str, value: object) -> None:
     QTest.keyClick(form.value, Qt.Key.Key_Return)  # pyright: ignore[reportCallIssue]
 
     wait(lambda: qt.not_null(form.command).finished, "the result")
+    # If the form offers to retry the write, retry once.
     if form.retry_button.isVisible():
         form.retry_button.click()
         wait(lambda: qt.not_null(form.command).finished, "the second result")
@@ -197,7 +201,12 @@ def write(window: Window, key: str, value: object) -> None:
         raise UserError(command.text)
 
     columns = [model.node_ids().index(node) for node in reachable]
-    wait(lambda: {cells_of(window, key)[at] for at in columns} == {str(value)}, "all columns")
+
+    def is_shown_everywhere() -> bool:
+        cells = cells_of(window, key)
+        return all(cells[column] == str(value) for column in columns)
+
+    wait(is_shown_everywhere, "all columns")
     pause(1200)
 
 
@@ -217,8 +226,8 @@ def partition_cluster(window: Window) -> None:
     window.faults.inject(f"start {dead}")
     wait(lambda: model.nodes[dead].role_name == "follower", "the dead node")
     leader = model.leader()
-    first, *others = (str(node_id) for node_id in model.node_ids() if node_id != leader)
-    window.faults.inject(f"partition {leader} {first} / {' '.join(others)}")
+    companion, *majority = (str(node_id) for node_id in model.node_ids() if node_id != leader)
+    window.faults.inject(f"partition {leader} {companion} / {' '.join(majority)}")
     wait(lambda: model.leader() not in (None, leader), "the next leader")
     pause(1000)
     # Only the lamps of the majority follow this press.
@@ -226,8 +235,9 @@ def partition_cluster(window: Window) -> None:
 
 
 def cells_of(window: Window, key: str) -> list[str | None]:
-    """Return the table cells of one key, for each node."""
+    """Return each node's value of `key` as the store table shows it, or None for no cell."""
     keys = window.model.keys()
+    # For an unknown key, use row -1, in which Qt finds no cells.
     row = keys.index(str(key)) if str(key) in keys else -1
     items = [window.panels.store.item(row, column) for column in range(len(window.model.nodes))]
     return [item.text() if item else None for item in items]

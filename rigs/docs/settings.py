@@ -22,25 +22,33 @@ _Checks = dict[str, tuple[str, object]]  # {setting: (its valid values, its defa
 
 def parts() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of docs/reference/cluster-toml.md."""
+    # Let the firmware validate a sample cluster, which reveals each setting's limits and default.
     cluster = ClusterConfig.create("garden", [1])
-    node = _record_checks(lambda: config.Config(cluster.node_config(1)))
-    collector = _record_checks(lambda: config.Config(cluster.collector_config()))
-    broker = _record_checks(lambda: gateway.parse_gateway({"wifi": "a", "broker": "10.0.0.1"}, ""))
-    core = {name: each.default for name, each in inspect.signature(Settings).parameters.items()}
-    # The default of `button` depends on the chip, so the schema describes it.
-    defaults = core | _checked_defaults(node) | {"button": None}
+    node_checks = _record_checks(lambda: config.Config(cluster.node_config(1)))
+    collector_checks = _record_checks(lambda: config.Config(cluster.collector_config()))
+    gateway_checks = _record_checks(
+        lambda: gateway.parse_gateway({"wifi": "a", "broker": "10.0.0.1"}, "")
+    )
+    core_defaults = {
+        name: each.default for name, each in inspect.signature(Settings).parameters.items()
+    }
+    # The default of `button` depends on the chip, so the table must not show a single value.
+    defaults = core_defaults | _defaults_from_checks(node_checks) | {"button": None}
 
     return {
-        "top": _table(schema.TOP, collector | node, _defaults(ClusterConfig)),
-        "settings": _table(schema.SETTINGS, node, defaults),
-        "gateway": _table(schema.GATEWAY, broker, _checked_defaults(broker)),
-        "board": _table(schema.BOARD, node, _defaults(BoardEntry)),
-        "state": _table(schema.STATE, collector | node, _defaults(ClusterConfig)),
-        "board_state": _table(schema.BOARD_STATE, node, _defaults(BoardEntry)),
+        "top": _table(schema.TOP, collector_checks | node_checks, _field_defaults(ClusterConfig)),
+        "settings": _table(schema.SETTINGS, node_checks, defaults),
+        "gateway": _table(schema.GATEWAY, gateway_checks, _defaults_from_checks(gateway_checks)),
+        "board": _table(schema.BOARD, node_checks, _field_defaults(BoardEntry)),
+        "state": _table(
+            schema.STATE, collector_checks | node_checks, _field_defaults(ClusterConfig)
+        ),
+        "board_state": _table(schema.BOARD_STATE, node_checks, _field_defaults(BoardEntry)),
     }
 
 
 def _table(section: schema.Section, checks: _Checks, defaults: dict[str, object]) -> str:
+    """Return the Markdown table of the settings in `section`."""
     rows = []
     for name, (kind, meaning) in section.settings.items():
         if name in checks and kind is not bool:
@@ -57,12 +65,13 @@ def _table(section: schema.Section, checks: _Checks, defaults: dict[str, object]
     return table(("setting", "values", "meaning"), rows)
 
 
-def _defaults(kind: type) -> dict[str, object]:
+def _field_defaults(kind: type) -> dict[str, object]:
+    """Return {field: default} for the fields of a dataclass that default to an int or a str."""
     fields = dataclasses.fields(kind)
     return {field.name: field.default for field in fields if isinstance(field.default, int | str)}
 
 
-def _checked_defaults(checks: _Checks) -> dict[str, object]:
+def _defaults_from_checks(checks: _Checks) -> dict[str, object]:
     return {name: default for name, (_, default) in checks.items()}
 
 
@@ -81,7 +90,9 @@ def _record_checks(validate: Callable[[], object]) -> _Checks:
         return config_values.pop_string(values, name, least, most, default)
 
     def pop_choice(values: dict, name: str, choices: tuple) -> object:
-        checks[name] = ", ".join(f"`{json.dumps(each)}`" for each in choices), choices[0]
+        allowed = ", ".join(f"`{json.dumps(each)}`" for each in choices)
+        default = choices[0]
+        checks[name] = allowed, default
         return config_values.pop_choice(values, name, choices)
 
     with contextlib.ExitStack() as patches:

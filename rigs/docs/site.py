@@ -28,8 +28,13 @@ def collect(folder: Path) -> None:
     shutil.copytree(ROOT / "docs", folder / "docs")
     for document in (*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")):
         name = document.relative_to(ROOT).as_posix()
-        text = _LINK.sub(lambda link, n=name: _relink(link[0], n, folder), document.read_text())
+        text = _relink_all(document.read_text(), name, folder)
         (folder / _MOVED.get(name, name)).write_text(text)
+
+
+def _relink_all(text: str, document: str, folder: Path) -> str:
+    """Return the `text` of `document`, with each link replaced by the website's version."""
+    return _LINK.sub(lambda match: _relink(match[0], document, folder), text)
 
 
 def _relink(link: str, document: str, folder: Path) -> str:
@@ -40,6 +45,7 @@ def _relink(link: str, document: str, folder: Path) -> str:
     if target in WEBSITE_ONLY:
         return os.path.relpath(WEBSITE_ONLY[target], base)
     if not name.endswith(_COPIED):
+        # The target is a source file, so create a Markdown page that shows its code.
         language = "python" if name.endswith(".py") else "text"
         source = _SOURCE_PAGE % (f"`{name}`", language, (ROOT / name).read_text())
         name = name.replace(".", "-") + ".md"

@@ -117,6 +117,7 @@ def answers_tables() -> dict[str, str]:
 
 
 def _usable_chips() -> dict[str, chips.Model]:
+    """Return {name: model} for the chips that leave an app some heap even in the worst case."""
     models = {name: model for name, model in chips.MODELS.items() if model.app_kb().worst}
     return models | {"a board whose image uses its PSRAM": chips.PSRAM}
 
@@ -190,12 +191,12 @@ def differences_parts() -> dict[str, str]:
 
 def fuzz_tables() -> dict[str, str]:
     """Return {name: Markdown} for the section on the simulator in docs/design/internals.md."""
-    block = sum(profile.share for profile in PROFILES.values())
+    total_shares = sum(profile.share for profile in PROFILES.values())
     rows = []
     for name, profile in PROFILES.items():
         groups = [" or ".join(f"`{trait.name}`" for trait in group) for group in profile.choices]
         rows.append((f"`{name}`", profile.share, profile.summary, "; ".join(groups)))
-    headings = "profile", f"runs of {block}", "what it tries", "traits"
+    headings = "profile", f"runs of {total_shares}", "what it tries", "traits"
     return {"fuzz profiles": table(headings, rows)}
 
 
@@ -210,28 +211,30 @@ def internals_tables() -> dict[str, str]:
     """Return {name: Markdown} for docs/design/internals.md, from the last `make ram`."""
     results = _ram_results()
 
-    def row(case: str, text: str) -> tuple:
+    def heap_row(case: str, text: str) -> tuple:
+        """Return the heap table's row for the measurement `case`, which `text` describes."""
         figures = results[case]
-        held = (
-            f"{figures['app_bytes'] // 1024} KB"
-            if figures["app_bytes"]
-            else "only its code and data"
-        )
+        if figures["app_bytes"]:
+            held = f"{figures['app_bytes'] // 1024} KB"
+        else:
+            held = "only its code and data"
         heap = f"{figures['heap_bytes'] / 1000:.0f} KB"
         block = f"{figures['largest_block_bytes'] / 1024:.1f} KB"
         allocation = f"{figures['largest_allocation_bytes']} bytes"
         return f"`{case}`", text, heap, held, f"{figures['spare_kb']} KB", block, allocation
 
     heap = [
-        row("ordinary", "one of three nodes, with few keys and one task"),
-        row("ordinary_wifi", "the same with `app_wifi`"),
-        row("ordinary_gateway", "the same, while it is the active gateway"),
-        row("node", "a node that uses no router"),
-        row("wifi", "a node with `app_wifi`"),
-        row("gateway", f"the active gateway, with five entities and {chips.GATEWAY_TASKS} tasks"),
-        row("large", "one of 15 nodes, whose tasks pause"),
-        row("weather", "the weather station, on an ordinary cluster's gateway"),
-        row("web", "the station's two drivers and microdot, with `app_wifi`"),
+        heap_row("ordinary", "one of three nodes, with few keys and one task"),
+        heap_row("ordinary_wifi", "the same with `app_wifi`"),
+        heap_row("ordinary_gateway", "the same, while it is the active gateway"),
+        heap_row("node", "a node that uses no router"),
+        heap_row("wifi", "a node with `app_wifi`"),
+        heap_row(
+            "gateway", f"the active gateway, with five entities and {chips.GATEWAY_TASKS} tasks"
+        ),
+        heap_row("large", "one of 15 nodes, whose tasks pause"),
+        heap_row("weather", "the weather station, on an ordinary cluster's gateway"),
+        heap_row("web", "the station's two drivers and microdot, with `app_wifi`"),
     ]
     head = "case", "node", "heap", "held by the app", "lowest free memory reported"
 
@@ -256,10 +259,10 @@ def internals_tables() -> dict[str, str]:
 def home_assistant_parts() -> dict[str, str]:
     """Return {name: Markdown} for docs/how-to/home-assistant.md."""
     sizes = _ram_results()["entities"]
-    each_size = ", ".join(f"`{name}` ({size} bytes)" for name, size in sizes.items())
+    size_list = ", ".join(f"`{name}` ({size} bytes)" for name, size in sizes.items())
     costs = (
         f"On an ESP32 that runs the gateway, an app gets {chips.GATEWAY_APP_KB}.\n"
-        f"That is what remains with five entries under `entities`: {each_size}.\n"
+        f"That is what remains with five entries under `entities`: {size_list}.\n"
         "Each further entry takes a similar amount of heap from the app.\n"
     )
 
@@ -284,7 +287,7 @@ def hardware_parts() -> dict[str, str]:
     rows = []
     for name, model in SIMULATED_CHIPS.items():
         pins = model.pins, model.input_only, model.analog, model.ext0, model.ext1, model.gpio
-        rows.append((name, *map(_spans, pins), model.timers))
+        rows.append((name, *map(_format_ranges, pins), model.timers))
     wakes = ("`wake_on_ext0`", "`wake_on_ext1`", "`wake_on_gpio`")
     example = (ROOT / "examples" / "host" / "weather_hardware.py").read_text()
     return {
@@ -301,7 +304,7 @@ def raft_core_parts() -> dict[str, str]:
     return {"example": f"```py\n{example}```\n"}
 
 
-def _spans(numbers: Sequence[int]) -> str:
+def _format_ranges(numbers: Sequence[int]) -> str:
     """Return ascending `numbers` as a string like "0–3, 7"."""
     firsts = [number for number in numbers if number - 1 not in numbers]
     lasts = [number for number in numbers if number + 1 not in numbers]
@@ -331,7 +334,7 @@ DOCUMENTS = {
 }
 
 
-def rewritten(path: Path, text: str) -> str:
+def regenerate(path: Path, text: str) -> str:
     """Return `text`, the document at `path`, with its parts regenerated. Raises ValueError if a
     marker is missing.
     """

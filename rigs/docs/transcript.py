@@ -11,6 +11,8 @@ def take() -> None:
     lines = []
     with demos_in_simulated_time():
         tour.play(lines.append, seed=1)
-    _, _, write, failover, *_ = "\n".join(lines).split("\n\n")
+    paragraphs = "\n".join(lines).split("\n\n")
+    # The README quotes the third and fourth paragraphs.
+    write, failover = paragraphs[2:4]
     excerpt = f"```text\n{write}\n\n{failover}\n```\n"
     README.write_text(with_parts(README, README.read_text(), {"tour": excerpt}))

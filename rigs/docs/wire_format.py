@@ -17,10 +17,14 @@ _NETWORK_NAME = "garden"
 
 def parts() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of docs/reference/wire-protocol.md."""
-    frame_parts = {"header": _fields(wire.HEADER_FIELDS), "types": _types(), **_example()}
+    frame_parts = {
+        "header": _field_table(wire.HEADER_FIELDS),
+        "types": _frame_type_table(),
+        **_example_parts(),
+    }
     for kind, name in names.TYPE_NAMES.items():
         if wire.FIELDS[kind]:
-            frame_parts[name] = _fields(wire.FIELDS[kind])
+            frame_parts[name] = _field_table(wire.FIELDS[kind])
     texts = admin_names.ADMIN_TEXTS
     arguments = admin_names.ADMIN_ARGUMENTS
     operations = [(code, text, arguments[code]) for code, text in texts.items()]
@@ -43,26 +47,33 @@ def parts() -> dict[str, str]:
 
 
 def _specification(module: ModuleType) -> str:
-    """Return the format that the docstring of `module` specifies after its summary line."""
-    return "\n" + (module.__doc__ or "").partition("\n\n")[2]
+    """Return the docstring of `module` without its summary. That text specifies a data format."""
+    _summary, _, body = (module.__doc__ or "").partition("\n\n")
+    return "\n" + body
 
 
-def _fields(fields: Iterable[tuple[str, str, str]]) -> str:
-    rows = [(name, wire.FORMATS[code][1], text) for name, code, text in fields]
+def _field_size(format_code: str) -> int:
+    """Return the size in bytes of a field with this code of `wire.FORMATS`."""
+    return wire.FORMATS[format_code][1]
+
+
+def _field_table(fields: Iterable[tuple[str, str, str]]) -> str:
+    rows = [(name, _field_size(code), text) for name, code, text in fields]
     return table(("field", "bytes", "meaning"), rows)
 
 
-def _tail(kind: int) -> str:
+def _describe_tail(kind: int) -> str:
+    """Return a description of what follows the fixed fields in a frame of type `kind`."""
     if kind in wire.WITH_ENTRIES:
         return "[entries](#log-entries)"
     return "a payload" if kind in wire.WITH_BYTES else ""
 
 
-def _types() -> str:
+def _frame_type_table() -> str:
     rows = []
     for kind, name in sorted(names.TYPE_NAMES.items()):
         size = wire.frame_size(wire.BODY_SIZES[kind])
-        rows.append((kind, f"[{name}](#{name.lower()})", size, _tail(kind)))
+        rows.append((kind, f"[{name}](#{name.lower()})", size, _describe_tail(kind)))
     return table(("type", "name", "bytes with header, padding and tag", "after the fields"), rows)
 
 
@@ -75,10 +86,13 @@ def _datagram_kinds() -> str:
     )
 
 
-def _example() -> dict[str, str]:
+def _example_parts() -> dict[str, str]:
     """Encode the AppendEntries that replicates `set("lamp", True)`, and show each step."""
     command = kvstore.set_command("lamp", True)
-    entry = sessions.commands_entry(3, 1, 0, command)
+    session = 3
+    sequence = 1
+    waiting = 0
+    entry = sessions.commands_entry(session, sequence, waiting, command)
     message = Message()
     message.type = APPEND
     message.dst = EVERYONE
@@ -96,20 +110,22 @@ def _example() -> dict[str, str]:
     codec = wire.Codec(auth.cluster_hash(_NETWORK_NAME), secrets, src=1, incarnation=1, epoch=5)
     codec.now_ms = 1000
     buffer = bytearray(wire.FRAME_MAX)
-    frame = bytes(buffer[: codec.encode(message, buffer)])
+    length = codec.encode(message, buffer)
+    frame = bytes(buffer[:length])
+    # The codec yields only the encrypted frame, so decrypt it to show the plaintext.
     plaintext = bytes(secrets.open(frame, len(frame) - wire.TAG_SIZE, 0) or b"")
     return {
-        "example": _field_table(plaintext, entry, command),
+        "example": _example_table(plaintext, entry, command),
         "test vector": _test_vector(plaintext, frame),
     }
 
 
-def _field_table(plaintext: bytes, entry: bytes, command: bytes) -> str:
+def _example_table(plaintext: bytes, entry: bytes, command: bytes) -> str:
     """Return a table of the fields in `plaintext`, a frame whose one `entry` holds `command`."""
     rows = []
     at = 0
     for name, code, _ in (*wire.HEADER_FIELDS, *wire.FIELDS[APPEND]):
-        field = plaintext[at : at + wire.FORMATS[code][1]]
+        field = plaintext[at : at + _field_size(code)]
         value = int.from_bytes(field, "little")
         rows.append((at, field, f"{name} = {value}"))
         at += len(field)
@@ -118,6 +134,7 @@ def _field_table(plaintext: bytes, entry: bytes, command: bytes) -> str:
         (sessions.HEAD_SIZE, "session = 3, sequence = 1, waiting = 0"),
         (1, f"a command of {len(command)} bytes"),
         (len(command), "SET, a key of 4 bytes, `lamp`, True"),
+        # The last byte holds the length of the padding.
         (plaintext[-1], "padding"),
     ):
         rows.append((at, plaintext[at : at + size], meaning))

@@ -96,12 +96,15 @@ class StateSpace:
 
     def __init__(self, budget: dict[str, int]) -> None:
         self.budget = tuple(budget.get(kind, 0) for kind in KINDS)
-        first = Configuration([(node_id, 1, VOTER, 0) for node_id in NODES])
+        configuration = Configuration([(node_id, 1, VOTER, 0) for node_id in NODES])
+        # These limits are so high that no log is compacted or fills up during a search.
         settings = Settings(
             snapshot_entries=60_000, log_bytes=1 << 29, window=1 << 20, retransmit_frames=3
         )
         self.cores = {
-            node_id: Raft(node_id, 1, first, KeyValueStore(), MemorySpool(), settings, lambda n: 0)
+            node_id: Raft(
+                node_id, 1, configuration, KeyValueStore(), MemorySpool(), settings, lambda n: 0
+            )
             for node_id in NODES
         }
         for core in self.cores.values():
@@ -118,39 +121,58 @@ class StateSpace:
 
     def initial(self) -> bytes:
         """Return the initial state, in which all nodes are new."""
-        nodes = tuple((pack(core), (0, NOBODY, ())) for core in self.cores.values())
-        return dump((nodes, (), (0,) * len(self.budget), (), ()))
+        durable = (0, NOBODY, ())  # term, vote, log
+        nodes = tuple((pack(core), durable) for core in self.cores.values())
+        frames = ()
+        spent = (0,) * len(self.budget)
+        leaders = ()
+        committed = ()
+        return dump((nodes, frames, spent, leaders, committed))
 
     def actions(self, state: State) -> list[Action]:
         """Return the actions that are enabled in `state` (a result of `load`)."""
         nodes, frames, spent, _, _ = state
         usage = zip(KINDS, spent, self.budget, strict=True)
         within_budget = [kind for kind, used, limit in usage if used < limit]
-        actions = []
-        blank = [node_id for node_id in NODES if nodes[node_id - 1] == _BLANK_NODE]
+        new_nodes = [node_id for node_id in NODES if nodes[node_id - 1] == _BLANK_NODE]
+        deliveries = self._frame_actions(frames, new_nodes, within_budget)
+        return deliveries + self._node_actions(nodes, new_nodes, within_budget)
 
+    def _frame_actions(
+        self, frames: tuple, new_nodes: list[int], within_budget: list[str]
+    ) -> list[Action]:
+        """Return the actions that deliver or duplicate one of the `frames` in flight."""
+        actions = []
         for at, frame in enumerate(frames):
             # The frames are sorted, so equal frames are neighbours. One action covers them all.
             is_repeated = at > 0 and frames[at - 1] == frame
             if is_repeated:
                 continue
             node_id, content = frame
-            # New nodes are interchangeable, so it is enough to deliver to the first of them.
-            earlier_blank = (other for other in blank if other < node_id)
-            if node_id in blank and any((other, content) in frames for other in earlier_blank):
-                continue
+            if node_id in new_nodes:
+                # New nodes are interchangeable. If several of them await the same content, it is
+                # enough to deliver it to the first.
+                earlier_ids = (new_id for new_id in new_nodes if new_id < node_id)
+                if any((earlier_id, content) in frames for earlier_id in earlier_ids):
+                    continue
             actions.append(("deliver", frame))
             if "duplicate" in within_budget:
                 actions.append(("duplicate", frame))
+        return actions
 
+    def _node_actions(
+        self, nodes: tuple[NodeState, ...], new_nodes: list[int], within_budget: list[str]
+    ) -> list[Action]:
+        """Return the actions that need no frame, such as a timeout or a crash."""
+        actions = []
         for node_id in NODES:
             # New nodes are interchangeable, so only the first of them needs to act.
-            if node_id in blank[1:]:
+            if node_id in new_nodes[1:]:
                 continue
             packed, _ = nodes[node_id - 1]
             leads = packed[_ROLE] == LEADER
             kinds = ["propose", "beat", "lose_quorum"] if leads else ["timeout"]
-            if node_id not in blank:
+            if node_id not in new_nodes:
                 kinds.append("crash")
             actions += [(kind, node_id) for kind in kinds if kind in within_budget]
         return actions
@@ -171,16 +193,20 @@ class StateSpace:
         if kind in KINDS:
             spent = self._spend(spent, kind)
 
+        # The target is the id of the node that acts, or (receiver's id, frame) for a frame.
         node_id = target
         if kind in ("deliver", "duplicate"):
             node_id, _ = target
+            # A duplicated frame stays in flight, so that it can arrive again.
             if kind == "deliver":
                 frames.remove(target)
         before, self._durable = nodes[node_id - 1]
-        past = (leaders, committed)
+        history = (leaders, committed)
         if kind == "crash":
-            packed = self._restarted(node_id, self._durable)
-            after = self._next_state(nodes, node_id, packed, frames, [], spent, past, before=None)
+            packed = self._state_after_restart(node_id, self._durable)
+            after = self._next_state(
+                nodes, node_id, packed, frames, [], spent, history, before=None
+            )
             return [("", after)]
 
         core = self.cores[node_id]
@@ -188,19 +214,20 @@ class StateSpace:
         self._act(core, kind, action, spent)
         self._finish_step(core)
         after = self._next_state(
-            nodes, node_id, pack(core), frames, self._sent, spent, past, before
+            nodes, node_id, pack(core), frames, self._sent, spent, history, before
         )
         successors = [("", after)]
 
+        # If the budget allows a crash, each possible power cut in this step gives another result.
         if spent[CRASH] < self.budget[CRASH]:
             spent = self._spend(spent, "crash")
             for power_cut, durable, sent in self._cuts:
                 self._durable = durable
-                packed = self._restarted(node_id, durable)
-                cut = self._next_state(
-                    nodes, node_id, packed, frames, sent, spent, past, before=None
+                packed = self._state_after_restart(node_id, durable)
+                after_cut = self._next_state(
+                    nodes, node_id, packed, frames, sent, spent, history, before=None
                 )
-                successors.append((power_cut, cut))
+                successors.append((power_cut, after_cut))
         return successors
 
     def check_progress(self, state: State) -> None:
@@ -216,6 +243,7 @@ class StateSpace:
                 continue
             for follower_id, follower in enumerate(nodes, 1):
                 follower_packed, _ = follower
+                # A node with a higher term would depose the leader instead of following it.
                 if follower_id == leader_id or follower_packed[_TERM] > leader_packed[_TERM]:
                     continue
                 pair = hash((leader, follower))
@@ -231,7 +259,7 @@ class StateSpace:
             self._durable = durable
             unpack(core, packed, durable)
         progress = leader.followers[identity(follower.id, 1)]
-        # Worst case: the follower has acked everything, and the last retransmission was lost.
+        # Worst case: the follower has answered every frame, and the last retransmission was lost.
         progress.acked_seq = self._seq
         progress.matched_seq = self._seq
         progress.retransmit_seq = self._seq
@@ -242,9 +270,9 @@ class StateSpace:
             leader.schedule_send(0)
             self._deliver_all(leader, follower)
             self._deliver_all(follower, leader)
-            if progress.match_index == leader.log.last_index:
-                if _entries(leader) == _entries(follower):
-                    break
+            is_all_acked = progress.match_index == leader.log.last_index
+            if is_all_acked and _entries(leader) == _entries(follower):
+                break
         else:
             raise Broken(
                 f"progress: leader {leader.id} does not bring node {follower.id} up to date"
@@ -255,7 +283,7 @@ class StateSpace:
         self._seq = 1
 
     def _deliver_all(self, sender: Raft, receiver: Raft) -> None:
-        """Deliver everything that `sender` sends to `receiver` only."""
+        """Finish the step of `sender`, and deliver its frames for `receiver`. Drop all others."""
         self._sent = []
         self._finish_step(sender)
         for dst, frame in self._sent:
@@ -265,6 +293,7 @@ class StateSpace:
     # Steps
 
     def _receive(self, core: Raft, frame: Frame) -> None:
+        """Pass `frame` to `core` as a Message. Fields that the model omits get fixed values."""
         message = self._message
         message.type, message.src, message.term, values, entries = frame
         message.dst = EVERYONE if message.type in (APPEND, VOTE_REQUEST) else core.id
@@ -275,7 +304,8 @@ class StateSpace:
         for name, value in zip(_FIELDS[message.type], values, strict=True):
             setattr(message, name, value)
         message.lease_grant_ms = 0
-        # Asking all nodes to ack hides no behaviour: not being asked looks like a lost ack.
+        # A real leader may ask only some nodes to ack. The search still covers that case, because
+        # it has the same effect as asking all nodes and losing some of the acks.
         message.ack_mask = _ALL
         message.entries = list(entries)
 
@@ -294,6 +324,7 @@ class StateSpace:
             core.election_at_ms = 0
         elif kind == "propose":
             with suppress(Busy):
+                # The count of proposals makes each command unique.
                 core.propose(b"%d" % spent[PROPOSE])
         elif kind == "beat":
             core.heartbeat_at_ms = 0
@@ -316,6 +347,7 @@ class StateSpace:
                 self._cuts.append(("after the write", self._durable, list(self._sent)))
             outbox.drain(self._sender_for(core), is_durable=True)
             core.apply(lambda *_: None)
+            # The time is always 0, so a later deadline means that nothing more is due.
             if core.deadline_ms() > 0:
                 break
 
@@ -326,14 +358,15 @@ class StateSpace:
             values = tuple(getattr(message, name) for name in _FIELDS[message.type])
             entries = tuple(message.entries) if message.type in _WITH_ENTRIES else ()
             frame = (message.type, core.id, message.term, values, entries)
-            overheard = message.type == ACK
+            # An ack is addressed to the leader, but the other nodes overhear it.
+            reaches_all = message.type == ACK or message.dst == EVERYONE
             for dst in NODES:
-                if dst != core.id and (overheard or message.dst in (dst, EVERYONE)):
+                if dst != core.id and (reaches_all or dst == message.dst):
                     self._sent.append((dst, frame))
 
         return send
 
-    def _restarted(self, node_id: int, durable: Durable) -> Packed:
+    def _state_after_restart(self, node_id: int, durable: Durable) -> Packed:
         """Return the packed state of a node after a power cut."""
         core = self.cores[node_id]
         unpack(core, _BLANK, durable)
@@ -352,18 +385,25 @@ class StateSpace:
         frames: list[tuple[int, Frame]],
         sent: list[tuple[int, Frame]],
         spent: tuple[int, ...],
-        past: tuple,
+        history: tuple,
         before: Packed | None,
     ) -> State:
-        """Check a step that took a node from `before` to `packed`, and return the new state."""
-        nodes = nodes[: node_id - 1] + ((packed, self._durable),) + nodes[node_id:]
-        new = [frame for frame in sent if frame not in frames]
-        space = max(0, FRAMES_MAX - len(new))
-        kept = frames[max(0, len(frames) - space) :]
-        in_flight = tuple(sorted(kept + new))[:FRAMES_MAX]
+        """Check a step that took a node from `before` to `packed`, and return the new state.
+
+        `frames` were already in flight, and `sent` are the frames of this step. `history` is the old
+        state's (leaders, committed). `before` is None if the node has restarted.
+        """
+        node = packed, self._durable
+        nodes = (*nodes[: node_id - 1], node, *nodes[node_id:])
+
+        # At most FRAMES_MAX frames are in flight. Old frames are lost to make room for new ones.
+        new_frames = [frame for frame in sent if frame not in frames]
+        excess = max(0, len(frames) + len(new_frames) - FRAMES_MAX)
+        in_flight = tuple(sorted(frames[excess:] + new_frames))[:FRAMES_MAX]
+
         if packed != before:
-            past = self._checker.step(nodes, node_id, before, *past)
-        return nodes, in_flight, spent, *past
+            history = self._checker.step(nodes, node_id, before, *history)
+        return nodes, in_flight, spent, *history
 
 
 def pack(core: Raft) -> Packed:
@@ -385,15 +425,20 @@ def _get_attributes(owner: object, names: Sequence[str]) -> tuple:
 
 
 def _set_attributes(owner: object, names: Sequence[str], values: tuple) -> None:
+    """Assign `values` to the attributes `names` in order. Surplus values are ignored."""
     for name, value in zip(names, values, strict=False):
         setattr(owner, name, value)
 
 
 def unpack(core: Raft, packed: Packed, durable: Durable) -> None:
-    """Restore `core` from the result of `pack` and its durable state. No timer is due."""
+    """Restore `core` from the result of `pack` and its durable state.
+
+    The core's time is reset to 0, and its timers are set so that none is due.
+    """
     _set_attributes(core, _OF_CORE, packed)
     *_, entries, granted, followers, (ack_state, acks) = packed
     if packed is _BLANK:
+        # The node restarts, and so knows only what is in its flash.
         core.term, core.vote, entries = durable
 
     core.log = Log()
@@ -414,6 +459,7 @@ def unpack(core: Raft, packed: Packed, durable: Durable) -> None:
     core.ack_state.acks.update(acks)
     core.ack_schedule.update_members(core)
 
+    # The only configuration entry is the first entry of the log.
     core.configuration_index = 1 if entries else 0
     core.append_seq = 0
     core.first_seq = 0
@@ -433,7 +479,8 @@ _BLANK_NODE = (_BLANK, (0, NOBODY, ()))
 
 
 def dump(state: State) -> bytes:
-    """Serialize a state. Equal states give equal bytes, as marshal version 2 uses no references."""
+    """Serialize a state, so that equal states give equal bytes."""
+    # Marshal's versions after 2 record object identity, in which equal states can differ.
     return marshal.dumps(state, 2)
 
 
@@ -464,6 +511,7 @@ class _StepChecker(SafetyChecks):
         Raises:
             Broken: An invariant is violated.
         """
+        # The search jumps between states, so load this state's history into the checker first.
         self._nodes = nodes
         self.leaders = dict(leaders)
         self.committed = [entry for entry, _ in committed]
@@ -498,6 +546,7 @@ class _StepChecker(SafetyChecks):
         return holders
 
     def running_cores(self) -> Iterator[tuple[int, Raft]]:
+        """Yield (id, restored core) for each leader. The checker needs no other nodes."""
         for node_id, (packed, durable) in enumerate(self._nodes, 1):
             if packed[_ROLE] == LEADER:
                 unpack(self._cores[node_id], packed, durable)

@@ -49,23 +49,24 @@ def explore(
     expand = functools.partial(_expand, tuple(budget.items()))
 
     with workers() as pool:
+        # The search is breadth-first: each round expands all states of one depth, in parallel.
         while frontier and not must_stop:
             chunks = [frontier[at : at + _CHUNK] for at in range(0, len(frontier), _CHUNK)]
             frontier = []
-            for expanded in pool.map(expand, chunks):
-                for raw, is_full_path, successors, failure in expanded:
+            for expansions in pool.map(expand, chunks):
+                for state, is_full_path, successors, failure in expansions:
                     visited += 1
                     if is_full_path:
                         full_paths += 1
-                    key = _key(raw)
+                    key = _key(state)
                     if failure and not first_failure:
                         first_failure = key, *failure
-                    for step, after in successors:
+                    for step, successor in successors:
                         transitions += 1
-                        after_key = _key(after)
-                        if after_key not in predecessors:
-                            predecessors[after_key] = key, *step
-                            frontier.append(after)
+                        successor_key = _key(successor)
+                        if successor_key not in predecessors:
+                            predecessors[successor_key] = key, *step
+                            frontier.append(successor)
                 is_out_of_time = time.perf_counter() - began_s >= seconds
                 must_stop = first_failure is not None or visited >= states or is_out_of_time
                 if must_stop:
@@ -89,7 +90,7 @@ def explore(
     if first_failure is not None:
         key, action_index, violation = first_failure
         result["violation"] = violation
-        result["path"] = _path(StateSpace(budget), predecessors, key, action_index)
+        result["path"] = _describe_path(StateSpace(budget), predecessors, key, action_index)
     return result
 
 
@@ -123,7 +124,7 @@ def _expand(budget: tuple[tuple[str, int], ...], states: list[bytes]) -> list[tu
         try:
             model.check_progress(state)
         except (Broken, AssertionError) as error:
-            failure = None, str(error) or repr(error)
+            failure = None, _describe_violation(error)
 
         for action_index, action in enumerate(model.actions(state)):
             try:
@@ -131,7 +132,7 @@ def _expand(budget: tuple[tuple[str, int], ...], states: list[bytes]) -> list[tu
                     successors.append(((action_index, successor_index), dump(after)))
             except (Broken, AssertionError) as error:
                 if failure is None:
-                    failure = action_index, str(error) or repr(error)
+                    failure = action_index, _describe_violation(error)
 
         _, _, spent, leaders, _ = state
         is_full_path = bool(leaders) and spent[CRASH] >= 1 and spent[PROPOSE] >= 2
@@ -139,12 +140,19 @@ def _expand(budget: tuple[tuple[str, int], ...], states: list[bytes]) -> list[tu
     return expansions
 
 
-def _path(
-    model: StateSpace, predecessors: dict[int, tuple | None], key: int, last: int | None
+def _describe_violation(error: Exception) -> str:
+    """Return the error's message, or its repr if it has no message, as after a bare `assert`."""
+    return str(error) or repr(error)
+
+
+def _describe_path(
+    model: StateSpace, predecessors: dict[int, tuple | None], key: int, failed_action: int | None
 ) -> list[str]:
-    """Describe the actions that lead to the state with this key, followed by action `last` if
-    given.
+    """Return a description of each action from the initial state to the state with this `key`.
+
+    `failed_action` is the index of one more action to append, or None.
     """
+    # Walk back to the initial state, and then replay the steps forwards.
     steps = []
     while (transition := predecessors[key]) is not None:
         key, *step = transition
@@ -156,6 +164,6 @@ def _path(
         action = model.actions(state)[action_index]
         power_cut, state = model.successors(state, action)[successor_index]
         path.append(describe(action, power_cut))
-    if last is not None:
-        path.append(describe(model.actions(state)[last], ""))
+    if failed_action is not None:
+        path.append(describe(model.actions(state)[failed_action], power_cut=""))
     return path

@@ -39,11 +39,11 @@ class Trial:
 
     @property
     def killed(self) -> bool:
-        """Whether all killers detected the mutant."""
+        """Whether all killers detected the mutant. A mutant that hangs also counts as killed."""
         assert self.mutant is not None
         return self.hangs or all(killer in self.noticed for killer in self.mutant.killers)
 
-    def line(self) -> str:
+    def describe(self) -> str:
         """Format the result for the progress output."""
         mutant = self.mutant
         assert mutant is not None
@@ -75,19 +75,18 @@ def mutants(only: str = "", on_progress: Callable[[str], object] = print) -> dic
     # First check that the killers pass on the unmodified firmware. The fuzz killers are left out,
     # because they would take too long and `make fuzz` covers them.
     quick_killers = sorted(killer for killer in killers if not Killer.parse(killer).is_fuzz)
-    baseline = _tried((None, quick_killers))
+    baseline = _run_trial(mutant=None, killers=quick_killers)
     for killer, seen in baseline.noticed.items():
         on_progress(f"the real core: {killer}: {seen}")
     if baseline.hangs:
         on_progress("the real core: hangs")
     baseline_passes = not baseline.noticed and not baseline.hangs
 
-    work = [(mutant, mutant.killers) for mutant in chosen]
     trials = []
     with ThreadPool(os.cpu_count() or 1) as pool:
-        for trial in pool.imap(_tried, work):
+        for trial in pool.imap(lambda mutant: _run_trial(mutant, mutant.killers), chosen):
             trials.append(trial)
-            on_progress(trial.line())
+            on_progress(trial.describe())
 
     survivors = [trial.mutant.name for trial in trials if not trial.killed]
     return {
@@ -99,9 +98,8 @@ def mutants(only: str = "", on_progress: Callable[[str], object] = print) -> dic
     }
 
 
-def _tried(work: tuple[Mutant | None, Sequence[str]]) -> Trial:
-    """Run (mutant, killers) in a subprocess, and return the Trial."""
-    mutant, killers = work
+def _run_trial(mutant: Mutant | None, killers: Sequence[str]) -> Trial:
+    """Run `killers` in a subprocess, on `mutant` or, for None, on the unmodified firmware."""
     trial = Trial(mutant)
     texts = json.dumps(mutant.texts() if mutant else {}).encode()
     # The limit grows with the number of killers, because the trial of the unmodified firmware runs
@@ -109,6 +107,7 @@ def _tried(work: tuple[Mutant | None, Sequence[str]]) -> Trial:
     limit_s = LIMIT_S * (1 + len(killers) // 40)
     command = [sys.executable, "-m", "rigs.mutants", str(limit_s), *killers]
     process = subprocess.run(command, input=texts, cwd=ROOT, capture_output=True)
+    # SIGPROF ends the process when it has used up its CPU time.
     trial.hangs = process.returncode == -signal.SIGPROF
 
     output = process.stdout.decode()

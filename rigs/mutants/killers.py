@@ -43,7 +43,7 @@ class Killer:
 
     @classmethod
     def parse(cls, text: str) -> "Killer":
-        """Return the killer that the catalogue names with `text`."""
+        """Parse a killer as the catalogue writes it: "name", or "name (violated property)"."""
         name, _, violates = text.removesuffix(")").partition(" (")
         return cls(name, violates)
 
@@ -56,7 +56,10 @@ class Killer:
         return not self.is_fuzz and not self.name.startswith("test_")
 
     def find(self) -> Callable[[], tuple[bool, str]]:
-        """Return the function that `run` calls. Raises LookupError if there is no such killer."""
+        """Return a function that runs this killer: a fuzz campaign, a scenario or a test.
+
+        Raises LookupError if there is no such killer.
+        """
         if self.is_fuzz:
             from rigs.fuzz.profiles import PROFILES
 
@@ -74,7 +77,7 @@ class Killer:
         if len(modules) != 1:
             raise LookupError(f"{self.name} is in {len(modules)} files of tests/portable")
         test = getattr(importlib.import_module(modules[0]), self.name)
-        return functools.partial(self._test, test)
+        return functools.partial(self._run_test, test)
 
     def run(self) -> tuple[bool, str]:
         """Return (whether the killer detects a bug, what it saw). Raises LookupError."""
@@ -82,29 +85,37 @@ class Killer:
         try:
             return attempt()
         except Exception as error:
+            # A mutant that fails because it uses an outdated name has not been detected.
             if outdated := _OUTDATED.search(traceback.format_exc()):
                 return False, outdated[0]
             text, _, _ = str(error).partition("\n")
             violated = getattr(error.__cause__, "property", "")
+            # Any other error counts, unless the catalogue names a property to be violated.
             is_detected = not self.violates or violated == self.violates
             return is_detected, f"{type(error).__name__}: {text[:160]}"
 
-    def _test(self, test: Callable[[], None]) -> tuple[bool, str]:
+    def _run_test(self, test: Callable[[], None]) -> tuple[bool, str]:
+        """Run `test`, and return the result for a pass. `run` catches the error of a failure."""
         test()
         return False, "passes"
 
     def _play(self, scenario: "Scenario") -> tuple[bool, str]:
+        """Play `scenario`, and return (whether it detects a bug, what it saw)."""
         if scenario.play() == scenario.text:
             return False, "passes"
-        return not self.violates, "prints something else"
+        # Different output is not enough if the catalogue demands the violation of a property.
+        is_detected = not self.violates
+        return is_detected, "prints something else"
 
     def _fuzz(
         self, profile: str, only: str = "", nodes: int | str = 0, seconds: float | str = SEED_S
     ) -> tuple[bool, str]:
+        """Try seeds until a run violates the expected property. Return the same pair as `run`."""
         from rigs.fuzz import campaign
 
         other_violations = set()
         for seed in range(1, SEEDS + 1):
+            # Unless `nodes` is given, the seeds alternate between two cluster sizes.
             size = int(nodes) or _NODES[seed % 2]
             result = campaign.run(seed, size, float(seconds), only=only, profile=profile)
             if not result["ok"]:

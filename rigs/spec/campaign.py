@@ -58,6 +58,7 @@ def run(parts: Sequence[str], seed: int, save: bool, progress: Progress) -> dict
     def search(
         part: str, name: str, bounds: searches.Bounds, guard: str, must_violate: bool
     ) -> None:
+        """Run one search and record its result. `guard` is the guard to disable, or "" for none."""
         if guard:
             row = searches.search(bounds, {guard}, _GUARD_SEED)
         else:
@@ -75,7 +76,8 @@ def run(parts: Sequence[str], seed: int, save: bool, progress: Progress) -> dict
         if guard and guard != name:
             label += f", without {guard}"
         progress(f"{label}: {_verdict(row)}")
-        if bool(counterexample) != must_violate:
+        is_violated = bool(counterexample)
+        if is_violated != must_violate:
             failed.append(label)
             progress(counterexample or "a violation was expected")
 
@@ -100,11 +102,11 @@ def _planned_searches(
 ) -> Iterator[tuple[str, str, searches.Bounds, str, bool]]:
     """Yield (part, name, bounds, disabled guard or "", whether a violation is expected)."""
     for part, group in SEARCHES.items():
-        for name, (bounds, control) in group.items():
+        for name, (bounds, control_guard) in group.items():
             if part in (parts or ["quick"]):
                 yield part, name, bounds, "", False
             if "controls" in parts:
-                yield "controls", name, bounds, control, True
+                yield "controls", name, bounds, control_guard, True
     if "guards" in parts:
         for guard, bounds in (searches.NECESSARY | searches.NOT_SHOWN).items():
             yield "guards", guard, bounds, guard, guard in searches.NECESSARY
@@ -121,21 +123,27 @@ def _validate_traces(names: list[str], seed: int, failed: list[str]) -> dict:
         if mutant.name in _TWO_LEADERS:
             sources |= mutant.texts()
 
-    *verdicts, control = validation.validate(traces + validation.record(["two_leaders"], sources))
-    failed += filter(None, verdicts)
-    if "AcceptCatchUp" not in (control or ""):
+    control_traces = validation.record(["two_leaders"], sources)
+
+    # A verdict is None for an accepted trace, and otherwise describes the rejected step.
+    *verdicts, control_verdict = validation.validate(traces + control_traces)
+    failed += [verdict for verdict in verdicts if verdict]
+    if control_verdict is None or "AcceptCatchUp" not in control_verdict:
         failed.append("the bug that allows two leaders in one term was not detected")
     events = sum(len(trace["events"]) for trace in traces)
     return {"scenarios": len(names), "runs": _FRESH_RUNS, "first_seed": seed, "events": events}
 
 
 def _validate_mutants(progress: Progress) -> dict:
-    """Validate, for each mutant of the core, the scenarios that kill it and one fuzz run."""
+    """Return a report of the mutants of raft/ that trace validation detects.
+
+    Each mutant is traced in the scenarios that kill it, and in one fuzz run.
+    """
     mutants = [m for m in catalogue() if any(file.startswith("raft/") for file in m.texts())]
     # Many mutants give equal traces. The traces are keyed by their events, so that each is
     # validated only once.
     traces: dict[str, dict] = {}
-    keys = {}
+    trace_keys = {}
     for mutant in mutants:
         progress("recording: " + mutant.name)
         killers = map(Killer.parse, mutant.killers)
@@ -143,11 +151,11 @@ def _validate_mutants(progress: Progress) -> dict:
         recorded = {
             str(trace["events"]): trace for trace in validation.record(runs, mutant.texts())
         }
-        keys[mutant.name] = list(recorded)
+        trace_keys[mutant.name] = list(recorded)
         traces |= recorded
 
-    verdicts = dict(zip(traces, validation.validate(list(traces.values())), strict=True))
-    detected = [name for name in keys if any(verdicts[key] for key in keys[name])]
+    rejections = dict(zip(traces, validation.validate(list(traces.values())), strict=True))
+    detected = [name for name in trace_keys if any(rejections[key] for key in trace_keys[name])]
     return {"mutants": len(mutants), "detected": detected}
 
 
@@ -159,7 +167,7 @@ def _verdict(row: dict) -> str:
     return f"no violation in a **simulation** (seed {row['seed']})"
 
 
-def _cells(row: dict) -> tuple:
+def _table_cells(row: dict) -> tuple:
     return row["bounds"], format(row["states"], ","), row["cpu_s"], _verdict(row)
 
 
@@ -171,16 +179,19 @@ def search_rows(*parts: str) -> list[tuple]:
         for name, row in saved[part].items():
             control = saved["controls"][name]
             guard = control["without"]
-            rows.append((name, *_cells(row), f'without "{guard}", {_verdict(control)}'))
+            rows.append((name, *_table_cells(row), f'without "{guard}", {_verdict(control)}'))
     return rows
 
 
 def unneeded_guard_rows() -> list[tuple]:
-    """Return (guard, bounds, states, CPU seconds, result) for each guard without which the saved
-    search has found no violation.
+    """Return a row for each guard whose removal caused no violation in the saved results.
+
+    A row is (guard, bounds, states, CPU seconds, result).
     """
     saved = json.loads(RESULTS.read_text())
-    return [(guard, *_cells(row)) for guard, row in saved["guards"].items() if not row["violated"]]
+    return [
+        (guard, *_table_cells(row)) for guard, row in saved["guards"].items() if not row["violated"]
+    ]
 
 
 def traces_text() -> str:

@@ -53,21 +53,24 @@ class RaftBounds:
             parts.append("torn writes")
         if self.omitted:
             parts.append("no " + "/".join(self.omitted.split()))
-        for action, node in _steps(self.only):
+        for action, node in _parse_steps(self.only):
             parts.append(f"{action} only by node {node.removeprefix('n')}")
         if self.opening:
-            parts.append(f"{len(_steps(self.opening))} opening steps")
+            parts.append(f"{len(_parse_steps(self.opening))} opening steps")
         if self.behaviours:
             parts.append(f"{self.behaviours} behaviours of {_STEPS} steps")
         return ", ".join(parts)
 
     def run(self, disabled: set[str], seed: int) -> str:
-        """Return TLC's output for a search without the guards `disabled`."""
+        """Return TLC's output for a search in which the `disabled` guards are switched off."""
         nodes = [tlc.Raw(f"n{n}") for n in range(1, self.nodes + 1)]
-        voters = set(nodes[: self.voters or self.nodes])
-        opening = _steps(self.opening)
-        only = _steps(self.only)
-        limited = self.omitted.split() + [action for action, _ in only]
+        voters = set(nodes[: self.voters]) if self.voters else set(nodes)
+        opening = _parse_steps(self.opening)
+        only = _parse_steps(self.only)
+        # An action in `omitted` is forbidden for all nodes. An action in `only` is forbidden for
+        # all nodes except those that `only` names.
+        restricted = self.omitted.split() + [action for action, _ in only]
+        forbidden_steps = {(action, node) for action in restricted for node in nodes} - set(only)
         constants = {
             "Node": set(nodes),
             "InitialVoters": voters,
@@ -76,7 +79,7 @@ class RaftBounds:
             "MaxTerm": self.terms,
             "MaxIndex": self.index,
             "MaxChanges": self.changes,
-            "Omitted": {(action, node) for action in limited for node in nodes} - set(only),
+            "Omitted": forbidden_steps,
             "Opening": opening,
         }
         definitions = f"CONSTANTS {', '.join(nodes)}\n"
@@ -87,10 +90,10 @@ class RaftBounds:
             return tlc.run("Sampled", constants, config, definitions, options.split())
 
         # The voters that no step names are interchangeable.
-        alike = voters - {node for _, node in opening + only}
-        definitions += f"Symmetry == Permutations({tlc.literal(alike)})"
+        interchangeable = voters - {node for _, node in opening + only}
+        definitions += f"Symmetry == Permutations({tlc.literal(interchangeable)})"
         config += " INIT BoundedInit NEXT BoundedNext VIEW View"
-        if len(alike) > 1:
+        if len(interchangeable) > 1:
             config += " SYMMETRY Symmetry"
         return tlc.run("Bounded", constants, config, definitions)
 
@@ -107,7 +110,7 @@ class LeaderLeaseBounds:
         return f"1 voter, grant {self.grant}, drift {self.drift}, term ≤ {self.terms}"
 
     def run(self, disabled: set[str], seed: int) -> str:
-        """Return TLC's output for a search without the guards `disabled`."""
+        """Return TLC's output for a search in which the `disabled` guards are switched off."""
         constants = {
             "Grant": self.grant,
             "Drift": self.drift,
@@ -136,7 +139,7 @@ class LockBounds:
         )
 
     def run(self, disabled: set[str], seed: int) -> str:
-        """Return TLC's output for a search without the guards `disabled`."""
+        """Return TLC's output for a search in which the `disabled` guards are switched off."""
         contenders = [tlc.Raw(f"c{n}") for n in range(1, self.contenders + 1)]
         constants = {
             "TTL": self.ttl,
@@ -171,10 +174,14 @@ class Search(NamedTuple):
     control: str
 
 
-def _steps(text: str) -> list[tuple[str, tlc.Raw]]:
-    """Return a list of steps, such as "Campaign 1, UpdateTerm 2 3", as (action, node)."""
-    parts = [part.split() for part in text.split(",") if part.strip()]
-    return [(action, tlc.Raw("n" + node)) for action, *nodes in parts for node in nodes]
+def _parse_steps(text: str) -> list[tuple[str, tlc.Raw]]:
+    """Parse text like "Campaign 1, UpdateTerm 2 3" into an (action, node) for each node named."""
+    steps = []
+    for part in text.split(","):
+        if part.strip():
+            action, *nodes = part.split()
+            steps += [(action, tlc.Raw("n" + node)) for node in nodes]
+    return steps
 
 
 def _model_values(names: list[str]) -> str:
@@ -382,7 +389,7 @@ def guards() -> set[str]:
 
 
 def search(bounds: Bounds, disabled: set[str], seed: int) -> dict:
-    """Search `bounds` without the guards `disabled`. Only a simulation depends on `seed`.
+    """Run TLC within `bounds`, with the `disabled` guards off. Only a simulation uses `seed`.
 
     Returns:
         A JSON-serializable report. `violated` is an invariant or None, and `counterexample` is
@@ -397,18 +404,20 @@ def search(bounds: Bounds, disabled: set[str], seed: int) -> dict:
     violated = re.search(r"Invariant (\w+) is violated", output)
     is_simulation = isinstance(bounds, RaftBounds) and bounds.behaviours > 0
     if is_simulation:
-        sizes = re.findall(r"(?:^Progress:|number of states generated:) (\d+)", output, re.M)
+        state_counts = re.findall(r"(?:^Progress:|number of states generated:) (\d+)", output, re.M)
     else:
-        sizes = re.findall(r"^\d+ states generated, (\d+) distinct states found", output, re.M)
+        state_counts = re.findall(
+            r"^\d+ states generated, (\d+) distinct states found", output, re.M
+        )
 
     is_finished = "Finished in" in output and (is_simulation or " 0 states left" in output)
     has_passed = is_finished and "Error" not in output
-    if not sizes or not (violated or has_passed):
+    if not state_counts or not (violated or has_passed):
         raise RuntimeError("TLC failed:\n" + output[-3000:])
     return {
         "bounds": str(bounds),
         "seed": seed if is_simulation else None,
-        "states": int(sizes[-1]),
+        "states": int(state_counts[-1]),
         "cpu_s": round(_children_cpu_s() - began_s),
         "violated": violated[1] if violated else None,
         "counterexample": output[violated.start() :] if violated else None,

@@ -24,10 +24,10 @@ class Raw(str):
 
 
 def jar() -> pathlib.Path:
-    """Return the file that TLA2TOOLS names, or else the official release, downloaded once.
+    """Return the path of TLC's jar file.
 
-    Raises:
-        UserError: There is no such file, or the download failed.
+    The environment variable TLA2TOOLS may name the file. Otherwise, the official release is
+    downloaded once. Raises UserError if the named file is missing or the download fails.
     """
     if path := os.environ.get("TLA2TOOLS"):
         if not os.path.isfile(path):
@@ -57,6 +57,7 @@ def literal(value: object) -> str:
         return "{" + ", ".join(sorted(map(literal, value))) + "}"
     if isinstance(value, list | tuple):
         return "<<" + ", ".join(map(literal, value)) + ">>"
+    # Only a plain str is quoted. The subclass Raw already holds TLA+ text.
     return f'"{value}"' if type(value) is str else str(value)
 
 
@@ -78,6 +79,8 @@ def run(
     if shutil.which("java") is None:
         raise UserError("TLC needs Java 11 or later: install default-jre-headless, for example")
 
+    # TLC's configuration cannot hold arbitrary values. So a wrapper module defines each constant X
+    # as TheX, and the configuration refers to that definition.
     lines = ["---- MODULE Model ----", f"EXTENDS {module}, TLC", definitions]
     lines += [f"The{name} == {literal(value)}" for name, value in constants.items()]
     config += "\nCONSTANTS " + " ".join(f"{name} <- The{name}" for name in constants)
@@ -92,7 +95,7 @@ def run(
         # statistics.
         folders = [f"-Duser.home={name}", f"-Djava.io.tmpdir={name}"]
         java = ["java", *limits, *folders, "-cp", str(jar())]
-        usual = ["-workers", "1", "-fpmem", "0.05", "-deadlock", "-checkpoint", "0"]
-        command = [*java, "tlc2.TLC", *options, *usual, "Model"]
+        fixed_options = ["-workers", "1", "-fpmem", "0.05", "-deadlock", "-checkpoint", "0"]
+        command = [*java, "tlc2.TLC", *options, *fixed_options, "Model"]
         process = subprocess.run(command, cwd=folder, capture_output=True, text=True)
     return process.stdout + process.stderr

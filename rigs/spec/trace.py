@@ -45,6 +45,7 @@ class CoreTracer:
     """The events of the current run. Creating one wraps the core for the rest of the process."""
 
     def __init__(self) -> None:
+        """Hook into each function of the core that performs an action of the specification."""
         from raftnow.raft import catch_up, core, membership, replication
         from raftnow.raft import message as codes
 
@@ -68,7 +69,7 @@ class CoreTracer:
             (replication, "append_entries", self._accept_entries),
             (catch_up, "append_entries", self._accept_catch_up),
         ):
-            setattr(owner, name, _wrapped(getattr(owner, name), hook))
+            setattr(owner, name, _wrap_in_hook(getattr(owner, name), hook))
 
     def begin(self) -> None:
         """Start a new run."""
@@ -93,13 +94,17 @@ class CoreTracer:
             after = self._state(raft)
         self._last[raft.identity] = after
         self.events.append({"action": action, "node": raft.identity, "after": after, **details})
+        # The specification resets `matched` in these actions.
         if action in ("Restart", "UpdateTerm", "Campaign"):
             self._matched[raft.identity] = 0
 
     def _note_entries(
         self, raft: "Raft", prev: int, last: int, after: _State | None = None
     ) -> None:
-        """Note an AppendEntries, unless it changes nothing, like most heartbeats."""
+        """Record that the node accepted the entries after index `prev`, up to index `last`.
+
+        Nothing is recorded if that changes nothing, as with most heartbeats.
+        """
         matched = self._matched[raft.identity]
         if last > matched or self._state(raft) != self._last[raft.identity]:
             self._note(raft, "AcceptEntries", after, prev=prev, last=last)
@@ -108,6 +113,7 @@ class CoreTracer:
     # Hooks
 
     def _start(self, raft: "Raft", *_: object) -> _Hook:
+        """Record a Restart, before the core starts."""
         if not self.voters:
             self.voters = list(raft.configuration.voters)
         # A node that has a term at its first start was given a prepared journal.
@@ -119,6 +125,7 @@ class CoreTracer:
         yield
 
     def _step(self, raft: "Raft", message: "Message", *_: object) -> _Hook:
+        """Keep `message` for the other hooks, and record entries accepted without an append."""
         self._message = message
         yield
         matched = raft.ack_state.matched_index
@@ -127,6 +134,7 @@ class CoreTracer:
             self._note_entries(raft, matched, matched)
 
     def _step_down(self, raft: "Raft", *_: object) -> _Hook:
+        """Record UpdateTerm for a new term, or else StepDown if a leader or candidate gave up."""
         term = raft.term
         role = raft.role
         yield
@@ -140,6 +148,7 @@ class CoreTracer:
         self._note(raft, "Campaign" if peer == raft.identity else "GrantVote")
 
     def _append_as_leader(self, raft: "Raft", kind: int, data: bytes) -> _Hook:
+        """Record a leader's new entry. Its first entry marks the moment that it became leader."""
         yield
         if self._last[raft.identity].role != "leader":
             self._note(raft, "BecomeLeader")
@@ -149,13 +158,16 @@ class CoreTracer:
             self._note(raft, "Propose")
 
     def _accept_entries(self, raft: "Raft", prev: int, *_: object) -> _Hook:
+        """Record the entries of an AppendEntries. The hooked function returns their last index."""
         last = yield
         self._note_entries(raft, prev, last)
 
     def _accept_catch_up(self, raft: "Raft", prev: int, *_: object) -> _Hook:
+        """Record the entries of a CatchUp. The hooked function returns their last index."""
         last = yield
-        theirs = [self._message.last_term, self._message.last_index]
-        self._note(raft, "AcceptCatchUp", prev=prev, last=last, theirs=theirs)
+        sender_last = [self._message.last_term, self._message.last_index]
+        self._note(raft, "AcceptCatchUp", prev=prev, last=last, theirs=sender_last)
+        # If the CatchUp has replaced entries that matched the leader's log, `matched` is void.
         if raft.ack_state.matched_index < self._matched[raft.identity]:
             self._matched[raft.identity] = 0
 
@@ -184,7 +196,10 @@ class CoreTracer:
         yield
 
     def _send(self, raft: "Raft", send: Callable[["Message"], object]) -> _Hook:
+        """Replace the callback `send` with a callback that also records each message."""
+
         def note_and_send(message: "Message") -> None:
+            """Send `message`, and record its claim unless the same event is already recorded."""
             if claim := self._claim(message):
                 event = {"action": "Send", "node": raft.identity, "term": message.term, **claim}
                 if repr(event) not in self._sent:
@@ -195,7 +210,10 @@ class CoreTracer:
         yield (note_and_send,)
 
     def _claim(self, message: "Message") -> dict | None:
-        """Return what `message` asserts about its sender, if safety depends on it."""
+        """Return the fields of `message` that the specification checks against the sender's state.
+
+        Return None for a message on which safety does not depend.
+        """
         codes = self._codes
         if message.type == codes.ACK and message.flags & codes.SUCCESS and message.index:
             return {"type": "Ack", "index": message.index}
@@ -210,23 +228,29 @@ class CoreTracer:
         return None
 
 
-def _wrapped(function: Callable, hook: Callable[..., _Hook]) -> Callable:
-    """Return `function` with the generator `hook` around it, which may yield other arguments."""
+def _wrap_in_hook(function: Callable, hook: Callable[..., _Hook]) -> Callable:
+    """Return a version of `function` that runs the generator `hook` around each call.
+
+    The hook runs up to its `yield` before the call, and may yield replacement arguments. After the
+    call, the hook resumes and receives the result as the value of the `yield`.
+    """
 
     def wrapper(raft: "Raft", *arguments: object) -> object:
-        steps = hook(raft, *arguments)
-        replaced = next(steps)
-        if replaced:
-            arguments = replaced
+        """Run the hook up to its `yield`, then the function, and then the rest of the hook."""
+        running_hook = hook(raft, *arguments)
+        new_arguments = next(running_hook)
+        if new_arguments:
+            arguments = new_arguments
         result = function(raft, *arguments)
         with suppress(StopIteration):
-            steps.send(result)
+            running_hook.send(result)
         return result
 
     return wrapper
 
 
 def _play(run: str) -> None:
+    """Simulate `run`, which is either the seed of a fuzz run or the name of a scenario."""
     from raftnow.tools.sim.workloads.liveness import settle
     from rigs import scenarios
     from rigs.fuzz.profiles import plan_run
@@ -241,10 +265,13 @@ def _play(run: str) -> None:
 
 
 def main() -> None:
+    """Print a JSON trace of each run named on the command line. Stdin holds any mutated sources."""
     sys.meta_path.insert(0, MutatedSources(json.load(sys.stdin)))
     from raftnow.tools.sim.checks.invariants import Checks
 
+    # Silence the simulator's own checks, so that only the specification judges the run.
     mock.patch.object(Checks, "fail", lambda *_: None).start()
+    # A run that exceeds its CPU time ends with a KeyboardInterrupt.
     signal.signal(signal.SIGPROF, signal.default_int_handler)
     tracer = CoreTracer()
     for run in sys.argv[1:]:

@@ -13,7 +13,10 @@ _EVENTS_PER_START = 20_000
 
 
 def record(runs: list[str], sources: dict[str, str] | None = None) -> list[dict]:
-    """Return the trace of each run, with `sources` in place of the real ones (rigs.spec.trace)."""
+    """Simulate the `runs` (scenario names or fuzz seeds) in a subprocess, and return their traces.
+
+    `sources` maps source files to the mutated text that replaces them.
+    """
     command = [sys.executable, "-m", "rigs.spec.trace", *runs]
     output = subprocess.check_output(command, input=json.dumps(sources or {}), cwd=ROOT, text=True)
     return [json.loads(line) for line in output.splitlines()]
@@ -21,24 +24,25 @@ def record(runs: list[str], sources: dict[str, str] | None = None) -> list[dict]
 
 def validate(traces: list[dict]) -> list[str | None]:
     """Return, for each trace, a description of the first event that is not allowed, or None."""
-    # Only traces with the same initial voters can share a batch, because TLC takes them as a
-    # constant.
+    # One run of TLC checks a batch of traces, given here by their indexes. All traces of a batch
+    # must have the same initial voters, because TLC takes the voters as a constant.
     batches_by_voters: dict[frozenset, list[list[int]]] = {}
     for number, trace in enumerate(traces):
         batches = batches_by_voters.setdefault(frozenset(trace["voters"]), [[]])
-        if sum(len(traces[n]["events"]) for n in batches[-1]) > _EVENTS_PER_START:
+        events_in_batch = sum(len(traces[n]["events"]) for n in batches[-1])
+        if events_in_batch > _EVENTS_PER_START:
             batches.append([])
         batches[-1].append(number)
 
     verdicts: list[str | None] = [None] * len(traces)
     for voters, batches in batches_by_voters.items():
         for batch in batches:
-            counts = _count_accepted(voters, [traces[n]["events"] for n in batch])
-            for number, count in zip(batch, counts, strict=True):
+            accepted_counts = _count_accepted(voters, [traces[n]["events"] for n in batch])
+            for number, accepted in zip(batch, accepted_counts, strict=True):
                 run = traces[number]["run"]
                 events = traces[number]["events"]
-                if count < len(events):
-                    verdicts[number] = f"run {run}, event {count + 1}: {events[count]}"
+                if accepted < len(events):
+                    verdicts[number] = f"run {run}, event {accepted + 1}: {events[accepted]}"
     return verdicts
 
 
@@ -52,6 +56,7 @@ def _with_voter_set(event: dict) -> dict:
 def _count_accepted(voters: frozenset, runs: list[list[dict]]) -> list[int]:
     """Return how many events of each run the specification allows."""
     constants = {
+        # The last event of each run is "End", which has no node.
         "Node": voters | {event["node"] for events in runs for event in events[:-1]},
         "Nobody": 0,
         "InitialVoters": voters,
@@ -63,5 +68,6 @@ def _count_accepted(voters: frozenset, runs: list[list[dict]]) -> list[int]:
     if "No error has been found" not in output:
         error_at = max(0, output.find("Error"))
         raise RuntimeError("TLC failed:\n" + output[error_at : error_at + 3000])
+    # TLC prints <<"accepted", run, count>>, and numbers the runs from 1.
     counts = dict(re.findall(r'<<"accepted", (\d+), (\d+)>>', output))
     return [int(counts.get(str(number + 1), 0)) for number in range(len(runs))]

@@ -31,10 +31,10 @@ class Reporter(Protocol):
     """Shows the progress of flashing, and asks the user for confirmation."""
 
     def info(self, port: str, text: str) -> None:
-        """Show a step of the board at `port`."""
+        """Show `text`, a message about the board at `port`."""
 
     def progress(self, port: str, done: int, of: int) -> None:
-        """Show that `done` out of `of` chunks are written."""
+        """Show that `done` chunks are written. `of` is the total number of chunks."""
 
     def confirm(self, question: str) -> None:
         """Ask `question`, and raise BoardError unless the user confirms."""

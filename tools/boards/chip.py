@@ -88,6 +88,7 @@ class Chip:
             self.flash_bytes = flash_size_bytes(size) or 0
             if self.flash_bytes < partitions.MIN_FLASH_BYTES:
                 self._reject(f"{size} of flash, and 4MB are needed")
+            # All went well, so keep the port open.
             on_failure.pop_all()
 
     @property
@@ -99,21 +100,24 @@ class Chip:
         """Reset the chip into its bootloader, or wait until the user has done so."""
         attempts = itertools.cycle(_ATTEMPTS)
         for attempt in itertools.islice(attempts, _AUTOMATIC_ATTEMPTS):
-            if esp := self._detect(*attempt):
+            if esp := self._try_bootloader(*attempt):
                 return esp
 
         self._say(_PRESS_BOOT)
         end_s = time.monotonic() + BUTTON_S
         while time.monotonic() < end_s:
-            if esp := self._detect(*next(attempts)):
+            if esp := self._try_bootloader(*next(attempts)):
                 return esp
         raise NotRunning(
             f"no ESP32 answers at {self.port}: is it the right port? If so, hold the board's BOOT"
             " button, press RESET, and run this again"
         )
 
-    def _detect(self, mode: str, resets: int) -> esptool.ESPLoader | None:
-        """Open the port anew. Return None if no bootloader answers, or the port vanishes."""
+    def _try_bootloader(self, mode: str, resets: int) -> esptool.ESPLoader | None:
+        """Reopen the port, and return esptool's connection to the bootloader.
+
+        Return None if no bootloader answers, or if the port vanishes.
+        """
         self.close()
         serial_port: Any = serial_of(
             self._opened.enter_context(self._port.opened(_TIMEOUT_S, _TIMEOUT_S))
@@ -124,6 +128,7 @@ class Chip:
             serial_port.inter_byte_timeout = None
             return esptool.detect_chip(serial_port, connect_mode=mode, connect_attempts=resets)
         except esptool.FatalError as error:
+            # This message means that a chip answered but is unknown, so retrying is pointless.
             if "Failed to autodetect" in str(error):
                 raise
         except _CONNECTION_ERRORS:
@@ -227,6 +232,7 @@ class Chip:
 
         Either the flash is blank, or it has the _IN_PROGRESS_MARK of an interrupted run.
         """
+        # The flash counts as blank if the bootloader and the partition table begin erased.
         starts = (self.kind.offset, TABLE_ADDRESS)
         is_blank = all(self.read(at, 64) == b"\xff" * 64 for at in starts)
         return is_blank or self.read(TABLE_ADDRESS, len(_IN_PROGRESS_MARK)) == _IN_PROGRESS_MARK
@@ -262,6 +268,8 @@ class Chip:
                 for partition in partitions.with_file_system(partitions.RAFTNOW)
                 if partition.type == partitions.TYPE_DATA
             ]
+            # The table comes last. Until then, a mark in its place shows that the write is
+            # unfinished.
             parts = [(TABLE_ADDRESS, _IN_PROGRESS_MARK), *blanks, *parts, image.table]
 
         chunks = [
@@ -274,8 +282,8 @@ class Chip:
             progress(done, len(chunks))
 
     def _write(self, address: int, data: bytes) -> None:
-        # Only the bootloader's header stores the flash size. `force` skips esptool's compatibility
-        # checks, which we have already made.
+        # `flash_size` matters only for the bootloader, in whose header esptool stores the size.
+        # `force` skips esptool's compatibility checks, which we have already made.
         options = {"flash_size": "detect", "force": True, "compress": True}
         self._call_with_retry(
             lambda esp: esptool.write_flash(esp, [(address, data)], skip_flashed=True, **options)
@@ -287,9 +295,9 @@ class Chip:
         try:
             yield
         except esptool.FatalError as error:
-            first = str(error).strip().splitlines()[0]
-            advice = _NO_STUB if "write to target RAM" in first else "run this again"
-            raise BoardError(f"the board at {self.port}: {first}; {advice}") from None
+            first_line = str(error).strip().splitlines()[0]
+            advice = _NO_STUB if "write to target RAM" in first_line else "run this again"
+            raise BoardError(f"the board at {self.port}: {first_line}; {advice}") from None
         except _CONNECTION_ERRORS:
             raise BoardError(gone_text(self.port)) from None
 

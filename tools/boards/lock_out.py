@@ -31,7 +31,9 @@ def lock_out(
     reporter: Reporter,
     is_stolen: Callable[[BoardEntry], bool],
 ) -> None:
-    """Begin or continue the rotation. Nothing changes until the user has confirmed it.
+    """Lock stolen boards out, by giving all other boards a new secret over USB.
+
+    A later call continues an unfinished rotation. Nothing changes until the user has confirmed.
 
     Args:
         path: The cluster file.
@@ -50,7 +52,7 @@ def lock_out(
     if not any(board.role == NODE for board in cluster.boards):
         raise BoardError("no node would be left, so nothing was changed: plug in your nodes")
 
-    if pending := _with_old_secret(cluster):
+    if pending := _boards_with_old_secret(cluster):
         flasher.confirm_deletion(pending)
     cluster.save(path)
     for board in pending:
@@ -58,7 +60,7 @@ def lock_out(
             flasher.update(plugged[board.chip])
 
     cluster = ClusterConfig.load(path)
-    if left := ", ".join(board.label for board in _with_old_secret(cluster)):
+    if left := ", ".join(board.label for board in _boards_with_old_secret(cluster)):
         raise BoardError(
             f"these boards do not have the new secret yet: {left}. Plug them in, and run"
             " 'raftnow cluster rotate-secret'. To lock one of them out, add --stolen"
@@ -70,7 +72,7 @@ def lock_out(
     reporter.info(cluster.name, text)
 
 
-def _with_old_secret(cluster: ClusterConfig) -> list[BoardEntry]:
+def _boards_with_old_secret(cluster: ClusterConfig) -> list[BoardEntry]:
     return cluster.without_newest_secret(NODE) + cluster.without_newest_secret(COLLECTOR)
 
 
@@ -79,7 +81,8 @@ def _exclude_stolen(cluster: ClusterConfig, stolen: list[BoardEntry]) -> Cluster
     cluster = replace(cluster, boards=[board for board in cluster.boards if board not in stolen])
     is_leaked = any(board.secret_number == cluster.secret_number for board in stolen)
     if cluster.is_compromised and not is_leaked:
-        return cluster  # An earlier run has made the new secret.
+        # An earlier run has made a new secret, and no stolen board has received it.
+        return cluster
 
     # A thief may also have the next secret of an unfinished rotation, so skip past that secret.
     if cluster.next_secret:
@@ -95,6 +98,7 @@ def _undo_what_a_thief_has_committed(cluster: ClusterConfig) -> None:
     try:
         with Link.to(cluster) as link:
             for operation in (ADMIN_RUN, ADMIN_CONFIGURE):
+                # The number 0 selects the flashed app or settings in place of any pushed version.
                 admin.request(link, operation, 0, LEADER_S)
             for node_id in link.current_members().keys() - cluster.node_ids:
                 remove_member(link, node_id)

@@ -72,8 +72,8 @@ def flash_mhz(header: bytes) -> int | None:
     if kind is None:
         return None
 
-    # A C6 has one code for 80 and 40 MHz, and runs at 80. The first match is the right one, because
-    # esptool lists the fastest speed first.
+    # Return the first match. A C6 uses one code for both 80 and 40 MHz: it really runs at 80, and
+    # esptool lists that speed first.
     speeds = CHIP_DEFS[kind.name.replace("-", "").lower()].FLASH_FREQUENCY
     for name, code in speeds.items():
         if code == header[_FLASH_SPEED_AT] & _FLASH_SPEED_MASK:
@@ -89,6 +89,7 @@ def _compare_work(board: SerialBoard) -> dict:
     board.run(pathlib.Path(probes.__file__).read_text("utf-8"))
     answer = _evaluate(board, "mhz(), image_header(), work_us(attach)")
     if isinstance(answer, str):
+        # The measurement has failed, and the answer is the error message.
         return {"processor time": answer}
 
     mhz, header, measured = answer
@@ -113,6 +114,7 @@ def _compare_flash(board: SerialBoard) -> dict:
     """Return {flash operation: its time on the board and in the timing model}."""
     answer = _evaluate(board, f"flash_us({_RECORD_BYTES})")
     if isinstance(answer, str):
+        # The measurement has failed, and the answer is the error message.
         return {"flash": answer}
     erase_us, write_us = answer
     return {
@@ -132,15 +134,15 @@ def listen(sender: Port, receiver: Port) -> dict:
         {label: the figures for one rate}, with error messages as in `measure_board`.
     """
     figures = {}
-    with SerialBoard(sender) as first, SerialBoard(receiver) as second:
-        for board in (first, second):
+    with SerialBoard(sender) as sending_board, SerialBoard(receiver) as receiving_board:
+        for board in (sending_board, receiving_board):
             _prepare(board)
             board.run("start_radio()")
         for rate in _RATES:
-            _evaluate(second, "receive()")  # This call empties the receive buffer.
+            _evaluate(receiving_board, "receive()")  # This call empties the receive buffer.
             figures[f"{_FRAMES} frames at {rate}"] = {
-                "ms": _evaluate(first, f"send('RATE_{rate}', {_FRAMES}, {_FRAME_BYTES})"),
-                "received, lost in a full buffer, dBm": _evaluate(second, "receive()"),
+                "ms": _evaluate(sending_board, f"send('RATE_{rate}', {_FRAMES}, {_FRAME_BYTES})"),
+                "received, lost in a full buffer, dBm": _evaluate(receiving_board, "receive()"),
             }
     return figures
 

@@ -142,7 +142,11 @@ class _Stopwatch:
         self._since_us = time.ticks_us()
 
     def mark(self, move: int, kind: "str | None", frame_type: int, size: int) -> None:
-        """Add the time since the last mark to the innermost work, and then apply `move`."""
+        """Charge the time since the last mark to the innermost piece of work, and update the stack.
+
+        `move` says whether a piece of work begins (_ENTER), ends (_LEAVE), or is replaced by
+        another (_SWITCH). The other arguments describe the new piece of work.
+        """
         stack = self._stack
         stack[-1][1] += time.ticks_diff(time.ticks_us(), self._since_us)
         key = (kind, frame_type, self._raft.role == LEADER, size) if kind else None
@@ -186,7 +190,8 @@ def _new_driver(node_id: int, radio: _Loopback, clock_ms: "Callable[[], int]") -
 def work_us(attach: "Callable[[Driver, Callable], object]") -> dict:
     """Run a leader and a follower in turns, with writes, and time each kind of their work.
 
-    Unlike repeated calls of one function, this leaves the flash cache as a running node finds it.
+    Whole nodes are run because a single function, called in a loop, would stay in the flash cache
+    and so seem too fast. `attach` installs the probes that report each piece of work.
 
     Returns:
         {(kind, frame type, is_leader, size): its median time in us} for all frequent work.

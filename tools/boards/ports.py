@@ -8,7 +8,7 @@ from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.boards import BoardError
 
 
-def _virtual(path: pathlib.Path) -> Port:
+def _virtual_port(path: pathlib.Path) -> Port:
     """Return the Port of a virtual board (see rigs/virtual/process.py)."""
     settings = json.loads(path.with_name("settings.json").read_text("utf-8"))
     return Port(str(path), mac=settings["mac"])
@@ -20,13 +20,13 @@ def choose(named: list[str] | None, want_all: bool, cluster: str = "") -> list[P
     Args:
         named: Port names given by the user. If empty, ports are discovered.
         want_all: Accept more than one discovered port.
-        cluster: The cluster file. Ports of virtual boards next to it replace the host's ports.
+        cluster: The cluster file. If its folder holds virtual boards, only their ports are found.
 
     Raises:
         BoardError: No board was found, or several without `want_all`.
     """
     virtual = sorted(pathlib.Path(cluster).parent.glob("*/port")) if cluster else []
-    available = [_virtual(path) for path in virtual] if virtual else ports.find()
+    available = [_virtual_port(path) for path in virtual] if virtual else ports.find()
     by_name = {port.name: port for port in available}
 
     if named:

@@ -152,7 +152,7 @@ def identify(board: SerialBoard) -> BoardIdentity:
     raise BoardError(f"the board at {board.port} did not identify itself: run this again")
 
 
-def runs(board: SerialBoard, application: bytes) -> bool:
+def is_running_image(board: SerialBoard, application: bytes) -> bool:
     """Return whether the board runs `application`, by comparing the trailing SHA-256."""
     block, offset = divmod(len(application) - _DIGEST_BYTES, _BLOCK_BYTES)
     digest_on_board = board.run(_READ_DIGEST % (block, offset)).strip()
@@ -182,16 +182,24 @@ def _read_json_object(board: SerialBoard, path: str) -> dict:
 def forget(board: SerialBoard) -> None:
     """Wipe a board's cluster state: config, apps, pushed settings, journal and "joined" flag."""
     # Delete the config first, so that the firmware does not start on a half-wiped board.
-    board.run(_DELETE % f"== {CONFIG!r}")
-    delete_apps = _DELETE % f"in {[_APP, _PUSHED]!r}"
+    board.run(_deletion_script(path_test=f"== {CONFIG!r}"))
+    delete_apps = _deletion_script(path_test=f"in {[_APP, _PUSHED]!r}")
     board.run(delete_apps + _ERASE_JOURNAL)
     erase_integers(board, "joined", nvs.DIVERGED, *_PUSHED_KEYS)
 
 
 def delete_files(board: SerialBoard) -> None:
-    """Delete all files except the config, and so all code and settings that an app could leave."""
-    board.run(_DELETE % f"!= {CONFIG!r}")
+    """Delete all files except the config, so that no code or settings of an app remain."""
+    board.run(_deletion_script(path_test=f"!= {CONFIG!r}"))
     erase_integers(board, *_PUSHED_KEYS)
+
+
+def _deletion_script(path_test: str) -> str:
+    """Return board code that deletes the files and folders in "/" whose paths pass `path_test`.
+
+    `path_test` is a comparison without its left side, such as "== '/config.json'".
+    """
+    return _DELETE % path_test
 
 
 def erase_integers(board: SerialBoard, *names: str) -> None:
@@ -203,7 +211,7 @@ def compiled_app(path: Path) -> Files:
     """Compile the app in the file or folder `path`: a board lacks the memory to do so.
 
     Returns:
-        One file, so that an app is replaced atomically.
+        {path on the board: data}. The whole app is one file, so that it is replaced atomically.
 
     Raises:
         BoardError: The app is too large, or has an error. The message names the line.
@@ -220,7 +228,9 @@ def app_on(board: SerialBoard) -> Files:
 def pushed_modules(board: SerialBoard, number: int) -> dict[str, bytes]:
     """Return {module path: .mpy data} of the pushed app `number`, or {} if it is missing."""
     path = f"{_PUSHED}/{number}"
-    return modules_of({_APP: board.read(path)} if path in board.files() else {})
+    if path not in board.files():
+        return {}
+    return modules_of({_APP: board.read(path)})
 
 
 def modules_of(app: Files) -> dict[str, bytes]:
@@ -255,13 +265,13 @@ def provision(board: SerialBoard, files: Files, config: dict) -> int:
 
     The config is written last, because the firmware does not start without one.
     """
-    present = board.files()
+    digests_on_board = board.files()
     sent = 0
     for path, data in (files | {CONFIG: json_for_board(config)}).items():
-        if present.get(path) != hashlib.sha256(data).hexdigest():
+        if digests_on_board.get(path) != hashlib.sha256(data).hexdigest():
             board.write(path, data)
             sent += 1
-    if _APP in files and APP_SOURCE in present:
+    if _APP in files and APP_SOURCE in digests_on_board:
         # The board would run this file instead of the new app.
         board.delete(APP_SOURCE)
     return sent

@@ -42,7 +42,7 @@ class ConsoleReporter:
             self._bars.console.print(printable(f"{port}: {text}"), markup=False)
 
     def progress(self, port: str, done: int, of: int) -> None:
-        """Show that `done` out of `of` steps are complete. The last step hides the bar."""
+        """Show `done` steps as complete, where `of` is the total. The last step hides the bar."""
         with self._lock:
             self._bars.start()
             if port not in self._tasks:
@@ -67,7 +67,7 @@ class ConsoleReporter:
                 return list(ports)[number - 1]
 
     def ask(self, question: str) -> bool:
-        """Ask a question that only a person may answer. Return False if nobody can be asked."""
+        """Ask a question that --yes must not answer. Return False with --yes or no terminal."""
         if self._yes or not sys.stdin.isatty():
             return False
         return typer.confirm(printable(question), err=True)

@@ -31,22 +31,22 @@ def port_for_collector(
     if len(ports) == 1:
         return ports[0]
 
-    nodes = {}
-    recorded = {}
+    node_labels = {}
+    recorded_ports = {}
     if path.exists():
         cluster = ClusterConfig.load(path)
-        recorded = locate([board.usb for board in cluster.boards])
-        for port in [port for port in ports if port.name in recorded]:
+        recorded_ports = locate([board.usb for board in cluster.boards])
+        for port in [port for port in ports if port.name in recorded_ports]:
             with contextlib.suppress(BoardError):
                 node = cable.identify(port.name, cluster)
-                nodes[port] = node_label(node, cluster.names.get(node))
+                node_labels[port] = node_label(node, cluster.names.get(node))
 
-    spare = [port for port in ports if port not in nodes]
+    spare = [port for port in ports if port not in node_labels]
     # Choose the only spare board without asking, unless its port is recorded for the cluster: a
     # silent board at such a port may be a sleeping node.
-    if len(spare) == 1 and spare[0].name not in recorded:
+    if len(spare) == 1 and spare[0].name not in recorded_ports:
         return spare[0]
-    options = {port.name: nodes.get(port, "unknown") for port in ports}
+    options = {port.name: node_labels.get(port, "unknown") for port in ports}
     chosen = choose("Which board should become the collector?", options)
     return next(port for port in ports if port.name == chosen)
 
@@ -54,13 +54,14 @@ def port_for_collector(
 def release(cluster: ClusterConfig, node: int, reporter: Reporter) -> None:
     """Check that the cluster can do without `node`, and ask the user whether the node may leave.
 
-    One of only two voters is removed at once. Any other node is removed later, by `remove`.
+    If the node is one of exactly two voters, this function also removes it from the cluster.
+    Otherwise, the caller removes the node later with `remove`.
 
     Raises:
         BoardError: The cluster needs the node, or the user has declined.
     """
     label = node_label(node, cluster.names.get(node))
-    voters = _voters(cluster)
+    voters = _find_voters(cluster)
     if voters == {node}:
         raise BoardError(
             f"this is {label}, the cluster's only voter: use another board as the collector"
@@ -81,7 +82,7 @@ def release(cluster: ClusterConfig, node: int, reporter: Reporter) -> None:
     if node in voters and len(voters) == 2:
         # Remove the node while it still runs: the other voter alone could not commit the removal.
         try:
-            _remove(cluster, node)
+            _connect_and_remove(cluster, node)
         except LinkError as error:
             text = f"{label} can leave only while the other voter is on: {error}"
             raise BoardError(text) from None
@@ -90,14 +91,14 @@ def release(cluster: ClusterConfig, node: int, reporter: Reporter) -> None:
 def remove(cluster: ClusterConfig, node: int) -> str:
     """Remove `node`, whose board has become the collector. Return the result for the user."""
     try:
-        _remove(cluster, node)
+        _connect_and_remove(cluster, node)
     except LinkError:
         return f"once you reach the cluster, run 'raftnow cluster remove {node}'"
     return f"node {node} has left the cluster"
 
 
-def _voters(cluster: ClusterConfig) -> set[int]:
-    """Return the voters according to the nodes or, if none answers, the first voters."""
+def _find_voters(cluster: ClusterConfig) -> set[int]:
+    """Ask the cluster for its voters. Without an answer, return the file's initial voters."""
     with contextlib.suppress(LinkError), Link.to(cluster) as link:
         link.run(link.leader, _LEADER_S)
         if members := link.known_members():
@@ -105,6 +106,6 @@ def _voters(cluster: ClusterConfig) -> set[int]:
     return set(cluster.first_voters) & cluster.node_ids
 
 
-def _remove(cluster: ClusterConfig, node: int) -> None:
+def _connect_and_remove(cluster: ClusterConfig, node: int) -> None:
     with Link.to(cluster) as link:
         remove_member(link, node)

@@ -17,12 +17,12 @@ def report(cluster: ClusterConfig, chips: Collection[str], say: Callable[[str], 
     """Describe the cluster after the boards with the MAC addresses `chips` were flashed.
 
     Returns:
-        False if there is no leader, although all nodes were flashed and so have power.
+        True, unless there is no leader even though this run has flashed every node.
     """
     flashed = [board for board in cluster.boards if board.chip in chips]
-    nodes = {board.id for board in flashed if board.role == NODE}
+    flashed_nodes = {board.id for board in flashed if board.role == NODE}
     say("")
-    if not nodes:
+    if not flashed_nodes:
         say(_how_to_join(cluster))
         say(_next_command(cluster))
         return True
@@ -36,7 +36,7 @@ def report(cluster: ClusterConfig, chips: Collection[str], say: Callable[[str], 
 
     try:
         with Link.to(cluster) as link:
-            _wait_until_joined(link, nodes - set(cluster.sleepers))
+            _wait_until_joined(link, flashed_nodes - set(cluster.sleepers))
             heard = set(link.client.nodes)
             health = status.collect(cluster) if link.leader() else None
     except LinkError as error:
@@ -44,17 +44,21 @@ def report(cluster: ClusterConfig, chips: Collection[str], say: Callable[[str], 
         return True
 
     if health is None or health["leader"] is None:
-        say(f"There is no leader after {_FORM_S} s. {_likely_reason(cluster, heard, nodes)}")
+        say(
+            f"There is no leader after {_FORM_S} s. {_likely_reason(cluster, heard, flashed_nodes)}"
+        )
         say("'raftnow status' looks again.")
-        return nodes != cluster.node_ids
+        # Having no leader is normal while some nodes may be without power.
+        may_lack_power = flashed_nodes != cluster.node_ids
+        return may_lack_power
 
     say(f"The leader is {_labels(cluster, [health['leader']])}, as seen through {health['via']}.")
-    say(_tolerance(cluster, health))
+    say(_describe_fault_tolerance(cluster, health))
     for problem in health["problems"]:
         say(f"! {problem['what']}: {problem['do']}")
     say(_next_command(cluster))
     if not cluster.has_collector:
-        make_collector = _command(cluster, "collector", "flash --role collector")
+        make_collector = _command_line(cluster, "collector", "flash --role collector")
         say(f"To watch without a cable, plug in one more board, and run: {make_collector}")
     return True
 
@@ -73,7 +77,7 @@ def _labels(cluster: ClusterConfig, nodes: Collection[int]) -> str:
     return ", ".join(node_label(node, cluster.names.get(node)) for node in sorted(nodes))
 
 
-def _tolerance(cluster: ClusterConfig, health: dict) -> str:
+def _describe_fault_tolerance(cluster: ClusterConfig, health: dict) -> str:
     """Return a sentence on how many voters may fail. `health` is a result of `status.collect`."""
     if health["may_fail"]:
         return f"{health['may_fail']} of the {health['voters']} voters may fail."
@@ -109,13 +113,14 @@ def _how_to_join(cluster: ClusterConfig) -> str:
 
 
 def _next_command(cluster: ClusterConfig) -> str:
-    return f"Next, watch the cluster: {_command(cluster, 'viewer', 'viewer')}"
+    return f"Next, watch the cluster: {_command_line(cluster, 'viewer', 'viewer')}"
 
 
-def _command(cluster: ClusterConfig, target: str, words: str) -> str:
-    """Return the command with the arguments `words`, as the user should type it.
+def _command_line(cluster: ClusterConfig, target: str, words: str) -> str:
+    """Return a command line for the user to type: `raftnow` followed by `words`.
 
-    A user who came through make may lack `raftnow` on the path, and gets make's `target` instead.
+    If we were started by make, `raftnow` may not be on the user's PATH. The command is then `make`
+    followed by `target`.
     """
     option = "" if cluster.path == PATH else f"--cluster {shlex.quote(str(cluster.path))}"
     if "MAKELEVEL" not in os.environ:

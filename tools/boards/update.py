@@ -26,7 +26,7 @@ class Target(Protocol):
     node: int | None
 
     def install(self) -> int:
-        """Install the firmware, restart the board, and return `node`."""
+        """Install the firmware, restart the board, and return its node id (0 for a collector)."""
         ...
 
 
@@ -45,7 +45,9 @@ class UsbTarget:
         return self.node
 
 
-def rolling(link: Link, boards: Iterable[Target], on_progress: Callable[[str], object]) -> None:
+def update_one_by_one(
+    link: Link, boards: Iterable[Target], on_progress: Callable[[str], object]
+) -> None:
     """Update the boards of a running cluster, one at a time.
 
     Args:
@@ -59,7 +61,7 @@ def rolling(link: Link, boards: Iterable[Target], on_progress: Callable[[str], o
     """
     voters = [node for node, role in link.members().items() if role == VOTER]
     waiting = list(boards)
-    done = []
+    updated = []
     while waiting:
         _require_all_voters(link, voters)
         leader = link.wait_leader(LEADER_S)
@@ -67,14 +69,15 @@ def rolling(link: Link, boards: Iterable[Target], on_progress: Callable[[str], o
         board = next((board for board in waiting if board.node != leader), waiting[0])
 
         # Prefer an updated voter as the next leader, because it need not restart again.
-        successors = [node for node in done if node in voters]
+        successors = [node for node in updated if node in voters]
         if board.node == leader:
             successors += [node for node in voters if node != leader]
-        may_be_leader = board.node in (leader, None) and leader not in done
+        # A board that is not identified yet has the node None, and may be the leader's.
+        may_be_leader = board.node in (leader, None) and leader not in updated
         if may_be_leader and successors:
             _transfer_leadership(link, leader, successors, on_progress)
 
-        boots = {node: seen.boot for node, seen in link.client.nodes.items()}
+        boots_before = {node: seen.boot for node, seen in link.client.nodes.items()}
         committed = link.read(link.wait_leader(LEADER_S), READ_S).applied_index
         node = board.install()
         waiting.remove(board)
@@ -84,9 +87,9 @@ def rolling(link: Link, boards: Iterable[Target], on_progress: Callable[[str], o
             link.wait_leader(BACK_S)
             continue
         on_progress(f"{link.client.label(node)} restarts")
-        _wait_until_back(link, node, boots.get(node), committed)
+        _wait_until_back(link, node, boots_before.get(node), committed)
         on_progress(f"{link.client.label(node)} is back, and has caught up")
-        done.append(node)
+        updated.append(node)
 
 
 def _transfer_leadership(
@@ -96,6 +99,7 @@ def _transfer_leadership(
 
     If the nodes are spread out in a row, it may be that no successor reaches a majority.
     """
+    # `dict.fromkeys` removes duplicates and keeps the order.
     for node in dict.fromkeys(successors):
         on_progress(f"transferring leadership to node {node} from node {leader}")
         try:
@@ -112,11 +116,11 @@ def _require_all_voters(link: Link, voters: list[int]) -> None:
         seen = link.client.nodes.get(node)
         return seen is None or link.now_ms() - seen.last_seen_ms > REACHABLE_MS
 
-    def silent() -> list[int]:
+    def silent_voters() -> list[int]:
         return [node for node in voters if is_silent(node)]
 
-    if not link.run(lambda: not silent(), READ_S):
-        label = link.client.label(silent()[0])
+    if not link.run(lambda: not silent_voters(), READ_S):
+        label = link.client.label(silent_voters()[0])
         raise BoardError(
             f"{label} is silent, and the others must restart: switch it on, or remove it first"
         )

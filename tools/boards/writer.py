@@ -51,7 +51,10 @@ class ImageWriter:
         self._lock = threading.Lock()  # The lock guards `_images`.
 
     def is_current(self, board: SerialBoard, identity: BoardIdentity, app: Files) -> bool:
-        """Return whether the board already runs the image that we would write."""
+        """Return whether the board already runs the image that we would write.
+
+        If the new image would replace another variant of MicroPython, ask the user to confirm.
+        """
         if not identity.is_ours:
             return False
         if identity.kind is None:
@@ -73,7 +76,10 @@ class ImageWriter:
         return False
 
     def chosen_file(self) -> str:
-        """Return the image file of this run as the cluster file stores it, or "" if it has none."""
+        """Return the path given with --image, or "" if there is none.
+
+        A path inside the cluster file's folder is made relative to that folder.
+        """
         if not self._file:
             return ""
         file = self._file.resolve()
@@ -84,8 +90,12 @@ class ImageWriter:
 
     def _file_for(self, chip: str) -> pathlib.Path | None:
         """Return the image file for the board with the MAC `chip`, or None for the official one."""
-        if self._file or not self._path.exists():
+        if self._file:
             return self._file
+        if not self._path.exists():
+            return None
+
+        # Reuse the image file with which the board was flashed before.
         for board in ClusterConfig.load(self._path).boards:
             if board.chip == chip and board.image:
                 file = self._path.resolve().parent / board.image
@@ -134,7 +144,8 @@ class ImageWriter:
         """Write the raftnow image, with `app` frozen in.
 
         The board keeps its data only if it has the raftnow partition table and an intact file
-        system: MicroPython would not boot with stale bytes there.
+        system, because MicroPython would not boot otherwise. Erasing data needs `may_erase` and the
+        user's consent. `is_saved` says whether the board's files have been backed up.
         """
         file = self._file_for(chip.mac())
         image = self.image(chip.kind, app or {}, file)
@@ -168,7 +179,7 @@ class ImageWriter:
         except NotRunning as error:
             if port not in self._written:
                 raise
-            output = error.output or _console(port)
+            output = error.output or _capture_console(port)
             if _BROWNOUT in output or not _CRASH.search(output):
                 raise BoardError(_advice_without_a_crash(port, output)) from None
 
@@ -220,19 +231,19 @@ class ImageWriter:
 
 
 def _advice_without_a_crash(port: Port, output: str) -> str:
-    """Return what to try with a board that has not come up, and has printed `output`."""
-    written = f"the image is written, but the board at {port.name}"
+    """Return advice for a board that did not start, given its console `output`."""
+    opening = f"the image is written, but the board at {port.name}"
     if _BROWNOUT in output:
-        return f"{written} lacks power: use a shorter cable or a powered hub, and run this again"
-    last = output.strip().rpartition("\n")[2]
-    seen = f"has not come up, and has last printed {last!r}" if last else "is silent"
+        return f"{opening} lacks power: use a shorter cable or a powered hub, and run this again"
+    last_line = output.strip().rpartition("\n")[2]
+    symptom = f"has not come up, and has last printed {last_line!r}" if last_line else "is silent"
     return (
-        f"{written} {seen}. Unplug it, plug it in without holding BOOT, and run this again."
+        f"{opening} {symptom}. Unplug it, plug it in without holding BOOT, and run this again."
         " If that does not help, try its other socket, another cable, or nothing on its pins"
     )
 
 
-def _console(port: Port) -> str:
+def _capture_console(port: Port) -> str:
     """Capture the console output of a board that fails to boot."""
     with contextlib.suppress(BoardError), SerialBoard(port) as board:
         return "\n".join(board.lines(_CONSOLE_S))

@@ -87,6 +87,7 @@ def load(path: str | PathLike) -> Values:
 
 
 def _from_json(value: object) -> Value:
+    """Convert a value of a backup file to a store value. Bytes are saved as {"bytes": hex}."""
     if value is None:
         raise ValueError("null is not a value: remove the key instead")
     if isinstance(value, dict) and value.keys() == {"bytes"}:
@@ -110,6 +111,7 @@ def read(link: Link) -> tuple[int, Values]:
 
 
 def _read_store(link: Link) -> tuple[int, KeyValueStore]:
+    """Return the leader's (applied index, store). Raise UserError after READS failed attempts."""
     why = ""
     for _ in range(READS):
         reading = link.read(link.wait_leader(READ_S), READ_S)
@@ -133,13 +135,15 @@ def plan(link: Link, cluster: ClusterConfig, wanted: Values) -> list[str]:
         UserError: The store could not be read, or the cluster would reject a change.
     """
     _, present = _read_store(link)
-    key = min(wanted.keys() & ephemeral_owners(present).keys(), default=None)
-    if key is not None:
+    ephemeral_keys = wanted.keys() & ephemeral_owners(present).keys()
+    if ephemeral_keys:
+        key = min(ephemeral_keys)
         raise UserError(
             f"{key_text(key)} is ephemeral in this cluster, so only its app can set it."
             " Nothing was changed: remove it from the backup"
         )
 
+    # All nodes have the same limits on the store, so the config of node 1 will do.
     copy = Config(cluster.node_config(1)).new_state_machine()
     try:
         copy.restore([present.snapshot()])
@@ -180,6 +184,7 @@ def changes(present: Values, wanted: Values) -> list[tuple[str, bytes]]:
     commands = []
     for key, value in wanted.items():
         before = present.get(key)
+        # Compare the encodings, because Python treats 1, 1.0 and True as equal.
         if encode_value(before) != encode_value(value):
             command = set_command(key, value)
             size_before = 0 if before is None else len(set_command(key, before))
@@ -202,6 +207,7 @@ def restore(link: Link, wanted: Values, on_progress: Callable[[], object]) -> No
         LinkError: The cluster is unreachable or has no leader.
         UserError: The store could not be read, or still differs after ROUNDS rounds.
     """
+    # This reason applies if every write succeeds, and the store still differs.
     why = "another client is writing the same keys"
     for _ in range(ROUNDS):
         _, present = read(link)

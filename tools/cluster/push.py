@@ -16,7 +16,7 @@ def send(
 ) -> list[int]:
     """Send `app` to `members`, {id: role}, without activating it.
 
-    Error messages call the bundle `what`.
+    `what` names the thing being sent, for use in error messages.
 
     Returns:
         The ids of the nodes that now have the app.

@@ -37,10 +37,13 @@ def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
     """Measure the radio links of `cluster` for `seconds`.
 
     Returns:
-        A JSON-serializable dict. `links` lists (from, to, RSSI in dBm, loss rate). `airtime` is the
-        fraction of time that the cluster occupied the channel. `rate` is the configured rate, and
-        `allows` the fastest rate that all links support. `links` are direct ones, and `relays`
-        lists (far node, the relay node that it uses). `names` lists (node, name) of named nodes.
+        A JSON-serializable dict, whose keys include:
+        - `links`: (from, to, RSSI in dBm, loss rate) for each direct link.
+        - `relays`: (node, its relay node) for each node that needs a relay node.
+        - `airtime`: the fraction of time for which the cluster occupied the channel.
+        - `rate`: the configured rate.
+        - `allows`: the fastest rate that all links support.
+        - `names`: (node, name) for each named node.
 
     Raises:
         LinkError: The cluster is unreachable.
@@ -48,13 +51,14 @@ def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
     used_us = 0
     relays = {}
 
-    def count(received: ReceivedFrame) -> None:
+    def on_frame(received: ReceivedFrame) -> None:
+        """Add up the airtime, and note which relay node each node asks for."""
         nonlocal used_us
         used_us += airtime_us(len(received.frame), cluster.rate)
         if received.message is not None and received.message.type == RELAY_REQUEST:
             relays[received.message.src] = received.message.via
 
-    with Link.to(cluster, count) as link:
+    with Link.to(cluster, on_frame) as link:
         nodes = list(link.current_members())
         tables_before = {node: _read_neighbours(link, node) for node in nodes}
         used_us = 0
@@ -65,9 +69,9 @@ def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
         channel = link.client.subscription.channel
         names = sorted((node, name) for node, name in link.client.names.items() if name)
 
-    links = [
-        item for to in nodes for item in _links(to, tables_before[to], tables_after[to], nodes)
-    ]
+    links: list[Quality] = []
+    for receiver in nodes:
+        links += _link_qualities(receiver, tables_before[receiver], tables_after[receiver], nodes)
     silent = [node for node in nodes if tables_after[node] is None]
     heard = {sender for sender, _, _, loss in links if loss is not None}
     # A node that has answered neither request, but that other nodes still receive, is working
@@ -97,10 +101,10 @@ def _read_neighbours(link: Link, node: int) -> Neighbours | None:
     return link.read(node, READ_S, STALE, NEIGHBOURS).values_as(dict)
 
 
-def _links(
-    to: int, before: Neighbours | None, after: Neighbours | None, nodes: list[int]
+def _link_qualities(
+    receiver: int, before: Neighbours | None, after: Neighbours | None, nodes: list[int]
 ) -> Iterator[Quality]:
-    """Yield the quality of each link to node `to`, from two readings of its neighbour table."""
+    """Yield the quality of each link to node `receiver`, from two readings of its neighbour table."""
     for sender, (rssi, received, missed) in (after or {}).items():
         # `received` is 0 if only relayed copies of the sender's frames have arrived.
         if sender not in nodes or not received:
@@ -117,13 +121,14 @@ def _links(
 
         sent = received + missed
         loss = round(missed / sent, 3) if sent >= FRAMES_MIN else None
-        yield sender, to, rssi, loss
+        yield sender, receiver, rssi, loss
 
 
 def allowed_rate(links: list[Quality]) -> str:
     """Return the fastest rate that works on every link, because any node may become leader."""
-    weakest = min((rssi for _, _, rssi, _ in links), default=0)
-    usable = (rate for rate, mbits in MBITS.items() if weakest - SPARE_DB >= RATES[mbits].dbm)
+    weakest_dbm = min((rssi for _, _, rssi, _ in links), default=0)
+    # MBITS lists the fastest rate first.
+    usable = (rate for rate, mbits in MBITS.items() if weakest_dbm - SPARE_DB >= RATES[mbits].dbm)
     return next(usable, FARTHEST)
 
 
@@ -137,7 +142,8 @@ def advice(
 ) -> Iterator[str]:
     """Yield one line of advice for each problem.
 
-    The `silent` nodes do not answer this host. Other nodes still receive the `distant` ones.
+    `silent` lists the nodes that do not answer this host. `distant` lists those of them whose
+    frames still reach other nodes.
     """
     label = _labeller(names)
     for node in silent:
@@ -153,6 +159,7 @@ def advice(
         (sender, to, dbm, loss) for sender, to, dbm, loss in links if loss and loss > LOSS_HIGH
     ]
     lossy_but_strong = [dbm for _, _, dbm, _ in lossy if dbm > LOUD_DBM]
+    # If most lossy links have a strong signal, the cause is interference rather than distance.
     if len(lossy_but_strong) > len(lossy) / 2:
         yield _interference_advice(channel)
     for sender, to, rssi, loss in lossy:
@@ -166,6 +173,7 @@ def advice(
 
 
 def _interference_advice(channel: int | None) -> str:
+    # Nearby channels overlap, so suggest only channels that are more than three away.
     clear = [other for other in SEPARATE_CHANNELS if channel is None or abs(other - channel) > 3]
     choice = " or ".join(map(str, clear))
     present = "-" if channel is None else channel
@@ -186,7 +194,9 @@ def lines(report: dict) -> Iterator[str]:
     label = _labeller(report.get("names", ()))
     rows = [["", *map(label, report["nodes"])]]
     for to in report["nodes"]:
-        cells = [_cell(quality.get((sender, to)), sender == to) for sender in report["nodes"]]
+        cells = [
+            _format_cell(quality.get((sender, to)), sender == to) for sender in report["nodes"]
+        ]
         rows.append(["received by " + label(to), *cells])
     yield from table(rows)
     yield ""
@@ -202,7 +212,7 @@ def lines(report: dict) -> Iterator[str]:
         yield "all links are good"
 
 
-def _cell(quality: tuple[int, float | None] | None, is_itself: bool) -> str:
+def _format_cell(quality: tuple[int, float | None] | None, is_itself: bool) -> str:
     """Format a link's (RSSI, loss rate) for the table. `is_itself` is True on the diagonal."""
     if quality is None:
         return "" if is_itself else "-"

@@ -17,7 +17,7 @@ _REMOVE_S = 10
 
 
 def remove_node(path: str | PathLike, node: str, confirm: Callable[[str], None]) -> str:
-    """Remove a node from the members and from the file, whichever still has it.
+    """Remove a node from the running cluster and from the cluster file. Either may lack it.
 
     Args:
         path: The cluster file.
@@ -82,7 +82,8 @@ def _resolve_node_id(node: str, cluster: ClusterConfig, report: dict) -> int:
         raise UserError(str(error)) from None
     known = cluster.node_ids | names.keys()
     if node_id not in known:
-        raise UserError(f"there is no node {node_id} here, only {node_names(known, 0, names)}")
+        known_names = node_names(known, count=0, names=names)
+        raise UserError(f"there is no node {node_id} here, only {known_names}")
     return node_id
 
 
@@ -91,6 +92,7 @@ def _check_silent(node_id: int, label: str, report: dict) -> None:
     for node in report["nodes"]:
         if node["id"] == node_id and not node["silent"]:
             advice = "switch it off first"
+            # Switching this voter off would cost the cluster its quorum.
             if node["member"] == "voter" and not report["may_fail"]:
                 advice = "run 'raftnow flash --no-vote' for it, and then switch it off"
             raise UserError(

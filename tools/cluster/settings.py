@@ -77,7 +77,10 @@ class Outcome(NamedTuple):
 
 
 def labels(cluster: ClusterConfig, nodes: Iterable[int], count: int = 0) -> str:
-    """Name `nodes` for a message: "all nodes" if there are `count`."""
+    """Return the names of `nodes` for a message, or "all nodes".
+
+    `count` is the total number of nodes. With the default of 0, the nodes are always listed.
+    """
     return node_names(nodes, count, cluster.names)
 
 
@@ -161,11 +164,16 @@ def _add_differences(push_plan: Plan, link: Link, cluster: ClusterConfig, node: 
         return
 
     new = _flatten(comparable(config))
-    # If the node cannot report its values, no difference can be named.
-    old = _read_values(link, cluster, node) or new
-    if any(new.get(name) and not old.get(name) for name in ("gateway.wifi", "app_wifi")):
+    old = _read_values(link, cluster, node)
+    if not old:
+        # The node cannot report its values, so no difference can be named.
+        old = new
+    enables_wifi = any(new.get(name) and not old.get(name) for name in ("gateway.wifi", "app_wifi"))
+    if enables_wifi:
         push_plan.with_less_heap.append(node)
 
+    # Separate the changes that need USB. If a digest differs but no change can be named, show a
+    # general description instead.
     changes = dict(_differences(old, new))
     usb_changes = [changes.pop(name) for name in USB_ONLY if name in changes]
     if needs_push:
@@ -179,12 +187,13 @@ def _add_differences(push_plan: Plan, link: Link, cluster: ClusterConfig, node: 
 
 
 def warnings(cluster: ClusterConfig, push_plan: Plan) -> Iterator[str]:
-    """Yield the consequences of a push that neither its differences nor its trial would reveal."""
+    """Yield warnings about the side effects of a push, such as paused writes or less heap."""
     if _is_outdated(cluster, push_plan.reports):
         yield _OUTDATED
 
     voters = [node for node, role in push_plan.members.items() if role == VOTER]
-    up_during_restart = len(push_plan.reports.keys() & voters) - 1
+    answering_voters = push_plan.reports.keys() & voters
+    up_during_restart = len(answering_voters) - 1
     if up_during_restart <= len(voters) // 2:
         yield "the cluster cannot spare a voter, so writes pause and locks are lost in each restart"
 
@@ -207,7 +216,7 @@ def _is_outdated(cluster: ClusterConfig, reports: dict[int, SettingsStatus]) -> 
 
 
 def _read_values(link: Link, cluster: ClusterConfig, node: int) -> dict | None:
-    """Return the `_flatten` settings of a node, or None if it cannot report them."""
+    """Return a node's settings as {dotted name: value}, or None if it cannot report them."""
     sealed = link.read(node, ANSWER_S, STALE, SETTINGS_VALUES).values_as(bytes)
     try:
         return _flatten(unseal(cluster.secret, sealed or b""))
@@ -216,7 +225,7 @@ def _read_values(link: Link, cluster: ClusterConfig, node: int) -> dict | None:
 
 
 def _flatten(table: dict, prefix: str = "") -> dict:
-    """Return {dotted name, as in the cluster file: value} of nested settings."""
+    """Flatten nested settings into {name: value}, with dotted names such as "gateway.wifi"."""
     flat = {}
     if prefix == "gateway.entities.":
         table = {name: entities.decode_entry(entry) for name, entry in table.items()}
@@ -234,7 +243,7 @@ def _flatten(table: dict, prefix: str = "") -> dict:
 def _differences(old: dict, new: dict) -> Iterator[tuple[str, str]]:
     """Yield (name, description) for each setting that differs. No password is shown."""
 
-    def shown(values: dict, name: str) -> str:
+    def format_value(values: dict, name: str) -> str:
         return json.dumps(values[name], ensure_ascii=False) if name in values else _ABSENT
 
     for name in sorted(old.keys() | new.keys()):
@@ -244,7 +253,7 @@ def _differences(old: dict, new: dict) -> Iterator[tuple[str, str]]:
             change = "a new password" if name in new else "removed"
             yield name, f"{name}: {change}"
         else:
-            yield name, f"{name}: {shown(old, name)} -> {shown(new, name)}"
+            yield name, f"{name}: {format_value(old, name)} -> {format_value(new, name)}"
 
 
 def push(
@@ -261,10 +270,10 @@ def push(
     if len(bundle) > packing.SIZE_MAX:
         raise UserError(f"the settings have over {packing.SIZE_MAX // 1024} KB: remove entities")
 
-    # Save the revision before sending, so that a board that is flashed from this file later ignores
-    # this push.
+    # Save the revision before sending. A board that is flashed from the file later then knows that
+    # this push is no newer than its own settings. The file is reloaded first, because the user may
+    # have edited it while being asked to confirm.
     assert cluster.path is not None
-    # Reload the file, because the user may have edited it while the question was open.
     latest = ClusterConfig.load(cluster.path)
     latest.revision = max(latest.revision, cluster.revision)
     latest.save(cluster.path)
@@ -281,7 +290,7 @@ def push(
 def _activate(link: Link, packed: packing.PackedApp, push_plan: Plan) -> None:
     """Send the bundle, and wait until the switch to it is committed.
 
-    Acceptance is not enough, because a leader may fail after it has accepted a request.
+    The leader may fail after accepting the request, so the nodes are asked whether it took effect.
     """
     for _ in range(TRIES):
         send(link, packed, push_plan.members, "the settings")
@@ -295,7 +304,10 @@ def _activate(link: Link, packed: packing.PackedApp, push_plan: Plan) -> None:
 
 
 def _is_committed(link: Link, number: int, push_plan: Plan) -> bool:
-    """Poll a few times, and return True once a node wants or has tried the settings `number`."""
+    """Return True if the switch to the settings `number` is seen to be committed in a few polls.
+
+    The proof is a node that reports these settings as desired, or that has tried them.
+    """
     for _ in range(TRIES):
         reports = read_reports(link, push_plan.reports, POLL_S).values()
         # A node negates `trial` if the settings have failed on it.
@@ -310,9 +322,9 @@ def _follow_rollout(
 ) -> Outcome:
     """Report the rollout of the settings `number` until it ends or stalls, and return the result.
 
-    The nodes restart one at a time, each in its turn. The rollout has ended when every node that
-    answers has the cluster's settings, or has failed with them. After a rollback, the cluster's
-    settings are the previous ones.
+    The nodes restart one at a time, and the leader reports whose turn it is. The rollout has ended
+    when every node that answers runs the desired settings, or has failed with them. The desired
+    settings are `number` at first, and the previous settings after a rollback.
     """
     # Wait for each voter that answered before the push, but not for learners, which may sleep.
     voters = {node for node in push_plan.reports if push_plan.members[node] == VOTER}
@@ -320,32 +332,33 @@ def _follow_rollout(
     announced: set[int] = set()  # the nodes whose restart has been reported
     desired = number
     turn = NOBODY
-    progress_ms = link.now_ms()
-    while link.now_ms() - progress_ms < 1000 * STALLED_S:
+    last_progress_ms = link.now_ms()
+    while link.now_ms() - last_progress_ms < 1000 * STALLED_S:
         answers = read_reports(link, push_plan.members, POLL_S)
         reports |= answers
-        if current := _leaders_report(link):
-            if current.desired != desired:
+        if leader_report := _leaders_report(link):
+            if leader_report.desired != desired:
                 on_progress("the cluster gives up these settings")
-            if current.turn not in (NOBODY, turn):
+            if leader_report.turn not in (NOBODY, turn):
                 # A new turn has begun. After a rollback, its node restarts for a second time.
-                announced.discard(current.turn)
-                progress_ms = link.now_ms()
+                announced.discard(leader_report.turn)
+                last_progress_ms = link.now_ms()
 
             # A node can restart entirely between two polls, so also announce those that have
             # finished.
             restarted = [node for node, answer in answers.items() if answer.running == number]
-            for node in (*restarted, current.turn):
+            for node in (*restarted, leader_report.turn):
                 if node != NOBODY and node not in announced:
                     announced.add(node)
                     on_progress(f"{labels(cluster, [node])} restarts")
 
-            desired = current.desired
-            turn = current.turn
+            desired = leader_report.desired
+            turn = leader_report.turn
             if turn == NOBODY and _have_settled(answers, voters, desired):
                 break
         link.run(lambda: False, POLL_S / 4)
 
+    # A node negates `trial` if the settings have failed on it.
     failed = [node for node, report in reports.items() if report.trial == -number]
     late = _pending_nodes(push_plan.members.keys() - failed, reports, desired)
     return Outcome(desired == number, failed, late)
@@ -367,6 +380,7 @@ def _leaders_report(link: Link) -> SettingsStatus | None:
 
 def _has_failed(report: SettingsStatus, number: int) -> bool:
     """Return whether the pushed settings `number` have failed their trial on a node."""
+    # A node negates `trial` after a failure. Number 0, the flashed settings, has no trial.
     return number > 0 and report.trial == -number
 
 
@@ -374,6 +388,7 @@ def _pending_nodes(
     nodes: Iterable[int], reports: dict[int, SettingsStatus], desired: int
 ) -> list[int]:
     """Return the `nodes` that do not answer, lack the settings `desired`, or still test them."""
+    # `trial` is positive while the node is still testing its settings.
     done = [
         node for node, report in reports.items() if report.running == desired and report.trial <= 0
     ]

@@ -120,8 +120,9 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
         }
         differences = settings_problems(cluster, read_reports(link, reachable, PART_S))
 
-        asked = leader or min(reachable, default=None)
-        facts["time"] = ask_time(link, asked, cluster.timezone) if asked else None
+        # Ask the leader for the time of day or, without a leader, any reachable node.
+        asked_id = leader or min(reachable, default=None)
+        facts["time"] = ask_time(link, asked_id, cluster.timezone) if asked_id else None
         facts["diverged"] = [node_id for node_id in reachable if link.is_diverged(node_id)]
         if leader:
             # Reading the store gives the model the locks and the ephemeral keys.
@@ -147,11 +148,12 @@ def _wait_for_reports(link: Link, model: Model, seconds: float) -> None:
     link.run(link.leader, seconds)
     expected = link.known_members()
 
-    def is_complete() -> bool:
-        known = {node.node_id for node in model.nodes.values() if node.uptime_s is not None}
-        return all(node in known or role == REMOVED for node, role in expected.items())
+    def have_all_reported() -> bool:
+        # A node's uptime is known once its status report has arrived.
+        reported = {node.node_id for node in model.nodes.values() if node.uptime_s is not None}
+        return all(node in reported or role == REMOVED for node, role in expected.items())
 
-    link.run(is_complete, (end_ms - link.now_ms()) / 1000)
+    link.run(have_all_reported, (end_ms - link.now_ms()) / 1000)
     if not link.client.nodes and link.connection_error():
         raise LinkError(link.connection_error())
     if model.copies:
@@ -195,7 +197,7 @@ def ask_time(link: Link, node_id: int, zone: str) -> dict | None:
     """Return the time of day of a node as a JSON-serializable dict, or None if it does not answer.
 
     `unix_s` is None if the time is unknown. Otherwise there are also the fields of NodeTime,
-    `local` (the time as text in `zone`), and `ahead_s` (by how much it is ahead of this host).
+    `local` (the time as text in `zone`), and `ahead_s` (the node's time minus this host's time).
     """
     reading = link.read(node_id, READ_S, STALE, TIME)
     node_time = reading.values_as(NodeTime)
@@ -238,7 +240,10 @@ def _leader(link: Link, model: Model) -> int | None:
 def _waiting_to_join(
     link: Link, leader: int | None, hellos: dict[tuple[int, int], int]
 ) -> list[dict]:
-    """Return the id of each node that asks to join, and why the leader has not admitted it."""
+    """Return the id, the problem and the remedy for each node that is waiting to join.
+
+    `hellos` is {(node id, chip id): join state}. A node in the state LOST is asking to join.
+    """
     if leader is None or LOST not in hellos.values():
         return []
     members = link.read(leader, READ_S, STALE, MEMBERS).values_as(tuple) or ()
@@ -288,9 +293,10 @@ def _read_members(link: Link, leader: int | None) -> dict[int, int]:
 
 
 def _heard_by_leader(link: Link, leader: int, node_ids: list[int]) -> list[int]:
-    """Return the `node_ids` whose frames reach the leader now.
+    """Return those of `node_ids` whose frames reach the leader now.
 
-    The leader's neighbour table counts frames, so such a node's row changes between two readings.
+    The leader's neighbour table counts each node's frames. It is read twice, and a node counts as
+    heard if its row has changed.
     """
     before = link.read(leader, PART_S, STALE, NEIGHBOURS).values_as(dict)
     link.run(lambda: False, PART_S)
@@ -326,7 +332,7 @@ def build_summary(
     # Hide former members. A node that was refused for its settings stays, to explain that problem.
     nodes = [node for node in nodes if not _has_left(node) or _is_refused(node, agreed)]
     _explain_silence(nodes, facts)
-    voters = _voters(model, nodes, leader, agreed, facts)
+    voters = _classify_voters(model, nodes, leader, agreed, facts)
 
     problems = [
         *_leader_problems(nodes, voters, leader, facts),
@@ -411,26 +417,30 @@ def _explain_silence(nodes: list[dict], facts: dict) -> None:
             node["role"] = ASLEEP
 
 
-def _voters(
+def _classify_voters(
     model: Model, nodes: list[dict], leader: int | None, agreed: dict | None, facts: dict
 ) -> _Voters:
     """Return the voters among `nodes`, and which of them are reachable and follow `leader`."""
 
-    def follows(node: dict) -> bool:
+    def is_following(node: dict) -> bool:
         if node["id"] in facts.get("distant", ()):
+            # This host cannot hear the node, but the leader does.
             return True
-        return model.nodes[node["id"]].leader in (leader, None) and not _is_refused(node, agreed)
+        # None means that the node has not yet reported whom it follows.
+        reported_leader = model.nodes[node["id"]].leader
+        return reported_leader in (leader, None) and not _is_refused(node, agreed)
 
     voters = [node for node in nodes if node["member"] == "voter"]
     # A node without an identity has the incarnation 0, and cannot vote.
     unidentified = {node.node_id for node in model.nodes.values() if node.incarnation == 0}
     reachable = [node for node in voters if not node["silent"] and node["id"] not in unidentified]
-    return _Voters(voters, reachable, [node for node in reachable if follows(node)])
+    return _Voters(voters, reachable, [node for node in reachable if is_following(node)])
 
 
 def _leader_problems(
     nodes: list[dict], voters: _Voters, leader: int | None, facts: dict
 ) -> Iterator[Problem]:
+    """Yield a problem if there is no leader, or if the membership is unknown."""
     if leader is None and not voters.all:
         yield "no node answers", facts.get("advice", "switch the nodes on")
     elif leader is None:
@@ -443,6 +453,7 @@ def _leader_problems(
 def _problems_by_node(
     nodes: list[dict], leader: int | None, agreed: dict | None, facts: dict
 ) -> Iterator[Problem]:
+    """Yield the problems of each node in turn. A sleeping node has none."""
     for node in nodes:
         node_id = node["id"]
         label = _label(nodes, node_id)
@@ -465,6 +476,7 @@ def _absent_boards(nodes: list[dict], names: dict[int, str], facts: dict) -> lis
 
 
 def _joining_problems(nodes: list[dict], agreed: dict | None, facts: dict) -> Iterator[Problem]:
+    """Yield a problem for each node that is waiting to join."""
     # `_problems_by_node` has already explained why a refused node cannot join.
     refused = [node["id"] for node in nodes if _is_refused(node, agreed)]
     for waiting in facts.get("waiting", ()):
@@ -473,6 +485,7 @@ def _joining_problems(nodes: list[dict], agreed: dict | None, facts: dict) -> It
 
 
 def _cluster_file_problems(agreed: dict | None, facts: dict) -> Iterator[Problem]:
+    """Yield the differences between the cluster file and the settings that the nodes have."""
     if agreed and "bytes_max" in facts and facts["bytes_max"] != agreed["bytes_max"]:
         what = (
             f"the cluster file has bytes_max = {facts['bytes_max']},"
@@ -486,6 +499,7 @@ def _cluster_file_problems(agreed: dict | None, facts: dict) -> Iterator[Problem
 
 
 def _store_and_app_problems(nodes: list[dict], facts: dict) -> Iterator[Problem]:
+    """Yield a problem for each diverged store, and for the errors of the nodes' apps."""
     diverged = facts.get("diverged", ())
     for node_id in diverged:
         yield _describe_divergence(nodes, node_id)
@@ -589,7 +603,7 @@ def _label(nodes: list[dict], node_id: int) -> str:
 
 
 def _agreed_settings(nodes: list[dict], leader: int | None) -> dict | None:
-    """Return the settings of the leader or else of most nodes, or None if none are known."""
+    """Return the leader's settings if known, else the most common settings, else None."""
     known = [node for node in nodes if node.get("settings")]
     for node in known:
         if node["id"] == leader:
@@ -624,7 +638,8 @@ def _describe_non_member(node_id: int, names: dict[int, str]) -> Problem:
 def _describe_divergence(nodes: list[dict], node_id: int) -> Problem:
     """Describe a node that has failed the corruption check."""
     label = _label(nodes, node_id)
-    is_only_voter = [node["id"] for node in nodes if node["member"] == "voter"] == [node_id]
+    voter_ids = [node["id"] for node in nodes if node["member"] == "voter"]
+    is_only_voter = voter_ids == [node_id]
     effect = "makes them the cluster's" if is_only_voter else "replaces them with the leader's"
     return (
         f"the store of {label} differs from that of most nodes, so it runs no app",
