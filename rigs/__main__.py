@@ -254,7 +254,7 @@ def regen() -> None:
     subset.TABLE.write_text(subset_table.text())
     (ROOT / "host_ui" / "web_ui" / "palette.css").write_text(style.css())
     for path in tables.DOCUMENTS:
-        path.write_text(tables.rewritten(path, path.read_text()))
+        path.write_text(tables.regenerate(path, path.read_text()))
 
     try:
         for each in scenarios.load_all():

@@ -424,7 +424,7 @@ def run_python(module: str, *arguments: object, **options: Any) -> subprocess.Co
         outputs = [stack.enter_context(tempfile.TemporaryFile("w+")) for _ in range(2)]
 
         files = child_socket.fileno(), epoll.fileno()
-        code = f"from rigs.clock import _run_child; _run_child({child_socket.fileno()}, {epoll.fileno()})"
+        code = f"from rigs.clock import _run_child; _run_child(*{files})"
         command = [sys.executable, "-c", code, module, *map(str, arguments)]
         child = subprocess.Popen(
             command,

@@ -100,7 +100,7 @@ class MemoryBroker(MemoryNetwork):
     """A network with an MQTT 5 broker that serves one client at a time.
 
     Attributes:
-        kept: The retained messages, {topic: payload}.
+        retained: The retained messages, {topic: payload}.
         reason: The CONNACK reason code; 0 accepts connections.
         subscription_reason: The SUBACK reason code; 0 accepts subscriptions.
         serve_udp: `serve_udp((host, port), datagram)` stands for the other servers. It returns a
@@ -115,8 +115,8 @@ class MemoryBroker(MemoryNetwork):
         self.subscription_reason = 0
         self.serve_udp = lambda to, datagram: []
         self.udp_sockets = 0
-        self.kept = {}
-        self.said = []  # published (topic, payload), in order
+        self.retained = {}
+        self.published = []  # (topic, payload) of each message from the client, in order
         self.most_at_once = 0  # the most bytes that a node has sent without a following ping
         self.connection = None
         self._unacked = []  # unacknowledged (packet id, topic, payload)
@@ -141,7 +141,7 @@ class MemoryBroker(MemoryNetwork):
         """Publish `text` to the client with QoS 0 (at most once)."""
         self._connection().deliver(_QOS_0, _NO_PACKET_ID, topic, text)
 
-    def want(self, topic: str, text: str) -> None:
+    def publish_qos_1(self, topic: str, text: str) -> None:
         """Publish `text` to the client with QoS 1 (at least once)."""
         self._packet_id += 1
         self._unacked.append((self._packet_id, topic, text))
@@ -221,12 +221,12 @@ class MemoryBroker(MemoryNetwork):
             self.disconnect(_MALFORMED)
             return
 
-        self.said.append((topic, text))
+        self.published.append((topic, text))
         if is_retained and text:
-            self.kept[topic] = text
+            self.retained[topic] = text
         elif is_retained:
             # An empty retained message deletes the topic's retained value.
-            self.kept.pop(topic, None)
+            self.retained.pop(topic, None)
 
     def _subscribe(self, stream: "_Stream", body: bytes) -> None:
         """Answer a SUBSCRIBE without properties, and resend the retained messages that match."""
@@ -245,9 +245,9 @@ class MemoryBroker(MemoryNetwork):
         is_accepted = self.subscription_reason == 0
         for topic_filter, options in filters.items():
             if is_accepted and not options & _SKIP_RETAINED:
-                for topic in sorted(self.kept):
+                for topic in sorted(self.retained):
                     if _matches(topic_filter, topic):
-                        stream.deliver(_QOS_0, _NO_PACKET_ID, topic, self.kept[topic])
+                        stream.deliver(_QOS_0, _NO_PACKET_ID, topic, self.retained[topic])
 
 
 class _Stream:

@@ -266,7 +266,7 @@ class JournalUser:
         self._rewrite()
 
     def _transfer(self) -> None:
-        """Advance a snapshot transfer by a few chunks, and check the snapshot once it is complete."""
+        """Advance a snapshot transfer by a few chunks, and check the snapshot when complete."""
         rng = self._rng
         spool = self._spool
         # Begin a transfer if there is none. Now and then, a new transfer replaces the current one.

@@ -36,7 +36,7 @@ if not needs.missing("qt"):
 def pytest_configure():
     """Reject a mistyped MICROPYTHON variable, which would otherwise just skip its tests."""
     try:
-        if path := interpreter.chosen():
+        if path := interpreter.chosen_path():
             # Store the absolute path, because some tests change the working directory.
             os.environ[interpreter.VARIABLE] = path
     except interpreter.InterpreterMissing as error:

@@ -77,7 +77,7 @@ def failover(
             until_write_ms.append((cluster.world.now_us - last_frame_us) / 1000)
 
             cluster.world.restart(dead)
-            cluster.settled()
+            cluster.wait_until_settled()
             # Begin the next round at a random point between two heartbeats.
             cluster.world.run(cluster.world.random.randrange(200))
 
@@ -121,7 +121,7 @@ def hand_over(
                 leaves_ms.append(took_ms)
             else:
                 stays_ms.append(took_ms)
-            cluster.settled()
+            cluster.wait_until_settled()
             # Begin the next round at a random point between two heartbeats.
             cluster.world.run(cluster.world.random.randrange(200))
 
@@ -151,7 +151,7 @@ def jam(runs: int = 100, nodes: int = 5, seconds: int = 10) -> list[dict]:
 
         cluster.wait(cluster.world.leader)
         until_leader_ms.append((cluster.world.now_us - jam_ended_us) / 1000)
-        cluster.settled()
+        cluster.wait_until_settled()
 
         log = cluster.world.checks.committed
         for write in writes:

@@ -171,7 +171,7 @@ def _power_up(nodes: int, voters: int, seed: int) -> dict[str, float]:
 
     leaders_after_cut = cluster.elect()
     power_up_leaders = cluster.first_leaders + leaders_after_cut
-    cluster.settled()
+    cluster.wait_until_settled()
     row["regathered"] = round((world.now_ms - began_ms) / 1000, 1)
     world.run(_WATCH_MS)
 

@@ -92,7 +92,7 @@ class BenchCluster:
         # All nodes were switched on at time 0, so the current time is how long the election took.
         self.first_leader_ms = world.now_ms
         self.wait(lambda: len(self._members()) == len(world.nodes))
-        self.settled()
+        self.wait_until_settled()
 
     def _place_nodes(self, nodes: int) -> None:
         """Space the nodes evenly on a circle."""
@@ -145,7 +145,7 @@ class BenchCluster:
         self.wait(lambda: all(world.nodes[voter].raft.leader == world.leader() for voter in voters))
         return len(world.checks.leaders) - leaders_before
 
-    def settled(self) -> None:
+    def wait_until_settled(self) -> None:
         """Run until there is a leader and all logs are equal."""
         world = self.world
         self.wait(lambda: world.leader() and world.checks.all_equal())

@@ -14,7 +14,7 @@ from raftnow.tools.app.packing import pack
 from raftnow.tools.sim.node import SimulatedNode
 from rigs.bench.cluster import BenchCluster, longest_gap_ms, median_and_p99
 from rigs.bench.viewer import POLL_US, Viewer
-from rigs.wifi import ROUTER_OFF, GATEWAY_SETTINGS, Wifi, keep_own_lock
+from rigs.wifi import GATEWAY_SETTINGS, ROUTER_OFF, Wifi, keep_own_lock
 
 _APP_BYTES = 8000
 _PUSH_MS = 300_000

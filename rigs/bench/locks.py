@@ -42,7 +42,7 @@ class Contest(BenchCluster):
         world = self.world
         while True:
             world.run(500 + world.random.randrange(500))
-            self.settled()
+            self.wait_until_settled()
             holder = self.holder()
             leader = self.leader()
             if holder is None:

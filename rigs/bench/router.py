@@ -14,7 +14,7 @@ from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.workloads.holders import Keeper
 from rigs.bench.cluster import BenchCluster
-from rigs.wifi import ROUTER_OFF, GATEWAY_SETTINGS, Wifi, keep_own_lock
+from rigs.wifi import GATEWAY_SETTINGS, ROUTER_OFF, Wifi, keep_own_lock
 
 LAYOUTS = ("three", "two of three", "three in a row", "nine")
 _TTL_MS = default_ttl_ms(Settings())

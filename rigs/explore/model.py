@@ -390,8 +390,8 @@ class StateSpace:
     ) -> State:
         """Check a step that took a node from `before` to `packed`, and return the new state.
 
-        `frames` were already in flight, and `sent` are the frames of this step. `history` is the old
-        state's (leaders, committed). `before` is None if the node has restarted.
+        `frames` were already in flight, and `sent` are the frames of this step. `history` is the
+        old state's (leaders, committed). `before` is None if the node has restarted.
         """
         node = packed, self._durable
         nodes = (*nodes[: node_id - 1], node, *nodes[node_id:])

@@ -108,7 +108,7 @@ def test_largest_cluster_settles_after_each_failover():
         for node_id in world.nodes:
             world.crash(node_id)
             world.restart(node_id)
-        cluster.settled()
+        cluster.wait_until_settled()
         world.run(2000)
 
         dead = cluster.leader()
@@ -181,7 +181,7 @@ def test_two_nodes_share_the_chunks_of_a_snapshot():
 
     for node_id in lagging:
         cluster.world.restart(node_id)
-    cluster.settled()
+    cluster.wait_until_settled()
     # Wait for the last acks, which follow the flash writes.
     cluster.world.run(500)
 
@@ -211,7 +211,7 @@ def test_lock_survives_the_death_of_the_leader_but_not_a_partition():
     cluster.wait(cluster.holder)
     cluster.world.links.lose(1)
     cluster.world.run(cluster.ttl_ms)
-    assert cluster.losses() == 1
+    assert cluster.locks_lost() == 1
 
 
 def test_results_reach_the_page_the_readme_and_reproducible_plots(tmp_path):

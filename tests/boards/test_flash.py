@@ -329,7 +329,7 @@ def test_image_of_an_untested_release_gets_a_warning(bench, reporter, small_imag
 def test_unknown_custom_image_is_replaced_only_after_confirmation(monkeypatch, small_image):
     monkeypatch.setattr(ImageWriter, "image", lambda *_: images.get(ESP32, small_image))
     # The board runs an image that the tool does not know.
-    monkeypatch.setattr(provision, "runs", lambda *_: False)
+    monkeypatch.setattr(provision, "is_running_image", lambda *_: False)
     identity = provision.BoardIdentity("0123456789ab", "module with SPIRAM", number=ESP32.number)
     board = SimpleNamespace(port="/dev/ttyX")
     reporter = FakeReporter()

@@ -34,7 +34,7 @@ def discovery_messages(home: Home) -> dict:
 
     home.run(1000)
     messages = {}
-    for topic, text in home.broker.kept.items():
+    for topic, text in home.broker.retained.items():
         if "/store_" in topic:
             component = topic.split("/")[1]
             entity_id = topic.split("/store_")[1].removesuffix("/config")
@@ -94,7 +94,7 @@ def test_keys_lose_their_default_entities_while_a_configured_entity_uses_them():
 
     home.connect(entries(HEATING))
     assert discovery_messages(home).keys() == {"climate/heating"}
-    assert home.broker.kept[BASE + "store/mode"] == "off"
+    assert home.broker.retained[BASE + "store/mode"] == "off"
 
     home.connect(entries('heating.component = "switch"'))
     assert discovery_messages(home).keys() == defaults | {"switch/heating"}
@@ -108,12 +108,12 @@ def test_entity_follows_a_key_that_is_ephemeral_or_expires():
 
     home.set("temp/hall", 19, AS_EPHEMERAL)
     home.command("goal", "22")
-    assert home.broker.kept[BASE + "ephemeral/temp%2Fhall"] == "19"
-    assert home.broker.kept[BASE + "ephemeral/goal"] == "22"
+    assert home.broker.retained[BASE + "ephemeral/temp%2Fhall"] == "19"
+    assert home.broker.retained[BASE + "ephemeral/goal"] == "22"
 
     home.set("temp/hall", None)
     expire(home)
-    assert not [topic for topic in home.broker.kept if "ephemeral/" in topic]
+    assert not [topic for topic in home.broker.retained if "ephemeral/" in topic]
     assert discovery_messages(home) == {"climate/heating": config}
 
 
@@ -157,7 +157,9 @@ def test_key_that_contains_a_node_name_belongs_to_the_device_of_that_node():
         home.set(key, 1)
     devices = {config["name"]: config["dev"] for config in discovery_messages(home).values()}
 
-    node = json.loads(home.broker.kept["homeassistant/binary_sensor/raftnow_demo/node_1/config"])
+    node = json.loads(
+        home.broker.retained["homeassistant/binary_sensor/raftnow_demo/node_1/config"]
+    )
     # The node's name is dropped from the names of its entities.
     assert devices["t"] == devices["door/open"] == node["dev"]
     assert node["dev"]["name"] == "shed"

@@ -686,7 +686,7 @@ def test_rolling_update_goes_on_if_no_other_node_can_lead(demo):
     with demo.link() as link:
         demo.nodes[1].raft.transfer = reject
         boards = [SimpleNamespace(node=n, install=partial(install, n)) for n in demo.nodes]
-        update.rolling(link, boards, lambda text: None)
+        update.update_one_by_one(link, boards, lambda text: None)
 
         assert [node.boots for node in demo.nodes.values()] == [2, 2, 2]
 

@@ -26,18 +26,18 @@ TESTS = "\n".join(p.read_text() for p in (ROOT / "tests").rglob("test_*.py"))
 @pytest.mark.parametrize("path", tables.DOCUMENTS, ids=lambda path: path.stem)
 def test_the_generated_parts_are_up_to_date(path):
     text = path.read_text()
-    assert tables.rewritten(path, text) == text, "run 'make regen' and read the diff"
+    assert tables.regenerate(path, text) == text, "run 'make regen' and read the diff"
 
     # The check above can fail: each part is really rewritten when it is out of date.
     for table in tables.DOCUMENTS[path]().values():
         outdated = text.replace(table, "something else\n", 1)
         assert outdated != text
-        assert tables.rewritten(path, outdated) == text
+        assert tables.regenerate(path, outdated) == text
 
 
 def test_document_without_a_generated_section_is_rejected():
     with pytest.raises(ValueError, match="lesson-answers.md has no part 'lessons'"):
-        tables.rewritten(tables.ANSWERS, "")
+        tables.regenerate(tables.ANSWERS, "")
 
 
 def test_rules_table_is_parsed():

@@ -24,7 +24,7 @@ DISPLAY = 0x3C
 
 @pytest.mark.needs("libraries")
 def test_node_with_a_display_shows_the_readings_of_the_node_with_a_sensor(tmp_path):
-    with Simulation(libraries.example("weather", tmp_path), nodes=["roof", "hall"]) as sim:
+    with Simulation(libraries.copy_example("weather", tmp_path), nodes=["roof", "hall"]) as sim:
         roof, hall = sim.nodes
         # The roof has a sensor (temperature, humidity, pressure), and no display.
         sensor = BME280(roof.board.slider("celsius", -3.5, -10, 50), lambda: 81, lambda: 998)
@@ -52,15 +52,15 @@ def test_readings_reach_home_assistant_with_the_documented_settings(tmp_path):
 
     gateway = GATEWAY_SETTINGS["gateway"] | {"entities": entities}
     world = World(1, 2, kind=AppNode, observers=[wifi], settings={"gateway": gateway})
-    world.own_app = sources(libraries.example("weather", tmp_path))
+    world.own_app = sources(libraries.copy_example("weather", tmp_path))
     attach(HARDWARE, world.nodes.values())
     wanted = {"temperature%2Fnode1": "18.5", "humidity%2Fnode2": "54", "pressure%2Fnode2": "1013"}
 
     def published_readings():
-        return {key: broker.kept.get(f"raftnow/{CLUSTER}/store/{key}") for key in wanted}
+        return {key: broker.retained.get(f"raftnow/{CLUSTER}/store/{key}") for key in wanted}
 
     def sensor_topics():
-        return [topic for topic in broker.kept if topic.startswith("homeassistant/sensor/")]
+        return [topic for topic in broker.retained if topic.startswith("homeassistant/sensor/")]
 
     # Two nodes with three readings make six sensors, and the cluster has its own too.
     world.run_until_true(
@@ -69,7 +69,7 @@ def test_readings_reach_home_assistant_with_the_documented_settings(tmp_path):
     assert published_readings() == wanted
 
     pressure = '"measurement","unit_of_meas":"hPa"'
-    barometers = [topic for topic in sensor_topics() if pressure in broker.kept[topic]]
+    barometers = [topic for topic in sensor_topics() if pressure in broker.retained[topic]]
     assert len(barometers) == 2
 
 

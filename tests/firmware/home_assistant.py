@@ -35,7 +35,7 @@ def discovery_messages(has_all_keys):
     for key, value in VALUES.items():
         home.set(key, value)
     home.run(2000)
-    retained = home.broker.kept
+    retained = home.broker.retained
     return {topic: text for topic, text in retained.items() if topic.startswith("homeassistant/")}
 
 

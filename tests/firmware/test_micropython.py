@@ -5,7 +5,7 @@ import subprocess
 import pytest
 
 from raftnow.tools.build import ROOT, inlined_sources, modules
-from rigs.interpreter import chosen, micropython
+from rigs.interpreter import chosen_path, micropython
 from tests.firmware.portable_modules import MODULES, PORTABLE
 from tests.harness.marks import slow_except
 
@@ -44,7 +44,7 @@ def run_portable(folder, *names):
     return subprocess.run(command, cwd=folder, capture_output=True, text=True)
 
 
-@pytest.mark.parametrize("module", slow_except(MODULES if chosen() else FAST, MODULES))
+@pytest.mark.parametrize("module", slow_except(MODULES if chosen_path() else FAST, MODULES))
 def test_on_micropython(module, built):
     # The build leaves RawNode out, so its tests run on the source.
     folder = ROOT if module == "raft.test_raw_node" else built

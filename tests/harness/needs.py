@@ -46,7 +46,9 @@ def _check_images() -> str | None:
 
 
 def _check_other_images() -> str | None:
-    return "needs more MicroPython images: make images" if official_images.missing() else None
+    return (
+        "needs more MicroPython images: make images" if official_images.missing_images() else None
+    )
 
 
 def _check_libraries() -> str | None:

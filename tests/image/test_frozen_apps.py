@@ -157,7 +157,7 @@ def test_estimates_are_close_and_frozen_code_takes_little_heap(tmp_path, library
 
 @pytest.mark.needs("libraries")
 def test_only_the_edited_module_of_the_weather_station_is_loaded_into_the_heap(tmp_path):
-    flashed = modules_of(libraries.example("weather", tmp_path))
+    flashed = modules_of(libraries.copy_example("weather", tmp_path))
     station = tmp_path / "station.py"
     station.write_text(station.read_text().replace("PERIOD_S = 10", "PERIOD_S = 60"))
 

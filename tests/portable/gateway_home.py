@@ -95,9 +95,9 @@ class Home:
 
     def command(self, key: str, text: str) -> str:
         """Send a command as Home Assistant does, and return its result."""
-        self.broker.want(BASE + "store/%s/set" % key, text)
+        self.broker.publish_qos_1(BASE + "store/%s/set" % key, text)
         self.run(200)
-        return [text for topic, text in self.broker.said if topic == BASE + "result"][-1]
+        return [text for topic, text in self.broker.published if topic == BASE + "result"][-1]
 
     def restart_home_assistant(self) -> None:
         self.broker.publish_to_client("homeassistant/status", "online")
@@ -105,7 +105,7 @@ class Home:
     def entities(self) -> dict:
         """Return {key: [(component, its state topic without BASE)]} of the announced entities."""
         announced = {}
-        for topic, text in self.broker.kept.items():
+        for topic, text in self.broker.retained.items():
             levels = topic.split("/")
             if levels[0] == "homeassistant" and levels[3].startswith("store_"):
                 config = json.loads(text)

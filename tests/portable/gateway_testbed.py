@@ -101,17 +101,17 @@ class GatewayTestbed(Testbed):
 
     def retained(self, topic):
         """Return the text that the broker retains for this topic of the cluster, or None."""
-        return self.broker.kept.get("raftnow/demo/" + topic)
+        return self.broker.retained.get("raftnow/demo/" + topic)
 
     def results(self) -> list:
         """Return what the gateways have reported about commands, oldest first."""
-        return [text for topic, text in self.broker.said if topic == "raftnow/demo/result"]
+        return [text for topic, text in self.broker.published if topic == "raftnow/demo/result"]
 
     def write_until_published(self, key, text: str, ms: int) -> None:
         """Request a write. Repeat it only if a gateway reports that the broker may have lost it."""
         topic = "store/%s" % key
         lost = "no gateway was connected: commands may be lost"
-        self.broker.said.clear()
+        self.broker.published.clear()
         self.request_write(key, text)
         self.until(lambda: self.retained(topic) == text or lost in self.results(), ms)
         if self.retained(topic) != text:
@@ -123,4 +123,4 @@ class GatewayTestbed(Testbed):
         self.until(lambda: self.retained("store/%s" % key) == text, ms)
 
     def request_write(self, key, text):
-        self.broker.want("raftnow/demo/store/%s/set" % key, text)
+        self.broker.publish_qos_1("raftnow/demo/store/%s/set" % key, text)

@@ -103,12 +103,12 @@ def test_mutant_that_hangs_is_killed(set_catalogue, monkeypatch):
 def test_killer_that_fails_on_the_unmodified_core_fails_the_campaign(set_catalogue, monkeypatch):
     set_catalogue(HEAD % ("counted", "stale_tail") + COMMITS_OLD_TERMS)
 
-    def tried(work):
-        trial = campaign.Trial(work[0])
+    def run_trial(mutant, killers):
+        trial = campaign.Trial(mutant)
         trial.noticed = {"stale_tail": "prints something else"}
         return trial
 
-    monkeypatch.setattr(campaign, "_tried", tried)
+    monkeypatch.setattr(campaign, "_run_trial", run_trial)
 
     result, lines = run_mutants()
 
@@ -121,7 +121,9 @@ def test_killer_that_fails_on_the_unmodified_core_fails_the_campaign(set_catalog
 def test_hang_of_the_unmodified_core_fails_the_campaign(set_catalogue, monkeypatch):
     """Such a hang would make each mutant hang too, and so look killed."""
     set_catalogue(HEAD % ("counted", "stale_tail") + COMMITS_OLD_TERMS)
-    monkeypatch.setattr(campaign, "_tried", lambda work: campaign.Trial(work[0], hangs=True))
+    monkeypatch.setattr(
+        campaign, "_run_trial", lambda mutant, killers: campaign.Trial(mutant, hangs=True)
+    )
 
     result, lines = run_mutants()
 

@@ -254,7 +254,7 @@ def test_replayed_old_command_is_not_appended_to_the_log():
     recorded = record_frames(world, FORWARD)
     for _ in range(3):
         cluster.write(follower)
-    cluster.settled()
+    cluster.wait_until_settled()
     last = world.nodes[world.leader()].raft.log.last_index
 
     for _ in range(50):

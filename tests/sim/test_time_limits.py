@@ -88,7 +88,7 @@ def test_ephemeral_keys_of_a_dead_learner_last_five_seconds_and_then_go_quickly(
 def test_lock_has_a_new_holder_soon_after_its_ttl():
     contest = Contest(NODES_MAX, 0.0)
     assert contest.kill_holder(holder_leads=False) < contest.ttl_ms + 1000
-    assert not contest.losses()
+    assert not contest.locks_lost()
 
 
 def test_ready_learner_replaces_a_silent_voter_on_time():

@@ -97,7 +97,7 @@ class Network:
             nodes,
             root,
             app=APP.format(ports=ports, output=OUTPUT, body=indent(dedent(body), 4 * " ")),
-            app_files={"/lib/umqtt/simple.py": libraries.cached("umqtt") / "simple.py"},
+            app_files={"/lib/umqtt/simple.py": libraries.cache_path("umqtt") / "simple.py"},
             settings={"app_wifi": True},
             wifi=ROUTER,
             dns_port=self.dns.getsockname()[1],

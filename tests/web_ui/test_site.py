@@ -5,7 +5,7 @@ import json
 import pytest
 
 from rigs.docs import demo_page
-from rigs.docs.browsing import leader
+from rigs.docs.browsing import wait_for_leader
 from tests.web_ui.browser import serve_folder
 
 pytestmark = pytest.mark.slow
@@ -39,7 +39,7 @@ def choose(page, example):
 
 def open_editor(page, address):
     page.goto(address)
-    leader(page)
+    wait_for_leader(page)
     page.click("#edit")
 
 
@@ -53,7 +53,7 @@ def test_lamps_stay_on_when_the_leader_dies(page, address, folder):
     page.on("request", lambda request: requested_urls.append(request.url))
     page.goto(address)
     size = json.loads((folder / "source.json").read_text())["bytes"]
-    first = leader(page)
+    first = wait_for_leader(page)
     assert size < MB_MAX * 1e6
     assert f"{size / 1e6:.1f} MB" in page.text_content("#size")
 
@@ -65,7 +65,7 @@ def test_lamps_stay_on_when_the_leader_dies(page, address, folder):
     assert page.locator("figcaption:not(:empty)").count() == 2 * 5, "a lamp and a button per node"
 
     page.get_by_role("switch", name=f"Power of node {first}").click()
-    leader(page, other_than=first)
+    wait_for_leader(page, other_than=first)
     assert lit.count() == 4
 
     page.get_by_role("switch", name=f"Power of node {first}").click()
@@ -102,7 +102,7 @@ def test_list_stays_scrolled_to_its_end_unless_the_user_scrolls_up(page, address
     """Measure the distance to the end after a new line, after shrinking, and after scrolling up."""
     page.goto(address)
     # Wait for the demo to load, because an unfinished download would count as a leaked socket.
-    leader(page)
+    wait_for_leader(page)
     distances = page.evaluate("""async () => {
       const { append, make } = await import("./dom.js");
       const list = document.body.appendChild(make("div"));
@@ -133,7 +133,7 @@ def test_app_from_a_link_runs_only_after_a_click(page, address):
     link = page.evaluate("navigator.clipboard.readText()")
     page.goto("about:blank")
     page.goto(link)
-    leader(page)
+    wait_for_leader(page)
     assert "täglich" in page.inner_text(EDITOR)
     assert page.is_visible("#untrusted-app")
     assert page.text_content(".edited") == "Lamps", "the user's own text is still there"
@@ -165,16 +165,16 @@ def test_lesson_waits_for_a_guess_and_history_can_be_replayed(page, address):
     # Back in the demo, replace the leader, go back to its election, and return to the present.
     page.click("#leave")
     page.wait_for_selector("#lesson", state="hidden")
-    first = leader(page)
+    first = wait_for_leader(page)
     page.get_by_role("switch", name=f"Power of node {first}").click()
-    second = leader(page, other_than=first)
+    second = wait_for_leader(page, other_than=first)
     event = page.locator("#events li", has_text=f"node {first} leads term 1")
     event.get_by_role("button").click()
-    assert leader(page, other_than=second) == first
+    assert wait_for_leader(page, other_than=second) == first
     assert page.is_enabled("#live")
 
     page.click("#live")
-    leader(page, other_than=first)
+    wait_for_leader(page, other_than=first)
 
 
 def test_nodes_restart_when_an_app_blocks_the_worker(page, address):
@@ -184,7 +184,7 @@ def test_nodes_restart_when_an_app_blocks_the_worker(page, address):
     page.get_by_text("The nodes are restarting").wait_for()
 
     page.wait_for_selector("body:not(.gone)")
-    leader(page)
+    wait_for_leader(page)
     assert "10**15" in page.inner_text(EDITOR)
     assert page.inner_text("#app-status")
 
@@ -218,7 +218,7 @@ def test_a_frozen_tab_is_not_mistaken_for_a_blocking_app(page, address):
     """After a freeze, an overdue timer fires before the worker's next message."""
     page.clock.install()
     page.goto(address)
-    leader(page)
+    wait_for_leader(page)
     # Record whether the page ends its worker, as it would for a blocking app.
     page.evaluate("() => { Worker.prototype.terminate = () => (self.terminated = true); }")
     page.clock.fast_forward("01:00:00")

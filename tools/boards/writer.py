@@ -63,7 +63,7 @@ class ImageWriter:
         file = self._file_for(identity.chip)
         image = self.image(identity.kind, app, file)
         _, application = image.application
-        if provision.runs(board, application):
+        if provision.is_running_image(board, application):
             return True
 
         # Each image contains the name of the hardware for which it was built.

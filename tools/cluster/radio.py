@@ -104,7 +104,7 @@ def _read_neighbours(link: Link, node: int) -> Neighbours | None:
 def _link_qualities(
     receiver: int, before: Neighbours | None, after: Neighbours | None, nodes: list[int]
 ) -> Iterator[Quality]:
-    """Yield the quality of each link to node `receiver`, from two readings of its neighbour table."""
+    """Yield the quality of each link to `receiver`, from two readings of its neighbour table."""
     for sender, (rssi, received, missed) in (after or {}).items():
         # `received` is 0 if only relayed copies of the sender's frames have arrived.
         if sender not in nodes or not received:

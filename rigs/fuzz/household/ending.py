@@ -250,9 +250,9 @@ class Ending:
         def is_published() -> bool:
             """Return True once the gateway has published the goal. Until then, request it."""
             self._follow_router_advice()
-            if broker.kept.get(topic) != goal and not broker.unacknowledged():
-                broker.want(topic + "/set", goal)
-            return broker.kept.get(topic) == goal
+            if broker.retained.get(topic) != goal and not broker.unacknowledged():
+                broker.publish_qos_1(topic + "/set", goal)
+            return broker.retained.get(topic) == goal
 
         if "gateway" in self._house.features:
             self._demand("a change from the broker", is_published, _PATIENT_MS)

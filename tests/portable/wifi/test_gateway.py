@@ -38,7 +38,7 @@ def test_entity_of_a_node_shows_whether_it_is_online():
     testbed = GatewayTestbed()
     number = testbed.other_than(testbed.gateway_id())
     config = "homeassistant/binary_sensor/raftnow_demo/node_%d/config" % number
-    testbed.until(lambda: config in testbed.broker.kept)
+    testbed.until(lambda: config in testbed.broker.retained)
 
     testbed.kill(number)
     testbed.until(lambda: not json.loads(testbed.retained("node/%d" % number))["reachable"], 5000)
@@ -85,7 +85,7 @@ def test_entity_of_an_ephemeral_key_is_unavailable_while_the_key_is_gone():
     owner = testbed.other_than(testbed.gateway_id())
 
     set_ephemeral(testbed, owner, 21)
-    config = json.loads(testbed.broker.kept[TEMP_CONFIG])
+    config = json.loads(testbed.broker.retained[TEMP_CONFIG])
     assert [availability["t"] for availability in config["avty"]] == [
         "~/online",
         "~/ephemeral/temp",
@@ -98,10 +98,10 @@ def test_entity_of_an_ephemeral_key_is_unavailable_while_the_key_is_gone():
     testbed.start(owner)
     testbed.run(1000)
     set_ephemeral(testbed, owner, 22)
-    assert (TEMP_CONFIG, "") not in testbed.broker.said
+    assert (TEMP_CONFIG, "") not in testbed.broker.published
 
     set_ephemeral(testbed, owner, "warm")
-    assert TEMP_CONFIG not in testbed.broker.kept, "another type has another entity"
+    assert TEMP_CONFIG not in testbed.broker.retained, "another type has another entity"
 
 
 def test_key_can_become_ephemeral_and_ordinary_again_without_losing_its_entity():
@@ -111,14 +111,14 @@ def test_key_can_become_ephemeral_and_ordinary_again_without_losing_its_entity()
 
     set_ephemeral(testbed, owner, 21)
     assert testbed.retained("store/temp") is None
-    assert "ephemeral" in testbed.broker.kept[TEMP_CONFIG]
+    assert "ephemeral" in testbed.broker.retained[TEMP_CONFIG]
 
     testbed[owner].leases.release_all()
     testbed.until(lambda: testbed.retained("ephemeral/temp") is None)
     testbed.request_write("temp", "21")
-    testbed.until(lambda: "ephemeral" not in testbed.broker.kept[TEMP_CONFIG])
+    testbed.until(lambda: "ephemeral" not in testbed.broker.retained[TEMP_CONFIG])
     assert testbed.retained("store/temp") == "21"
-    assert (TEMP_CONFIG, "") not in testbed.broker.said
+    assert (TEMP_CONFIG, "") not in testbed.broker.published
 
 
 def test_follower_becomes_the_active_gateway():
@@ -129,7 +129,7 @@ def test_follower_becomes_the_active_gateway():
     assert testbed.retained("online") == "online"
     assert testbed.retained("leader") == str(testbed.leader().number)
     assert testbed.retained("store/lamp") == "OFF", "a switch whose key was never set"
-    assert "homeassistant/switch/raftnow_demo/store_lamp/config" in testbed.broker.kept
+    assert "homeassistant/switch/raftnow_demo/store_lamp/config" in testbed.broker.retained
 
     testbed.request_write("lamp", "1")
     testbed.until(lambda: testbed.retained("store/lamp") == "ON")
@@ -437,11 +437,11 @@ def test_gateway_publishes_new_keys_that_take_the_space_of_deleted_ones():
 def test_stale_retained_topics_are_cleared():
     testbed = GatewayTestbed()
     testbed.write_by_mqtt(2, "0")
-    testbed.broker.kept["raftnow/demo/store/old"] = "3"
-    testbed.broker.kept["raftnow/demo/entity/number/old"] = "store"
-    testbed.broker.kept["raftnow/demo/store/2"] = "on"
-    testbed.broker.kept["raftnow/demo/node/9"] = "{}"
-    testbed.broker.said.clear()
+    testbed.broker.retained["raftnow/demo/store/old"] = "3"
+    testbed.broker.retained["raftnow/demo/entity/number/old"] = "store"
+    testbed.broker.retained["raftnow/demo/store/2"] = "on"
+    testbed.broker.retained["raftnow/demo/node/9"] = "{}"
+    testbed.broker.published.clear()
 
     testbed.kill(testbed.gateway_id())
     testbed.until(
@@ -450,7 +450,7 @@ def test_stale_retained_topics_are_cleared():
     testbed.until(lambda: testbed.retained("store/2") == "0")
     testbed.until(lambda: testbed.retained("entity/number/old") is None)
 
-    cleared = [topic for topic, text in testbed.broker.said if not text]
+    cleared = [topic for topic, text in testbed.broker.published if not text]
     assert "homeassistant/number/raftnow_demo/store_old/config" in cleared
     assert "homeassistant/switch/raftnow_demo/store_2/config" in cleared, "key 2 is a number now"
 
@@ -459,14 +459,14 @@ def test_gateway_sends_in_small_bursts():
     """The Wi-Fi stack buffers sent data until it is acknowledged."""
     testbed = GatewayTestbed(7)
     for number in range(50):
-        testbed.broker.kept["raftnow/demo/store/sensor %d" % number] = "told by another cluster"
-        testbed.broker.kept["raftnow/demo/node/%d" % (number + 90)] = "{}"
+        testbed.broker.retained["raftnow/demo/store/sensor %d" % number] = "told by another cluster"
+        testbed.broker.retained["raftnow/demo/node/%d" % (number + 90)] = "{}"
 
     testbed.kill(testbed.gateway_id())
     testbed.run(60_000)
 
     leftovers = [
-        topic for topic in testbed.broker.kept if "/sensor " in topic or "/node/9" in topic
+        topic for topic in testbed.broker.retained if "/sensor " in topic or "/node/9" in topic
     ]
     assert not leftovers
     assert testbed.retained("node/7")
@@ -522,7 +522,7 @@ def test_queued_writes_are_received_gradually():
 def test_everything_is_republished_when_home_assistant_starts():
     testbed = GatewayTestbed()
     testbed.until(lambda: testbed.retained("store/lamp") == "OFF")
-    testbed.broker.kept.clear()
+    testbed.broker.retained.clear()
 
     testbed.broker.publish_to_client("homeassistant/status", "online")
     testbed.until(lambda: testbed.retained("store/lamp") and testbed.retained("node/3"))
@@ -530,7 +530,7 @@ def test_everything_is_republished_when_home_assistant_starts():
 
 def test_invalid_writes_are_rejected_without_effect():
     testbed = GatewayTestbed()
-    testbed.broker.said.clear()
+    testbed.broker.published.clear()
 
     for key, text in (("1", "0"), ("1", "warm"), ("1", ""), ("%zz", "1"), ("x" * 40, "1")):
         testbed.request_write(key, text)
@@ -543,7 +543,7 @@ def test_invalid_writes_are_rejected_without_effect():
 def discovered(testbed, component, key):
     """Return the discovery message of `key` as a `component`, or None."""
     topic = "homeassistant/%s/raftnow_demo/store_%s/config" % (component, key)
-    text = testbed.broker.kept.get(topic)
+    text = testbed.broker.retained.get(topic)
     return json.loads(text) if text else None
 
 
@@ -623,7 +623,7 @@ def test_resync_gives_way_to_writes_but_ends():
             holding({"key%d" % n: n for n in range(30)}, node.driver.state_machine)
         testbed.run(2000)
         testbed[testbed.gateway_id()].driver.replica.is_replicating = lambda: is_replicating
-        testbed.broker.kept.clear()
+        testbed.broker.retained.clear()
         testbed.broker.publish_to_client("homeassistant/status", "online")
         # In the order of the keys, "key0" is the first and "key9" the last.
         testbed.until(lambda: testbed.retained("store/key0"), 40_000)

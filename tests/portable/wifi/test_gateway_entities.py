@@ -41,9 +41,9 @@ def test_configured_sensor_stays_while_its_ephemeral_key_is_gone():
     home.connect(entities)
     home.run(500)
 
-    assert ("homeassistant/sensor/raftnow_demo/store_temp/config", "") not in home.broker.said
+    assert ("homeassistant/sensor/raftnow_demo/store_temp/config", "") not in home.broker.published
     assert home.entities() == {"temp": [("sensor", "ephemeral/temp")]}
-    assert BASE + "ephemeral/temp" not in home.broker.kept
+    assert BASE + "ephemeral/temp" not in home.broker.retained
 
 
 def test_entities_of_earlier_settings_are_removed_even_without_a_value():
@@ -69,7 +69,7 @@ def test_most_specific_entry_applies_to_a_key():
 
     components = {key: component for key, [(component, _)] in home.entities().items()}
     assert components == {"temp/attic": "sensor", "temp/lamp": "light", "temp/lamp2": "sensor"}
-    assert not [topic for topic, _ in home.broker.said if "job" in topic]
+    assert not [topic for topic, _ in home.broker.published if "job" in topic]
     assert "excluded" in home.command("job", "2")
     assert home.store.get("job") == 1
 
@@ -95,7 +95,7 @@ def test_changes_are_published_during_a_resync_which_ends_although_keys_come_and
     for number in range(200):
         home.set("sensor%d" % number, 1)
     home.run(10_000)
-    home.broker.said.clear()
+    home.broker.published.clear()
     home.restart_home_assistant()
     published = 0
 
@@ -104,11 +104,11 @@ def test_changes_are_published_during_a_resync_which_ends_although_keys_come_and
         home.set("job%d" % (number - 5), None)
         home.set("lamp", number)
         home.run(100)
-        retained_number = int(home.broker.kept.get(BASE + "store/lamp", 0))
+        retained_number = int(home.broker.retained.get(BASE + "store/lamp", 0))
         assert number - retained_number <= 10, "a change is at most a second late"
 
-        published += home.broker.said.count((BASE + "store/sensor99", "1"))
-        home.broker.said.clear()
+        published += home.broker.published.count((BASE + "store/sensor99", "1"))
+        home.broker.published.clear()
 
     home.run(500)
 
@@ -189,7 +189,7 @@ def check_broker(home: Home, entities: dict, must_stay: dict, may_stay: dict) ->
             assert actual == [must_stay[key]], (key, actual)
         allowed = [options["component"]] if "component" in options else DEFAULTS.values()
         records = {kind: "entity/%s/%s" % (kind, key) for kind in allowed}
-        left = [kind for kind in records if BASE + records[kind] in home.broker.kept]
+        left = [kind for kind in records if BASE + records[kind] in home.broker.retained]
         left_max = 0 if options == EXCLUDED else may_stay.get(key, 0)
         assert len(left) <= left_max, (key, left)
         assert all([component in left for component, _ in actual]), (key, actual)
@@ -197,7 +197,7 @@ def check_broker(home: Home, entities: dict, must_stay: dict, may_stay: dict) ->
 
     retained = {
         topic[len(BASE) :]: text
-        for topic, text in home.broker.kept.items()
+        for topic, text in home.broker.retained.items()
         if topic.startswith(BASE) and topic.split("/")[2] in ("store", "ephemeral", "entity")
     }
     assert retained == expected, set(retained.items()) ^ set(expected.items())
@@ -278,7 +278,7 @@ def run_with_random_changes(seed: int) -> int:
 
         home.round_trip_ms = 0
         home.run(100_000)
-        home.broker.said.clear()
+        home.broker.published.clear()
         check_broker(home, entities, must_stay, may_stay)
 
         outlived += len([key for key in must_stay if home.store.get(key) is None])
@@ -298,12 +298,12 @@ def test_expired_sensor_is_unavailable_and_keeps_its_entity():
 
         home.write(with_ttl(set_command("temp", 21), 60, bytes(8)))
         home.run(500)
-        assert home.broker.kept[BASE + "ephemeral/temp"] == "21"
+        assert home.broker.retained[BASE + "ephemeral/temp"] == "21"
 
         expire(home)
         assert home.entities() == {"temp": [("sensor", "ephemeral/temp")]}
-        assert not [topic for topic in home.broker.kept if topic.endswith("ephemeral/temp")]
-        assert BASE + "store/temp" not in home.broker.kept
+        assert not [topic for topic in home.broker.retained if topic.endswith("ephemeral/temp")]
+        assert BASE + "store/temp" not in home.broker.retained
 
 
 def test_switch_with_a_ttl_turns_off_and_can_be_switched_on_again():
@@ -315,11 +315,11 @@ def test_switch_with_a_ttl_turns_off_and_can_be_switched_on_again():
         _, timer = home.store.timer(0)
         # A timer counts its TTL in quarters of a second.
         assert ttl_of(timer) == 4 * 600
-        assert home.broker.kept[BASE + "store/heat"] == "ON"
+        assert home.broker.retained[BASE + "store/heat"] == "ON"
         expire(home)
-        assert home.broker.kept[BASE + "store/heat"] == "OFF"
+        assert home.broker.retained[BASE + "store/heat"] == "OFF"
 
-    configs = {text for topic, text in home.broker.said if "store_heat" in topic}
+    configs = {text for topic, text in home.broker.published if "store_heat" in topic}
     assert len(configs) == 1
 
 
@@ -327,8 +327,10 @@ def events(home):
     """Run for a second, and return the counts in all events of the key "bell" so far."""
     home.run(1000)
     topic = BASE + "store/bell/event"
-    assert topic not in home.broker.kept
-    return [json.loads(text)["count"] for its_topic, text in home.broker.said if its_topic == topic]
+    assert topic not in home.broker.retained
+    return [
+        json.loads(text)["count"] for its_topic, text in home.broker.published if its_topic == topic
+    ]
 
 
 def test_counter_gives_one_event_per_increment_and_none_for_a_restart():
@@ -371,6 +373,6 @@ def test_sensor_that_was_unavailable_does_not_depend_on_its_old_topic_once_it_is
     home.set("temp", 21)
     home.run(500)
 
-    config = json.loads(home.broker.kept["homeassistant/sensor/raftnow_demo/store_temp/config"])
+    config = json.loads(home.broker.retained["homeassistant/sensor/raftnow_demo/store_temp/config"])
     assert config["avty"] == [{"t": "~/online"}]
     assert config["avty_mode"] == "all"

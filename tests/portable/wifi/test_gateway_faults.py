@@ -338,7 +338,7 @@ def test_messages_on_unexpected_topics_are_ignored():
     topics = ["x"] + [BASE + topic for topic in below_base]
 
     def attack(testbed, connection, n):
-        testbed.broker.want(topics[n], "5")
+        testbed.broker.publish_qos_1(topics[n], "5")
 
     testbed = check_bounded(attack, 20 * len(topics))
 
@@ -365,14 +365,14 @@ def test_repeated_birth_messages_do_not_starve_any_key():
     testbed = GatewayTestbed()
     for key in range(10, 40):
         testbed.at_leader(lambda raft: raft.propose(set_command(key, 1)))  # noqa: B023
-    testbed.broker.kept.clear()
-    testbed.broker.said.clear()
+    testbed.broker.retained.clear()
+    testbed.broker.published.clear()
 
     for _ in range(250):
         testbed.broker.publish_to_client("homeassistant/status", "online")
         testbed.run(20)
 
-    topics = [topic for topic, _ in testbed.broker.said]
+    topics = [topic for topic, _ in testbed.broker.published]
     assert [topics.count(BASE + "store/%d" % key) for key in range(10, 40)] == [1] * 30
 
 
@@ -394,13 +394,13 @@ def test_key_that_changes_all_the_time_does_not_starve_the_others():
 def test_3000_retained_values_are_cleared_in_batches():
     testbed = GatewayTestbed(5)
     for number in range(3000):
-        testbed.broker.kept[BASE + "store/junk %d" % number] = "1"
+        testbed.broker.retained[BASE + "store/junk %d" % number] = "1"
 
     testbed.kill(testbed.gateway_id())
     testbed.write_by_mqtt(1, "7", 30_000)
     testbed.run(3000)
 
-    left = len([topic for topic in testbed.broker.kept if "/junk" in topic])
+    left = len([topic for topic in testbed.broker.retained if "/junk" in topic])
     assert 2900 < left < 3000
     assert testbed.broker.disconnects == []
 
@@ -410,7 +410,7 @@ def test_3000_retained_values_are_cleared_in_batches():
 
 def test_next_gateway_reports_that_the_broker_has_dropped_commands():
     testbed = GatewayTestbed()
-    testbed.broker.said.clear()
+    testbed.broker.published.clear()
 
     testbed.broker.disconnect(SERVER_SHUTTING_DOWN)
     testbed.until(lambda: testbed.broker.connection)
@@ -433,10 +433,10 @@ def test_gateway_that_may_not_subscribe_to_commands_is_not_active():
 
     testbed.broker.disconnect(SERVER_SHUTTING_DOWN)
     testbed.until(lambda: testbed.has_status(REJECTED, NOT_AUTHORIZED), 5000)
-    testbed.broker.said.clear()
+    testbed.broker.published.clear()
     testbed.run(5000)
 
-    assert (BASE + "online", "online") not in testbed.broker.said
+    assert (BASE + "online", "online") not in testbed.broker.published
 
 
 def test_result_fits_into_the_state_of_a_sensor():
@@ -490,11 +490,11 @@ def test_removed_node_loses_its_entity():
     testbed = GatewayTestbed(5)
     number = testbed.other_than(testbed.gateway_id())
     config = "homeassistant/binary_sensor/raftnow_demo/node_%d/config" % number
-    testbed.until(lambda: config in testbed.broker.kept)
+    testbed.until(lambda: config in testbed.broker.retained)
 
     testbed.kill(number)
     testbed.at_leader(membership.change_role, number, REMOVED)
     testbed.run(3000)
 
-    assert config not in testbed.broker.kept
+    assert config not in testbed.broker.retained
     assert testbed.retained("node/%d" % number) is None

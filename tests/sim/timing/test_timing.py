@@ -71,7 +71,7 @@ def test_every_kind_of_work_is_charged(monkeypatch):
     for _ in range(30):
         cluster.write(cluster.leader())
     cluster.world.restart(behind)
-    cluster.settled()
+    cluster.wait_until_settled()
     cluster.world.links.cut_link(cluster.leader(), behind)
     start_holder(cluster.world, behind)
     cluster.world.run(2000)

@@ -212,7 +212,7 @@ def test_apps_router_collector_recorder_and_faults_work_in_one_world():
     settle(world)
 
     topic = f"raftnow/{CLUSTER}/store/up"
-    assert world.run_until_true(lambda: topic in wifi.broker.kept, 100_000)
+    assert world.run_until_true(lambda: topic in wifi.broker.retained, 100_000)
     assert radio.receive()
     assert recorder.live.model.events
     check_linearizability(world)
