@@ -138,7 +138,10 @@ def test_viewers_warn_within_five_seconds_only_if_they_are_behind(demo, situatio
             for _ in range(round(seconds / 0.05)):
                 events.extend(event.text for event in watching.poll())
                 demo.sleep(0.05)
-            texts = presenter.view_state()["error"], terminal._state(watching.live, watching.link)
+            texts = (
+                presenter.view_state()["error"],
+                terminal._status_line(watching.live, watching.link),
+            )
             return ["may be out of date" in text for text in texts]
 
         assert warnings_after(2) == [False, False]

@@ -81,4 +81,6 @@ def test_export_prints_every_item_and_replay_prints_every_event(tmp_path, items)
 
 def test_spreadsheet_formulas_are_escaped():
     """A leading apostrophe makes a cell plain text. Negative numbers do not get one."""
-    assert export._line(["=HYPERLINK(1)", "@a", -4, "-40"]) == b"'=HYPERLINK(1),'@a,-4,-40\r\n"
+    assert (
+        export._encode_row(["=HYPERLINK(1)", "@a", -4, "-40"]) == b"'=HYPERLINK(1),'@a,-4,-40\r\n"
+    )

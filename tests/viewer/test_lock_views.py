@@ -63,7 +63,7 @@ def test_views_follow_a_lock_to_its_next_holder(demo):
         link.run(lambda: len(live.model.ephemeral_owners()) == 2, 15)
         holder = NAMES[pumping_node(demo) - 1]
         dead = NAMES[first - 1]
-        assert f"{holder} holds pump" in terminal._state(live, link)
+        assert f"{holder} holds pump" in terminal._status_line(live, link)
 
         link.run(lambda: False, 1)
         rows = {row.head: row.cells for row in store_table(live.model, link.now_ms())}
