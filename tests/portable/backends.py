@@ -27,7 +27,7 @@ class RingBackend:
     def open(self):
         """Simulate a restart: return a new storage object on the same medium."""
         self.flash.power_on()
-        self.storage = Watched(RingStorage(self.flash), self._locate)
+        self.storage = RecordLocator(RingStorage(self.flash), self._locate)
         return self.storage
 
     def _locate(self, storage, size):
@@ -54,7 +54,7 @@ class Memory:
 
     def open(self):
         self._medium = MemoryStorage(self._medium.image)
-        self.storage = Watched(self._medium, lambda storage, size: len(storage.image) - size)
+        self.storage = RecordLocator(self._medium, lambda storage, size: len(storage.image) - size)
         # This storage buffers records until `sync`, so their offsets must allow for the buffer.
         self.storage.is_buffered = True
         return self.storage
@@ -72,7 +72,7 @@ def backends():
     return RingBackend(), Memory()
 
 
-class Watched:
+class RecordLocator:
     """A storage wrapper that keeps the (begin, end) offsets of the first records in `records`."""
 
     def __init__(self, storage, locate):
@@ -85,6 +85,7 @@ class Watched:
         return getattr(self._storage, name)
 
     def append(self, record, sequence):
+        """Append `record`. The start and end offsets of the first 100 go into `records`."""
         self._storage.append(record, sequence)
         at = self._locate(self._storage, len(record))
         if self.is_buffered:

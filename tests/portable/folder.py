@@ -22,19 +22,19 @@ class TemporaryFolder:
             except OSError:
                 pass
             os.chdir(name)
-        _empty(".")
+        _delete_contents(".")
         return self
 
     def __exit__(self, *_):
         os.chdir(self._back)
 
 
-def _empty(folder):
+def _delete_contents(folder):
     for name in os.listdir(folder):
         path = folder + "/" + name
         mode = os.stat(path)[0]
         if mode & _S_IFDIR:
-            _empty(path)
+            _delete_contents(path)
             os.rmdir(path)
         else:
             os.remove(path)

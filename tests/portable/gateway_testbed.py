@@ -38,9 +38,10 @@ class GatewayTestbed(Testbed):
 
     def start(self, number):
         """Boot node `number` with a new Wi-Fi driver. Its Appointer ticks only every `turn_ms`."""
-        if number not in self.settings.get("gateway_nodes", [number]):
+        may_be_gateway = number in self.settings.get("gateway_nodes", [number])
+        if not may_be_gateway:
             # The host gives the gateway's settings only to the nodes that may be gateways.
-            self[number].configure(gateway=None)
+            self[number].configure(appointer=None)
         wlan = WifiDriver(
             clock=lambda: self.now_ms,
             # No work takes time on this testbed.
@@ -48,18 +49,19 @@ class GatewayTestbed(Testbed):
             in_range=lambda: self.broker.in_range_of(number),
             on_tune=lambda channel: None,
         )
+        # A node that has saved no channel begins on channel 1.
         wlan.channel = self[number].identity.channel() or 1
         self.routers[number] = MemoryRouter(self.broker, wlan)
         self.boot(number)
-        gateway = self[number].driver.replica.find(Appointer)
-        tick = gateway.tick
+        appointer = self[number].driver.replica.find(Appointer)
+        tick = appointer.tick
 
         def tick_once_per_turn(now_ms):
             if now_ms % self.turn_ms:
                 return now_ms + 1
             return tick(now_ms)
 
-        gateway.tick = tick_once_per_turn
+        appointer.tick = tick_once_per_turn
 
     def reaches(self, number, to):
         if not super().reaches(number, to):
@@ -67,6 +69,7 @@ class GatewayTestbed(Testbed):
         return self.routers[number].wlan.channel == self.routers[to].wlan.channel
 
     def run(self, ms):
+        """Run for `ms`. A time of more than a second is rounded up to whole seconds."""
         for _ in range(0, ms, 1000):
             # Discard the recorded frames, because hours of them would not fit into MicroPython's
             # heap.
@@ -75,6 +78,7 @@ class GatewayTestbed(Testbed):
 
     def gateway_id(self):
         """Return the id of the appointed gateway."""
+        # The id is the low byte of the appointment.
         return self.leader().raft.sessions.metadata[metadata.GATEWAY] & 0xFF
 
     def status(self):
@@ -115,7 +119,7 @@ class GatewayTestbed(Testbed):
         self.request_write(key, text)
         self.until(lambda: self.retained(topic) == text or lost in self.results(), ms)
         if self.retained(topic) != text:
-            self.write_by_mqtt(key, text, 1000)
+            self.write_by_mqtt(key, text, ms=1000)
 
     def write_by_mqtt(self, key, text, ms=20_000):
         """Request a write once, and run until it is published."""

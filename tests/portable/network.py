@@ -46,10 +46,10 @@ begin_ms = 0
 Delivery = namedtuple("Delivery", ("src", "dst", "frame"))
 
 
-def raises(error, function, *arguments):
+def raises(error, function, *arguments, **keywords):
     """Assert that the call raises `error`, and return the exception."""
     try:
-        function(*arguments)
+        function(*arguments, **keywords)
     except error as caught:
         return caught
     raise AssertionError("no %s was raised" % error.__name__)
@@ -93,6 +93,7 @@ def make_message(type, src, term=0, **fields):
 
 
 def voters_of(ids):
+    """Return a Configuration of these voters. Each has incarnation 1, and its id as its chip."""
     return Configuration([(node_id, 1, VOTER, node_id) for node_id in ids])
 
 
@@ -182,7 +183,7 @@ class Network:
         self.sent_results = []
         self.sent_outputs = []
         for node_id in self.node_ids:
-            self._start_member(node_id, None)
+            self._start_member(node_id, durable=None)
 
     def _start_member(self, node_id, durable):
         # A node that joins later starts without a configuration.
@@ -213,25 +214,26 @@ class Network:
         applied_index = None
         while applied_index != member.raft.applied_index:
             applied_index = member.raft.applied_index
-            self._work(node_id, member)
+            self._save_send_and_apply(node_id, member)
 
-    def _work(self, node_id, member):
+    def _save_send_and_apply(self, node_id, member):
         member.proposals.tick()
         member.reads.tick()
         if member.raft.ready() is not None:
             member.save()
-        member.raft.send(lambda m: self._put(node_id, m))
+        member.raft.send(lambda message: self._transmit(node_id, message))
 
         def on_applied(index, entry, result):
-            member.applied.append((index, entry[0]))
+            term, _, _ = entry
+            member.applied.append((index, term))
             member.proposals.on_applied(index, entry, result)
 
         member.raft.apply(on_applied)
         member.reads.tick()
-        member.raft.send(lambda m: self._put(node_id, m))
-        member.raft.send_chunks(lambda m: self._put(node_id, m))
+        member.raft.send(lambda message: self._transmit(node_id, message))
+        member.raft.send_chunks(lambda message: self._transmit(node_id, message))
 
-    def _put(self, src, message):
+    def _transmit(self, src, message):
         """Encode `message`, and put the frame in flight to each node that would receive it."""
         buf = bytearray(FRAME_MAX)
         if message.type == APPEND:
@@ -330,9 +332,9 @@ class Network:
         """Let all timeouts expire, then elect `node_id` leader of a new term."""
         self.now_ms += LONG_MS
         self[node_id].election_at_ms = self.now_ms
-        self.run(0, [node_id])
+        self.run(0, only=[node_id])
         # A single voter leads one step after persisting its vote.
-        self.tick(0, [node_id])
+        self.tick(0, only=[node_id])
         assert self[node_id].role == LEADER, "no majority for %d" % node_id
         self.replicate(node_id)
 
@@ -340,10 +342,11 @@ class Network:
         """Elect `node_id` with the votes of `helpers` (default: all), but deliver no acks."""
         self.now_ms += LONG_MS
         self[node_id].election_at_ms = self.now_ms
-        self.tick(0, [node_id])
+        self.tick(0, only=[node_id])
         while self[node_id].role != LEADER:
             _, dst, frame = self.frames.pop(0)
-            if dst == node_id or not helpers or dst in helpers:
+            is_helper = not helpers or dst in helpers
+            if dst == node_id or is_helper:
                 self.deliver(dst, frame)
         self.frames.clear()
 
@@ -391,7 +394,7 @@ class Network:
     def join(self, leader, node_id):
         """Start `node_id`, and have `leader` add it as a learner."""
         self.node_ids.append(node_id)
-        self._start_member(node_id, None)
+        self._start_member(node_id, durable=None)
         change(self[leader], node_id, 1, LEARNER, node_id)
         self.run_heartbeats(leader)
         assert self[node_id].configuration.contains(name(node_id))
@@ -407,7 +410,7 @@ class Network:
         """Let leader `node_id` send its new entries, collect acks, and announce the commit."""
         for _ in range(3):
             self[node_id].heartbeat_at_ms = self.now_ms
-            self.run(0, [node_id])
+            self.run(0, only=[node_id])
 
     def entries(self, node_id):
         log = self[node_id].log

@@ -29,6 +29,7 @@ class History:
         self.commands = []
 
     def apply(self, command):
+        """Append `command` without its padding, and return its position, counted from 1."""
         self.commands.append(command.rstrip())
         return len(self.commands)
 
@@ -99,6 +100,7 @@ class Cluster:
     def persist(self, node_id):
         record = self.nodes[node_id].ready()
         if record is not None:
+            # A record with a snapshot replaces all earlier records.
             earlier = [] if record.snapshot else self.records[node_id]
             self.records[node_id] = earlier + [record]
 
@@ -188,6 +190,7 @@ class RandomRun(Cluster):
 
     def administer(self, node, target_id):
         """Ask `node` to give `target_id` a random role, or to transfer the leadership to it."""
+        # None stands for a transfer. Repeating a role makes it more likely.
         role = self.rng.pick((LEARNER, LEARNER, VOTER, VOTER, VOTER, VOTER, REMOVED, None))
         if target_id == self.FORGETFUL:
             role = LEARNER
@@ -232,7 +235,8 @@ class RandomRun(Cluster):
         status = self.nodes[node_id].status()
         commands = self.histories[node_id].commands
         if status.leader is not None:
-            assert self.leaders.setdefault(status.term, status.leader) == status.leader
+            first_known_leader = self.leaders.setdefault(status.term, status.leader)
+            assert status.leader == first_known_leader
         new_commands = commands[len(self.longest) :]
         self.longest += new_commands
         assert commands == self.longest[: len(commands)], "the state machines differ"
@@ -244,6 +248,7 @@ class RandomRun(Cluster):
             if node_id not in self.nodes:
                 self.start(node_id)
         self.run(4000)
+        # Only the requests of nodes that have crashed since may still be pending.
         assert not any(node in self.nodes.values() for node in self.pending.values())
 
         status = self.leader().status()

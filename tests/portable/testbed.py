@@ -88,7 +88,7 @@ class DriverNode:
         self.driver = None
 
     def configure(self, **settings):
-        """Let the next boot use the testbed's settings, except for these."""
+        """Set the configuration of the next boot: the testbed's, overridden by `settings`."""
         self.config = Config(self._values | self.testbed.settings | settings)
 
     def boot(self):
@@ -123,9 +123,11 @@ class DriverNode:
         return None
 
     def sleep_ms(self, ms):
+        """Record the requested pause, without pausing."""
         self.testbed.interruptions.append((self.number, ms))
 
     def restart(self, reason):
+        """Record the requested restart, without restarting."""
         self.testbed.interruptions.append((self.number, reason))
 
     def random_bytes(self, n):
@@ -403,7 +405,8 @@ class Testbed:
             first_request = (POLL, dst)
         self.client_sends(*first_request)
         self.run(60)
-        self.client_sends(HELLO, dst, 0, echo(self.client_receives(HELLO)[0]))
+        challenge = self.client_receives(HELLO)[0]
+        self.client_sends(HELLO, dst, data=echo(challenge))
         self.run(5)
 
     def poll(self, dst, request=0, **fields):
@@ -414,7 +417,9 @@ class Testbed:
 
     def open_session(self, dst):
         """Open a client session through node `dst`, and return its id."""
-        opening = FORWARD, dst, 1, CLIENT, OPEN_SESSION
+        request_number = 1
+        opening = (FORWARD, dst, request_number, CLIENT, OPEN_SESSION)
+        # The node ignores the request of an unverified client, so the client sends it again.
         self.introduce(dst, *opening)
         self.client_sends(*opening)
         self.run(200)

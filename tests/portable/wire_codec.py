@@ -6,4 +6,5 @@ from tests.portable.network import SECRET
 
 
 def codec(src=1, secret=SECRET, secret_number=0, cluster=7):
+    """Return the codec of node `src`, in incarnation 3 and epoch 9."""
     return wire.Codec(cluster, SecretRing(secret, secret_number), src, 3, 9)

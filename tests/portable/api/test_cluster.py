@@ -15,7 +15,7 @@ from tests.portable.network import raises
 QUORUM_BOUND_MS = 2000
 
 
-def test_every_public_name_can_be_imported():
+def test_public_names_can_be_imported_and_the_errors_share_a_base_class():
     for name in raftnow.__all__:
         assert getattr(raftnow, name).__name__ == name
     assert not hasattr(raftnow, "NoSuchName")
@@ -28,7 +28,9 @@ def test_any_node_reads_what_any_other_has_written():
     nodes = Nodes()
 
     for number, value in enumerate((0, -5, 21.5, False, "", "grün", b"\xff")):
-        assert nodes.do(nodes[1 + number % 3].set(7, value)) is None
+        writer = nodes[1 + number % 3]
+        # The integer 7 and the string "7" are the same key.
+        assert nodes.do(writer.set(7, value)) is None
         for node_id in (1, 2, 3):
             for stale in (False, True):
                 read = nodes.do(nodes[node_id].get("7", "default", stale=stale))
@@ -83,6 +85,8 @@ def test_write_that_was_sent_is_indeterminate_and_one_that_was_not_is_unavailabl
     # The others hear the leader, but the leader hears nobody.
     nodes.testbed.cut = {(other, node_id) for other in (1, 2, 3)}
 
+    # Each call gives up after 3000 ms. The leader steps down during the first call, so it never
+    # sends the second write.
     raises(raftnow.Indeterminate, nodes.do, cluster.set("sent", 2), 3100)
     raises(raftnow.Unavailable, nodes.do, cluster.set("unsent", 1), 3100)
     raises(raftnow.Unavailable, nodes.do, cluster.get("sent"), 3100)
@@ -90,6 +94,7 @@ def test_write_that_was_sent_is_indeterminate_and_one_that_was_not_is_unavailabl
 
     nodes.testbed.heal()
     nodes.run(1000)
+    # The followers had received the indeterminate write, so it has been committed after all.
     assert nodes.do(cluster.items()) == [("sent", 2)]
 
 
@@ -102,7 +107,11 @@ def test_call_waits_for_a_quorum_that_returns_in_time():
         await nodes.sleep(1500)
         nodes.testbed.heal()
 
-    assert nodes.do(together(nodes[1].add("a"), nodes[2].get("b", 5), heal()), 3000) == [1, 5, None]
+    calls = together(nodes[1].add("a"), nodes[2].get("b", default=5), heal())
+    total, value, _ = nodes.do(calls, ms=3000)
+
+    assert total == 1
+    assert value == 5
 
 
 def test_more_calls_than_the_queues_hold_wait_for_their_turn():
@@ -122,7 +131,7 @@ def test_cancelled_writes_that_were_not_sent_are_never_committed():
     nodes.isolate(node_id)
     nodes.run(500)
 
-    async def cancel():
+    async def cancel_adds_then_add_once():
         tasks = [asyncio.create_task(nodes[node_id].add("n")) for _ in range(CAPACITY + 2)]
         await nodes.sleep(50)
         for task in tasks:
@@ -131,25 +140,26 @@ def test_cancelled_writes_that_were_not_sent_are_never_committed():
         await nodes.sleep(500)
         return await nodes[node_id].add("n")
 
-    assert nodes.do(cancel(), ms=2000) == 1
+    assert nodes.do(cancel_adds_then_add_once(), ms=2000) == 1
 
 
 def test_every_call_lets_other_tasks_run():
     nodes = Nodes()
     for node_id in (1, 2, 3):
         nodes.do(nodes[node_id].set("key", node_id))
-    for node_id in [other for other in (1, 2, 3) if other != nodes.leader()]:
+    followers = [node_id for node_id in (1, 2, 3) if node_id != nodes.leader()]
+    for node_id in followers:
         nodes.testbed.at_leader(membership.change_role, node_id, LEARNER)
-    # The only voter confirms a read at once.
+    # As the only voter, the leader confirms a read at once, so no call has to wait for a frame.
     cluster = nodes[nodes.leader()]
 
-    async def nothing():
+    async def do_nothing():
         pass
 
     async def has_yielded(call):
-        other = asyncio.create_task(nothing())
+        other_task = asyncio.create_task(do_nothing())
         await call
-        return other.done()
+        return other_task.done()
 
     for call in (cluster.get("key"), cluster.get("key", stale=True), cluster.items(stale=True)):
         assert nodes.do(has_yielded(call))
@@ -198,7 +208,7 @@ def test_watch_yields_the_current_values_and_then_only_changes():
     assert of_store == at_the_start + [("5", 1), ("5", True), ("t/a", None), ("5", None)]
 
 
-def test_watcher_ends_with_the_store_across_snapshots_overflows_and_cancellations():
+def test_watcher_converges_on_the_store_despite_snapshots_overflows_and_cancellations():
     """Values only grow, which exposes a watcher that goes back or repeats a change."""
     nodes = Nodes()
     store = nodes.testbed[1].driver.state_machine
@@ -206,12 +216,14 @@ def test_watcher_ends_with_the_store_across_snapshots_overflows_and_cancellation
     values = iter(range(1, 1 << 20))
 
     def change(target, count):
+        """Apply `count` random sets and deletes to the store `target`."""
         for _ in range(count):
             key = "%s\n%d" % ("ab"[random.below(2)], random.below(40))
-            is_set = random.below(3)
+            is_set = random.below(3) != 0
             target.apply(set_command(key, next(values)) if is_set else delete_command(key))
 
     async def follow(watcher, copy, latest):
+        """Mirror each change in `copy`. `latest` keeps each key's last value, even if deleted."""
         async for key, value in watcher:
             if value is None:
                 del copy[key]
@@ -308,7 +320,10 @@ def test_follower_of_a_leader_without_quorum_detects_the_loss_within_the_bound()
 
 
 def test_follower_that_is_not_heard_has_no_quorum():
-    """A follower that has missed an entry cannot ask for it, so its store stays frozen."""
+    """The follower still hears the leader, but all frames that it sends are lost.
+
+    With `has_gap`, it also misses a write. It cannot ask for that entry, so its store stays stale.
+    """
     for has_gap, bound_ms in ((True, QUORUM_BOUND_MS), (False, 2 * QUORUM_BOUND_MS)):
         nodes = Nodes()
         mute = nodes.follower()
@@ -322,7 +337,7 @@ def test_follower_that_is_not_heard_has_no_quorum():
         nodes.testbed.cut = unheard
         nodes.run(bound_ms)
         sees_the_write = nodes.do(nodes[mute].get("lamp", False, stale=True))
-        assert sees_the_write is not has_gap
+        assert sees_the_write is (not has_gap)
         assert not nodes[mute].has_quorum
         assert nodes[mute].leader is None
 
@@ -336,11 +351,13 @@ def test_no_node_has_a_quorum_while_heartbeats_arrive_but_entries_do_not():
     nodes = Nodes()
     nodes.testbed.drop = lambda message, to: message.type == APPEND and len(message.entries) > 0
 
+    # This entry cannot commit, but the nodes take more than QUORUM_BOUND_MS to conclude that.
     nodes.testbed.leader().driver.replica.append(set_command("lamp", True))
     nodes.run(QUORUM_BOUND_MS)
     assert all([nodes[node_id].has_quorum for node_id in (1, 2, 3)])
 
     nodes.run(1000)
+    # Not even a follower that restarts meanwhile may report a quorum.
     testbed = nodes.testbed
     booted_ms = nodes.testbed.now_ms
     # The follower's clock restarts at 0, as the clock of a board does.
@@ -416,7 +433,8 @@ def test_clock_goes_on_after_a_node_that_has_just_booted_becomes_leader():
     nodes.run(1000)
 
     assert nodes.testbed[booted].raft.role == LEADER
-    assert abs(survivor.clock_ms() - before_ms - 1000) <= 2
+    elapsed_ms = survivor.clock_ms() - before_ms
+    assert abs(elapsed_ms - 1000) <= 2
     assert abs(survivor.clock_ms() - nodes[booted].clock_ms()) <= 2
 
 
@@ -434,4 +452,5 @@ def test_clock_pauses_instead_of_stepping_back_a_little():
     assert nodes[node_id].clock_ms() == before_ms
 
     nodes.run(60)
+    # The clock has paused for 100 of the 120 ms.
     assert nodes[node_id].clock_ms() == before_ms + 20

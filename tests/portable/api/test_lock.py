@@ -9,40 +9,42 @@ from tests.portable.network import raises
 
 def test_tasks_of_all_nodes_enter_one_at_a_time_with_rising_tokens():
     nodes = Nodes()
-    events = []
+    tokens_at_entry_and_exit = []
 
     async def work(node_id):
         async with nodes[node_id].lock("pump") as lock:
-            events.append(lock.token)
+            tokens_at_entry_and_exit.append(lock.token)
             # A key does not collide with a lock of the same name.
             await nodes[node_id].set("pump", node_id)
             assert await nodes[node_id].items() == [("pump", node_id)]
-            events.append(lock.token)
+            tokens_at_entry_and_exit.append(lock.token)
 
     nodes.do(together(work(1), work(2), work(2), work(3)), ms=3000)
 
-    assert events == sorted(events)
-    assert len(set(events)) == 4
+    assert tokens_at_entry_and_exit == sorted(tokens_at_entry_and_exit)
+    assert len(set(tokens_at_entry_and_exit)) == 4
 
 
 def test_lost_lock_cancels_the_body_once_and_raises_even_if_the_body_ignores_the_cancellation():
     nodes = Nodes()
-    cancelled = []
+    cancelled_at_ms = []
     node_id = nodes.follower()
 
-    async def stubborn():
+    async def hold_and_ignore_cancellation():
         async with nodes[node_id].lock("pump", ttl=1):
             nodes.isolate(node_id)
+            # The lock is lost during the first sleep. The other two would catch a second
+            # cancellation.
             for ms in (600, 50, 50):
                 try:
                     await nodes.sleep(ms)
                 except asyncio.CancelledError:
-                    cancelled.append(nodes.testbed.now_ms)
+                    cancelled_at_ms.append(nodes.testbed.now_ms)
                     # Healing the partition now is too late to save the lock.
                     nodes.testbed.heal()
 
-    assert raises(raftnow.LockLost, nodes.do, stubborn(), 2500)
-    assert len(cancelled) == 1
+    assert raises(raftnow.LockLost, nodes.do, hold_and_ignore_cancellation(), 2500)
+    assert len(cancelled_at_ms) == 1
 
 
 def test_entering_in_another_task_is_refused():
@@ -73,7 +75,8 @@ def test_cancellation_from_outside_stays_a_cancellation_and_frees_the_lock():
                 raise AssertionError("not cancelled")
             except asyncio.CancelledError:
                 pass
-        await hold(3, 0)
+        # The TTL is a minute, so node 3 enters in time only if the lock has been released.
+        await hold(3, ms=0)
 
     nodes.do(main(), ms=1000)
 
@@ -117,14 +120,14 @@ def errors_of_a_holder(body, steps):
 
 
 def test_cancellation_from_outside_stays_a_cancellation_when_the_lock_is_lost_too():
-    def forever():
+    def wait_forever():
         return asyncio.Event().wait()
 
     for body in (
-        forever,
-        lambda: asyncio.create_task(forever()),
-        lambda: asyncio.wait_for(forever(), 60),
-        lambda: together(forever(), forever()),
+        wait_forever,
+        lambda: asyncio.create_task(wait_forever()),
+        lambda: asyncio.wait_for(wait_forever(), 60),
+        lambda: together(wait_forever(), wait_forever()),
     ):
         assert errors_of_a_holder(body, ["lose"]) == [raftnow.LockLost]
         assert errors_of_a_holder(body, ["lose", "cancel"]) == [asyncio.CancelledError]
@@ -187,6 +190,7 @@ def test_full_store_has_space_for_five_locks_with_the_longest_names():
             # A write that needs no more space still succeeds.
             await nodes[2].update(values)
 
+    # With bytes_max=100, either set of values fills the store.
     using_all_bytes = {"a": "x" * 97}
     using_all_keys = {key: 0 for key in range(11)}
     for values in (using_all_bytes, using_all_keys):
@@ -212,10 +216,12 @@ def test_only_its_owner_changes_an_ephemeral_key_and_it_ends_with_the_app():
     nodes.do(owner.set("a", 2))
     assert nodes.do(owner.add("a")) == 3
 
+    # Once it is deleted, the key has no owner.
     nodes.do(owner.delete("b"))
     nodes.do(other.set("b", "stays"))
     assert nodes.do(other.items()) == [("a", 3), ("b", "stays")]
 
+    # The node makes this call when its app ends.
     owner._backend.end_leases()
     nodes.run(100)
     assert nodes.do(other.items()) == [("b", "stays")]
@@ -229,6 +235,7 @@ def test_ephemeral_key_of_an_unreachable_node_is_deleted_until_it_is_set_again()
     nodes.run(1500)
 
     nodes.isolate(node_id)
+    # The key lives for about a second more: it is there after 800 ms, and gone after 1100 ms.
     nodes.run(800)
     assert nodes.do(leader.get("a")) == 1
 
@@ -242,7 +249,7 @@ def test_ephemeral_key_of_an_unreachable_node_is_deleted_until_it_is_set_again()
     assert nodes.do(leader.get("a")) == 2
 
 
-async def attempt(nodes, node_id, timeout, body_ms=0):
+async def try_to_lock(nodes, node_id, timeout, body_ms=0):
     """Return whether the node enters the lock within `timeout`, and how long it waits (ms)."""
     began_ms = nodes.testbed.now_ms
     try:
@@ -258,13 +265,14 @@ def test_timeout_limits_the_wait_but_not_the_body():
     nodes = Nodes()
 
     async def main():
-        holder = asyncio.create_task(attempt(nodes, 1, timeout=0.2, body_ms=1000))
+        holder = asyncio.create_task(try_to_lock(nodes, 1, timeout=0.2, body_ms=1000))
         await nodes.sleep(200)
         for node_id, timeout in ((1, 0), (2, 0), (2, 0.3)):
-            has_entered, waited_ms = await attempt(nodes, node_id, timeout)
+            has_entered, waited_ms = await try_to_lock(nodes, node_id, timeout)
             assert not has_entered
-            assert 0 <= waited_ms - 1000 * timeout <= 10
-        waiter_has_entered, _ = await attempt(nodes, 3, timeout=5)
+            overrun_ms = waited_ms - 1000 * timeout
+            assert 0 <= overrun_ms <= 10
+        waiter_has_entered, _ = await try_to_lock(nodes, 3, timeout=5)
         holder_has_entered, _ = await holder
         assert waiter_has_entered
         assert holder_has_entered
@@ -277,10 +285,10 @@ def test_timeout_of_zero_acquires_a_free_lock_even_before_its_last_release_is_co
 
     async def main():
         for timeout in (0, 0, 0.001):
-            has_entered, _ = await attempt(nodes, 2, timeout)
+            has_entered, _ = await try_to_lock(nodes, 2, timeout)
             assert has_entered
         await nodes.sleep(50)
-        attempts = [attempt(nodes, node_id, timeout=0, body_ms=200) for node_id in (1, 2, 3)]
+        attempts = [try_to_lock(nodes, node_id, timeout=0, body_ms=200) for node_id in (1, 2, 3)]
         results = await together(*attempts)
         assert sorted([has_entered for has_entered, _ in results]) == [False, False, True]
 
@@ -292,9 +300,9 @@ def test_wait_without_a_quorum_ends_and_leaves_no_lock_behind():
     node_id = nodes.follower()
 
     nodes.isolate(node_id)
-    assert nodes.do(attempt(nodes, node_id, timeout=0.5), ms=600) == (False, 500)
+    assert nodes.do(try_to_lock(nodes, node_id, timeout=0.5), ms=600) == (False, 500)
     # A timeout of 0 allows one attempt, which fails only after three seconds without a quorum.
-    assert nodes.do(attempt(nodes, node_id, timeout=0), ms=3100) == (False, 3000)
+    assert nodes.do(try_to_lock(nodes, node_id, timeout=0), ms=3100) == (False, 3000)
 
     nodes.testbed.heal()
     nodes.run(700)
@@ -308,13 +316,15 @@ def test_holder_names_the_node_that_is_inside():
         assert await nodes[1].holder("pump") is None
         async with nodes[2].lock("pump"):
             for cluster in nodes.clusters.values():
-                assert await cluster.holder("pump") == cluster.nodes[1]
+                _, node_2, _ = cluster.nodes
+                assert await cluster.holder("pump") == node_2
                 assert await cluster.holder("other") is None
         assert await nodes[2].holder("pump", stale=True) is None
 
     nodes.do(main(), ms=1000)
     nodes.isolate(3)
 
+    # Like any other read, this one needs a quorum.
     raises(raftnow.Unavailable, nodes.do, nodes[3].holder("pump"), 3500)
 
 

@@ -25,6 +25,7 @@ class AppFolder(TemporaryFolder):
     """An empty folder for app files. On MicroPython it is a littlefs whose `disk` counts erases."""
 
     def __enter__(self):
+        """Enter a simulated flash (`disk`) on MicroPython, and a temporary folder on CPython."""
         self.disk = None
         if sys.implementation.name != "micropython":
             return super().__enter__()
@@ -82,7 +83,9 @@ def download_app(bundle, rng):
         if offsets:
             assert not download.take(offset, data)
 
-    assert [verdict for verdict in download.check() if verdict is not None] == [True]
+    # The check yields None until it has a verdict.
+    verdicts = [verdict for verdict in download.check() if verdict is not None]
+    assert verdicts == [True]
     return number
 
 
@@ -95,6 +98,7 @@ def test_chunks_may_arrive_in_any_order_with_little_flash_wear():
             bundle = bundle_of(bytes([letter]))
             erases = folder.disk.erases if folder.disk else 0
 
+            # Keep at most three apps on the flash.
             if len(numbers) > 2:
                 app_files.remove(FILES, numbers[-3])
             numbers.append(download_app(bundle, rng))
@@ -105,6 +109,7 @@ def test_chunks_may_arrive_in_any_order_with_little_flash_wear():
             app = app_files.load(FILES, numbers[-1])
 
             assert b"".join([app.read(at) for at in range(0, _SIZE, APP_CHUNK_MAX)]) == bundle
+            # A read from the middle of a chunk stops at the end of that chunk.
             assert app.read(300) == bundle[300 : 2 * APP_CHUNK_MAX]
             app.close()
         assert sorted(app_files.numbers(FILES)) == sorted(numbers[-3:])
@@ -122,6 +127,7 @@ def test_the_modules_of_an_app_are_files_in_a_folder():
 
         file = folder.open("/lamp.mpy", "rb")
         buffer = bytearray(300)
+        # The module "lamp" takes 383 of the bundle's 500 bytes.
         assert [file.readinto(buffer) for _ in range(3)] == [300, 83, 0]
         folder.umount()
 
@@ -143,6 +149,8 @@ def test_an_incomplete_or_damaged_app_is_deleted():
             file.write(b"b")
         assert not app_files.is_intact(FILES, number)
         assert FILES.names() == [], "the damaged file must be deleted"
+
+        # A file of a few erased bytes is no app either.
         for size in (0, 1, 2, 5):
             with open("raftnow-pushed/%d" % number, "wb") as file:
                 file.write(b"\xff" * size)
@@ -155,17 +163,18 @@ def test_invalid_chunk_is_ignored():
         download = Download(FILES, 1, len(bundle))
         whole = bytes(APP_CHUNK_MAX)
         for offset, data in (
-            (1, whole),
-            (0, whole[1:]),
-            (2 * APP_CHUNK_MAX, b""),
-            (9999, whole),
+            (1, whole),  # misaligned
+            (0, whole[1:]),  # too short
+            (2 * APP_CHUNK_MAX, b""),  # at the end
+            (9999, whole),  # beyond the end
         ):
             assert not download.take(offset, data)
 
         assert download.wanted() == 0
 
         download.close()
-        raises(OSError, Download, FILES, 1, 0xFFFF)
+        too_many_bytes = 0xFFFF
+        raises(OSError, Download, FILES, 1, too_many_bytes)
 
 
 def test_app_that_does_not_fit_leaves_no_file():
@@ -195,8 +204,10 @@ def test_download_succeeds_while_the_running_app_fills_the_flash():
     with AppFolder("apps") as folder:
         list(FILES.keep_reserve())
         kept_kb = FILES.reserve_kb()
-        assert kept_kb > app_files.APP_CHUNKS_MAX * APP_CHUNK_MAX // 1024 + SPARE_KB
+        largest_app_kb = app_files.APP_CHUNKS_MAX * APP_CHUNK_MAX // 1024
+        assert kept_kb > largest_app_kb + SPARE_KB
 
+        # The first download is aborted after 30 of the 50 chunks, and the second is completed.
         for stops_after in (30, 50):
             download = Download(FILES, number_of(bundle), len(bundle))
             for offset in range(0, stops_after * APP_CHUNK_MAX, APP_CHUNK_MAX):
@@ -238,7 +249,7 @@ def store_app(files):
     return download_app(bundle, Rng(4))
 
 
-def unpacked(number, paths):
+def unpack_and_read(number, paths):
     """Unpack an app, and return {path: contents}."""
     list(unpack(FILES, number))
     contents = {}
@@ -255,7 +266,7 @@ def test_power_cut_at_any_flash_operation_leaves_the_old_files_or_the_new_ones()
         new_app = store_app(NEW)
         saved = {"same.json": b"saved"}
         apps = [(old_app, OLD | saved), (new_app, NEW | saved)]
-        assert unpacked(old_app, OLD) == OLD
+        assert unpack_and_read(old_app, OLD) == OLD
 
         with open("same.json", "wb") as file:
             file.write(b"saved")
@@ -273,42 +284,44 @@ def test_power_cut_at_any_flash_operation_leaves_the_old_files_or_the_new_ones()
                 after = folder.disk.image
             for number, files in apps:
                 folder.mount(after)
-                assert unpacked(number, files) == files, operation
+                assert unpack_and_read(number, files) == files, operation
                 assert ("gone" in os.listdir()) == ("gone" in files), operation
                 assert ("empty" in os.listdir("www")) == ("www/empty" in files), operation
-        assert unpacked(new_app, NEW) == NEW | saved
+        assert unpack_and_read(new_app, NEW) == NEW | saved
 
 
 def test_file_that_the_next_app_lacks_is_deleted_unless_it_was_changed():
     """The files are deleted while the flash is full."""
     with AppFolder("apps") as folder:
         number = store_app(OLD)
-        unpacked(number, OLD)
+        unpack_and_read(number, OLD)
         with open("goal", "wb") as file:
             file.write(b"19")
         use_all_space(folder)
 
+        # None stands for no app, which lacks every file.
         list(unpack(FILES, None))
         assert [path for path in OLD if FILES.size(path)] == ["goal"]
 
         if folder.disk:
+            # Free the space that `use_all_space` has taken.
             os.remove("other")
-        assert unpacked(number, OLD) == OLD | {"goal": b"19"}
+        assert unpack_and_read(number, OLD) == OLD | {"goal": b"19"}
 
 
 def test_file_that_does_not_fit_changes_nothing():
     with AppFolder("apps") as folder:
         old = store_app(OLD)
         new = store_app(OLD | {"goal": bytes(3 * _BLOCK)})
-        unpacked(old, OLD)
+        unpack_and_read(old, OLD)
 
         if folder.disk:
             use_all_space(folder)
             raises(OSError, list, unpack(FILES, new))
             assert "raftnow-new" not in os.listdir()
-            assert FILES.size("goal") == 2
+            assert FILES.size("goal") == len(OLD["goal"])
 
-        assert unpacked(old, OLD) == OLD
+        assert unpack_and_read(old, OLD) == OLD
 
 
 def use_all_space(folder):

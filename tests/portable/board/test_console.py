@@ -19,7 +19,7 @@ def new_console():
     return Console(files, lambda: 1000 * UPTIME_S + 500), files
 
 
-def ask(console, log, position, size=1000):
+def read_log(console, log, position, size=1000):
     """Read at most `size` bytes of `log` from `position`, as a client does.
 
     Returns (the log's end position, the bytes left up to there, the uptime in seconds, data).
@@ -38,9 +38,15 @@ def test_timestamp_is_appended_to_new_output_at_most_once_a_second():
         console.note_time(now_s)
 
     # Each time is in hexadecimal, between the separators 0x1E and 0x1F.
-    assert ask(console, OUTPUT, position=0) == (10, 10, UPTIME_S, b"a\x1e10\x1fb\x1e11\x1f")
-    assert ask(console, OUTPUT, position=4, size=calcsize(HEAD) + 2) == (10, 6, UPTIME_S, b"\x1fb")
-    assert ask(console, OUTPUT, position=10) == (10, 0, UPTIME_S, b"")
+    assert read_log(console, OUTPUT, position=0) == (10, 10, UPTIME_S, b"a\x1e10\x1fb\x1e11\x1f")
+    # An answer is (end position, bytes left, uptime, data). This one has room for two data bytes.
+    assert read_log(console, OUTPUT, position=4, size=calcsize(HEAD) + 2) == (
+        10,
+        6,
+        UPTIME_S,
+        b"\x1fb",
+    )
+    assert read_log(console, OUTPUT, position=10) == (10, 0, UPTIME_S, b"")
 
 
 def test_only_the_newest_output_is_kept_also_when_the_position_wraps():
@@ -54,7 +60,7 @@ def test_only_the_newest_output_is_kept_also_when_the_position_wraps():
         written += data
         console.write(bytearray(data))
 
-        end, left, _, kept = ask(console, OUTPUT, position=start)
+        end, left, _, kept = read_log(console, OUTPUT, position=start)
 
         # The console keeps 447 bytes.
         assert kept == written[-447:]
@@ -67,12 +73,13 @@ def test_both_files_of_the_crash_log_are_read_from_any_position():
 
     list(crashes.write(files, "older"))
     files.rename(crashes.LOG, crashes.OLD_LOG)
-    assert ask(console, CRASH_LOG, position=0) == (0, 0, UPTIME_S, b"")
+    assert read_log(console, CRASH_LOG, position=0) == (0, 0, UPTIME_S, b"")
 
     list(crashes.write(files, "new"))
-    assert ask(console, CRASH_LOG, position=1) == (5, 4, UPTIME_S, b"ew\n\n")
-    assert ask(console, CRASH_LOG, position=99) == (5, 0, UPTIME_S, b"")
-    _, _, _, data = ask(console, OLD_CRASH_LOG, position=0)
+    # An answer is (end position, bytes left, uptime, data). The log holds "new" and two newlines.
+    assert read_log(console, CRASH_LOG, position=1) == (5, 4, UPTIME_S, b"ew\n\n")
+    assert read_log(console, CRASH_LOG, position=99) == (5, 0, UPTIME_S, b"")
+    _, _, _, data = read_log(console, OLD_CRASH_LOG, position=0)
     assert data == b"older\n\n"
 
 

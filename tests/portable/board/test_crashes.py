@@ -23,7 +23,7 @@ STARTS = (None, False)
 STAYS_AT_REPL = (None, True)
 
 
-def read(path=LOG):
+def read_log(path=LOG):
     with open(path) as file:
         return file.read()
 
@@ -48,6 +48,7 @@ def test_several_crashes_in_a_row_stop_the_node_only_once():
     Crashes(nvs).crashed()
     assert boot(nvs, RESET) == STAYS_AT_REPL
     assert boot(nvs, RESET) == STARTS
+    # The boot that stayed at the REPL does not count as a start.
     assert Crashes(nvs).starts() == CRASHES_MAX + 1
 
 
@@ -57,6 +58,7 @@ def test_healthy_run_resets_the_crash_count():
         boot(nvs, POWER_ON)
         Crashes(nvs).crashed()
         assert boot(nvs, RESET) == STARTS
+        # The node makes this call once it has run for long enough.
         Crashes(nvs).forget()
 
 
@@ -78,6 +80,7 @@ def test_power_cuts_and_crashes_count_as_restarts_until_the_node_sleeps():
     # A node stops cleanly before it is flashed, for example.
     Crashes(nvs).record_clean_stop()
     boot(nvs, POWER_ON)
+    # Neither the very first boot nor the boot after the clean stop counts.
     assert nvs.get(RESTARTS) == 2
 
     boot(nvs, DEEP_SLEEP)
@@ -127,21 +130,21 @@ def test_if_nvs_is_full_any_reset_may_be_a_crash_loop():
             assert node.is_last_try() == (is_full and cause in (RESET, WATCHDOG)), cause
 
 
-def write(*arguments):
+def write_entry(*arguments):
     list(crashes.write(Files(), *arguments))
 
 
 def test_the_log_keeps_the_last_entries_and_stays_small():
     with TemporaryFolder("crashes"):
-        write("first")
-        write("second", lambda stream: stream.write(b"why"))
-        assert read() == "first\n\nsecond\nwhy\n"
+        write_entry("first")
+        write_entry("second", lambda stream: stream.write(b"why"))
+        assert read_log() == "first\n\nsecond\nwhy\n"
 
         for n in range(100):
-            write("entry %d" % n, lambda stream: stream.write(b"x" * 300))
+            write_entry("entry %d" % n, lambda stream: stream.write(b"x" * 300))
             for path in (LOG, OLD_LOG):
                 assert Files().size(path) <= LOG_MAX
-        both_logs = read(OLD_LOG) + read()
+        both_logs = read_log(OLD_LOG) + read_log()
         assert "first" not in both_logs
         for n in range(90, 100):
             assert "entry %d\n" % n in both_logs
@@ -150,13 +153,13 @@ def test_the_log_keeps_the_last_entries_and_stays_small():
 def test_long_entry_is_truncated():
     def write_details(stream):
         for _ in range(1000):
-            assert stream.write(b"deep recursion") == 14
+            assert stream.write(b"deep recursion") == len(b"deep recursion")
 
     with TemporaryFolder("crashes"):
-        write("one", write_details)
-        write("two")
-        assert len(read()) < LOG_MAX // 2
-        assert read().endswith("\ntwo\n\n")
+        write_entry("one", write_details)
+        write_entry("two")
+        assert len(read_log()) < LOG_MAX // 2
+        assert read_log().endswith("\ntwo\n\n")
 
 
 def test_on_a_full_flash_older_entries_are_deleted():
@@ -176,10 +179,10 @@ def test_on_a_full_flash_older_entries_are_deleted():
                 file.write(b"old")
         try:
             crashes._append = failing_append
-            write("new")
-            assert read() == "new\n\n"
+            write_entry("new")
+            assert read_log() == "new\n\n"
             assert os.listdir(crashes.FOLDER) == ["crash.log"]
             failures_left = 3
-            raises(OSError, write, "newer")
+            raises(OSError, write_entry, "newer")
         finally:
             crashes._append = append

@@ -26,8 +26,8 @@ def test_watchdog_is_not_fed_while_work_is_overdue():
     watchdog = Watchdog(hardware.feed, hardware.forget_crashes, 0)
 
     due_ms = 50
-    watchdog.check(due_ms, 10)
-    watchdog.check(due_ms, 20)
+    watchdog.check(due_ms, now_ms=10)
+    watchdog.check(due_ms, now_ms=20)
     assert hardware.feeds == 2, "nothing is due yet"
 
     for now_ms in range(due_ms, 100_000, 10):
@@ -41,16 +41,19 @@ def test_the_watchdog_is_fed_if_the_loop_is_late_but_works():
     watchdog = Watchdog(hardware.feed, hardware.forget_crashes, 0)
 
     for now_ms in range(0, 1000, 10):
-        watchdog.check(now_ms - 500, now_ms)
+        # The work is always overdue, but its due time advances, which shows progress.
+        due_ms = now_ms - 500
+        watchdog.check(due_ms, now_ms)
 
     assert hardware.feeds == 100
 
 
 def test_crash_count_is_reset_once_after_a_healthy_minute():
     hardware = Hardware()
-    watchdog = Watchdog(hardware.feed, hardware.forget_crashes, 7)
+    start_ms = 7
+    watchdog = Watchdog(hardware.feed, hardware.forget_crashes, start_ms)
 
-    for now_ms in range(7, HEALTHY_MS, 100):
+    for now_ms in range(start_ms, HEALTHY_MS, 100):
         watchdog.check(now_ms + 1, now_ms)
     assert hardware.forgets == 0
 
@@ -78,6 +81,7 @@ def test_radio_that_cannot_send_is_detected_immediately():
 
 
 def test_silence_restarts_only_espnow_and_only_once_a_minute():
+    """The count of received frames stands still for 200 s. That matters only without a leader."""
     for has_leader, restarts in (False, 3), (True, 0):
         radio = CountingRadio()
         check = RadioCheck(radio)
@@ -115,9 +119,11 @@ def test_garbage_is_collected_in_quiet_moments_before_the_threshold_is_reached()
         # A frame leaves about this much garbage (tools/sim/timing/costs.json).
         heap.left -= 800
         lowest_free = min(lowest_free, heap.left)
-        idle_gc.collect_if_quiet(received, lambda received=received: received % 10 == 0)
+        is_quiet = received % 10 == 0
+        idle_gc.collect_if_quiet(received, lambda is_quiet=is_quiet: is_quiet)
 
     assert heap.size - lowest_free < GARBAGE_MAX
+    # Only every second quiet moment finds enough garbage for a collection.
     assert heap.collections == 500
 
 
@@ -130,6 +136,7 @@ def test_node_that_is_never_quiet_still_measures_its_heap():
         idle_gc.collect_if_quiet(frames, lambda: False)
 
     assert idle_gc.free() == (90_000, 90_000)
+    # IdleGc has collected once when it was created, and once for the measurement.
     assert heap.collections == 2
 
 
@@ -155,6 +162,7 @@ def test_lowest_free_heap_is_kept_until_another_app_begins():
     for size in (3000, 9000):
         heap.size = size
         assert idle_gc.measure(0) == size
+    # `free` returns the latest and the lowest measurement.
     assert idle_gc.free() == (9000, 3000)
 
     idle_gc.forget_lowest()
@@ -163,6 +171,7 @@ def test_lowest_free_heap_is_kept_until_another_app_begins():
 
 
 def test_no_garbage_is_collected_while_busy_or_if_there_is_little():
+    """The first IdleGc is never quiet. The second is always quiet, but sees no frames."""
     heap = Heap(120_000)
     idle_gc = IdleGc(heap.collect, heap.free)
     # After 512 frames, a measurement would be due, and would cause a collection.

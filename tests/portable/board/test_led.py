@@ -27,7 +27,7 @@ class FakeRaft:
         self.configuration = Configuration([(1, 1, standing, 0), (2, 1, VOTER, 0)])
 
 
-def flashes(pattern, begin_ms=0):
+def count_flashes(pattern, begin_ms=0):
     """Return (number of flashes, milliseconds that the LED is on) for one period."""
     is_lit = [is_on(pattern, begin_ms + ms) for ms in range(_PERIOD_MS)]
     begins = [is_lit[ms] and not is_lit[ms - 1] for ms in range(_PERIOD_MS)]
@@ -35,18 +35,19 @@ def flashes(pattern, begin_ms=0):
 
 
 def test_each_state_has_its_pattern():
-    assert flashes(LEADS) == (0, 2000)
-    assert flashes(FOLLOWS) == (1, 125)
-    assert flashes(CAMPAIGNS) == (8, 1000)
-    assert flashes(ALONE) == (2, 250)
+    # Each pair is (flashes, milliseconds lit) in two seconds. The leader's LED is always on.
+    assert count_flashes(LEADS) == (0, 2000)
+    assert count_flashes(FOLLOWS) == (1, 125)
+    assert count_flashes(CAMPAIGNS) == (8, 1000)
+    assert count_flashes(ALONE) == (2, 250)
     assert len(PATTERNS) == 4
     for _, pattern in PATTERNS:
-        assert flashes(pattern, 12_345_678_000) == flashes(pattern), "days later"
+        assert count_flashes(pattern, 12_345_678_000) == count_flashes(pattern), "days later"
 
 
 def test_the_pattern_follows_the_state_of_the_member():
     for raft, pattern in (
-        (FakeRaft(LEADER, 1), LEADS),
+        (FakeRaft(LEADER, leader=1), LEADS),
         (FakeRaft(), FOLLOWS),
         (FakeRaft(standing=LEARNER), FOLLOWS),
         (FakeRaft(leader=NOBODY), ALONE),
@@ -67,7 +68,7 @@ def test_the_led_is_switched_only_when_it_changes():
         led.show(follower, is_participating=True, now_ms=ms)
     assert switched == [True, False, True, False]
 
-    leader = FakeRaft(LEADER, 1)
+    leader = FakeRaft(LEADER, leader=1)
     for ms in range(_PERIOD_MS):
         led.show(leader, is_participating=True, now_ms=ms)
     assert switched[4:] == [True]

@@ -17,6 +17,7 @@ def test_a_node_has_defaults():
     config = Config(NODE)
 
     assert (config.id, config.channel) == (2, 1)
+    # Each member is (id, incarnation, role, chip).
     assert config.initial_configuration.members == (
         (1, 1, VOTER, 0),
         (2, 1, VOTER, 0),
@@ -91,6 +92,8 @@ def test_joining_node_has_no_initial_configuration():
 
 
 def test_a_voter_may_have_an_incarnation_and_a_chip():
+    # A voter is [id, incarnation] or [id, incarnation, chip]. `find` returns (incarnation, role,
+    # chip).
     for voter, expected in (([2, 7], (7, VOTER, 0)), ([2, 7, 99], (7, VOTER, 99))):
         assert Config(NODE | {"voters": [1, voter, 3]}).initial_configuration.find(2) == expected
 

@@ -34,18 +34,20 @@ def write_all_kinds(backend):
     return backend.storage.records
 
 
-def with_identity(backend):
+def journal_with_identity(backend):
     """Return a journal that holds only a node identity."""
     journal = open_journal(backend.open())
     journal.identity(3, 2, 77)
     return journal
 
 
-def recovered(backend):
+def recover(backend):
+    """Return the state that a node would find on `backend` at its next boot."""
     return Journal(backend.open()).recover()
 
 
-def recovered_from(image):
+def recover_image(image):
+    """Recover a journal from the bytes `image`, and return (its state, its storage)."""
     storage = MemoryStorage(image)
     return Journal(storage).recover(), storage
 
@@ -59,18 +61,18 @@ def check_complete(state):
 def test_a_recovered_journal_can_be_continued():
     for backend in backends():
         write_all_kinds(backend)
-        check_complete(recovered(backend))
+        check_complete(recover(backend))
         for term in range(5, 9):
             journal = Journal(backend.open())
             assert journal.recover().term == term - 1
             journal.hard_state(term, 1)
             journal.sync()
-        assert recovered(backend).term == 8, backend.name
+        assert recover(backend).term == 8, backend.name
 
 
 def test_a_rewritten_journal_replaces_the_old_one():
     for backend in backends():
-        journal = with_identity(backend)
+        journal = journal_with_identity(backend)
         for term in range(1, 40):
             journal.hard_state(term, 1)
         log = Log()
@@ -81,7 +83,7 @@ def test_a_rewritten_journal_replaces_the_old_one():
         journal.hard_state(41, 3)
         journal.sync()
 
-        state = recovered(backend)
+        state = recover(backend)
         assert state.identity == (3, 2, 77)
         assert (state.term, state.vote) == (41, 3)
         assert state.snapshot.parts == [bytes(500)]
@@ -92,13 +94,13 @@ def test_a_rewritten_journal_replaces_the_old_one():
 
 def test_an_empty_log_is_rewritten_without_a_snapshot():
     for backend in backends():
-        journal = with_identity(backend)
+        journal = journal_with_identity(backend)
         log = Log()
         log.append((1, NOOP, b""))
 
         journal.rewrite(1, 2, Snapshot(0, 0), log)
 
-        state = recovered(backend)
+        state = recover(backend)
         assert state.snapshot is None
         assert state.entries == [(1, NOOP, b"")]
 
@@ -106,13 +108,13 @@ def test_an_empty_log_is_rewritten_without_a_snapshot():
 def test_a_damaged_journal_can_be_reset():
     for backend in backends():
         second_record_at, _ = write_all_kinds(backend)[1]
-        backend.flip(second_record_at + 12, 0)
+        backend.flip(second_record_at + 12, bit=0)
 
         journal = Journal(backend.open())
         raises(JournalDamaged, journal.recover)
 
         journal.reset(3, 9, 77)
-        state = recovered(backend)
+        state = recover(backend)
         assert state.identity == (3, 9, 77)
         assert state.term == 0
         assert state.entries == []
@@ -126,21 +128,21 @@ def test_a_flipped_bit_in_an_acknowledged_record_is_damage():
             for at in range(begin, end):
                 backend.flip(at, at % 8)
                 if at == begin:
-                    check_complete(recovered(backend))
+                    check_complete(recover(backend))
                     if backend.name == "ring":
                         # The recovery has corrected the mark, so the bit must not be flipped back.
                         continue
                 else:
-                    raises(JournalDamaged, recovered, backend)
+                    raises(JournalDamaged, recover, backend)
                 backend.flip(at, at % 8)
-        check_complete(recovered(backend))
+        check_complete(recover(backend))
 
 
 def test_a_missing_record_is_damage():
     for backend in backends():
         records = write_all_kinds(backend)
         backend.remove(*records[1])
-        raises(JournalDamaged, recovered, backend)
+        raises(JournalDamaged, recover, backend)
 
 
 def test_records_that_the_firmware_never_writes_are_damage():
@@ -149,23 +151,23 @@ def test_records_that_the_firmware_never_writes_are_damage():
         (lambda journal: journal.snapshot(Snapshot(0, 3, [b"x"])), "replaces no entries"),
     ):
         for backend in backends():
-            journal = with_identity(backend)
+            journal = journal_with_identity(backend)
             write(journal)
             journal.sync()
-            assert reason in str(raises(JournalDamaged, recovered, backend)), backend.name
+            assert reason in str(raises(JournalDamaged, recover, backend)), backend.name
 
 
 def test_growing_journal_requests_compaction():
     """Elections alone make the journal grow, without any snapshot that would compact it."""
     for backend in backends():
-        journal = with_identity(backend)
+        journal = journal_with_identity(backend)
         for term in range(1, 4000):
             journal.hard_state(term, 1)
             journal.sync()
             if journal.needs_compaction():
                 journal.rewrite(term, 1, Snapshot(0, 0), Log())
                 assert not journal.needs_compaction()
-        assert recovered(backend).term == 3999, backend.name
+        assert recover(backend).term == 3999, backend.name
 
 
 def test_counters_beyond_30_bits_are_rejected():
@@ -183,9 +185,10 @@ def test_truncation_at_any_byte_loses_only_the_torn_record():
     image = backend.storage.image
 
     for length in range(len(image)):
-        state, storage = recovered_from(image[:length])
+        state, storage = recover_image(image[:length])
         intact_ends = [end for end in ends if end <= length]
         assert storage.image == image[: max(intact_ends, default=0)], length
+        # The first record sets the epoch to 1.
         assert state.epoch == (1 if intact_ends else 0)
 
 
@@ -198,17 +201,21 @@ def test_torn_tail_is_truncated_and_the_journal_stays_writable():
     journal.hard_state(8, 1)
     journal.sync()
 
-    state, _ = recovered_from(torn.image)
+    state, _ = recover_image(torn.image)
     assert state.term == 8
 
 
 def test_foreign_bytes_are_damage_not_an_empty_journal():
-    raises(JournalDamaged, recovered_from, b"\x00" * 100)
-    raises(JournalDamaged, recovered_from, b"this is a text, not a journal")
+    raises(JournalDamaged, recover_image, b"\x00" * 100)
+    raises(JournalDamaged, recover_image, b"this is a text, not a journal")
 
 
 def test_a_snapshot_discards_entries_of_another_leader():
-    """Figure 13, 6 and 7: later entries stay only if the log has the snapshot's last entry."""
+    """As in the Raft paper's Figure 13, steps 6 and 7.
+
+    The entries after a snapshot stay only if the log has the snapshot's last entry, with the same
+    term. Here, all entries have term 3.
+    """
     for term, entries_left in ((3, 2), (4, 0)):
         storage = MemoryStorage()
         journal = open_journal(storage)
@@ -216,9 +223,10 @@ def test_a_snapshot_discards_entries_of_another_leader():
             journal.entry(index, (3, COMMAND, b"x"))
 
         journal.snapshot(Snapshot(7, term, [b"state"]))
+        # Recording the same snapshot again must change nothing.
         journal.snapshot(Snapshot(7, term, [b"state"]))
         journal.sync()
-        state, _ = recovered_from(storage.image)
+        state, _ = recover_image(storage.image)
 
         assert state.snapshot.index == 7
         assert len(state.entries) == entries_left
@@ -226,7 +234,7 @@ def test_a_snapshot_discards_entries_of_another_leader():
 
 def test_applied_index_beyond_the_log_is_damage():
     for backend in backends():
-        journal = with_identity(backend)
+        journal = journal_with_identity(backend)
         journal.entry(1, (1, COMMAND, b"x"))
         journal.applied(1)
         journal.sync()
@@ -236,4 +244,4 @@ def test_applied_index_beyond_the_log_is_damage():
 
         journal.applied(2)
         journal.sync()
-        assert "an applied entry is missing" in str(raises(JournalDamaged, recovered, backend))
+        assert "an applied entry is missing" in str(raises(JournalDamaged, recover, backend))

@@ -16,7 +16,7 @@ COMPLETE_MARK_AT = 28
 CLOSED_MARK_AT = 29
 RECORDS_AT = 32
 
-RECORD_SIZE = 21  # bytes in each record that `fill` writes
+RECORD_SIZE = 21  # bytes in each record that `write_terms` writes
 IOCTL_ERASE = 6
 EIO = 5
 ENOSPC = 28
@@ -28,7 +28,7 @@ def open_journal(chip):
     return journal, journal.recover()
 
 
-def recovered(chip):
+def recover(chip):
     """Return the state that a node would find on `chip` at its next boot."""
     _, state = open_journal(chip)
     return state
@@ -39,21 +39,21 @@ def end_of(journal):
     return journal.storage._newest * SECTOR + journal.storage._write_at
 
 
-def blank(kind=MemoryFlash):
+def blank_journal(kind=MemoryFlash):
     """Return (an erased flash chip of class `kind`, its journal)."""
     chip = blank_flash(kind)
     journal, _ = open_journal(chip)
     return chip, journal
 
 
-def with_identity():
+def journal_with_identity():
     """Return (flash chip, journal), where the journal holds only a node identity."""
-    chip, journal = blank()
+    chip, journal = blank_journal()
     journal.identity(3, 2, 77)
     return chip, journal
 
 
-def fill(journal, terms, compact_every=0):
+def write_terms(journal, terms, compact_every=0):
     """Write `terms`. After each term that is a multiple of `compact_every`, compact and erase."""
     for term in terms:
         journal.hard_state(term, 1)
@@ -63,57 +63,58 @@ def fill(journal, terms, compact_every=0):
             journal.storage.background_erase()
 
 
-def filled(end, kind=MemoryFlash):
+def journal_with_terms_below(end, kind=MemoryFlash):
     """Return (flash chip, journal), with the terms from 1 to `end` - 1 written."""
-    chip, journal = blank(kind)
-    fill(journal, range(1, end))
+    chip, journal = blank_journal(kind)
+    write_terms(journal, range(1, end))
     return chip, journal
 
 
-def test_the_mark_of_a_record_is_programmed_last():
-    """A complete record without a mark is kept, and marked at the next start."""
-    chip, journal = filled(4)
+def test_complete_record_without_a_mark_is_kept_and_marked_at_the_next_boot():
+    """The mark is the first byte of a record, and is programmed last, from 0xFF to 0."""
+    chip, journal = journal_with_terms_below(4)
     at = end_of(journal) - RECORD_SIZE
     assert chip.image[at] == 0
 
     chip.image[at] = 0xFF
-    assert recovered(chip).term == 3
+    assert recover(chip).term == 3
     assert chip.image[at] == 0
 
 
 def test_after_a_torn_record_the_next_sector_is_used():
-    chip, journal = filled(4)
-    first = journal.storage._newest
+    chip, journal = journal_with_terms_below(4)
+    old_sector = journal.storage._newest
     # A programmed byte after the last record looks like a torn write.
     chip.image[end_of(journal) + 30] = 0
 
     journal, state = open_journal(chip)
     assert state.term == 3
 
-    fill(journal, range(4, 6))
-    assert journal.storage._newest != first
-    assert recovered(chip).term == 5
+    write_terms(journal, range(4, 6))
+    assert journal.storage._newest != old_sector
+    assert recover(chip).term == 5
 
-    # The new sector's header references the preceding record, so the journal detects the loss of
-    # that record even while the new sector is empty.
-    last = journal.storage._newest * SECTOR + RECORDS_AT
-    chip.image[last : last + 2 * RECORD_SIZE] = ERASED[: 2 * RECORD_SIZE]
-    assert recovered(chip).term == 3
+    # Erase both records in the new sector, so that only its header is left.
+    new_records_at = journal.storage._newest * SECTOR + RECORDS_AT
+    chip.image[new_records_at : new_records_at + 2 * RECORD_SIZE] = ERASED[: 2 * RECORD_SIZE]
+    assert recover(chip).term == 3
 
-    at = first * SECTOR + RECORDS_AT + 2 * RECORD_SIZE
+    # That header refers to the last record of the old sector, so the loss of that record is
+    # noticed.
+    at = old_sector * SECTOR + RECORDS_AT + 2 * RECORD_SIZE
     chip.image[at : at + RECORD_SIZE] = ERASED[:RECORD_SIZE]
     raises(JournalDamaged, open_journal, chip)
 
 
 def test_one_flipped_bit_neither_sets_nor_clears_a_mark():
     for bit in range(8):
-        chip, journal = filled(4)
+        chip, journal = journal_with_terms_below(4)
         begin = end_of(journal)
 
         # Begin a record, and flip one bit of its mark, which has not been programmed.
         chip.image[begin + 4] = 0
         chip.image[begin] ^= 1 << bit
-        assert recovered(chip).term == 3, "the last record counts as torn"
+        assert recover(chip).term == 3, "the last record counts as torn"
 
         # Flip one bit in the mark of the last whole record, and one in its body. The mark still
         # counts as set, so the record is damaged and not torn.
@@ -123,10 +124,10 @@ def test_one_flipped_bit_neither_sets_nor_clears_a_mark():
 
 
 def test_a_missing_sector_is_damage_not_an_older_state():
-    chip, journal = with_identity()
-    fill(journal, range(1, 400))
+    chip, journal = journal_with_identity()
+    write_terms(journal, range(1, 400))
     journal.rewrite(400, 1, NO_SNAPSHOT, Log())
-    fill(journal, range(401, 700))
+    write_terms(journal, range(401, 700))
     image = bytes(chip.image)
     chain = list(journal.storage._chain)
     assert len(chain) == 2
@@ -149,25 +150,25 @@ def test_a_missing_sector_is_damage_not_an_older_state():
         for at in (0, 3, 4, 8, COMPLETE_MARK_AT, CLOSED_MARK_AT, 30):
             chip.image[:] = image
             chip.image[sector * SECTOR + at] ^= 1 << (at % 8)
-            assert recovered(chip).term == 699
+            assert recover(chip).term == 699
     for sector in range(8):
         if sector not in chain:
             chip.image[:] = image
             chip.image[sector * SECTOR : (sector + 1) * SECTOR] = b"\x5a" * SECTOR
-            assert recovered(chip).term == 699
+            assert recover(chip).term == 699
 
 
 def test_a_lost_header_is_damage_not_an_empty_journal():
-    chip, journal = filled(4)
+    chip, journal = journal_with_terms_below(4)
     chip.image[journal.storage._newest * SECTOR + HEADER_AT + 1] ^= 1
     assert "header" in str(raises(JournalDamaged, open_journal, chip))
 
 
 def test_wear_is_levelled_and_counted():
-    chip, journal = with_identity()
+    chip, journal = journal_with_identity()
 
     for term in range(1, 5000):
-        fill(journal, [term])
+        write_terms(journal, [term])
         if term % 150 == 0:
             journal.rewrite(term, 1, NO_SNAPSHOT, Log())
         journal.storage.background_erase()
@@ -175,7 +176,9 @@ def test_wear_is_levelled_and_counted():
     storage = journal.storage
     assert storage.forced == 0
     assert max(storage._erases) - min(storage._erases) <= 1
-    assert storage.erases == sum(storage._erases) == chip.erases > 30
+    assert storage.erases == sum(storage._erases)
+    assert storage.erases == chip.erases
+    assert storage.erases > 30
     # Apart from the first erase of each of the 8 sectors, a rewrite costs about one erase.
     assert storage.erases < 8 + 5000 // 150 + 2
 
@@ -187,27 +190,29 @@ def test_wear_is_levelled_and_counted():
     assert storage.erases - 8 <= incurred <= storage.erases
     endurance = 100_000 * 8  # erase cycles of all sectors together
     year_s = 31_536_000
-    assert storage.years(36_000) == endurance * 36_000 // incurred // year_s
-    assert storage.years(36_000) > 2
+    uptime_s = 36_000
+    assert storage.years(uptime_s) == endurance * uptime_s // incurred // year_s
+    assert storage.years(uptime_s) > 2
+    # The same wear in one minute leaves less than a year, which is rounded up.
     assert storage.years(60) == 1, "0 would be reported as unknown"
 
 
 def test_storage_requests_background_erase_before_a_write_would_block():
-    chip, journal = with_identity()
-    waits = 0
+    chip, journal = journal_with_identity()
+    blocked_writes = 0
 
     for term in range(1, 2000):
         needed_erase = journal.storage.needs_erase()
-        before = journal.storage.forced
-        fill(journal, [term])
+        forced_before = journal.storage.forced
+        write_terms(journal, [term])
         if journal.needs_compaction():
             journal.rewrite(term, 1, NO_SNAPSHOT, Log())
-        if journal.storage.forced > before:
-            waits += 1
+        if journal.storage.forced > forced_before:
+            blocked_writes += 1
             assert needed_erase, "the storage did not request a background erase"
 
-    assert waits > 3
-    assert recovered(chip).term == 1999
+    assert blocked_writes > 3
+    assert recover(chip).term == 1999
 
 
 def test_a_bad_sector_is_skipped():
@@ -220,16 +225,17 @@ def test_a_bad_sector_is_skipped():
         journal.identity(3, 2, 77)
         last = state.term + 500
 
-        fill(journal, range(state.term + 1, last + 1), compact_every=100)
+        write_terms(journal, range(state.term + 1, last + 1), compact_every=100)
 
         if round_ == 0:
             assert journal.storage.bad == 2
-        assert recovered(chip).term == last
+        assert recover(chip).term == last
+        # After each round, one more sector fails.
         chip.bad.add(round_)
 
 
 def test_an_unreadable_sector_is_damage_if_it_is_in_use():
-    chip, journal = filled(400)
+    chip, journal = journal_with_terms_below(400)
     chain = journal.storage._chain
 
     for sector in range(8):
@@ -237,16 +243,16 @@ def test_an_unreadable_sector_is_damage_if_it_is_in_use():
         if sector in chain:
             raises(JournalDamaged, open_journal, chip)
         else:
-            assert recovered(chip).term == 399
+            assert recover(chip).term == 399
 
 
 def test_a_full_storage_raises_an_error_and_loses_nothing():
-    chip, journal = blank()
+    chip, journal = blank_journal()
     term = 0
 
     try:
         while term < 10_000:
-            fill(journal, [term + 1])
+            write_terms(journal, [term + 1])
             term += 1
     except OSError as error:
         assert error.args[0] == ENOSPC
@@ -258,7 +264,7 @@ def test_a_full_storage_raises_an_error_and_loses_nothing():
 
     # The journal can still be reset.
     journal.reset(3, 3, 77)
-    assert recovered(chip).identity == (3, 3, 77)
+    assert recover(chip).identity == (3, 3, 77)
 
 
 def test_random_bytes_on_the_flash_are_an_empty_journal():
@@ -271,17 +277,18 @@ def test_random_bytes_on_the_flash_are_an_empty_journal():
     assert state.term == 0
     assert state.identity is None
 
-    fill(journal, range(1, 400))
-    assert recovered(chip).term == 399
+    write_terms(journal, range(1, 400))
+    assert recover(chip).term == 399
 
 
 def test_a_partition_that_is_too_small_is_rejected():
-    assert "8" in str(raises(ValueError, RingStorage, MemoryFlash(7)))
+    error = raises(ValueError, RingStorage, MemoryFlash(7))
+    assert "8" in str(error), "the error names the minimum number of sectors"
 
 
 def test_a_failed_write_is_noticed():
     """The write fails because its bytes on the flash were not erased."""
-    chip, journal = filled(4)
+    chip, journal = journal_with_terms_below(4)
     at = end_of(journal)
     chip.image[at : at + RECORD_SIZE] = bytes(RECORD_SIZE)
 
@@ -301,7 +308,7 @@ class StuckBit(MemoryFlash):
 
 
 def test_journal_recovers_after_a_write_to_a_stuck_bit():
-    chip, journal = filled(4, StuckBit)
+    chip, journal = journal_with_terms_below(4, StuckBit)
     at = end_of(journal)
     before = bytes(IMAGE)
 
@@ -309,15 +316,16 @@ def test_journal_recovers_after_a_write_to_a_stuck_bit():
         chip.at = stuck_at
         IMAGE[:] = before
         journal, _ = open_journal(chip)
+        # The write succeeds only if the stuck bit has the right value already.
         try:
-            fill(journal, [4])
-            kept = 4
+            write_terms(journal, [4])
+            saved_term = 4
         except OSError:
-            kept = 3
-        for term in range(kept, kept + 3):
+            saved_term = 3
+        for term in range(saved_term, saved_term + 3):
             journal, state = open_journal(chip)
             assert state.term == term, (chip.at - at, state.term, term)
-            fill(journal, [term + 1])
+            write_terms(journal, [term + 1])
 
 
 class FailingErase(MemoryFlash):
@@ -340,8 +348,8 @@ def test_a_failed_erase_is_noticed():
     journal, _ = open_journal(chip)
     assert journal.storage.bad == 2
 
-    fill(journal, range(1, 400))
-    assert recovered(chip).term == 399
+    write_terms(journal, range(1, 400))
+    assert recover(chip).term == 399
 
 
 class HalfErasing(MemoryFlash):
@@ -356,15 +364,16 @@ class HalfErasing(MemoryFlash):
 
 
 def test_a_half_erased_sector_is_not_taken_for_an_erased_one():
-    chip, journal = blank(HalfErasing)
+    chip, journal = blank_journal(HalfErasing)
     journal.identity(3, 2, 77)
     while journal.storage.dirty:
         journal.storage.background_erase()
-    fill(journal, range(1, 400))
+    write_terms(journal, range(1, 400))
     journal.rewrite(400, 1, NO_SNAPSHOT, Log())
     # For this flash, any value but 0 means that the next erase loses power.
     chip.cut_at = 1_000_000
 
+    # Cut the power during up to eight erases in a row, and reboot after each.
     for _ in range(8):
         raises(FlashPowerCut, journal.storage.background_erase)
         chip.cut_at = 0
@@ -375,14 +384,14 @@ def test_a_half_erased_sector_is_not_taken_for_an_erased_one():
             break
 
     chip.cut_at = 0
-    fill(journal, range(401, 1600))
+    write_terms(journal, range(401, 1600))
 
-    assert recovered(chip).term == 1599
+    assert recover(chip).term == 1599
 
 
 def test_a_missing_page_is_damage_not_a_torn_record():
     """As with a torn record, the mark is missing. But here, further records follow."""
-    chip, journal = filled(60)
+    chip, journal = journal_with_terms_below(60)
     at = journal.storage._newest * SECTOR + RECORDS_AT + 10 * RECORD_SIZE
 
     chip.image[at : at + 256] = ERASED[:256]
@@ -392,13 +401,15 @@ def test_a_missing_page_is_damage_not_a_torn_record():
 
 def test_missing_marks_are_completed_at_the_next_start():
     """Without the `complete` and `closed` marks, the later loss of a sector would go unnoticed."""
-    chip, journal = with_identity()
-    fill(journal, range(1, 10))
+    chip, journal = journal_with_identity()
+    write_terms(journal, range(1, 10))
     older = journal.storage._newest
     journal.rewrite(10, 1, NO_SNAPSHOT, Log())
-    fill(journal, range(11, 250))
+    write_terms(journal, range(11, 250))
+    # The rewritten journal spans two sectors.
     first, second = journal.storage._chain
 
+    # A complete mark is 0. Each `torn` value is a mark that is missing or partly programmed.
     for sector, at, torn in (
         (older, CLOSED_MARK_AT, 0xFF),
         (first, COMPLETE_MARK_AT, 0x07),
@@ -407,14 +418,14 @@ def test_missing_marks_are_completed_at_the_next_start():
         address = sector * SECTOR + at
         assert chip.image[address] == 0
         chip.image[address] = torn
-        assert recovered(chip).term == 249
+        assert recover(chip).term == 249
         assert chip.image[address] == 0, (sector, at)
 
 
 def test_incomplete_rewrite_is_erased_newest_sector_first():
     """A power cut during the cleanup thus leaves no sector without its predecessors."""
-    chip, journal = with_identity()
-    fill(journal, range(1, 10))
+    chip, journal = journal_with_identity()
+    write_terms(journal, range(1, 10))
     # Power is lost before the rewrite is complete.
     journal.storage.finish = lambda: None
     log = Log()
@@ -431,12 +442,13 @@ def test_incomplete_rewrite_is_erased_newest_sector_first():
         except FlashPowerCut:
             pass
         chip.power_on()
-        assert recovered(chip).term == 9
+        assert recover(chip).term == 9
 
 
 def test_erase_counts_survive_a_power_cut():
     """The power is cut between an erase and the write of the new count."""
-    chip, journal = filled(4)
+    chip, journal = journal_with_terms_below(4)
+    # Wipe the erase count of sector 7, which is stored before the header.
     chip.image[7 * SECTOR : 7 * SECTOR + HEADER_AT] = ERASED[:HEADER_AT]
     storage = RingStorage(chip)
 
@@ -466,10 +478,10 @@ def test_weak_bit_is_resolved_at_the_next_boot():
     """Found by make powercuts: a record was torn at one start, and complete at the next."""
     for where in ("record", "header"):
         for is_programmed_first, is_programmed_later in ((True, False), (False, True)):
-            chip, journal = blank()
+            chip, journal = blank_journal()
             while journal.storage.dirty:
                 journal.storage.background_erase()
-            fill(journal, range(1, 250))
+            write_terms(journal, range(1, 250))
             first, newest = journal.storage._chain
 
             if where == "record":
@@ -485,21 +497,21 @@ def test_weak_bit_is_resolved_at_the_next_boot():
             make_weak(chip, at)
             chip._rng = WeakBitReads(is_programmed_first)
             journal, state = open_journal(chip)
-            fill(journal, (1000,))
+            write_terms(journal, (1000,))
             chip._rng = WeakBitReads(is_programmed_later)
 
-            assert recovered(chip).term == 1000, (where, is_programmed_first)
+            assert recover(chip).term == 1000, (where, is_programmed_first)
 
 
 def test_spool_survives_a_compaction_and_leaves_nothing_behind():
-    chip, journal = with_identity()
+    chip, journal = journal_with_identity()
     spool = journal.storage.spool
     data = bytes(range(250)) * 20
 
     spool.reset(len(data))
     for offset in (4000, 0, 3000, 2000, 1000):
         spool.write(offset, data[offset : offset + 1000])
-    fill(journal, range(1, 20), compact_every=5)
+    write_terms(journal, range(1, 20), compact_every=5)
     assert spool.read(0, 9999) == data
     assert spool.read(4060, 8) == data[4060:4068]
 
@@ -508,16 +520,17 @@ def test_spool_survives_a_compaction_and_leaves_nothing_behind():
     assert not journal.storage.spool.size
 
     # These writes use every sector again.
-    fill(journal, range(20, 100), compact_every=5)
-    assert recovered(chip).term == 99
+    write_terms(journal, range(20, 100), compact_every=5)
+    assert recover(chip).term == 99
     assert not journal.storage.bad
 
 
 def test_spool_does_not_return_to_a_sector_with_a_stuck_bit():
     """While a node waits for a snapshot, its journal stays in the same sector."""
-    chip, journal = filled(2, StuckBit)
+    chip, journal = journal_with_terms_below(2, StuckBit)
     storage = journal.storage
     data = bytes(100)
+    # The stuck bit is in the sector that the spool tries first.
     chip.at = (storage._newest + 1) * SECTOR + 50
     is_intact = []
 
@@ -533,7 +546,7 @@ def test_spool_does_not_return_to_a_sector_with_a_stuck_bit():
 
 
 def test_journal_takes_precedence_over_the_spool():
-    _, journal = with_identity()
+    _, journal = journal_with_identity()
     journal.sync()
     spool = journal.storage.spool
 
@@ -545,7 +558,7 @@ def test_journal_takes_precedence_over_the_spool():
     assert spool.size
 
     # A compaction needs another sector, and takes it from the spool.
-    fill(journal, range(1, 6), compact_every=5)
+    write_terms(journal, range(1, 6), compact_every=5)
     spool.write(0, b"lost")
     assert not spool.size
     assert spool.read(0, 4) == b""

@@ -7,7 +7,7 @@ _BASE_TERM = 5
 _WRAP_MS = 1 << 30
 
 
-def follow(delays, drift_ppm=0, begin=1_000_000, leader_ms=777, clock=None):
+def feed_heartbeats(delays, drift_ppm=0, begin=1_000_000, leader_ms=777, clock=None):
     """Feed a ClusterClock one heartbeat per item of `delays` (ms).
 
     Returns the clock, and its error (ms) after each heartbeat.
@@ -24,8 +24,10 @@ def follow(delays, drift_ppm=0, begin=1_000_000, leader_ms=777, clock=None):
 
 
 def test_least_delayed_heartbeat_sets_the_clock():
-    _, errors = follow([9, 30, 2, 80, 7, 3, 1, 15, 22, 40, 3])
+    _, errors = feed_heartbeats(delays=[9, 30, 2, 80, 7, 3, 1, 15, 22, 40, 3])
 
+    # The clock lags by the shortest of the recent delays: first by 9 ms, then by 2 ms from the
+    # third heartbeat on.
     assert errors[0] == -9
     assert errors[2:6] == [-2] * 4
     assert all(-4 <= error <= 0 for error in errors[2:])
@@ -33,12 +35,13 @@ def test_least_delayed_heartbeat_sets_the_clock():
 
 def test_a_clock_that_drifts_is_corrected():
     for drift_ppm in (-200, 200):
-        _, errors = follow([1 + beat * 7 % 5 for beat in range(20_000)], drift_ppm)
+        delays = [1 + beat * 7 % 5 for beat in range(20_000)]  # 1 to 5 ms
+        _, errors = feed_heartbeats(delays, drift_ppm)
         assert all(-6 <= error <= 0 for error in errors), (min(errors), max(errors))
 
 
 def test_clock_wraps_around_at_2_to_the_30():
-    _, errors = follow([0] * 40, leader_ms=_WRAP_MS - 1000)
+    _, errors = feed_heartbeats([0] * 40, leader_ms=_WRAP_MS - 1000)
 
     assert set(errors) == {0}
     assert difference(5, _WRAP_MS - 5) == 10
@@ -46,16 +49,21 @@ def test_clock_wraps_around_at_2_to_the_30():
 
 
 def test_very_different_time_is_adopted_only_from_an_older_base_or_from_the_leader():
-    clock, _ = follow([0], begin=0, leader_ms=100)
+    """A time's base is the term in which that count of cluster time began (0 for none)."""
+    clock, _ = feed_heartbeats([0], begin=0, leader_ms=100)
     older_base = _BASE_TERM - 1
     newer_base = _BASE_TERM + 1
     assert not clock.on_heartbeat(9000, newer_base, now_ms=0)
 
+    # Ignored: no base, a newer base, and the same base from a node that is not the leader.
     for base_term, is_from_leader in (0, True), (newer_base, True), (_BASE_TERM, False):
         clock.on_hello(9000, base_term, is_from_leader, now_ms=0)
         assert clock.at(0) == 100
+
+    # Adopted: the same base from the leader.
     clock.on_hello(9000, _BASE_TERM, is_from_leader=True, now_ms=0)
     assert clock.at(0) == 9000
 
+    # Adopted: an older base from any node.
     clock.on_hello(3000, older_base, is_from_leader=False, now_ms=0)
     assert (clock.at(0), clock.base_term) == (3000, older_base)

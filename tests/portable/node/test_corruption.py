@@ -21,7 +21,7 @@ def damage(node, value=-1):
     node.driver.state_machine.apply(set_command(0, value))
 
 
-def diverged(testbed):
+def diverged_nodes(testbed):
     return [node.number for node in testbed.on() if node.driver.replica.is_diverged]
 
 
@@ -43,14 +43,16 @@ def test_damage_is_found_on_a_follower_and_on_the_leader():
         damage(node)
         testbed.run(3000)
 
-        assert diverged(testbed) == [node.number]
+        assert diverged_nodes(testbed) == [node.number]
         assert not node.driver.replica.is_current()
         assert testbed.leader() is not node
         assert testbed.members()[node.number] == (1, LEARNER)
+        # The node is not repaired automatically, so the damaged value stays.
         assert node.values == {"0": -1}
 
 
 def test_learners_that_are_awake_decide_between_two_voters():
+    """The voters 1 and 2 disagree. Node 3 is the only learner left, and breaks the tie."""
     testbed = bootstrapped(5)
     for number in (3, 4, 5):
         testbed[number].raft.renounce_vote()
@@ -61,7 +63,7 @@ def test_learners_that_are_awake_decide_between_two_voters():
     damage(testbed[2])
     testbed.run(3000)
 
-    assert diverged(testbed) == [2]
+    assert diverged_nodes(testbed) == [2]
 
 
 def test_diverged_node_stays_out_after_a_restart_and_returns_after_a_repair():
@@ -72,11 +74,12 @@ def test_diverged_node_stays_out_after_a_restart_and_returns_after_a_repair():
 
     testbed.boot(number)
     testbed.run(2000)
-    assert diverged(testbed) == [number]
+    assert diverged_nodes(testbed) == [number]
     assert testbed.members()[number] == (1, LEARNER)
 
     repair(testbed, number)
-    assert diverged(testbed) == []
+    assert diverged_nodes(testbed) == []
+    # The node has the cluster's value again, and has rejoined with its second incarnation.
     assert testbed[number].values == {"0": 7}
     assert testbed.members()[number] == (2, VOTER)
 
@@ -88,11 +91,13 @@ def test_diverged_node_gives_a_client_neither_a_read_nor_a_result():
     damage(testbed[number])
     testbed.run(3000)
 
-    testbed.client_sends(FORWARD, number, 2, CLIENT, OPEN_SESSION)
-    testbed.client_sends(POLL, number, 3, level=LINEARIZABLE)
+    testbed.client_sends(FORWARD, number, request=2, data=CLIENT, kind=OPEN_SESSION)
+    testbed.client_sends(POLL, number, request=3, level=LINEARIZABLE)
     testbed.run(300)
 
-    assert [(m.request, m.code) for m in testbed.client_receives(RESULT)] == [(3, admin.DIVERGED)]
+    # The write gets no answer, and the read gets an error.
+    answers = [(result.request, result.code) for result in testbed.client_receives(RESULT)]
+    assert answers == [(3, admin.DIVERGED)]
 
 
 def test_repair_waits_until_the_others_can_do_without_the_node():
@@ -102,6 +107,7 @@ def test_repair_waits_until_the_others_can_do_without_the_node():
     testbed[dead].off()
     testbed.run(500)
 
+    # With one voter dead, the quorum needs this node, so it keeps its incarnation and its vote.
     repair(testbed, number)
     assert testbed.members()[number] == (1, VOTER)
 
@@ -117,17 +123,19 @@ def test_nodes_that_all_differ_stop_and_spread_nothing_until_they_are_repaired()
     for node in testbed.on():
         damage(node, -node.number)
     testbed.run(4000)
-    assert diverged(testbed) == [1, 2, 3]
+    assert diverged_nodes(testbed) == [1, 2, 3]
 
-    last = testbed.leader().number
-    first, second = [number for number in (1, 2, 3) if number != last]
+    leader = testbed.leader().number
+    first_follower, second_follower = [number for number in (1, 2, 3) if number != leader]
+    # These writes compact the leader's log, so a repaired node would need the leader's snapshot.
     for number in range(12):
         testbed.leader().propose(set_command(1, number))
         testbed.run(100)
-    repair(testbed, first)
+    repair(testbed, first_follower)
     assert not testbed.recorded(SNAPSHOT)
 
-    repair(testbed, last)
-    repair(testbed, second)
-    assert diverged(testbed) == []
-    assert all(node.values == testbed[last].values for node in testbed.on())
+    # Once the leader is repaired too, all nodes end up with its store.
+    repair(testbed, leader)
+    repair(testbed, second_follower)
+    assert diverged_nodes(testbed) == []
+    assert all(node.values == testbed[leader].values for node in testbed.on())

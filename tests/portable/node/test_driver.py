@@ -39,16 +39,16 @@ def test_replayed_request_opens_no_session():
     testbed = running()
     leader = testbed.leader().number
     testbed.open_session(leader)
-    testbed.client_sends(FORWARD, leader, 1, CLIENT, OPEN_SESSION)
+    testbed.client_sends(FORWARD, leader, request=1, data=CLIENT, kind=OPEN_SESSION)
     testbed.run(1)
-    recorded = testbed.client_sends(FORWARD, leader, 1, CLIENT, OPEN_SESSION)
+    recorded = testbed.client_sends(FORWARD, leader, request=1, data=CLIENT, kind=OPEN_SESSION)
     testbed.run(100)
-    last = testbed.leader().raft.log.last_index
+    last_index = testbed.leader().raft.log.last_index
 
     testbed.deliver_to(leader, recorded, ms=100)
 
     assert testbed[leader].driver.transport.drops["replay"] == 1
-    assert testbed.leader().raft.log.last_index == last
+    assert testbed.leader().raft.log.last_index == last_index
 
 
 def test_restarted_node_rejects_replayed_command():
@@ -56,10 +56,10 @@ def test_restarted_node_rejects_replayed_command():
     testbed = running()
     follower = testbed.other_than()
     session = testbed.open_session(follower)
+    # The follower cannot forward the original command, so only the replay could commit it.
     testbed.cut = {(follower, number) for number in testbed.nodes}
-    recorded = testbed.client_sends(
-        FORWARD, follower, 5, commands_entry(session, 1, 0, set_command(2, 34))
-    )
+    command = commands_entry(session, 1, 0, set_command(2, 34))
+    recorded = testbed.client_sends(FORWARD, follower, request=5, data=command)
     testbed.run(1)
     testbed.heal()
     testbed.boot(follower)
@@ -72,20 +72,22 @@ def test_restarted_node_rejects_replayed_command():
     assert testbed[follower].driver.transport.drops["unverified"] == before + 1
 
 
-def test_a_poll_is_answered_with_state_and_store():
+def test_poll_is_answered_with_state_and_store_but_its_replays_are_not():
     testbed = running()
     testbed.write(7)
     testbed.run(100)
     testbed.introduce(2)
 
-    recorded = testbed.client_sends(POLL, 2, 9)
+    recorded = testbed.client_sends(POLL, dst=2, request=9)
     testbed.run(5)
     status = testbed.client_receives(STATUS)[0]
 
     assert (status.src, status.request, status.leader) == (2, 9, testbed.leader().number)
     assert status.data[PAGE_HEAD_SIZE:] == holding([7]).snapshot()
     assert status.total == len(status.data)
-    assert status.commit_index == status.applied_index == testbed.leader().raft.commit_index > 1
+    assert status.commit_index == testbed.leader().raft.commit_index
+    assert status.applied_index == status.commit_index
+    assert status.commit_index > 1
     assert status.digest == testbed[2].driver.state_machine.digest()
 
     testbed[2].radio.inbox += 100 * [recorded]
@@ -103,24 +105,31 @@ def test_retried_admin_request_is_executed_once():
 
     testbed.introduce(leader)
     for _ in range(2):
+        # Discard any earlier results.
         testbed.client_receives(RESULT)
-        testbed.client_sends(ADMIN_REQUEST, leader, 9, operation=ADMIN_TRANSFER, argument=other)
+        testbed.client_sends(
+            ADMIN_REQUEST, leader, request=9, operation=ADMIN_TRANSFER, argument=other
+        )
         testbed.run(500)
         assert [answer.code for answer in testbed.client_receives(RESULT)] == [ACCEPTED]
         assert testbed.leader().number == other
 
-    testbed.client_sends(ADMIN_REQUEST, leader, 10, operation=ADMIN_TRANSFER, argument=leader)
+    # A new request number is no retry, so the former leader refuses it.
+    testbed.client_sends(
+        ADMIN_REQUEST, leader, request=10, operation=ADMIN_TRANSFER, argument=leader
+    )
     testbed.run(500)
 
     assert [answer.code for answer in testbed.client_receives(RESULT)] == [NO_LEADER]
 
 
 def test_a_vote_is_on_flash_before_it_is_sent():
-    """Figure 2; CurvineIO #1368."""
+    """The Raft paper requires this in Figure 2. CurvineIO #1368 is a bug of this kind."""
     testbed = Testbed(step_ms=1)
     were_durable = []
 
-    def watch(message, to):
+    def record_durability(message, to):
+        """Note whether each granted vote is on its sender's flash. Drop no frame."""
         if message.type == VOTE and message.flags == GRANTED:
             on_flash = testbed[message.src].durable_state()
             were_durable.append(
@@ -128,7 +137,7 @@ def test_a_vote_is_on_flash_before_it_is_sent():
             )
         return False
 
-    testbed.drop = watch
+    testbed.drop = record_durability
 
     testbed.start_all(ms=800)
 
@@ -191,14 +200,14 @@ def test_frames_for_others_are_skipped_unless_they_are_counted():
         return decode(frame, length, message)
 
     node.driver.transport.codec.decode = record_and_decode
-    poll = testbed.client_sends(POLL, 2)
-    node.radio.inbox = [poll]
+    poll_for_node_2 = testbed.client_sends(POLL, dst=2)
+    node.radio.inbox = [poll_for_node_2]
     node.driver.step()
     assert decoded_types == []
 
     # After this poll, the node counts all frames for its link statistics.
     testbed.client_sends(POLL, 1, part=NEIGHBOURS)
-    node.radio.inbox.append(poll)
+    node.radio.inbox.append(poll_for_node_2)
     node.driver.step()
     assert decoded_types == [POLL, POLL]
 
@@ -207,12 +216,12 @@ def test_redundant_acks_and_votes_are_skipped():
     """Examples: an ack when everything is committed, or a vote for the current leader."""
     testbed = running()
     leader = testbed.leader().number
-    other = testbed.other_than()
-    third = testbed.other_than(other)
+    follower = testbed.other_than()
+    sender = testbed.other_than(follower)
 
-    for number, kind in ((other, ACK), (leader, VOTE)):
+    for number, kind in ((follower, ACK), (leader, VOTE)):
         node = testbed[number]
-        frame = testbed.forge(kind, third, dst=leader)
+        frame = testbed.forge(kind, sender, dst=leader)
         node.radio.frame[: len(frame)] = frame
 
         assert node.driver.transport.can_skip(len(frame), testbed.now_ms)
@@ -237,13 +246,14 @@ def test_overloaded_leader_drops_proposals():
         leader.radio.inbox = [poll] * 40
         leader.driver.step()
     leader.radio.inbox = []
-    testbed.client_sends(FORWARD, leader.number, 9, write)
+    testbed.client_sends(FORWARD, leader.number, request=9, data=write)
     leader.driver.step()
     last = leader.raft.log.last_index
     assert leader.driver.transport.drops["late"] == 1
     assert last == session, "the log still ends with the entry that opened the session"
 
-    testbed.client_sends(FORWARD, leader.number, 9, write)
+    # The overload is over, so the retry is accepted.
+    testbed.client_sends(FORWARD, leader.number, request=9, data=write)
     leader.driver.step()
     assert leader.driver.transport.drops["late"] == 1
     assert leader.raft.log.last_index == last + 1
@@ -258,15 +268,16 @@ def test_a_proposal_that_arrives_during_a_stall_is_accepted():
     sync = journal.sync
     background_erase = journal.storage.background_erase
 
-    def slow(do):
+    def stall_then_call(operation):
         testbed.now_ms += 70
-        do()
+        operation()
 
     def propose(sequence):
         command = commands_entry(session, sequence, sequence - 1, set_command(0, 5))
         testbed.client_sends(FORWARD, leader.number, 9 + sequence, command)
 
-    journal.sync = lambda: slow(sync)
+    # First, each flash write stalls the leader.
+    journal.sync = lambda: stall_then_call(sync)
     for sequence in (1, 2):
         propose(sequence)
         last_index = leader.raft.log.last_index
@@ -276,9 +287,10 @@ def test_a_proposal_that_arrives_during_a_stall_is_accepted():
     journal.sync = sync
     testbed.run(1000)
 
+    # Then, a proposal arrives while a background erase stalls the leader.
     def erase():
         journal.storage.dirty = 0
-        slow(background_erase)
+        stall_then_call(background_erase)
         propose(3)
 
     journal.storage.background_erase = erase
@@ -347,6 +359,7 @@ def test_nodes_stay_awake_while_the_leader_is_missing():
     assert not follower.driver.expects_frames()
 
     testbed.leader().off()
+    # This silence is longer than two heartbeats, but shorter than any election timeout.
     testbed.run(120)
     assert follower.driver.expects_frames()
     assert follower.raft.role == FOLLOWER, "the node has not begun to campaign"
@@ -399,6 +412,7 @@ def test_leader_sends_heartbeats_while_it_saves_a_snapshot_or_rewrites_its_journ
         raft = leader.raft
         journal = leader.driver.persistence.journal
         record_ms = 20
+        # Fill the store, so that its snapshot takes many records.
         for number in range(30):
             leader.for_update().propose(set_command(number, "x" * 128))
             testbed.run(20)
@@ -406,12 +420,14 @@ def test_leader_sends_heartbeats_while_it_saves_a_snapshot_or_rewrites_its_journ
         slow_down_records(testbed, leader, record_ms)
         if is_rewrite:
             journal.storage.needs_compaction = lambda raft=raft: raft.snapshot.index > 0
+        # The next write triggers the snapshot.
         raft.settings.snapshot_entries = 1
         leader.for_update().propose(set_command("last", 1))
         began_ms = testbed.now_ms
 
         testbed.run(50)
         assert leader.durable_state().snapshot.index == raft.log.last_index
+        # The save took so long that, without heartbeats, the followers could have campaigned.
         assert testbed.now_ms - began_ms > raft.settings.election_min_ms
 
         beats_ms.append(testbed.now_ms)
@@ -423,6 +439,7 @@ def test_follower_reads_the_heartbeats_that_arrived_during_a_stall_before_it_cam
     testbed = bootstrapped(5)
     leader = testbed.leader()
     leader.for_update().propose(set_command("lamp", 1))
+    # The leader sends the entry, and then every node takes one step.
     for node in [leader] + testbed.on():
         node.driver.step()
     asked = [node for node in testbed.on() if node.raft.ack_state.is_requested]
@@ -430,6 +447,7 @@ def test_follower_reads_the_heartbeats_that_arrived_during_a_stall_before_it_cam
     follower = [node for node in asked if node.raft.ack_state.due_ms][0]
     raft = follower.raft
 
+    # The stall outlasts the election timeout. The leader's next heartbeat waits in the inbox.
     testbed.now_ms += raft.settings.election_max_ms
     leader.driver.step()
     follower.driver.step()
@@ -446,6 +464,7 @@ def test_busy_leader_erases_right_after_a_heartbeat_and_stays_leader():
     silences_ms = []
 
     def erase():
+        """Record how long ago the leader sent its latest AppendEntries."""
         silences_ms.append(leader.driver.replica.now_ms() - raft.sent_at_ms(raft.append_seq))
 
     leader.storage.needs_erase = lambda: True
@@ -468,6 +487,7 @@ def test_app_error_is_broadcast_immediately_and_included_in_poll_responses():
     testbed[2].apps.failed("app.py line 6: " + "long " * 99)
     testbed.run(5)
     message = testbed.client_receives(STATUS, EVERYONE)[0]
+    # After its header, the status has the app's name (none here), a newline, and the error.
     assert message.data[calcsize(HEAD) :].startswith(b"\napp.py line 6: long long")
 
     testbed.introduce(2)
@@ -491,7 +511,7 @@ def test_a_poll_shows_the_wear_of_the_flash():
     assert wear["bytes"] == storage.written
     assert wear["saves"] == storage.saves
     assert storage.saves > 0
-    assert wear["years"] == 0
+    assert wear["years"] == 0, "0 means that there is too little wear for an estimate"
 
 
 def test_lease_poll_after_a_stall_needs_a_new_lease():
@@ -514,7 +534,7 @@ def test_lease_poll_after_a_stall_needs_a_new_lease():
     leader.radio.inbox = []
     testbed.frames = []
 
-    testbed.client_sends(POLL, leader.number, 5, level=LEASE)
+    testbed.client_sends(POLL, leader.number, request=5, level=LEASE)
     leader.driver.step()
     stale = testbed.client_receives(STATUS)
 
@@ -537,6 +557,7 @@ def test_node_deletes_the_old_secret_on_a_frame_with_the_next_secret():
     follower = leader % 3 + 1
     assert poll_with(owner, follower)
 
+    # Let the rotation spread, and restart one node to check that the rotation is durable.
     testbed.run(400)
     testbed.boot(1)
     testbed.run(400)

@@ -33,10 +33,13 @@ def test_before_frame_numbers_run_out_a_new_epoch_begins():
             leaderless_ms += 1
 
     for node_id, node in testbed.nodes.items():
-        assert node.driver.transport.codec.epoch == epochs[node_id] + 1 == node.raft.epoch
+        assert node.driver.transport.codec.epoch == epochs[node_id] + 1
+        assert node.raft.epoch == epochs[node_id] + 1
         assert node.driver.transport.codec.seq < 10_000
     assert testbed[leader].raft.role != LEADER, "the leader has transferred its leadership"
     assert leaderless_ms < 300
+
+    # The cluster still commits: this call asserts that the session opens.
     testbed.open_session(testbed.leader().number)
 
 
@@ -69,6 +72,8 @@ def test_a_leader_without_a_successor_begins_its_next_epoch_a_minute_later():
 
     testbed.run(2000)
     assert codec.epoch == epoch + 1
+
+    # The node still commits: this call asserts that.
     testbed.write(7)
 
 
@@ -93,4 +98,5 @@ def test_a_collector_begins_new_epochs_too():
     for step in range(2 * END_MS // step_ms):
         finder.tick(step * step_ms)
 
+    # An epoch ends a little before END_MS, so twice that time reaches into a third epoch.
     assert epochs == {0, 1, 2}

@@ -50,15 +50,17 @@ def test_a_lost_node_only_sends_hello_until_it_has_an_identity():
     assert len(testbed.messages(WELCOME)) > 2, "the Welcome is repeated"
     assert testbed.members()[number] == (2, LEARNER), "each Welcome offers the same identity"
 
-    def watch(message, to):
+    def record_saved_identity(message, to):
+        """Note the identity on flash whenever the node sends as incarnation 2. Drop no frame."""
         if message.src == number and message.incarnation == 2:
             identities_on_flash.append(node.durable_state().identity)
         return False
 
-    testbed.drop = watch
+    testbed.drop = record_saved_identity
     testbed.run(500)
     assert node.state == JOINED
     assert node.raft.identity == identity(number, 2)
+    # An identity on flash is (id, incarnation, chip).
     assert set(identities_on_flash) == {(number, 2, 1000 + number)}
 
 
@@ -125,7 +127,7 @@ def test_replayed_hello_admits_no_node():
     testbed.join(number=4, node_id=4)
     testbed.run(600)
     recorded = testbed.recorded(HELLO, 4)
-    assert [m.state for m in testbed.messages(HELLO, 4)].count(LOST) > 0
+    assert LOST in [hello.state for hello in testbed.messages(HELLO, 4)]
 
     testbed[4].off()
     testbed.boot(1, 2, 3)
@@ -140,7 +142,7 @@ def test_replayed_hello_admits_no_node():
 
 
 def test_a_node_whose_identity_was_replaced_gets_a_new_one():
-    """Two leaders admitted the node, which accepted the first identity. The node keeps its log."""
+    """The node keeps its log. This happens if two leaders admit it, and it accepts the first."""
     testbed = bootstrapped()
     number = testbed.other_than()
     node = testbed[number]
@@ -148,6 +150,7 @@ def test_a_node_whose_identity_was_replaced_gets_a_new_one():
     testbed.write(8)
     last = node.raft.log.last_index
 
+    # The leader records incarnation 2, which the node never had. The node then gets the next one.
     testbed.at_leader(change, number, 2, LEARNER, 1000 + number)
     testbed.run(2200)
 
@@ -161,12 +164,12 @@ def test_a_node_whose_identity_was_replaced_gets_a_new_one():
 
 
 def test_clone_gets_no_identity_while_the_original_is_reachable():
-    """moby/swarmkit #1148, cockroach #42769."""
+    """moby/swarmkit #1148 and cockroach #42769 are bugs of this kind."""
     testbed = bootstrapped()
     number = testbed.other_than()
     before = testbed.members()
 
-    testbed.clone(number, 9)
+    testbed.clone(original=number, number=9)
     testbed.frames = []
     testbed.run(4000)
     assert testbed[9].state == LOST
@@ -192,6 +195,7 @@ def test_invalid_identity_is_rejected():
     assert testbed.members() == before
     assert leader.driver.transport.drops["no node"] == 1
 
+    # Node 9 (chip 7) gets the highest incarnation, so there is no next one when it is lost.
     testbed.at_leader(change, 9, 65535, LEARNER, 7)
     hello = testbed.hello(9, incarnation=0, state=LOST, chip=7, answers=[leader.number])
     testbed.deliver_to(leader.number, hello, ms=100)
@@ -253,7 +257,7 @@ def test_replayed_hello_removes_no_voter_under_the_next_leader():
 
 
 def test_uncommitted_identity_is_not_assigned_again():
-    """Two nodes have the same id.
+    """Two nodes, with the chips 77 and 88, both have the id 4.
 
     A leader assigns an identity to the first, but cannot commit it. The next leader assigns it to
     the second. When the old leader is re-elected, it must not offer that identity to the first.
@@ -297,6 +301,7 @@ def test_idle_learner_can_be_promoted_at_any_moment_while_a_voter_is_dead():
         testbed[other_voter].off()
         testbed.run(1000 + delay_ms)
 
+        # This call raises if the leader refuses the promotion.
         testbed.at_leader(change_role, 4, VOTER)
 
 
@@ -346,6 +351,7 @@ def test_stale_leader_does_not_assign_an_identity_twice():
     stale.driver.step()
     testbed[4].driver.step()
     testbed.nodes = all_nodes
+    # The one Welcome that is allowed is that from before the stall.
     assert len(testbed.messages(WELCOME, stale.number)) <= 1, "a used identity is assigned again"
     assert testbed[4].state == LOST
 
@@ -362,6 +368,7 @@ def test_node_with_an_older_image_of_its_flash_reports_no_write_that_was_not_app
         # Run until the node's frame numbers exceed those of its last boot.
         testbed.run(3000 * value)
         answers = node.propose(set_command("k", value))
+        # This unrelated write runs the cluster long enough for the proposal to commit.
         testbed.write(value)
 
         assert answers == [COMMITTED]
@@ -374,8 +381,10 @@ def test_boards_can_be_replaced_for_ever_and_no_identity_is_used_twice():
     first = 4
     used = set()
 
-    for node_id in list(range(first, MEMBERS_MAX + 4)) + [first + 1]:
-        testbed.join(100 + node_id, node_id)
+    # Use more ids than a configuration holds, and then one of the early ids again.
+    node_ids = list(range(first, MEMBERS_MAX + 4)) + [first + 1]
+    for node_id in node_ids:
+        testbed.join(number=100 + node_id, node_id=node_id)
         testbed.run(500)
         node = testbed[100 + node_id]
         assert testbed.role_of(node_id) == LEARNER
@@ -385,6 +394,7 @@ def test_boards_can_be_replaced_for_ever_and_no_identity_is_used_twice():
         node.off()
         testbed.at_leader(change_role, node_id, REMOVED)
 
+    # The oldest removed member has been dropped to make room.
     assert first not in testbed.members()
 
     # The first board returns with its old journal.

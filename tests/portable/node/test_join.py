@@ -38,6 +38,7 @@ def test_a_majority_waits_a_moment_for_the_other_nodes():
     testbed = Testbed(**QUICK)
 
     testbed.boot(1, 2)
+    # The majority waits for `bootstrap_ms`, which is 1000 here.
     testbed.run(950)
     assert testbed[1].state == READY
     assert not testbed.messages(VOTE_REQUEST)
@@ -65,14 +66,16 @@ def test_hellos_back_off():
     testbed = Testbed(**QUICK)
     testbed.boot(2)
     testbed.run(1000)
-    first = len(testbed.messages(HELLO))
+    in_first_second = len(testbed.messages(HELLO))
     testbed.run(20_000)
     before = len(testbed.messages(HELLO))
 
     testbed.run(10_000)
-    assert first >= 6
-    assert len(testbed.messages(HELLO)) - before <= 8
+    in_last_ten_seconds = len(testbed.messages(HELLO)) - before
+    assert in_first_second >= 6
+    assert in_last_ten_seconds <= 8
 
+    # Provoke a thousand more tries. The interval doubles after every eight.
     for _ in range(1000):
         testbed.now_ms += 2000
         testbed[2].driver.step()
@@ -102,6 +105,7 @@ def test_new_chip_gets_id_of_dead_node_although_leaders_keep_changing():
     testbed[dead].wipe()
 
     testbed.join(number=4, node_id=dead)
+    # For twice `replace_ms`, the leader changes every two seconds.
     for _ in range(2 * QUICK["replace_ms"] // 2000):
         testbed.run(2000)
         testbed.leader().for_update().transfer_to_successor()

@@ -22,7 +22,7 @@ def test_gaps_in_the_count_are_missed_frames():
     assert decode(table.encode()) == {3: (-50, 5, 2)}, "a restart is no gap"
 
 
-def test_the_rssi_is_smoothed():
+def test_smoothed_rssi_converges_on_a_new_level():
     table = Neighbours()
 
     receive(table, src=3, count=1, rssi=-40)
@@ -44,10 +44,10 @@ def test_new_node_is_counted_however_many_came_before_it():
     for src in range(1, 100):
         receive(table, src, count=1)
         assert src in decode(table.encode())
-        assert len(table.encode()) <= 180
+        assert len(table.encode()) <= 180, "the table must fit into one frame"
 
 
-def test_the_numbers_do_not_grow_without_limit():
+def test_frame_counters_stay_within_16_bits_and_keep_their_ratio():
     table = Neighbours()
     message = make_message(ACK, src=1)
 

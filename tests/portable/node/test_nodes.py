@@ -17,7 +17,7 @@ ONLINE_BOUND_MS = 4000
 NAMES = {1: "shed", 2: "K\u00fcche", 4: "x" * NAME_MAX_BYTES}
 
 
-def started(node_settings, **settings):
+def start_five_nodes(node_settings, **settings):
     """Return a running testbed with the voters 1 to 3 and the learners 4 and 5.
 
     `node_settings` is {node id: the settings that only this node has}.
@@ -32,21 +32,21 @@ def started(node_settings, **settings):
     return testbed
 
 
-def named():
-    return started({node_id: {"name": name} for node_id, name in NAMES.items()})
+def start_named_nodes():
+    return start_five_nodes({node_id: {"name": name} for node_id, name in NAMES.items()})
 
 
 def cluster_of(node):
     return raftnow.Cluster(Backend(node.driver.replica))
 
 
-def names_at(node):
+def names_known_to(node):
     return [member.name for member in cluster_of(node).nodes]
 
 
 def name_at(node, member_id):
     """Return the name by which `node` knows the member `member_id`."""
-    return names_at(node)[member_id - 1]
+    return names_known_to(node)[member_id - 1]
 
 
 def test_own_name_is_known_without_a_quorum():
@@ -59,19 +59,19 @@ def test_own_name_is_known_without_a_quorum():
 
 
 def test_all_nodes_know_all_names_also_after_a_restart_and_a_renaming():
-    testbed = named()
+    testbed = start_named_nodes()
     expected = [NAMES.get(node_id, "node%d" % node_id) for node_id in range(1, 6)]
-    assert [names_at(node) for node in testbed.on()] == 5 * [expected]
+    assert [names_known_to(node) for node in testbed.on()] == 5 * [expected]
 
     testbed[4].configure(name="porch")
     testbed.boot(4)
     testbed.run(1000)
     expected[3] = "porch"
-    assert [names_at(node) for node in testbed.on()] == 5 * [expected]
+    assert [names_known_to(node) for node in testbed.on()] == 5 * [expected]
 
 
 def test_name_whose_hello_was_lost_is_requested():
-    testbed = named()
+    testbed = start_named_nodes()
     testbed.drop = lambda message, to: message.type == HELLO and (message.src, to) == (4, 5)
 
     testbed.boot(5)
@@ -84,7 +84,8 @@ def test_name_whose_hello_was_lost_is_requested():
 
 
 def test_board_with_a_duplicate_id_does_not_rename_the_node():
-    testbed = named()
+    testbed = start_named_nodes()
+    # In a Hello, the byte 0xFF precedes the sender's name.
     hello = make_message(HELLO, src=1, state=LOST, chip=7, data=b"\xffother")
 
     testbed[5].driver.joining.on_hello(hello)
@@ -98,6 +99,8 @@ def test_bad_names_are_rejected():
     for name in ("", "x" * 17, "\u00fc" * 9, "a/b", "a,b", "a\n", " a", "7", "node2", 5, None):
         error = raises(ConfigError, lambda name=name: testbed[1].configure(name=name))
         assert "node 1 cannot have the name" in str(error)
+
+    # These names are valid, so they raise nothing.
     for name in ("node1", "node", "living room", "bed-2_b"):
         testbed[1].configure(name=name)
 
@@ -106,7 +109,7 @@ def test_node_with_vote_false_never_becomes_a_voter():
     """Node 4 sleeps and wakes, leaders change, and each leader is often asked to promote it."""
     for seed in range(2):
         random = Rng(seed + 1)
-        testbed = started({4: {"vote": False}}, **testbeds.QUICK)
+        testbed = start_five_nodes({4: {"vote": False}}, **testbeds.QUICK)
         rejections = 0
 
         for _ in range(25):
@@ -136,17 +139,17 @@ def test_node_with_vote_false_never_becomes_a_voter():
 
 
 def test_learner_with_vote_false_does_not_replace_a_dead_voter():
-    testbed = started({4: {"vote": False}, 5: {"vote": False}}, **testbeds.QUICK)
+    testbed = start_five_nodes({4: {"vote": False}, 5: {"vote": False}}, **testbeds.QUICK)
 
     testbed[testbed.other_than(4, 5)].off()
     testbed.run(testbeds.QUICK["replace_ms"] + 1000)
 
-    roles = [role for _, (_, role) in sorted(testbed.members().items())]
+    roles = [testbed.role_of(node_id) for node_id in sorted(testbed.members())]
     assert roles == 3 * [VOTER] + 2 * [LEARNER]
 
 
 def test_request_to_promote_a_node_with_vote_false_gets_its_own_error():
-    testbed = started({4: {"vote": False}})
+    testbed = start_five_nodes({4: {"vote": False}})
     leader = testbed.leader().number
     testbed.introduce(leader)
 
@@ -158,7 +161,7 @@ def test_request_to_promote_a_node_with_vote_false_gets_its_own_error():
 
 def test_voter_or_leader_whose_setting_changes_to_vote_false_is_replaced():
     for is_leader in (False, True):
-        testbed = started({5: {"vote": False}}, **testbeds.QUICK)
+        testbed = start_five_nodes({5: {"vote": False}}, **testbeds.QUICK)
         node_id = testbed.leader().number if is_leader else testbed.other_than(4, 5)
 
         testbed[node_id].raft.renounce_vote()
@@ -172,10 +175,11 @@ def test_voter_or_leader_whose_setting_changes_to_vote_false_is_replaced():
 def test_voter_that_the_others_cannot_spare_hands_its_vote_to_a_learner():
     """In the first case the leader is the only voter. In the second, another voter is dead."""
     for is_alone in (True, False):
-        testbed = started({5: {"vote": False}}, promote_ms=500)
+        testbed = start_five_nodes({5: {"vote": False}}, promote_ms=500)
         leader = testbed.leader().number
 
         if is_alone:
+            # Node 4 is off meanwhile, so that it cannot take over a follower's vote.
             testbed[4].off()
             for node_id in {1, 2, 3} - {leader}:
                 testbed[node_id].raft.renounce_vote()
@@ -191,18 +195,19 @@ def test_voter_that_the_others_cannot_spare_hands_its_vote_to_a_learner():
         assert testbed.role_of(4) == VOTER
 
 
-def online_at(node):
+def online_ids_seen_by(node):
     return [member.id for member in cluster_of(node).nodes if member.online]
 
 
 def test_online_is_right_on_all_nodes_within_its_bound_and_stays_right():
     """Random nodes die and return, including leaders, and at times the quorum is lost."""
     random = Rng(3)
-    testbed = started({})
+    testbed = start_five_nodes({})
     cases = set()
 
     for _ in range(14):
         leader = testbed.leader()
+        # Choose the leader one time in three, and otherwise any node.
         node = leader
         if random.below(3) or leader is None:
             node = testbed[1 + random.below(5)]
@@ -213,11 +218,12 @@ def test_online_is_right_on_all_nodes_within_its_bound_and_stays_right():
             node.boot()
         testbed.run(ONLINE_BOUND_MS)
         alive = sorted([observer.number for observer in testbed.on()])
-        has_quorum = len([number for number in alive if number <= 3]) >= 2
+        living_voters = [number for number in alive if number in (1, 2, 3)]
+        has_quorum = len(living_voters) >= 2
 
         for _ in range(4):
             for observer in testbed.on():
-                assert online_at(observer) == (alive if has_quorum else [observer.number])
+                assert online_ids_seen_by(observer) == (alive if has_quorum else [observer.number])
             testbed.run(300)
 
     # Each case is (the node was the leader, the node was off, there was no leader).
@@ -234,29 +240,31 @@ def test_returned_node_is_online_within_the_bound_although_no_timer_runs():
 
     testbed[gone].off()
     testbed.run(ONLINE_BOUND_MS)
-    assert gone not in online_at(observer)
+    assert gone not in online_ids_seen_by(observer)
 
     testbed.boot(gone)
     testbed.run(ONLINE_BOUND_MS)
-    assert gone in online_at(observer)
+    assert gone in online_ids_seen_by(observer)
 
 
 def test_returned_node_is_online_even_if_the_report_of_that_is_lost():
-    testbed = started({})
+    testbed = start_five_nodes({})
 
     testbed[5].off()
     testbed.run(ONLINE_BOUND_MS)
     testbed.drop = lambda message, to: message.type == MEMBER_TIMERS
     testbed.boot(5)
     testbed.run(ONLINE_BOUND_MS)
-    assert 5 not in online_at(testbed[4])
+    assert 5 not in online_ids_seen_by(testbed[4])
 
+    # The last report, which lists node 5 as offline, expires in the end.
     testbed.run(9000)
-    assert 5 in online_at(testbed[4])
+    assert 5 in online_ids_seen_by(testbed[4])
 
 
 def test_promotion_before_the_first_ack_is_to_be_retried():
     raft = testbeds.bootstrapped().leader().raft
+    # Add node 4 as a learner. No such node is running, so it never acks.
     membership.change(raft, 4, 1, LEARNER, 4)
     raft.commit(raft.log.last_index)
 

@@ -61,6 +61,7 @@ def test_a_delayed_frame_is_rejected_even_if_its_hello_was_delayed_too():
         assert pair.peers.drop_reason(pair.message_at(1000), 1000 + LATE_MS) is None
         assert pair.peers.drop_reason(pair.message_at(1001), 1001 + LATE_MS + 1) == "unverified"
 
+    # A Hello that is itself delayed by more than LATE_MS verifies nobody.
     pair = Pair()
     hello = pair.hello(at_ms=100, received_ms=100)
     assert pair.peers.drop_reason(hello, 100 + LATE_MS + 1) == "unverified"
@@ -87,14 +88,14 @@ def test_an_echo_of_an_old_frame_does_no_harm():
 def test_frames_of_an_earlier_epoch_are_not_accepted_again():
     """Found by the simulator: the node restarts within 50 ms."""
     pair = Pair()
-    last = pair.hello(at_ms=100, received_ms=95)
-    assert pair.peers.drop_reason(last, 100) is None
+    before_restart = pair.hello(at_ms=100, received_ms=95)
+    assert pair.peers.drop_reason(before_restart, 100) is None
 
     # Node 2 restarts at 150 ms, and its clock begins at 0 again.
     pair.ahead_ms = -150
     after_restart = pair.hello(at_ms=160, received_ms=155, sender_epoch=2)
     assert pair.peers.drop_reason(after_restart, 160) is None
-    assert pair.peers.drop_reason(last, 165) == "unverified"
+    assert pair.peers.drop_reason(before_restart, 165) == "unverified"
     assert pair.peers.drop_reason(pair.message_at(170, epoch=2), 170) is None
 
 
@@ -120,6 +121,7 @@ def test_nodes_stay_verified_while_their_clocks_drift():
             if pair.peers.drop_reason(pair.message_at(sent_ms), now_ms) is not None:
                 rejected += 1
             if pair.peers.due_ms is not None:
+                # Node 1 sends the Hello that is due, and node 2 echoes it 5 ms later.
                 pair.peers.fill(make_message(HELLO, src=1), now_ms)
                 pair.peers.drop_reason(pair.hello(sent_ms + 5, now_ms), now_ms + 5)
         assert not rejected
@@ -147,20 +149,20 @@ def test_replayed_frames_cost_little_airtime():
 def test_replays_do_not_prevent_peer_verification():
     """An attacker replays the peer's frames, of this and other epochs, during the handshake."""
     pair = Pair()
-    for now_ms, epoch in ((101, 1), (110, 3), (100, 1), (112, 2)):
-        pair.peers.drop_reason(pair.message_at(now_ms, epoch=epoch), 112)
-    question = make_message(HELLO, src=1)
+    for sent_ms, epoch in ((101, 1), (110, 3), (100, 1), (112, 2)):
+        pair.peers.drop_reason(pair.message_at(sent_ms, epoch=epoch), 112)
+    hello = make_message(HELLO, src=1)
 
-    pair.peers.fill(question, 112)
+    pair.peers.fill(hello, 112)
 
     peer_codec = Codec(1, None, 2, 1, 1)
-    # The Hello echoes the newest frame of the peer's current epoch.
-    assert find_echo(question, peer_codec) == (101 + pair.ahead_ms, True)
+    # The Hello echoes the newest frame of the peer's current epoch (1). True asks for an echo back.
+    assert find_echo(hello, peer_codec) == (101 + pair.ahead_ms, True)
 
 
 def test_one_handshake_verifies_a_peer_again_after_a_clock_jump():
     for jump_ms in (-3_600_000, -400, 400, 3_600_000):
-        pair = Pair(4_000_000)
+        pair = Pair(ahead_ms=4_000_000)
         pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=100), 100)
         pair.ahead_ms += jump_ms
         # A clock can fall behind only by stopping, so at least that much time must have passed.
@@ -178,6 +180,7 @@ def test_forgotten_hello_is_not_accepted_again_while_our_seq_is_ahead_of_our_clo
     hello = pair.hello(at_ms=100, received_ms=103)
 
     assert pair.peers.drop_reason(hello, 100) is None
+    # A frame from the future makes node 1 forget the peer. The replayed Hello must not restore it.
     assert pair.peers.drop_reason(pair.message_at(600), 100) == "unverified"
     assert pair.peers.drop_reason(hello, 100) == "unverified"
 
@@ -191,7 +194,9 @@ def test_clock_jump_does_not_make_old_frames_acceptable():
         pair.ahead_ms += jump_ms
         pair.peers.drop_reason(pair.message_at(110), 110)
 
+        # Neither a replay nor a frame that an attacker has held back is accepted.
         assert pair.peers.drop_reason(hello, 111) is not None
+
         held_ms = max(jump_ms, LATE_MS + 1)
         assert pair.peers.drop_reason(pair.message_at(120), 120 + held_ms) == "unverified"
 
@@ -200,21 +205,23 @@ def test_clock_drift_of_two_percent_never_drops_two_frames_in_a_row():
     for percent in (-2, 2):
         pair = Pair()
         pair.peers.drop_reason(pair.hello(at_ms=1, received_ms=1), 1)
-        in_a_row = 0
+        drops_in_a_row = 0
         for now_ms in range(BEAT_MS, 60_000, BEAT_MS):
             sent_ms = now_ms + now_ms * percent // 100
             if pair.peers.drop_reason(pair.message_at(sent_ms), now_ms):
-                in_a_row += 1
+                drops_in_a_row += 1
             else:
-                in_a_row = 0
-            assert in_a_row <= 1
+                drops_in_a_row = 0
+            assert drops_in_a_row <= 1
             if pair.peers.due_ms is not None:
+                # Node 1 sends the Hello that is due, and node 2 echoes it 5 ms later.
                 pair.peers.fill(make_message(HELLO, src=1), now_ms)
                 pair.peers.drop_reason(pair.hello(sent_ms + 5, now_ms), now_ms + 5)
 
 
 def client_message(number, kind=POLL, seq=100, **fields):
     """Return a message from the `number`-th client instance."""
+    # There are 31 client ids, so later instances reuse them.
     src = FIRST_CLIENT_ID + number % 31
     return make_message(kind, src, incarnation=1 + number, epoch=1 + number, seq=seq, **fields)
 
@@ -228,12 +235,13 @@ def client_hello(number, received_ms):
 def test_hello_for_the_leader_is_not_addressed_to_a_client_that_has_left():
     peers = Pair().peers
     hello = make_message(HELLO, src=1, dst=EVERYONE)
+    # This poll leaves node 1 with an echo to send to the client.
     peers.drop_reason(client_message(0), 100)
 
     peers.schedule_hello(100)
     peers.fill(hello, 100)
 
-    assert hello.data
+    assert hello.data, "the Hello carries the echo"
     assert hello.dst == EVERYONE
 
 
@@ -241,7 +249,8 @@ def test_hello_fits_into_a_frame_despite_a_replay_flood():
     pair = Pair()
     for number in range(100):
         pair.peers.drop_reason(client_message(number), 100)
-        pair.peers.ask(2 + number % 19, 100)
+        node_id = 2 + number % 19
+        pair.peers.ask(node_id, 100)
     hello = make_message(HELLO, src=1)
 
     pair.peers.fill(hello, 100)
@@ -261,7 +270,8 @@ def test_well_timed_replays_do_not_crowd_a_peer_out_of_our_hellos():
                     pair.peers.drop_reason(pair.message_at(now_ms), now_ms)
             hello = make_message(HELLO, src=1)
             pair.peers.fill(hello, now_ms)
-            if find_echo(hello, Codec(1, None, 2, 1, 1)) == (now_ms + pair.ahead_ms, True):
+            peer_codec = Codec(1, None, 2, 1, 1)
+            if find_echo(hello, peer_codec) == (now_ms + pair.ahead_ms, True):
                 echoed += 1
         assert echoed >= 10, "each of the 100 Hellos has space for 20 of the 101 senders"
 
@@ -281,10 +291,11 @@ def test_many_clients_evict_no_active_peer_and_no_evicted_hello_counts_twice():
     hellos = []
 
     for now_ms in range(110, 1000, 10):
-        hellos.append(client_hello(now_ms, now_ms))
+        hellos.append(client_hello(number=now_ms, received_ms=now_ms))
         assert pair.peers.drop_reason(hellos[-1], now_ms) is None
         assert pair.peers.drop_reason(pair.message_at(now_ms), now_ms) is None
 
+    # Each replay is dropped, also if its client has been evicted since.
     assert all(pair.peers.drop_reason(hello, 1000) for hello in hellos)
 
 
@@ -304,7 +315,7 @@ class ReplayTestbed(Testbed):
         rejected = [node.driver.transport.drops for node in self.on()]
         return sum([counts["replay"] + counts["unverified"] for counts in rejected])
 
-    def replay(self, frames, pause_ms, ms):
+    def replay_until_elected(self, frames, pause_ms, ms):
         """Replay one of `frames` to all nodes every `pause_ms`, and return the elapsed ms.
 
         Stops after `ms`, or as soon as there is a leader.
@@ -328,10 +339,13 @@ def test_replayed_heartbeat_neither_prevents_election_nor_sets_clock_back():
     testbed.run(2000)
     testbed[testbed.old_leader].off()
     clock = testbed[testbed.others[0]].driver.replica.cluster_clock
+    # The cluster time at local time 0 is the offset between the two clocks.
     ahead_ms = clock.at(0)
     rejected = testbed.rejections()
 
-    assert testbed.replay([heartbeat] * 500, pause_ms=10, ms=5000) < ELECTED_MS
+    election_ms = testbed.replay_until_elected([heartbeat] * 500, pause_ms=10, ms=5000)
+
+    assert election_ms < ELECTED_MS
     assert abs(clock.at(0) - ahead_ms) < 10
     assert testbed.rejections() > rejected + 10
 
@@ -346,10 +360,12 @@ def test_replayed_vote_request_does_not_prevent_election():
 
     testbed[candidate].off()
     testbed.run(1)
+    # The only node that is still on has voted for the dead candidate.
     assert [id_of(node.raft.vote) for node in testbed.on()] == [candidate]
 
     testbed.boot(testbed.old_leader)
-    assert testbed.replay(requests[:1] * 500, pause_ms=10, ms=5000) < 2 * ELECTED_MS
+    election_ms = testbed.replay_until_elected([requests[0]] * 500, pause_ms=10, ms=5000)
+    assert election_ms < 2 * ELECTED_MS
 
 
 def test_replayed_heartbeats_are_rejected_by_a_node_that_missed_them():
@@ -359,9 +375,10 @@ def test_replayed_heartbeats_are_rejected_by_a_node_that_missed_them():
     testbed.run(3000)
     testbed[testbed.old_leader].off()
 
-    assert (
-        testbed.replay(testbed.recorded(APPEND, testbed.old_leader), BEAT_MS, ms=5000) < ELECTED_MS
-    )
+    heartbeats = testbed.recorded(APPEND, testbed.old_leader)
+    election_ms = testbed.replay_until_elected(heartbeats, pause_ms=BEAT_MS, ms=5000)
+
+    assert election_ms < ELECTED_MS
 
 
 def test_increasingly_delayed_heartbeats_are_rejected():
@@ -379,19 +396,20 @@ def test_increasingly_delayed_heartbeats_are_rejected():
     assert testbed[deaf].raft.leader != testbed.old_leader, "the heartbeats are now a second late"
 
     testbed[testbed.old_leader].off()
-    assert (
-        testbed.replay(testbed.recorded(APPEND, testbed.old_leader)[80:], BEAT_MS, ms=5000)
-        < ELECTED_MS
-    )
+    # The attacker has delivered 80 heartbeats so far, and now replays the rest.
+    backlog = testbed.recorded(APPEND, testbed.old_leader)[80:]
+    election_ms = testbed.replay_until_elected(backlog, pause_ms=BEAT_MS, ms=5000)
+    assert election_ms < ELECTED_MS
 
 
 def test_jammed_command_cannot_be_replayed_later():
-    """The "RollJam" attack. The owner got no answer, and may want something else by now."""
+    """In the "RollJam" attack, a command is jammed, recorded, and replayed much later."""
     testbed = ReplayTestbed()
     leader = testbed.leader().number
     session = testbed.open_session(leader)
     command = commands_entry(session, 1, 0, set_command(0, 1))
     held = testbed.client_sends(FORWARD, leader, 2, command)
+    # The attacker jams the frame.
     testbed[leader].radio.inbox.clear()
     testbed.run(CLIENT_LATE_MS + 100)
 
@@ -428,6 +446,7 @@ def test_replayed_frames_do_not_count_as_cluster_airtime():
 def test_replayed_hellos_trigger_few_hellos():
     """The Hellos are from the first boot of five nodes, and request a reply from every node."""
     testbed = Testbed(5)
+    # Boot all nodes twice, so that the first Hellos are from an earlier epoch.
     for _ in range(2):
         testbed.start_all(ms=1000)
     recorded = testbed.recorded(HELLO)
@@ -443,13 +462,14 @@ def test_replayed_hellos_trigger_few_hellos():
     # Each of the five nodes may send one Hello every 400 ms.
     assert len(testbed.recorded(HELLO)) <= 5 * (1 + 100 * BEAT_MS // 400)
 
+    # The limit does not keep a restarted node from completing its handshakes.
     testbed.boot(testbed.other_than())
     testbed.run(500)
     testbed.write(7)
     assert [node.values["0"] for node in testbed.on()] == [7] * 5
 
 
-def unheard_by_leader():
+def cluster_with_unheard_follower():
     """Return (testbed, a follower whose frames do not reach the leader)."""
     testbed = Testbed(step_ms=10).start_all(1000)
     follower = testbed.other_than()
@@ -458,7 +478,7 @@ def unheard_by_leader():
 
 
 def test_follower_with_one_way_link_follows_after_a_restart():
-    testbed, follower = unheard_by_leader()
+    testbed, follower = cluster_with_unheard_follower()
 
     testbed.boot(follower)
     # The follower first waits for a direct handshake, and then asks for a relay node.

@@ -51,13 +51,15 @@ class Generations(Testbed):
         node.boot()
 
     def values(self):
+        """Return {node number: its value of key 0} for the nodes that are on."""
         return {node.number: node.values["0"] for node in self.on()}
 
 
-def majority_gone():
+def cluster_without_majority():
     """Return a testbed of five nodes, of which 1, 2 and 3 are switched off."""
     testbed = Generations(5).start_all(1500)
     testbed.write(7)
+    # Set the channel, the first field of the metadata, so that tests can see it survive a recovery.
     on_channel_6 = (6, 0, 0, 0, 0, 0, 0)
     testbed.at_leader(lambda raft: raft.propose_metadata(on_channel_6))
     for number in (1, 2, 3):
@@ -68,19 +70,20 @@ def majority_gone():
     return testbed
 
 
-def power_cut(storage):
+def fail_like_a_power_cut(storage):
     raise OSError(5)
 
 
 def test_a_power_cut_during_the_recovery_does_no_harm():
-    testbed = majority_gone()
+    testbed = cluster_without_majority()
     finish = MemoryStorage.finish
-    MemoryStorage.finish = power_cut
+    MemoryStorage.finish = fail_like_a_power_cut
 
     try:
-        raises(OSError, testbed.recover, 4, 2)
+        raises(OSError, testbed.recover, 4, generation=2)
     finally:
         MemoryStorage.finish = finish
+    # The journal is intact: it still has node 4's id, incarnation and chip.
     assert testbed[4].durable_state().identity == (4, 1, 1004)
 
     testbed.boot(4)
@@ -90,7 +93,7 @@ def test_a_power_cut_during_the_recovery_does_no_harm():
 
 
 def test_diverged_node_does_not_continue_the_cluster():
-    testbed = majority_gone()
+    testbed = cluster_without_majority()
     testbed[4].driver.replica.find(CorruptionCheck).mark_diverged()
 
     testbed.recover(4, generation=2)
@@ -102,9 +105,9 @@ def test_diverged_node_does_not_continue_the_cluster():
     assert testbed.rejoined == []
 
 
-def recovered():
+def recovered_cluster():
     """Return a testbed in which node 4 has recovered the cluster as generation 2."""
-    testbed = majority_gone()
+    testbed = cluster_without_majority()
     testbed.recover(4, generation=2)
     testbed.run(1500)
     assert testbed.leader().number == 4
@@ -113,7 +116,7 @@ def recovered():
 
 
 def test_one_node_continues_and_the_other_joins_it():
-    testbed = recovered()
+    testbed = recovered_cluster()
     assert testbed.rejoined == [5]
     assert testbed.leader().raft.sessions.metadata[metadata.CHANNEL] == 6
     assert testbed.members()[5] == (2, LEARNER), "node 5 has a new identity"
@@ -130,7 +133,7 @@ def test_one_node_continues_and_the_other_joins_it():
 
 
 def test_node_out_of_range_of_the_recovered_one_joins_it():
-    testbed = majority_gone()
+    testbed = cluster_without_majority()
     testbed.boot(3)
     testbed.cut = {(3, 5), (5, 3)}
 
@@ -142,7 +145,7 @@ def test_node_out_of_range_of_the_recovered_one_joins_it():
 
 def test_lost_nodes_that_return_become_learners():
     """The lost nodes are a majority of the old generation, but elect no second leader."""
-    testbed = recovered()
+    testbed = recovered_cluster()
     testbed.write(8)
 
     testbed.boot(1, 2, 3)
@@ -161,15 +164,16 @@ def test_lost_nodes_that_return_become_learners():
 
 def test_lost_nodes_discard_their_divergent_writes():
     """The lost nodes keep running as a cluster while they are partitioned from the others."""
-    testbed = recovered()
+    testbed = recovered_cluster()
+    # Partition the nodes 1, 2 and 3 from 4 and 5.
     testbed.cut = {(a, b) for a in range(1, 6) for b in range(1, 6) if (a < 4) != (b < 4)}
 
     testbed.boot(1, 2, 3)
     testbed.run(1500)
     assert {generation for generation, _, _ in testbed.leaders} == {1, 2}
 
-    old = [n for n in (1, 2, 3) if testbed[n].raft.role == LEADER][0]
-    testbed[old].propose(set_command(0, 66))
+    old_leader = [n for n in (1, 2, 3) if testbed[n].raft.role == LEADER][0]
+    testbed[old_leader].propose(set_command(0, 66))
     testbed.run(300)
     assert testbed.values() == {1: 66, 2: 66, 3: 66, 4: 7, 5: 7}
 
@@ -182,11 +186,12 @@ def test_lost_nodes_discard_their_divergent_writes():
 
 
 def test_lost_nodes_wait_until_the_new_generation_has_a_leader():
-    testbed = recovered()
+    testbed = recovered_cluster()
 
     testbed[4].off()
     testbed.boot(1, 2, 3)
     testbed.run(3000)
+    # Node 5 had rejoined before. The nodes 1, 2 and 3 carry on in generation 1.
     assert testbed.rejoined == [5]
     assert testbed.leader().driver.persistence.journal.generation == 1
 
@@ -196,9 +201,9 @@ def test_lost_nodes_wait_until_the_new_generation_has_a_leader():
     assert testbed.leader().number == 4
 
 
-def recording():
+def cluster_and_later_generation_frames():
     """Return (a healthy first-generation cluster, all frames of a second generation)."""
-    testbed = recovered()
+    testbed = recovered_cluster()
     # Bytes 2 and 3 of a frame are the cluster's hash, which differs between generations.
     _, newest = testbed.frames[-1]
     frames = [frame for _, frame in testbed.frames if frame[2:4] == newest[2:4]]
@@ -208,7 +213,7 @@ def recording():
 
 
 def test_replay_of_a_later_generation_does_no_harm():
-    testbed, frames = recording()
+    testbed, frames = cluster_and_later_generation_frames()
     assert any(frame[TYPE_AT] == HELLO for frame in frames)
     leaders = set(testbed.leaders)
 
@@ -224,9 +229,9 @@ def test_replay_of_a_later_generation_does_no_harm():
 
 
 def test_replay_of_a_later_generation_delays_only_one_election():
-    testbed, frames = recording()
+    testbed, frames = cluster_and_later_generation_frames()
     leader = testbed.leader().number
-    rest = [n for n in (1, 2, 3) if n != leader]
+    attacked_nodes = [n for n in (1, 2, 3) if n != leader]
 
     # The leader dies twice. Only the first election takes more than a second.
     for least_ms, most_ms in ((1000, 2500), (0, 1000)):
@@ -234,7 +239,7 @@ def test_replay_of_a_later_generation_delays_only_one_election():
         testbed.leaders.clear()
         since_ms = testbed.now_ms
         while not testbed.leaders:
-            for number in rest:
+            for number in attacked_nodes:
                 testbed[number].radio.inbox.append(frames[-1])
             testbed.run(5)
             assert testbed.now_ms - since_ms < most_ms
@@ -244,4 +249,5 @@ def test_replay_of_a_later_generation_delays_only_one_election():
         testbed.boot(leader)
         testbed.run(1000)
         leader = testbed.leader().number
-        rest = [n for n in rest if n != leader]
+        # The attack goes on only at the follower that has already seen the replay.
+        attacked_nodes = [n for n in attacked_nodes if n != leader]

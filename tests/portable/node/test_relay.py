@@ -51,6 +51,7 @@ def test_vote_requests_are_not_relayed():
 def test_snapshot_ends_the_relaying_of_votes_as_a_heartbeat_does():
     testbed, leader, middle, _ = three_in_a_row()
     relay = testbed[middle].driver.transport.relay
+    # Let the middle node note that an election has begun. Four seconds later, it counts as stuck.
     relay._election.wants_request(testbed[middle].raft.now_ms)
     later_ms = testbed[middle].raft.now_ms + 4000
 
@@ -65,7 +66,10 @@ def test_replayed_requests_neither_prolong_nor_restart_relaying():
     request = testbed.recorded(RELAY_REQUEST, far)[-1]
     testbed[far].off()
 
-    testbed.deliver_to(middle, *[request] * 33, ms=100)
+    # Replay the request for 3.3 s, by which time the original has expired. Then replay it once
+    # more.
+    replays = [request] * 33
+    testbed.deliver_to(middle, *replays, ms=100)
     testbed.frames = []
     testbed.deliver_to(middle, request, ms=200)
 
@@ -74,6 +78,7 @@ def test_replayed_requests_neither_prolong_nor_restart_relaying():
 
 
 def test_forged_headers_do_not_put_a_majority_in_range():
+    """The far node hears only the middle one, and forgeries that name the other three."""
     testbed = bootstrapped(5)
     far = testbed.other_than()
     middle = testbed.other_than(far)
@@ -82,7 +87,7 @@ def test_forged_headers_do_not_put_a_majority_in_range():
     forged = [testbed.recorded(HELLO, number)[-1][:-8] + bytes(8) for number in others]
     testbed.cut = set([(far, number) for number in others] + [(number, far) for number in others])
 
-    testbed.deliver_to(far, *forged * 50)
+    testbed.deliver_to(far, *(forged * 50))
 
     assert testbed[far].driver.transport.relay.census.ack_flags == OUT_OF_RANGE
 

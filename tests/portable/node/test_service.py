@@ -32,7 +32,8 @@ class Pings:
 
     def tick(self, now_ms):
         self._sent += 1
-        self._replica.send(PING, codes.EVERYONE).index = self._sent
+        ping = self._replica.send(PING, codes.EVERYONE)
+        ping.index = self._sent
         return now_ms + 100
 
     def _on_ping(self, message):
@@ -66,7 +67,8 @@ def test_a_new_service_has_a_timer_a_frame_type_a_status_part_and_an_operation()
         # Node 1 forgets node 3, and so reports only the tenth ping of node 2.
         testbed[2].driver.replica.send_admin(1, FORGET, 3)
         testbed.run(5)
-        assert [bytes(m.data) for m in testbed.poll(1, part=PINGS_HEARD)] == [bytes([10])]
+        reports = [bytes(status.data) for status in testbed.poll(1, part=PINGS_HEARD)]
+        assert reports == [bytes([10])]
         assert testbed[2].driver.replica.find(Pings).heard == {1: 10, 3: 10}
     finally:
         del wire.FIELDS[PING]
@@ -77,7 +79,7 @@ def test_a_service_is_woken_by_its_events_and_no_others():
     testbed.write(1)
     replica = testbed[testbed.other_than()].driver.replica
     services = {
-        "nothing": Recorder(0),
+        "nothing": Recorder(wakes_on=0),
         "applied": Recorder(APPLIED),
         "metadata": Recorder(METADATA),
         "leader": Recorder(LEADER_CHANGE),
@@ -85,7 +87,7 @@ def test_a_service_is_woken_by_its_events_and_no_others():
     for service in services.values():
         replica.add(service)
 
-    def woken():
+    def woken_services():
         """Run for a second, and return the names of the services ticked since the last call."""
         testbed.run(1000)
         names = {name for name, service in services.items() if service.ticks > 0}
@@ -93,21 +95,24 @@ def test_a_service_is_woken_by_its_events_and_no_others():
             service.ticks = 0
         return names
 
-    assert woken() == set(services), "each new service gets a first tick"
-    assert woken() == set()
+    assert woken_services() == set(services), "each new service gets a first tick"
+    assert woken_services() == set()
 
     testbed.write(2)
-    assert woken() == {"applied"}
+    assert woken_services() == {"applied"}
 
     testbed.leader().driver.replica.set_metadata({APP: 7})
-    assert woken() == {"applied", "metadata"}
+    assert woken_services() == {"applied", "metadata"}
 
     testbed.leader().driver.replica.step_down()
-    assert woken() == {"applied", "metadata", "leader"}
+    assert woken_services() == {"applied", "metadata", "leader"}
 
 
 def stall_in_syncs(testbed, node, ms, meanwhile=lambda: None):
-    """Make each journal sync of `node` take `ms`, in which the other nodes keep running."""
+    """Make each journal sync of `node` take `ms`, in which the other nodes keep running.
+
+    `meanwhile` is called in every millisecond of a sync.
+    """
     sync = node.storage.sync
 
     def slow_sync():
@@ -128,19 +133,20 @@ def test_watchdog_is_fed_while_a_slow_follower_keeps_waking_a_service():
     follower = testbed[testbed.other_than()]
     follower.driver.replica.add(Recorder(APPLIED))
 
-    def write():
+    def write_every_10_ms():
         if testbed.now_ms % 10 == 0:
             leader.propose(set_command(0, testbed.now_ms))
 
     testbed.write(0)
-    stall_in_syncs(testbed, follower, 30, write)
+    stall_in_syncs(testbed, follower, ms=30, meanwhile=write_every_10_ms)
     leader.propose(set_command(0, 1))
     leader.driver.step()
     feeds = []
     watchdog = Watchdog(lambda: feeds.append(1), lambda: None, testbed.now_ms)
 
     for _ in range(20):
-        watchdog.check(follower.driver.step(), testbed.now_ms)
+        due_ms = follower.driver.step()
+        watchdog.check(due_ms, testbed.now_ms)
 
     assert len(feeds) == 20
 
@@ -152,7 +158,8 @@ def test_follower_reads_its_frames_before_it_campaigns_after_a_service_has_stall
     # Run until just before the follower persists its applied index, which needs a sync.
     testbed.run(follower.driver.persistence._applied_due_ms - testbed.now_ms - 1)
 
-    stall_in_syncs(testbed, follower, 400)
+    # The stall is longer than any election timeout.
+    stall_in_syncs(testbed, follower, ms=400)
     follower.driver.replica.read(lambda code: None)
     testbed.frames = []
     testbed.run(50)
@@ -167,10 +174,12 @@ def test_node_that_has_just_stepped_down_does_not_act_as_leader_for_a_service():
     # Skip the minimum pause between two channel changes.
     testbed[1].channels._moved_ms -= 10_000
 
+    # The node is not the leader at this moment, so the move to channel 6 has no effect.
     testbed[1].driver.replica.send_admin(1, ADMIN_MOVE, 6)
     testbed.run(1500)
     assert testbed[1].channels.home == 1
 
+    # By now, the node has been elected again.
     testbed[1].driver.replica.send_admin(1, ADMIN_MOVE, 6)
     testbed.run(1500)
     assert testbed[1].channels.home == 6
@@ -181,7 +190,7 @@ def test_name_that_a_service_keeps_asking_for_arrives_soon_after_an_outage():
     requester = testbed.other_than()
     replica = testbed[requester].driver.replica
     named = testbed.other_than(requester)
-    service = Recorder(0)
+    service = Recorder(wakes_on=0)
 
     def ask_for_name(now_ms):
         replica.name_of(named)

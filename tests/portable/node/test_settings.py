@@ -10,6 +10,7 @@ SLOW = {"election_min_ms": 600, "election_max_ms": 1200, "heartbeat_ms": 200}
 
 
 def propose(testbed, command):
+    """Propose `command` at the leader, and return the result code."""
     codes = testbed.leader().propose(command)
     testbed.run(200)
     return codes[0]
@@ -20,7 +21,7 @@ def restart(testbed, number, **settings):
     testbed.boot(number)
 
 
-def full_store():
+def cluster_with_full_store():
     testbed = running(bytes_max=200)
     assert propose(testbed, set_command("a", 95 * "a")) == COMMITTED
     assert propose(testbed, set_command("b", 96 * "b")) == COMMITTED
@@ -30,7 +31,7 @@ def full_store():
 
 def test_store_keeps_the_capacity_with_which_it_was_created():
     for bytes_max in (100, 6000):
-        testbed = full_store()
+        testbed = cluster_with_full_store()
         for number in (1, 2, 3):
             restart(testbed, number, bytes_max=bytes_max)
             testbed.run(1000)
@@ -40,7 +41,7 @@ def test_store_keeps_the_capacity_with_which_it_was_created():
 
 
 def test_node_with_another_capacity_does_not_join():
-    testbed = full_store()
+    testbed = cluster_with_full_store()
     new = testbed.other_than()
     testbed[new].wipe()
 
@@ -49,6 +50,7 @@ def test_node_with_another_capacity_does_not_join():
     assert testbed[new].state == LOST
     assert testbed.leader().driver.transport.drops["settings"]
 
+    # With the cluster's capacity, the same node joins.
     restart(testbed, new)
     testbed.run(3000)
     assert sorted(testbed[new].values) == ["a", "b"]
@@ -67,25 +69,26 @@ def test_new_cluster_is_formed_only_by_nodes_with_the_same_capacity():
 def test_node_with_other_timing_takes_no_part():
     for settings in (SLOW, {"drift_percent": 0}):
         testbed = running()
-        odd = testbed.other_than()
+        misfit = testbed.other_than()
 
-        restart(testbed, odd, **settings)
+        restart(testbed, misfit, **settings)
         testbed.run(2000)
         testbed.write(7)
 
-        assert testbed[odd].values == {}
-        assert not testbed[odd].driver.replica.is_current()
+        assert testbed[misfit].values == {}
+        assert not testbed[misfit].driver.replica.is_current()
 
 
 def test_lease_grant_outlasts_restarts_with_a_shorter_election_timeout():
     testbed = Testbed(step_ms=1, **SLOW).start_all(4000)
-    old = testbed.leader()
-    assert old.raft.has_lease()
+    old_leader = testbed.leader()
+    assert old_leader.raft.has_lease()
     testbed.frames = []
 
+    # Restart the followers twice: the second boot must still honour the original, longer timeout.
     for _ in range(2):
         for node in testbed.on():
-            if node is not old:
+            if node is not old_leader:
                 restart(
                     testbed, node.number, election_min_ms=60, election_max_ms=120, heartbeat_ms=20
                 )
@@ -94,7 +97,7 @@ def test_lease_grant_outlasts_restarts_with_a_shorter_election_timeout():
     assert not testbed.recorded(VOTE)
 
     testbed.run(1000)
-    assert testbed.leader() is not old
+    assert testbed.leader() is not old_leader
 
 
 def test_nodes_work_together_whatever_their_other_settings_are():

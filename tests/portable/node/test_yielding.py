@@ -36,7 +36,9 @@ def test_leadership_that_keeps_coming_back_is_yielded_ever_more_rarely():
                 if try_to_yield(node, "gateway"):
                     times_ms[node.number].append(node.driver.replica.now_ms())
 
-        assert max(map(len, times_ms.values())) >= 3
+        most_yields = max(len(own_ms) for own_ms in times_ms.values())
+        assert most_yields >= 3
+        # Each node's minimum pause doubles with every yield.
         for own_ms in times_ms.values():
             for count in range(len(own_ms) - 1):
                 pause_ms = own_ms[count + 1] - own_ms[count]
@@ -57,6 +59,7 @@ def test_back_off_ends_after_a_quiet_minute():
     testbed = Testbed(step_ms=10).start_all(1000)
     node = testbed.leader()
 
+    # Without the quiet minute, the third yield would need twice FIRST_PAUSE_MS.
     for wait_ms in (0, FIRST_PAUSE_MS + 60_000, FIRST_PAUSE_MS):
         testbed.run(wait_ms)
         assert try_to_yield(node, "gateway")
@@ -67,6 +70,7 @@ def test_leader_without_a_successor_yields_as_soon_as_it_has_one():
     testbed = Testbed(step_ms=10).start_all(1000)
     node = testbed.leader()
 
+    # The leader hears no acks, so no follower qualifies as its successor.
     testbed.cut = {(number, node.number) for number in testbed.nodes}
     testbed.run(700)
     assert not try_to_yield(node, "gateway")

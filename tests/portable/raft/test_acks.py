@@ -22,7 +22,7 @@ from tests.portable.network import LONG_MS, Network, make_message, name, with_le
 ENTRY = (1, COMMAND, set_command(0, 7))
 
 
-def append(entries, prev_index=0, prev_term=0, term=1, **fields):
+def append_entries(entries, prev_index=0, prev_term=0, term=1, **fields):
     """Return an AppendEntries from node 1 as the leader of `term`."""
     values = {"durable_index": 0, "ack_mask": 0, "seq": 1} | fields
     values["count"] = values["seq"]
@@ -43,7 +43,9 @@ def ack(src, index, term=1, flags=SUCCESS, **fields):
 def with_follower(entries=1, durable_index=1, ack_mask=0):
     """Return (network, node 5), which has persisted `entries` entries from leader 1 in term 1."""
     network = Network(5, scheduled_acks=True)
-    receive(network, append([ENTRY] * entries, durable_index=durable_index, ack_mask=ack_mask))
+    receive(
+        network, append_entries([ENTRY] * entries, durable_index=durable_index, ack_mask=ack_mask)
+    )
     return network, network[5]
 
 
@@ -68,6 +70,7 @@ def test_acks_of_former_members_do_not_pile_up_within_a_term():
     members = raft.configuration.members
 
     for incarnation in range(2, 100):
+        # Node 2 keeps returning with a new incarnation.
         raft.configuration = Configuration(members).changed(2, incarnation, LEARNER, 2)
         receive(network, ack(2, index=1, incarnation=incarnation))
         assert identity(2, incarnation) in raft.ack_state.acks
@@ -96,7 +99,7 @@ def with_learner():
 def test_learner_commits_on_overheard_acks_without_counting_itself():
     network = with_learner()
 
-    receive(network, append([ENTRY], durable_index=1))
+    receive(network, append_entries([ENTRY], durable_index=1))
     receive(network, ack(2, index=1))
     assert network[5].commit_index == 0, "only two of the four voters have the entry"
 
@@ -110,7 +113,7 @@ def test_leader_counts_only_up_to_its_reported_durable_index():
     receive(network, ack(2, index=1))
     assert raft.commit_index == 0
 
-    receive(network, append([], prev_index=1, prev_term=1, durable_index=1, seq=2))
+    receive(network, append_entries([], prev_index=1, prev_term=1, durable_index=1, seq=2))
     assert raft.commit_index == 1
 
 
@@ -118,7 +121,7 @@ def test_follower_counts_itself_only_once_entry_is_durable():
     network = Network(5, scheduled_acks=True)
     raft = network[5]
 
-    raft.step(append([ENTRY], durable_index=1), 0)
+    raft.step(append_entries([ENTRY], durable_index=1), 0)
     raft.step(ack(2, index=1), 0)
     assert raft.commit_index == 0
 
@@ -136,6 +139,7 @@ def test_overheard_acks_of_another_term_are_ignored():
     assert raft.commit_index == 0
     assert raft.term == 1
 
+    # The same ack in the current term completes the majority.
     receive(network, ack(2, index=1))
     assert raft.commit_index == 1
 
@@ -147,7 +151,7 @@ def test_overheard_acks_are_discarded_on_term_change():
         raft.ack_state.acks[name(acker)] = 2
 
     raft.become_follower(2, NOBODY)
-    receive(network, append([(2, COMMAND, b"x")], prev_index=1, prev_term=1, term=2))
+    receive(network, append_entries([(2, COMMAND, b"x")], prev_index=1, prev_term=1, term=2))
 
     assert raft.log.last_index == 2
     assert raft.commit_index == 0
@@ -155,6 +159,7 @@ def test_overheard_acks_are_discarded_on_term_change():
 
 def test_gap_report_does_not_count_as_ack():
     network, raft = with_follower()
+    # An ack without the flag SUCCESS is a gap report.
     receive(network, ack(2, index=1, flags=0))
     assert raft.commit_index == 0
 
@@ -164,14 +169,17 @@ def test_overheard_acks_do_not_commit_an_entry_of_an_older_term():
     network, raft = with_follower()
 
     raft.become_follower(2, NOBODY)
-    receive(network, append([], prev_index=1, prev_term=1, term=2, durable_index=1, seq=9))
+    receive(network, append_entries([], prev_index=1, prev_term=1, term=2, durable_index=1, seq=9))
     for acker in (2, 3, 4):
         receive(network, ack(acker, index=1, term=2))
     assert raft.ack_state.matched_index == 1
     assert raft.commit_index == 0
 
+    # An entry of the current term is committed, and the older one with it.
     entry = (2, COMMAND, set_command(0, 1))
-    receive(network, append([entry], prev_index=1, prev_term=1, term=2, durable_index=2, seq=10))
+    receive(
+        network, append_entries([entry], prev_index=1, prev_term=1, term=2, durable_index=2, seq=10)
+    )
     receive(network, ack(2, index=2, term=2))
     assert raft.commit_index == 2
 
@@ -184,7 +192,7 @@ def test_overheard_commit_stops_at_matched_prefix():
     raft.log._terms[2] = 2
     raft.log._data[2] = b"unmatched"
 
-    receive(network, append([], prev_index=2, prev_term=1, term=2, durable_index=3, seq=9))
+    receive(network, append_entries([], prev_index=2, prev_term=1, term=2, durable_index=3, seq=9))
     for acker in (2, 3, 4):
         receive(network, ack(acker, index=3, term=2))
 
@@ -210,6 +218,8 @@ def test_replacing_entries_lowers_matched_index():
 
 def test_overheard_commit_requires_configuration_within_matched_prefix():
     network, raft = with_follower()
+    # Pretend that the configuration is from entry 2. Only entry 1 is known to match the leader's
+    # log.
     raft.configuration_index = 2
 
     receive(network, ack(2, index=1))
@@ -229,11 +239,12 @@ def pass_ms(network, ms, node_id=5):
 
 def test_requested_acks_are_sent_in_consecutive_slots():
     """Nodes 2 and 5 are asked to ack. Which of them goes first depends on the frame's `seq`."""
+    # `turns` is {node id: the number of slots that the node waits}.
     for seq, turns in ((4, {5: 0, 2: 1}), (1, {2: 0, 5: 1})):
         for node_id, turn in turns.items():
             network = Network(5, scheduled_acks=True)
 
-            message = append([ENTRY], durable_index=1, ack_mask=mask_of(2, 5), seq=seq)
+            message = append_entries([ENTRY], durable_index=1, ack_mask=mask_of(2, 5), seq=seq)
             receive(network, message, node_id)
             for _ in range(turn):
                 assert take_sent(network) == []
@@ -248,7 +259,8 @@ def test_voters_answer_before_learners():
     """The commit depends only on the voters' acks."""
     network = with_learner()
 
-    receive(network, append([ENTRY], durable_index=1, ack_mask=mask_of(2, 3, 5), seq=4))
+    # The voters 2 and 3 get the first two slots, and the learner 5 gets the third.
+    receive(network, append_entries([ENTRY], durable_index=1, ack_mask=mask_of(2, 3, 5), seq=4))
     pass_ms(network, SLOT_MS)
     assert take_sent(network) == []
 
@@ -267,13 +279,17 @@ def test_unrequested_follower_acks_if_too_few_acks_are_overheard():
     assert [answer.index for answer in take_sent(network)] == [1]
 
     pass_ms(network, 20 * SLOT_MS)
-    assert take_sent(network) == []
+    assert take_sent(network) == [], "the node acks only once"
 
 
 def test_a_gap_report_is_always_sent():
+    """Node 5 has an empty log, and reports the gap although only 2 and 3 are asked to ack."""
     network = Network(5, scheduled_acks=True)
 
-    receive(network, append([], prev_index=4, prev_term=1, durable_index=4, ack_mask=mask_of(2, 3)))
+    receive(
+        network,
+        append_entries([], prev_index=4, prev_term=1, durable_index=4, ack_mask=mask_of(2, 3)),
+    )
     pass_ms(network, 10 * SLOT_MS)
     answer = take_sent(network)[0]
 
@@ -319,6 +335,8 @@ def test_entries_request_acks_from_a_rotating_majority():
         network.tick(0)
         network.run(SLOT_MS)
 
+    # Each entry asks two followers, who form a majority with the leader. The next asks the other
+    # two.
     assert [bin(mask).count("1") for mask in masks] == [2] * 4
     assert masks[0] | masks[1] == mask_of(2, 3, 4, 5)
     assert masks[1] | masks[2] == mask_of(2, 3, 4, 5)
@@ -352,6 +370,7 @@ def test_idle_heartbeats_request_few_acks_and_cover_all_nodes_in_four_rounds():
         counts = [bin(mask).count("1") for mask in masks]
         assert len(masks) == 8, counts
         assert max(counts) <= acks_max, counts
+        # In eight rounds, each follower is asked twice.
         assert sum(counts) == 2 * (node_count - 1), counts
 
         union = 0
@@ -409,6 +428,7 @@ def test_no_new_entries_are_broadcast_while_a_majority_lags():
     assert [len(message.entries) for message in appends_to(network, 2)] == [0]
     assert network[1].sent_index == sent_index
 
+    # Once node 2 has caught up, a majority can take the entry.
     network[1].followers[name(2)].catch_up_index = 0
     network.tick(50, only=[1])
     assert network[1].sent_index == sent_index + 1
@@ -441,9 +461,11 @@ def test_a_retransmission_carries_no_more_than_what_was_broadcast():
     network[1].propose(set_command(0, 1))
     network.tick(50, only=[1])
     assert network[1].sent_index == 1
+    # Entry 2 is in the log but was never broadcast, so it is not retransmitted.
     assert network[1].log.last_index > 1
     assert report_gap(network, 4, index=1) == []
 
+    # A follower that lacks both entries gets only entry 1.
     network[1].followers[name(4)].match_index = 0
     assert [last for _, _, last, _ in report_gap(network, 4, index=0)] == [1]
 
@@ -461,6 +483,7 @@ def test_retransmission_is_repeated_only_for_a_newer_gap_report():
     network.now_ms += 100
     assert report_gap(network, 4, index=1, acked_seq=acked_seq) == []
 
+    # A report that answers a later heartbeat shows that the retransmission was lost.
     network.cut = {(1, 4)}
     run_heartbeat(network)
     assert len(report_gap(network, 4, index=1)) == 1
@@ -487,4 +510,5 @@ def test_deposed_leader_does_not_report_unwritten_entries_as_durable():
         if deposed:
             assert indexes == []
         else:
+            # The log holds the leader's no-op and the two writes.
             assert max(indexes) == 3

@@ -14,8 +14,9 @@ _TIMES = 20
 _KINDS = (APPEND, ACK, VOTE) if hasattr(gc, "mem_alloc") else ()
 
 
-def allocated(function, *arguments):
+def bytes_allocated(function, *arguments):
     """Return the bytes that one call allocates, including garbage."""
+    # The first call may allocate once-only objects, so it is not measured.
     function(*arguments)
     gc.collect()
     gc.disable()
@@ -36,12 +37,19 @@ def test_frame_without_entries_allocates_only_for_cryptography_and_one_tuple():
 
     for kind in _KINDS:
         message.type = kind
+        # These are the largest integers that a board stores without allocating.
         message.term = (1 << 30) - 1
         message.index = (1 << 30) - 1
         length = sender.encode(message, buf)
         end = length - TAG_SIZE
-        crypto_bytes = allocated(receiver.secrets.open, buf, end, 0)
-        tuple_bytes = 0 if kind == VOTE else allocated(unpack_from, "B" * len(FIELDS[kind]), buf)
+        crypto_bytes = bytes_allocated(receiver.secrets.open, buf, end, 0)
+        tuple_bytes = (
+            0 if kind == VOTE else bytes_allocated(unpack_from, "B" * len(FIELDS[kind]), buf)
+        )
 
-        assert allocated(receiver.decode, buf, length, decoded) == crypto_bytes + tuple_bytes, kind
-        assert allocated(sender.encode, message, buf) == allocated(sender.secrets.seal, buf, end)
+        decode_bytes = bytes_allocated(receiver.decode, buf, length, decoded)
+        encode_bytes = bytes_allocated(sender.encode, message, buf)
+        seal_bytes = bytes_allocated(sender.secrets.seal, buf, end)
+
+        assert decode_bytes == crypto_bytes + tuple_bytes, kind
+        assert encode_bytes == seal_bytes

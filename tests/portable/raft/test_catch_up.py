@@ -29,12 +29,12 @@ def make_leaderless(network):
         network[node_id].leader_contact_ms = network.now_ms - 3 * LONG_MS
 
 
-def request_pre_votes(network, node_id, *voter_ids):
-    """Send a pre-vote request from `node_id` to `voter_ids`; return their CatchUp frames."""
-    network[node_id].election_at_ms = network.now_ms
-    network.tick(0, only=[node_id])
+def request_pre_votes(network, candidate, voter):
+    """Send a pre-vote request from `candidate` to `voter`; return the voter's CatchUp frames."""
+    network[candidate].election_at_ms = network.now_ms
+    network.tick(0, only=[candidate])
     for _, dst, frame in network.take():
-        if frame[TYPE_AT] == VOTE_REQUEST and dst in voter_ids:
+        if frame[TYPE_AT] == VOTE_REQUEST and dst == voter:
             network.deliver(dst, frame)
     return [frame for _, _, frame in network.take() if frame[TYPE_AT] == CATCH_UP]
 
@@ -76,6 +76,8 @@ def test_catch_up_is_accepted_only_from_a_more_up_to_date_log():
     make_leaderless(network)
     network[2].become_follower(3, NOBODY)
     entries_before = network.entries(3)
+
+    # Node 2 offers its entries of term 2 to node 3.
     offer = make_message(CATCH_UP, src=2, term=network[3].term, dst=3, prev_index=2, prev_term=1)
     offer.last_index = network[2].log.last_index
     offer.last_term = network[2].log.last_term
@@ -90,7 +92,9 @@ def test_catch_up_is_accepted_only_from_a_more_up_to_date_log():
 
 def test_no_catch_up_is_sent_during_or_soon_after_leader_contact():
     network = with_lagging_node()
-    network[2].leader_contact_ms = network.now_ms - 2 * network[2].settings.election_max_ms + 1
+    # A voter helps only after two election timeouts without a leader. One millisecond is missing.
+    required_ms = 2 * network[2].settings.election_max_ms
+    network[2].leader_contact_ms = network.now_ms - required_ms + 1
 
     assert request_pre_votes(network, 3, 2) == []
 
@@ -116,13 +120,15 @@ def test_candidate_backtracks_if_logs_diverge_before_the_catch_up():
     network = with_lagging_node()
     (catch_up,) = request_pre_votes(network, 3, 2)
     message = network.read(catch_up)
+    # Make the entries follow an index that node 3 does not have.
     message.prev_index += 1
 
     network[3].step(message, network.now_ms)
     network.flush(3)
 
     answers = [network.read(frame) for _, dst, frame in network.in_flight(ACK) if dst == 2]
-    assert [a.acked_seq for a in answers] == [0]
+    # There is one reply. Its `acked_seq` is 0, because it answers no AppendEntries.
+    assert [answer.acked_seq for answer in answers] == [0]
     assert answers[0].index < message.prev_index
 
 
@@ -153,6 +159,7 @@ def test_catch_up_never_replaces_committed_entries():
     assert message.prev_index == 2
     assert [term for term, _, _ in message.entries] == [2]
 
+    # The message is valid, so `step` returns True, but the log must not change.
     assert raft.step(message, network.now_ms) is True
     assert network.entries(3) == before
 
@@ -170,6 +177,7 @@ def test_candidate_accepts_entries_only_after_its_election_has_ended():
     raft.step(message, network.now_ms)
     assert network.entries(3) == before
 
+    # The election has timed out, and the node starts over with pre-votes.
     raft.become_pre_candidate()
     raft.step(message, network.now_ms)
     assert network.entries(3) == network.entries(2)

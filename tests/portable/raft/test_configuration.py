@@ -28,7 +28,7 @@ def test_configuration_round_trips():
     assert decoded.members == configuration.members == tuple(sorted(members))
     assert decoded.voters == (identity(1, 1),)
     assert decoded.learners == (identity(223, 65535),)
-    assert len(configuration.encode()) == 8 * 3
+    assert len(configuration.encode()) == 8 * len(members), "each member takes 8 bytes"
 
 
 def test_a_majority_is_more_than_half_of_the_voters():
@@ -54,11 +54,14 @@ def test_malformed_configuration_is_rejected():
     for data in truncated_first + truncated_second + bad_ids + bad_roles + bad_chips:
         raises(ValueError, decode, data)
         assert not membership.is_configuration(data), data
+
     duplicate_ids = member(2) + member(2)
     descending_ids = member(2) + member(1)
     for data in (duplicate_ids, descending_ids):
         assert "member 2" in str(raises(ValueError, decode, data))
-    assert membership.is_configuration(member(FIRST_CLIENT_ID - 1))
+
+    highest_node_id = FIRST_CLIENT_ID - 1
+    assert membership.is_configuration(member(highest_node_id))
 
 
 def test_a_frame_with_a_malformed_configuration_is_dropped():
@@ -66,6 +69,7 @@ def test_a_frame_with_a_malformed_configuration_is_dropped():
     network = with_leader()
     good = Configuration([(1, 1, VOTER, 0)]).encode()
 
+    # A truncated member and a duplicated member are both dropped with the reason "body".
     for data, reason in ((good, None), (good[:-1], "body"), (good + good, "body")):
         message = make_message(APPEND, src=2, term=1, entries=[(1, CONFIGURATION, data)])
         buf = bytearray(250)
@@ -75,6 +79,7 @@ def test_a_frame_with_a_malformed_configuration_is_dropped():
 
 def test_a_removed_id_keeps_its_incarnation():
     """Node identity rule: the highest incarnation of each id is kept, also for former members."""
+    # A member is (id, incarnation, role, chip). `find` returns the last three.
     first = Configuration([(1, 1, VOTER, 11), (2, 4, VOTER, 22)])
     after = first.changed(2, 4, REMOVED, 22)
 
@@ -105,10 +110,12 @@ def test_node_beyond_the_limit_is_rejected_until_another_is_removed():
 
 
 def test_new_id_takes_the_slot_of_a_removed_one_if_the_frame_is_full():
+    # A configuration of MEMBERS_MAX members still fits into one frame.
     members = [(node_id, 1, VOTER, 0) for node_id in range(1, MEMBERS_MAX + 1)]
     entry = (1, CONFIGURATION, Configuration(members).encode())
     assert entries.size_of(entry, 0) <= APPEND_DATA_MAX
 
+    # Fill the configuration with removed members. Node 4 was in its seventh incarnation.
     others = [(node_id, 1, REMOVED, 0) for node_id in range(5, MEMBERS_MAX + 1)]
     _, raft = with_extra_members([(4, 7, REMOVED, 0)] + others)
     assert len(raft.configuration.members) == MEMBERS_MAX
@@ -117,6 +124,8 @@ def test_new_id_takes_the_slot_of_a_removed_one_if_the_frame_is_full():
     new = raft.configuration
     assert len(new.members) == MEMBERS_MAX
     assert len(new.voters) == 3
+    # Node 4 has lost its slot, yet none of its incarnations can be used again. Node 5 is still
+    # listed.
     assert new.may_have_dropped(4)
     assert new.next_incarnation(4) > 7
     assert new.next_incarnation(5) == 2

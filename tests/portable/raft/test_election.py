@@ -44,6 +44,7 @@ def test_a_follower_campaigns_when_its_timeout_has_passed():
     assert [network[i].role for i in (1, 2, 3)] == [FOLLOWER] * 3
     assert not network.frames
 
+    # This brings node 1 to 300 ms, the longest election timeout.
     network.tick(151, only=[1])
     assert network[1].role == PRE_CANDIDATE
     assert network[1].term == 0
@@ -64,7 +65,7 @@ def test_one_vote_per_term_first_come_first_served():
     network.settle()
 
     assert network[3].vote in (name(1), name(2))
-    assert (network[1].role == LEADER) != (network[2].role == LEADER)
+    assert [network[1].role, network[2].role].count(LEADER) == 1
 
 
 def test_a_vote_of_an_older_term_does_not_count():
@@ -109,7 +110,7 @@ def test_votes_are_not_sent_before_they_are_durable():
     assert request is not None
     assert network[1].unsaved
     sent = []
-    raises(RuntimeError, network[1].outbox.drain, sent.append, not network[1].unsaved)
+    raises(RuntimeError, network[1].outbox.drain, sent.append, is_durable=not network[1].unsaved)
     assert not sent
 
 
@@ -131,7 +132,7 @@ def test_candidate_that_lacks_committed_entries_is_not_elected():
 
 
 def test_a_higher_term_makes_a_leader_step_down():
-    """§5.1."""
+    """See §5.1 of the Raft paper."""
     network = with_leader()
     network.cut = {(1, 2), (1, 3)}
 
@@ -160,20 +161,21 @@ def test_stale_leader_steps_down_on_higher_term_in_response():
 
 
 def test_isolated_candidate_does_not_flood_the_channel():
-    """The candidate repeats its request for as long as it is isolated."""
+    """The candidate keeps repeating its request, but only about 20 times a second."""
     network = Network(2)
-    count = 0
+    requests_sent = 0
 
     for _ in range(2000):
         network.tick(1, only=[1])
-        count += len(network.take())
+        requests_sent += len(network.take())
 
-    assert 30 < count < 50
+    assert 30 < requests_sent < 50
 
 
 def test_one_of_two_simultaneous_pre_candidates_defers():
     """If both went on to campaign, the vote would be split."""
     network = Network(5)
+    # The two pre-candidates hear each other, but reach different voters: node 3, and nodes 4 and 5.
     network.cut = {(1, 4), (1, 5), (2, 3)}
 
     network.run(300, only=[1, 2])
@@ -195,6 +197,7 @@ def test_votes_are_staggered_and_cancelled_once_a_leader_emerges():
         network[dst].tick(network.now_ms)
         waiting[network[dst].deadline_ms() - network.now_ms] = network[dst]
 
+    # One voter has answered at once. The other three wait for one, two and three slots.
     slot_ms = network.settings.slot_ms
     second = waiting[slot_ms]
     last = waiting[3 * slot_ms]
@@ -222,6 +225,7 @@ def test_reply_to_a_rival_does_not_displace_a_vote_that_awaits_its_slot():
     raft.step(make_message(VOTE_REQUEST, src=1, term=1), raft.now_ms + LONG_MS)
     raft.step(make_message(VOTE_REQUEST, src=2, term=0), raft.now_ms)
 
+    # The queued vote is (candidate's id, candidate's incarnation, flags).
     assert raft.ack_state.vote == (1, 1, GRANTED), "the vote for node 1 is still queued"
 
 
@@ -307,6 +311,7 @@ def test_duplicated_acks_do_not_keep_an_isolated_leader_in_office():
     acks = [delivery for delivery in network.frames if delivery.dst == 1]
     assert acks
 
+    # Deliver the same acks at each heartbeat, for a little longer than `quorum_ms`.
     for _ in range(network.settings.quorum_ms // 50 + 2):
         network.deliver_all(acks)
         network.tick(50, only=[1])
@@ -325,11 +330,13 @@ def test_lagging_transfer_target_is_caught_up_first():
     network.run_heartbeats(1, rounds=6, ms=20)
 
     assert network[3].role == LEADER
+    # The first 31 entries are the initial configuration and the 30 writes.
     assert network.entries(3)[:31] == network.entries(1)[:31]
 
 
 def test_transfer_target_must_be_another_voter():
     network = with_leader()
+    # Node 1 is the leader itself, and node 9 is no member.
     for target in (1, 9):
         assert "voter" in str(raises(ValueError, network[1].transfer, target))
 
@@ -379,7 +386,8 @@ def test_election_timeout_grows_on_a_lossy_link():
     usual_ms = timeout_after([50] * 5)
 
     assert timeout_after([50, 150, 50]) == usual_ms, "two lost heartbeats are tolerated"
-    assert usual_ms + 250 < timeout_after([50, 250, 50]) <= usual_ms + 3 * 300
+    after_four_losses_ms = timeout_after([50, 250, 50])
+    assert usual_ms + 250 < after_four_losses_ms <= usual_ms + 3 * 300
     assert timeout_after([50, 250] + [50] * 200) == usual_ms, "the link has recovered"
 
 
@@ -403,7 +411,7 @@ def test_election_timeouts_are_randomized():
     timeouts_ms = set()
 
     for drawn in (0, 50, 99):
-        raft = new_core(1, voters_of((1, 2)), random_below=lambda n, at=drawn: at % n)
+        raft = new_core(1, voters_of((1, 2)), random_below=lambda n, drawn=drawn: drawn % n)
         raft.start(0)
         timeouts_ms.add(raft.election_at_ms)
 

@@ -70,9 +70,10 @@ def test_leader_that_lacks_committed_entries_is_rejected():
 
     assert rejects(raft, make_message(SNAPSHOT, src=3, term=1, last_index=2, last_term=0), now_ms)
     assert rejects(raft, make_message(SNAPSHOT, src=3, term=1, last_index=9, last_term=0), now_ms)
-    assert raft.step(
-        make_message(APPEND, 1, 1, prev_index=0, prev_term=0, entries=committed), now_ms
-    )
+
+    # The same indexes with the right terms are accepted.
+    valid = make_message(APPEND, src=1, term=1, prev_index=0, prev_term=0, entries=committed)
+    assert raft.step(valid, now_ms)
     assert network.entries(2) == network.entries(1)
 
 
@@ -82,6 +83,7 @@ def test_entries_with_decreasing_or_future_terms_are_rejected():
     now_ms = network.now_ms
     falling = [(1, NOOP, b""), (3, NOOP, b""), (2, NOOP, b"")]
     from_the_future = [(1, NOOP, b""), (5, NOOP, b"")]
+    # Node 3 becomes the leader of term 4.
     raft.step(make_message(APPEND, src=3, term=4, prev_index=2, prev_term=1), now_ms)
 
     for entries in (falling, from_the_future):
@@ -97,6 +99,7 @@ def test_implausibly_high_term_is_ignored():
     # By this time, the lease grant has expired, and the leader counts as lost.
     now_ms = network.now_ms + 10_000
 
+    # The node is in term 1, and believes a jump of at most 2**24 terms.
     for term, is_believed in ((COUNTER_LIMIT - 1, False), (2 + (1 << 24), False), (65536, True)):
         message = make_message(VOTE_REQUEST, src=3, term=term, last_index=9, last_term=1, flags=0)
         assert rejects(raft, message, now_ms) != is_believed
@@ -109,12 +112,13 @@ def with_full_follower(**settings):
     raft = network[2]
     index = 0
     while index < 5000:
+        # If `log_bytes` is given, sixteen entries fill it. Otherwise, the entries are empty.
         entry = (2, COMMAND, bytes(settings.get("log_bytes", 0) // 16))
         message = make_message(
             APPEND, src=3, term=2, prev_index=index, prev_term=2 if index else 0, entries=[entry]
         )
         message.commit_index = 0
-        message.ack_mask = 0b010
+        message.ack_mask = 0b010  # asks node 2 for an ack
         assert raft.step(message, network.now_ms)
 
         answers = drain(raft, "type", "flags", "index")
@@ -129,7 +133,7 @@ def with_full_follower(**settings):
 
 def test_follower_log_is_bounded_in_bytes_and_entries():
     _, raft = with_full_follower(log_bytes=1024)
-    assert raft.log.size == 2048
+    assert raft.log.size == 2 * 1024, "a follower allows twice the leader's limit"
 
     _, raft = with_full_follower(window=10)
     assert raft.log.last_index - raft.log.base_index == raft.settings.uncommitted_max
@@ -142,6 +146,8 @@ def test_full_follower_accepts_entries_again_after_a_commit():
     message = make_message(APPEND, 3, 2, prev_index=last, prev_term=2, entries=list(entries))
     message.commit_index = last
 
+    # The first delivery brings the commit index. Applying the entries then makes room for the
+    # second.
     assert raft.step(message, network.now_ms)
     assert raft.commit_index == last
 
@@ -164,6 +170,7 @@ def test_log_of_a_correct_leader_always_fits_a_follower():
     assert network[1].log.last_index - network[1].log.base_index > 60
     assert network[2].log.last_index == network[1].log.last_index
 
+    # With that log, the follower can still be elected and commit.
     network.heal()
     network.elect(2)
     assert network[2].role == LEADER
@@ -185,6 +192,7 @@ def test_snapshot_with_a_malformed_lease_is_not_installed():
         leader = testbed.leader()
         follower = testbed[testbed.other_than()]
         follower.off()
+        # The leader compacts its log, and then appends `record` to the snapshot that it sends.
         for value in range(20):
             testbed.write(value)
         store = leader.driver.state_machine
@@ -207,6 +215,8 @@ def test_damaged_snapshot_is_rejected_or_leaves_a_working_store():
     for _ in range(500):
         data = bytearray(good.snapshot())
         store = KeyValueStore(200)
+        # Overwrite two bytes with values that mean something in the format: lengths, tags and
+        # UTF-8.
         for _ in range(2):
             data[rng.below(len(data))] = rng.pick((0, 1, 2, 0xC3, 0xE6, 0xF8, 0xFD, 0xFF))
         try:
@@ -217,6 +227,7 @@ def test_damaged_snapshot_is_rejected_or_leaves_a_working_store():
 
         for key, held in store.leases().items():
             assert parse(swap_command(key, held, None)), "the lease could never expire"
+        # None of these commands may raise.
         for key in "abcde":
             store.apply(add_command(key, 1))
             store.apply(cas_command(key, 1, 2))

@@ -63,7 +63,7 @@ def exchange_heartbeat(network, *nodes):
     deliver(network, collect_acks(network, send_heartbeat(network), *nodes))
 
 
-def lease_expired(n=3):
+def with_expired_lease(n=3):
     """Return a network in which node 1 leads, and its lease and all grants have expired."""
     network = with_leader(n)
     network.wait(LONG_MS)
@@ -99,7 +99,7 @@ def test_lease_lasts_for_the_grant_minus_clock_drift():
 
 def test_lease_starts_when_heartbeat_is_sent_not_when_ack_arrives():
     """etcd-io/raft #166: the follower's grant may have started immediately."""
-    network = lease_expired()
+    network = with_expired_lease()
     sent_ms = network.now_ms
     frames = send_heartbeat(network)
 
@@ -116,7 +116,7 @@ def test_lease_starts_when_heartbeat_is_sent_not_when_ack_arrives():
 
 def test_lease_starts_at_the_oldest_heartbeat_acked_by_the_majority():
     """A majority of 5 is the leader and two followers, which may ack different heartbeats."""
-    network = lease_expired(5)
+    network = with_expired_lease(5)
     first_ms = network.now_ms
 
     exchange_heartbeat(network, 2)
@@ -129,6 +129,7 @@ def test_lease_starts_at_the_oldest_heartbeat_acked_by_the_majority():
 
     network.now_ms = first_ms + 100
     exchange_heartbeat(network, 4)
+    # The two newest acks are now those of nodes 3 and 4, and the older of them dates from 60 ms.
     assert has_lease_at(network, first_ms + 60 + LEASE_MS - 1)
     assert not has_lease_at(network, first_ms + 60 + LEASE_MS)
 
@@ -138,7 +139,7 @@ def test_lease_starts_at_the_oldest_heartbeat_acked_by_the_majority():
 
 def test_only_acks_with_a_lease_grant_count():
     """Leader lease rule: a node omits the flag if it cannot honour a grant of that length."""
-    network = lease_expired()
+    network = with_expired_lease()
     send_heartbeat(network)
     seq = network[1].append_seq
     ack = make_message(ACK, src=2, term=1, dst_epoch=1, acked_seq=seq, flags=SUCCESS, index=1)
@@ -154,7 +155,8 @@ def test_follower_grants_no_lease_longer_than_its_restart_vote_delay():
 
     See the restart vote delay and leader lease rules.
     """
-    network = lease_expired()
+    network = with_expired_lease()
+    # Node 2 gets a shorter election timeout than the leader's, and so a shorter vote delay.
     short = Settings(election_min_ms=100, heartbeat_ms=50)
     network.members[2] = Member(2, network.node_ids, network.members[2].durable, short)
     network[2].start(network.now_ms - LONG_MS)
@@ -168,12 +170,13 @@ def test_follower_grants_no_lease_longer_than_its_restart_vote_delay():
     deliver(network, acks)
     assert not network[1].has_lease()
 
+    # Node 3 has the leader's settings, and grants the lease.
     deliver(network, collect_acks(network, frames, 3))
     assert network[1].has_lease()
 
 
 def test_response_to_a_stale_term_grants_no_lease():
-    network = lease_expired()
+    network = with_expired_lease()
     frames = send_heartbeat(network)
 
     network[2].become_follower(network[1].term + 1, NOBODY)
@@ -190,7 +193,7 @@ def test_response_to_a_stale_term_grants_no_lease():
 
 def test_lease_is_revoked_before_timeout_now_is_sent():
     """Leader lease rule; etcd-io/raft #99: the target campaigns regardless of lease grants."""
-    network = lease_expired()
+    network = with_expired_lease()
 
     exchange_heartbeat(network, 2, 3)
     assert network[1].has_lease()
@@ -202,7 +205,7 @@ def test_lease_is_revoked_before_timeout_now_is_sent():
 
 def test_lease_stays_revoked_for_the_term_after_an_aborted_transfer():
     """The TimeoutNow may still be in flight, and is valid for the whole term."""
-    network = lease_expired()
+    network = with_expired_lease()
     network.cut = {(1, 3), (3, 1)}
 
     network[1].transfer(3)
@@ -227,7 +230,7 @@ def test_lease_stays_revoked_for_the_term_after_an_aborted_transfer():
 
 def test_configuration_change_revokes_lease_until_later_heartbeats_are_acked():
     """Leader lease rule: earlier acks prove nothing about the new majority."""
-    network = lease_expired(4)
+    network = with_expired_lease(4)
     old_heartbeat = send_heartbeat(network)
 
     deliver(network, collect_acks(network, old_heartbeat, 2, 3))
@@ -247,7 +250,7 @@ def test_configuration_change_revokes_lease_until_later_heartbeats_are_acked():
 
 def test_a_leader_that_is_being_removed_does_not_count_itself():
     """Thesis 4.2.2: of the three remaining voters, only node 2 has granted a lease."""
-    network = lease_expired(4)
+    network = with_expired_lease(4)
 
     change_role(network[1], 1, REMOVED)
     exchange_heartbeat(network, 2)
@@ -265,7 +268,7 @@ def test_lease_grant_starts_when_heartbeat_is_received():
     The grant holds even if the follower no longer has a leader.
     """
     for flags, leader in ((0, 1), (PRE_VOTE, 1), (0, NOBODY)):
-        network = lease_expired()
+        network = with_expired_lease()
         collect_acks(network, send_heartbeat(network), 2)
         received_ms = network.now_ms
 
@@ -283,7 +286,7 @@ def test_lease_grant_starts_when_heartbeat_is_received():
 def test_restarted_voter_withholds_votes_for_the_longest_lease_grant():
     """Restart vote delay rule: grants are not durable. Covers pre-votes and transfers too."""
     for flags in (0, PRE_VOTE, TRANSFER):
-        network = lease_expired()
+        network = with_expired_lease()
         collect_acks(network, send_heartbeat(network), 2)
 
         network.crash(2)
@@ -296,7 +299,7 @@ def test_restarted_voter_withholds_votes_for_the_longest_lease_grant():
 
 def test_restarted_voter_ignores_timeout_now_during_the_vote_delay():
     """Restart vote delay rule: the node does not vote for itself, even in a transfer."""
-    network = lease_expired()
+    network = with_expired_lease()
     network.crash(2)
     boot_ms = network.now_ms
 
@@ -318,19 +321,19 @@ def test_restarted_voter_ignores_timeout_now_during_the_vote_delay():
 
 def with_one_write():
     """Return a network in which leader 1 has set key 0 to 5."""
-    network = lease_expired()
+    network = with_expired_lease()
     network.write(1, set_command(0, 5))
     return network
 
 
 def test_lease_read_needs_no_round_trip():
-    """Thesis 6.4.1."""
+    """See section 6.4.1 of the Raft thesis."""
     network = with_one_write()
     exchange_heartbeat(network, 2)
 
     assert network.start_read(1, LEASE) == [(COMMITTED, 5)]
     assert not network.frames
-    assert network.start_read(1, LINEARIZABLE) == [], "a linearizable read does not trust clocks"
+    assert network.start_read(1, LINEARIZABLE) == [], "a linearizable read must wait for acks"
 
 
 def test_follower_lease_read_needs_no_extra_heartbeat():

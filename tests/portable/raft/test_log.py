@@ -13,10 +13,15 @@ def log_of(*terms):
 
 def test_index_0_has_term_0():
     log = log_of()
-    assert (log.last_index, log.last_term, log.term_at(0), log.term_at(1)) == (0, 0, 0, None)
+
+    assert log.last_index == 0
+    assert log.last_term == 0
+    assert log.term_at(0) == 0
+    assert log.term_at(1) is None
 
 
 def test_up_to_date_compares_last_term_then_length():
+    """`is_up_to_date` says whether another log, given by its end, is at least as new as this."""
     log = log_of(1, 1, 2)
 
     assert log.is_up_to_date(3, 2)
@@ -29,6 +34,7 @@ def test_up_to_date_compares_last_term_then_length():
 def test_find_conflict_by_term_returns_last_index_that_may_match():
     log = log_of(1, 1, 2, 2, 5, 5)
 
+    # The result is the last index up to the given one whose term is at most the given term.
     assert log.find_conflict_by_term(6, 5) == 6
     assert log.find_conflict_by_term(6, 4) == 4
     assert log.find_conflict_by_term(9, 1) == 2
@@ -42,5 +48,6 @@ def test_truncation_lowers_the_durable_index():
     log.truncate(3)
     assert (log.last_index, log.durable_index) == (2, 2)
 
+    # Truncating at the same index again changes nothing.
     log.truncate(3)
     assert (log.last_index, log.durable_index) == (2, 2)

@@ -46,6 +46,7 @@ def test_first_log_entry_is_the_initial_configuration():
     network = Network()
     for node_id in network.node_ids:
         network[node_id].configuration = Configuration([(m, 1, VOTER, 0) for m in network.node_ids])
+    # Node 1 has not seen the chip of node 2, so it records 0 for it.
     network[1].chips.update({1: 11, 3: 33})
 
     network.elect(1)
@@ -97,6 +98,7 @@ def test_new_leader_changes_no_member_before_it_has_committed_in_its_term():
     raft.step(ack, network.now_ms)
     raises(ChangePending, change_role, raft, 3, REMOVED)
 
+    # Once that entry is committed, the same change is accepted.
     ack.index = raft.log.last_index
     raft.step(ack, network.now_ms)
     change_role(raft, 3, REMOVED)
@@ -148,6 +150,7 @@ def test_two_leaders_cannot_change_from_the_same_configuration_to_disjoint_ones(
         network.run(50, only=[1, 3])
     assert network[1].role != LEADER
     assert network[3].role != LEADER
+    # The configuration in force is still the one that node 2 appended in term 2.
     assert network[2].log.term_at(network[2].configuration_index) == 2
 
 
@@ -183,6 +186,8 @@ def test_change_of_two_voters_at_once_is_rejected():
 
     assert "one voter at a time" in str(error)
     assert network[1].log.last_index == last
+
+    # Admitting the new incarnation as a learner changes only one voter, and is accepted.
     change(network[1], 3, 2, LEARNER, 33)
 
 
@@ -209,9 +214,10 @@ def test_node_that_never_acked_this_leader_counts_as_unreachable():
     # Pretend that the new leader has committed its first entry.
     network[2].commit_index = network[2].log.last_index
 
-    for who in network[2].followers:
-        assert network[2].is_recently_active(who)
-        assert network[2].followers[who].acked_seq == 0
+    # A new leader presumes that its followers are active, but none has acked yet.
+    for peer in network[2].followers:
+        assert network[2].is_recently_active(peer)
+        assert network[2].followers[peer].acked_seq == 0
     raises(ValueError, change_role, network[2], 1, LEARNER)
 
 
@@ -237,13 +243,18 @@ def test_delayed_ack_does_not_count_as_recent_contact():
 
 def test_invalid_or_redundant_role_change_is_rejected():
     network = with_leader()
+    # Node 9 is no member, and node 2 is a voter already.
     for member, role in ((9, VOTER), (9, REMOVED), (2, VOTER)):
         assert "node %d" % member in str(raises(ValueError, change_role, network[1], member, role))
 
+    # A removed node cannot be promoted.
     network.change_role(1, 3, REMOVED)
     raises(ValueError, change_role, network[1], 3, VOTER)
+
+    # The only voter can be neither removed nor demoted.
     for role in (REMOVED, LEARNER):
-        raises(ValueError, change_role, with_leader(1)[1], 1, role)
+        only_voter = with_leader(1)[1]
+        raises(ValueError, change_role, only_voter, 1, role)
 
 
 # Learners.
@@ -346,12 +357,14 @@ def test_removed_leader_retries_timeout_now():
                     network.deliver(dst, frame)
 
         assert network[1].role == FOLLOWER
-        assert (LEADER in (network[2].role, network[3].role)) == takes_over
+        has_successor = LEADER in (network[2].role, network[3].role)
+        assert has_successor == takes_over
 
 
 def test_non_voter_candidate_does_not_count_itself():
     """Thesis 4.2.2: a node may campaign until its removal is committed."""
     network = with_leader(3)
+    # Only node 2 receives the removal of node 1, and its ack is lost.
     network.isolate(3)
     network.cut |= {(2, 1)}
 
@@ -368,6 +381,7 @@ def test_non_voter_candidate_does_not_count_itself():
     network.run(0, only=[1])
     assert network[1].role != LEADER, "node 1 needs two votes, but has only that of node 2"
 
+    # With both votes, node 1 is elected, commits its own removal, and steps down.
     network.heal()
     network.elect(1)
     assert network[1].commit_index > network[1].configuration_index
@@ -461,6 +475,7 @@ def test_learner_is_promoted_to_make_the_voter_count_odd():
     network.join(leader=1, node_id=3)
     caught_up_ms = network[1].followers[name(3)].caught_up_ms
 
+    # `promote_ms` is 500, so nothing may happen until one heartbeat before that.
     while network.now_ms < caught_up_ms + 450:
         network.run_heartbeats(1, rounds=1)
         assert name(3) in network[1].configuration.learners
@@ -482,6 +497,7 @@ def test_odd_voter_count_grows_only_when_two_learners_are_ready():
     network.join(leader=1, node_id=5)
     network.run_heartbeats(1, rounds=12)
     assert len(network[1].configuration.voters) == 5
+    # The first three configurations are the initial one and those that add the two learners.
     assert [len(voters) for voters in voter_history(network)] == [3, 3, 3, 4, 5], "one at a time"
 
     network.join(leader=1, node_id=6)
@@ -494,6 +510,7 @@ def test_a_learner_that_lags_is_not_promoted():
     """Each commit would have to wait for the lagging node (thesis 4.2.1)."""
     network = with_leader(2, QUICK)
     network.join(leader=1, node_id=3)
+    # This is the smallest lag, in entries, at which a learner does not count as caught up.
     lag = network[1].settings.window // 4 + 1
     follower = network[1].followers[name(3)]
 
@@ -523,6 +540,7 @@ def test_no_majority_is_made_to_rely_on_a_node_that_receives_no_entries():
     network.run_heartbeats(1, rounds=30)
     assert name(3) in network[1].configuration.learners
 
+    # Node 3 can be promoted by hand. But without node 2, every majority would need node 3.
     network.change_role(1, 3, VOTER)
     raises(ChangePending, change_role, network[1], 2, REMOVED)
 
@@ -556,6 +574,7 @@ def test_long_silent_voter_is_replaced_by_a_standby_learner():
     network.heal()
     network.join(leader=1, node_id=4)
     network.isolate(3)
+    # 36 rounds take 1800 ms, and `replace_ms` is 2000.
     network.run_heartbeats(1, rounds=36)
     assert roles_seen_by(network, 1)[3] == VOTER, "not before replace_ms"
 
@@ -566,7 +585,10 @@ def test_long_silent_voter_is_replaced_by_a_standby_learner():
 
 
 def rotate_leadership(network, ids, duration_ms, restart=False):
-    """Rotate leadership among `ids` every 2 s, and return the last leader."""
+    """Rotate leadership among `ids` every 2 s, and return the last leader.
+
+    With `restart`, each leader restarts after its turn. A turn has 40 heartbeats of 50 ms.
+    """
     leader = [node_id for node_id in ids if network[node_id].role == LEADER][0]
     for _ in range(duration_ms // 2000):
         network.run_heartbeats(leader, rounds=39)
@@ -596,7 +618,7 @@ def test_a_dead_voter_is_replaced_although_leaders_keep_changing_and_restarting(
     assert network[leader].configuration.voters == (name(1), name(2), name(4))
 
 
-def nearly_replaced():
+def about_to_replace_a_voter():
     """Return a network that is about to replace voter 3 with learner 4.
 
     The leader has reported 3 as silent for longer than `replace_ms`, and 4 will be ready in less
@@ -613,8 +635,9 @@ def nearly_replaced():
 
 def test_a_voter_that_answers_the_new_leader_is_not_replaced():
     """The voter's ack restarts its silence timer, so a short silence afterwards is harmless."""
-    network = nearly_replaced()
+    network = about_to_replace_a_voter()
 
+    # Node 3 returns, but can reach only the next leader.
     network.cut = {(1, 3), (3, 1)}
     network[1].transfer(2)
     network.run_heartbeats(1, rounds=1)
@@ -626,7 +649,7 @@ def test_a_voter_that_answers_the_new_leader_is_not_replaced():
 
 
 def test_a_new_leader_waits_for_answers_before_it_acts_on_inherited_timers():
-    network = nearly_replaced()
+    network = about_to_replace_a_voter()
 
     network[1].transfer(2)
     network.run_heartbeats(1, rounds=1)
@@ -672,6 +695,7 @@ def test_timers_that_the_leader_no_longer_reports_are_not_inherited():
 
 
 def test_more_voters_than_planned_return_to_an_odd_number_after_a_death():
+    """Five voters are planned, but there are seven. The learner replaces the dead one."""
     network = with_leader(7, QUICK)
     network.join(leader=1, node_id=8)
 

@@ -16,7 +16,7 @@ def metadata_of(network):
     return [network[node_id].sessions.metadata for node_id in (1, 2, 3)]
 
 
-def commit_metadata(network, leader, numbers):
+def propose_and_replicate(network, leader, numbers):
     network[leader].propose_metadata(numbers)
     network.flush(leader)
     network.replicate(leader)
@@ -26,11 +26,11 @@ def test_metadata_of_a_minority_leader_never_takes_effect():
     """The old leader appends the entry, but the next leader overwrites it."""
     network = with_leader()
 
-    commit_metadata(network, 1, FIRST)
+    propose_and_replicate(network, 1, FIRST)
     assert metadata_of(network) == [FIRST] * 3
 
     network.isolate(1)
-    commit_metadata(network, 1, SECOND)
+    propose_and_replicate(network, 1, SECOND)
     assert network[1].log.last_index > network[1].commit_index
     assert metadata_of(network) == [FIRST] * 3
 
@@ -48,16 +48,16 @@ def test_metadata_proposal_is_rejected_while_another_is_pending():
 
     network.flush(1)
     network.replicate(1)
-    commit_metadata(network, 1, SECOND)
+    propose_and_replicate(network, 1, SECOND)
     assert metadata_of(network) == [SECOND] * 3
 
 
 def test_lagging_node_does_not_treat_old_metadata_as_current():
     network = with_leader()
-    commit_metadata(network, 1, FIRST)
+    propose_and_replicate(network, 1, FIRST)
     network.isolate(3)
 
-    commit_metadata(network, 1, SECOND)
+    propose_and_replicate(network, 1, SECOND)
     network.crash(1)
     network.elect(2)
     assert network[3].is_current(), "node 3 does not know of the new term yet"
@@ -74,10 +74,10 @@ def test_lagging_node_does_not_treat_old_metadata_as_current():
 def test_restarted_node_does_not_treat_snapshot_metadata_as_current():
     """The log after the snapshot has newer metadata that is not yet known to be committed."""
     network = with_leader(settings=Settings(snapshot_entries=4, keep_entries=0))
-    commit_metadata(network, 1, FIRST)
+    propose_and_replicate(network, 1, FIRST)
     while not network[3].snapshot.index:
         network.write(1, set_command(0, 1))
-    commit_metadata(network, 1, SECOND)
+    propose_and_replicate(network, 1, SECOND)
 
     network.crash(3)
     assert network[3].sessions.metadata == FIRST
@@ -92,9 +92,12 @@ def test_metadata_that_does_not_fit_into_a_frame_is_ignored():
     """Otherwise a node would crash whenever it sends that number, even after a restart."""
     network = with_leader()
     too_large = (6, 0, 0, 0, 0, 0, COUNTER_LIMIT)
-    commit_metadata(network, 1, FIRST)
+    propose_and_replicate(network, 1, FIRST)
 
-    commit_metadata(network, 1, too_large)
+    propose_and_replicate(network, 1, too_large)
 
     assert metadata_of(network) == [FIRST] * 3
-    raises(ValueError, network[2].sessions.restore, Snapshot(0, 0, [metadata_entry(too_large)]), ())
+
+    # A snapshot with such metadata is refused too.
+    snapshot = Snapshot(0, 0, [metadata_entry(too_large)])
+    raises(ValueError, network[2].sessions.restore, snapshot, ())

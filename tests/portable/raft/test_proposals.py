@@ -57,22 +57,24 @@ def test_any_node_accepts_proposals():
         network.replicate(1)
 
         log = network[1].log
+        # An answer is (code, index, term, output).
         assert answers == [(COMMITTED, log.last_index, log.last_term, 0)]
         assert network[3].state_machine.get(2) == 30 + node_id
 
 
 def test_fence_affects_only_its_own_command():
     network = with_sessions()
-    holds = metadata_fence(0, 0)
-    fails = metadata_fence(0, 1)
-    fences = b"", fails, fails, holds, b"", fails
+    # A fence names a metadata field and its expected value. Field 0 has the value 0.
+    true_fence = metadata_fence(0, 0)
+    false_fence = metadata_fence(0, 1)
+    fences = (b"", false_fence, false_fence, true_fence, b"", false_fence)
 
     for node_id in (1, 3):
         answers = [propose(network, node_id, add_command(node_id, 1), fence) for fence in fences]
         network.run_heartbeats(1, rounds=20)
-        expected = [FENCED if fence == fails else COMMITTED for fence in fences]
+        expected = [FENCED if fence == false_fence else COMMITTED for fence in fences]
         assert [codes_of(each) for each in answers] == [[code] for code in expected]
-        assert network[2].state_machine.get(node_id) == 3
+        assert network[2].state_machine.get(node_id) == expected.count(COMMITTED)
 
 
 def test_fence_counts_towards_the_size_of_a_command():
@@ -85,10 +87,13 @@ def test_the_first_command_of_a_node_opens_its_session():
 
     answers = propose(network, 3, set_command(2, 34))
     network.run_heartbeats(1, rounds=6)
+    # An answer is (code, index, term, output). Entry 2 opens the session, and entry 3 is the
+    # command.
     assert answers == [(COMMITTED, 3, 1, 0)]
     kinds = [kind for _, kind, _ in network.entries(1)]
     assert kinds[1:] == [OPEN_SESSION, SESSION_COMMAND]
 
+    # The second command reuses the session, so it takes only one entry.
     answers = propose(network, 3, set_command(2, 35))
     network.run_heartbeats(1)
     assert answers == [(COMMITTED, 4, 1, 0)]
@@ -107,6 +112,7 @@ def test_command_is_numbered_only_once_its_session_is_applied():
 
     network.replicate(1)
     network.replicate(1)
+    # An answer is (code, index, term, output).
     assert answers == [(COMMITTED, 3, 1, 0)]
     assert network[3].state_machine.get(2) == 34
 
@@ -116,6 +122,7 @@ def test_a_first_command_whose_leader_is_replaced_is_applied_once():
     for opens_other_session in (False, True):
         network = with_leader()
         network.isolate(1)
+        # This entry takes index 2, so that the session's opening gets index 3.
         network[1].propose(set_command(1, 7))
 
         answers = propose(network, 1, add_command(0, 1))
@@ -139,11 +146,13 @@ def test_command_never_uses_the_session_of_another_node():
     """The proposer is re-elected before it notices that its opening entry was replaced."""
     network = with_leader(5)
     network.isolate(1)
+    # This entry takes index 2, so that the session's opening gets index 3.
     network[1].propose(set_command(1, 7))
 
     answers = propose(network, 1, add_command(0, 1))
     network.win_election(2)
     network.isolate(1, 2)
+    # Leader 2 opens its own session at the same index, and replicates that only to node 1.
     assert network[2].propose(client_name(2, 1, 1), OPEN_SESSION) == 3
 
     network.run_heartbeats(2)
@@ -174,12 +183,14 @@ def test_command_is_forwarded_again_only_while_it_is_not_in_the_log():
     network = with_sessions(5)
 
     def count_forwards():
+        """Let the timers of node 2 run for 100 ms, and return how many Forwards it sends."""
         count = 0
         for _ in range(10):
             network.tick(10, only=[2])
             count += len([frame for _, _, frame in network.take() if frame[TYPE_AT] == FORWARD])
         return count
 
+    # The first command reaches the log of node 2, but no majority, so it stays pending.
     network.cut = {(1, 3), (1, 4), (1, 5)}
 
     propose(network, 2, add_command(0, 1))
@@ -189,6 +200,7 @@ def test_command_is_forwarded_again_only_while_it_is_not_in_the_log():
 
     network.heal()
     network.run_heartbeats(1)
+    # The Forward of the second command is lost.
     propose(network, 2, add_command(0, 1))
     network.frames.clear()
     assert count_forwards() == 1
@@ -235,6 +247,7 @@ def test_snapshot_delivers_the_original_output_although_the_key_has_changed_sinc
     network = with_sessions(3, Settings(snapshot_entries=8, keep_entries=0))
 
     answers = propose(network, 3, add_command("ticket", -7))
+    # The leader gets the Forward. Node 3 is then cut off until it needs a snapshot.
     network.deliver(1, network.frames.pop(0).frame)
     network.frames.clear()
     network.isolate(3)
@@ -273,7 +286,7 @@ def test_proposal_beyond_the_queue_capacity_is_busy():
     answers = [propose(network, 2, set_command(0, i)) for i in range(CAPACITY + 1)]
 
     assert answers[-1] == [(BUSY, 0, 0, 0)]
-    assert answers[0] == []
+    assert answers[0] == [], "the first proposal is still pending"
 
 
 # Client sessions.
@@ -299,6 +312,7 @@ def open_session(network, node_id=1):
     proposals = network.members[node_id].proposals
     proposals.on_forward(forward(1, CLIENT, OPEN_SESSION))
     network.run_heartbeats(1, rounds=6)
+    # A retry after the commit is answered with the session's id.
     proposals.on_forward(forward(1, CLIENT, OPEN_SESSION))
     request, code, index = take_results(network, node_id)[-1]
     assert (request, code) == (1, COMMITTED)
@@ -310,19 +324,20 @@ def test_client_gets_accepted_then_committed_and_retries_change_nothing():
     network = with_sessions()
     session = open_session(network)
     proposals = network.members[1].proposals
-    last = network[1].log.last_index
+    last_index = network[1].log.last_index
     command = commands_entry(session, 1, 0, add_command(0, 1))
 
     proposals.on_forward(forward(77, command))
     proposals.on_forward(forward(77, command))
-    assert take_results(network, 1) == [(77, ACCEPTED, last + 1)] * 2
+    assert take_results(network, 1) == [(77, ACCEPTED, last_index + 1)] * 2
 
     network.replicate(1)
-    assert network[1].commit_index == last + 1
+    assert network[1].commit_index == last_index + 1
 
     proposals.on_forward(forward(77, command))
-    assert take_results(network, 1) == [(77, COMMITTED, last + 1)] * 2
-    assert network[1].log.last_index == last + 1
+    # One result was sent at the commit, and the other answers the retry.
+    assert take_results(network, 1) == [(77, COMMITTED, last_index + 1)] * 2
+    assert network[1].log.last_index == last_index + 1
 
 
 def test_client_gets_the_same_output_from_any_node_however_late_it_retries():
@@ -336,6 +351,7 @@ def test_client_gets_the_same_output_from_any_node_however_late_it_retries():
         network.members[node_id].proposals.on_forward(forward(77, command))
         network.flush(node_id)
 
+    # The original and both retries get 5, although the counter is now 6.
     assert network.sent_outputs[-3:] == [(5).to_bytes(4, "little")] * 3
 
 
@@ -384,24 +400,27 @@ def test_commands_are_batched_while_a_forward_is_in_flight():
     network.frames[:] = held
     network.run_heartbeats(1, rounds=6)
     assert [codes_of(each) for each in [first] + others] == [[COMMITTED]] * 6
-    assert (network[1].state_machine.get(0), network[1].state_machine.get(1)) == (1, 4)
+    assert network[1].state_machine.get(0) == 1
+    assert network[1].state_machine.get(1) == 4, "the last command of the batch wins"
 
 
 def test_batched_commands_get_individual_results():
     """A failing command does not affect the others, and duplicates of the entry are harmless."""
     network = with_sessions()
+    # This command's Forward is lost, so its retry carries the next two commands too.
     propose(network, 2, set_command(0, 1))
     network.frames.clear()
 
-    answers = [
-        propose(network, 2, command) for command in (set_command(1, 1), add_command(0, 0x7FFFFFFF))
-    ]
+    succeeding = set_command(1, 1)
+    overflowing = add_command(0, 0x7FFFFFFF)
+    answers = [propose(network, 2, command) for command in (succeeding, overflowing)]
     network.now_ms += LONG_MS // 5
     network.flush(2)
     network.tick(0, only=[2])
     copies = network.in_flight(FORWARD)
     assert len(copies) == 1
 
+    # Deliver the Forward twice.
     network.frames += copies
     network.run_heartbeats(1, rounds=8)
     assert [codes_of(each) for each in answers] == [[COMMITTED], [OVERFLOW]]
@@ -417,6 +436,7 @@ def test_new_commands_are_applied_from_a_batch_that_repeats_old_ones():
     commands = [add_command(0, 1), add_command(1, 1), add_command(1, 1)]
     last_indexes = []
 
+    # Forward the first command alone, then all three, and then all three again.
     for count in (1, 3, 3):
         batch = commands_entry(session, sequence, 0, *commands[:count])
         message = forward(0, batch, src=2, incarnation=1)
@@ -458,6 +478,7 @@ def test_own_command_is_not_applied_twice_after_session_eviction():
         while network.frames and not network.members[2].proposals._sequence:
             network.deliver_next()
 
+    # The leader receives the command and applies it, but node 2 never learns of that.
     network.deliver(1, network.in_flight(FORWARD)[-1].frame)
     network.frames.clear()
     network.isolate(2)
@@ -474,6 +495,7 @@ def test_own_command_is_not_applied_twice_after_session_eviction():
     assert network[1].log.base_index > network[1].sessions.ids()[-1]
 
     network.heal()
+    # Hold back the node's retries until it has installed the snapshot.
     network.drop = lambda dst, frame: frame[TYPE_AT] == FORWARD
     network.run_heartbeats(1, rounds=30, ms=20)
     assert network[2].applied_index == network[1].applied_index
@@ -511,13 +533,13 @@ def test_forward_too_large_for_an_append_entries_is_rejected():
     """
     network = with_sessions()
     session = open_session(network)
-    before = network[1].log.last_index
+    last_index = network[1].log.last_index
 
     network.members[1].proposals.on_forward(forward(77, bytes(210), OPEN_SESSION))
-    long = commands_entry(session, 1, 0, bytes(COMMAND_MAX + 1))
-    network.members[1].proposals.on_forward(forward(78, long))
+    too_long = commands_entry(session, 1, 0, bytes(COMMAND_MAX + 1))
+    network.members[1].proposals.on_forward(forward(78, too_long))
 
-    assert network[1].log.last_index == before
+    assert network[1].log.last_index == last_index
     assert take_results(network, 1) == []
     assert propose(network, 1, bytes(COMMAND_MAX + 1)) == [(BAD_COMMAND, 0, 0, 0)]
 
@@ -534,4 +556,5 @@ def test_unanswered_forwards_back_off_exponentially():
         sent_at_ms += [elapsed_ms for _, _, frame in network.take() if frame[TYPE_AT] == FORWARD]
         network.wait(50)
 
+    # The interval doubles from 50 ms, up to a limit of 200 ms.
     assert sent_at_ms == [0, 50] + list(range(150, 2000, 200))

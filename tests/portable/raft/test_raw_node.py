@@ -56,6 +56,7 @@ def test_restart_keeps_term_and_vote():
     followers = [node_id for node_id in cluster.ids if node_id != leader_id]
     voter_id = [node_id for node_id in followers if term_and_vote(node_id) == winning_vote][0]
 
+    # If the restart had lost the vote, the record of the next write would show that.
     cluster.start(voter_id)
     cluster.write(cluster.nodes[voter_id], b"command")
 
@@ -89,6 +90,7 @@ def test_node_without_its_records_is_not_given_the_results_of_its_earlier_comman
     cluster.run(100)
 
     assert cluster.histories[node_id].commands == [b"yesterday", b"today", b"later"]
+    # The output is the length of the history. For "yesterday", it was 1.
     assert results == [(COMMITTED, 2)]
 
 
@@ -114,6 +116,7 @@ def test_roles_and_results_print_as_their_names_and_all_differ():
 
     assert len(set(constants)) == len(constants)
     for constant in constants:
+        # This module imports each constant under its own name.
         assert globals()[str(constant)] is constant
     assert "role=FOLLOWER" in str(RawNode(1, [1], History()).status())
 
@@ -122,6 +125,7 @@ def test_follower_catches_up_with_a_long_log_under_load():
     cluster = Cluster(settings=Settings(snapshot_entries=10_000, log_bytes=1 << 22))
     cluster.run(500)
     node_id = cluster.follower_id()
+    # The follower is off during the first 50 commands.
     del cluster.nodes[node_id]
 
     for number in range(100):
@@ -130,7 +134,7 @@ def test_follower_catches_up_with_a_long_log_under_load():
         cluster.leader().propose(b"%0100d" % number)
         cluster.run(20)
 
-    assert len(cluster.histories[node_id].commands) >= 98
+    assert len(cluster.histories[node_id].commands) >= 98, "only the last two may be in flight"
 
 
 def test_promotion_is_pending_until_the_new_node_has_answered():
@@ -161,7 +165,10 @@ def test_callback_that_raises_loses_no_other_callback():
     cluster = Cluster()
     results = []
 
-    cluster.nodes[1].propose(b"first", lambda *_: 1 // 0)
+    def fail(*_):
+        raise ZeroDivisionError()
+
+    cluster.nodes[1].propose(b"first", fail)
     cluster.nodes[1].propose(b"second", lambda result, _: results.append(result))
 
     raises(ZeroDivisionError, cluster.run, 1000)
@@ -173,11 +180,16 @@ def test_callback_that_raises_loses_no_other_callback():
 
 def test_error_in_restore_is_raised_and_stops_the_node():
     cluster = Cluster(settings=Settings(snapshot_entries=4, keep_entries=0))
+    # Node 3 is off for so long that it needs a snapshot.
     del cluster.nodes[3]
     for _ in range(30):
         cluster.write(cluster.nodes[1], b"command")
     cluster.start(3)
-    cluster.histories[3].restore = lambda data: int("not a number")
+
+    def fail_to_restore(data):
+        raise ValueError("the snapshot is unreadable")
+
+    cluster.histories[3].restore = fail_to_restore
 
     raises(ValueError, cluster.run, 2000)
     raises(RuntimeError, cluster.nodes[3].tick, cluster.now_ms)
@@ -187,6 +199,7 @@ def test_error_in_restore_is_raised_and_stops_the_node():
 def test_state_that_has_outgrown_a_snapshot_can_be_shrunk_as_the_error_says():
     class Growing(History):
         def snapshot(self):
+            """Return one byte more than a snapshot may have, until the command "clear"."""
             return b"" if b"clear" in self.commands else bytes(60_001)
 
     def start(settings):
@@ -198,10 +211,14 @@ def test_state_that_has_outgrown_a_snapshot_can_be_shrunk_as_the_error_says():
     error = raises(ValueError, cluster.run, 1000)
     assert "Settings(snapshot_entries=10**6, log_bytes=10**9)" in str(error)
 
-    cluster.write(start(Settings(snapshot_entries=10**6, log_bytes=10**9)), b"clear")
+    # Follow the error's advice: restart without snapshots, and shrink the state.
+    node = start(Settings(snapshot_entries=10**6, log_bytes=10**9))
+    cluster.write(node, b"clear")
     cluster.run(10)
 
-    assert cluster.write(start(Settings(snapshot_entries=3)), b"more") == COMMITTED
+    # Snapshots then work again.
+    node = start(Settings(snapshot_entries=3))
+    assert cluster.write(node, b"more") == COMMITTED
     assert cluster.records[1][0].snapshot is not None
 
 
@@ -213,11 +230,14 @@ def test_frame_with_any_damaged_byte_is_dropped():
     node = RawNode(4, cluster.voters, History())
 
     for at in range(len(frame)):
-        node.step(frame[:at] + bytes([frame[at] ^ 1]) + frame[at + 1 :], 0)
-        node.step(frame[:at], 0)
+        flipped = frame[:at] + bytes([frame[at] ^ 1]) + frame[at + 1 :]
+        truncated = frame[:at]
+        node.step(flipped, now_ms=0)
+        node.step(truncated, now_ms=0)
     assert node.status().term == 0
 
-    node.step(frame, 0)
+    # The intact frame makes the node adopt the leader's term.
+    node.step(frame, now_ms=0)
     assert node.status().term == 1
 
 
@@ -225,6 +245,8 @@ def test_new_node_joins_as_a_learner_and_can_then_vote_and_lead():
     cluster = Cluster(ids=(1, 2, 3, 4))
 
     cluster.run(500)
+    # Only the leader changes members, a new node cannot begin as a voter, and the role must be
+    # valid.
     raises(NotLeader, cluster.nodes[4].change_member, 4, LEARNER)
     raises(ValueError, cluster.leader().change_member, 4, VOTER)
     raises(ValueError, cluster.leader().change_member, 4, "voter")
@@ -246,6 +268,7 @@ def test_id_beyond_the_capacity_of_a_configuration_is_rejected():
     cluster = Cluster(ids=[1], voters=[1])
     cluster.run(500)
 
+    # A configuration holds 22 ids, and removed nodes keep theirs.
     for node_id in range(2, 23):
         for role in (LEARNER, REMOVED):
             cluster.leader().change_member(node_id, role)
@@ -283,7 +306,11 @@ def test_callbacks_run_only_in_advance_and_may_make_the_next_request():
 def test_calls_in_the_wrong_order_raise():
     node = RawNode(1, [1], History())
     raises(RuntimeError, node.advance)
-    assert node.ready().hard_state == node.ready().hard_state == (0, 0, 0, 1)
+
+    # `ready` may be repeated, but all other calls must then wait for `advance`.
+    first = node.ready()
+    second = node.ready()
+    assert first.hard_state == second.hard_state == (0, 0, 0, 1)
     raises(RuntimeError, node.tick, 0)
     raises(RuntimeError, node.step, b"", 0)
     raises(RuntimeError, node.propose, b"")
@@ -299,16 +326,21 @@ def test_calls_in_the_wrong_order_raise():
 
 
 def test_invalid_arguments_raise():
+    # Ids go from 1 to 223, and a cluster has one to seven voters.
     for node_id, voters in ((0, [1]), (1, [1, 224]), (1, []), (1, range(1, 9))):
         raises(ValueError, RawNode, node_id, voters, History())
     raises(TypeError, RawNode, 1, [1], object())
+
+    # A record is (hard state, snapshot, entries). This one begins at index 2.
     without_first_entry = [((1, 0, 0, 1), None, [(2, 1, 0, b"")])]
     raises(ValueError, RawNode, 1, [1], History(), None, None, without_first_entry)
+
     node = RawNode(1, [1], History())
     raises(ValueError, node.propose, bytes(COMMAND_MAX + 1))
     raises(TypeError, node.propose, "text")
     raises(TypeError, node.tick, 0.5)
 
+    # Time must not go backwards.
     node.tick(10)
     raises(ValueError, node.tick, 9)
 

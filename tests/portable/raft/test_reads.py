@@ -28,6 +28,7 @@ def test_leader_read_completes_after_a_majority_acks():
     answers = network.start_read(1)
     assert answers == []
 
+    # The leader sends a heartbeat, which nobody has acked yet.
     network.tick(network[1].settings.slot_ms, only=[1])
     assert answers == []
 
@@ -47,6 +48,7 @@ def test_concurrent_reads_share_a_heartbeat():
         network.members[1].reads.begin(answers.append)
         network.tick(0, only=[1])
     network.tick(slot_ms, only=[1])
+    # The first read gets a heartbeat at once, and the other five share the next one.
     assert network[1].append_seq == seq_before + 2
 
     network.settle()
@@ -98,6 +100,7 @@ def test_overdue_reads_share_one_retry_rate():
     """At the lowest data rate, retries used to congest the channel and crowd out the answers."""
     network = written()
     received = []
+    # The leader records the requests, but never answers.
     network.members[1].reads.on_read = received.append
 
     for _ in range(CAPACITY):
@@ -127,6 +130,7 @@ def test_read_does_not_share_a_request_that_was_sent_before_it_began():
     network.deliver(3, response)
     assert first == [(COMMITTED, 5)]
     assert later == [[]] * 3
+    # The three later reads share one new request.
     assert [frame[TYPE_AT] for _, _, frame in network.frames] == [READ]
 
     network.run_heartbeats(1)
@@ -151,6 +155,7 @@ def test_renewal_succeeds_on_a_throttled_node_with_a_full_read_queue():
 
 
 def test_renewal_waits_for_an_expiry_but_not_for_the_writes_of_clients():
+    """An expiry is an entry of kind COMMAND. METADATA also makes the renewal wait."""
     for kind, expected in ((SESSION_COMMAND, [COMMITTED]), (COMMAND, []), (METADATA, [])):
         network = written()
         network.isolate(3)
@@ -178,7 +183,7 @@ def test_repeated_request_does_not_hold_up_the_next_one():
 
     network.run_heartbeats(1, rounds=1)
 
-    assert answered == [8]
+    assert answered == [8], "the newer request replaces the older one"
 
 
 def test_lease_read_is_repeated_sooner_than_a_linearizable_one():
@@ -188,6 +193,7 @@ def test_lease_read_is_repeated_sooner_than_a_linearizable_one():
     for level in (LINEARIZABLE, LEASE):
         network = with_leader()
         network.members[2].reads.begin(lambda code: None, level)
+        # Count the requests that node 2 sends to the leader in 140 ms without an answer.
         for _ in range(14):
             network.tick(10, only=[2])
         receivers = [delivery.dst for delivery in network.in_flight(READ)]
@@ -301,6 +307,7 @@ def test_learners_count_neither_for_reads_nor_for_check_quorum():
     while network[1].role == LEADER and network.now_ms < end_ms:
         network.run_heartbeats(1, rounds=1)
 
+    # The read is still pending, or has failed.
     assert answers in ([], [(NO_LEADER, 5)])
     assert network[1].role == FOLLOWER
 
@@ -326,17 +333,19 @@ def test_read_beyond_the_queue_capacity_is_busy():
     answers = [network.start_read(3) for _ in range(CAPACITY + 1)]
 
     assert answers[-1] == [(BUSY, 5)]
-    assert answers[0] == []
+    assert answers[0] == [], "the first read is still pending"
 
 
 def test_duplicate_read_request_takes_no_queue_slot():
     network = written()
     network.cut = {(3, 1)}
+    # A client's request is identified by (id, incarnation, epoch, request number).
     client_request = (0xE1, 7, 1, 99)
     codes = []
 
     for _ in range(CAPACITY + 3):
         network.members[3].reads.begin(codes.append, LINEARIZABLE, client_request)
 
+    # No duplicate was answered with BUSY, and a further read is queued too.
     assert codes == []
     assert network.start_read(3) == []

@@ -21,6 +21,7 @@ from tests.portable.network import LONG_MS, Network, drain, make_message, name, 
 
 
 def values(network, node_id):
+    """Return the values of the keys 0 to 4 at `node_id`, with None for each missing key."""
     return [network[node_id].state_machine.get(key) for key in range(5)]
 
 
@@ -33,6 +34,7 @@ def test_write_is_applied_on_all_nodes():
     assert index == 2
     for node_id in network.node_ids:
         assert values(network, node_id) == [None, None, 34, None, None]
+        # Each applied entry is (index, term). Entry 1 is the initial configuration.
         assert network.members[node_id].applied == [(1, 1), (2, 1)]
 
 
@@ -78,6 +80,7 @@ def test_an_entry_of_an_older_term_is_not_committed_by_counting():
     assert raft.log.term_at(2) == 1
     assert raft.commit_index == 1
 
+    # Entry 3 is the no-op of term 2. Once a majority has it, both entries are committed.
     for peer in (2, 3):
         raft.followers[name(peer)].match_index = 3
     advance_commit(raft)
@@ -146,6 +149,7 @@ def test_ack_reports_the_match_index_not_the_last_log_index():
     """CCF #6016: the rest of the follower's log may diverge from the leader's."""
     network = with_leader()
     follower = network[2]
+    # The follower has two entries that the leader lacks.
     for value in (66, 67):
         follower.log.append((1, COMMAND, set_command(0, value)))
     network.members[2].save()
@@ -154,9 +158,9 @@ def test_ack_reports_the_match_index_not_the_last_log_index():
     assert follower.log.last_index == 3
     assert network[1].followers[name(2)].match_index == network[1].log.last_index == 1
 
-    on_append(
-        follower, make_message(APPEND, 1, 1, ack_mask=2, prev_index=1, prev_term=1, commit_index=1)
-    )
+    heartbeat = make_message(APPEND, src=1, term=1, prev_index=1, prev_term=1, commit_index=1)
+    heartbeat.ack_mask = 0b010  # asks node 2 for an ack
+    on_append(follower, heartbeat)
     assert drain(follower, "flags", "index") == [(SUCCESS | LEASE_GRANTED, 1)]
 
 
@@ -179,13 +183,14 @@ def test_acks_of_another_term_do_not_count():
     network.tick(0, only=[1])
     network.deliver_round()
     acks = network.take_for(1)
+    # Node 1 becomes the leader of the next term before those acks arrive.
     network.crash(1)
     network[1].become_candidate()
     network[1].become_leader()
 
     network.deliver_all(acks)
 
-    assert all(f.match_index == 0 for f in network[1].followers.values())
+    assert all(follower.match_index == 0 for follower in network[1].followers.values())
 
 
 def test_leader_is_busy_when_the_window_of_uncommitted_entries_is_full():
@@ -200,7 +205,7 @@ def test_leader_is_busy_when_the_window_of_uncommitted_entries_is_full():
 
 
 def test_no_op_of_new_leader_commits_earlier_entries():
-    """§5.4.2, §8."""
+    """See §5.4.2 and §8 of the Raft paper."""
     network = with_leader()
     network.cut = {(2, 1), (3, 1)}
 
@@ -245,6 +250,7 @@ def test_leader_appends_nothing_beyond_the_index_limit():
 
     network.elect(1)
 
+    # The new leader's no-op has taken the last index.
     assert raft.log.last_index == raft.commit_index == COUNTER_LIMIT - 1
     raises(Busy, raft.propose, set_command(0, 1))
     assert not may_change(raft)
@@ -271,6 +277,7 @@ def test_at_most_two_bursts_of_entries_are_uncommitted():
     network = with_leader()
     network.isolate(1)
 
+    # Each entry is proposed in its own heartbeat interval, and so forms a burst of its own.
     for value in range(4):
         network[1].propose(set_command(0, value))
         network.run_heartbeats(1, rounds=1)
@@ -283,6 +290,7 @@ def test_at_most_two_bursts_of_entries_are_uncommitted():
 
 def test_new_configuration_is_sent_even_if_two_bursts_are_uncommitted():
     """Ack masks already refer to the new slots, so a voter needs the entry to read them."""
+    # The voters are 5, 6 and 7, so that a lower id can join later.
     network = Network(0)
     network.initial_voters = [5, 6, 7]
     network.node_ids = [5, 6, 7]
@@ -291,6 +299,7 @@ def test_new_configuration_is_sent_even_if_two_bursts_are_uncommitted():
     network.elect(5)
     network.scheduled_acks = True
     network.isolate(7)
+    # The acks of node 6 are lost too, so nothing is committed.
     network.cut.add((6, 5))
 
     def run(ms):
@@ -302,13 +311,14 @@ def test_new_configuration_is_sent_even_if_two_bursts_are_uncommitted():
         run(100)
     # The new member has the lowest id, so each voter moves to the next slot.
     index = change(network[5], 1, 1, LEARNER, 1)
+    # This restores the link from node 6 to the leader.
     network.isolate(7)
     run(200)
 
     assert network[5].commit_index == index
 
 
-def far_behind():
+def with_follower_far_behind():
     """Return a network in which the isolated node 3 lacks 40 entries, each of a whole frame."""
     settings = Settings(snapshot_entries=1000, log_bytes=20_000, retransmit_frames=3)
     network = with_leader(3, settings)
@@ -319,7 +329,8 @@ def far_behind():
 
 
 def test_retransmissions_have_no_limit_if_the_other_follower_is_silent():
-    network = far_behind()
+    network = with_follower_far_behind()
+    # Both followers fall silent. Then only node 3 returns, so each commit depends on it.
     network.isolate(1)
     network.run_heartbeats(1, network.settings.absent_ms // 50)
     network.isolate(2)
@@ -331,10 +342,11 @@ def test_retransmissions_have_no_limit_if_the_other_follower_is_silent():
 
 
 def test_lagging_minority_catches_up_at_a_limited_rate():
-    network = far_behind()
+    network = with_follower_far_behind()
 
     network.heal()
     network.run_heartbeats(1, rounds=10)
+    # `retransmit_frames` limits the rate, so node 3 has only some of its 40 missing entries by now.
     assert 20 <= network[3].log.last_index <= 30
 
     network.run_heartbeats(1, rounds=16)

@@ -77,7 +77,7 @@ def snapshot_of(sessions):
     return b"".join(map(bytes, sessions.snapshot_parts()))
 
 
-def restored(sessions):
+def restored_copy(sessions):
     """Return a new session table, restored from a snapshot of `sessions`."""
     copy = Sessions(FakeStateMachine())
     copy.restore(Snapshot(0, 0, [snapshot_of(sessions)]), [])
@@ -94,10 +94,11 @@ def test_session_id_is_the_index_of_its_opening_entry():
     assert sessions.apply(23, OPEN_SESSION, BOB) == COMMITTED
     assert sessions.ids() == [17, 23]
     assert (sessions.session_of(ALICE), sessions.session_of(BOB)) == (17, 23)
-    assert sessions.session_of(client(1)) == 0
+    assert sessions.session_of(client(1)) == 0, "this client has no session"
     assert not sessions.state_machine.applied
 
-    # Each boot is a separate client, since its sequence numbers restart at 1.
+    # Id, incarnation and epoch all count towards a client's name. So each boot is a separate
+    # client, as it must be, since its sequence numbers restart at 1.
     names = [client_name(*fields) for fields in ((1, 2, 3), (2, 2, 3), (1, 3, 3), (1, 2, 4))]
     assert len(set(names)) == 4
     assert all(len(name) == CLIENT_SIZE for name in names)
@@ -118,6 +119,7 @@ def test_duplicate_returns_the_first_result_and_is_not_applied():
     assert apply_command(sessions, index=9, session=1, sequence=1) == MISMATCH
     assert apply_command(sessions, index=9, session=1, sequence=1, command=b"other") == MISMATCH
     assert sessions.state_machine.applied == [b"c"]
+    # A result is (code, index, output).
     assert sessions.result(1, 1) == (MISMATCH, 2, 0), "the index is that of the first copy"
     assert apply_command(sessions, index=10, session=1, sequence=2) == COMMITTED
     assert sessions.state_machine.applied == [b"c", b"c"]
@@ -132,21 +134,24 @@ def test_output_of_the_first_copy_is_kept_and_survives_a_snapshot():
         for sequence in (3, 1, 2):
             sessions.state_machine.output = outputs[sequence - 1] if index == 2 else 99
             apply_command(sessions, index, session=1, sequence=sequence, waiting=sequence - 1)
+    # A command that fails has the output 0, whatever the state machine's `output` says.
     sessions.state_machine.code = MISMATCH
     apply_command(sessions, index=4, session=1, sequence=4, waiting=3)
 
-    for table in (sessions, restored(sessions)):
+    for table in (sessions, restored_copy(sessions)):
         results = [table.result(1, sequence) for sequence in (1, 2, 3, 4)]
         assert [output for _, _, output in results] == list(outputs) + [0]
 
 
 def test_batched_commands_are_applied_in_order_and_once_each():
     sessions = table_with(ALICE)
+    # Command 2 arrives alone, and then again in a batch of the commands 1 to 4.
     apply_command(sessions, index=2, session=1, sequence=2, waiting=1, command=b"two")
     batch = commands_entry(1, 1, 0, b"one", b"two", b"", b"four")
 
     assert sessions.apply(3, SESSION_COMMAND, batch) == COMMITTED
     assert sessions.state_machine.applied == [b"two", b"one", b"", b"four"]
+    # A result is (code, index, output). There was no command 5.
     assert [sessions.result(1, n) for n in (1, 2, 3, 4, 5)] == [
         (COMMITTED, 3, 0),
         (COMMITTED, 2, 0),
@@ -160,7 +165,8 @@ def test_batch_is_applied_only_up_to_the_session_window():
     sessions = table_with(ALICE)
 
     # The batch begins at sequence number 4, while the client still waits for the 3 before it.
-    sessions.apply(2, SESSION_COMMAND, commands_entry(1, 4, 3, *[b"c"] * WINDOW))
+    commands = [b"c"] * WINDOW
+    sessions.apply(2, SESSION_COMMAND, commands_entry(1, 4, 3, *commands))
 
     assert len(sessions.state_machine.applied) == WINDOW - 3
     assert sessions.result(1, 4) == sessions.result(1, WINDOW) == (COMMITTED, 2, 0)
@@ -174,6 +180,7 @@ def test_commands_below_the_window_are_never_applied():
     sessions = table_with(ALICE)
 
     apply_command(sessions, index=2, session=1, sequence=1)
+    # With waiting=0, the client says that it no longer waits for the commands 1 and 2.
     apply_command(sessions, index=3, session=1, sequence=3, waiting=0)
 
     for sequence in (1, 2):
@@ -193,6 +200,7 @@ def test_sequence_jump_discards_all_earlier_results():
         sequence = WINDOW + jump
         assert apply_command(sessions, index=99, session=1, sequence=sequence) == COMMITTED
         assert len(sessions.state_machine.applied) == WINDOW + 1, jump
+        # The rest of the new window has no cached results, so each of its commands is applied.
         for later in range(sequence + 1, sequence + WINDOW):
             cached_code, _, _ = sessions.result(1, later)
             assert cached_code == 0, (jump, later)
@@ -225,6 +233,8 @@ def test_a_malformed_command_changes_nothing():
 
     assert snapshot_of(sessions) == before
     assert not sessions.state_machine.applied
+
+    # The highest valid sequence number is accepted.
     assert apply_command(sessions, index=4, session=1, sequence=last, waiting=0) == COMMITTED
 
 
@@ -239,6 +249,7 @@ def full_table():
 def test_least_recently_used_session_is_evicted():
     """Thesis 6.3: all nodes must evict the same session, so the log alone determines it."""
     sessions = full_table()
+    # Using session 1 makes session 2 the least recently used.
     apply_command(sessions, index=100, session=1, sequence=1)
 
     assert sessions.apply(101, OPEN_SESSION, ALICE) == COMMITTED
@@ -256,6 +267,7 @@ def test_duplicate_command_and_duplicate_opening_count_as_uses():
     apply_command(sessions, index=102, session=2, sequence=1)
     # Client 2 already has session 3, so this opening is a duplicate.
     sessions.apply(103, OPEN_SESSION, client(2))
+    # Evict all but the two most recently used sessions.
     for index in range(SESSIONS_MAX - 2):
         sessions.apply(200 + index, OPEN_SESSION, client(100 + index))
 
@@ -266,6 +278,7 @@ def test_evicted_client_gets_a_new_session_id():
     """A command of the evicted session can thus never be mistaken for one of the new session."""
     sessions = full_table()
 
+    # Client 1 uses its session 2. Then new clients evict every session.
     apply_command(sessions, index=100, session=2, sequence=1)
     for number in range(SESSIONS_MAX):
         sessions.apply(200 + number, OPEN_SESSION, client(100 + number))
@@ -303,13 +316,15 @@ def test_restored_sessions_behave_like_the_originals():
     """redisraft #568: results and evictions must not depend on a restore from a snapshot."""
     sessions = full_table()
     apply_mixed_entries(sessions, 100, 200)
-    copy = restored(sessions)
+    copy = restored_copy(sessions)
 
     for begin in range(300, 900, 50):
-        assert apply_mixed_entries(sessions, begin, 50) == apply_mixed_entries(copy, begin, 50)
+        original_results = apply_mixed_entries(sessions, begin, steps=50)
+        copy_results = apply_mixed_entries(copy, begin, steps=50)
+        assert original_results == copy_results
         assert sessions.ids() == copy.ids()
         assert snapshot_of(sessions) == snapshot_of(copy)
-        copy = restored(copy)
+        copy = restored_copy(copy)
 
     assert min(sessions.ids()) > 1, "sessions were evicted in the meantime"
 
@@ -318,11 +333,12 @@ def test_every_result_fits_into_a_snapshot():
     """The session table is part of every snapshot, where its length must fit into 16 bits."""
     sessions = full_table()
 
+    # Fill the window of every session, with the largest codes and indexes.
     for session in sessions.ids():
         for sequence in range(1, WINDOW + 1):
             sessions.state_machine.code = 255 - sequence
             apply_command(sessions, COUNTER_LIMIT - sequence, session, sequence, sequence - 1)
-    copy = restored(sessions)
+    copy = restored_copy(sessions)
 
     for sequence in range(1, WINDOW + 1):
         assert copy.result(1, sequence) == (255 - sequence, COUNTER_LIMIT - sequence, 0)
@@ -344,6 +360,7 @@ def test_a_damaged_snapshot_is_rejected_and_changes_nothing():
             truncated = Snapshot(0, 0, [snapshot_data[:size]])
             assert "session" in str(raises(ValueError, sessions.restore, truncated, b"")), size
 
+    # A trailing byte is damage too.
     raises(ValueError, sessions.restore, Snapshot(0, 0, [snapshot_data, b"\0"]), b"")
     assert snapshot_of(sessions) == snapshot_data
 
@@ -355,6 +372,7 @@ def test_fenced_command_is_applied_only_while_the_metadata_matches():
     sessions = table_with(ALICE)
 
     def apply(index, sequence, field, value):
+        """Apply a command that is fenced on `field` having `value`. Its one byte is `sequence`."""
         fence = metadata_fence(field, value)
         data = commands_entry(1, sequence, sequence - 1, bytes([sequence]), fence=fence)
         return sessions.apply(index, SESSION_COMMAND, data)

@@ -38,7 +38,7 @@ def short_log_settings():
     return Settings(snapshot_entries=8, keep_entries=2)
 
 
-def lagging(size=5, n=3, behind=(3,), scheduled_acks=False):
+def with_lagging_nodes(size=5, n=3, behind=(3,), scheduled_acks=False):
     """Return a network in which the nodes `behind` lag behind the leader's compacted log.
 
     The network has `n` nodes, and each store has `size` keys.
@@ -79,7 +79,7 @@ def test_the_log_is_bounded_in_bytes_too():
 
     raises(Busy, flood)
     assert network[1].log.size <= 1024
-    assert network[1].commit_index == 101
+    assert network[1].commit_index == 101, "only the first entry and the 100 writes are committed"
 
 
 def test_sole_voter_accepts_proposals_again_once_its_full_log_has_been_sent():
@@ -95,7 +95,8 @@ def test_sole_voter_accepts_proposals_again_once_its_full_log_has_been_sent():
     raises(Busy, flood)
 
     network.run_heartbeats(1)
-    assert network.write(1, command) == network[1].commit_index
+    index = network.write(1, command)
+    assert index == network[1].commit_index
 
 
 def test_restarted_node_catches_up_under_sustained_large_writes():
@@ -109,15 +110,16 @@ def test_restarted_node_catches_up_under_sustained_large_writes():
     late = testbed[testbed.other_than()]
     written = 0
 
-    def write(node):
+    def keep_writing(node):
+        """Propose a large write at `node`, and another whenever one ends."""
         nonlocal written
         written += 1
         text = "%0123d" % written
-        node.driver.replica.propose(set_command(written % 20, text), lambda *_: write(node))
+        node.driver.replica.propose(set_command(written % 20, text), lambda *_: keep_writing(node))
 
     for node in testbed.on():
         for _ in range(8):
-            write(node)
+            keep_writing(node)
     testbed.run(200)
     late.off()
     testbed.run(100)
@@ -125,18 +127,20 @@ def test_restarted_node_catches_up_under_sustained_large_writes():
     testbed.run(2000)
 
     assert testbed.leader() is leader
-    assert leader.raft.commit_index - late.raft.commit_index < 8
+    lag_entries = leader.raft.commit_index - late.raft.commit_index
+    assert lag_entries < 8
 
 
 def test_outgoing_snapshot_is_freed_once_the_log_no_longer_continues_it():
-    network = lagging(size=300)
+    network = with_lagging_nodes(size=300)
 
     begin_transfer(network)
     network.isolate(3)
     network.frames.clear()
     network.run_heartbeats(1, 2 * network.settings.quorum_ms // 50)
-    assert network[1].spool.size
+    assert network[1].spool.size, "the receiver's silence alone does not free the snapshot"
 
+    # These writes compact the log beyond the snapshot's last entry.
     for i in range(17):
         network.write(1, set_command(0, i))
     assert not network[1].spool.size
@@ -148,6 +152,7 @@ def test_cluster_recovers_with_a_long_log_since_the_last_snapshot():
 
     for i in range(650):
         network[1].propose(set_command(0, i))
+        # Replicate whenever the window of 50 entries is full.
         if i % 50 == 49:
             network.flush(1)
             network.replicate(1)
@@ -165,19 +170,19 @@ def test_cluster_recovers_with_a_long_log_since_the_last_snapshot():
 def count_chunks(network, rounds):
     """Run heartbeats, and return how many chunks the leader has sent."""
     sent = []
-    put = network._put
+    transmit = network._transmit
 
-    def note_and_put(src, message):
+    def note_and_transmit(src, message):
         sent.append(message.type)
-        put(src, message)
+        transmit(src, message)
 
-    network._put = note_and_put
+    network._transmit = note_and_transmit
     network.run_heartbeats(1, rounds, ms=30)
     return sent.count(SNAPSHOT)
 
 
 def test_one_transfer_serves_all_followers_that_need_it():
-    network = lagging(size=300, n=7, behind=(5, 6, 7), scheduled_acks=True)
+    network = with_lagging_nodes(size=300, n=7, behind=(5, 6, 7), scheduled_acks=True)
     size = network[1].pack_snapshot().size
     chunks = (size + SNAPSHOT_DATA_MAX - 1) // SNAPSHOT_DATA_MAX
 
@@ -189,7 +194,7 @@ def test_one_transfer_serves_all_followers_that_need_it():
 
 
 def test_next_follower_is_served_if_the_receiver_goes_silent():
-    network = lagging(size=300, n=5, behind=(4, 5))
+    network = with_lagging_nodes(size=300, n=5, behind=(4, 5))
     begin_transfer(network)
     receiver = id_of(network[1].outgoing.receiver)
 
@@ -203,7 +208,7 @@ def test_next_follower_is_served_if_the_receiver_goes_silent():
 
 def test_next_follower_is_served_if_the_receiver_answers_but_makes_no_progress():
     """On a weak link, heartbeats and acks may arrive, but no frame as long as a chunk."""
-    network = lagging(size=300, n=5, behind=(4, 5))
+    network = with_lagging_nodes(size=300, n=5, behind=(4, 5))
     begin_transfer(network)
     receiver = id_of(network[1].outgoing.receiver)
     network.drop = lambda dst, frame: frame[TYPE_AT] == SNAPSHOT and dst == receiver
@@ -215,7 +220,7 @@ def test_next_follower_is_served_if_the_receiver_answers_but_makes_no_progress()
 
 
 def test_transfer_ends_although_only_addressed_chunks_arrive():
-    network = lagging(size=300)
+    network = with_lagging_nodes(size=300)
     network.drop = lambda dst, frame: frame[TYPE_AT] == SNAPSHOT and frame[DST_AT] == EVERYONE
 
     network.run_heartbeats(1)
@@ -237,9 +242,11 @@ def test_transfer_ends_whenever_either_end_restarts_or_its_spool_fails():
             network.elect(1)
 
     for fault in (damage, evict, restart):
+        # Node 1 sends the snapshot, and node 3 receives it. The fault comes at the start or
+        # mid-transfer.
         for node_id in (1, 3):
             for frames in (0, 17):
-                network = lagging(size=300)
+                network = with_lagging_nodes(size=300)
                 begin_transfer(network)
                 for _ in range(frames):
                     network.deliver_next()
@@ -249,7 +256,7 @@ def test_transfer_ends_whenever_either_end_restarts_or_its_spool_fails():
 
 
 def test_snapshot_of_one_chunk_is_packed_again_if_the_leaders_spool_has_damaged_it():
-    network = lagging()
+    network = with_lagging_nodes()
     begin_transfer(network)
     network.frames.clear()
     assert network[1].spool.size <= SNAPSHOT_DATA_MAX
@@ -260,12 +267,15 @@ def test_snapshot_of_one_chunk_is_packed_again_if_the_leaders_spool_has_damaged_
 
 
 def test_snapshot_that_always_fails_is_sent_with_a_backoff():
-    network = lagging()
+    network = with_lagging_nodes()
     spool = network[3].spool
     write = spool.write
+    # The receiver's spool stores zeros instead of the data.
     spool.write = lambda offset, data: write(offset, bytes(len(data)))
 
-    assert 3 < count_chunks(network, rounds=300) < 10
+    # The snapshot has one chunk, so each chunk is an attempt.
+    attempts = count_chunks(network, rounds=300)
+    assert 3 < attempts < 10
 
     spool.write = write
     network.run_heartbeats(1, rounds=300)
@@ -274,7 +284,7 @@ def test_snapshot_that_always_fails_is_sent_with_a_backoff():
 
 def test_snapshot_transfer_survives_lost_and_duplicated_chunks():
     """The first copy of each chunk and of its ack is lost. All remaining frames arrive twice."""
-    network = lagging(size=300)
+    network = with_lagging_nodes(size=300)
     dropped = set()
 
     for _ in range(100):
@@ -305,16 +315,18 @@ def test_append_entries_that_overlaps_the_snapshot_truncates_nothing():
     message = make_message(
         APPEND, src=1, term=1, prev_index=base - 3, prev_term=1, commit_index=last, ack_mask=0b010
     )
+    # Both of these entries lie within the snapshot.
     message.entries = [(1, COMMAND, set_command(0, 0))] * 2
 
     on_append(follower, message)
     assert (follower.log.base_index, follower.log.last_index) == (base, last)
 
+    # These four entries end just after the snapshot.
     message.entries = [(1, COMMAND, set_command(0, 0))] * 3 + [follower.log.entry(base + 1)]
     on_append(follower, message)
     answers = drain(follower, "flags", "index")
     # The entire log has matched before, so each ack covers all of it.
-    assert [(flags & SUCCESS, i) for flags, i in answers] == [(1, last), (1, last)]
+    assert [(flags & SUCCESS, index) for flags, index in answers] == [(SUCCESS, last)] * 2
     assert (follower.log.base_index, follower.log.last_index) == (base, last)
 
 
@@ -345,7 +357,9 @@ def test_out_of_order_chunk_is_answered_with_the_expected_offset():
     for offset in (2 * size, 1, 0, 0, 2 * size, 3 * size):
         data = data_of(snapshot)[offset : offset + size]
         raft.step(chunk(snapshot, offset, data), network.now_ms)
-    assert take_chunk_requests(raft) == [(SNAPSHOT_ACK, 50, at * size) for at in (0, 0, 1, 1, 1, 1)]
+    # Each ack asks for the first missing chunk: chunk 0 until that arrives, and then chunk 1.
+    wanted_offsets = [0, 0, size, size, size, size]
+    assert take_chunk_requests(raft) == [(SNAPSHOT_ACK, 50, offset) for offset in wanted_offsets]
 
     raft.step(chunk(snapshot, size, data_of(snapshot)[size : 2 * size]), network.now_ms)
     assert data_of(raft.ready().snapshot) == data_of(snapshot)
@@ -386,12 +400,13 @@ def test_damaged_snapshot_is_requested_again():
 
 
 def test_malformed_snapshot_with_a_good_digest_changes_nothing():
-    network = lagging()
+    network = with_lagging_nodes()
     raft = network[2]
     before = data_of(raft.pack_snapshot())
 
     for data in (EMPTY + b"\0", EMPTY[:-1], EMPTY[:3]):
         raft.step(chunk(Snapshot(500, 1, [data]), 0, data), network.now_ms)
+        # The follower asks for the snapshot again, from offset 0.
         assert take_chunk_requests(raft) == [(SNAPSHOT_ACK, 500, 0)]
         assert data_of(raft.pack_snapshot()) == before
 
@@ -404,7 +419,7 @@ def begin_transfer(network):
 
 
 def test_transfer_continues_unchanged_while_the_store_changes():
-    network = lagging(size=300)
+    network = with_lagging_nodes(size=300)
     begin_transfer(network)
     index = network[1].outgoing.index
     delayed = network.take()
@@ -429,7 +444,7 @@ def with_paused_leader():
 
     Node 3 answers the leader, but receives no snapshot chunks.
     """
-    network = lagging(size=300)
+    network = with_lagging_nodes(size=300)
     network.drop = lambda dst, frame: frame[TYPE_AT] == SNAPSHOT
 
     def flood():
@@ -448,7 +463,8 @@ def test_leader_pauses_until_a_follower_has_caught_up():
     network.run_heartbeats(1, rounds=3)
 
     assert_converged(network)
-    assert network[1].outgoing.index in (0, index)
+    assert network[1].outgoing.index in (0, index), "no newer snapshot was needed"
+    # A leader that was still paused would raise Busy.
     network.write(1, set_command(0, 0))
 
 
@@ -466,6 +482,7 @@ def test_follower_that_never_catches_up_pauses_the_leader_for_at_most_a_quarter_
         assert network[1].log.last_index - network[1].log.base_index < 30
 
     first_pause_rounds = is_busy.index(False)
+    # The first pause ends in the 30th round, after 1.5 s.
     assert first_pause_rounds == 29
     assert is_busy.count(True) <= len(is_busy) // 4 + 1
 
@@ -474,6 +491,7 @@ def test_overloaded_leader_ends_its_pause_sooner_so_that_no_write_times_out():
     network = with_paused_leader()
     network[1].expect_late_acks(300)
 
+    # Without the overload, the pause would last for 30 rounds.
     network.run_heartbeats(1, rounds=19)
 
     # A leader that was still paused would raise Busy.
@@ -481,7 +499,7 @@ def test_overloaded_leader_ends_its_pause_sooner_so_that_no_write_times_out():
 
 
 def test_leader_does_not_pause_under_light_load():
-    network = lagging(size=300)
+    network = with_lagging_nodes(size=300)
     network.drop = lambda dst, frame: frame[TYPE_AT] == SNAPSHOT
 
     for i in range(30):
@@ -492,7 +510,7 @@ def test_leader_does_not_pause_under_light_load():
 
 def test_snapshot_needs_no_large_block_and_is_not_kept():
     """The test uses the worst case: every session caches as many results as it can."""
-    network = lagging(size=300)
+    network = with_lagging_nodes(size=300)
     leader = network[1]
     for number in range(1, SESSIONS_MAX + 1):
         leader.sessions.apply(number, OPEN_SESSION, client_name(0xE0, number, 1))
@@ -500,6 +518,7 @@ def test_snapshot_needs_no_large_block_and_is_not_kept():
         leader.sessions.apply(number, SESSION_COMMAND, commands)
 
     packed = leader.pack_snapshot()
+    # The store is not copied, and the rest of the snapshot comes in small parts.
     assert packed.parts[-1] is leader.state_machine.buffer
     assert max(map(len, packed.parts[:-1])) < 512
     assert packed.size > 4096
@@ -515,6 +534,7 @@ def test_chunks_are_the_same_however_the_data_is_split():
     data = bytes(range(12))
     for size in (1, 4, 5, 12, 13):
         chunks = [data[at : at + size] for at in range(0, len(data), size)]
+        # Split the data into three parts in every possible way.
         for first in range(len(data) + 1):
             for second in range(first, len(data) + 1):
                 parts = [data[:first], bytearray(data[first:second]), data[second:]]
@@ -530,6 +550,8 @@ def test_rejection_of_a_stale_frame_is_not_a_gap_report():
     network = with_leader(3, Settings(snapshot_entries=4, keep_entries=0))
     for value in range(12):
         network.write(1, set_command(0, value))
+
+    # Hold back a heartbeat of term 1, and then elect node 1 again.
     network.now_ms += 50
     for follower in network[1].followers.values():
         follower.last_contact_ms = network.now_ms

@@ -44,7 +44,7 @@ def sample_message(kind):
     return message
 
 
-def encoded(message, peer_codec=None):
+def encode_frame(message, peer_codec=None):
     if peer_codec is None:
         peer_codec = codec()
     buf = bytearray(wire.FRAME_MAX)
@@ -59,7 +59,7 @@ def decrypted_frame(frame):
 
 def drop_reason_with_byte(kind, at, value):
     """Decode an authentic frame of type `kind` in which one byte of plaintext was replaced."""
-    buf = bytearray(decrypted_frame(encoded(sample_message(kind))))
+    buf = bytearray(decrypted_frame(encode_frame(sample_message(kind))))
     buf[at] = value
     SecretRing(SECRET).seal(buf, len(buf) - wire.TAG_SIZE)
     return codec(2).decode(buf, len(buf), Message())
@@ -68,7 +68,7 @@ def drop_reason_with_byte(kind, at, value):
 def test_every_message_type_round_trips():
     for kind in wire.FIELDS:
         sent = sample_message(kind)
-        frame = encoded(sent)
+        frame = encode_frame(sent)
         decoded = Message()
 
         assert codec(2).decode(frame, len(frame), decoded) is None
@@ -87,7 +87,9 @@ def test_every_field_is_where_the_field_table_says():
         message = sample_message(kind)
         message.entries.clear()
         message.data = b""
-        frame = decrypted_frame(encoded(message))
+        frame = decrypted_frame(encode_frame(message))
+        # These two header fields come from the codec. Set them, so that the loop below can read
+        # them.
         message.version_secret = wire.VERSION << 4
         message.cluster = 7
         expected = b""
@@ -113,9 +115,13 @@ def test_field_of_more_than_30_bits_is_dropped():
 
 
 def test_padding_of_impossible_length_is_dropped():
+    # The last byte before the tag is the padding's length, which must be 1 to 16.
+    length_at = -wire.TAG_SIZE - 1
     for padding in (0, 17, 255):
-        assert drop_reason_with_byte(FORWARD, -wire.TAG_SIZE - 1, padding) == "body"
-    assert drop_reason_with_byte(APPEND, -wire.TAG_SIZE - 1, 16) == "body"
+        assert drop_reason_with_byte(FORWARD, length_at, padding) == "body"
+
+    # A length of 16 is possible in general, but here it would cut into the body.
+    assert drop_reason_with_byte(APPEND, length_at, 16) == "body"
 
 
 def test_every_value_out_of_range_is_rejected_before_packing():
@@ -126,17 +132,19 @@ def test_every_value_out_of_range_is_rejected_before_packing():
                 message = sample_message(kind)
                 setattr(message, name, wrong)
                 peer_codec = codec()
-                raises(wire.WireError, encoded, message, peer_codec)
-                assert peer_codec.seq == 0
+                raises(wire.WireError, encode_frame, message, peer_codec)
+                assert peer_codec.seq == 0, "no frame number was used up"
+
+            # The limit itself is accepted.
             message = sample_message(kind)
             setattr(message, name, limits[code])
-            encoded(message)
+            encode_frame(message)
 
 
 def test_every_truncation_and_every_flipped_bit_is_a_counted_drop():
     peer_codec = codec(2)
     for kind in wire.FIELDS:
-        frame = encoded(sample_message(kind))
+        frame = encode_frame(sample_message(kind))
         for length in range(len(frame)):
             assert peer_codec.decode(frame[:length], length, Message()) is not None
         for i in range(len(frame)):
@@ -154,12 +162,14 @@ def test_authentic_but_malformed_frame_is_a_counted_drop():
     ring = SecretRing(SECRET)
 
     for kind in wire.FIELDS:
-        frame = decrypted_frame(encoded(sample_message(kind)))
+        frame = decrypted_frame(encode_frame(sample_message(kind)))
         end = len(frame) - wire.TAG_SIZE
+        # Truncate the frame at each cipher block. No call of `decode` may raise.
         for cut in range(32, end, 16):
             buf = bytearray(frame[:cut]) + bytearray(wire.TAG_SIZE)
             ring.seal(buf, cut)
             peer_codec.decode(buf, len(buf), Message())
+        # Overwrite each byte after the cluster's hash.
         for at in range(4, end):
             buf = bytearray(frame)
             buf[at] = 0xFF
@@ -171,19 +181,20 @@ def test_authentic_but_malformed_frame_is_a_counted_drop():
 
 
 def test_decode_returns_each_drop_reason():
-    frame = encoded(sample_message(ACK))
+    frame = encode_frame(sample_message(ACK))
     decoded = Message()
 
-    def with_byte(at, value):
+    def drop_reason_with(at, value):
         bad = bytearray(frame)
         bad[at] = value
         return codec(2).decode(bad, len(bad), decoded)
 
-    assert with_byte(0, 0x70) == "version"
-    assert with_byte(0, 0x15) == "secret"
-    assert with_byte(1, 99) == "type"
-    assert with_byte(2, frame[2] ^ 1) == "cluster"
-    assert with_byte(len(frame) - 1, frame[-1] ^ 1) == "tag"
+    # Byte 0 holds the version (high nibble) and the number of the secret (low nibble).
+    assert drop_reason_with(0, 0x70) == "version"
+    assert drop_reason_with(0, 0x15) == "secret"
+    assert drop_reason_with(1, 99) == "type"
+    assert drop_reason_with(2, frame[2] ^ 1) == "cluster"
+    assert drop_reason_with(len(frame) - 1, frame[-1] ^ 1) == "tag"
     assert codec(2).decode(frame[:27], 27, decoded) == "short"
     assert codec(2).decode(bytes(1470), 1470, decoded) == "long"
     assert codec(2, secret=b"another secret here").decode(frame, len(frame), decoded) == "tag"
@@ -194,24 +205,25 @@ def test_a_frame_never_exceeds_250_bytes():
     message.entries.clear()
     free = wire.APPEND_DATA_MAX
     entry = (9, COMMAND, bytes(40))
-    term = 0
+    previous_term = 0
 
-    while free >= entries.size_of(entry, term):
-        free -= entries.size_of(entry, term)
+    # Add as many entries as fit. An entry's size depends on the term of the one before it.
+    while free >= entries.size_of(entry, previous_term):
+        free -= entries.size_of(entry, previous_term)
         message.entries.append(entry)
-        term = entry[0]
+        previous_term = entry[0]
     assert len(message.entries) > 3
-    assert len(encoded(message)) <= wire.FRAME_MAX
+    assert len(encode_frame(message)) <= wire.FRAME_MAX
 
     message.entries.append(entry)
-    raises(wire.WireError, encoded, message)
+    raises(wire.WireError, encode_frame, message)
 
     forward = sample_message(FORWARD)
     forward.data = bytes(wire.COMMAND_MAX)
-    assert len(encoded(forward)) <= wire.FRAME_MAX
+    assert len(encode_frame(forward)) <= wire.FRAME_MAX
 
     forward.data = bytes(250)
-    raises(wire.WireError, encoded, forward)
+    raises(wire.WireError, encode_frame, forward)
 
 
 def test_both_secrets_are_valid_during_a_rotation():
@@ -220,11 +232,12 @@ def test_both_secrets_are_valid_during_a_rotation():
     peer_codec = wire.Codec(7, ring, 2, 1, 1)
     decoded = Message()
 
-    old = encoded(sample_message(VOTE))
+    old = encode_frame(sample_message(VOTE))
     assert peer_codec.decode(old, len(old), decoded) is None
 
-    new = encoded(sample_message(VOTE), codec(secret=b"the new secret, 1234", secret_number=1))
+    new = encode_frame(sample_message(VOTE), codec(secret=b"the new secret, 1234", secret_number=1))
     assert peer_codec.decode(new, len(new), decoded) is None
+    # A node that has only the old secret drops the new frame.
     assert codec(3).decode(new, len(new), decoded) == "secret"
 
 
@@ -235,6 +248,8 @@ def test_digests_are_hmac_sha256():
 
     digest = Authenticator(b"\xaa" * 20).digest(b"\xdd" * 50)
     assert hexlify(digest)[:32] == b"773ea91e36800e46854db8ebd09181a7"
+
+    # The RFC's key is too short to be a cluster's secret.
     raises(ValueError, SecretRing, b"Jefe")
 
 
@@ -261,7 +276,9 @@ def test_ciphertext_is_the_same_on_all_interpreters():
         message.dst = 4
         message.data = bytes(range(size))
 
-        assert hexlify(encoded(message)[wire.HEADER_SIZE - 4 :]) == SEALED[size], size
+        # The encrypted part begins with the last four bytes of the header.
+        sealed = encode_frame(message)[wire.HEADER_SIZE - 4 :]
+        assert hexlify(sealed) == SEALED[size], size
 
 
 def test_only_the_header_is_readable_without_the_secret():
@@ -271,9 +288,10 @@ def test_only_the_header_is_readable_without_the_secret():
     message.data = b"the garage is open, the garage is open"
     peer_codec = codec()
 
-    one = encoded(message, peer_codec)
-    two = encoded(message, peer_codec)
+    one = encode_frame(message, peer_codec)
+    two = encode_frame(message, peer_codec)
 
+    # The headers are equal up to the frame counters. The ciphertext begins at byte 16.
     assert one[:11] == two[:11]
     assert b"garage" not in one
     for at in range(16, len(one), 4):
@@ -286,11 +304,13 @@ def test_frames_are_numbered():
     message.dst = EVERYONE
 
     for n in range(1, 4):
-        encoded(message, peer_codec)
+        encode_frame(message, peer_codec)
+        # `codec()` is that of node 1, in incarnation 3 and epoch 9.
         assert (message.src, message.incarnation, message.epoch, message.seq) == (1, 3, 9, n)
 
+    # The numbers do not wrap around.
     peer_codec.seq = (1 << 30) - 1
-    raises(wire.WireError, encoded, message, peer_codec)
+    raises(wire.WireError, encode_frame, message, peer_codec)
 
 
 def test_clusters_have_different_hashes():

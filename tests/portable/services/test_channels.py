@@ -28,6 +28,7 @@ class ChannelNode:
         self.channels = Channels(self.replica, self.codec, self, self.saved_channels.append)
 
     def tune(self, channel):
+        """Try to tune to `channel`, and return whether that worked. A router's channel prevails."""
         self.channel = self.router_channel or channel
         return self.channel == channel
 
@@ -54,6 +55,10 @@ class ChannelNode:
         return {channel for kind, _, channel in self.run(500) if kind == ADMIN_REQUEST}
 
     def announce(self, channel, data, index=0, src=2):
+        """Deliver an Announce of `channel` with the echo `data` and the commit index `index`.
+
+        A collector's announcement has `src=NOBODY`.
+        """
         self.seq += 1
         fields = {"channel": channel, "index": index, "data": data, "seq": self.seq}
         self.channels.on_frame(make_message(ANNOUNCE, src, **fields))
@@ -61,6 +66,7 @@ class ChannelNode:
 
 def test_leaderless_node_scans_all_channels_and_returns_home_in_between():
     node = ChannelNode()
+    # The scan begins only after two seconds without a leader.
     assert node.run(1990) == []
     assert node.channel == 1
 
@@ -94,19 +100,19 @@ def test_a_node_that_gets_answers_stays_on_its_channel():
 
 def test_only_an_answer_to_the_latest_discover_switches_the_channel():
     node = ChannelNode()
-    old = node.visit()
+    old_echo = node.visit()
     node.run(400)
-    data = node.visit()
+    latest_echo = node.visit()
 
     node.announce(6, b"", index=9)
-    node.announce(6, old, index=9)
+    node.announce(6, old_echo, index=9)
     node.announce(6, bytes(8), index=9)
     # This answer has the right echo, but there is no channel 77.
-    node.announce(77, data, index=9)
+    node.announce(77, latest_echo, index=9)
     assert node.channels.home == 1
     assert not node.saved_channels
 
-    node.announce(6, data, index=9)
+    node.announce(6, latest_echo, index=9)
     assert node.channels.home == node.channel == 6
     assert node.saved_channels == [6]
 
@@ -138,6 +144,7 @@ def test_node_reports_the_collector_channel_to_the_leader():
 def test_a_node_that_has_begun_a_new_epoch_finds_a_collector():
     node = ChannelNode()
     for channel in (6, 4):
+        # The wait differs between the two epochs, and so do the clock values in their echoes.
         node.run(1000 * channel)
         node.announce(channel, node.visit(), src=NOBODY)
         node.raft.leader = 2
@@ -155,6 +162,7 @@ def test_node_with_a_pending_proposal_does_not_scan():
 
     assert DISCOVER not in [kind for kind, _, _ in node.run(15_000)]
 
+    # An empty queue stands for the end of the proposal.
     node.replica.proposals = Proposals(node.raft)
     assert DISCOVER in [kind for kind, _, _ in node.run(15_000)]
 
@@ -168,7 +176,7 @@ def test_no_visit_begins_while_the_radio_is_lent_or_just_afterwards():
 
         node.channels.return_radio()
         assert node.run(140) == []
-        assert node.run(20)
+        assert node.run(20) != [], "the scan resumes about 150 ms after the radio's return"
 
 
 def test_node_connected_to_a_router_does_not_scan():
@@ -178,6 +186,7 @@ def test_node_connected_to_a_router_does_not_scan():
     assert node.run(10_000) == []
 
     node.router_channel = None
+    # This call returns only once the node scans again.
     node.visit()
 
 
@@ -204,12 +213,14 @@ def test_replayed_collector_frames_do_not_stop_the_scan():
         announcements.append(announcement)
         node.channels.on_frame(announcement)
 
+    # The collector appears on this channel, and completes its handshake.
     announce_here(b"")
     announce_here(echo(make_message(DISCOVER, src=1, seq=node.now)))
     away_ms = 0
 
     for _ in range(12):
         for _ in range(2500):
+            # Postpone the election, as the leader's heartbeats would.
             node.raft.election_at_ms = node.now + 500
             node.run(1)
             if node.channel != 1:

@@ -22,7 +22,7 @@ from tests.portable.testbed import Testbed
 STAMP = b"12345678"
 
 
-def started(n=3, step_ms=10, **settings):
+def start_cluster(n=3, step_ms=10, **settings):
     testbed = Testbed(n, step_ms=step_ms, **settings)
     testbed.boot(*testbed.nodes)
     testbed.until(testbed.leader, 10_000)
@@ -30,17 +30,19 @@ def started(n=3, step_ms=10, **settings):
 
 
 def write(testbed, command, ttl, stamp=STAMP):
+    """Propose `command` with a time to live of `ttl` seconds, and return the result code."""
     results = testbed.leader().propose(with_ttl(command, ttl, stamp))
     testbed.until(lambda: results, 3000)
     return results[0]
 
 
 def is_gone(testbed, key="k"):
+    """Return whether there is a leader, and its store lacks `key`."""
     return testbed.leader() and testbed.leader().driver.state_machine.get(key) is None
 
 
 def test_cluster_without_timers_or_leases_does_not_load_their_code():
-    testbed = started()
+    testbed = start_cluster()
 
     testbed.write(1)
 
@@ -49,9 +51,10 @@ def test_cluster_without_timers_or_leases_does_not_load_their_code():
 
 
 def test_key_expires_after_its_ttl_and_the_drift_and_leaves_nothing_behind():
-    testbed = started(n=1, step_ms=50)
+    testbed = start_cluster(n=1, step_ms=50)
     for ttl in (1, 2.6, 100):
         write(testbed, set_command("k", 1), ttl)
+        # The leader waits at least 1 % longer than the TTL, in case its clock is fast.
         with_drift_ms = 1010 * ttl
 
         elapsed_ms = testbed.until(lambda: is_gone(testbed), ms=with_drift_ms + 1000)
@@ -63,15 +66,21 @@ def test_key_expires_after_its_ttl_and_the_drift_and_leaves_nothing_behind():
 
 
 def test_expiry_is_void_after_any_later_write_even_if_the_key_was_deleted_in_between():
-    again = with_ttl(set_command("k", 1), 5, b"87654321")
-    for later in ([again], [set_command("k", 1)], [delete_command("k"), again]):
+    set_with_new_stamp = with_ttl(set_command("k", 1), 5, b"87654321")
+    for later_commands in (
+        [set_with_new_stamp],
+        [set_command("k", 1)],
+        [delete_command("k"), set_with_new_stamp],
+    ):
         store = KeyValueStore()
         store.apply(with_ttl(set_command("k", 1), 5, STAMP))
         key, timer = store.timer(0)
 
-        for command in later:
+        for command in later_commands:
             assert store.apply(command) == codes.COMMITTED
-        assert store.apply(swap_command(key, timer, None)) == MISMATCH
+
+        expiry = swap_command(key, timer, None)
+        assert store.apply(expiry) == MISMATCH
         assert store.get("k") == 1
 
 
@@ -81,11 +90,13 @@ def test_deadlines_stay_with_their_timers_and_a_snapshot_restarts_them():
     # Each number serves as a key, as its TTL and as its deadline, so that a mix-up shows.
     for number in (5, 1, 9, 3, 7, 2, 8, 4, 6, 10, 11):
         store.apply(with_ttl(set_command(number, 0), number, STAMP))
+        # The new timer is the only one whose deadline is still 0.
         position = store.deadlines.index(0)
         timer_key, _ = store.timer(position)
         assert timer_key == TTL_OF + b"%d" % number
         store.deadlines[position] = number
 
+    # Deleting key 1 and overwriting key 5 end their timers. The rest are sorted by key, as strings.
     store.apply(update_command({1: None, 5: 0, 12: 0}))
     assert store.deadlines == [10, 11, 2, 3, 4, 6, 7, 8, 9]
     # A timer counts its TTL in quarters of a second.
@@ -100,24 +111,27 @@ def test_deadlines_stay_with_their_timers_and_a_snapshot_restarts_them():
 
 
 def test_unsorted_snapshot_does_not_stop_the_leader():
-    testbed = started(n=1)
+    testbed = start_cluster(n=1)
     other = KeyValueStore()
     other.apply(with_ttl(set_command("k", 1), 1, STAMP))
+    # The snapshot is the key's record of three bytes, followed by that of its timer.
     record = other.snapshot()[:3]
     timer = other.snapshot()[3:]
     write(testbed, set_command("k", 1), ttl=1)
 
     testbed[1].driver.state_machine.restore([timer, record, timer, record])
+    # The leader must still commit, and must not raise when the timers run out.
     testbed.write(1)
     testbed.run(2000)
 
 
 def test_elections_do_not_delay_the_expiry():
-    testbed = started()
+    testbed = start_cluster()
     # A node that has just booted writes checkpoints of its timers, so wait until that is over.
     testbed.run(10_000)
     write(testbed, set_command("k", 1), ttl=3)
 
+    # Nine transfers take 2.7 s, which is just short of the TTL.
     for _ in range(9):
         testbed.at_leader(Raft.transfer, testbed.other_than())
         assert not is_gone(testbed)
@@ -126,7 +140,7 @@ def test_elections_do_not_delay_the_expiry():
 
 
 def test_key_expires_although_each_node_restarts_more_often_than_its_ttl():
-    testbed = started(step_ms=20)
+    testbed = start_cluster(step_ms=20)
     write(testbed, set_command("k", 1), ttl=8)
     began_ms = testbed.now_ms
 
@@ -141,7 +155,7 @@ def test_key_expires_although_each_node_restarts_more_often_than_its_ttl():
 
 
 def test_key_expires_although_each_leader_has_just_installed_a_snapshot():
-    testbed = started(step_ms=20, snapshot_entries=2, keep_entries=0)
+    testbed = start_cluster(step_ms=20, snapshot_entries=2, keep_entries=0)
     # A node that has just booted writes checkpoints of its timers, so wait until that is over.
     testbed.run(10_000)
     write(testbed, set_command("k", 1), ttl=12)
@@ -150,6 +164,7 @@ def test_key_expires_although_each_leader_has_just_installed_a_snapshot():
     while not is_gone(testbed):
         assert testbed.now_ms - began_ms < 40_000, "the key stays"
 
+        # Let a follower fall behind until it needs a snapshot, and then make it the leader.
         behind = testbed.other_than()
         testbed.cut = {(number, behind) for number in testbed.nodes}
         for value in range(4):
@@ -163,7 +178,7 @@ def test_key_expires_although_each_leader_has_just_installed_a_snapshot():
 
 
 def test_power_cut_of_all_nodes_delays_a_long_ttl_by_five_minutes_at_most():
-    testbed = started(n=1, step_ms=500)
+    testbed = start_cluster(n=1, step_ms=500)
     write(testbed, set_command("k", 1), ttl=700)
     testbed.run(650_000)
 
@@ -175,7 +190,7 @@ def test_power_cut_of_all_nodes_delays_a_long_ttl_by_five_minutes_at_most():
 
 
 def test_store_full_of_expiring_keys_accepts_their_renewal_and_empties_itself():
-    testbed = started(n=1, bytes_max=700)
+    testbed = start_cluster(n=1, bytes_max=700)
     count = 0
 
     while write(testbed, set_command(count, 1), ttl=3) == codes.COMMITTED:
@@ -216,6 +231,7 @@ def test_last_write_decides_whether_a_key_expires():
         return [key for key, _ in await one.items()]
 
     assert nodes.do(main(), ms=3000) == ["add", "cas", "ephemeral", "renewed", "set", "update"]
+    # An ephemeral key cannot get a TTL, not even from its owner.
     for cluster in (one, other):
         raises(raftnow.Rejected, nodes.do, cluster.set("ephemeral", 2, ttl=5))
 
@@ -230,6 +246,7 @@ def test_app_that_has_filled_the_heap_loads_no_service_into_it():
 
     raises(MemoryError, nodes.do, cluster.set("k", 1, ttl=5))
     assert replica.find(Expiry) is None
+    # A question about a lock would load the lease service.
     raises(MemoryError, nodes.do, cluster.holder("k", stale=True))
 
 
@@ -250,4 +267,6 @@ def test_bad_ttl_raises_in_the_caller_even_without_a_quorum():
                 cluster.update({"k": 1}, ttl=ttl),
             ):
                 assert "ttl must be" in str(raises(kind, nodes.do, call, 5))
+
+    # A key cannot both have a TTL and be ephemeral.
     raises(ValueError, nodes.do, cluster.set("k", 1, ttl=5, ephemeral=True), 5)

@@ -28,7 +28,9 @@ class FaultyTestbed(Testbed):
 
     def inject(self, dst, fault, amount=0, lasts_s=2, members=()):
         """Inject a fault at node `dst`, and return the result code."""
-        self.client_sends(FAULT, dst, self.now_ms, body(amount, lasts_s, members), operation=fault)
+        data = body(amount, lasts_s, members)
+        # The current time serves as a unique request number.
+        self.client_sends(FAULT, dst, request=self.now_ms, data=data, operation=fault)
         self.run(3)
         return self.client_receives(RESULT)[-1].code
 
@@ -42,15 +44,16 @@ def count_frames(testbed, node_id, ms):
 
 def test_a_mute_leader_is_replaced_and_later_sends_again():
     testbed = FaultyTestbed()
-    old = testbed.leader().number
+    old_leader = testbed.leader().number
 
-    assert testbed.inject(old, MUTE, amount=100) == ACCEPTED
-    assert count_frames(testbed, old, ms=1700) == 0
-    raft = testbed[old].raft
+    # The fault drops 100 % of the node's frames for two seconds.
+    assert testbed.inject(old_leader, MUTE, amount=100) == ACCEPTED
+    assert count_frames(testbed, old_leader, ms=1700) == 0
+    raft = testbed[old_leader].raft
     assert raft.role != LEADER
-    assert testbed.leader().number != old
+    assert testbed.leader().number != old_leader
     assert raft.leader == testbed.leader().number
-    assert count_frames(testbed, old, ms=1500) > 0
+    assert count_frames(testbed, old_leader, ms=1500) > 0
 
 
 def test_a_client_can_heal_a_mute_and_deaf_node():
@@ -77,13 +80,13 @@ def test_a_node_can_be_deaf_to_some_nodes_only():
     testbed.run(1000)
     assert testbed.leader().number == leader
 
-    before = testbed[deaf].raft.term
+    term_before = testbed[deaf].raft.term
     assert testbed.inject(deaf, DEAFEN, amount=100, lasts_s=600, members=(leader,)) == ACCEPTED
 
     testbed.run(600)
     assert testbed[deaf].raft.leader != leader
     assert testbed[leader].raft.role == LEADER, "the others still follow it"
-    assert testbed[deaf].raft.term == before
+    assert testbed[deaf].raft.term == term_before
 
 
 def test_short_foreign_frames_do_not_harm_a_deaf_node():
@@ -98,15 +101,17 @@ def test_short_foreign_frames_do_not_harm_a_deaf_node():
 
 def test_step_down_fault_causes_a_leader_change():
     testbed = FaultyTestbed()
-    old = testbed.leader().number
+    old_leader = testbed.leader().number
     follower = testbed.other_than()
     assert testbed.inject(follower, STEP_DOWN) == NO_LEADER
-    assert testbed.inject(old, STEP_DOWN) == ACCEPTED
+    assert testbed.inject(old_leader, STEP_DOWN) == ACCEPTED
 
     testbed.run(800)
-    assert testbed.leader().number != old
-    assert testbed.inject(old, TIME_OUT, amount=5) == ACCEPTED
-    assert testbed[old].raft.election_at_ms <= testbed.now_ms + 5, "the node may campaign again"
+    assert testbed.leader().number != old_leader
+    assert testbed.inject(old_leader, TIME_OUT, amount=5) == ACCEPTED
+    assert testbed[old_leader].raft.election_at_ms <= testbed.now_ms + 5, (
+        "the node may campaign again"
+    )
 
 
 def test_a_node_answers_before_it_pauses_or_restarts():
@@ -131,7 +136,8 @@ def test_a_node_answers_before_it_pauses_or_restarts():
 def test_replayed_fault_is_ignored():
     testbed = FaultyTestbed()
     node_id = testbed.leader().number
-    recorded = testbed.client_sends(FAULT, node_id, 1, body(100, 1), operation=MUTE)
+    one_second_of_silence = body(amount=100, lasts_s=1)
+    recorded = testbed.client_sends(FAULT, node_id, 1, one_second_of_silence, operation=MUTE)
     testbed.run(1500)
 
     testbed[node_id].radio.inbox.append(recorded)
@@ -143,14 +149,17 @@ def test_replayed_fault_is_ignored():
 def test_an_invalid_fault_is_rejected():
     testbed = FaultyTestbed()
     node_id = testbed.leader().number
-    assert testbed.inject(node_id, 99) == BAD_ADMIN_REQUEST
+    unknown_fault = 99
+    assert testbed.inject(node_id, unknown_fault) == BAD_ADMIN_REQUEST
 
+    # This body is truncated.
     testbed.client_sends(FAULT, node_id, 1, b"\1", operation=MUTE)
     testbed.run(3)
     assert [m.code for m in testbed.client_receives(RESULT)] == [BAD_ADMIN_REQUEST]
     for amount, lasts_s in ((-1, 5), (70000, 5), (1, 0), (1, 601)):
         raises(ValueError, body, amount, lasts_s)
 
+    # A node whose setting `faults` is off rejects even a valid fault.
     testbed[node_id].configure(faults=False)
     testbed.boot(node_id)
     testbed.run(1000)

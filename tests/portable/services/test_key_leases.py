@@ -37,7 +37,9 @@ class HeldLock:
         self.claim = self.leases.claim(KEY, ttl_ms)
         testbed.run(300)
         assert self.is_stored()
-        assert self.leases.enter(self.claim) == (drop is None)
+        # Tests pass `drop` to block the renewal that must confirm the claim before it is entered.
+        has_entered = self.leases.enter(self.claim)
+        assert has_entered == (drop is None)
 
     def is_stored(self):
         return self.testbed.leader().driver.state_machine.leases() == {KEY: self.claim.lease}
@@ -85,8 +87,9 @@ def test_holder_leaves_well_before_the_expiry_despite_a_late_response():
     index = held.leader.raft.log.last_index
     assert held.claim.renewed_ms >= read_ms, "the late response counts"
 
+    # The holder has given up. Measure how much later the leader appends the expiry.
     expiry_ms = testbed.until(lambda: held.leader.raft.log.last_index != index)
-    drift_ms = 4000 * 2 // 100
+    drift_ms = 4000 * 2 // 100  # 2 % of the TTL
     spare_ms = expiry_ms - (CHECK_MS + MARGIN_MS + drift_ms)
     assert 0 <= spare_ms <= 10, spare_ms
 
@@ -104,6 +107,7 @@ def test_a_leader_that_is_elected_again_restarts_all_ttls():
     held = HeldLock()
 
     held.transfer(held.other)
+    # A whole TTL passes, in which the first leader sees no renewal.
     held.testbed.run(2000)
     held.transfer(held.leader)
 
@@ -121,12 +125,14 @@ def test_no_read_is_granted_while_an_expiry_is_unsent():
     assert raft.log.last_index > raft.sent_index
     assert not leases.on_read(held.node.raft.identity)
 
+    # The next heartbeat carries the expiry.
     held.testbed.run(60)
     assert leases.on_read(held.node.raft.identity)
 
 
 def test_a_renewal_counts_only_once_an_entry_of_the_current_term_is_applied():
     held = HeldLock()
+    # The holder gets heartbeats but no entries, so it never applies one of the new term.
     held.testbed.drop = lambda message, to: to == held.node.number and bool(message.entries)
     held.transfer(held.other)
 
@@ -165,7 +171,7 @@ def test_a_deposed_leader_does_not_forward_its_expiry():
 
     testbed.isolate(old.number)
     testbed.run(1200)
-    assert old.raft.log.last_index > index
+    assert old.raft.log.last_index > index, "the isolated leader has appended an expiry"
     assert testbed.leader() is not old
 
     testbed.heal()
@@ -176,13 +182,13 @@ def test_a_deposed_leader_does_not_forward_its_expiry():
 
 def test_a_late_release_does_not_end_the_next_lease_of_the_same_node():
     held = HeldLock()
-    late = swap_command(KEY, held.claim.lease, None)
+    late_release = swap_command(KEY, held.claim.lease, None)
     held.leases.release(held.claim)
     held.claim = held.leases.claim(KEY, 2000)
     held.testbed.run(300)
     assert held.leases.enter(held.claim)
 
-    held.testbed.at_leader(Raft.propose, late)
+    held.testbed.at_leader(Raft.propose, late_release)
     assert held.is_stored()
 
 
@@ -205,6 +211,7 @@ def test_wiped_node_takes_over_or_releases_its_ephemeral_keys_before_the_ttl():
     answers = [set_ephemeral("again"), set_ephemeral("once")]
     testbed.run(300)
     testbed.lose_flash(node.number, ms=0)
+    # Wait until the node has a new identity. It then sets only one of its two keys again.
     testbed.until(lambda: codes.incarnation_of(node.raft.identity))
     answers.append(set_ephemeral("again"))
     testbed.run(600)
@@ -230,6 +237,7 @@ def test_a_removed_node_cannot_keep_its_lock():
     held.testbed.at_leader(membership.change_role, held.node.number, codes.REMOVED)
     leases = held.leader.leases
 
+    # Renewals keep arriving in the removed node's name, for just over the TTL of two seconds.
     for _ in range(21):
         leases.on_read(sender)
         held.testbed.run(100)
@@ -278,11 +286,14 @@ def test_only_its_lease_or_a_newer_one_of_its_node_changes_an_ephemeral_key():
 
     assert store.snapshot() == before
 
+    # A newer lease of the same node may write the key, also after a restore from a snapshot.
     store = KeyValueStore()
     store.restore([before])
     newer = with_header(AS_EPHEMERAL, lease_of(node_id=2, serial=6), set_command(key, 1))
     assert store.apply(newer) == codes.COMMITTED
     assert list(store.items()) == [(key, 1)]
+
+    # Only the expiry of that newer lease then deletes the key.
     lease_key = OWNER_OF + key.encode()
     assert store.apply(swap_command(lease_key, lease_of(node_id=2, serial=5), None)) == MISMATCH
     assert store.apply(swap_command(lease_key, lease_of(2, 6), None)) == codes.COMMITTED
@@ -303,7 +314,11 @@ def test_lock_key_is_changed_only_by_a_separate_swap_of_leases():
 def test_waiter_is_woken_when_it_can_enter_and_not_for_later_renewals():
     held = HeldLock()
     entered = []
-    claim = held.leases.claim(KEY + b"2", 2000, lambda: entered.append(held.leases.enter(claim)))
+
+    def try_to_enter():
+        entered.append(held.leases.enter(claim))
+
+    claim = held.leases.claim(KEY + b"2", 2000, try_to_enter)
 
     held.testbed.run(2000)
 

@@ -8,6 +8,7 @@ from tests.portable.testbed import bootstrapped
 
 
 def test_repeated_request_restarts_a_node_once():
+    """The request names the node's epoch, so it no longer applies after the restart."""
     testbed = bootstrapped()
     epoch = testbed[2].raft.epoch
 
@@ -28,6 +29,7 @@ def test_unrequested_restarts_are_reported_until_the_node_has_been_up_for_long()
     testbed.introduce(2)
 
     def reported_after(up_ms, request):
+        """Return the number of restarts that node 2 reports when it has been up for `up_ms`."""
         replica.find(Restarts).tick(replica.started_ms + up_ms)
         status = testbed.poll(2, request, part=RESTARTS)[0]
         return status.data[0]

@@ -21,6 +21,7 @@ class Clocks(Nodes):
         self.testbed.step_ms = 10
 
     def run(self, ms):
+        """Run for `ms`. The recorded frames are discarded every second, to save heap."""
         for left_ms in range(ms, 0, -1000):
             self.testbed.frames = []
             self.testbed.run(min(left_ms, 1000))
@@ -32,7 +33,7 @@ class Clocks(Nodes):
         return [self[node.number].time() for node in self.testbed.on()]
 
 
-def is_time(message):
+def is_time_broadcast(message):
     return message.type == STATUS and message.part == admin.TIME
 
 
@@ -43,7 +44,9 @@ def test_time_is_unknown_and_costs_no_frame_until_it_is_set():
 
     assert nodes.times() == [None] * 3
     assert nodes[1].localtime() is None
-    assert not any([is_time(nodes.testbed.read(frame)) for _, frame in nodes.testbed.frames])
+    assert not any(
+        [is_time_broadcast(nodes.testbed.read(frame)) for _, frame in nodes.testbed.frames]
+    )
 
 
 def test_time_that_a_follower_sets_reaches_all_nodes_and_their_rtc():
@@ -54,6 +57,7 @@ def test_time_that_a_follower_sets_reaches_all_nodes_and_their_rtc():
     nodes.run(1500)
 
     assert nodes.times() == [NOON + 1] * 3
+    # The last two fields say that this is a Monday, and day 152 of the year.
     assert nodes[1].localtime() == (2026, 6, 1, 12, 0, 1, 0, 152)
     for node in nodes.testbed.on():
         rtc_when_set_ms = set_ms + node.rtc_offset_ms
@@ -109,6 +113,7 @@ def test_time_that_was_set_last_wins_after_a_partition_even_if_it_turns_the_cloc
     nodes.testbed.heal()
     nodes.run(6500)
 
+    # Six whole seconds have passed since the last `set_time`.
     assert nodes.times() == [NOON - HOUR + 6] * 3
 
 
@@ -128,12 +133,15 @@ def test_fallback_time_does_not_override_the_time_of_other_nodes():
 
         nodes.set_time(alone, NOON - HOUR)
         nodes.testbed.heal()
-        nodes.testbed.drop = lambda message, to, alone=alone: to == alone and is_time(message)
+        nodes.testbed.drop = lambda message, to, alone=alone: (
+            to == alone and is_time_broadcast(message)
+        )
         # The others hear the fallback first.
         nodes.run(6000)
         nodes.testbed.drop = None
         nodes.run(2100)
 
+        # Nine whole seconds have passed since the time was first set.
         assert nodes.times() == [NOON + 9] * 3
 
 
@@ -141,7 +149,7 @@ def test_follower_repeats_a_new_time_that_the_leader_has_missed():
     nodes = Clocks()
     nodes.set_time(nodes.leader(), NOON)
     nodes.run(1500)
-    nodes.testbed.drop = lambda message, to: is_time(message)
+    nodes.testbed.drop = lambda message, to: is_time_broadcast(message)
 
     nodes.set_time(nodes.follower(), NOON + HOUR)
     nodes.run(200)
@@ -160,9 +168,12 @@ def test_app_that_sets_the_time_in_a_loop_does_not_flood_the_radio():
         nodes[follower]._time_of_day().set(follower, NOON - FIRST_S)
         nodes.testbed.run(10)
     broadcasts = [
-        message for message in nodes.testbed.messages(STATUS, follower) if is_time(message)
+        message
+        for message in nodes.testbed.messages(STATUS, follower)
+        if is_time_broadcast(message)
     ]
 
+    # The 50 calls took half a second, and a node broadcasts about every 100 ms at most.
     assert 4 <= len(broadcasts) <= 6
 
 
@@ -197,6 +208,7 @@ def test_node_that_has_drifted_without_a_leader_does_not_move_the_time_of_a_foll
     follower = nodes.testbed.other_than(alone)
     nodes.set_time(nodes.leader(), NOON)
     nodes.run(500)
+    # The node `alone` hears no leader, and its clock jumps 30 s ahead. The others still hear it.
     nodes.testbed.drop = lambda message, to: to == alone and message.type != HELLO
     nodes.testbed[alone].driver.replica.find(TimeOfDay)._set_at_ms -= 30_000
 
@@ -233,7 +245,8 @@ def test_time_from_another_epoch_or_of_another_type_raises_in_the_caller():
     nodes = Clocks()
 
     for seconds in 0, -1, BOARD_EPOCH_S, NOON - BOARD_EPOCH_S, FIRST_S - 1, END_S, 1000 * NOON:
-        assert "946684800" in str(raises(ValueError, nodes.set_time, 1, seconds))
+        error = raises(ValueError, nodes.set_time, 1, seconds)
+        assert "946684800" in str(error), "the error gives the offset between 1970 and 2000"
         raises(ValueError, nodes[1].localtime, seconds)
     for seconds in float(NOON), True, str(NOON), (2026, 6, 1, 12, 0, 0):
         raises(TypeError, nodes.set_time, 1, seconds)
@@ -277,6 +290,7 @@ class Internet(GatewayTestbed):
         super().start(number)
 
     def serve(self, to, datagram):
+        """Act as the DNS and the NTP server. Return a list of (arrival time in ms, response)."""
         if to == ("10.0.0.1", 53):
             assert datagram[12:] == b"\4pool\3ntp\3org\0\0\1\0\1"
             return [(self.now_ms, self.resolve(datagram))]
@@ -288,6 +302,7 @@ class Internet(GatewayTestbed):
         return self[1].driver.replica.find(TimeOfDay).unix_ms()
 
     def skip(self, ms):
+        """Let `ms` pass while the node is stalled, and then run briefly."""
         self.now_ms += ms
         self.run(100)
 
@@ -342,6 +357,7 @@ def test_forged_sntp_response_does_not_hide_the_real_one():
 
 
 def test_sntp_response_that_waits_while_the_node_stalls_is_rejected():
+    """The response arrives after 600 ms, but is read only after the timeout of one second."""
     testbed = Internet(lambda request: [(600, ntp_reply(request, NOON))])
     testbed.until(lambda: testbed.asked_ms)
 
@@ -368,6 +384,7 @@ def test_gateway_retries_sntp_with_backoff_and_closes_its_socket_when_it_resigns
 
     testbed.until(lambda: len(testbed.asked_ms) == 3, 60_000)
     first, second, third = testbed.asked_ms
+    # Each attempt times out after a second, and is followed by a pause of 16 s, then 32 s.
     assert (second - first) // 1000 == 17
     assert (third - second) // 1000 == 33
     assert testbed.broker.udp_sockets == 1

@@ -53,6 +53,7 @@ def test_every_type_of_value_is_read_back_unchanged():
             assert store.apply(set_command(key, value)) == COMMITTED
             copy = KeyValueStore()
             copy.restore([store.snapshot()])
+            # Unlike `==`, `repr` tells 1 from 1.0 and True, and 0.0 from -0.0.
             assert repr(store.get(key)) == repr(value)
             assert repr(list(copy.items())) == repr([(str(key), value)])
 
@@ -102,9 +103,10 @@ def test_frequently_written_key_does_not_push_others_out_of_the_change_log():
     for _ in range(100):
         store.apply(add_command("busy", 1))
 
+    # Writing the value that "same" already had is no change.
     assert store.changed_since(revision) == ["gone", "busy"]
     assert store.changed_since(store.revision) == []
-    assert store.changed_since(0) is None
+    assert store.changed_since(0) is None, "the log does not reach back to revision 0"
 
 
 def model_apply(model, bytes_max, changes, expect):
@@ -176,7 +178,7 @@ class Reader:
 
 
 def check_listing(store, model, key, prefix):
-    """Assert that `store` lists the keys with `prefix` as the dict `model` does."""
+    """Assert that `items(prefix)` and `next_key(key, prefix)` agree with the dict `model`."""
     wanted = [(name, model[name]) for name in sorted(model) if name.startswith(prefix)]
     assert repr(list(store.items(prefix))) == repr(wanted)
     later = [name for name, _ in wanted if name > key]
@@ -231,12 +233,15 @@ def test_a_float_that_was_read_is_written_with_the_same_bits():
 def test_add_counts_from_0_and_never_leaves_32_bits():
     store = holding({"text": "7"})
 
-    assert store.apply(add_command("n", 5)) == store.apply(add_command("n", -8)) == COMMITTED
+    assert store.apply(add_command("n", 5)) == COMMITTED
+    assert store.apply(add_command("n", -8)) == COMMITTED
     assert store.get("n") == -3
+
     assert store.apply(add_command("text", 1)) == NOT_AN_INTEGER
     assert store.get("text") == "7"
     for value in (True, 1.0, b"1"):
         assert holding([value]).apply(add_command(0, 1)) == NOT_AN_INTEGER
+
     for edge, step in ((HIGHEST, 1), (LOWEST, -1)):
         store = holding([edge - step])
         assert store.apply(add_command(0, step)) == COMMITTED
@@ -281,6 +286,7 @@ def test_the_longest_command_fits_into_every_frame():
     assert len(set_command(name, text)) <= len(cas_command(name, 1, text)) <= COMMAND_MAX
     assert "at most %d" % COMMAND_MAX in str(raises(ValueError, cas_command, name, text, text))
     assert cas_command(name, 1, text) == update_command({name: text}, {name: 1})
+
     # Besides its two strings, a cas has two operations, the key "k", and four length bytes.
     space = COMMAND_MAX - 2 - 1 - 4
     assert len(cas_command("k", "e" * (space - 60), "v" * 60)) == COMMAND_MAX
@@ -298,6 +304,7 @@ def test_a_bad_command_changes_nothing():
         set_command("k", 0.5),
         set_command("k", b"on"),
     )
+    # Spoil each good command: truncate it, append a byte, or change its operation.
     for command in good:
         assert parse(command)
         for size in range(len(command)):
@@ -342,12 +349,15 @@ def test_store_fits_500_integer_keys_or_281_keys_of_ten_letters():
         for command in (set_command(more, ""), add_command(more, 1), cas_command(more, None, 1)):
             assert store.apply(command) == FULL
         assert store.snapshot() == before
+
+        # A full store still allows an overwrite of the same size, and a delete frees space.
         assert store.apply(set_command(keys[0], LOWEST)) == COMMITTED
         assert store.apply(delete_command(keys[0])) == COMMITTED
         assert store.apply(add_command("x", 1)) == COMMITTED
 
 
 def test_snapshot_and_digest_are_independent_of_insertion_order():
+    # Multiplying by 7 shuffles the names.
     pairs = [("name%d" % (i * 7 % 50), i) for i in range(50)] + [(i, str(i)) for i in range(9)]
     one = KeyValueStore()
     two = holding({"gone": 1})
@@ -375,6 +385,7 @@ def test_snapshot_and_digest_are_independent_of_insertion_order():
 def test_a_bad_snapshot_changes_nothing():
     store = holding({"k": 1})
     good = holding({"a": 1, "b": "on", "c": ""}).snapshot()
+    # A snapshot that is cut between two records is valid.
     record_starts = (0, 3, 8)
     truncated = [good[:size] for size in range(len(good)) if size not in record_starts]
     malformed = [b"\xff\x01a", b"\x01a\xfd", b"\x01a\xfd\x01", good + b"\x00"]

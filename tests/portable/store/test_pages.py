@@ -14,7 +14,10 @@ def head(revision, flags):
 
 def test_reply_has_the_changes_before_the_cursor_and_then_the_rest_of_the_range():
     store = holding({"a": 0, "b": 0, "c": 0, "d": 0, "e": 0, "f": 0})
-    query = pages.encode_query(store.revision, b"b", b"f", b"e")
+    first_key = b"b"
+    end_key = b"f"  # exclusive
+    cursor = b"e"
+    query = pages.encode_query(store.revision, first_key, end_key, cursor)
 
     for command in (set_command("d", 1), delete_command("b"), set_command("a", 1)):
         store.apply(command)
@@ -30,12 +33,15 @@ def test_page_reports_only_the_revision_up_to_which_it_has_sent_the_changes():
     store = holding({})
     before = store.revision
 
+    # Each change fills a page, and there is one more change than a reply has pages.
     for key in range(pages.PAGES_MAX + 1):
         store.apply(set_command("%032d" % key, bytes(128)))
+    # The query covers all keys, and its cursor is at the end, so it asks only for changes.
     reply = pages.reply(store, pages.encode_query(before, b"", b"\xff", b"\xff"))
 
     heads = [page[: pages.PAGE_HEAD_SIZE] for page in reply]
-    assert heads == [head(before + 1 + at, 0) for at in range(pages.PAGES_MAX)]
+    revisions = range(before + 1, before + 1 + pages.PAGES_MAX)
+    assert heads == [head(revision, flags=0) for revision in revisions]
     assert max(map(len, reply)) <= STATUS_DATA_MAX
 
 
@@ -43,6 +49,7 @@ def test_client_that_is_behind_the_change_log_starts_again():
     store = holding({"a": 0})
     query = pages.encode_query(store.revision, b"", b"\xff", b"\xff")
 
+    # A restore empties the change log.
     store.restore([store.snapshot()])
 
     flags = pages.RESTART | pages.COMPLETE

@@ -40,10 +40,14 @@ def test_entity_of_a_node_shows_whether_it_is_online():
     config = "homeassistant/binary_sensor/raftnow_demo/node_%d/config" % number
     testbed.until(lambda: config in testbed.broker.retained)
 
+    def is_shown_as_reachable():
+        return json.loads(testbed.retained("node/%d" % number))["reachable"]
+
     testbed.kill(number)
-    testbed.until(lambda: not json.loads(testbed.retained("node/%d" % number))["reachable"], 5000)
+    testbed.until(lambda: not is_shown_as_reachable(), ms=5000)
+
     testbed.start(number)
-    testbed.until(lambda: json.loads(testbed.retained("node/%d" % number))["reachable"], 5000)
+    testbed.until(is_shown_as_reachable, ms=5000)
 
 
 def test_only_the_named_nodes_become_the_gateway():
@@ -55,8 +59,10 @@ def test_only_the_named_nodes_become_the_gateway():
     [second] = {3, 5} - {first}
     testbed.kill(first)
     testbed.until(lambda: testbed.is_online() and testbed.gateway_id() == second)
+
     testbed.kill(second)
     testbed.until(lambda: testbed.status().state == NO_NODE)
+
     testbed.start(first)
     testbed.until(lambda: testbed.is_online() and testbed.gateway_id() == first)
 
@@ -85,7 +91,8 @@ def test_entity_of_an_ephemeral_key_is_unavailable_while_the_key_is_gone():
     owner = testbed.other_than(testbed.gateway_id())
 
     set_ephemeral(testbed, owner, 21)
-    config = json.loads(testbed.broker.retained[TEMP_CONFIG])
+    config = json.loads(testbed.broker.kept[TEMP_CONFIG])
+    # Home Assistant shows the entity as available ("avty") only if both topics ("t") say so.
     assert [availability["t"] for availability in config["avty"]] == [
         "~/online",
         "~/ephemeral/temp",
@@ -98,7 +105,8 @@ def test_entity_of_an_ephemeral_key_is_unavailable_while_the_key_is_gone():
     testbed.start(owner)
     testbed.run(1000)
     set_ephemeral(testbed, owner, 22)
-    assert (TEMP_CONFIG, "") not in testbed.broker.published
+    # An empty config would have deleted the entity.
+    assert (TEMP_CONFIG, "") not in testbed.broker.said
 
     set_ephemeral(testbed, owner, "warm")
     assert TEMP_CONFIG not in testbed.broker.retained, "another type has another entity"
@@ -118,7 +126,8 @@ def test_key_can_become_ephemeral_and_ordinary_again_without_losing_its_entity()
     testbed.request_write("temp", "21")
     testbed.until(lambda: "ephemeral" not in testbed.broker.retained[TEMP_CONFIG])
     assert testbed.retained("store/temp") == "21"
-    assert (TEMP_CONFIG, "") not in testbed.broker.published
+    # An empty config would have deleted the entity.
+    assert (TEMP_CONFIG, "") not in testbed.broker.said
 
 
 def test_follower_becomes_the_active_gateway():
@@ -154,9 +163,11 @@ def test_gateway_failover_loses_no_write():
     first = testbed.gateway_id()
 
     testbed.kill(first)
-    assert testbed.until(lambda: testbed.is_online() and testbed.gateway_id() != first) < 3500
+    failover_ms = testbed.until(lambda: testbed.is_online() and testbed.gateway_id() != first)
+    assert failover_ms < 3500
 
     testbed.until(lambda: testbed.retained("store/1") == "8")
+    # Each result reads "<key> to <value>: <outcome>".
     written = [text.split(":")[0] for text in testbed.results()]
     assert written[-8:] == ["1 to %d" % n for n in range(1, 9)]
     assert testbed.leader().raft.term == term
@@ -164,7 +175,7 @@ def test_gateway_failover_loses_no_write():
 
 def test_election_does_not_disturb_the_active_gateway():
     testbed = GatewayTestbed()
-    first = testbed.gateway_id()
+    gateway = testbed.gateway_id()
     connection = testbed.broker.connection
     testbed.leader().off()
     testbed.until(lambda: testbed.leader() is not None)
@@ -174,12 +185,12 @@ def test_election_does_not_disturb_the_active_gateway():
     testbed.run(6000)
     term = testbed.leader().raft.term
 
-    testbed.at_leader(lambda raft: raft.transfer(first))
+    testbed.at_leader(lambda raft: raft.transfer(gateway))
     testbed.run(1000)
 
     assert testbed.leader().raft.term == term + 2, "the gateway wins, and transfers its leadership"
-    assert testbed.leader().number != first
-    assert first == testbed.gateway_id()
+    assert testbed.leader().number != gateway
+    assert gateway == testbed.gateway_id()
     assert testbed.broker.connection is connection
 
 
@@ -188,6 +199,7 @@ def test_gateway_keeps_the_leadership_if_no_other_voter_can_win():
     others = [number for number in testbed.nodes if number != testbed.gateway_id()]
 
     testbed.leader().off()
+    # The other nodes hear only the gateway, so none of them can gather a majority.
     testbed.cut = {(one, other) for one in others for other in others}
     testbed.run(10_000)
 
@@ -196,11 +208,13 @@ def test_gateway_keeps_the_leadership_if_no_other_voter_can_win():
 
 def test_gateway_uptime_may_exceed_the_range_of_its_status_field():
     testbed = GatewayTestbed()
+    # Pretend that the gateway has been active for 60 days.
     testbed[testbed.gateway_id()].driver.replica.find(Gateway)._since_ms -= 60 * 86_400_000
 
     testbed.run(2000)
 
     assert testbed.status().state == ACTIVE
+    # The detail is the uptime in seconds. It stays at its limit of over 48 days, and does not wrap.
     assert testbed.status().detail > 48 * 86_400
 
 
@@ -241,9 +255,12 @@ def test_gateway_that_hears_but_is_not_heard_resigns():
 def test_stalled_gateway_is_replaced():
     testbed = GatewayTestbed()
     first = testbed.gateway_id()
+    # The node keeps running, but its gateway service does nothing.
     testbed[first].driver.replica.find(Gateway).tick = lambda now_ms: now_ms + 1000
 
-    assert testbed.until(lambda: testbed.gateway_id() != first and testbed.is_online()) < 7000
+    failover_ms = testbed.until(lambda: testbed.gateway_id() != first and testbed.is_online())
+
+    assert failover_ms < 7000
 
 
 def test_node_in_range_of_the_router_is_appointed_even_if_it_leads():
@@ -293,12 +310,15 @@ def test_status_tells_an_absent_router_from_a_wrong_password_and_a_missing_addre
 
     testbed.broker.has_router = False
     testbed.until(lambda: testbed.has_status(NO_ROUTER, NOT_FOUND), 30_000)
+
     testbed.broker.has_router = True
     # Nodes 1 and 3 keep reporting NOT_FOUND.
     testbed.broker.out_of_range = {1, 3}
     testbed.broker.key = "another password"
     testbed.until(lambda: testbed.status().detail in WRONG_PASSWORD, 10_000)
+
     testbed.broker.key = None
+    # DHCP takes longer than any node waits.
     testbed.broker.address_ms = 1_000_000
     testbed.until(lambda: testbed.has_status(NO_ROUTER, NO_ADDRESS), 40_000)
 
@@ -316,18 +336,22 @@ def test_answer_of_an_mqtt_3_broker_is_recognised():
 def test_gateway_that_the_broker_rejects_is_replaced_only_after_a_minute():
     testbed = GatewayTestbed()
     first = testbed.gateway_id()
+    # A rejection of 20 s leaves the gateway in office. The reason 0 means success.
     testbed.broker.reason = BAD_CREDENTIALS
 
     testbed.broker.connection.send_packet(DISCONNECT, bytes([SERVER_SHUTTING_DOWN]))
     testbed.until(lambda: testbed.has_status(REJECTED, BAD_CREDENTIALS))
     testbed.run(20_000)
     testbed.broker.reason = 0
-    assert testbed.until(testbed.is_online) < 3000
+    reconnect_ms = testbed.until(testbed.is_online)
+    assert reconnect_ms < 3000
     assert testbed.gateway_id() == first, "others would be rejected, too"
 
+    # A lasting rejection ends the appointment.
     testbed.broker.reason = BAD_CREDENTIALS
     testbed.broker.connection.send_packet(DISCONNECT, bytes([SERVER_SHUTTING_DOWN]))
-    assert testbed.until(lambda: testbed.gateway_id() != first, 62_000) > 58_000
+    dismissal_ms = testbed.until(lambda: testbed.gateway_id() != first, ms=62_000)
+    assert dismissal_ms > 58_000
 
     # The id is 0 until the next gateway is appointed.
     testbed.until(testbed.gateway_id)
@@ -339,10 +363,12 @@ def test_gateway_retries_busy_reads_without_blocking():
     reads_ms = []
 
     def read(done):
+        """Record the time of the read, and answer BUSY until the 50th."""
         reads_ms.append(testbed.now_ms)
         done(BUSY if len(reads_ms) < 50 else COMMITTED)
 
     testbed[testbed.gateway_id()].driver.replica.read = read
+    # Make the gateway reconnect, for which it needs a read.
     testbed.broker.connection.send_packet(DISCONNECT, bytes([SERVER_SHUTTING_DOWN]))
     testbed.until(lambda: len(reads_ms) >= 50)
 
@@ -387,6 +413,7 @@ def test_gateway_looks_at_few_keys_per_poll_and_catches_up_after_a_burst():
     testbed = GatewayTestbed()
     testbed.write_by_mqtt("gone", "1")
     store = testbed[testbed.gateway_id()].driver.state_machine
+    # The values cycle through four types.
     values = {"key%d" % n: (n, n + 0.5, True, b"x")[n % 4] for n in range(60)}
     # These are more changes than the change log holds.
     for node in testbed.on():
@@ -404,7 +431,8 @@ def test_gateway_looks_at_few_keys_per_poll_and_catches_up_after_a_burst():
     testbed.until(lambda: testbed.retained("store/gone") is None)
     for key, value in values.items():
         assert parse_text(testbed.retained("store/" + key), value) == value
-    assert max([looked_ms.count(ms) for ms in looked_ms]) <= 5
+    most_keys_per_poll = max([looked_ms.count(ms) for ms in looked_ms])
+    assert most_keys_per_poll <= 5
 
     testbed.run(2000)
     looked_ms.clear()
@@ -415,9 +443,10 @@ def test_gateway_looks_at_few_keys_per_poll_and_catches_up_after_a_burst():
 
 def test_gateway_publishes_new_keys_that_take_the_space_of_deleted_ones():
     testbed = GatewayTestbed()
+    # This many keys of about 140 bytes fill the store.
     count = testbed[testbed.gateway_id()].driver.state_machine.bytes_max // 140
 
-    def published(prefix):
+    def retained_values(prefix):
         return [testbed.retained("store/%s%d" % (prefix, n)) for n in range(count)]
 
     def replace_all_keys(prefix):
@@ -426,23 +455,25 @@ def test_gateway_publishes_new_keys_that_take_the_space_of_deleted_ones():
             holding(values, node.driver.state_machine)
 
     replace_all_keys("old")
-    testbed.until(lambda: all(published("old")))
+    testbed.until(lambda: all(retained_values("old")))
 
     # The gateway goes through the keys in order, so it meets the new ones first.
     replace_all_keys("new")
-    testbed.until(lambda: all(published("new")))
-    testbed.until(lambda: not any(published("old")), ms=2000)
+    testbed.until(lambda: all(retained_values("new")))
+    testbed.until(lambda: not any(retained_values("old")), ms=2000)
 
 
 def test_stale_retained_topics_are_cleared():
     testbed = GatewayTestbed()
     testbed.write_by_mqtt(2, "0")
-    testbed.broker.retained["raftnow/demo/store/old"] = "3"
-    testbed.broker.retained["raftnow/demo/entity/number/old"] = "store"
-    testbed.broker.retained["raftnow/demo/store/2"] = "on"
-    testbed.broker.retained["raftnow/demo/node/9"] = "{}"
-    testbed.broker.published.clear()
+    # Leave topics behind for a missing key, a key that had another type, and a missing node.
+    testbed.broker.kept["raftnow/demo/store/old"] = "3"
+    testbed.broker.kept["raftnow/demo/entity/number/old"] = "store"
+    testbed.broker.kept["raftnow/demo/store/2"] = "on"
+    testbed.broker.kept["raftnow/demo/node/9"] = "{}"
+    testbed.broker.said.clear()
 
+    # The next gateway compares the retained topics with the store.
     testbed.kill(testbed.gateway_id())
     testbed.until(
         lambda: testbed.retained("store/old") is None and testbed.retained("node/9") is None
@@ -462,6 +493,7 @@ def test_gateway_sends_in_small_bursts():
         testbed.broker.retained["raftnow/demo/store/sensor %d" % number] = "told by another cluster"
         testbed.broker.retained["raftnow/demo/node/%d" % (number + 90)] = "{}"
 
+    # The next gateway has 100 stale topics to clear, and its own topics to publish.
     testbed.kill(testbed.gateway_id())
     testbed.run(60_000)
 
@@ -470,7 +502,7 @@ def test_gateway_sends_in_small_bursts():
     ]
     assert not leftovers
     assert testbed.retained("node/7")
-    assert testbed.broker.most_at_once < 2000
+    assert testbed.broker.most_at_once < 2000  # bytes
 
 
 class BackloggedStream:
@@ -500,7 +532,9 @@ def test_incoming_backlog_stays_in_the_socket_instead_of_the_heap():
     while received < 90:
         if client.poll(0) is not None:
             received += 1
-        assert stream.taken < received * len(stream.MESSAGE) + 600
+        # The client holds at most one read of 512 bytes, and part of a message.
+        buffered_bytes = stream.taken - received * len(stream.MESSAGE)
+        assert buffered_bytes < 600
 
 
 def test_queued_writes_are_received_gradually():
@@ -532,6 +566,7 @@ def test_invalid_writes_are_rejected_without_effect():
     testbed = GatewayTestbed()
     testbed.broker.published.clear()
 
+    # Only the first write is valid. It makes key 1 a number with the value 0.
     for key, text in (("1", "0"), ("1", "warm"), ("1", ""), ("%zz", "1"), ("x" * 40, "1")):
         testbed.request_write(key, text)
     testbed.until(lambda: len(testbed.results()) == 5)
@@ -540,7 +575,7 @@ def test_invalid_writes_are_rejected_without_effect():
     assert not testbed[testbed.gateway_id()].driver.state_machine.get(1)
 
 
-def discovered(testbed, component, key):
+def discovery_config(testbed, component, key):
     """Return the discovery message of `key` as a `component`, or None."""
     topic = "homeassistant/%s/raftnow_demo/store_%s/config" % (component, key)
     text = testbed.broker.retained.get(topic)
@@ -564,7 +599,7 @@ def test_each_type_is_written_and_discovered_without_configuration():
 
         assert stored == value
         assert type(stored) is type(value)
-        assert discovered(testbed, component, key)["cmd_t"] == "~/store/%s/set" % key
+        assert discovery_config(testbed, component, key)["cmd_t"] == "~/store/%s/set" % key
 
 
 def test_key_that_changes_its_type_changes_its_entity():
@@ -578,17 +613,19 @@ def test_key_that_changes_its_type_changes_its_entity():
         testbed.at_leader(lambda raft, data: raft.propose(data), set_command(key, value))
         testbed.run(500)
         announced = [
-            kind for kind in ("number", "switch", "text") if discovered(testbed, kind, key)
+            kind for kind in ("number", "switch", "text") if discovery_config(testbed, kind, key)
         ]
 
         assert announced == [component]
         assert parse_text(testbed.retained("store/k"), value) == value
-        assert discovered(testbed, component, key).get(option) == expected
+        assert discovery_config(testbed, component, key).get(option) == expected
 
 
 def test_keys_round_trip_through_topics():
     for key in ("0", "77", "007", "lamp", "a b", "50 %/+#~", "ü"):
         assert key_of(level(key)) == key
+
+    # Home Assistant's identifiers escape each special character by its code point, in hexadecimal.
     assert identifier("a b/ü") == "a_20_b_2f__fc_"
 
 
@@ -597,10 +634,10 @@ def test_invalid_gateway_settings_are_rejected():
 
     assert parse_gateway(good, "demo").port == 1883
     wrong = {
-        "broker": "homeassistant.local",
-        "port": 8883,
+        "broker": "homeassistant.local",  # not an IP address
+        "port": 8883,  # the port for TLS
         "wifi": "",
-        "wife": "Home",
+        "wife": "Home",  # an unknown setting
     }
     for name, value in wrong.items():
         raises(ConfigError, parse_gateway, good | {name: value}, "demo")
@@ -613,11 +650,12 @@ def test_rarely_polled_gateway_stays_active():
     testbed.run(3000)
 
     assert testbed.status().state == ACTIVE
-    assert testbed.status().detail > 0
+    assert testbed.status().detail > 0, "the gateway's uptime has not been reset"
 
 
 def test_resync_gives_way_to_writes_but_ends():
     def resync_ms(is_replicating):
+        """Return how long the gateway takes to publish 30 keys again."""
         testbed = GatewayTestbed()
         for node in testbed.on():
             holding({"key%d" % n: n for n in range(30)}, node.driver.state_machine)
@@ -629,4 +667,8 @@ def test_resync_gives_way_to_writes_but_ends():
         testbed.until(lambda: testbed.retained("store/key0"), 40_000)
         return testbed.until(lambda: testbed.retained("store/key9"))
 
-    assert 2 * resync_ms(is_replicating=False) < resync_ms(is_replicating=True) < 3000
+    idle_ms = resync_ms(is_replicating=False)
+    busy_ms = resync_ms(is_replicating=True)
+
+    assert busy_ms > 2 * idle_ms
+    assert busy_ms < 3000

@@ -41,7 +41,8 @@ def test_configured_sensor_stays_while_its_ephemeral_key_is_gone():
     home.connect(entities)
     home.run(500)
 
-    assert ("homeassistant/sensor/raftnow_demo/store_temp/config", "") not in home.broker.published
+    # An empty config would have deleted the entity.
+    assert ("homeassistant/sensor/raftnow_demo/store_temp/config", "") not in home.broker.said
     assert home.entities() == {"temp": [("sensor", "ephemeral/temp")]}
     assert BASE + "ephemeral/temp" not in home.broker.retained
 
@@ -86,6 +87,7 @@ def test_string_can_be_emptied_but_not_by_invalid_text():
     assert home.store.get("note") == "hello"
     assert home.command("note", "").endswith("committed")
     assert home.store.get("note") == ""
+    # A key that does not exist yet cannot be set to an empty text.
     assert home.command("other", "").endswith("the value is empty")
 
 
@@ -107,8 +109,9 @@ def test_changes_are_published_during_a_resync_which_ends_although_keys_come_and
         retained_number = int(home.broker.retained.get(BASE + "store/lamp", 0))
         assert number - retained_number <= 10, "a change is at most a second late"
 
-        published += home.broker.published.count((BASE + "store/sensor99", "1"))
-        home.broker.published.clear()
+        # "sensor99" never changes and is the last key in order, so it marks the end of a resync.
+        published += home.broker.said.count((BASE + "store/sensor99", "1"))
+        home.broker.said.clear()
 
     home.run(500)
 
@@ -122,6 +125,7 @@ DEFAULTS = {bool: "switch", int: "number", float: "number", str: "text"}
 
 
 def random_entities(rng: Rng) -> dict:
+    """Return random entity settings for a few keys and patterns, of which some are excluded."""
     components = ("binary_sensor", "light", "number", "sensor", "switch", "text", "")
     entities = {}
     for name in [rng.pick(KEYS) for _ in range(6)] + ["k*", "k1*", "k3*"]:
@@ -132,6 +136,7 @@ def random_entities(rng: Rng) -> dict:
 
 def options_of(key: str, entities: dict) -> dict:
     """Return the most specific entry of `entities` that matches `key`, or an empty one."""
+    # A key has at most three characters. The longest matching prefix wins.
     patterns = [key[:size] + "*" for size in (3, 2, 1)]
     for name in [key] + patterns:
         if name in entities:
@@ -184,6 +189,7 @@ def check_broker(home: Home, entities: dict, must_stay: dict, may_stay: dict) ->
             if payload:
                 expected[topic] = payload
             continue
+
         # The key is gone or excluded, but the entity of an ephemeral key may be left.
         if key in must_stay:
             assert actual == [must_stay[key]], (key, actual)
@@ -251,6 +257,7 @@ def run_with_random_changes(seed: int) -> int:
         for _ in range(rng.pick((5, 50, 200))):
             key = rng.pick(KEYS)
             value = rng.pick(VALUES)
+            # Only keys before "k3" are ever ephemeral, in three writes out of four.
             header = AS_EPHEMERAL if key < "k3" and rng.below(4) else AS_OWNER
             home.set(key, value, header)
             if header == AS_EPHEMERAL:
@@ -287,7 +294,10 @@ def run_with_random_changes(seed: int) -> int:
 
 
 def test_broker_ends_with_what_the_store_and_the_settings_mean():
-    assert sum([run_with_random_changes(seed) for seed in range(6)]) > 0
+    # Each run checks the broker itself.
+    outlived = sum([run_with_random_changes(seed) for seed in range(6)])
+
+    assert outlived > 0, "no entity had to outlive its key, so that case was not tested"
 
 
 def test_expired_sensor_is_unavailable_and_keeps_its_entity():
@@ -319,11 +329,11 @@ def test_switch_with_a_ttl_turns_off_and_can_be_switched_on_again():
         expire(home)
         assert home.broker.retained[BASE + "store/heat"] == "OFF"
 
-    configs = {text for topic, text in home.broker.published if "store_heat" in topic}
-    assert len(configs) == 1
+    configs = {text for topic, text in home.broker.said if "store_heat" in topic}
+    assert len(configs) == 1, "the entity's config never changes"
 
 
-def events(home):
+def event_counts(home):
     """Run for a second, and return the counts in all events of the key "bell" so far."""
     home.run(1000)
     topic = BASE + "store/bell/event"
@@ -336,22 +346,22 @@ def events(home):
 def test_counter_gives_one_event_per_increment_and_none_for_a_restart():
     entities = {"bell": entry("event")}
     home = Home(entities)
-    assert events(home) == []
+    assert event_counts(home) == []
     [(component, _)] = home.entities()["bell"]
     assert component == "event"
 
     for count in (1, 2, 3):
         home.set("bell", count)
-    assert events(home) == [1, 2, 3]
+    assert event_counts(home) == [1, 2, 3]
 
     home.restart_home_assistant()
     home.run(500)
     home.connect(entities)
-    assert events(home) == [1, 2, 3]
+    assert event_counts(home) == [1, 2, 3]
 
     # The gateway needs more than one batch for this many events.
     home.set("bell", 90)
-    assert events(home) == list(range(1, 91))
+    assert event_counts(home) == list(range(1, 91))
 
 
 def test_counter_that_is_reset_or_set_far_ahead_gives_no_events():
@@ -359,10 +369,11 @@ def test_counter_that_is_reset_or_set_far_ahead_gives_no_events():
 
     for value in (1 << 30, 5, "text", 7, True, 2.5, None, 0):
         home.set("bell", value)
-        assert events(home) == []
+        assert event_counts(home) == []
 
+    # An ordinary increment, from 0 to 1, still gives an event.
     home.set("bell", 1)
-    assert events(home) == [1]
+    assert event_counts(home) == [1]
 
 
 def test_sensor_that_was_unavailable_does_not_depend_on_its_old_topic_once_it_is_permanent():

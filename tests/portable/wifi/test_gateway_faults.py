@@ -46,13 +46,14 @@ def test_write_of_a_replaced_gateway_does_not_overwrite_newer_ones():
     testbed.write_by_mqtt(1, "9")
     values = record_changes(testbed, key=1)
 
+    # The isolated gateway cannot commit the 1. Its successor gets both writes from the broker.
     testbed.isolate(testbed.gateway_id())
     testbed.request_write(1, "1")
     testbed.write_by_mqtt(1, "2")
     testbed.heal()
     testbed.run(5000)
 
-    assert values == [1, 2]
+    assert values == [1, 2], "the old gateway's late 1 must not follow the 2"
 
 
 def test_write_from_an_earlier_appointment_of_the_same_node_is_fenced():
@@ -62,9 +63,12 @@ def test_write_from_an_earlier_appointment_of_the_same_node_is_fenced():
     first = testbed.gateway_id()
     testbed.drop = lambda message, to: message.type == FORWARD and message.src == first
 
+    # The first gateway's write of 1 stays pending, while its successor commits 1 and 2.
     testbed.isolate(first)
     testbed.request_write(1, "1")
     testbed.write_by_mqtt(1, "2")
+
+    # Have the first node appointed again, and only then let its old write through.
     testbed.isolate(testbed.gateway_id())
     testbed.until(lambda: testbed.gateway_id() == first)
     testbed.drop = None
@@ -81,13 +85,17 @@ def test_write_from_a_lost_connection_does_not_overwrite_newer_ones():
     copies = []
 
     def drop_first_write(message, to):
-        if message.type == FORWARD and message.data.endswith(command):
+        """Drop the first Forward of `command`, and each identical retry."""
+        if message.type != FORWARD:
+            return False
+        if message.data.endswith(command):
             copies.append(message.data)
-        return message.type == FORWARD and copies and message.data == copies[0]
+        return bool(copies) and message.data == copies[0]
 
     testbed.drop = drop_first_write
     testbed.request_write(1, "1")
     testbed.until(lambda: copies)
+    # The connection ends while the write of 1 is pending. That write is let through 4 s later.
     testbed.broker.connection.send_packet(DISCONNECT, bytes([SERVER_SHUTTING_DOWN]))
     testbed.request_write(1, "2")
     testbed.run(4000)
@@ -98,9 +106,11 @@ def test_write_from_a_lost_connection_does_not_overwrite_newer_ones():
 
 
 def test_only_the_last_change_is_repeated_when_acknowledgements_are_lost():
+    """The next gateway may repeat the last write, which changes nothing, but no older one."""
     testbed = GatewayTestbed(5)
     values = record_changes(testbed, key=1)
     testbed.run(500)
+    # From now on, the gateway's acknowledgements do not reach the broker.
     testbed.broker.connection.is_stalled = True
 
     for value in range(1, 4):
@@ -168,7 +178,11 @@ def run_with_random_faults(seed: int) -> int:
 
 def test_random_faults_never_let_an_older_change_overwrite_a_newer_one():
     seeds = range(6)
-    assert sum([run_with_random_faults(seed) for seed in seeds]) >= len(seeds)
+
+    # Each run checks the order of the changes itself.
+    failovers = sum([run_with_random_faults(seed) for seed in seeds])
+
+    assert failovers >= len(seeds), "there were too few failovers to prove anything"
 
 
 # Searching for the router does not cost the cluster its leader.
@@ -181,10 +195,10 @@ def test_bare_majority_keeps_its_leader_while_there_is_no_router():
     testbed.broker.has_router = False
     term = testbed.leader().raft.term
 
-    for value in range(60):
+    for second in range(60):
         testbed.run(1000)
-        assert testbed.leader() is not None, value
-        assert testbed.leader().raft.term == term, value
+        assert testbed.leader() is not None, second
+        assert testbed.leader().raft.term == term, second
     testbed.broker.has_router = True
     testbed.until(testbed.is_online, 10_000)
 
@@ -213,6 +227,7 @@ def test_gateway_that_is_elected_after_a_power_cut_stays_on_the_clusters_channel
     testbed.broker.connection.close()
     for number in testbed.nodes:
         testbed.start(number)
+    # Only the gateway can win the election.
     testbed.drop = lambda message, to: message.type == VOTE_REQUEST and message.src != gateway
     testbed.until(lambda: testbed.leader() is not None)
     # Without TimeoutNow, the gateway cannot transfer its leadership.
@@ -237,6 +252,7 @@ def estimate_size(value) -> int:
         value = list(value) + list(value.values())
     elif not isinstance(value, (list, tuple)):
         return 0
+    # An object costs about 16 bytes, and each reference 4.
     return 16 + sum([4 + estimate_size(item) for item in value])
 
 
@@ -252,6 +268,7 @@ def check_bounded(attack, ms: int, bytes_max: int = 10_000) -> GatewayTestbed:
     poll = BrokerConnection.poll
 
     def record_and_poll(current, now_ms):
+        """Poll as usual, and keep the current connection as the only item of `connections`."""
         connections[:] = [current]
         poll(current, now_ms)
 
@@ -362,6 +379,7 @@ def test_connection_is_closed_if_the_broker_sends_but_answers_no_ping():
 
 
 def test_repeated_birth_messages_do_not_starve_any_key():
+    """Home Assistant sends its birth message, "online", at each start, which causes a resync."""
     testbed = GatewayTestbed()
     for key in range(10, 40):
         testbed.at_leader(lambda raft: raft.propose(set_command(key, 1)))  # noqa: B023
@@ -372,13 +390,15 @@ def test_repeated_birth_messages_do_not_starve_any_key():
         testbed.broker.publish_to_client("homeassistant/status", "online")
         testbed.run(20)
 
-    topics = [topic for topic, _ in testbed.broker.published]
-    assert [topics.count(BASE + "store/%d" % key) for key in range(10, 40)] == [1] * 30
+    topics = [topic for topic, _ in testbed.broker.said]
+    publications = [topics.count(BASE + "store/%d" % key) for key in range(10, 40)]
+    assert publications == [1] * 30, "each key is published exactly once"
 
 
 def test_key_that_changes_all_the_time_does_not_starve_the_others():
     testbed = GatewayTestbed(turn_ms=20)
     testbed.run(2000)
+    # The keys 1 and 4 are written once. Their neighbours 0, 2 and 3 then change before every poll.
     testbed.leader().raft.propose(set_command(0, 1))
     testbed.leader().raft.propose(set_command(1, 5))
     testbed.leader().raft.propose(set_command(4, 5))
@@ -391,17 +411,20 @@ def test_key_that_changes_all_the_time_does_not_starve_the_others():
     assert (testbed.retained("store/1"), testbed.retained("store/4")) == ("5", "5")
 
 
-def test_3000_retained_values_are_cleared_in_batches():
+def test_gateway_clears_a_flood_of_stale_topics_gradually_and_still_serves_writes():
     testbed = GatewayTestbed(5)
     for number in range(3000):
         testbed.broker.retained[BASE + "store/junk %d" % number] = "1"
 
+    # A gateway receives the retained topics when it subscribes, so force a new one to take over.
     testbed.kill(testbed.gateway_id())
+    # This call returns only once the write has been committed and published.
     testbed.write_by_mqtt(1, "7", 30_000)
     testbed.run(3000)
 
-    left = len([topic for topic in testbed.broker.retained if "/junk" in topic])
-    assert 2900 < left < 3000
+    left = len([topic for topic in testbed.broker.kept if "/junk" in topic])
+    cleared = 3000 - left
+    assert 0 < cleared < 100, "the gateway has begun, with a small batch"
     assert testbed.broker.disconnects == []
 
 
@@ -417,6 +440,8 @@ def test_next_gateway_reports_that_the_broker_has_dropped_commands():
     testbed.run(500)
     assert testbed.results() == [], "the session has survived"
 
+    # The broker now refuses the gateway for so long that the session expires, with its queued
+    # command.
     testbed.broker.reason = SERVER_UNAVAILABLE
     testbed.broker.disconnect(SERVER_SHUTTING_DOWN)
     testbed.request_write("lamp", "ON")
@@ -442,11 +467,12 @@ def test_gateway_that_may_not_subscribe_to_commands_is_not_active():
 def test_result_fits_into_the_state_of_a_sensor():
     testbed = GatewayTestbed()
 
+    # The error for the second write quotes the key's long value.
     testbed.request_write("raw", "hex:" + "ff" * 128)
     testbed.request_write("raw", "warm")
     testbed.until(lambda: "must be bytes" in "".join(testbed.results()))
 
-    assert len(testbed.results()[-1]) <= 255
+    assert len(testbed.results()[-1]) <= 255, "Home Assistant limits a state to 255 characters"
 
 
 # The MQTT protocol.
@@ -463,6 +489,7 @@ def test_every_key_has_a_legal_topic_of_its_own():
             if not is_digit:
                 assert is_legal_topic(level(key)), hex(code)
                 assert key_of(level(key)) == key, hex(code)
+                # An identifier consists of ASCII characters.
                 assert max(identifier(key)) <= "z", hex(code)
 
 
@@ -476,6 +503,7 @@ def test_key_with_a_control_character_is_published_and_can_be_set():
 
 
 def test_client_pings_although_it_keeps_receiving():
+    """In these 15 s, the broker would disconnect a client that sent nothing."""
     testbed = GatewayTestbed()
 
     for _ in range(75):
