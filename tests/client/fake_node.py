@@ -10,7 +10,7 @@ from raftnow.firmware.store import pages
 from raftnow.host_ui.client.client import Client
 from raftnow.raft.message import Message
 from raftnow.raft.wire import FRAME_MAX, TAG_SIZE
-from tests.portable.network import holding, make_message
+from tests.portable.network import make_message, store_with
 
 NAME = "test"
 SECRET = bytes(range(32))
@@ -49,7 +49,7 @@ class FakeNode:
 
     def status(self, to, request, values, **fields):
         """Return the response to a first poll, for a store whose `values` fit into one page."""
-        store = holding(values)
+        store = store_with(values)
         (page,) = pages.reply(store, b"")
         all_fields = {"applied_index": 7, "digest": store.digest(), **fields}
         return self.says(STATUS, to, request=request, total=len(page), data=page, **all_fields)

@@ -59,7 +59,7 @@ class DeployTestbed(Testbed):
         """Run until `until()` is true. Return False if that takes longer than `ms`."""
         for _ in range(ms // self.step_ms):
             self.now_ms += self.step_ms
-            for node in self.on():
+            for node in self.powered_nodes():
                 if self.now_ms >= self.erase_end_ms.get(node.number, 0):
                     node.driver.step()
 
@@ -68,7 +68,7 @@ class DeployTestbed(Testbed):
                 if self.has_collector and protocol.kind_of(datagram) == protocol.SEND:
                     frame = datagram[protocol.CONTENT_AT : -TAG_SIZE]
                     self.from_client.append(frame)
-                    for node in self.on():
+                    for node in self.powered_nodes():
                         if not self.is_lost():
                             node.radio.inbox.append(frame)
 
@@ -114,8 +114,7 @@ class DeployTestbed(Testbed):
             assert self.run(500, self.has_converged)
 
     def apps(self):
-        """Return the numbers of the apps that are running on the powered nodes."""
-        return {node.apps.running_app for node in self.on()}
+        return {node.apps.running_app for node in self.powered_nodes()}
 
     def has_converged(self):
         """Return True if all nodes run their leader's app."""
@@ -142,7 +141,9 @@ def make_testbed(monkeypatch):
         """Model the sector erase before a write, during which the node is blocked."""
         if download.needs_chunk(offset) and download.saved_chunks % CHUNKS_PER_SECTOR == 0:
             testbed = testbeds[-1]
-            number = next(node.number for node in testbed.on() if node.files is download._files)
+            number = next(
+                node.number for node in testbed.powered_nodes() if node.files is download._files
+            )
             testbed.erase_end_ms[number] = testbed.now_ms + ERASE_MS
         return take(download, offset, data)
 
@@ -329,7 +330,9 @@ def test_replayed_and_forged_chunks_install_no_app(testbed):
             testbed[number].radio.inbox.append(frame)
     testbed.run(1000)
 
-    assert [app_files.numbers(node.files) for node in testbed.on()] == 3 * [[number_of(NEW)]]
+    assert [app_files.numbers(node.files) for node in testbed.powered_nodes()] == 3 * [
+        [number_of(NEW)]
+    ]
     assert testbed.apps() == {number_of(NEW)}
 
 
@@ -338,8 +341,7 @@ def test_replayed_admin_requests_do_not_bring_back_an_earlier_app(testbed):
     recorded = [frame for frame in testbed.from_client if frame[TYPE_AT] == ADMIN_REQUEST]
     assert len(recorded) >= 2
 
-    # Replay every request except the last, which activated the new app.
-    for node in testbed.on():
+    for node in testbed.powered_nodes():
         node.radio.inbox.extend(recorded[:-1])
     testbed.run(2000)
     assert testbed.apps() == {number_of(NEW)}
@@ -446,14 +448,14 @@ def test_fetch_moves_on_from_a_peer_with_a_corrupt_copy(testbed):
 def test_node_stops_asking_for_a_previous_app_that_no_node_has(testbed, monkeypatch):
     monkeypatch.setattr(deploy, "_PREFETCH_MS", 2000)
     testbed.deploy(OLD, NEW)
-    for node in testbed.on():
+    for node in testbed.powered_nodes():
         app_files.remove(node.files, number_of(OLD))
     testbed.boot(*testbed.nodes)
     testbed.run(20_000)
 
     # The nodes did ask for the old app, and have since given up and freed their state.
     assert testbed.recorded(CHUNK_REQUEST)
-    assert all(node.apps._deployment is None for node in testbed.on())
+    assert all(node.apps._deployment is None for node in testbed.powered_nodes())
 
 
 def test_download_that_always_fails_its_check_is_repeated_with_a_backoff(testbed, monkeypatch):

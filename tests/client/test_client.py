@@ -34,7 +34,7 @@ from raftnow.raft.message import (
 from raftnow.raft.sessions import WINDOW, client_name, commands_entry
 from raftnow.raft.wire import VERSION
 from tests.client.fake_node import NAME, FakeNode, make_client, poll_in, sent, welcome
-from tests.portable.network import holding
+from tests.portable.network import store_with
 
 
 def result(node, client, command, code, index=0, term=0, **fields):
@@ -474,7 +474,7 @@ def test_no_polls_without_a_collector(client, node):
 def test_node_with_a_changed_store_is_polled_first():
     client = make_client()
     nodes = {node_id: FakeNode(node_id) for node_id in (1, 2, 3)}
-    digest = holding([0] * 5).digest()
+    digest = store_with([0] * 5).digest()
     now_ms = 0
     for node in nodes.values():
         client.datagram(node.says(ACK, 1, applied_index=7, digest=digest), now_ms)

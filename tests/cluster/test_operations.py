@@ -32,7 +32,7 @@ from raftnow.tools.boards import BoardError, recovery, update
 from raftnow.tools.cluster import backup, radio, status
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import WAIT_S
-from tests.portable.network import holding
+from tests.portable.network import store_with
 from tests.support.cli import output_of, run_cli
 from tests.support.demo_cluster import DemoCluster
 
@@ -45,7 +45,7 @@ def test_restore_rewrites_an_equal_value_of_another_type():
 
 def test_restore_into_a_full_store_deletes_old_keys_first():
     """There is no space for both the old and the new values."""
-    store = holding({2: "x" * 20, "lamp": 1, "old": "x" * 10}, KeyValueStore(60))
+    store = store_with({2: "x" * 20, "lamp": 1, "old": "x" * 10}, KeyValueStore(60))
 
     for text, command in backup.changes(dict(store.items()), VALUES):
         assert store.apply(command) == COMMITTED, text

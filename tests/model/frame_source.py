@@ -5,7 +5,7 @@ from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.model import observe
 from raftnow.host_ui.model.model import Model
 from raftnow.raft.message import APPEND, EVERYONE, FIRST_CLIENT_ID, FOLLOWER
-from tests.portable.network import holding, make_message
+from tests.portable.network import make_message, store_with
 
 
 class FrameSource:
@@ -29,8 +29,7 @@ class FrameSource:
         return message
 
     def status(self, src, values, index, term=1, role=FOLLOWER, **fields):
-        """Let node `src` report that its store holds `values` at the applied index `index`."""
-        store = holding(values)
+        store = store_with(values)
         all_fields = {
             "applied_index": index,
             "digest": store.digest(),

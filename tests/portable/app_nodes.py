@@ -4,7 +4,7 @@ import asyncio
 
 import raftnow
 from raftnow.firmware.api.backend import Backend
-from tests.portable.testbed import running
+from tests.portable.testbed import running_testbed
 
 TURN_MS = 5  # interval at which the apps' tasks run
 
@@ -13,7 +13,7 @@ class Nodes:
     """Three nodes. `nodes[node_id]` is the `Cluster` that the app of that node gets."""
 
     def __init__(self, **settings):
-        self.testbed = running(**settings)
+        self.testbed = running_testbed(**settings)
         self.isolate = self.testbed.isolate
         self.clusters = {}
         for node_id in self.testbed.nodes:
@@ -39,7 +39,7 @@ class Nodes:
         return self.testbed.leader().number
 
     def follower(self):
-        return self.testbed.other_than()
+        return self.testbed.follower()
 
     async def sleep(self, ms):
         """Wait for `ms` of the nodes' time. Only for coroutines that `do` runs."""

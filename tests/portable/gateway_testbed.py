@@ -41,7 +41,7 @@ class GatewayTestbed(Testbed):
         may_be_gateway = number in self.settings.get("gateway_nodes", [number])
         if not may_be_gateway:
             # The host gives the gateway's settings only to the nodes that may be gateways.
-            self[number].configure(appointer=None)
+            self[number].configure(gateway=None)
         wlan = WifiDriver(
             clock=lambda: self.now_ms,
             # No work takes time on this testbed.

@@ -55,7 +55,7 @@ def raises(error, function, *arguments, **keywords):
     raise AssertionError("no %s was raised" % error.__name__)
 
 
-def holding(values, store=None):
+def store_with(values, store=None):
     """Return `store`, or a new KeyValueStore, with exactly the contents `values`.
 
     `values` is a dict, or a list of the values for keys 0, 1, 2, ...
@@ -71,7 +71,7 @@ def holding(values, store=None):
     return store
 
 
-def name(node_id):
+def identity_of(node_id):
     """Return the identity of the first incarnation of `node_id`."""
     return identity(node_id, 1)
 
@@ -130,7 +130,9 @@ class Member:
         self.raft.restore(saved["term"], saved["vote"], saved["entries"], saved["snapshot"])
         self.proposals = Proposals(self.raft)
         self.reads = ReadQueue(self.raft)
-        self.codec = Codec(1, SecretRing(SECRET), node_id, 1, 1)
+        self.codec = Codec(
+            cluster=1, secrets=SecretRing(SECRET), src=node_id, incarnation=1, epoch=1
+        )
         self.applied = []
 
     def save(self):
@@ -177,7 +179,7 @@ class Network:
         self.now_ms = begin_ms
         self.members = {}
         self.frames = []
-        self.decoder = Codec(1, SecretRing(SECRET), 0, 1, 1)
+        self.decoder = Codec(cluster=1, secrets=SecretRing(SECRET), src=0, incarnation=1, epoch=1)
         self.cut = set()
         self.drop = None
         self.sent_results = []
@@ -395,9 +397,9 @@ class Network:
         """Start `node_id`, and have `leader` add it as a learner."""
         self.node_ids.append(node_id)
         self._start_member(node_id, durable=None)
-        change(self[leader], node_id, 1, LEARNER, node_id)
+        change(self[leader], node_id, incarnation=1, role=LEARNER, chip=node_id)
         self.run_heartbeats(leader)
-        assert self[node_id].configuration.contains(name(node_id))
+        assert self[node_id].configuration.contains(identity_of(node_id))
 
     def change_role(self, leader, member, role):
         """Change the role of `member` at `leader`, and replicate the change."""
@@ -424,7 +426,7 @@ def with_leader(n=3, settings=None, scheduled_acks=False):
     return network
 
 
-def written():
+def with_committed_write():
     """Return a Network in which node 1 leads term 1, and entry 2 has set key 0 to 5 everywhere."""
     network = with_leader()
     network.write(1, set_command(0, 5))

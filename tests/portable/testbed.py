@@ -222,14 +222,14 @@ class Testbed:
     def __getitem__(self, number):
         return self.nodes[number]
 
-    def on(self):
+    def powered_nodes(self):
         """Return the nodes that are powered on."""
         return [node for node in self.nodes.values() if node.driver]
 
     def broadcast(self, number, frame):
         """Record a frame that node `number` sends, and queue it at every node that it reaches."""
         self.frames.append((number, frame))
-        for node in self.on():
+        for node in self.powered_nodes():
             to = node.number
             if to != number and self.reaches(number, to):
                 if self.drop is None or not self.drop(self.read(frame), to):
@@ -250,7 +250,7 @@ class Testbed:
     def run(self, ms):
         for _ in range(ms // self.step_ms):
             self.now_ms += self.step_ms
-            for node in self.on():
+            for node in self.powered_nodes():
                 node.driver.step()
 
     def until(self, is_done, ms=20_000):
@@ -300,7 +300,7 @@ class Testbed:
 
     def leader(self):
         """Return the DriverNode that leads the latest term, or None."""
-        leaders = [node for node in self.on() if node.raft.role == LEADER]
+        leaders = [node for node in self.powered_nodes() if node.raft.role == LEADER]
         return max(leaders, key=lambda node: node.raft.term) if leaders else None
 
     def members(self):
@@ -313,7 +313,11 @@ class Testbed:
         _, role = self.members()[node_id]
         return role
 
-    def other_than(self, *numbers):
+    def follower(self):
+        """Return the number of a node that is not the leader."""
+        return self.follower_except()
+
+    def follower_except(self, *numbers):
         """Return the number of a non-leader that is not in `numbers`."""
         leader = self.leader().number
         return [n for n in self.nodes if n != leader and n not in numbers][0]
@@ -428,14 +432,14 @@ class Testbed:
         return answer.index
 
 
-def running(**settings):
+def running_testbed(**settings):
     """Return a three-node Testbed that has a leader and runs in steps of 1 ms."""
-    return Testbed(step_ms=1, **settings).start_all(800)
+    return Testbed(step_ms=1, **settings).start_all(ms=800)
 
 
-def bootstrapped(n=3, chips=True):
+def bootstrapped_testbed(n=3, chips=True):
     """Return a Testbed of `n` nodes that bootstrapped together and committed one write."""
-    testbed = Testbed(n, chips, **QUICK).start_all(1500)
+    testbed = Testbed(n, chips, **QUICK).start_all(ms=1500)
     testbed.write(7)
     assert all(node.state == JOINED for node in testbed.nodes.values())
     return testbed

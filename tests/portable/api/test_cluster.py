@@ -87,9 +87,9 @@ def test_write_that_was_sent_is_indeterminate_and_one_that_was_not_is_unavailabl
 
     # Each call gives up after 3000 ms. The leader steps down during the first call, so it never
     # sends the second write.
-    raises(raftnow.Indeterminate, nodes.do, cluster.set("sent", 2), 3100)
-    raises(raftnow.Unavailable, nodes.do, cluster.set("unsent", 1), 3100)
-    raises(raftnow.Unavailable, nodes.do, cluster.get("sent"), 3100)
+    raises(raftnow.Indeterminate, nodes.do, cluster.set("sent", 2), ms=3100)
+    raises(raftnow.Unavailable, nodes.do, cluster.set("unsent", 1), ms=3100)
+    raises(raftnow.Unavailable, nodes.do, cluster.get("sent"), ms=3100)
     assert nodes.do(cluster.get("sent", stale=True), TURN_MS) == 1
 
     nodes.testbed.heal()
@@ -309,7 +309,7 @@ def test_follower_of_a_leader_without_quorum_detects_the_loss_within_the_bound()
     nodes = Nodes()
     leader = nodes.leader()
     gone = nodes.follower()
-    other = nodes.testbed.other_than(gone)
+    other = nodes.testbed.follower_except(gone)
     nodes.isolate(gone)
     nodes.run(500)
     assert nodes[other].has_quorum
@@ -377,7 +377,7 @@ def test_freshness_bound_counts_from_a_commit_that_the_leader_has_missed():
     nodes = Nodes()
     leader = nodes.leader()
     ahead = nodes.follower()
-    behind = nodes.testbed.other_than(ahead)
+    behind = nodes.testbed.follower_except(ahead)
 
     def is_dropped(message, to):
         if message.src == ahead and to == leader:
@@ -389,7 +389,9 @@ def test_freshness_bound_counts_from_a_commit_that_the_leader_has_missed():
     nodes.testbed[leader].driver.replica.append(set_command("lamp", True))
     nodes.run(2 * QUORUM_BOUND_MS)
 
-    assert [node.number for node in nodes.testbed.on() if "lamp" in node.values] == [ahead]
+    assert [node.number for node in nodes.testbed.powered_nodes() if "lamp" in node.values] == [
+        ahead
+    ]
     assert not nodes[behind].has_quorum
     assert not nodes[leader].has_quorum
 
@@ -422,7 +424,7 @@ def test_clock_goes_on_after_a_node_that_has_just_booted_becomes_leader():
     nodes.run(2000)
     leader = nodes.leader()
     booted = nodes.follower()
-    survivor = nodes[nodes.testbed.other_than(booted)]
+    survivor = nodes[nodes.testbed.follower_except(booted)]
     before_ms = survivor.clock_ms()
 
     nodes.testbed[leader].off()

@@ -56,7 +56,7 @@ def test_bad_arguments_raise_at_once_even_without_a_quorum():
         (cluster.get(""), ValueError, "1 to 32 bytes"),
         (cluster.items(5), TypeError, "a prefix must be a string"),
     ):
-        assert text in str(raises(kind, nodes.do, call, TURN_MS)), text
+        assert text in str(raises(kind, nodes.do, call, ms=TURN_MS)), text
 
     raises(TypeError, cluster.watch, 1.5)
     raises(TypeError, lambda: cluster.watch(prefix=5))

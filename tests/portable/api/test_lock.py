@@ -43,7 +43,7 @@ def test_lost_lock_cancels_the_body_once_and_raises_even_if_the_body_ignores_the
                     # Healing the partition now is too late to save the lock.
                     nodes.testbed.heal()
 
-    assert raises(raftnow.LockLost, nodes.do, hold_and_ignore_cancellation(), 2500)
+    assert raises(raftnow.LockLost, nodes.do, hold_and_ignore_cancellation(), ms=2500)
     assert len(cancelled_at_ms) == 1
 
 
@@ -150,7 +150,7 @@ def test_update_with_a_lock_commits_only_while_it_is_held():
 
     # The update raises LockLost even if its expectation fails too.
     for expect in (None, {"a": 0}):
-        assert raises(raftnow.LockLost, nodes.do, main(expect), 1000)
+        assert raises(raftnow.LockLost, nodes.do, main(expect), ms=1000)
     assert raises(raftnow.LockLost, nodes.do, cluster.update({"a": 4}, lock=cluster.lock("x")))
     assert raises(TypeError, nodes.do, cluster.update({"a": 5}, lock="pump"))
     assert nodes.do(cluster.get("a")) == 1
@@ -200,7 +200,7 @@ def test_full_store_has_space_for_five_locks_with_the_longest_names():
         nodes.do(enter(5), ms=3000)
 
         assert raises(raftnow.StoreFull, nodes.do, nodes[2].set("b", 0))
-        assert raises(raftnow.StoreFull, nodes.do, enter(7), 3000)
+        assert raises(raftnow.StoreFull, nodes.do, enter(7), ms=3000)
 
 
 def test_only_its_owner_changes_an_ephemeral_key_and_it_ends_with_the_app():
@@ -325,7 +325,7 @@ def test_holder_names_the_node_that_is_inside():
     nodes.isolate(3)
 
     # Like any other read, this one needs a quorum.
-    raises(raftnow.Unavailable, nodes.do, nodes[3].holder("pump"), 3500)
+    raises(raftnow.Unavailable, nodes.do, nodes[3].holder("pump"), ms=3500)
 
 
 def test_bad_timeout_raises_at_once():

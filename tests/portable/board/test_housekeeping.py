@@ -23,7 +23,7 @@ class Hardware:
 
 def test_watchdog_is_not_fed_while_work_is_overdue():
     hardware = Hardware()
-    watchdog = Watchdog(hardware.feed, hardware.forget_crashes, 0)
+    watchdog = Watchdog(hardware.feed, hardware.forget_crashes, now_ms=0)
 
     due_ms = 50
     watchdog.check(due_ms, now_ms=10)
@@ -38,7 +38,7 @@ def test_watchdog_is_not_fed_while_work_is_overdue():
 
 def test_the_watchdog_is_fed_if_the_loop_is_late_but_works():
     hardware = Hardware()
-    watchdog = Watchdog(hardware.feed, hardware.forget_crashes, 0)
+    watchdog = Watchdog(hardware.feed, hardware.forget_crashes, now_ms=0)
 
     for now_ms in range(0, 1000, 10):
         # The work is always overdue, but its due time advances, which shows progress.

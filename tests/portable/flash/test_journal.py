@@ -22,12 +22,12 @@ def write_all_kinds(backend):
     journal = open_journal(backend.open())
     for write in (
         lambda: journal.epoch(1),
-        lambda: journal.hard_state(3, 2),
+        lambda: journal.hard_state(term=3, vote=2),
         lambda: journal.entry(1, (1, NOOP, b"")),
         lambda: journal.entry(2, (1, COMMAND, b"old")),
         lambda: journal.entry(3, (1, COMMAND, b"older")),
         lambda: journal.entry(2, (3, COMMAND, bytes(COMMAND_MAX))),
-        lambda: journal.hard_state(4, 0),
+        lambda: journal.hard_state(term=4, vote=0),
     ):
         write()
         journal.sync()
@@ -37,7 +37,7 @@ def write_all_kinds(backend):
 def journal_with_identity(backend):
     """Return a journal that holds only a node identity."""
     journal = open_journal(backend.open())
-    journal.identity(3, 2, 77)
+    journal.identity(member=3, incarnation=2, chip=77)
     return journal
 
 
@@ -65,7 +65,7 @@ def test_a_recovered_journal_can_be_continued():
         for term in range(5, 9):
             journal = Journal(backend.open())
             assert journal.recover().term == term - 1
-            journal.hard_state(term, 1)
+            journal.hard_state(term, vote=1)
             journal.sync()
         assert recover(backend).term == 8, backend.name
 
@@ -74,13 +74,13 @@ def test_a_rewritten_journal_replaces_the_old_one():
     for backend in backends():
         journal = journal_with_identity(backend)
         for term in range(1, 40):
-            journal.hard_state(term, 1)
+            journal.hard_state(term, vote=1)
         log = Log()
         log.restart(7, 3)
         log.append((3, COMMAND, b"eight"))
 
         journal.rewrite(40, 2, Snapshot(7, 3, [bytes(500)]), log)
-        journal.hard_state(41, 3)
+        journal.hard_state(term=41, vote=3)
         journal.sync()
 
         state = recover(backend)
@@ -113,7 +113,7 @@ def test_a_damaged_journal_can_be_reset():
         journal = Journal(backend.open())
         raises(JournalDamaged, journal.recover)
 
-        journal.reset(3, 9, 77)
+        journal.reset(member=3, incarnation=9, chip=77)
         state = recover(backend)
         assert state.identity == (3, 9, 77)
         assert state.term == 0
@@ -162,7 +162,7 @@ def test_growing_journal_requests_compaction():
     for backend in backends():
         journal = journal_with_identity(backend)
         for term in range(1, 4000):
-            journal.hard_state(term, 1)
+            journal.hard_state(term, vote=1)
             journal.sync()
             if journal.needs_compaction():
                 journal.rewrite(term, 1, Snapshot(0, 0), Log())
@@ -198,7 +198,7 @@ def test_torn_tail_is_truncated_and_the_journal_stays_writable():
     torn = MemoryStorage(backend.storage.image[:-3])
 
     journal = open_journal(torn)
-    journal.hard_state(8, 1)
+    journal.hard_state(term=8, vote=1)
     journal.sync()
 
     state, _ = recover_image(torn.image)

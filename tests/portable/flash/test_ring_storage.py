@@ -49,14 +49,14 @@ def blank_journal(kind=MemoryFlash):
 def journal_with_identity():
     """Return (flash chip, journal), where the journal holds only a node identity."""
     chip, journal = blank_journal()
-    journal.identity(3, 2, 77)
+    journal.identity(member=3, incarnation=2, chip=77)
     return chip, journal
 
 
 def write_terms(journal, terms, compact_every=0):
     """Write `terms`. After each term that is a multiple of `compact_every`, compact and erase."""
     for term in terms:
-        journal.hard_state(term, 1)
+        journal.hard_state(term, vote=1)
         journal.sync()
         if compact_every and term % compact_every == 0:
             journal.rewrite(term, 1, NO_SNAPSHOT, Log())
@@ -222,7 +222,7 @@ def test_a_bad_sector_is_skipped():
 
     for round_ in range(4):
         journal, state = open_journal(chip)
-        journal.identity(3, 2, 77)
+        journal.identity(member=3, incarnation=2, chip=77)
         last = state.term + 500
 
         write_terms(journal, range(state.term + 1, last + 1), compact_every=100)
@@ -263,7 +263,7 @@ def test_a_full_storage_raises_an_error_and_loses_nothing():
     assert state.term == term
 
     # The journal can still be reset.
-    journal.reset(3, 3, 77)
+    journal.reset(member=3, incarnation=3, chip=77)
     assert recover(chip).identity == (3, 3, 77)
 
 
@@ -292,7 +292,7 @@ def test_a_failed_write_is_noticed():
     at = end_of(journal)
     chip.image[at : at + RECORD_SIZE] = bytes(RECORD_SIZE)
 
-    journal.hard_state(4, 1)
+    journal.hard_state(term=4, vote=1)
 
     assert raises(OSError, journal.sync).args[0] == EIO
 
@@ -365,7 +365,7 @@ class HalfErasing(MemoryFlash):
 
 def test_a_half_erased_sector_is_not_taken_for_an_erased_one():
     chip, journal = blank_journal(HalfErasing)
-    journal.identity(3, 2, 77)
+    journal.identity(member=3, incarnation=2, chip=77)
     while journal.storage.dirty:
         journal.storage.background_erase()
     write_terms(journal, range(1, 400))

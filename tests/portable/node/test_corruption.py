@@ -13,7 +13,7 @@ from raftnow.raft.message import (
     SNAPSHOT,
     VOTER,
 )
-from tests.portable.testbed import CLIENT, bootstrapped
+from tests.portable.testbed import CLIENT, bootstrapped_testbed
 
 
 def damage(node, value=-1):
@@ -22,7 +22,7 @@ def damage(node, value=-1):
 
 
 def diverged_nodes(testbed):
-    return [node.number for node in testbed.on() if node.driver.replica.is_diverged]
+    return [node.number for node in testbed.powered_nodes() if node.driver.replica.is_diverged]
 
 
 def repair(testbed, number):
@@ -37,8 +37,8 @@ def repair(testbed, number):
 
 def test_damage_is_found_on_a_follower_and_on_the_leader():
     for is_leader in (False, True):
-        testbed = bootstrapped()
-        node = testbed.leader() if is_leader else testbed[testbed.other_than()]
+        testbed = bootstrapped_testbed()
+        node = testbed.leader() if is_leader else testbed[testbed.follower()]
 
         damage(node)
         testbed.run(3000)
@@ -53,7 +53,7 @@ def test_damage_is_found_on_a_follower_and_on_the_leader():
 
 def test_learners_that_are_awake_decide_between_two_voters():
     """The voters 1 and 2 disagree. Node 3 is the only learner left, and breaks the tie."""
-    testbed = bootstrapped(5)
+    testbed = bootstrapped_testbed(5)
     for number in (3, 4, 5):
         testbed[number].raft.renounce_vote()
     testbed.run(3000)
@@ -67,8 +67,8 @@ def test_learners_that_are_awake_decide_between_two_voters():
 
 
 def test_diverged_node_stays_out_after_a_restart_and_returns_after_a_repair():
-    testbed = bootstrapped()
-    number = testbed.other_than()
+    testbed = bootstrapped_testbed()
+    number = testbed.follower()
     damage(testbed[number])
     testbed.run(3000)
 
@@ -85,8 +85,8 @@ def test_diverged_node_stays_out_after_a_restart_and_returns_after_a_repair():
 
 
 def test_diverged_node_gives_a_client_neither_a_read_nor_a_result():
-    testbed = bootstrapped()
-    number = testbed.other_than()
+    testbed = bootstrapped_testbed()
+    number = testbed.follower()
     testbed.open_session(number)
     damage(testbed[number])
     testbed.run(3000)
@@ -101,9 +101,9 @@ def test_diverged_node_gives_a_client_neither_a_read_nor_a_result():
 
 
 def test_repair_waits_until_the_others_can_do_without_the_node():
-    testbed = bootstrapped()
-    number = testbed.other_than()
-    dead = testbed.other_than(number)
+    testbed = bootstrapped_testbed()
+    number = testbed.follower()
+    dead = testbed.follower_except(number)
     testbed[dead].off()
     testbed.run(500)
 
@@ -118,9 +118,9 @@ def test_repair_waits_until_the_others_can_do_without_the_node():
 
 
 def test_nodes_that_all_differ_stop_and_spread_nothing_until_they_are_repaired():
-    testbed = bootstrapped()
+    testbed = bootstrapped_testbed()
 
-    for node in testbed.on():
+    for node in testbed.powered_nodes():
         damage(node, -node.number)
     testbed.run(4000)
     assert diverged_nodes(testbed) == [1, 2, 3]
@@ -138,4 +138,4 @@ def test_nodes_that_all_differ_stop_and_spread_nothing_until_they_are_repaired()
     repair(testbed, leader)
     repair(testbed, second_follower)
     assert diverged_nodes(testbed) == []
-    assert all(node.values == testbed[leader].values for node in testbed.on())
+    assert all(node.values == testbed[leader].values for node in testbed.powered_nodes())

@@ -30,13 +30,20 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.sessions import commands_entry
 from raftnow.raft.wire import TYPE_AT
-from tests.portable.network import holding, make_message, raises
-from tests.portable.testbed import CLIENT, CLIENT_ID, SECRET, Testbed, bootstrapped, running
+from tests.portable.network import make_message, raises, store_with
+from tests.portable.testbed import (
+    CLIENT,
+    CLIENT_ID,
+    SECRET,
+    Testbed,
+    bootstrapped_testbed,
+    running_testbed,
+)
 
 
 def test_replayed_request_opens_no_session():
     """Otherwise, replays could evict live sessions."""
-    testbed = running()
+    testbed = running_testbed()
     leader = testbed.leader().number
     testbed.open_session(leader)
     testbed.client_sends(FORWARD, leader, request=1, data=CLIENT, kind=OPEN_SESSION)
@@ -53,8 +60,8 @@ def test_replayed_request_opens_no_session():
 
 def test_restarted_node_rejects_replayed_command():
     """Replay protection rule: after a restart, the client must repeat the handshake."""
-    testbed = running()
-    follower = testbed.other_than()
+    testbed = running_testbed()
+    follower = testbed.follower()
     session = testbed.open_session(follower)
     # The follower cannot forward the original command, so only the replay could commit it.
     testbed.cut = {(follower, number) for number in testbed.nodes}
@@ -73,7 +80,7 @@ def test_restarted_node_rejects_replayed_command():
 
 
 def test_poll_is_answered_with_state_and_store_but_its_replays_are_not():
-    testbed = running()
+    testbed = running_testbed()
     testbed.write(7)
     testbed.run(100)
     testbed.introduce(2)
@@ -83,7 +90,7 @@ def test_poll_is_answered_with_state_and_store_but_its_replays_are_not():
     status = testbed.client_receives(STATUS)[0]
 
     assert (status.src, status.request, status.leader) == (2, 9, testbed.leader().number)
-    assert status.data[PAGE_HEAD_SIZE:] == holding([7]).snapshot()
+    assert status.data[PAGE_HEAD_SIZE:] == store_with([7]).snapshot()
     assert status.total == len(status.data)
     assert status.commit_index == testbed.leader().raft.commit_index
     assert status.applied_index == status.commit_index
@@ -99,9 +106,9 @@ def test_poll_is_answered_with_state_and_store_but_its_replays_are_not():
 
 def test_retried_admin_request_is_executed_once():
     """The client retries a leadership transfer at a node that is no longer the leader."""
-    testbed = running()
+    testbed = running_testbed()
     leader = testbed.leader().number
-    other = testbed.other_than()
+    other = testbed.follower()
 
     testbed.introduce(leader)
     for _ in range(2):
@@ -146,9 +153,9 @@ def test_a_vote_is_on_flash_before_it_is_sent():
 
 
 def test_if_the_journal_fails_nothing_is_sent():
-    testbed = running()
+    testbed = running_testbed()
     leader = testbed.leader()
-    follower = testbed[testbed.other_than()]
+    follower = testbed[testbed.follower()]
     follower.storage.failing = True
 
     leader.propose(set_command(0, 1))
@@ -161,20 +168,20 @@ def test_if_the_journal_fails_nothing_is_sent():
 
 
 def test_acknowledged_writes_survive_a_power_cut_of_all_nodes():
-    testbed = running()
+    testbed = running_testbed()
     testbed.write(11)
-    next_epochs = [node.driver.transport.codec.epoch + 1 for node in testbed.on()]
+    next_epochs = [node.driver.transport.codec.epoch + 1 for node in testbed.powered_nodes()]
 
     testbed.boot(1, 2, 3)
-    assert [node.driver.transport.codec.epoch for node in testbed.on()] == next_epochs
+    assert [node.driver.transport.codec.epoch for node in testbed.powered_nodes()] == next_epochs
 
     testbed.run(800)
-    assert [node.values["0"] for node in testbed.on()] == [11, 11, 11]
+    assert [node.values["0"] for node in testbed.powered_nodes()] == [11, 11, 11]
 
 
 def test_random_frames_do_no_harm_and_are_counted():
-    testbed = running()
-    node_id = testbed.other_than()
+    testbed = running_testbed()
+    node_id = testbed.follower()
     node = testbed[node_id]
 
     for n in range(300):
@@ -189,7 +196,7 @@ def test_random_frames_do_no_harm_and_are_counted():
 
 
 def test_frames_for_others_are_skipped_unless_they_are_counted():
-    testbed = running()
+    testbed = running_testbed()
     node = testbed[1]
     testbed.introduce(1)
     decoded_types = []
@@ -214,10 +221,10 @@ def test_frames_for_others_are_skipped_unless_they_are_counted():
 
 def test_redundant_acks_and_votes_are_skipped():
     """Examples: an ack when everything is committed, or a vote for the current leader."""
-    testbed = running()
+    testbed = running_testbed()
     leader = testbed.leader().number
-    follower = testbed.other_than()
-    sender = testbed.other_than(follower)
+    follower = testbed.follower()
+    sender = testbed.follower_except(follower)
 
     for number, kind in ((follower, ACK), (leader, VOTE)):
         node = testbed[number]
@@ -227,14 +234,14 @@ def test_redundant_acks_and_votes_are_skipped():
         assert node.driver.transport.can_skip(len(frame), testbed.now_ms)
 
         # A follower with an uncommitted entry must not skip the same frame.
-        node.raft.become_follower(1, leader)
+        node.raft.become_follower(term=1, leader=leader)
         node.raft.log.append((1, NOOP, b""))
         assert not node.driver.transport.can_skip(len(frame), testbed.now_ms)
 
 
 def test_overloaded_leader_drops_proposals():
     """Heartbeats and acks have priority. The client retries the proposal."""
-    testbed = running()
+    testbed = running_testbed()
     leader = testbed.leader()
     session = testbed.open_session(leader.number)
     write = commands_entry(session, 1, 1, set_command(0, 5))
@@ -261,7 +268,7 @@ def test_overloaded_leader_drops_proposals():
 
 def test_a_proposal_that_arrives_during_a_stall_is_accepted():
     """A stall from a flash write, a sector erase or an app does not mean overload."""
-    testbed = running()
+    testbed = running_testbed()
     leader = testbed.leader()
     session = testbed.open_session(leader.number)
     journal = leader.driver.persistence.journal
@@ -274,7 +281,7 @@ def test_a_proposal_that_arrives_during_a_stall_is_accepted():
 
     def propose(sequence):
         command = commands_entry(session, sequence, sequence - 1, set_command(0, 5))
-        testbed.client_sends(FORWARD, leader.number, 9 + sequence, command)
+        testbed.client_sends(FORWARD, leader.number, request=9 + sequence, data=command)
 
     # First, each flash write stalls the leader.
     journal.sync = lambda: stall_then_call(sync)
@@ -304,13 +311,13 @@ def test_a_proposal_that_arrives_during_a_stall_is_accepted():
 
 
 def test_restarted_node_has_its_last_values_without_a_quorum():
-    testbed = running()
+    testbed = running_testbed()
     leader = testbed.leader()
     leader.propose(set_command("lamp", 1))
     testbed.run(5000)
     digest = leader.driver.state_machine.digest()
 
-    for node in testbed.on():
+    for node in testbed.powered_nodes():
         node.off()
     leader.boot()
 
@@ -318,7 +325,7 @@ def test_restarted_node_has_its_last_values_without_a_quorum():
 
 
 def test_replay_of_own_frame_is_dropped():
-    testbed = running()
+    testbed = running_testbed()
     leader = testbed.leader()
 
     testbed.frames = []
@@ -331,9 +338,9 @@ def test_replay_of_own_frame_is_dropped():
 
 def test_a_second_leader_in_a_term_is_counted_and_ignored():
     """Frame validation rule: the sender has the secret, but violates the protocol."""
-    testbed = running()
+    testbed = running_testbed()
     leader = testbed.leader()
-    genuine = testbed[testbed.other_than()].driver.transport.codec
+    genuine = testbed[testbed.follower()].driver.transport.codec
     impostor = Codec(
         testbed.client_codec.cluster, SecretRing(SECRET), genuine.src, 1, genuine.epoch + 1
     )
@@ -352,9 +359,9 @@ def test_a_second_leader_in_a_term_is_counted_and_ignored():
 
 
 def test_nodes_stay_awake_while_the_leader_is_missing():
-    testbed = running()
+    testbed = running_testbed()
     testbed.run(300)
-    follower = testbed[testbed.other_than()]
+    follower = testbed[testbed.follower()]
 
     assert not follower.driver.expects_frames()
 
@@ -366,10 +373,10 @@ def test_nodes_stay_awake_while_the_leader_is_missing():
 
 
 def test_follower_stays_awake_briefly_after_overhearing_a_forward():
-    testbed = running()
+    testbed = running_testbed()
     testbed.run(300)
-    writer = testbed.other_than()
-    bystander = testbed[testbed.other_than(writer)]
+    writer = testbed.follower()
+    bystander = testbed[testbed.follower_except(writer)]
 
     forward = testbed.forge(FORWARD, writer, dst=testbed.leader().number)
     testbed.deliver_to(bystander.number, forward, ms=1)
@@ -407,7 +414,7 @@ def record_heartbeats(testbed, node):
 
 def test_leader_sends_heartbeats_while_it_saves_a_snapshot_or_rewrites_its_journal():
     for is_rewrite in (False, True):
-        testbed = running()
+        testbed = running_testbed()
         leader = testbed.leader()
         raft = leader.raft
         journal = leader.driver.persistence.journal
@@ -436,13 +443,13 @@ def test_leader_sends_heartbeats_while_it_saves_a_snapshot_or_rewrites_its_journ
 
 
 def test_follower_reads_the_heartbeats_that_arrived_during_a_stall_before_it_campaigns():
-    testbed = bootstrapped(5)
+    testbed = bootstrapped_testbed(5)
     leader = testbed.leader()
     leader.for_update().propose(set_command("lamp", 1))
     # The leader sends the entry, and then every node takes one step.
-    for node in [leader] + testbed.on():
+    for node in [leader] + testbed.powered_nodes():
         node.driver.step()
-    asked = [node for node in testbed.on() if node.raft.ack_state.is_requested]
+    asked = [node for node in testbed.powered_nodes() if node.raft.ack_state.is_requested]
     # Choose a follower that is still waiting for its ack slot.
     follower = [node for node in asked if node.raft.ack_state.due_ms][0]
     raft = follower.raft
@@ -456,7 +463,7 @@ def test_follower_reads_the_heartbeats_that_arrived_during_a_stall_before_it_cam
 
 
 def test_busy_leader_erases_right_after_a_heartbeat_and_stays_leader():
-    testbed = running()
+    testbed = running_testbed()
     testbed.run(10_000)
     leader = testbed.leader()
     raft = leader.raft
@@ -481,7 +488,7 @@ def test_busy_leader_erases_right_after_a_heartbeat_and_stays_leader():
 
 
 def test_app_error_is_broadcast_immediately_and_included_in_poll_responses():
-    testbed = running()
+    testbed = running_testbed()
     testbed.run(1200)
 
     testbed[2].apps.failed("app.py line 6: " + "long " * 99)
@@ -499,7 +506,7 @@ def test_app_error_is_broadcast_immediately_and_included_in_poll_responses():
 
 
 def test_a_poll_shows_the_wear_of_the_flash():
-    testbed = running()
+    testbed = running_testbed()
     testbed.run(1200)
     testbed.introduce(2)
 
@@ -519,7 +526,7 @@ def test_lease_poll_after_a_stall_needs_a_new_lease():
 
     The lease must not be checked against the time from before the stall.
     """
-    testbed = running()
+    testbed = running_testbed()
     testbed.run(200)
     leader = testbed.leader()
     testbed.introduce(leader.number)
@@ -543,7 +550,7 @@ def test_lease_poll_after_a_stall_needs_a_new_lease():
 
 def test_node_deletes_the_old_secret_on_a_frame_with_the_next_secret():
     """The rotation spreads from a client to one node, then to all. A thief has the old secret."""
-    testbed = running(next_secret="31" * 16)
+    testbed = running_testbed(next_secret="31" * 16)
 
     def poll_with(codec, node):
         testbed.client_codec = codec
@@ -574,7 +581,7 @@ def test_node_deletes_the_old_secret_on_a_frame_with_the_next_secret():
 
 
 def test_a_change_between_two_steps_is_sent_by_the_next_step():
-    testbed = Testbed().start_all(2000)
+    testbed = Testbed().start_all(ms=2000)
     driver = testbed.leader().driver
 
     for change in (

@@ -3,7 +3,7 @@
 from raftnow.collector.finder import ChannelFinder
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import COMMITTED, LEADER
-from tests.portable.testbed import SECRET, FakeRadio, Testbed, running
+from tests.portable.testbed import SECRET, FakeRadio, Testbed, running_testbed
 
 END_MS = 2**30
 # An epoch ends this long before its frame numbers reach END_MS.
@@ -20,7 +20,7 @@ def use_up_frame_numbers(testbed, number):
 
 
 def test_before_frame_numbers_run_out_a_new_epoch_begins():
-    testbed = running()
+    testbed = running_testbed()
     leader = testbed.leader().number
     epochs = {node_id: testbed[node_id].driver.transport.codec.epoch for node_id in testbed.nodes}
     for node_id in testbed.nodes:
@@ -44,8 +44,8 @@ def test_before_frame_numbers_run_out_a_new_epoch_begins():
 
 
 def test_writes_before_during_and_after_an_epoch_change_are_committed():
-    testbed = running()
-    writer = testbed[testbed.other_than()]
+    testbed = running_testbed()
+    writer = testbed[testbed.follower()]
     epoch = writer.driver.transport.codec.epoch
     results = []
 
@@ -62,7 +62,7 @@ def test_writes_before_during_and_after_an_epoch_change_are_committed():
 
 
 def test_a_leader_without_a_successor_begins_its_next_epoch_a_minute_later():
-    testbed = Testbed(1, step_ms=50).start_all(1000)
+    testbed = Testbed(1, step_ms=50).start_all(ms=1000)
     codec = testbed[1].driver.transport.codec
     epoch = codec.epoch
 
@@ -78,7 +78,7 @@ def test_a_leader_without_a_successor_begins_its_next_epoch_a_minute_later():
 
 
 def test_after_a_power_cut_no_frame_number_is_used_again():
-    testbed = running()
+    testbed = running_testbed()
     use_up_frame_numbers(testbed, 2)
     testbed.run(500)
     epoch = testbed[2].driver.transport.codec.epoch

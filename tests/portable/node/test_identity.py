@@ -30,13 +30,13 @@ from raftnow.raft.message import (
 from raftnow.raft.wire import TYPE_AT
 from raftnow.tools.sim.hardware.memory_storage import MemoryIdentity, MemoryStorage
 from tests.portable.network import make_message, raises, with_leader
-from tests.portable.testbed import bootstrapped
+from tests.portable.testbed import bootstrapped_testbed
 
 
 def test_a_lost_node_only_sends_hello_until_it_has_an_identity():
     """The identity is durable before the node sends anything under it."""
-    testbed = bootstrapped()
-    number = testbed.other_than()
+    testbed = bootstrapped_testbed()
+    number = testbed.follower()
     node = testbed[number]
     identities_on_flash = []
     testbed.frames = []
@@ -66,8 +66,8 @@ def test_a_lost_node_only_sends_hello_until_it_has_an_identity():
 
 def test_node_is_lost_if_its_journal_is_foreign_empty_or_damaged():
     """The test also covers similar cases in which the node is not lost."""
-    testbed = bootstrapped()
-    number = testbed.other_than()
+    testbed = bootstrapped_testbed()
+    number = testbed.follower()
     node = testbed[number]
     node.off()
     whole = bytes(node.storage.image)
@@ -97,8 +97,8 @@ def test_node_is_lost_if_its_journal_is_foreign_empty_or_damaged():
 
 def test_a_node_that_lost_its_flash_gets_the_next_incarnation():
     """The node joins as a learner with an empty journal, and never under a used identity."""
-    testbed = bootstrapped()
-    number = testbed.other_than()
+    testbed = bootstrapped_testbed()
+    number = testbed.follower()
     node = testbed[number]
 
     for incarnation in (2, 3):
@@ -123,7 +123,7 @@ def test_a_node_that_lost_its_flash_gets_the_next_incarnation():
 
 def test_replayed_hello_admits_no_node():
     """The replayed Hello echoes an older boot of the leader."""
-    testbed = bootstrapped()
+    testbed = bootstrapped_testbed()
     testbed.join(number=4, node_id=4)
     testbed.run(600)
     recorded = testbed.recorded(HELLO, 4)
@@ -143,8 +143,8 @@ def test_replayed_hello_admits_no_node():
 
 def test_a_node_whose_identity_was_replaced_gets_a_new_one():
     """The node keeps its log. This happens if two leaders admit it, and it accepts the first."""
-    testbed = bootstrapped()
-    number = testbed.other_than()
+    testbed = bootstrapped_testbed()
+    number = testbed.follower()
     node = testbed[number]
     leader = testbed.leader()
     testbed.write(8)
@@ -165,8 +165,8 @@ def test_a_node_whose_identity_was_replaced_gets_a_new_one():
 
 def test_clone_gets_no_identity_while_the_original_is_reachable():
     """moby/swarmkit #1148 and cockroach #42769 are bugs of this kind."""
-    testbed = bootstrapped()
-    number = testbed.other_than()
+    testbed = bootstrapped_testbed()
+    number = testbed.follower()
     before = testbed.members()
 
     testbed.clone(original=number, number=9)
@@ -184,14 +184,14 @@ def test_clone_gets_no_identity_while_the_original_is_reachable():
 
 def test_invalid_identity_is_rejected():
     """Examples: an id outside the node range, or one whose incarnations are exhausted."""
-    testbed = bootstrapped()
+    testbed = bootstrapped_testbed()
     leader = testbed.leader()
     before = testbed.members()
 
     for src in (NOBODY, FIRST_CLIENT_ID):
         hello = testbed.hello(src, incarnation=0, state=LOST, chip=9, answers=[leader.number])
         testbed.deliver_to(leader.number, hello, ms=100)
-        raises(ValueError, change, leader.raft, src, 1, LEARNER, 9)
+        raises(ValueError, change, leader.raft, src, incarnation=1, role=LEARNER, chip=9)
     assert testbed.members() == before
     assert leader.driver.transport.drops["no node"] == 1
 
@@ -200,13 +200,13 @@ def test_invalid_identity_is_rejected():
     hello = testbed.hello(9, incarnation=0, state=LOST, chip=7, answers=[leader.number])
     testbed.deliver_to(leader.number, hello, ms=100)
     assert testbed.members()[9] == (65535, LEARNER)
-    raises(ValueError, change, leader.raft, 9, 65536, LEARNER, 7)
+    raises(ValueError, change, leader.raft, member=9, incarnation=65536, role=LEARNER, chip=7)
 
 
 def test_two_nodes_do_not_exchange_hellos_for_ever():
     """Otherwise each would answer the other's Hello until a frame is lost."""
-    testbed = bootstrapped()
-    number = testbed.other_than()
+    testbed = bootstrapped_testbed()
+    number = testbed.follower()
     testbed[number].off()
     testbed.run(400)
     testbed.at_leader(change_role, number, REMOVED)
@@ -226,8 +226,8 @@ def test_replayed_hello_of_a_lost_node_removes_no_voter():
     Accepting the replay would demote it to a learner. One replay per voter would leave a
     single-voter cluster.
     """
-    testbed = bootstrapped()
-    number = testbed.other_than()
+    testbed = bootstrapped_testbed()
+    number = testbed.follower()
 
     testbed.lose_flash(number, ms=2500)
     assert testbed.members()[number] == (2, VOTER)
@@ -241,14 +241,14 @@ def test_replayed_hello_of_a_lost_node_removes_no_voter():
 
 def test_replayed_hello_removes_no_voter_under_the_next_leader():
     """All nodes received the original Hello, so a later leader must reject the replay too."""
-    testbed = bootstrapped()
-    number = testbed.other_than()
+    testbed = bootstrapped_testbed()
+    number = testbed.follower()
 
     testbed.lose_flash(number, ms=2500)
     assert testbed.members()[number] == (2, VOTER)
 
     first = testbed.leader()
-    testbed.at_leader(Raft.transfer, testbed.other_than(number))
+    testbed.at_leader(Raft.transfer, testbed.follower_except(number))
     assert testbed.leader() not in (first, testbed[number])
 
     for frame in testbed.recorded(HELLO, number):
@@ -279,7 +279,7 @@ def test_uncommitted_identity_is_not_assigned_again():
     assert network[1].configuration.find(4) == (1, LEARNER, 77)
 
     network.elect(2)
-    change(network[2], 4, 1, LEARNER, 88)
+    change(network[2], member=4, incarnation=1, role=LEARNER, chip=88)
     network.replicate(2)
     network.heal()
     network.run_heartbeats(2)
@@ -294,7 +294,7 @@ def test_uncommitted_identity_is_not_assigned_again():
 def test_idle_learner_can_be_promoted_at_any_moment_while_a_voter_is_dead():
     """An idle learner acks less often than once per election timeout."""
     for delay_ms in range(0, 400, 80):
-        testbed = bootstrapped()
+        testbed = bootstrapped_testbed()
         testbed.join(number=4, node_id=4)
         testbed.run(3000)
         other_voter = testbed.leader().number % 3 + 1
@@ -312,7 +312,7 @@ def test_stale_leader_does_not_assign_an_identity_twice():
     acks entries, and loses its flash. When the first leader resumes, it must not assign (4, 1)
     again.
     """
-    testbed = bootstrapped()
+    testbed = bootstrapped_testbed()
     stale = testbed.leader()
     testbed.join(number=4, node_id=4)
     while testbed[4].state != JOINED:
@@ -358,8 +358,8 @@ def test_stale_leader_does_not_assign_an_identity_twice():
 
 def test_node_with_an_older_image_of_its_flash_reports_no_write_that_was_not_applied():
     """The node repeats an epoch, whose session has results for the same sequence numbers."""
-    testbed = bootstrapped()
-    node = testbed[testbed.other_than()]
+    testbed = bootstrapped_testbed()
+    node = testbed[testbed.follower()]
     image = bytes(node.storage.image)
 
     for value in (1, 2):
@@ -376,7 +376,7 @@ def test_node_with_an_older_image_of_its_flash_reports_no_write_that_was_not_app
 
 
 def test_boards_can_be_replaced_for_ever_and_no_identity_is_used_twice():
-    testbed = bootstrapped()
+    testbed = bootstrapped_testbed()
     testbed.step_ms = 25
     first = 4
     used = set()

@@ -100,8 +100,8 @@ def test_initial_voter_with_unknown_chip_is_admitted_promptly():
 
 
 def test_new_chip_gets_id_of_dead_node_although_leaders_keep_changing():
-    testbed = Testbed(**QUICK).start_all(1500)
-    dead = testbed.other_than()
+    testbed = Testbed(**QUICK).start_all(ms=1500)
+    dead = testbed.follower()
     testbed[dead].wipe()
 
     testbed.join(number=4, node_id=dead)

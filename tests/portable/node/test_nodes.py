@@ -55,19 +55,19 @@ def test_own_name_is_known_without_a_quorum():
 
     testbed.boot(1, 2)
 
-    assert [cluster_of(node).node.name for node in testbed.on()] == ["shed", "node2"]
+    assert [cluster_of(node).node.name for node in testbed.powered_nodes()] == ["shed", "node2"]
 
 
 def test_all_nodes_know_all_names_also_after_a_restart_and_a_renaming():
     testbed = start_named_nodes()
     expected = [NAMES.get(node_id, "node%d" % node_id) for node_id in range(1, 6)]
-    assert [names_known_to(node) for node in testbed.on()] == 5 * [expected]
+    assert [names_known_to(node) for node in testbed.powered_nodes()] == 5 * [expected]
 
     testbed[4].configure(name="porch")
     testbed.boot(4)
     testbed.run(1000)
     expected[3] = "porch"
-    assert [names_known_to(node) for node in testbed.on()] == 5 * [expected]
+    assert [names_known_to(node) for node in testbed.powered_nodes()] == 5 * [expected]
 
 
 def test_name_whose_hello_was_lost_is_requested():
@@ -131,7 +131,7 @@ def test_node_with_vote_false_never_becomes_a_voter():
                     rejections += 1
                 except membership.ChangePending:
                     pass
-                for powered in testbed.on():
+                for powered in testbed.powered_nodes():
                     _, role, _ = powered.raft.configuration.find(4)
                     assert role != VOTER
 
@@ -141,7 +141,7 @@ def test_node_with_vote_false_never_becomes_a_voter():
 def test_learner_with_vote_false_does_not_replace_a_dead_voter():
     testbed = start_five_nodes({4: {"vote": False}, 5: {"vote": False}}, **testbeds.QUICK)
 
-    testbed[testbed.other_than(4, 5)].off()
+    testbed[testbed.follower_except(4, 5)].off()
     testbed.run(testbeds.QUICK["replace_ms"] + 1000)
 
     roles = [testbed.role_of(node_id) for node_id in sorted(testbed.members())]
@@ -153,7 +153,9 @@ def test_request_to_promote_a_node_with_vote_false_gets_its_own_error():
     leader = testbed.leader().number
     testbed.introduce(leader)
 
-    testbed.client_sends(ADMIN_REQUEST, leader, 1, operation=admin.ADMIN_PROMOTE, argument=4)
+    testbed.client_sends(
+        ADMIN_REQUEST, leader, request=1, operation=admin.ADMIN_PROMOTE, argument=4
+    )
     testbed.run(20)
 
     assert [result.code for result in testbed.client_receives(RESULT)] == [admin.MAY_NOT_VOTE]
@@ -162,7 +164,7 @@ def test_request_to_promote_a_node_with_vote_false_gets_its_own_error():
 def test_voter_or_leader_whose_setting_changes_to_vote_false_is_replaced():
     for is_leader in (False, True):
         testbed = start_five_nodes({5: {"vote": False}}, **testbeds.QUICK)
-        node_id = testbed.leader().number if is_leader else testbed.other_than(4, 5)
+        node_id = testbed.leader().number if is_leader else testbed.follower_except(4, 5)
 
         testbed[node_id].raft.renounce_vote()
         testbed.run(2000)
@@ -186,7 +188,7 @@ def test_voter_that_the_others_cannot_spare_hands_its_vote_to_a_learner():
             testbed.run(1500)
             testbed[4].boot()
         else:
-            testbed[testbed.other_than(4, 5)].off()
+            testbed[testbed.follower_except(4, 5)].off()
         testbed.run(1000)
         testbed[leader].raft.renounce_vote()
         testbed.run(2000)
@@ -217,12 +219,12 @@ def test_online_is_right_on_all_nodes_within_its_bound_and_stays_right():
         else:
             node.boot()
         testbed.run(ONLINE_BOUND_MS)
-        alive = sorted([observer.number for observer in testbed.on()])
+        alive = sorted([observer.number for observer in testbed.powered_nodes()])
         living_voters = [number for number in alive if number in (1, 2, 3)]
         has_quorum = len(living_voters) >= 2
 
         for _ in range(4):
-            for observer in testbed.on():
+            for observer in testbed.powered_nodes():
                 assert online_ids_seen_by(observer) == (alive if has_quorum else [observer.number])
             testbed.run(300)
 
@@ -234,9 +236,9 @@ def test_online_is_right_on_all_nodes_within_its_bound_and_stays_right():
 
 
 def test_returned_node_is_online_within_the_bound_although_no_timer_runs():
-    testbed = testbeds.bootstrapped()
-    gone = testbed.other_than()
-    observer = testbed[testbed.other_than(gone)]
+    testbed = testbeds.bootstrapped_testbed()
+    gone = testbed.follower()
+    observer = testbed[testbed.follower_except(gone)]
 
     testbed[gone].off()
     testbed.run(ONLINE_BOUND_MS)
@@ -263,9 +265,9 @@ def test_returned_node_is_online_even_if_the_report_of_that_is_lost():
 
 
 def test_promotion_before_the_first_ack_is_to_be_retried():
-    raft = testbeds.bootstrapped().leader().raft
+    raft = testbeds.bootstrapped_testbed().leader().raft
     # Add node 4 as a learner. No such node is running, so it never acks.
-    membership.change(raft, 4, 1, LEARNER, 4)
+    membership.change(raft, member=4, incarnation=1, role=LEARNER, chip=4)
     raft.commit(raft.log.last_index)
 
     raises(membership.ChangePending, membership.change_role, raft, 4, VOTER)

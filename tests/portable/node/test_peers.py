@@ -29,7 +29,7 @@ class Pair:
     """Node 1, receiving from node 2, whose clock is `ahead_ms` milliseconds ahead."""
 
     def __init__(self, ahead_ms=5000, random_below=lambda n: 0):
-        self.codec = Codec(1, None, 1, 1, OWN_EPOCH)
+        self.codec = Codec(cluster=1, secrets=None, src=1, incarnation=1, epoch=OWN_EPOCH)
         self.peers = Peers(self.codec, LATE_MS, random_below)
         self.ahead_ms = ahead_ms
 
@@ -46,75 +46,79 @@ class Pair:
 def test_peer_that_echoes_our_clock_is_verified():
     pair = Pair()
 
-    assert pair.peers.drop_reason(pair.message_at(100), 101) == "unverified"
+    assert pair.peers.drop_reason(pair.message_at(100), now_ms=101) == "unverified"
     assert pair.peers.due_ms == 101, "a Hello is due"
-    assert pair.peers.drop_reason(pair.hello(at_ms=110, received_ms=105), 111) is None
-    assert pair.peers.drop_reason(pair.message_at(120), 121) is None
-    assert pair.peers.drop_reason(pair.message_at(120), 122) == "replay"
-    assert pair.peers.drop_reason(pair.message_at(115), 123) == "replay"
+    assert pair.peers.drop_reason(pair.hello(at_ms=110, received_ms=105), now_ms=111) is None
+    assert pair.peers.drop_reason(pair.message_at(120), now_ms=121) is None
+    assert pair.peers.drop_reason(pair.message_at(120), now_ms=122) == "replay"
+    assert pair.peers.drop_reason(pair.message_at(115), now_ms=123) == "replay"
 
 
 def test_a_delayed_frame_is_rejected_even_if_its_hello_was_delayed_too():
     for held_ms in (0, 100, 299):
         pair = Pair()
-        pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=100), 100 + held_ms)
-        assert pair.peers.drop_reason(pair.message_at(1000), 1000 + LATE_MS) is None
-        assert pair.peers.drop_reason(pair.message_at(1001), 1001 + LATE_MS + 1) == "unverified"
+        pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=100), now_ms=100 + held_ms)
+        assert pair.peers.drop_reason(pair.message_at(1000), now_ms=1000 + LATE_MS) is None
+        assert (
+            pair.peers.drop_reason(pair.message_at(1001), now_ms=1001 + LATE_MS + 1) == "unverified"
+        )
 
     # A Hello that is itself delayed by more than LATE_MS verifies nobody.
     pair = Pair()
     hello = pair.hello(at_ms=100, received_ms=100)
-    assert pair.peers.drop_reason(hello, 100 + LATE_MS + 1) == "unverified"
+    assert pair.peers.drop_reason(hello, now_ms=100 + LATE_MS + 1) == "unverified"
 
 
 def test_echo_is_valid_only_for_the_current_epochs():
     pair = Pair()
 
     echo_of_old_epoch = pair.hello(at_ms=100, received_ms=95, epoch=OWN_EPOCH - 1)
-    assert pair.peers.drop_reason(echo_of_old_epoch, 101) == "unverified"
-    assert pair.peers.drop_reason(pair.hello(at_ms=110, received_ms=105), 111) is None
-    assert pair.peers.drop_reason(pair.message_at(120, epoch=2), 121) == "unverified"
+    assert pair.peers.drop_reason(echo_of_old_epoch, now_ms=101) == "unverified"
+    assert pair.peers.drop_reason(pair.hello(at_ms=110, received_ms=105), now_ms=111) is None
+    assert pair.peers.drop_reason(pair.message_at(120, epoch=2), now_ms=121) == "unverified"
 
 
 def test_an_echo_of_an_old_frame_does_no_harm():
     """A node has stalled for half a second, and answers an old frame from its buffer."""
     pair = Pair()
-    pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=95), 100)
+    pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=95), now_ms=100)
 
-    assert pair.peers.drop_reason(pair.hello(at_ms=1000, received_ms=500), 1001) is None
-    assert pair.peers.drop_reason(pair.message_at(1100), 1101) is None
+    assert pair.peers.drop_reason(pair.hello(at_ms=1000, received_ms=500), now_ms=1001) is None
+    assert pair.peers.drop_reason(pair.message_at(1100), now_ms=1101) is None
 
 
 def test_frames_of_an_earlier_epoch_are_not_accepted_again():
     """Found by the simulator: the node restarts within 50 ms."""
     pair = Pair()
     before_restart = pair.hello(at_ms=100, received_ms=95)
-    assert pair.peers.drop_reason(before_restart, 100) is None
+    assert pair.peers.drop_reason(before_restart, now_ms=100) is None
 
     # Node 2 restarts at 150 ms, and its clock begins at 0 again.
     pair.ahead_ms = -150
     after_restart = pair.hello(at_ms=160, received_ms=155, sender_epoch=2)
-    assert pair.peers.drop_reason(after_restart, 160) is None
-    assert pair.peers.drop_reason(before_restart, 165) == "unverified"
-    assert pair.peers.drop_reason(pair.message_at(170, epoch=2), 170) is None
+    assert pair.peers.drop_reason(after_restart, now_ms=160) is None
+    assert pair.peers.drop_reason(before_restart, now_ms=165) == "unverified"
+    assert pair.peers.drop_reason(pair.message_at(170, epoch=2), now_ms=170) is None
 
 
 def test_an_erased_node_may_have_any_epoch():
     pair = Pair()
     before_erasure = pair.hello(at_ms=100, received_ms=95, sender_epoch=9)
-    assert pair.peers.drop_reason(before_erasure, 100) is None
+    assert pair.peers.drop_reason(before_erasure, now_ms=100) is None
 
     # Node 2 returns in epoch 1. Soon after the last Hello, that cannot be told from a replay.
     pair.ahead_ms = -5000
-    assert pair.peers.drop_reason(pair.hello(at_ms=5100, received_ms=200), 205) == "unverified"
-    assert pair.peers.drop_reason(pair.hello(at_ms=5500, received_ms=500), 505) is None
+    assert (
+        pair.peers.drop_reason(pair.hello(at_ms=5100, received_ms=200), now_ms=205) == "unverified"
+    )
+    assert pair.peers.drop_reason(pair.hello(at_ms=5500, received_ms=500), now_ms=505) is None
 
 
 def test_nodes_stay_verified_while_their_clocks_drift():
     """An active peer is verified again in time. A silent one expires after ten minutes."""
     for ppm in (-100, 100):
         pair = Pair()
-        pair.peers.drop_reason(pair.hello(at_ms=1, received_ms=1), 1)
+        pair.peers.drop_reason(pair.hello(at_ms=1, received_ms=1), now_ms=1)
         rejected = 0
         for now_ms in range(1000, 3_600_000, 1000):
             sent_ms = now_ms + now_ms * ppm // 1_000_000
@@ -123,13 +127,13 @@ def test_nodes_stay_verified_while_their_clocks_drift():
             if pair.peers.due_ms is not None:
                 # Node 1 sends the Hello that is due, and node 2 echoes it 5 ms later.
                 pair.peers.fill(make_message(HELLO, src=1), now_ms)
-                pair.peers.drop_reason(pair.hello(sent_ms + 5, now_ms), now_ms + 5)
+                pair.peers.drop_reason(pair.hello(sent_ms + 5, now_ms), now_ms=now_ms + 5)
         assert not rejected
 
     pair = Pair()
-    pair.peers.drop_reason(pair.hello(at_ms=1, received_ms=1), 1)
+    pair.peers.drop_reason(pair.hello(at_ms=1, received_ms=1), now_ms=1)
 
-    assert pair.peers.drop_reason(pair.message_at(601_000), 601_000) == "unverified"
+    assert pair.peers.drop_reason(pair.message_at(601_000), now_ms=601_000) == "unverified"
 
 
 def test_replayed_frames_cost_little_airtime():
@@ -150,12 +154,12 @@ def test_replays_do_not_prevent_peer_verification():
     """An attacker replays the peer's frames, of this and other epochs, during the handshake."""
     pair = Pair()
     for sent_ms, epoch in ((101, 1), (110, 3), (100, 1), (112, 2)):
-        pair.peers.drop_reason(pair.message_at(sent_ms, epoch=epoch), 112)
+        pair.peers.drop_reason(pair.message_at(sent_ms, epoch=epoch), now_ms=112)
     hello = make_message(HELLO, src=1)
 
-    pair.peers.fill(hello, 112)
+    pair.peers.fill(hello, now_ms=112)
 
-    peer_codec = Codec(1, None, 2, 1, 1)
+    peer_codec = Codec(cluster=1, secrets=None, src=2, incarnation=1, epoch=1)
     # The Hello echoes the newest frame of the peer's current epoch (1). True asks for an echo back.
     assert find_echo(hello, peer_codec) == (101 + pair.ahead_ms, True)
 
@@ -163,14 +167,14 @@ def test_replays_do_not_prevent_peer_verification():
 def test_one_handshake_verifies_a_peer_again_after_a_clock_jump():
     for jump_ms in (-3_600_000, -400, 400, 3_600_000):
         pair = Pair(ahead_ms=4_000_000)
-        pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=100), 100)
+        pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=100), now_ms=100)
         pair.ahead_ms += jump_ms
         # A clock can fall behind only by stopping, so at least that much time must have passed.
         now_ms = 1000 - min(jump_ms, 0)
 
         assert pair.peers.drop_reason(pair.message_at(now_ms), now_ms) == "unverified"
-        assert pair.peers.drop_reason(pair.hello(now_ms + 5, now_ms + 1), now_ms + 6) is None
-        assert pair.peers.drop_reason(pair.message_at(now_ms + 50), now_ms + 51) is None
+        assert pair.peers.drop_reason(pair.hello(now_ms + 5, now_ms + 1), now_ms=now_ms + 6) is None
+        assert pair.peers.drop_reason(pair.message_at(now_ms + 50), now_ms=now_ms + 51) is None
 
 
 def test_forgotten_hello_is_not_accepted_again_while_our_seq_is_ahead_of_our_clock():
@@ -179,32 +183,32 @@ def test_forgotten_hello_is_not_accepted_again_while_our_seq_is_ahead_of_our_clo
     pair.peers.codec.seq = 103
     hello = pair.hello(at_ms=100, received_ms=103)
 
-    assert pair.peers.drop_reason(hello, 100) is None
+    assert pair.peers.drop_reason(hello, now_ms=100) is None
     # A frame from the future makes node 1 forget the peer. The replayed Hello must not restore it.
-    assert pair.peers.drop_reason(pair.message_at(600), 100) == "unverified"
-    assert pair.peers.drop_reason(hello, 100) == "unverified"
+    assert pair.peers.drop_reason(pair.message_at(600), now_ms=100) == "unverified"
+    assert pair.peers.drop_reason(hello, now_ms=100) == "unverified"
 
 
 def test_clock_jump_does_not_make_old_frames_acceptable():
     for jump_ms in (LATE_MS - 50, 400, 5000):
         pair = Pair()
         hello = pair.hello(at_ms=100, received_ms=100)
-        pair.peers.drop_reason(hello, 100)
+        pair.peers.drop_reason(hello, now_ms=100)
 
         pair.ahead_ms += jump_ms
-        pair.peers.drop_reason(pair.message_at(110), 110)
+        pair.peers.drop_reason(pair.message_at(110), now_ms=110)
 
         # Neither a replay nor a frame that an attacker has held back is accepted.
-        assert pair.peers.drop_reason(hello, 111) is not None
+        assert pair.peers.drop_reason(hello, now_ms=111) is not None
 
         held_ms = max(jump_ms, LATE_MS + 1)
-        assert pair.peers.drop_reason(pair.message_at(120), 120 + held_ms) == "unverified"
+        assert pair.peers.drop_reason(pair.message_at(120), now_ms=120 + held_ms) == "unverified"
 
 
 def test_clock_drift_of_two_percent_never_drops_two_frames_in_a_row():
     for percent in (-2, 2):
         pair = Pair()
-        pair.peers.drop_reason(pair.hello(at_ms=1, received_ms=1), 1)
+        pair.peers.drop_reason(pair.hello(at_ms=1, received_ms=1), now_ms=1)
         drops_in_a_row = 0
         for now_ms in range(BEAT_MS, 60_000, BEAT_MS):
             sent_ms = now_ms + now_ms * percent // 100
@@ -216,7 +220,7 @@ def test_clock_drift_of_two_percent_never_drops_two_frames_in_a_row():
             if pair.peers.due_ms is not None:
                 # Node 1 sends the Hello that is due, and node 2 echoes it 5 ms later.
                 pair.peers.fill(make_message(HELLO, src=1), now_ms)
-                pair.peers.drop_reason(pair.hello(sent_ms + 5, now_ms), now_ms + 5)
+                pair.peers.drop_reason(pair.hello(sent_ms + 5, now_ms), now_ms=now_ms + 5)
 
 
 def client_message(number, kind=POLL, seq=100, **fields):
@@ -236,10 +240,10 @@ def test_hello_for_the_leader_is_not_addressed_to_a_client_that_has_left():
     peers = Pair().peers
     hello = make_message(HELLO, src=1, dst=EVERYONE)
     # This poll leaves node 1 with an echo to send to the client.
-    peers.drop_reason(client_message(0), 100)
+    peers.drop_reason(client_message(0), now_ms=100)
 
-    peers.schedule_hello(100)
-    peers.fill(hello, 100)
+    peers.schedule_hello(now_ms=100)
+    peers.fill(hello, now_ms=100)
 
     assert hello.data, "the Hello carries the echo"
     assert hello.dst == EVERYONE
@@ -248,12 +252,12 @@ def test_hello_for_the_leader_is_not_addressed_to_a_client_that_has_left():
 def test_hello_fits_into_a_frame_despite_a_replay_flood():
     pair = Pair()
     for number in range(100):
-        pair.peers.drop_reason(client_message(number), 100)
+        pair.peers.drop_reason(client_message(number), now_ms=100)
         node_id = 2 + number % 19
-        pair.peers.ask(node_id, 100)
+        pair.peers.ask(node_id, now_ms=100)
     hello = make_message(HELLO, src=1)
 
-    pair.peers.fill(hello, 100)
+    pair.peers.fill(hello, now_ms=100)
 
     assert len(hello.data) <= BODY_MAX - BODY_SIZES[HELLO]
 
@@ -270,7 +274,7 @@ def test_well_timed_replays_do_not_crowd_a_peer_out_of_our_hellos():
                     pair.peers.drop_reason(pair.message_at(now_ms), now_ms)
             hello = make_message(HELLO, src=1)
             pair.peers.fill(hello, now_ms)
-            peer_codec = Codec(1, None, 2, 1, 1)
+            peer_codec = Codec(cluster=1, secrets=None, src=2, incarnation=1, epoch=1)
             if find_echo(hello, peer_codec) == (now_ms + pair.ahead_ms, True):
                 echoed += 1
         assert echoed >= 10, "each of the 100 Hellos has space for 20 of the 101 senders"
@@ -278,16 +282,19 @@ def test_well_timed_replays_do_not_crowd_a_peer_out_of_our_hellos():
 
 def test_replayed_hellos_evict_no_verified_peer():
     pair = Pair()
-    pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=100), 100)
+    pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=100), now_ms=100)
 
     for number in range(100):
-        assert pair.peers.drop_reason(client_hello(number, 200 + number), 10_000) == "unverified"
-    assert pair.peers.drop_reason(pair.message_at(10_000), 10_000) is None
+        assert (
+            pair.peers.drop_reason(client_hello(number, 200 + number), now_ms=10_000)
+            == "unverified"
+        )
+    assert pair.peers.drop_reason(pair.message_at(10_000), now_ms=10_000) is None
 
 
 def test_many_clients_evict_no_active_peer_and_no_evicted_hello_counts_twice():
     pair = Pair()
-    pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=100), 100)
+    pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=100), now_ms=100)
     hellos = []
 
     for now_ms in range(110, 1000, 10):
@@ -296,7 +303,7 @@ def test_many_clients_evict_no_active_peer_and_no_evicted_hello_counts_twice():
         assert pair.peers.drop_reason(pair.message_at(now_ms), now_ms) is None
 
     # Each replay is dropped, also if its client has been evicted since.
-    assert all(pair.peers.drop_reason(hello, 1000) for hello in hellos)
+    assert all(pair.peers.drop_reason(hello, now_ms=1000) for hello in hellos)
 
 
 class ReplayTestbed(Testbed):
@@ -305,14 +312,14 @@ class ReplayTestbed(Testbed):
     def __init__(self):
         # With relaying, a node that is cut off from the leader would still get fresh frames.
         super().__init__(step_ms=1, relay=False)
-        self.start_all(800)
+        self.start_all(ms=800)
         self.old_leader = self.leader().number
         self.others = [node_id for node_id in self.nodes if node_id != self.old_leader]
         self.frames = []
 
     def rejections(self):
         """Return how many frames the nodes have dropped as replayed or unverified."""
-        rejected = [node.driver.transport.drops for node in self.on()]
+        rejected = [node.driver.transport.drops for node in self.powered_nodes()]
         return sum([counts["replay"] + counts["unverified"] for counts in rejected])
 
     def replay_until_elected(self, frames, pause_ms, ms):
@@ -324,7 +331,7 @@ class ReplayTestbed(Testbed):
         while self.now_ms < began_ms + ms:
             if frames and (self.now_ms - began_ms) % pause_ms == 0:
                 frame = frames.pop(0)
-                for node in self.on():
+                for node in self.powered_nodes():
                     node.radio.inbox.append(frame)
             self.run(1)
             if self.leader():
@@ -361,7 +368,7 @@ def test_replayed_vote_request_does_not_prevent_election():
     testbed[candidate].off()
     testbed.run(1)
     # The only node that is still on has voted for the dead candidate.
-    assert [id_of(node.raft.vote) for node in testbed.on()] == [candidate]
+    assert [id_of(node.raft.vote) for node in testbed.powered_nodes()] == [candidate]
 
     testbed.boot(testbed.old_leader)
     election_ms = testbed.replay_until_elected([requests[0]] * 500, pause_ms=10, ms=5000)
@@ -408,7 +415,7 @@ def test_jammed_command_cannot_be_replayed_later():
     leader = testbed.leader().number
     session = testbed.open_session(leader)
     command = commands_entry(session, 1, 0, set_command(0, 1))
-    held = testbed.client_sends(FORWARD, leader, 2, command)
+    held = testbed.client_sends(FORWARD, leader, request=2, data=command)
     # The attacker jams the frame.
     testbed[leader].radio.inbox.clear()
     testbed.run(CLIENT_LATE_MS + 100)
@@ -416,7 +423,7 @@ def test_jammed_command_cannot_be_replayed_later():
     testbed.deliver_to(leader, held, ms=300)
     assert testbed[leader].values == {}
 
-    testbed.client_sends(FORWARD, leader, 2, command)
+    testbed.client_sends(FORWARD, leader, request=2, data=command)
     testbed.run(300)
     assert testbed[leader].values["0"] == 1, "the client is still verified"
 
@@ -455,7 +462,7 @@ def test_replayed_hellos_trigger_few_hellos():
     for _ in range(2):
         testbed.frames = []
         for number in range(100):
-            for node in testbed.on():
+            for node in testbed.powered_nodes():
                 node.radio.inbox.append(recorded[number % len(recorded)])
             testbed.run(BEAT_MS)
 
@@ -463,16 +470,16 @@ def test_replayed_hellos_trigger_few_hellos():
     assert len(testbed.recorded(HELLO)) <= 5 * (1 + 100 * BEAT_MS // 400)
 
     # The limit does not keep a restarted node from completing its handshakes.
-    testbed.boot(testbed.other_than())
+    testbed.boot(testbed.follower())
     testbed.run(500)
     testbed.write(7)
-    assert [node.values["0"] for node in testbed.on()] == [7] * 5
+    assert [node.values["0"] for node in testbed.powered_nodes()] == [7] * 5
 
 
 def cluster_with_unheard_follower():
     """Return (testbed, a follower whose frames do not reach the leader)."""
-    testbed = Testbed(step_ms=10).start_all(1000)
-    follower = testbed.other_than()
+    testbed = Testbed(step_ms=10).start_all(ms=1000)
+    follower = testbed.follower()
     testbed.cut = {(follower, testbed.leader().number)}
     return testbed, follower
 

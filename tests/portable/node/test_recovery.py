@@ -24,7 +24,7 @@ class Generations(Testbed):
     def run(self, ms):
         for _ in range(ms // 5):
             self.now_ms += 5
-            for node in self.on():
+            for node in self.powered_nodes():
                 try:
                     node.driver.step()
                 except MustRejoin:
@@ -52,12 +52,12 @@ class Generations(Testbed):
 
     def values(self):
         """Return {node number: its value of key 0} for the nodes that are on."""
-        return {node.number: node.values["0"] for node in self.on()}
+        return {node.number: node.values["0"] for node in self.powered_nodes()}
 
 
 def cluster_without_majority():
     """Return a testbed of five nodes, of which 1, 2 and 3 are switched off."""
-    testbed = Generations(5).start_all(1500)
+    testbed = Generations(5).start_all(ms=1500)
     testbed.write(7)
     # Set the channel, the first field of the metadata, so that tests can see it survive a recovery.
     on_channel_6 = (6, 0, 0, 0, 0, 0, 0)
@@ -207,7 +207,7 @@ def cluster_and_later_generation_frames():
     # Bytes 2 and 3 of a frame are the cluster's hash, which differs between generations.
     _, newest = testbed.frames[-1]
     frames = [frame for _, frame in testbed.frames if frame[2:4] == newest[2:4]]
-    healthy = Generations(3).start_all(1500)
+    healthy = Generations(3).start_all(ms=1500)
     healthy.write(7)
     return healthy, frames
 

@@ -4,17 +4,17 @@ from raftnow.firmware.frame_types import HELLO, RELAY_REQUEST
 from raftnow.raft.message import APPEND, OUT_OF_RANGE, SNAPSHOT, VOTE_REQUEST
 from raftnow.raft.wire import COPY, TYPE_AT
 from tests.portable.network import make_message
-from tests.portable.testbed import bootstrapped, running
+from tests.portable.testbed import bootstrapped_testbed, running_testbed
 
 
 def three_in_a_row(**settings):
     """Return (testbed, leader, middle, far). The leader and the far node cannot hear each other."""
-    testbed = running(**settings)
+    testbed = running_testbed(**settings)
     leader = testbed.leader().number
-    far = testbed.other_than()
+    far = testbed.follower()
     testbed.cut = {(leader, far), (far, leader)}
     testbed.run(1000)
-    return testbed, leader, testbed.other_than(far), far
+    return testbed, leader, testbed.follower_except(far), far
 
 
 def test_far_node_receives_one_copy_of_each_frame_of_the_leader():
@@ -79,9 +79,9 @@ def test_replayed_requests_neither_prolong_nor_restart_relaying():
 
 def test_forged_headers_do_not_put_a_majority_in_range():
     """The far node hears only the middle one, and forgeries that name the other three."""
-    testbed = bootstrapped(5)
-    far = testbed.other_than()
-    middle = testbed.other_than(far)
+    testbed = bootstrapped_testbed(5)
+    far = testbed.follower()
+    middle = testbed.follower_except(far)
     others = [number for number in testbed.nodes if number not in (middle, far)]
     # Each forgery is a real Hello whose tag has been zeroed.
     forged = [testbed.recorded(HELLO, number)[-1][:-8] + bytes(8) for number in others]

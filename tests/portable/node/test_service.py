@@ -8,7 +8,7 @@ from raftnow.firmware.node.replica import APPLIED, FROM_NODES, IDLE_MS, LEADER_C
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft import message as codes
 from raftnow.raft import wire
-from tests.portable.testbed import Testbed, running
+from tests.portable.testbed import Testbed, running_testbed
 
 # The firmware uses none of these codes.
 PING = 31  # a frame type
@@ -57,9 +57,9 @@ class Recorder:
 def test_a_new_service_has_a_timer_a_frame_type_a_status_part_and_an_operation():
     wire.add_frame_types({PING: (("index", "I", "number of this ping"),)})
     try:
-        testbed = running()
+        testbed = running_testbed()
         testbed.introduce(1)
-        for node in testbed.on():
+        for node in testbed.powered_nodes():
             node.driver.replica.add(Pings(node.driver.replica))
         testbed.run(950)
         # The node must ignore this PING, because it comes from a client.
@@ -75,9 +75,9 @@ def test_a_new_service_has_a_timer_a_frame_type_a_status_part_and_an_operation()
 
 
 def test_a_service_is_woken_by_its_events_and_no_others():
-    testbed = running()
+    testbed = running_testbed()
     testbed.write(1)
-    replica = testbed[testbed.other_than()].driver.replica
+    replica = testbed[testbed.follower()].driver.replica
     services = {
         "nothing": Recorder(wakes_on=0),
         "applied": Recorder(APPLIED),
@@ -120,7 +120,7 @@ def stall_in_syncs(testbed, node, ms, meanwhile=lambda: None):
         for _ in range(ms):
             testbed.now_ms += 1
             meanwhile()
-            for other in testbed.on():
+            for other in testbed.powered_nodes():
                 if other is not node:
                     other.driver.step()
 
@@ -128,9 +128,9 @@ def stall_in_syncs(testbed, node, ms, meanwhile=lambda: None):
 
 
 def test_watchdog_is_fed_while_a_slow_follower_keeps_waking_a_service():
-    testbed = running()
+    testbed = running_testbed()
     leader = testbed.leader()
-    follower = testbed[testbed.other_than()]
+    follower = testbed[testbed.follower()]
     follower.driver.replica.add(Recorder(APPLIED))
 
     def write_every_10_ms():
@@ -152,8 +152,8 @@ def test_watchdog_is_fed_while_a_slow_follower_keeps_waking_a_service():
 
 
 def test_follower_reads_its_frames_before_it_campaigns_after_a_service_has_stalled():
-    testbed = running()
-    follower = testbed[testbed.other_than()]
+    testbed = running_testbed()
+    follower = testbed[testbed.follower()]
     testbed.write(1)
     # Run until just before the follower persists its applied index, which needs a sync.
     testbed.run(follower.driver.persistence._applied_due_ms - testbed.now_ms - 1)
@@ -168,7 +168,7 @@ def test_follower_reads_its_frames_before_it_campaigns_after_a_service_has_stall
 
 
 def test_node_that_has_just_stepped_down_does_not_act_as_leader_for_a_service():
-    testbed = Testbed(1, step_ms=1).start_all(1500)
+    testbed = Testbed(1, step_ms=1).start_all(ms=1500)
     # The leader steps down as it does at the end of an epoch.
     testbed[1].for_update().withhold_votes(testbed.now_ms + 100)
     # Skip the minimum pause between two channel changes.
@@ -186,10 +186,10 @@ def test_node_that_has_just_stepped_down_does_not_act_as_leader_for_a_service():
 
 
 def test_name_that_a_service_keeps_asking_for_arrives_soon_after_an_outage():
-    testbed = running()
-    requester = testbed.other_than()
+    testbed = running_testbed()
+    requester = testbed.follower()
     replica = testbed[requester].driver.replica
-    named = testbed.other_than(requester)
+    named = testbed.follower_except(requester)
     service = Recorder(wakes_on=0)
 
     def ask_for_name(now_ms):

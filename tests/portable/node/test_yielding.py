@@ -26,13 +26,13 @@ def test_leadership_that_keeps_coming_back_is_yielded_ever_more_rarely():
     """All nodes yield at random times, while random cuts make some transfers fail."""
     for seed in range(1, 4):
         rng = Rng(seed)
-        testbed = Testbed(step_ms=10).start_all(1000)
+        testbed = Testbed(step_ms=10).start_all(ms=1000)
         times_ms = {number: [] for number in testbed.nodes}
 
         for _ in range(150):
             testbed.cut = {(1 + rng.below(3), 1 + rng.below(3))}
             testbed.run(10 + 10 * rng.below(35))
-            for node in testbed.on():
+            for node in testbed.powered_nodes():
                 if try_to_yield(node, "gateway"):
                     times_ms[node.number].append(node.driver.replica.now_ms())
 
@@ -46,7 +46,7 @@ def test_leadership_that_keeps_coming_back_is_yielded_ever_more_rarely():
 
 
 def test_pause_for_one_reason_does_not_delay_another():
-    testbed = Testbed(step_ms=10).start_all(1000)
+    testbed = Testbed(step_ms=10).start_all(ms=1000)
     node = testbed.leader()
     assert try_to_yield(node, "gateway")
 
@@ -56,7 +56,7 @@ def test_pause_for_one_reason_does_not_delay_another():
 
 
 def test_back_off_ends_after_a_quiet_minute():
-    testbed = Testbed(step_ms=10).start_all(1000)
+    testbed = Testbed(step_ms=10).start_all(ms=1000)
     node = testbed.leader()
 
     # Without the quiet minute, the third yield would need twice FIRST_PAUSE_MS.
@@ -67,7 +67,7 @@ def test_back_off_ends_after_a_quiet_minute():
 
 
 def test_leader_without_a_successor_yields_as_soon_as_it_has_one():
-    testbed = Testbed(step_ms=10).start_all(1000)
+    testbed = Testbed(step_ms=10).start_all(ms=1000)
     node = testbed.leader()
 
     # The leader hears no acks, so no follower qualifies as its successor.

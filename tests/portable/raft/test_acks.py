@@ -17,7 +17,7 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.settings import Settings
 from raftnow.raft.wire import TYPE_AT
-from tests.portable.network import LONG_MS, Network, make_message, name, with_leader
+from tests.portable.network import LONG_MS, Network, identity_of, make_message, with_leader
 
 ENTRY = (1, COMMAND, set_command(0, 7))
 
@@ -148,9 +148,9 @@ def test_overheard_acks_are_discarded_on_term_change():
     network, raft = with_follower()
     for acker in (2, 3, 4):
         # These acks are for an entry that node 5 never received.
-        raft.ack_state.acks[name(acker)] = 2
+        raft.ack_state.acks[identity_of(acker)] = 2
 
-    raft.become_follower(2, NOBODY)
+    raft.become_follower(term=2, leader=NOBODY)
     receive(network, append_entries([(2, COMMAND, b"x")], prev_index=1, prev_term=1, term=2))
 
     assert raft.log.last_index == 2
@@ -168,7 +168,7 @@ def test_overheard_acks_do_not_commit_an_entry_of_an_older_term():
     """Figure 8: the entry could still be overwritten, even though a majority stores it."""
     network, raft = with_follower()
 
-    raft.become_follower(2, NOBODY)
+    raft.become_follower(term=2, leader=NOBODY)
     receive(network, append_entries([], prev_index=1, prev_term=1, term=2, durable_index=1, seq=9))
     for acker in (2, 3, 4):
         receive(network, ack(acker, index=1, term=2))
@@ -187,7 +187,7 @@ def test_overheard_acks_do_not_commit_an_entry_of_an_older_term():
 def test_overheard_commit_stops_at_matched_prefix():
     """The follower's stale entries at these indexes differ from the acknowledged ones."""
     network, raft = with_follower(entries=3, durable_index=0)
-    raft.become_follower(2, NOBODY)
+    raft.become_follower(term=2, leader=NOBODY)
     # Give entry 3 the current term, so that only the matched prefix keeps it from being committed.
     raft.log._terms[2] = 2
     raft.log._data[2] = b"unmatched"
@@ -386,7 +386,7 @@ def test_idle_heartbeats_request_few_acks_and_cover_all_nodes_in_four_rounds():
 def mark_as_lagging(network, node_ids):
     """Make leader 1 believe that these followers are still catching up."""
     for node_id in node_ids:
-        network[1].followers[name(node_id)].catch_up_index = 99
+        network[1].followers[identity_of(node_id)].catch_up_index = 99
 
 
 def gap_report(leader, node_id, index, acked_seq=None):
@@ -429,7 +429,7 @@ def test_no_new_entries_are_broadcast_while_a_majority_lags():
     assert network[1].sent_index == sent_index
 
     # Once node 2 has caught up, a majority can take the entry.
-    network[1].followers[name(2)].catch_up_index = 0
+    network[1].followers[identity_of(2)].catch_up_index = 0
     network.tick(50, only=[1])
     assert network[1].sent_index == sent_index + 1
 
@@ -466,7 +466,7 @@ def test_a_retransmission_carries_no_more_than_what_was_broadcast():
     assert report_gap(network, 4, index=1) == []
 
     # A follower that lacks both entries gets only entry 1.
-    network[1].followers[name(4)].match_index = 0
+    network[1].followers[identity_of(4)].match_index = 0
     assert [last for _, _, last, _ in report_gap(network, 4, index=0)] == [1]
 
 

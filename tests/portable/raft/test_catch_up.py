@@ -47,7 +47,7 @@ def test_voter_sends_missing_entries_to_lagging_candidate():
     before = (helper.vote, helper.term, helper.role)
     committed = raft.commit_index
 
-    (catch_up,) = request_pre_votes(network, 3, 2)
+    (catch_up,) = request_pre_votes(network, candidate=3, voter=2)
     network.deliver(3, catch_up)
 
     assert (helper.vote, helper.term, helper.role) == before
@@ -67,14 +67,14 @@ def test_catch_up_is_accepted_only_from_a_more_up_to_date_log():
     network[2].propose(set_command(0, 8))
     network[2].propose(set_command(0, 9))
     network.flush(2)
-    network[1].become_follower(2, NOBODY)
+    network[1].become_follower(term=2, leader=NOBODY)
     network.elect(1)
     network.write(1, set_command(0, 2))
     network.heal()
     # The crash resets the commit index of node 3.
     network.crash(3)
     make_leaderless(network)
-    network[2].become_follower(3, NOBODY)
+    network[2].become_follower(term=3, leader=NOBODY)
     entries_before = network.entries(3)
 
     # Node 2 offers its entries of term 2 to node 3.
@@ -96,17 +96,17 @@ def test_no_catch_up_is_sent_during_or_soon_after_leader_contact():
     required_ms = 2 * network[2].settings.election_max_ms
     network[2].leader_contact_ms = network.now_ms - required_ms + 1
 
-    assert request_pre_votes(network, 3, 2) == []
+    assert request_pre_votes(network, candidate=3, voter=2) == []
 
     network = with_lagging_node()
     network[2].leader = 1
-    assert request_pre_votes(network, 3, 2) == []
+    assert request_pre_votes(network, candidate=3, voter=2) == []
 
 
 def test_catch_up_is_ignored_with_a_leader_or_in_a_later_term():
     for terms_ahead, leader in ((0, 1), (1, NOBODY)):
         network = with_lagging_node()
-        (catch_up,) = request_pre_votes(network, 3, 2)
+        (catch_up,) = request_pre_votes(network, candidate=3, voter=2)
         network[3].become_follower(network[3].term + terms_ahead, leader)
         before = network.entries(3)
 
@@ -118,7 +118,7 @@ def test_catch_up_is_ignored_with_a_leader_or_in_a_later_term():
 def test_candidate_backtracks_if_logs_diverge_before_the_catch_up():
     """The candidate replies with an earlier index at which the logs may match."""
     network = with_lagging_node()
-    (catch_up,) = request_pre_votes(network, 3, 2)
+    (catch_up,) = request_pre_votes(network, candidate=3, voter=2)
     message = network.read(catch_up)
     # Make the entries follow an index that node 3 does not have.
     message.prev_index += 1
@@ -149,11 +149,11 @@ def test_catch_up_never_replaces_committed_entries():
     helper.log.append((2, COMMAND, set_command(0, 9)))
     helper.commit_index = 2
     for member in (helper, raft):
-        member.become_follower(3, NOBODY)
+        member.become_follower(term=3, leader=NOBODY)
         member.saved()
     before = network.entries(3)
 
-    (catch_up,) = request_pre_votes(network, 3, 2)
+    (catch_up,) = request_pre_votes(network, candidate=3, voter=2)
     message = network.read(catch_up)
 
     assert message.prev_index == 2
@@ -168,7 +168,7 @@ def test_candidate_accepts_entries_only_after_its_election_has_ended():
     """A candidate must count votes under the configuration with which it requested them."""
     network = with_lagging_node()
     raft = network[3]
-    (catch_up,) = request_pre_votes(network, 3, 2)
+    (catch_up,) = request_pre_votes(network, candidate=3, voter=2)
     before = network.entries(3)
     raft.become_candidate()
     message = network.read(catch_up)

@@ -102,11 +102,13 @@ def test_node_beyond_the_limit_is_rejected_until_another_is_removed():
     network, raft = with_extra_members(
         [(node_id, 1, LEARNER, 0) for node_id in range(4, NODES_MAX + 1)]
     )
-    assert "remove one first" in str(raises(ValueError, change, raft, 99, 1, LEARNER, 0))
+    assert "remove one first" in str(
+        raises(ValueError, change, raft, member=99, incarnation=1, role=LEARNER, chip=0)
+    )
 
-    change(raft, NODES_MAX, 1, REMOVED, 0)
+    change(raft, NODES_MAX, incarnation=1, role=REMOVED, chip=0)
     network.run_heartbeats(1)
-    change(raft, 99, 1, LEARNER, 0)
+    change(raft, member=99, incarnation=1, role=LEARNER, chip=0)
 
 
 def test_new_id_takes_the_slot_of_a_removed_one_if_the_frame_is_full():
@@ -120,7 +122,9 @@ def test_new_id_takes_the_slot_of_a_removed_one_if_the_frame_is_full():
     _, raft = with_extra_members([(4, 7, REMOVED, 0)] + others)
     assert len(raft.configuration.members) == MEMBERS_MAX
 
-    change(raft, 99, raft.configuration.next_incarnation(99), LEARNER, 0)
+    change(
+        raft, member=99, incarnation=raft.configuration.next_incarnation(99), role=LEARNER, chip=0
+    )
     new = raft.configuration
     assert len(new.members) == MEMBERS_MAX
     assert len(new.voters) == 3

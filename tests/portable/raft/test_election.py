@@ -15,8 +15,8 @@ from raftnow.raft.message import (
 from tests.portable.network import (
     LONG_MS,
     Network,
+    identity_of,
     make_message,
-    name,
     new_core,
     raises,
     voters_of,
@@ -53,7 +53,7 @@ def test_a_follower_campaigns_when_its_timeout_has_passed():
     assert network[1].role == LEADER
     assert network[1].leader == 1
     assert network[1].term == network[2].term == 1
-    assert network[2].vote == name(1)
+    assert network[2].vote == identity_of(1)
 
 
 def test_one_vote_per_term_first_come_first_served():
@@ -64,7 +64,7 @@ def test_one_vote_per_term_first_come_first_served():
     campaign(network, 2)
     network.settle()
 
-    assert network[3].vote in (name(1), name(2))
+    assert network[3].vote in (identity_of(1), identity_of(2))
     assert [network[1].role, network[2].role].count(LEADER) == 1
 
 
@@ -89,7 +89,7 @@ def test_a_vote_of_an_older_term_does_not_count():
 def test_timeout_now_is_valid_only_in_its_own_term():
     """Thesis 3.10. If the same node leads again, a replay of its old TimeoutNow would depose it."""
     network = with_leader()
-    network[1].become_follower(1, NOBODY)
+    network[1].become_follower(term=1, leader=NOBODY)
     network.elect(1)
 
     network[3].step(make_message(TIMEOUT_NOW, src=1, term=1, dst=3), network.now_ms)
@@ -204,7 +204,7 @@ def test_votes_are_staggered_and_cancelled_once_a_leader_emerges():
     assert sorted(waiting)[:3] == [slot_ms, 2 * slot_ms, 3 * slot_ms]
 
     # A heartbeat from the new leader would have this effect.
-    last.become_follower(1, 1)
+    last.become_follower(term=1, leader=1)
     for raft, votes in ((second, 1), (last, 0)):
         raft.tick(network.now_ms + 3 * slot_ms)
         assert raft.outbox.waiting == votes
@@ -270,7 +270,7 @@ def test_pre_vote_does_not_count_as_vote():
     network[1].term = 0
     network.deliver_all(answers)
     assert network[1].role == CANDIDATE
-    assert network[1].granted == [name(1)]
+    assert network[1].granted == [identity_of(1)]
 
 
 def test_node_in_contact_with_leader_ignores_vote_requests():
@@ -286,7 +286,7 @@ def test_node_in_contact_with_leader_ignores_vote_requests():
 
     network[2].step(request, contact_ends_ms)
     assert network[2].term == 9
-    assert network[2].vote == name(3)
+    assert network[2].vote == identity_of(3)
 
 
 def test_leader_steps_down_without_acks_from_a_quorum():
@@ -360,7 +360,7 @@ def test_single_voter_leads_only_once_its_vote_is_durable():
     network.flush(1)
     network.tick(0)
     assert raft.role == LEADER
-    assert network.members[1].durable["vote"] == name(1)
+    assert network.members[1].durable["vote"] == identity_of(1)
 
     network.tick(0)
     assert network[1].commit_index == 1
@@ -374,11 +374,11 @@ def timeout_after(gaps_ms):
     network = Network(3)
     raft = network[2]
     raft.leader_contact_ms = network.now_ms
-    raft.ack_state.leader = name(1)
+    raft.ack_state.leader = identity_of(1)
     for silence_ms in gaps_ms:
         network.now_ms += silence_ms
         raft.now_ms = network.now_ms
-        raft.note_leader_contact(name(1), 0)
+        raft.note_leader_contact(identity_of(1), 0)
     return raft.election_at_ms - network.now_ms
 
 
@@ -398,7 +398,7 @@ def test_repeated_vote_does_not_reset_the_election_timer():
     request = [frame for _, dst, frame in network.frames if dst == 2][0]
 
     network.deliver(2, request)
-    assert network[2].vote == name(1)
+    assert network[2].vote == identity_of(1)
 
     at_ms = network[2].election_at_ms
     network.wait(50)

@@ -25,8 +25,15 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.settings import Settings
 from rigs.rng import Rng
-from tests.portable.network import Network, drain, holding, make_message, with_leader, written
-from tests.portable.testbed import bootstrapped
+from tests.portable.network import (
+    Network,
+    drain,
+    make_message,
+    store_with,
+    with_committed_write,
+    with_leader,
+)
+from tests.portable.testbed import bootstrapped_testbed
 
 
 def state(raft):
@@ -42,15 +49,19 @@ def rejects(raft, message, now_ms):
 
 
 def test_leader_rejects_another_leader_of_the_same_term():
-    network = written()
+    network = with_committed_write()
     leader = network[1]
 
-    assert rejects(leader, make_message(APPEND, 3, 1, prev_index=2, prev_term=1), network.now_ms)
-    assert rejects(leader, make_message(SNAPSHOT, 3, 1, last_index=9, last_term=1), network.now_ms)
+    assert rejects(
+        leader, make_message(APPEND, src=3, term=1, prev_index=2, prev_term=1), network.now_ms
+    )
+    assert rejects(
+        leader, make_message(SNAPSHOT, src=3, term=1, last_index=9, last_term=1), network.now_ms
+    )
 
 
 def test_leader_that_lacks_committed_entries_is_rejected():
-    network = written()
+    network = with_committed_write()
     raft = network[2]
     now_ms = network.now_ms
     committed = [(1, NOOP, b""), (1, COMMAND, set_command(0, 5))]
@@ -78,7 +89,7 @@ def test_leader_that_lacks_committed_entries_is_rejected():
 
 
 def test_entries_with_decreasing_or_future_terms_are_rejected():
-    network = written()
+    network = with_committed_write()
     raft = network[2]
     now_ms = network.now_ms
     falling = [(1, NOOP, b""), (3, NOOP, b""), (2, NOOP, b"")]
@@ -94,7 +105,7 @@ def test_entries_with_decreasing_or_future_terms_are_rejected():
 
 
 def test_implausibly_high_term_is_ignored():
-    network = written()
+    network = with_committed_write()
     raft = network[2]
     # By this time, the lease grant has expired, and the leader counts as lost.
     now_ms = network.now_ms + 10_000
@@ -143,7 +154,9 @@ def test_full_follower_accepts_entries_again_after_a_commit():
     network, raft = with_full_follower(log_bytes=1024)
     last = raft.log.last_index
     entries = [(2, COMMAND, bytes(64))]
-    message = make_message(APPEND, 3, 2, prev_index=last, prev_term=2, entries=list(entries))
+    message = make_message(
+        APPEND, src=3, term=2, prev_index=last, prev_term=2, entries=list(entries)
+    )
     message.commit_index = last
 
     # The first delivery brings the commit index. Applying the entries then makes room for the
@@ -188,9 +201,9 @@ def test_snapshot_with_a_malformed_lease_is_not_installed():
     unknown_reserved_key = b"\x02\xfak" + lease
 
     for record in (valid, lock_with_reserved_tag, lock_with_integer, unknown_reserved_key):
-        testbed = bootstrapped()
+        testbed = bootstrapped_testbed()
         leader = testbed.leader()
-        follower = testbed[testbed.other_than()]
+        follower = testbed[testbed.follower()]
         follower.off()
         # The leader compacts its log, and then appends `record` to the snapshot that it sends.
         for value in range(20):
@@ -208,7 +221,7 @@ def test_snapshot_with_a_malformed_lease_is_not_installed():
 def test_damaged_snapshot_is_rejected_or_leaves_a_working_store():
     rng = Rng(1)
     lease = bytes(12)
-    good = holding({"a": "on", "b": 1.5, "c": b"x", "d": 1000})
+    good = store_with({"a": "on", "b": 1.5, "c": b"x", "d": 1000})
     good.apply(with_header(AS_EPHEMERAL, lease, set_command("e", "é")))
     good.apply(swap_command(LOCK + b"k", None, lease))
 

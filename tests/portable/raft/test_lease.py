@@ -24,7 +24,7 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.settings import Settings
 from raftnow.raft.wire import TYPE_AT
-from tests.portable.network import LONG_MS, Member, drain, make_message, name, with_leader
+from tests.portable.network import LONG_MS, Member, drain, identity_of, make_message, with_leader
 
 LEASE_GRANT_MS = Settings().lease_grant_ms
 LEASE_MS = Settings().lease_ms
@@ -79,7 +79,9 @@ def grants_vote(network, now_ms, flags):
     """Request the vote of node 2 in term 9 at `now_ms`, and return whether it was granted."""
     raft = network[2]
     drain(raft)
-    raft.step(make_message(VOTE_REQUEST, 3, 9, last_index=99, last_term=9, flags=flags), now_ms)
+    raft.step(
+        make_message(VOTE_REQUEST, src=3, term=9, last_index=99, last_term=9, flags=flags), now_ms
+    )
     network.members[2].save()
     network.answer(2)
     return any([answer & GRANTED for (answer,) in drain(raft, "flags")])
@@ -146,7 +148,7 @@ def test_only_acks_with_a_lease_grant_count():
 
     network[1].step(ack, network.now_ms)
 
-    assert network[1].followers[name(2)].acked_seq == ack.acked_seq
+    assert network[1].followers[identity_of(2)].acked_seq == ack.acked_seq
     assert not network[1].has_lease()
 
 
@@ -179,7 +181,7 @@ def test_response_to_a_stale_term_grants_no_lease():
     network = with_expired_lease()
     frames = send_heartbeat(network)
 
-    network[2].become_follower(network[1].term + 1, NOBODY)
+    network[2].become_follower(term=network[1].term + 1, leader=NOBODY)
     acks = collect_acks(network, frames, 2)
 
     message = network.read(acks[0].frame)
@@ -272,7 +274,7 @@ def test_lease_grant_starts_when_heartbeat_is_received():
         collect_acks(network, send_heartbeat(network), 2)
         received_ms = network.now_ms
 
-        network[2].become_follower(1, leader)
+        network[2].become_follower(term=1, leader=leader)
 
         assert not grants_vote(network, received_ms, flags)
         assert not grants_vote(network, received_ms + LEASE_GRANT_MS - 1, flags)

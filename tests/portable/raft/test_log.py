@@ -24,21 +24,21 @@ def test_up_to_date_compares_last_term_then_length():
     """`is_up_to_date` says whether another log, given by its end, is at least as new as this."""
     log = log_of(1, 1, 2)
 
-    assert log.is_up_to_date(3, 2)
-    assert log.is_up_to_date(4, 2)
-    assert log.is_up_to_date(1, 3)
-    assert not log.is_up_to_date(2, 2)
-    assert not log.is_up_to_date(99, 1), "longer, but of an older term"
+    assert log.is_up_to_date(last_index=3, last_term=2)
+    assert log.is_up_to_date(last_index=4, last_term=2)
+    assert log.is_up_to_date(last_index=1, last_term=3)
+    assert not log.is_up_to_date(last_index=2, last_term=2)
+    assert not log.is_up_to_date(last_index=99, last_term=1), "longer, but of an older term"
 
 
 def test_find_conflict_by_term_returns_last_index_that_may_match():
     log = log_of(1, 1, 2, 2, 5, 5)
 
     # The result is the last index up to the given one whose term is at most the given term.
-    assert log.find_conflict_by_term(6, 5) == 6
-    assert log.find_conflict_by_term(6, 4) == 4
-    assert log.find_conflict_by_term(9, 1) == 2
-    assert log.find_conflict_by_term(3, 0) == 0
+    assert log.find_conflict_by_term(index=6, term=5) == 6
+    assert log.find_conflict_by_term(index=6, term=4) == 4
+    assert log.find_conflict_by_term(index=9, term=1) == 2
+    assert log.find_conflict_by_term(index=3, term=0) == 0
 
 
 def test_truncation_lowers_the_durable_index():

@@ -28,7 +28,15 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.settings import Settings
 from raftnow.raft.wire import TYPE_AT
-from tests.portable.network import LONG_MS, Network, drain, make_message, name, raises, with_leader
+from tests.portable.network import (
+    LONG_MS,
+    Network,
+    drain,
+    identity_of,
+    make_message,
+    raises,
+    with_leader,
+)
 
 
 def roles_seen_by(network, node_id):
@@ -93,7 +101,9 @@ def test_new_leader_changes_no_member_before_it_has_committed_in_its_term():
     assert raft.configuration_index <= raft.commit_index
     assert raft.commit_index == raft.log.last_index - 1
 
-    ack = make_message(ACK, 1, raft.term, flags=SUCCESS, dst_epoch=1, acked_seq=raft.append_seq)
+    ack = make_message(
+        ACK, src=1, term=raft.term, flags=SUCCESS, dst_epoch=1, acked_seq=raft.append_seq
+    )
     ack.index = raft.commit_index
     raft.step(ack, network.now_ms)
     raises(ChangePending, change_role, raft, 3, REMOVED)
@@ -137,7 +147,7 @@ def test_two_leaders_cannot_change_from_the_same_configuration_to_disjoint_ones(
 
     change_role(network[1], 4, REMOVED)
     network.flush(1)
-    assert network[1].configuration.voters == (name(1), name(2), name(3))
+    assert network[1].configuration.voters == (identity_of(1), identity_of(2), identity_of(3))
 
     network.elect(2)
     network.change_role(2, 3, REMOVED)
@@ -182,13 +192,13 @@ def test_change_of_two_voters_at_once_is_rejected():
     network = with_leader()
     last = network[1].log.last_index
 
-    error = raises(ValueError, change, network[1], 3, 2, VOTER, 33)
+    error = raises(ValueError, change, network[1], member=3, incarnation=2, role=VOTER, chip=33)
 
     assert "one voter at a time" in str(error)
     assert network[1].log.last_index == last
 
     # Admitting the new incarnation as a learner changes only one voter, and is accepted.
-    change(network[1], 3, 2, LEARNER, 33)
+    change(network[1], member=3, incarnation=2, role=LEARNER, chip=33)
 
 
 def test_change_that_leaves_no_reachable_majority_is_rejected():
@@ -198,7 +208,7 @@ def test_change_that_leaves_no_reachable_majority_is_rejected():
     network.isolate(2)
     network.run_heartbeats(1, rounds=8)
     assert network[1].role == LEADER
-    assert network[1].is_recently_active(name(3))
+    assert network[1].is_recently_active(identity_of(3))
     assert "reachable" in str(raises(ValueError, change_role, network[1], 3, REMOVED))
     assert network[1].role == LEADER
     assert network[1].configuration_index == 1
@@ -237,7 +247,7 @@ def test_delayed_ack_does_not_count_as_recent_contact():
     network.deliver_all(acks)
 
     assert acks
-    assert not network[1].is_recently_active(name(3))
+    assert not network[1].is_recently_active(identity_of(3))
     raises(ValueError, change_role, network[1], 2, LEARNER)
 
 
@@ -288,13 +298,13 @@ def test_learner_votes_since_it_may_have_been_promoted_without_knowing():
     network.isolate(4)
 
     network.change_role(1, 4, VOTER)
-    assert network[4].configuration.learners == (name(4),)
+    assert network[4].configuration.learners == (identity_of(4),)
     assert network[2].configuration.majority == 3
 
     network.isolate(1)
     network.elect(2)
-    assert network[4].vote == name(2)
-    assert network[4].configuration.voters[-1] == name(4)
+    assert network[4].vote == identity_of(2)
+    assert network[4].configuration.voters[-1] == identity_of(4)
 
 
 def test_learner_that_the_candidate_does_not_count_does_not_vote():
@@ -309,7 +319,7 @@ def test_learner_that_the_candidate_does_not_count_does_not_vote():
 
         network.elect(2)
 
-        assert network[3].vote == name(2)
+        assert network[3].vote == identity_of(2)
         assert network[4].vote == NOBODY
         assert network[4].term == network[2].term
 
@@ -371,9 +381,9 @@ def test_non_voter_candidate_does_not_count_itself():
     change_role(network[1], 1, REMOVED)
     network.flush(1)
     network.run(0, only=[1])
-    network[1].become_follower(1, NOBODY)
+    network[1].become_follower(term=1, leader=NOBODY)
     assert membership.may_campaign(network[1])
-    assert name(1) not in network[1].configuration.voters
+    assert identity_of(1) not in network[1].configuration.voters
 
     network.cut = {(1, 3), (3, 1), (2, 3), (3, 2)}
     network.now_ms += LONG_MS
@@ -466,19 +476,19 @@ def test_core_changes_no_member_unasked():
     for _ in range(30):
         network.run(50)
 
-    assert name(3) in network[1].configuration.learners
+    assert identity_of(3) in network[1].configuration.learners
 
 
 def test_learner_is_promoted_to_make_the_voter_count_odd():
     """Two voters become three, once the learner has been caught up for `promote_ms`."""
     network = with_leader(2, QUICK)
     network.join(leader=1, node_id=3)
-    caught_up_ms = network[1].followers[name(3)].caught_up_ms
+    caught_up_ms = network[1].followers[identity_of(3)].caught_up_ms
 
     # `promote_ms` is 500, so nothing may happen until one heartbeat before that.
     while network.now_ms < caught_up_ms + 450:
         network.run_heartbeats(1, rounds=1)
-        assert name(3) in network[1].configuration.learners
+        assert identity_of(3) in network[1].configuration.learners
     network.run_heartbeats(1, rounds=3)
 
     assert len(network[1].configuration.voters) == 3
@@ -512,7 +522,7 @@ def test_a_learner_that_lags_is_not_promoted():
     network.join(leader=1, node_id=3)
     # This is the smallest lag, in entries, at which a learner does not count as caught up.
     lag = network[1].settings.window // 4 + 1
-    follower = network[1].followers[name(3)]
+    follower = network[1].followers[identity_of(3)]
 
     for _ in range(30):
         ack = make_message(ACK, src=3, term=1, flags=SUCCESS, index=follower.match_index)
@@ -527,7 +537,7 @@ def test_a_learner_that_lags_is_not_promoted():
         assert follower.caught_up_ms is None
         network.run_heartbeats(1, rounds=1)
 
-    assert name(3) in network[1].configuration.learners
+    assert identity_of(3) in network[1].configuration.learners
 
 
 def test_no_majority_is_made_to_rely_on_a_node_that_receives_no_entries():
@@ -538,7 +548,7 @@ def test_no_majority_is_made_to_rely_on_a_node_that_receives_no_entries():
 
     network.write(1, set_command(0, 100 * "x"))
     network.run_heartbeats(1, rounds=30)
-    assert name(3) in network[1].configuration.learners
+    assert identity_of(3) in network[1].configuration.learners
 
     # Node 3 can be promoted by hand. But without node 2, every majority would need node 3.
     network.change_role(1, 3, VOTER)
@@ -560,7 +570,7 @@ def test_learner_counts_as_caught_up_only_while_reachable():
     # In this time the learner acks, and the leader considers its promotion again.
     network.run_heartbeats(1, rounds=16)
 
-    assert name(3) in network[1].configuration.learners, "node 3 was promoted immediately"
+    assert identity_of(3) in network[1].configuration.learners, "node 3 was promoted immediately"
 
 
 def test_long_silent_voter_is_replaced_by_a_standby_learner():
@@ -579,9 +589,9 @@ def test_long_silent_voter_is_replaced_by_a_standby_learner():
     assert roles_seen_by(network, 1)[3] == VOTER, "not before replace_ms"
 
     network.run_heartbeats(1, rounds=12)
-    assert network[1].configuration.voters == (name(1), name(2), name(4))
-    assert network[1].configuration.learners == (name(3),)
-    assert (name(1), name(2)) in voter_history(network), "one at a time"
+    assert network[1].configuration.voters == (identity_of(1), identity_of(2), identity_of(4))
+    assert network[1].configuration.learners == (identity_of(3),)
+    assert (identity_of(1), identity_of(2)) in voter_history(network), "one at a time"
 
 
 def rotate_leadership(network, ids, duration_ms, restart=False):
@@ -612,10 +622,10 @@ def test_a_dead_voter_is_replaced_although_leaders_keep_changing_and_restarting(
     network.isolate(3)
 
     leader = rotate_leadership(network, (1, 2), SLOW.replace_ms - 2000, restart=True)
-    assert name(3) in network[leader].configuration.voters, "not before replace_ms"
+    assert identity_of(3) in network[leader].configuration.voters, "not before replace_ms"
 
     leader = rotate_leadership(network, (1, 2), 8000, restart=True)
-    assert network[leader].configuration.voters == (name(1), name(2), name(4))
+    assert network[leader].configuration.voters == (identity_of(1), identity_of(2), identity_of(4))
 
 
 def about_to_replace_a_voter():
@@ -626,10 +636,10 @@ def about_to_replace_a_voter():
     """
     network = with_leader(3, SLOW)
     network.isolate(3)
-    network.run_heartbeats(1, SLOW.replace_ms // 50)
+    network.run_heartbeats(1, rounds=SLOW.replace_ms // 50)
     network.join(leader=1, node_id=4)
     network.isolate(3)
-    network.run_heartbeats(1, (SLOW.promote_ms - 700) // 50)
+    network.run_heartbeats(1, rounds=(SLOW.promote_ms - 700) // 50)
     return network
 
 
@@ -645,7 +655,7 @@ def test_a_voter_that_answers_the_new_leader_is_not_replaced():
     network.isolate(3)
     network.run_heartbeats(2, rounds=80)
 
-    assert name(3) in network[2].configuration.voters
+    assert identity_of(3) in network[2].configuration.voters
 
 
 def test_a_new_leader_waits_for_answers_before_it_acts_on_inherited_timers():
@@ -653,16 +663,16 @@ def test_a_new_leader_waits_for_answers_before_it_acts_on_inherited_timers():
 
     network[1].transfer(2)
     network.run_heartbeats(1, rounds=1)
-    assert not member_timers.is_silent_for(network[2], name(3), SLOW.replace_ms)
+    assert not member_timers.is_silent_for(network[2], identity_of(3), SLOW.replace_ms)
 
     network.run_heartbeats(2, rounds=8)
-    assert member_timers.is_silent_for(network[2], name(3), SLOW.replace_ms)
+    assert member_timers.is_silent_for(network[2], identity_of(3), SLOW.replace_ms)
 
 
 def test_a_learner_that_has_not_answered_the_new_leader_is_not_promoted():
     network = with_leader(3, SLOW)
     network.join(leader=1, node_id=4)
-    network.run_heartbeats(1, 2 * SLOW.promote_ms // 50)
+    network.run_heartbeats(1, rounds=2 * SLOW.promote_ms // 50)
     network.isolate(4)
 
     network[1].transfer(2)
@@ -673,13 +683,13 @@ def test_a_learner_that_has_not_answered_the_new_leader_is_not_promoted():
     network.change_role(2, 3, LEARNER)
     network.run_heartbeats(2, rounds=4)
 
-    assert name(4) in network[2].configuration.learners
+    assert identity_of(4) in network[2].configuration.learners
 
 
 def test_timers_that_the_leader_no_longer_reports_are_not_inherited():
     network = with_leader(3, SLOW)
     network.isolate(3)
-    network.run_heartbeats(1, 2 * SLOW.replace_ms // 50)
+    network.run_heartbeats(1, rounds=2 * SLOW.replace_ms // 50)
     network.heal()
     network.run_heartbeats(1, rounds=4)
     # The leader reports only once that no timer runs. Pretend that this report was lost.
@@ -691,7 +701,7 @@ def test_timers_that_the_leader_no_longer_reports_are_not_inherited():
     network.run_heartbeats(1, rounds=1)
     network.run_heartbeats(2, rounds=20)
 
-    assert not member_timers.is_silent_for(network[2], name(3), SLOW.replace_ms)
+    assert not member_timers.is_silent_for(network[2], identity_of(3), SLOW.replace_ms)
 
 
 def test_more_voters_than_planned_return_to_an_odd_number_after_a_death():
@@ -702,5 +712,5 @@ def test_more_voters_than_planned_return_to_an_odd_number_after_a_death():
     network.isolate(7)
     network.run_heartbeats(1, rounds=50)
 
-    expected = [name(node_id) for node_id in (1, 2, 3, 4, 5, 6, 8)]
+    expected = [identity_of(node_id) for node_id in (1, 2, 3, 4, 5, 6, 8)]
     assert network[1].configuration.voters == tuple(expected)

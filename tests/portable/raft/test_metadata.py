@@ -62,7 +62,7 @@ def test_lagging_node_does_not_treat_old_metadata_as_current():
     network.elect(2)
     assert network[3].is_current(), "node 3 does not know of the new term yet"
 
-    network[3].become_follower(network[2].term, 2)
+    network[3].become_follower(network[2].term, leader=2)
     assert not network[3].is_current()
 
     network.heal()

@@ -65,8 +65,8 @@ def test_any_node_accepts_proposals():
 def test_fence_affects_only_its_own_command():
     network = with_sessions()
     # A fence names a metadata field and its expected value. Field 0 has the value 0.
-    true_fence = metadata_fence(0, 0)
-    false_fence = metadata_fence(0, 1)
+    true_fence = metadata_fence(field=0, value=0)
+    false_fence = metadata_fence(field=0, value=1)
     fences = (b"", false_fence, false_fence, true_fence, b"", false_fence)
 
     for node_id in (1, 3):
@@ -78,7 +78,7 @@ def test_fence_affects_only_its_own_command():
 
 
 def test_fence_counts_towards_the_size_of_a_command():
-    answers = propose(with_sessions(), 1, bytes(COMMAND_MAX), metadata_fence(0, 0))
+    answers = propose(with_sessions(), 1, bytes(COMMAND_MAX), metadata_fence(field=0, value=0))
     assert answers == [(BAD_COMMAND, 0, 0, 0)]
 
 

@@ -20,11 +20,11 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.reads import CAPACITY, RESEND_MS, ReadQueue
 from raftnow.raft.wire import TYPE_AT
-from tests.portable.network import LONG_MS, make_message, with_leader, written
+from tests.portable.network import LONG_MS, make_message, with_committed_write, with_leader
 
 
 def test_leader_read_completes_after_a_majority_acks():
-    network = written()
+    network = with_committed_write()
     answers = network.start_read(1)
     assert answers == []
 
@@ -38,7 +38,7 @@ def test_leader_read_completes_after_a_majority_acks():
 
 def test_concurrent_reads_share_a_heartbeat():
     """Found by the fuzzer, seed 99: each replayed Read cost the leader a heartbeat."""
-    network = written()
+    network = with_committed_write()
     slot_ms = network[1].settings.slot_ms
     network.tick(slot_ms, only=[1])
     seq_before = network[1].append_seq
@@ -56,7 +56,7 @@ def test_concurrent_reads_share_a_heartbeat():
 
 
 def test_throttled_leader_read_waits_for_the_next_heartbeat():
-    network = written()
+    network = with_committed_write()
     network.run(network[1].settings.heartbeat_ms, only=[1])
     network[1].throttle(network.now_ms + 1000)
     answers = network.start_read(1)
@@ -71,7 +71,7 @@ def test_throttled_leader_read_waits_for_the_next_heartbeat():
 
 
 def test_throttled_follower_delays_its_read_request():
-    network = written()
+    network = with_committed_write()
     network[3].throttle(network.now_ms + 20)
 
     answers = network.start_read(3)
@@ -98,7 +98,7 @@ def test_read_does_not_hide_that_a_heartbeat_is_overdue():
 
 def test_overdue_reads_share_one_retry_rate():
     """At the lowest data rate, retries used to congest the channel and crowd out the answers."""
-    network = written()
+    network = with_committed_write()
     received = []
     # The leader records the requests, but never answers.
     network.members[1].reads.on_read = received.append
@@ -112,7 +112,7 @@ def test_overdue_reads_share_one_retry_rate():
 
 
 def test_read_does_not_share_a_request_that_was_sent_before_it_began():
-    network = written()
+    network = with_committed_write()
     first = network.start_read(3)
 
     # Run until the leader's response is the next frame, and hold that response back.
@@ -138,7 +138,7 @@ def test_read_does_not_share_a_request_that_was_sent_before_it_began():
 
 
 def test_renewal_succeeds_on_a_throttled_node_with_a_full_read_queue():
-    network = written()
+    network = with_committed_write()
     network.run_heartbeats(1)
     answers = []
 
@@ -157,7 +157,7 @@ def test_renewal_succeeds_on_a_throttled_node_with_a_full_read_queue():
 def test_renewal_waits_for_an_expiry_but_not_for_the_writes_of_clients():
     """An expiry is an entry of kind COMMAND. METADATA also makes the renewal wait."""
     for kind, expected in ((SESSION_COMMAND, [COMMITTED]), (COMMAND, []), (METADATA, [])):
-        network = written()
+        network = with_committed_write()
         network.isolate(3)
         network[1].propose(b"an entry that node 3 lacks", kind)
         network.replicate(1)
@@ -172,7 +172,7 @@ def test_renewal_waits_for_an_expiry_but_not_for_the_writes_of_clients():
 
 
 def test_repeated_request_does_not_hold_up_the_next_one():
-    network = written()
+    network = with_committed_write()
     # Let the leader lease expire.
     network.wait(LONG_MS)
     for request in (7, 7, 8):
@@ -233,7 +233,7 @@ def test_read_waits_for_entries_that_a_single_voter_committed_but_has_not_sent()
 
 def test_stale_acks_do_not_confirm_a_read():
     """etcd #20418: acks of heartbeats sent before the read came in, duplicated and delayed."""
-    network = written()
+    network = with_committed_write()
     network.tick(50, only=[1])
     network.deliver_round()
     stale_acks = [delivery for delivery in network.take_for(1) if delivery.frame[TYPE_AT] == ACK]
@@ -279,7 +279,7 @@ def test_read_waits_for_the_sent_index_not_the_commit_index():
 
 def test_read_does_not_wait_for_an_overwritten_index_of_an_older_term():
     """The new leader's shorter log has replaced the entries that the old leader had sent."""
-    network = written()
+    network = with_committed_write()
     answers = network.start_read(3)
     network.frames.clear()
     index = network[1].log.last_index + 9
@@ -297,7 +297,7 @@ def test_read_does_not_wait_for_an_overwritten_index_of_an_older_term():
 
 def test_learners_count_neither_for_reads_nor_for_check_quorum():
     """Thesis 4.2.1, 6.2 and 6.4: no number of learners can prevent another election."""
-    network = written()
+    network = with_committed_write()
     for node_id in (4, 5):
         network.join(leader=1, node_id=node_id)
     network.isolate(1, 4, 5)
@@ -313,7 +313,7 @@ def test_learners_count_neither_for_reads_nor_for_check_quorum():
 
 
 def test_read_index_for_another_epoch_request_or_incarnation_is_ignored():
-    network = written()
+    network = with_committed_write()
     answers = network.start_read(3)
     network.frames.clear()
 
@@ -327,7 +327,7 @@ def test_read_index_for_another_epoch_request_or_incarnation_is_ignored():
 
 
 def test_read_beyond_the_queue_capacity_is_busy():
-    network = written()
+    network = with_committed_write()
     network.cut = {(3, 1)}
 
     answers = [network.start_read(3) for _ in range(CAPACITY + 1)]
@@ -337,7 +337,7 @@ def test_read_beyond_the_queue_capacity_is_busy():
 
 
 def test_duplicate_read_request_takes_no_queue_slot():
-    network = written()
+    network = with_committed_write()
     network.cut = {(3, 1)}
     # A client's request is identified by (id, incarnation, epoch, request number).
     client_request = (0xE1, 7, 1, 99)

@@ -17,7 +17,15 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.replication import advance_commit, on_append
 from raftnow.raft.settings import Settings
-from tests.portable.network import LONG_MS, Network, drain, make_message, name, raises, with_leader
+from tests.portable.network import (
+    LONG_MS,
+    Network,
+    drain,
+    identity_of,
+    make_message,
+    raises,
+    with_leader,
+)
 
 
 def values(network, node_id):
@@ -50,7 +58,7 @@ def test_leader_counts_itself_only_once_entry_is_durable():
     raft.propose(set_command(0, 1))
     raft.tick(network.now_ms)
     for peer in (2, 3):
-        raft.followers[name(peer)].match_index = 2
+        raft.followers[identity_of(peer)].match_index = 2
     advance_commit(raft)
     assert raft.commit_index == 1, "two followers are no majority until the leader has persisted"
 
@@ -74,7 +82,7 @@ def test_an_entry_of_an_older_term_is_not_committed_by_counting():
     raft.become_leader()
     raft.saved()
     for peer in (2, 3, 4):
-        raft.followers[name(peer)].match_index = 2
+        raft.followers[identity_of(peer)].match_index = 2
     raft.commit_index = 1
     advance_commit(raft)
     assert raft.log.term_at(2) == 1
@@ -82,7 +90,7 @@ def test_an_entry_of_an_older_term_is_not_committed_by_counting():
 
     # Entry 3 is the no-op of term 2. Once a majority has it, both entries are committed.
     for peer in (2, 3):
-        raft.followers[name(peer)].match_index = 3
+        raft.followers[identity_of(peer)].match_index = 3
     advance_commit(raft)
     assert raft.commit_index == 3
 
@@ -156,7 +164,7 @@ def test_ack_reports_the_match_index_not_the_last_log_index():
 
     network.run(50, only=[1])
     assert follower.log.last_index == 3
-    assert network[1].followers[name(2)].match_index == network[1].log.last_index == 1
+    assert network[1].followers[identity_of(2)].match_index == network[1].log.last_index == 1
 
     heartbeat = make_message(APPEND, src=1, term=1, prev_index=1, prev_term=1, commit_index=1)
     heartbeat.ack_mask = 0b010  # asks node 2 for an ack
@@ -172,7 +180,9 @@ def test_follower_commits_only_up_to_the_matched_index():
     follower.log.append((1, COMMAND, set_command(0, 67)))
     network.members[2].save()
 
-    on_append(follower, make_message(APPEND, 1, 1, prev_index=1, prev_term=1, commit_index=3))
+    on_append(
+        follower, make_message(APPEND, src=1, term=1, prev_index=1, prev_term=1, commit_index=3)
+    )
 
     assert follower.commit_index == 1
 
@@ -261,10 +271,12 @@ def test_stale_rejection_does_not_lower_the_match_index():
     network = with_leader()
     raft = network[1]
     network.write(1, set_command(0, 1))
-    follower = raft.followers[name(2)]
+    follower = raft.followers[identity_of(2)]
     match_index = follower.match_index
     acked_seq = follower.acked_seq
-    rejection = make_message(ACK, 2, 1, dst_epoch=1, acked_seq=acked_seq - 1, index=1, entry_term=1)
+    rejection = make_message(
+        ACK, src=2, term=1, dst_epoch=1, acked_seq=acked_seq - 1, index=1, entry_term=1
+    )
     rejection.dst = 1
 
     raft.step(rejection, network.now_ms)
@@ -295,7 +307,7 @@ def test_new_configuration_is_sent_even_if_two_bursts_are_uncommitted():
     network.initial_voters = [5, 6, 7]
     network.node_ids = [5, 6, 7]
     for node_id in network.node_ids:
-        network._start_member(node_id, None)
+        network._start_member(node_id, durable=None)
     network.elect(5)
     network.scheduled_acks = True
     network.isolate(7)
@@ -310,7 +322,7 @@ def test_new_configuration_is_sent_even_if_two_bursts_are_uncommitted():
         network[5].propose(set_command(0, value))
         run(100)
     # The new member has the lowest id, so each voter moves to the next slot.
-    index = change(network[5], 1, 1, LEARNER, 1)
+    index = change(network[5], member=1, incarnation=1, role=LEARNER, chip=1)
     # This restores the link from node 6 to the leader.
     network.isolate(7)
     run(200)
@@ -332,7 +344,7 @@ def test_retransmissions_have_no_limit_if_the_other_follower_is_silent():
     network = with_follower_far_behind()
     # Both followers fall silent. Then only node 3 returns, so each commit depends on it.
     network.isolate(1)
-    network.run_heartbeats(1, network.settings.absent_ms // 50)
+    network.run_heartbeats(1, rounds=network.settings.absent_ms // 50)
     network.isolate(2)
 
     index = network[1].propose(set_command(0, 0))

@@ -315,7 +315,7 @@ def apply_mixed_entries(sessions, begin, steps):
 def test_restored_sessions_behave_like_the_originals():
     """redisraft #568: results and evictions must not depend on a restore from a snapshot."""
     sessions = full_table()
-    apply_mixed_entries(sessions, 100, 200)
+    apply_mixed_entries(sessions, begin=100, steps=200)
     copy = restored_copy(sessions)
 
     for begin in range(300, 900, 50):
@@ -393,7 +393,7 @@ def test_fenced_command_is_applied_only_while_the_metadata_matches():
 
 def test_entry_that_ends_inside_its_fence_is_rejected():
     sessions = table_with(ALICE)
-    data = commands_entry(1, 1, 0, fence=metadata_fence(0, 0))
+    data = commands_entry(1, 1, 0, fence=metadata_fence(field=0, value=0))
 
     for size in range(len(data) + 1):
         assert sessions.apply(2, SESSION_COMMAND, data[:size]) == BAD_COMMAND

@@ -22,9 +22,9 @@ from tests.portable.network import (
     Network,
     data_of,
     drain,
-    holding,
     make_message,
     raises,
+    store_with,
     with_leader,
 )
 from tests.portable.testbed import Testbed
@@ -45,7 +45,7 @@ def with_lagging_nodes(size=5, n=3, behind=(3,), scheduled_acks=False):
     """
     network = Network(n, short_log_settings(), scheduled_acks)
     for node_id in network.node_ids:
-        holding([0] * size, network[node_id].state_machine)
+        store_with([0] * size, network[node_id].state_machine)
     network.elect(1)
     network.isolate(*behind)
     for i in range(40):
@@ -105,9 +105,9 @@ def test_restarted_node_catches_up_under_sustained_large_writes():
     Compacting after every few applied entries would keep discarding what the lagging node needs
     next.
     """
-    testbed = Testbed().start_all(1200)
+    testbed = Testbed().start_all(ms=1200)
     leader = testbed.leader()
-    late = testbed[testbed.other_than()]
+    late = testbed[testbed.follower()]
     written = 0
 
     def keep_writing(node):
@@ -117,7 +117,7 @@ def test_restarted_node_catches_up_under_sustained_large_writes():
         text = "%0123d" % written
         node.driver.replica.propose(set_command(written % 20, text), lambda *_: keep_writing(node))
 
-    for node in testbed.on():
+    for node in testbed.powered_nodes():
         for _ in range(8):
             keep_writing(node)
     testbed.run(200)
@@ -137,7 +137,7 @@ def test_outgoing_snapshot_is_freed_once_the_log_no_longer_continues_it():
     begin_transfer(network)
     network.isolate(3)
     network.frames.clear()
-    network.run_heartbeats(1, 2 * network.settings.quorum_ms // 50)
+    network.run_heartbeats(1, rounds=2 * network.settings.quorum_ms // 50)
     assert network[1].spool.size, "the receiver's silence alone does not free the snapshot"
 
     # These writes compact the log beyond the snapshot's last entry.
@@ -349,7 +349,7 @@ def test_out_of_order_chunk_is_answered_with_the_expected_offset():
     network = with_leader()
     raft = network[2]
     size = SNAPSHOT_DATA_MAX
-    holding([1000] * 60, network[1].state_machine)
+    store_with([1000] * 60, network[1].state_machine)
     snapshot = Snapshot(50, 1, network[1].pack_snapshot().parts)
     assert 2 * size < snapshot.size < 3 * size
 
@@ -390,12 +390,12 @@ def test_damaged_snapshot_is_requested_again():
 
     # The damaged data is well formed, so only its checksum gives it away.
     damaged = bytes(data_of(snapshot)).replace(b"lamp", b"lump")
-    raft.step(chunk(snapshot, 0, damaged), network.now_ms)
+    raft.step(chunk(snapshot, offset=0, data=damaged), network.now_ms)
     assert take_chunk_requests(raft) == [(SNAPSHOT_ACK, 50, 0)]
     assert raft.state_machine.snapshot() == before
     assert raft.commit_index == 1
 
-    raft.step(chunk(snapshot, 0, data_of(snapshot)), network.now_ms)
+    raft.step(chunk(snapshot, offset=0, data=data_of(snapshot)), network.now_ms)
     assert raft.commit_index == 50
 
 
@@ -405,7 +405,7 @@ def test_malformed_snapshot_with_a_good_digest_changes_nothing():
     before = data_of(raft.pack_snapshot())
 
     for data in (EMPTY + b"\0", EMPTY[:-1], EMPTY[:3]):
-        raft.step(chunk(Snapshot(500, 1, [data]), 0, data), network.now_ms)
+        raft.step(chunk(Snapshot(500, 1, [data]), offset=0, data=data), network.now_ms)
         # The follower asks for the snapshot again, from offset 0.
         assert take_chunk_requests(raft) == [(SNAPSHOT_ACK, 500, 0)]
         assert data_of(raft.pack_snapshot()) == before
@@ -557,7 +557,7 @@ def test_rejection_of_a_stale_frame_is_not_a_gap_report():
         follower.last_contact_ms = network.now_ms
     network.tick(0, only=[1])
     late = network.take_for(2)[0].frame
-    network[1].become_follower(1, 0)
+    network[1].become_follower(term=1, leader=0)
     network.win_election(1)
 
     network.deliver(2, late)
@@ -574,9 +574,9 @@ def test_entries_after_an_installed_snapshot_are_retained():
     for i in range(4):
         raft.log.append((1, COMMAND, set_command(0, i)))
 
-    raft.step(chunk(Snapshot(3, 1, [EMPTY]), 0, EMPTY), network.now_ms)
+    raft.step(chunk(Snapshot(3, 1, [EMPTY]), offset=0, data=EMPTY), network.now_ms)
     assert (raft.log.base_index, raft.log.last_index, raft.commit_index) == (3, 5, 3)
 
     # Entry 4 of the log has another term than this snapshot, so the whole log is discarded.
-    raft.step(chunk(Snapshot(4, 9, [EMPTY]), 0, EMPTY, term=9), network.now_ms)
+    raft.step(chunk(Snapshot(4, 9, [EMPTY]), offset=0, data=EMPTY, term=9), network.now_ms)
     assert (raft.log.base_index, raft.log.base_term, raft.log.last_index) == (4, 9, 4)

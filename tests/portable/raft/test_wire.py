@@ -229,7 +229,7 @@ def test_a_frame_never_exceeds_250_bytes():
 def test_both_secrets_are_valid_during_a_rotation():
     ring = SecretRing(b"the new secret, 1234", 1)
     ring.add(0, SECRET)
-    peer_codec = wire.Codec(7, ring, 2, 1, 1)
+    peer_codec = wire.Codec(cluster=7, secrets=ring, src=2, incarnation=1, epoch=1)
     decoded = Message()
 
     old = encode_frame(sample_message(VOTE))

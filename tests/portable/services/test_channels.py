@@ -24,7 +24,7 @@ class ChannelNode:
         self.raft = new_core(1, first)
         self.replica = Replica(self.raft, self.raft.state_machine, lambda: self.now)
         self.proposals = self.replica.proposals
-        self.codec = Codec(1, None, 1, 1, 1)
+        self.codec = Codec(cluster=1, secrets=None, src=1, incarnation=1, epoch=1)
         self.channels = Channels(self.replica, self.codec, self, self.saved_channels.append)
 
     def tune(self, channel):
@@ -48,7 +48,9 @@ class ChannelNode:
             for kind, *_ in self.run(1):
                 if kind == DISCOVER:
                     codec = self.codec
-                    return echo(make_message(kind, 1, epoch=codec.epoch, seq=codec.clock(self.now)))
+                    return echo(
+                        make_message(kind, src=1, epoch=codec.epoch, seq=codec.clock(self.now))
+                    )
 
     def requested_channels(self):
         """Return the channels that the node asks the leader to switch to."""

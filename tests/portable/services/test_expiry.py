@@ -25,14 +25,14 @@ STAMP = b"12345678"
 def start_cluster(n=3, step_ms=10, **settings):
     testbed = Testbed(n, step_ms=step_ms, **settings)
     testbed.boot(*testbed.nodes)
-    testbed.until(testbed.leader, 10_000)
+    testbed.until(testbed.leader, ms=10_000)
     return testbed
 
 
 def write(testbed, command, ttl, stamp=STAMP):
     """Propose `command` with a time to live of `ttl` seconds, and return the result code."""
     results = testbed.leader().propose(with_ttl(command, ttl, stamp))
-    testbed.until(lambda: results, 3000)
+    testbed.until(lambda: results, ms=3000)
     return results[0]
 
 
@@ -47,7 +47,7 @@ def test_cluster_without_timers_or_leases_does_not_load_their_code():
     testbed.write(1)
 
     for service in (Expiry, Leases):
-        assert [node.driver.replica.find(service) for node in testbed.on()] == [None] * 3
+        assert [node.driver.replica.find(service) for node in testbed.powered_nodes()] == [None] * 3
 
 
 def test_key_expires_after_its_ttl_and_the_drift_and_leaves_nothing_behind():
@@ -133,10 +133,10 @@ def test_elections_do_not_delay_the_expiry():
 
     # Nine transfers take 2.7 s, which is just short of the TTL.
     for _ in range(9):
-        testbed.at_leader(Raft.transfer, testbed.other_than())
+        testbed.at_leader(Raft.transfer, testbed.follower())
         assert not is_gone(testbed)
 
-    testbed.until(lambda: is_gone(testbed), 1200)
+    testbed.until(lambda: is_gone(testbed), ms=1200)
 
 
 def test_key_expires_although_each_node_restarts_more_often_than_its_ttl():
@@ -165,7 +165,7 @@ def test_key_expires_although_each_leader_has_just_installed_a_snapshot():
         assert testbed.now_ms - began_ms < 40_000, "the key stays"
 
         # Let a follower fall behind until it needs a snapshot, and then make it the leader.
-        behind = testbed.other_than()
+        behind = testbed.follower()
         testbed.cut = {(number, behind) for number in testbed.nodes}
         for value in range(4):
             testbed.write(value)
@@ -199,7 +199,7 @@ def test_store_full_of_expiring_keys_accepts_their_renewal_and_empties_itself():
     assert write(testbed, set_command(0, 1), ttl=3, stamp=b"87654321") == codes.COMMITTED
 
     testbed.boot(1)
-    testbed.until(lambda: not testbed[1].driver.state_machine.snapshot(), 6000)
+    testbed.until(lambda: not testbed[1].driver.state_machine.snapshot(), ms=6000)
 
 
 def test_last_write_decides_whether_a_key_expires():
@@ -266,7 +266,7 @@ def test_bad_ttl_raises_in_the_caller_even_without_a_quorum():
                 cluster.cas("k", None, 1, ttl=ttl),
                 cluster.update({"k": 1}, ttl=ttl),
             ):
-                assert "ttl must be" in str(raises(kind, nodes.do, call, 5))
+                assert "ttl must be" in str(raises(kind, nodes.do, call, ms=5))
 
     # A key cannot both have a TTL and be ephemeral.
-    raises(ValueError, nodes.do, cluster.set("k", 1, ttl=5, ephemeral=True), 5)
+    raises(ValueError, nodes.do, cluster.set("k", 1, ttl=5, ephemeral=True), ms=5)

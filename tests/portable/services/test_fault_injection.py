@@ -22,7 +22,7 @@ class FaultyTestbed(Testbed):
 
     def __init__(self):
         super().__init__(step_ms=1, faults=True)
-        self.start_all(800)
+        self.start_all(ms=800)
         for node_id in self.nodes:
             self.introduce(node_id)
 
@@ -102,7 +102,7 @@ def test_short_foreign_frames_do_not_harm_a_deaf_node():
 def test_step_down_fault_causes_a_leader_change():
     testbed = FaultyTestbed()
     old_leader = testbed.leader().number
-    follower = testbed.other_than()
+    follower = testbed.follower()
     assert testbed.inject(follower, STEP_DOWN) == NO_LEADER
     assert testbed.inject(old_leader, STEP_DOWN) == ACCEPTED
 
@@ -137,7 +137,9 @@ def test_replayed_fault_is_ignored():
     testbed = FaultyTestbed()
     node_id = testbed.leader().number
     one_second_of_silence = body(amount=100, lasts_s=1)
-    recorded = testbed.client_sends(FAULT, node_id, 1, one_second_of_silence, operation=MUTE)
+    recorded = testbed.client_sends(
+        FAULT, node_id, request=1, data=one_second_of_silence, operation=MUTE
+    )
     testbed.run(1500)
 
     testbed[node_id].radio.inbox.append(recorded)
@@ -153,7 +155,7 @@ def test_an_invalid_fault_is_rejected():
     assert testbed.inject(node_id, unknown_fault) == BAD_ADMIN_REQUEST
 
     # This body is truncated.
-    testbed.client_sends(FAULT, node_id, 1, b"\1", operation=MUTE)
+    testbed.client_sends(FAULT, node_id, request=1, data=b"\1", operation=MUTE)
     testbed.run(3)
     assert [m.code for m in testbed.client_receives(RESULT)] == [BAD_ADMIN_REQUEST]
     for amount, lasts_s in ((-1, 5), (70000, 5), (1, 0), (1, 601)):

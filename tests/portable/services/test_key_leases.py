@@ -18,7 +18,7 @@ from raftnow.raft import membership
 from raftnow.raft import message as codes
 from raftnow.raft.core import Raft
 from tests.portable.network import make_message
-from tests.portable.testbed import DriverNode, running
+from tests.portable.testbed import DriverNode, running_testbed
 
 KEY = LOCK + b"pump"
 
@@ -27,12 +27,12 @@ class HeldLock:
     """Three nodes, of which the follower `node` claims a lock. `other` is the second follower."""
 
     def __init__(self, ttl_ms=2000, drop=None):
-        testbed = running()
+        testbed = running_testbed()
         self.testbed = testbed
         testbed.drop = drop
         self.leader = testbed.leader()
-        self.node = testbed[testbed.other_than()]
-        self.other = testbed[testbed.other_than(self.node.number)]
+        self.node = testbed[testbed.follower()]
+        self.other = testbed[testbed.follower_except(self.node.number)]
         self.leases = self.node.leases
         self.claim = self.leases.claim(KEY, ttl_ms)
         testbed.run(300)
@@ -60,13 +60,13 @@ def test_holding_a_lock_writes_nothing():
     held = HeldLock(ttl_ms=1000)
     # Wait until the nodes have persisted their applied index.
     held.testbed.run(3100)
-    images = [bytes(node.storage.image) for node in held.testbed.on()]
+    images = [bytes(node.storage.image) for node in held.testbed.powered_nodes()]
 
     for _ in range(30):
         held.testbed.run(100)
         assert held.is_valid()
 
-    assert [bytes(node.storage.image) for node in held.testbed.on()] == images
+    assert [bytes(node.storage.image) for node in held.testbed.powered_nodes()] == images
 
 
 def test_holder_leaves_well_before_the_expiry_despite_a_late_response():
@@ -150,14 +150,14 @@ def test_a_renewal_counts_only_once_an_entry_of_the_current_term_is_applied():
 
 
 def test_a_read_from_an_earlier_term_is_dropped():
-    testbed = running()
+    testbed = running_testbed()
     driver = testbed.leader().driver
     received = []
     driver.replica.reads.on_read = lambda message: received.append(message.term)
 
     for term in (driver.raft.term - 1, driver.raft.term):
         driver.replica.node_routes[codes.RENEW](
-            make_message(codes.RENEW, testbed.other_than(), term=term)
+            make_message(codes.RENEW, testbed.follower(), term=term)
         )
 
     assert received == [driver.raft.term]
@@ -202,8 +202,8 @@ def test_a_restarted_node_releases_its_lock_before_the_ttl():
 
 
 def test_wiped_node_takes_over_or_releases_its_ephemeral_keys_before_the_ttl():
-    testbed = running()
-    node = testbed[testbed.other_than()]
+    testbed = running_testbed()
+    node = testbed[testbed.follower()]
 
     def set_ephemeral(key):
         return node.propose(node.leases.as_ephemeral(set_command(key, 1)))
@@ -224,7 +224,7 @@ def test_wiped_node_does_not_release_the_lock_of_its_earlier_identity():
     """The earlier identity may be another board, which is cut off and still holds the lock."""
     held = HeldLock(ttl_ms=5000)
 
-    held.testbed.lose_flash(held.node.number, 2500)
+    held.testbed.lose_flash(held.node.number, ms=2500)
 
     assert held.node.state == frame_types.JOINED
     assert held.is_stored()
@@ -249,9 +249,9 @@ def test_tokens_of_a_recovered_cluster_exceed_every_log_index():
     held = HeldLock()
     assert 0 < held.claim.token < codes.COUNTER_LIMIT
 
-    testbed = running(n=3)
+    testbed = running_testbed(n=3)
     survivor = testbed[1]
-    for node in testbed.on():
+    for node in testbed.powered_nodes():
         node.off()
     testbed.settings = {"generation": 2}
     # Give node 1 the config of a recovered cluster in which it is the only voter.

@@ -4,17 +4,17 @@ from raftnow.firmware.flash import nvs
 from raftnow.firmware.frame_types import ADMIN_REQUEST
 from raftnow.firmware.node.admin import ADMIN_RESTART, RESTARTS
 from raftnow.firmware.services.restarts import STABLE_MS, Restarts
-from tests.portable.testbed import bootstrapped
+from tests.portable.testbed import bootstrapped_testbed
 
 
 def test_repeated_request_restarts_a_node_once():
     """The request names the node's epoch, so it no longer applies after the restart."""
-    testbed = bootstrapped()
+    testbed = bootstrapped_testbed()
     epoch = testbed[2].raft.epoch
 
     for _ in range(2):
         testbed.introduce(2)
-        testbed.client_sends(ADMIN_REQUEST, 2, 9, operation=ADMIN_RESTART, argument=epoch)
+        testbed.client_sends(ADMIN_REQUEST, 2, request=9, operation=ADMIN_RESTART, argument=epoch)
         testbed.run(500)
         assert testbed.interruptions == [(2, "requested by a client")]
 
@@ -23,7 +23,7 @@ def test_repeated_request_restarts_a_node_once():
 
 
 def test_unrequested_restarts_are_reported_until_the_node_has_been_up_for_long():
-    testbed = bootstrapped()
+    testbed = bootstrapped_testbed()
     replica = testbed[2].driver.replica
     testbed[2].identity.numbers.set(nvs.RESTARTS, 300)
     testbed.introduce(2)

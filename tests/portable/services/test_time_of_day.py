@@ -30,7 +30,7 @@ class Clocks(Nodes):
         self.do(self[node_id].set_time(seconds))
 
     def times(self):
-        return [self[node.number].time() for node in self.testbed.on()]
+        return [self[node.number].time() for node in self.testbed.powered_nodes()]
 
 
 def is_time_broadcast(message):
@@ -59,7 +59,7 @@ def test_time_that_a_follower_sets_reaches_all_nodes_and_their_rtc():
     assert nodes.times() == [NOON + 1] * 3
     # The last two fields say that this is a Monday, and day 152 of the year.
     assert nodes[1].localtime() == (2026, 6, 1, 12, 0, 1, 0, 152)
-    for node in nodes.testbed.on():
+    for node in nodes.testbed.powered_nodes():
         rtc_when_set_ms = set_ms + node.rtc_offset_ms
         error_ms = rtc_when_set_ms - 1000 * (NOON - BOARD_EPOCH_S)
         assert -30 <= error_ms <= 0
@@ -205,7 +205,7 @@ def test_follower_whose_clock_has_drifted_returns_to_the_time_of_the_leader():
 def test_node_that_has_drifted_without_a_leader_does_not_move_the_time_of_a_follower():
     nodes = Clocks()
     alone = nodes.follower()
-    follower = nodes.testbed.other_than(alone)
+    follower = nodes.testbed.follower_except(alone)
     nodes.set_time(nodes.leader(), NOON)
     nodes.run(500)
     # The node `alone` hears no leader, and its clock jumps 30 s ahead. The others still hear it.
@@ -382,7 +382,7 @@ def test_gateway_retries_sntp_with_backoff_and_closes_its_socket_when_it_resigns
     testbed = Internet(lambda request: [])
     testbed.step_ms = 50
 
-    testbed.until(lambda: len(testbed.asked_ms) == 3, 60_000)
+    testbed.until(lambda: len(testbed.asked_ms) == 3, ms=60_000)
     first, second, third = testbed.asked_ms
     # Each attempt times out after a second, and is followed by a pause of 16 s, then 32 s.
     assert (second - first) // 1000 == 17

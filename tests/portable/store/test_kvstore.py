@@ -17,7 +17,7 @@ from raftnow.firmware.store.results import FULL, MISMATCH, NOT_AN_INTEGER, OVERF
 from raftnow.raft.message import BAD_COMMAND, COMMITTED
 from raftnow.raft.wire import COMMAND_MAX
 from rigs.rng import Rng
-from tests.portable.network import holding, raises
+from tests.portable.network import raises, store_with
 
 LOWEST = -0x80000000
 HIGHEST = 0x7FFFFFFF
@@ -49,7 +49,7 @@ def test_every_type_of_value_is_read_back_unchanged():
 
     for key in (0, -1, "007", "lamp", "a\0", "größe", "k" * KEY_MAX_BYTES):
         for value in values:
-            store = holding({key: "before"})
+            store = store_with({key: "before"})
             assert store.apply(set_command(key, value)) == COMMITTED
             copy = KeyValueStore()
             copy.restore([store.snapshot()])
@@ -59,7 +59,7 @@ def test_every_type_of_value_is_read_back_unchanged():
 
 
 def test_an_integer_key_is_its_decimal_string():
-    store = holding({"b": 1, 10: 2, "a": 3, "9": 4, "ab": 5})
+    store = store_with({"b": 1, 10: 2, "a": 3, "9": 4, "ab": 5})
 
     assert [key for key, _ in store.items()] == ["10", "9", "a", "ab", "b"]
     assert store.get("10") == 2
@@ -83,11 +83,11 @@ def test_numbers_are_compared_exactly_after_floats_are_rounded():
         (0, None, MISMATCH),
         ("a", b"a", MISMATCH),
     ):
-        assert holding({"k": present}).apply(cas_command("k", expected, 7)) == code, expected
+        assert store_with({"k": present}).apply(cas_command("k", expected, 7)) == code, expected
 
 
 def test_items_are_those_at_the_time_of_the_call():
-    store = holding({"t": 0, "t/1": 1, "t/\U0010ffff": 2, "t0": 3})
+    store = store_with({"t": 0, "t/1": 1, "t/\U0010ffff": 2, "t0": 3})
     items = store.items("t/")
 
     store.apply(update_command({"t/1": None, "t/2": 9}))
@@ -96,7 +96,7 @@ def test_items_are_those_at_the_time_of_the_call():
 
 
 def test_frequently_written_key_does_not_push_others_out_of_the_change_log():
-    store = holding({"gone": 1, "same": 1})
+    store = store_with({"gone": 1, "same": 1})
     revision = store.revision
 
     store.apply(update_command({"gone": None, "same": 1}))
@@ -215,7 +215,7 @@ def test_random_commands_agree_with_a_dict():
                     for key in keys:
                         assert repr(reader.copy.get(key)) == repr(model.get(key))
 
-        assert store.snapshot() == holding(model, KeyValueStore(bytes_max)).snapshot()
+        assert store.snapshot() == store_with(model, KeyValueStore(bytes_max)).snapshot()
 
     assert codes == {COMMITTED, MISMATCH, NOT_AN_INTEGER, OVERFLOW, FULL}
     assert change_log_sufficed == {True, False}
@@ -226,12 +226,12 @@ def test_a_float_that_was_read_is_written_with_the_same_bits():
     for _ in range(300):
         # An upper half below 0x7F80 excludes infinity and NaN.
         bits = pack("<HH", rng.below(0x10000), rng.below(0x7F80))
-        store = holding({"k": unpack("<f", bits)[0]})
+        store = store_with({"k": unpack("<f", bits)[0]})
         assert set_command("k", store.get("k"))[-4:] == bits
 
 
 def test_add_counts_from_0_and_never_leaves_32_bits():
-    store = holding({"text": "7"})
+    store = store_with({"text": "7"})
 
     assert store.apply(add_command("n", 5)) == COMMITTED
     assert store.apply(add_command("n", -8)) == COMMITTED
@@ -240,10 +240,10 @@ def test_add_counts_from_0_and_never_leaves_32_bits():
     assert store.apply(add_command("text", 1)) == NOT_AN_INTEGER
     assert store.get("text") == "7"
     for value in (True, 1.0, b"1"):
-        assert holding([value]).apply(add_command(0, 1)) == NOT_AN_INTEGER
+        assert store_with([value]).apply(add_command(0, 1)) == NOT_AN_INTEGER
 
     for edge, step in ((HIGHEST, 1), (LOWEST, -1)):
-        store = holding([edge - step])
+        store = store_with([edge - step])
         assert store.apply(add_command(0, step)) == COMMITTED
         assert store.get(0) == edge
         assert store.apply(add_command(0, step)) == OVERFLOW
@@ -294,7 +294,7 @@ def test_the_longest_command_fits_into_every_frame():
 
 
 def test_a_bad_command_changes_nothing():
-    store = holding({"k": 1, 2: 2})
+    store = store_with({"k": 1, 2: 2})
     before = store.snapshot()
     good = (
         set_command("k", "on"),
@@ -341,7 +341,7 @@ def test_a_bad_command_changes_nothing():
 
 def test_store_fits_500_integer_keys_or_281_keys_of_ten_letters():
     for keys in (range(500), ["name %05d" % n for n in range(281)]):
-        store = holding({key: HIGHEST for key in keys})
+        store = store_with({key: HIGHEST for key in keys})
         before = store.snapshot()
 
         assert len(list(store.items())) == len(keys)
@@ -360,7 +360,7 @@ def test_snapshot_and_digest_are_independent_of_insertion_order():
     # Multiplying by 7 shuffles the names.
     pairs = [("name%d" % (i * 7 % 50), i) for i in range(50)] + [(i, str(i)) for i in range(9)]
     one = KeyValueStore()
-    two = holding({"gone": 1})
+    two = store_with({"gone": 1})
 
     for key, value in pairs:
         one.apply(set_command(key, value))
@@ -377,14 +377,14 @@ def test_snapshot_and_digest_are_independent_of_insertion_order():
     assert (new.digest(), new.snapshot(), list(new.items()), new.next_key()) == (0, b"", [], None)
 
     # These values are fixed, so both interpreters must agree on them.
-    store = holding({"é": "on", 258: -2})
+    store = store_with({"é": "on", 258: -2})
     assert store.snapshot() == b"\x03258\xfe\xfe\xff\xff\xff\x02\xc3\xa9\x02on"
     assert store.digest() == 882036042
 
 
 def test_a_bad_snapshot_changes_nothing():
-    store = holding({"k": 1})
-    good = holding({"a": 1, "b": "on", "c": ""}).snapshot()
+    store = store_with({"k": 1})
+    good = store_with({"a": 1, "b": "on", "c": ""}).snapshot()
     # A snapshot that is cut between two records is valid.
     record_starts = (0, 3, 8)
     truncated = [good[:size] for size in range(len(good)) if size not in record_starts]
@@ -394,10 +394,10 @@ def test_a_bad_snapshot_changes_nothing():
         raises(ValueError, store.restore, [snapshot_data])
     assert list(store.items()) == [("k", 1)]
 
-    long = holding({"a": "v" * 128, "b": "v" * 128}).snapshot()
+    long = store_with({"a": "v" * 128, "b": "v" * 128}).snapshot()
     small = KeyValueStore(len(long) - LOCK_BYTES - 1)
     # The first snapshot has too many keys, and the second too many bytes.
-    for data in (holding({key: 0 for key in range(30)}).snapshot(), long):
+    for data in (store_with({key: 0 for key in range(30)}).snapshot(), long):
         assert "space" in str(raises(ValueError, small.restore, [data]))
 
     small = KeyValueStore(len(long))

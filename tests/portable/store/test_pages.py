@@ -5,7 +5,7 @@ from struct import pack
 from raftnow.firmware.frame_types import STATUS_DATA_MAX
 from raftnow.firmware.store import pages
 from raftnow.firmware.store.kvstore import delete_command, set_command
-from tests.portable.network import holding
+from tests.portable.network import store_with
 
 
 def head(revision, flags):
@@ -13,7 +13,7 @@ def head(revision, flags):
 
 
 def test_reply_has_the_changes_before_the_cursor_and_then_the_rest_of_the_range():
-    store = holding({"a": 0, "b": 0, "c": 0, "d": 0, "e": 0, "f": 0})
+    store = store_with({"a": 0, "b": 0, "c": 0, "d": 0, "e": 0, "f": 0})
     first_key = b"b"
     end_key = b"f"  # exclusive
     cursor = b"e"
@@ -30,7 +30,7 @@ def test_reply_has_the_changes_before_the_cursor_and_then_the_rest_of_the_range(
 
 
 def test_page_reports_only_the_revision_up_to_which_it_has_sent_the_changes():
-    store = holding({})
+    store = store_with({})
     before = store.revision
 
     # Each change fills a page, and there is one more change than a reply has pages.
@@ -46,7 +46,7 @@ def test_page_reports_only_the_revision_up_to_which_it_has_sent_the_changes():
 
 
 def test_client_that_is_behind_the_change_log_starts_again():
-    store = holding({"a": 0})
+    store = store_with({"a": 0})
     query = pages.encode_query(store.revision, b"", b"\xff", b"\xff")
 
     # A restore empties the change log.

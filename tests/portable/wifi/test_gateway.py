@@ -31,12 +31,12 @@ from tests.portable.gateway_testbed import (
     SERVER_SHUTTING_DOWN,
     GatewayTestbed,
 )
-from tests.portable.network import holding, raises
+from tests.portable.network import raises, store_with
 
 
 def test_entity_of_a_node_shows_whether_it_is_online():
     testbed = GatewayTestbed()
-    number = testbed.other_than(testbed.gateway_id())
+    number = testbed.follower_except(testbed.gateway_id())
     config = "homeassistant/binary_sensor/raftnow_demo/node_%d/config" % number
     testbed.until(lambda: config in testbed.broker.retained)
 
@@ -88,10 +88,10 @@ def set_ephemeral(testbed, number, value):
 
 def test_entity_of_an_ephemeral_key_is_unavailable_while_the_key_is_gone():
     testbed = GatewayTestbed()
-    owner = testbed.other_than(testbed.gateway_id())
+    owner = testbed.follower_except(testbed.gateway_id())
 
     set_ephemeral(testbed, owner, 21)
-    config = json.loads(testbed.broker.kept[TEMP_CONFIG])
+    config = json.loads(testbed.broker.retained[TEMP_CONFIG])
     # Home Assistant shows the entity as available ("avty") only if both topics ("t") say so.
     assert [availability["t"] for availability in config["avty"]] == [
         "~/online",
@@ -106,7 +106,7 @@ def test_entity_of_an_ephemeral_key_is_unavailable_while_the_key_is_gone():
     testbed.run(1000)
     set_ephemeral(testbed, owner, 22)
     # An empty config would have deleted the entity.
-    assert (TEMP_CONFIG, "") not in testbed.broker.said
+    assert (TEMP_CONFIG, "") not in testbed.broker.published
 
     set_ephemeral(testbed, owner, "warm")
     assert TEMP_CONFIG not in testbed.broker.retained, "another type has another entity"
@@ -114,7 +114,7 @@ def test_entity_of_an_ephemeral_key_is_unavailable_while_the_key_is_gone():
 
 def test_key_can_become_ephemeral_and_ordinary_again_without_losing_its_entity():
     testbed = GatewayTestbed()
-    owner = testbed.other_than(testbed.gateway_id())
+    owner = testbed.follower_except(testbed.gateway_id())
     testbed.write_by_mqtt("temp", "21")
 
     set_ephemeral(testbed, owner, 21)
@@ -127,7 +127,7 @@ def test_key_can_become_ephemeral_and_ordinary_again_without_losing_its_entity()
     testbed.until(lambda: "ephemeral" not in testbed.broker.retained[TEMP_CONFIG])
     assert testbed.retained("store/temp") == "21"
     # An empty config would have deleted the entity.
-    assert (TEMP_CONFIG, "") not in testbed.broker.said
+    assert (TEMP_CONFIG, "") not in testbed.broker.published
 
 
 def test_follower_becomes_the_active_gateway():
@@ -203,7 +203,9 @@ def test_gateway_keeps_the_leadership_if_no_other_voter_can_win():
     testbed.cut = {(one, other) for one in others for other in others}
     testbed.run(10_000)
 
-    assert max(node.raft.term for node in testbed.on()) < 8, "futile transfers would raise the term"
+    assert max(node.raft.term for node in testbed.powered_nodes()) < 8, (
+        "futile transfers would raise the term"
+    )
 
 
 def test_gateway_uptime_may_exceed_the_range_of_its_status_field():
@@ -243,7 +245,7 @@ def test_gateway_that_hears_but_is_not_heard_resigns():
     testbed.run(100)
 
     testbed.cut = {(first, other) for other in testbed.nodes}
-    testbed.until(lambda: not testbed.routers[first].has_address(), 6000)
+    testbed.until(lambda: not testbed.routers[first].has_address(), ms=6000)
     assert testbed[first].driver.state_machine.get(0) is None
 
     testbed.until(lambda: testbed.retained("store/0") == "7")
@@ -268,7 +270,7 @@ def test_node_in_range_of_the_router_is_appointed_even_if_it_leads():
     leader = testbed.leader().number
 
     testbed.broker.out_of_range = set(testbed.nodes) - {leader}
-    testbed.until(lambda: testbed.is_online() and testbed.gateway_id() == leader, 20_000)
+    testbed.until(lambda: testbed.is_online() and testbed.gateway_id() == leader, ms=20_000)
     testbed.run(1000)
 
     assert testbed.leader().number != leader
@@ -276,7 +278,7 @@ def test_node_in_range_of_the_router_is_appointed_even_if_it_leads():
 
 def test_no_other_access_point_pulls_the_cluster_away_from_the_gateway():
     testbed = GatewayTestbed()
-    finder = testbed[testbed.other_than(testbed.gateway_id())].driver.replica
+    finder = testbed[testbed.follower_except(testbed.gateway_id())].driver.replica
 
     # The node reports that it has found the Wi-Fi network on channel 6.
     finder.send_admin(finder.raft.leader, ADMIN_WIFI_REPORT, ELSEWHERE + STATES * 6)
@@ -309,18 +311,18 @@ def test_status_tells_an_absent_router_from_a_wrong_password_and_a_missing_addre
     testbed = GatewayTestbed()
 
     testbed.broker.has_router = False
-    testbed.until(lambda: testbed.has_status(NO_ROUTER, NOT_FOUND), 30_000)
+    testbed.until(lambda: testbed.has_status(NO_ROUTER, NOT_FOUND), ms=30_000)
 
     testbed.broker.has_router = True
     # Nodes 1 and 3 keep reporting NOT_FOUND.
     testbed.broker.out_of_range = {1, 3}
     testbed.broker.key = "another password"
-    testbed.until(lambda: testbed.status().detail in WRONG_PASSWORD, 10_000)
+    testbed.until(lambda: testbed.status().detail in WRONG_PASSWORD, ms=10_000)
 
     testbed.broker.key = None
     # DHCP takes longer than any node waits.
     testbed.broker.address_ms = 1_000_000
-    testbed.until(lambda: testbed.has_status(NO_ROUTER, NO_ADDRESS), 40_000)
+    testbed.until(lambda: testbed.has_status(NO_ROUTER, NO_ADDRESS), ms=40_000)
 
 
 def test_answer_of_an_mqtt_3_broker_is_recognised():
@@ -384,7 +386,7 @@ def test_cluster_follows_the_router_to_another_channel():
     testbed.kill(testbed.gateway_id())
     testbed.until(lambda: testbed.is_online() and testbed.status().channel == 6)
 
-    assert {node.channels.home for node in testbed.on()} == {6}
+    assert {node.channels.home for node in testbed.powered_nodes()} == {6}
 
 
 def test_gateway_recovers_from_router_restarts_channel_changes_and_rejections():
@@ -403,7 +405,7 @@ def test_gateway_recovers_from_router_restarts_channel_changes_and_rejections():
         testbed.run(outage_ms)
         testbed.broker.rejection = 0
         testbed.broker.has_router = True
-        testbed.write_until_published(1, str(value), 30_000)
+        testbed.write_until_published(1, str(value), ms=30_000)
 
         assert testbed.leader().raft.term == term
         testbed.run(5000)
@@ -416,8 +418,8 @@ def test_gateway_looks_at_few_keys_per_poll_and_catches_up_after_a_burst():
     # The values cycle through four types.
     values = {"key%d" % n: (n, n + 0.5, True, b"x")[n % 4] for n in range(60)}
     # These are more changes than the change log holds.
-    for node in testbed.on():
-        holding(values, node.driver.state_machine)
+    for node in testbed.powered_nodes():
+        store_with(values, node.driver.state_machine)
     get = store.get
     looked_ms = []
 
@@ -451,8 +453,8 @@ def test_gateway_publishes_new_keys_that_take_the_space_of_deleted_ones():
 
     def replace_all_keys(prefix):
         values = {"%s%d" % (prefix, n): "x" * 128 for n in range(count)}
-        for node in testbed.on():
-            holding(values, node.driver.state_machine)
+        for node in testbed.powered_nodes():
+            store_with(values, node.driver.state_machine)
 
     replace_all_keys("old")
     testbed.until(lambda: all(retained_values("old")))
@@ -467,11 +469,11 @@ def test_stale_retained_topics_are_cleared():
     testbed = GatewayTestbed()
     testbed.write_by_mqtt(2, "0")
     # Leave topics behind for a missing key, a key that had another type, and a missing node.
-    testbed.broker.kept["raftnow/demo/store/old"] = "3"
-    testbed.broker.kept["raftnow/demo/entity/number/old"] = "store"
-    testbed.broker.kept["raftnow/demo/store/2"] = "on"
-    testbed.broker.kept["raftnow/demo/node/9"] = "{}"
-    testbed.broker.said.clear()
+    testbed.broker.retained["raftnow/demo/store/old"] = "3"
+    testbed.broker.retained["raftnow/demo/entity/number/old"] = "store"
+    testbed.broker.retained["raftnow/demo/store/2"] = "on"
+    testbed.broker.retained["raftnow/demo/node/9"] = "{}"
+    testbed.broker.published.clear()
 
     # The next gateway compares the retained topics with the store.
     testbed.kill(testbed.gateway_id())
@@ -526,7 +528,7 @@ class BackloggedStream:
 
 def test_incoming_backlog_stays_in_the_socket_instead_of_the_heap():
     stream = BackloggedStream()
-    client = MqttClient(stream, "me", ("", ""), ("will", ""), 10, 0)
+    client = MqttClient(stream, "me", ("", ""), ("will", ""), gone_s=10, now_ms=0)
     received = 0
 
     while received < 90:
@@ -657,14 +659,14 @@ def test_resync_gives_way_to_writes_but_ends():
     def resync_ms(is_replicating):
         """Return how long the gateway takes to publish 30 keys again."""
         testbed = GatewayTestbed()
-        for node in testbed.on():
-            holding({"key%d" % n: n for n in range(30)}, node.driver.state_machine)
+        for node in testbed.powered_nodes():
+            store_with({"key%d" % n: n for n in range(30)}, node.driver.state_machine)
         testbed.run(2000)
         testbed[testbed.gateway_id()].driver.replica.is_replicating = lambda: is_replicating
         testbed.broker.retained.clear()
         testbed.broker.publish_to_client("homeassistant/status", "online")
         # In the order of the keys, "key0" is the first and "key9" the last.
-        testbed.until(lambda: testbed.retained("store/key0"), 40_000)
+        testbed.until(lambda: testbed.retained("store/key0"), ms=40_000)
         return testbed.until(lambda: testbed.retained("store/key9"))
 
     idle_ms = resync_ms(is_replicating=False)

@@ -42,7 +42,7 @@ def test_configured_sensor_stays_while_its_ephemeral_key_is_gone():
     home.run(500)
 
     # An empty config would have deleted the entity.
-    assert ("homeassistant/sensor/raftnow_demo/store_temp/config", "") not in home.broker.said
+    assert ("homeassistant/sensor/raftnow_demo/store_temp/config", "") not in home.broker.published
     assert home.entities() == {"temp": [("sensor", "ephemeral/temp")]}
     assert BASE + "ephemeral/temp" not in home.broker.retained
 
@@ -110,8 +110,8 @@ def test_changes_are_published_during_a_resync_which_ends_although_keys_come_and
         assert number - retained_number <= 10, "a change is at most a second late"
 
         # "sensor99" never changes and is the last key in order, so it marks the end of a resync.
-        published += home.broker.said.count((BASE + "store/sensor99", "1"))
-        home.broker.said.clear()
+        published += home.broker.published.count((BASE + "store/sensor99", "1"))
+        home.broker.published.clear()
 
     home.run(500)
 
@@ -329,7 +329,7 @@ def test_switch_with_a_ttl_turns_off_and_can_be_switched_on_again():
         expire(home)
         assert home.broker.retained[BASE + "store/heat"] == "OFF"
 
-    configs = {text for topic, text in home.broker.said if "store_heat" in topic}
+    configs = {text for topic, text in home.broker.published if "store_heat" in topic}
     assert len(configs) == 1, "the entity's config never changes"
 
 

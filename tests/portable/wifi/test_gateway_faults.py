@@ -168,11 +168,11 @@ def run_with_random_faults(seed: int) -> int:
 
     testbed.heal()
     testbed.drop = None
-    testbed.write_until_published(1, str(sent + 1), 90_000)
+    testbed.write_until_published(1, str(sent + 1), ms=90_000)
     testbed.run(3000)
     for values in applied.values():
         assert values == sorted(values), (seed, values)
-    assert all([node.values == {"1": sent + 1} for node in testbed.on()]), seed
+    assert all([node.values == {"1": sent + 1} for node in testbed.powered_nodes()]), seed
     return failovers
 
 
@@ -191,7 +191,7 @@ def test_random_faults_never_let_an_older_change_overwrite_a_newer_one():
 def test_bare_majority_keeps_its_leader_while_there_is_no_router():
     testbed = GatewayTestbed(5)
     testbed.kill(testbed.gateway_id())
-    testbed.kill(testbed.other_than(testbed.gateway_id()))
+    testbed.kill(testbed.follower_except(testbed.gateway_id()))
     testbed.broker.has_router = False
     term = testbed.leader().raft.term
 
@@ -200,7 +200,7 @@ def test_bare_majority_keeps_its_leader_while_there_is_no_router():
         assert testbed.leader() is not None, second
         assert testbed.leader().raft.term == term, second
     testbed.broker.has_router = True
-    testbed.until(testbed.is_online, 10_000)
+    testbed.until(testbed.is_online, ms=10_000)
 
     assert testbed.leader().raft.term == term
 
@@ -210,12 +210,12 @@ def test_three_nodes_fail_over_to_a_router_on_channel_11():
     # Wait out the minimum pause between two channel changes.
     testbed.run(10_000)
     testbed.broker.channel = 11
-    testbed.until(lambda: testbed.is_online() and testbed.status().channel == 11, 60_000)
+    testbed.until(lambda: testbed.is_online() and testbed.status().channel == 11, ms=60_000)
     first = testbed.gateway_id()
     term = testbed.leader().raft.term
 
     testbed.kill(first)
-    testbed.until(lambda: testbed.gateway_id() != first and testbed.is_online(), 6000)
+    testbed.until(lambda: testbed.gateway_id() != first and testbed.is_online(), ms=6000)
 
     assert testbed.leader().raft.term == term
 
@@ -283,7 +283,7 @@ def check_bounded(attack, ms: int, bytes_max: int = 10_000) -> GatewayTestbed:
     finally:
         BrokerConnection.poll = poll
 
-    testbed.write_by_mqtt(2, "7", 60_000)
+    testbed.write_by_mqtt(2, "7", ms=60_000)
     assert (testbed.leader().raft.term, testbed.gateway_id()) == (term, gateway)
     return testbed
 
@@ -293,7 +293,7 @@ def test_flood_of_states_for_unknown_keys_or_nodes_is_bounded():
 
         def attack(testbed, connection, n, topic=topic, text=text):
             for number in range(4 * n, 4 * n + 4):
-                connection.deliver(0, 0, BASE + topic % number, text)
+                connection.deliver(flags=0, number=0, topic=BASE + topic % number, text=text)
 
         check_bounded(attack, ms=3000)
 
@@ -318,7 +318,7 @@ def test_backlog_of_long_writes_is_bounded():
 def test_results_for_a_broker_that_does_not_read_are_bounded():
     def attack(testbed, connection, n):
         connection.is_stalled = True
-        connection.deliver(0, 0, BASE + "store/1/set", "not a number")
+        connection.deliver(flags=0, number=0, topic=BASE + "store/1/set", text="not a number")
 
     check_bounded(attack, ms=4000)
 
@@ -372,7 +372,7 @@ def test_connection_is_closed_if_the_broker_sends_but_answers_no_ping():
     testbed.broker.check_keep_alive = lambda stream: None
 
     for _ in range(65):
-        connection.deliver(0, 0, "homeassistant/status", "offline")
+        connection.deliver(flags=0, number=0, topic="homeassistant/status", text="offline")
         testbed.run(1000)
 
     assert testbed.broker.connection is not connection
@@ -390,7 +390,7 @@ def test_repeated_birth_messages_do_not_starve_any_key():
         testbed.broker.publish_to_client("homeassistant/status", "online")
         testbed.run(20)
 
-    topics = [topic for topic, _ in testbed.broker.said]
+    topics = [topic for topic, _ in testbed.broker.published]
     publications = [topics.count(BASE + "store/%d" % key) for key in range(10, 40)]
     assert publications == [1] * 30, "each key is published exactly once"
 
@@ -419,10 +419,10 @@ def test_gateway_clears_a_flood_of_stale_topics_gradually_and_still_serves_write
     # A gateway receives the retained topics when it subscribes, so force a new one to take over.
     testbed.kill(testbed.gateway_id())
     # This call returns only once the write has been committed and published.
-    testbed.write_by_mqtt(1, "7", 30_000)
+    testbed.write_by_mqtt(1, "7", ms=30_000)
     testbed.run(3000)
 
-    left = len([topic for topic in testbed.broker.kept if "/junk" in topic])
+    left = len([topic for topic in testbed.broker.retained if "/junk" in topic])
     cleared = 3000 - left
     assert 0 < cleared < 100, "the gateway has begun, with a small batch"
     assert testbed.broker.disconnects == []
@@ -457,7 +457,7 @@ def test_gateway_that_may_not_subscribe_to_commands_is_not_active():
     testbed.broker.subscription_reason = NOT_AUTHORIZED
 
     testbed.broker.disconnect(SERVER_SHUTTING_DOWN)
-    testbed.until(lambda: testbed.has_status(REJECTED, NOT_AUTHORIZED), 5000)
+    testbed.until(lambda: testbed.has_status(REJECTED, NOT_AUTHORIZED), ms=5000)
     testbed.broker.published.clear()
     testbed.run(5000)
 
@@ -516,7 +516,7 @@ def test_client_pings_although_it_keeps_receiving():
 
 def test_removed_node_loses_its_entity():
     testbed = GatewayTestbed(5)
-    number = testbed.other_than(testbed.gateway_id())
+    number = testbed.follower_except(testbed.gateway_id())
     config = "homeassistant/binary_sensor/raftnow_demo/node_%d/config" % number
     testbed.until(lambda: config in testbed.broker.retained)
 
