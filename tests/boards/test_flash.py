@@ -464,7 +464,7 @@ def test_psram_that_the_image_does_not_use_is_reported(
     )
     monkeypatch.setattr(provision, "identify", lambda board: identity)
     flash.Flasher(NO_FILE, reporter)._install(
-        plug_in_chip(name), app={}, is_saved=True, may_erase=True
+        plug_in_chip(name), app={}, has_backup=True, may_erase=True
     )
 
     expected = f"^warning: .*{advice}" if advice else "^starting"
