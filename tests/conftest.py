@@ -60,7 +60,7 @@ def pytest_runtest_setup(item):
 
 
 def _fail_if_skipped_in_ci(report):
-    """CI has everything installed, so a skip there is a test that no longer runs."""
+    """In CI, which has everything installed, turn a skip into a failure. Return the report."""
     if report.skipped and os.environ.get("CI") and not hasattr(report, "wasxfail"):
         report.outcome = "failed"
         _, _, reason = report.longrepr

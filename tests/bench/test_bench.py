@@ -43,7 +43,8 @@ def test_benchmark_runs_and_saves_its_rows(name, tmp_path):
 @pytest.mark.slow
 def test_app_push_and_crash_log_do_not_silence_a_busy_leader():
     for row in housekeeping.file_writes(times=4, nodes=3):
-        assert 50 < row["longest_gap"] <= 130, row
+        longest_heartbeat_gap_ms = row["longest_gap"]
+        assert 50 < longest_heartbeat_gap_ms <= 130, row
         assert not row["elections"], row
 
 
@@ -51,6 +52,7 @@ def test_app_push_and_crash_log_do_not_silence_a_busy_leader():
 def test_no_lock_is_lost_to_readers_a_push_and_a_missing_router():
     (row,) = housekeeping.router_off(minutes=0.25)
 
+    # The first two assertions show that the disturbances did happen.
     assert row["probes"] > 2, row
     assert row["reads"] > 500, row
     assert (row["locks_lost"], row["elections"]) == (0, 0)
@@ -73,10 +75,11 @@ def test_node_fetches_an_app_while_all_others_write_without_a_pause():
 
     world.restart(absent)
     apps = world.nodes[absent].apps
-    cluster.keep_writing([*set(world.nodes) - {absent}], 8, 15, lambda: apps.running_app > 0)
+    writers = list(set(world.nodes) - {absent})
+    cluster.keep_writing(writers, tasks=8, seconds=15, until=lambda: apps.running_app > 0)
 
     assert apps.running_app
-    assert len(world.checks.leaders) == 1
+    assert len(world.checks.leaders) == 1, "the download must not cause an election"
 
 
 def test_concurrent_tasks_commit_more_writes():
@@ -94,8 +97,8 @@ def test_largest_cluster_keeps_the_leader_that_it_elects_at_power_up():
 
     assert row["elections"] == 0
     assert row["deposed"] <= 1
-    assert row["first_leader"] < 2000
-    assert row["gathered"] < 15
+    assert row["first_leader"] < 2000, "a leader must be elected within 2000 ms"
+    assert row["gathered"] < 15, "all nodes must have joined within 15 s"
 
 
 @pytest.mark.slow
@@ -112,21 +115,21 @@ def test_largest_cluster_settles_after_each_failover():
         world.run(2000)
 
         dead = cluster.leader()
-        terms = len(world.checks.leaders)
+        elections_before = len(world.checks.leaders)
         world.crash(dead)
         world.run(3000)
 
         assert {node.raft.applied_index for node in world.alive()} == {len(world.checks.committed)}
         assert not world.relays()
-        assert len(world.checks.leaders) == terms + 1
+        assert len(world.checks.leaders) == elections_before + 1
         world.restart(dead)
 
 
 def test_writes_continue_during_a_leadership_transfer():
     (row,) = benchmarks.hand_over(times=10, nodes=5, losses=(0.0,))
-    assert row["stays_median"] < row["leaves_median"] < row["stays_median"] + 150, (
-        "the transfer must not cost an election timeout"
-    )
+
+    added_latency_ms = row["leaves_median"] - row["stays_median"]
+    assert 0 < added_latency_ms < 150, "the transfer must not cost an election timeout"
 
 
 def calls_per_write(writes):
@@ -139,7 +142,8 @@ def calls_per_write(writes):
     answered = []
 
     def count_call(frame, event, _):
-        # AES is left out: a board has it built in, and a host's calls depend on a cache.
+        # Calls inside AES are not counted, because a board has AES built in, and on a host their
+        # number depends on a cache.
         if event == "call" and "_cryptolib" not in frame.f_code.co_filename:
             called.append(1)
 
@@ -162,7 +166,7 @@ def test_concurrent_writes_are_cheaper_than_single_ones():
 
 
 def test_two_nodes_share_the_chunks_of_a_snapshot():
-    """One of the nodes may miss the first burst, because it is still in its handshake."""
+    """The leader sends each chunk about once, and not once for each node that needs it."""
     cluster = BenchCluster(5)
     for number in range(30):
         cluster.write(cluster.leader(), set_command(f"text {number}", "x" * VALUE_MAX_BYTES))
@@ -187,7 +191,9 @@ def test_two_nodes_share_the_chunks_of_a_snapshot():
 
     kinds = [kind for kind, _ in frames]
     long_appends = [size for kind, size in frames if kind == APPEND and size > 100]
-    assert chunks <= kinds.count(SNAPSHOT) <= chunks + BURST + len(lagging)
+    repeated_chunks = kinds.count(SNAPSHOT) - chunks
+    # One of the nodes may miss the first burst, because it is still in its handshake.
+    assert 0 <= repeated_chunks <= BURST + len(lagging)
     assert len(long_appends) <= 3 * len(lagging)
 
 
@@ -195,10 +201,13 @@ def test_two_nodes_share_the_chunks_of_a_snapshot():
 def test_chain_of_five_nodes_needs_relaying_and_a_dead_relay_node_is_replaced():
     chain, dense = relay.relaying(starts=2, topologies=("5 in a row", "5, two to each side"))
 
+    # These columns count the starts after which every node could write, with and without relaying.
     assert chain["served"] == dense["served"] == 2
     assert chain["unrelayed"] == 0
-    assert 0 < chain["one_relay"]
-    assert 0 < chain["direct"]
+
+    # These columns are times in ms.
+    assert chain["one_relay"] > 0
+    assert chain["direct"] > 0
     assert dense["relay_dies"] > dense["one_relay"]
 
 
@@ -209,12 +218,13 @@ def test_lock_survives_the_death_of_the_leader_but_not_a_partition():
 
     cluster = locks.Contest(3, 0.0)
     cluster.wait(cluster.holder)
-    cluster.world.links.lose(1)
+    cluster.world.links.lose(share=1)
     cluster.world.run(cluster.ttl_ms)
     assert cluster.locks_lost() == 1
 
 
 def test_results_reach_the_page_the_readme_and_reproducible_plots(tmp_path):
+    # Every benchmark gets the same made-up row, whose value 777 is easy to find in the output.
     columns = [column for plot in plots.PLOTS.values() for column in plot.columns]
     row = dict.fromkeys(columns, 777) | {"nodes": 5, "loss": 0.05, "tasks": 1, "ttl_ms": 2000}
     row |= {"flash_mhz": 40, "failover": 777}
@@ -249,10 +259,8 @@ def test_a_jammed_channel_loses_no_committed_writes():
 
 @pytest.mark.slow
 def test_writes_stay_within_the_airtime_limit():
-    """The limit holds at any offered load.
-
-    A burst may use one more second's share, so a run of 4 s may use the share of 5 s.
-    """
+    """The limit, which is 30% by default, holds at any offered load."""
+    # A burst may use one extra second's airtime, so a run of 4 s may use the airtime of 5 s.
     burst_factor = 5 / 4
     (row,) = chip.throughput(tasks=(32,), seconds=4, nodes=5)
     assert row["airtime_share"] < 0.30 * burst_factor + 0.02
@@ -265,7 +273,7 @@ def test_writes_stay_within_the_airtime_limit():
         cluster.warm_up()
         cluster.world.run(2000)
         before_us = cluster.busy_us()
-        cluster.flood(400, 4)
+        cluster.flood(rate=400, seconds=4)
         used_share = (cluster.busy_us() - before_us) / 4e6
         assert used_share < limit_percent / 100 * burst_factor + 0.06
 
@@ -275,15 +283,17 @@ def test_reads_stay_within_the_airtime_limit():
 
     def read_every_40_ms(seconds):
         for number in range(25 * seconds):
-            cluster.world.read(number % 5 + 1)
+            node_id = number % 5 + 1
+            cluster.world.read(node_id)
             cluster.world.run(40)
 
     # The first seconds are not measured, because a burst may exceed the limit.
-    read_every_40_ms(3)
+    read_every_40_ms(seconds=3)
     before_us = cluster.busy_us()
-    read_every_40_ms(6)
+    read_every_40_ms(seconds=6)
 
-    assert (cluster.busy_us() - before_us) / 6e6 < 0.33
+    used_share = (cluster.busy_us() - before_us) / 6e6
+    assert used_share < 0.33, "the default limit is 30%"
 
 
 @pytest.mark.parametrize("lost, not_zero", [(0, []), (1, ["jam: lost"])])

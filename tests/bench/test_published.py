@@ -56,9 +56,10 @@ def test_idle_load_of_the_emulated_chip_is_that_of_the_cost_table():
 
 
 def test_write_latency_is_as_published():
+    # Read the row for five nodes from the page's latency table, as {column: value}.
     section = BENCHMARKS.read_text("utf-8").split("### latency\n")[1].split("###")[0]
     table = [line for line in section.split("\n") if line.startswith("|")]
-    head, _, *rows = (line.strip("| ").split(" | ") for line in table)
+    head, _separator, *rows = (line.strip("| ").split(" | ") for line in table)
     five_nodes = next(row for row in rows if row[0] == "5")
     published = dict(zip(head, map(float, five_nodes), strict=True))
 

@@ -8,7 +8,7 @@ import pytest
 from raftnow.firmware.store.kvstore import AS_EPHEMERAL
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
 from raftnow.host_ui.client.entities import COMPONENTS, decode_entry, expand
-from tests.firmware.home_assistant import each_component
+from tests.firmware.home_assistant import entry_per_component
 from tests.portable.gateway_home import BASE, Home, expire
 
 CLIMATE = 'component = "climate", temperature = "goal", mode = "mode"'
@@ -47,7 +47,7 @@ def discovery_messages(home: Home) -> dict:
 @pytest.mark.parametrize("has_all", [False, True])
 def test_each_option_replaces_the_default_of_the_gateway(has_all):
     # Configure one entity per component, with every option set to ["mine"].
-    unchecked = each_component(has_all)
+    unchecked = entry_per_component(has_all)
     for component, entry in unchecked.items():
         entry |= dict.fromkeys(["name", "device", *COMPONENTS[component].options.split()], ["mine"])
 

@@ -15,8 +15,8 @@ from tests.portable.gateway_home import Home
 VALUES = {"a b": 3, "lamp": True, "goal": 21.5, "raw": b"\1", "ü/+#": "hello"}
 
 
-def each_component(has_all_keys: bool) -> dict:
-    """Return entries with only what each component requires, or with all of its keys."""
+def entry_per_component(has_all_keys: bool) -> dict:
+    """Return {component: entity entry}. An entry has all its keys, or only the required ones."""
     entries = {}
     for kind, component in entities.COMPONENTS.items():
         entry = {"component": kind}
@@ -31,7 +31,7 @@ def each_component(has_all_keys: bool) -> dict:
 
 def discovery_messages(has_all_keys):
     """Return {topic: discovery message} for all entity kinds, including keys that need escapes."""
-    home = Home(entities.expand(each_component(has_all_keys)))
+    home = Home(entities.expand(entry_per_component(has_all_keys)))
     for key, value in VALUES.items():
         home.set(key, value)
     home.run(2000)
@@ -53,12 +53,14 @@ def check_tables():
 def options_of(module) -> set:
     """Return the names of the options that a component of Home Assistant takes."""
     schema = getattr(module, "DISCOVERY_SCHEMA_BASIC", module.DISCOVERY_SCHEMA)
+    # Unwrap the chains of validators, down to the schema that lists the options.
     while hasattr(schema, "validators"):
-        schema = next(one for one in schema.validators if hasattr(one, "schema"))
+        schema = next(inner for inner in schema.validators if hasattr(inner, "schema"))
     return {str(name) for name in schema.schema}
 
 
 async def main():
+    """Validate the discovery messages of every component with Home Assistant's own schemas."""
     from homeassistant.components.mqtt import discovery
     from homeassistant.core import HomeAssistant
 
@@ -74,10 +76,12 @@ async def main():
             assert discovery.TOPIC_MATCHER.match(topic.removeprefix("homeassistant/")), topic
             component = topic.split("/")[1]
             components.add(component)
+
             module = importlib.import_module("homeassistant.components.mqtt." + component)
             message = json.loads(text)
             discovery._replace_all_abbreviations(message)
             discovery._replace_topic_base(message)
+
             # The schema raises for an invalid value, but it ignores unknown options, so those are
             # checked separately.
             module.DISCOVERY_SCHEMA(message)

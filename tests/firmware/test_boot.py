@@ -53,7 +53,7 @@ for name in "boot.py", "main.py":
 """
 
 
-def test_boot_searches_no_files_for_modules_but_the_app_and_the_repl_do(tmp_path):
+def test_imports_search_the_file_system_only_for_the_app_and_the_repl(tmp_path):
     (tmp_path / "app.py").write_text(APP)
     flashed = provision.compiled_app(tmp_path / "app.py")
     sources = {path.name: path.read_bytes() for path in STAND_INS}
@@ -65,11 +65,14 @@ def test_boot_searches_no_files_for_modules_but_the_app_and_the_repl_do(tmp_path
 
     for app, is_button_held, searched in (
         (flashed, False, []),
+        # An app that is a plain source file is the only module that the boot has to search for.
         ({"app.py": APP}, False, ["app.py"]),
+        # Holding the button starts safe mode.
         (flashed, True, []),
     ):
+        board_input = repr((files | app, is_button_held)).encode()
         with OfficialInterpreter(image, 1 << 20) as board:
-            board.put(INPUT_AT, repr((files | app, is_button_held)).encode().ljust(INPUT_BYTES))
+            board.put(INPUT_AT, board_input.ljust(INPUT_BYTES))
             output = board.run("start")
 
         before_the_app, _, _ = output.partition("the app begins")

@@ -62,8 +62,10 @@ def test_no_argument_makes_the_loop_of_the_node_raise(name):
     nodes = Nodes()
 
     # Mix valid and invalid values, or the check of the first argument would mask all the others.
+    mixed_arguments = st.tuples(*[st.just(value) | ANYTHING for value in valid])
+
     @settings(max_examples=60, deadline=None, database=None)
-    @given(st.sampled_from([1, 2, 3]), st.tuples(*[st.just(value) | ANYTHING for value in valid]))
+    @given(st.sampled_from([1, 2, 3]), mixed_arguments)
     def check(node_id, arguments):
         finish(nodes, use(nodes[node_id], name, arguments))
 

@@ -19,14 +19,16 @@ FAST |= {"node.test_service", "services.test_restarts", "flash.test_journal", "s
 
 
 @pytest.fixture(scope="module")
-def built(tmp_path_factory):
+def build_folder(tmp_path_factory):
     """A folder with the tests, and with the board code after its constants have been inlined."""
     folder = tmp_path_factory.mktemp("built")
     # The portable tests import from all of these folders.
     paths = [*PORTABLE.rglob("*.py"), *ROOT.glob("host_ui/client/*.py")]
     paths += [*ROOT.glob("tools/sim/*/*.py"), *ROOT.glob("rigs/*.py")]
-    for name, source in inlined_sources(scripts=[path.read_bytes() for path in paths]).items():
-        path = folder / name[1:]
+    scripts = [path.read_bytes() for path in paths]
+
+    for name, source in inlined_sources(scripts=scripts).items():
+        path = folder / name.removeprefix("/")
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(source)
     for name in ("tests", "rigs"):
@@ -45,9 +47,9 @@ def run_portable(folder, *names):
 
 
 @pytest.mark.parametrize("module", slow_except(MODULES if chosen_path() else FAST, MODULES))
-def test_on_micropython(module, built):
+def test_on_micropython(module, build_folder):
     # The build leaves RawNode out, so its tests run on the source.
-    folder = ROOT if module == "raft.test_raw_node" else built
+    folder = ROOT if module == "raft.test_raw_node" else build_folder
 
     process = run_portable(folder, module)
 
@@ -62,8 +64,7 @@ def test_source_also_runs_as_it_is_written():
     assert process.returncode == 0, process.stdout + process.stderr
 
 
-def test_a_failure_is_noticed():
-    """A module without any test counts as a failure."""
+def test_module_without_any_test_counts_as_a_failure():
     process = run_portable(ROOT, "network")
     assert process.returncode == 1
     assert "0 passed, 0 failed" in process.stdout

@@ -78,8 +78,8 @@ __import__(sys.argv[0])
 def application(has_library):
     """Return the official application with the firmware and the portable tests frozen in.
 
-    The result would be too big for a real chip. With `has_library`, raft/ is included as a user of
-    the core copies it to a board, because the firmware's build leaves `RawNode` out.
+    The result would be too big for a real chip. `has_library` adds the unchanged source of raft/,
+    which the tests of `RawNode` need, because the firmware's build leaves that class out.
     """
     paths = list(PORTABLE.rglob("*.py"))
     if has_library:
@@ -116,8 +116,7 @@ def test_a_leader_stays_leader_when_the_ticks_wrap():
     assert writes > 10
 
 
-def test_a_failure_is_noticed():
-    """A module without any test passes nothing, and a missing module raises."""
+def test_module_without_tests_passes_nothing_and_a_missing_module_raises():
     assert "0 passed, 0 failed" in run("run", "network")
     with pytest.raises(ProgramError, match="ImportError"):
         run("no_such_module")
@@ -188,7 +187,10 @@ for module in ("machine", "umachine"):
 def test_an_app_cannot_reach_the_functions_that_power_down_the_chip():
     """The runner replaces those functions, which works only while `machine` is a Python module."""
     rejected = [name + " RuntimeError" for name in ("lightsleep", "sleep", "bootloader")]
-    assert run_source(OPENS_A_RUN + POWERS_DOWN) == 2 * ["deepsleep SleepRequest", *rejected]
+    raised = ["deepsleep SleepRequest", *rejected]
+
+    # The script calls each function through `machine`, and again through `umachine`.
+    assert run_source(OPENS_A_RUN + POWERS_DOWN) == 2 * raised
 
 
 def test_an_app_cannot_reach_espnow():
@@ -213,7 +215,10 @@ print(usocket.getaddrinfo.__name__)  # the stub has no such function
 
 
 def test_heap_that_grows_into_psram_is_noticed_but_packets_are_not():
-    """Packets first use 110 KB outside Python's heap. Then an allocation makes that heap grow."""
+    """First, packets take 110 KB of ESP-IDF's free memory, which is `region[1]`.
+
+    Then a large allocation makes Python's heap grow.
+    """
     source = b"""
 import sys
 region = [0, 2_000_000, 150_000, 0]
@@ -228,7 +233,7 @@ hoard = bytearray(100_000)
 print(has_heap_grown())
 """
     with OfficialInterpreter(with_firmware({"start.py": source}), 100_000) as python:
-        python.offer_memory(lambda: 150_000, lambda size: None)
+        python.offer_memory(largest_block=lambda: 150_000, on_change=lambda size: None)
         assert python.run("start").split() == ["False", "True"]
 
 
@@ -256,6 +261,8 @@ print(stopper.is_ctrl_c(KeyboardInterrupt()))
 
 def test_ctrl_c_differs_from_a_keyboard_interrupt_that_an_app_raises():
     """The two differ even if the app has disabled Ctrl-C in order to read binary data from USB."""
+    # The script prints `is_ctrl_c()` for a real Ctrl-C and for the app's own exception. Then it
+    # disables Ctrl-C, and asks about the app's exception again.
     assert run_source(INTERRUPTS) == ["True False", "False"]
 
 
@@ -313,7 +320,8 @@ check()
 
 
 def test_stopper_interrupts_an_app_that_prints_and_the_console_keeps_capturing():
-    stops, is_attached, has_captured = run_source(CAPTURES % STOPS_A_PRINTING_APP)[-1].split()
+    last_line = run_source(CAPTURES % STOPS_A_PRINTING_APP)[-1]
+    stops, is_attached, has_captured = last_line.split()
 
     assert stops == "2"
     assert is_attached == "True"
@@ -321,7 +329,8 @@ def test_stopper_interrupts_an_app_that_prints_and_the_console_keeps_capturing()
 
 
 def test_console_does_not_grow_and_survives_a_full_heap():
-    has_grown, first_line_kept = run_source(CAPTURES % NEEDS_NO_MORE_HEAP)[-1].split()
+    last_line = run_source(CAPTURES % NEEDS_NO_MORE_HEAP)[-1]
+    has_grown, first_line_kept = last_line.split()
 
     assert has_grown == "False"
     assert first_line_kept == "b'after'"

@@ -43,9 +43,9 @@ SMALL = settings(max_examples=100, deadline=None)
 
 
 @st.composite
-def damaged(draw, data):
-    """Draw from `data`, and change, remove or insert a few bytes."""
-    data = bytearray(draw(data))
+def damaged(draw, strategy):
+    """Draw bytes from `strategy`, and change, remove or insert a few of them."""
+    data = bytearray(draw(strategy))
     for _ in range(draw(st.integers(1, 3))):
         at = draw(st.integers(0, len(data)))
         data[at : at + draw(st.integers(0, 3))] = draw(st.binary(max_size=3))
@@ -62,14 +62,15 @@ def valid_or_damaged(data):
 
 def field_values(code):
     """Return a strategy for a field with the struct format `code`, which favours small values."""
-    least, most = wire.FORMATS[code][2:]
+    _format, _size, least, most = wire.FORMATS[code]
     return st.one_of(st.integers(0, min(9, most)), st.integers(least, most))
 
 
 @st.composite
 def some_frame(draw, **strategies):
-    """Draw a frame of any type, with a valid authentication tag."""
+    """Draw an authentic frame of any type. `strategies` says how to draw particular fields."""
     kind = draw(st.sampled_from(sorted(TYPE_NAMES)))
+    # The first three header fields are not drawn here: version, type and cluster.
     table = wire.HEADER_FIELDS[3:] + wire.FIELDS[kind]
     fields = {name: draw(strategies.get(name, field_values(code))) for name, code, _ in table}
     longest = wire.COMMAND_MAX if kind in (*wire.WITH_ENTRIES, *wire.WITH_BYTES) else 4
@@ -86,7 +87,7 @@ def test_the_codec_survives_every_frame(frame):
     """The codec either drops a frame and counts the reason, or re-encodes it identically."""
     reader = wire.Codec(cluster_hash(CLUSTER), SecretRing(SECRET), 7, 1)
     message = Message()
-    again = Message()
+    decoded_again = Message()
     reason = reader.decode(frame, len(frame), message)
     assert sum(reader.drops.values()) == (0 if reason is None else 1)
 
@@ -102,9 +103,9 @@ def test_the_codec_survives_every_frame(frame):
     writer.apart_count = message.count - 1
     buf = bytearray(wire.FRAME_MAX)
     length = writer.encode(message, buf)
-    assert reader.decode(buf, length, again) is None
+    assert reader.decode(buf, length, decoded_again) is None
     if message.type in wire.WITH_ENTRIES:
-        assert again.entries == message.entries
+        assert decoded_again.entries == message.entries
     else:
         assert buf[:length] == frame
 
@@ -143,6 +144,7 @@ def with_valid_header(draw):
 @given(st.one_of(valid_or_damaged(some_datagram), with_valid_header()))
 @SMALL
 def test_every_datagram_can_be_read(data):
+    """No parser raises, and the records that are accepted survive a round trip."""
     protocol.kind_of(data)
     protocol.read_rejected(data)
     assert protocol.read_welcome(AUTHENTICATOR, b"name", data) is None, "a welcome was forged"
@@ -185,6 +187,8 @@ def test_config_is_usable_or_rejected_with_a_one_line_message(changed, more):
         assert "\n" not in str(error)
         assert len(str(error)) > 10
         return
+
+    # A node must be able to run with any configuration that was accepted.
     if config.role == "node":
         testbed = Testbed(1, **changed, **more)
         testbed.boot(1)
@@ -272,6 +276,7 @@ def journal(draw):
         elif kind == "identity":
             writer.identity(1, draw(st.integers(1, 65535)), 7)
         else:
+            # The entry is appended to the log, or replaces an earlier entry.
             index = draw(st.integers(1, index + 1))
             writer.entry(index, (term, COMMAND, draw(st.binary(max_size=9))))
         writer.sync()
@@ -291,11 +296,12 @@ def test_corrupted_journal_is_reported_or_recovers_a_prefix(written, data):
         return
     assert state in [recover_from(image[:end]) for end in ends]
 
+    # The recovered journal must accept a new record: term 99, and a vote for node 3.
     writer = Journal(storage)
     writer.recover()
     writer.hard_state(99, 3)
     writer.sync()
-    identity, _, _, *rest = state
+    identity, _old_term, _old_vote, *rest = state
     assert recover_from(storage.image) == (identity, 99, 3, *rest)
 
 
@@ -303,6 +309,7 @@ class AnyRecord(Journal):
     """A journal that writes well-framed records with any type and payload."""
 
     def record(self, kind, payload):
+        """Append a correctly framed record with an arbitrary payload."""
         # Write a recognisable epoch to another journal, to learn where a payload begins.
         storage = MemoryStorage()
         probe = Journal(storage)
@@ -351,10 +358,12 @@ def test_the_store_survives_every_command_and_snapshot(data):
         before = store.snapshot()
         code = store.apply(command)
         assert code in RESULT_TEXTS
-        assert code == COMMITTED or store.snapshot() == before
+        assert code == COMMITTED or store.snapshot() == before, "a failed command had an effect"
 
     # Any reachable state must be restorable.
     KeyValueStore().restore([store.snapshot()])
+
+    # Any other snapshot is restored exactly, or is rejected without changing the store.
     snapshot_data = data.draw(valid_or_damaged(st.just(store.snapshot())))
     before = restored.snapshot()
 
@@ -386,6 +395,7 @@ def test_a_node_survives_every_signed_frame(received):
     testbed.boot(1)
     testbed.run(100)
 
+    # Neither the frames nor a restart from what the node has stored may raise.
     testbed.deliver_to(1, *received)
     testbed.boot(1)
 
@@ -394,13 +404,13 @@ TURNS = 150
 BYTES_PER_TURN_MAX = 20
 
 
-def growth(turn, times):
-    """Return the memory growth (bytes) over `times` calls of `turn`, after an equal warm-up."""
+def memory_growth(action, times):
+    """Return the memory growth (bytes) over `times` calls of `action`, after an equal warm-up."""
     tracemalloc.start()
     held = []
     for _ in range(2):
         for _ in range(times):
-            turn()
+            action()
         # Clear these caches before measuring. They are bounded, but their size varies by 8 KB with
         # the lengths of the frames.
         _cryptolib._encrypt.cache_clear()
@@ -409,7 +419,8 @@ def growth(turn, times):
         held.append(tracemalloc.get_traced_memory()[0])
 
     tracemalloc.stop()
-    return held[1] - held[0]
+    after_warm_up, at_end = held
+    return at_end - after_warm_up
 
 
 @pytest.mark.slow
@@ -420,12 +431,12 @@ def test_node_memory_does_not_grow_with_received_frames():
     # Discard the journal's records, because on real flash they would use no heap.
     testbed[1].storage.append = lambda record, sequence: None
 
-    def turn():
+    def receive_frames():
         received = [frames.some(src=src, dst=1) for src in (2, 3, 4, FIRST_CLIENT_ID)]
         testbed.deliver_to(1, *received, ms=5)
         testbed.frames.clear()
 
-    assert growth(turn, TURNS) < TURNS * BYTES_PER_TURN_MAX
+    assert memory_growth(receive_frames, TURNS) < TURNS * BYTES_PER_TURN_MAX
 
 
 @pytest.mark.slow
@@ -434,18 +445,19 @@ def test_client_memory_does_not_grow_with_received_frames():
     frames = RandomFrames(Rng(2), cluster_hash(CLUSTER), SECRET)
     now_ms = 0
 
-    def turn():
+    def receive_frames():
         nonlocal now_ms
         now_ms += 100
         received = [(0, -40, bytes(6), frames.some(src=src)) for src in (1, 2, 3)]
         client.datagram(datagram(*received), now_ms)
         client.set(1, 0, 1, now_ms)
         client.tick(now_ms)
+        # Empty the client's queues, as its user would.
         client.outgoing()
         client.received()
         client.finished()
 
-    assert growth(turn, TURNS) < TURNS * BYTES_PER_TURN_MAX
+    assert memory_growth(receive_frames, TURNS) < TURNS * BYTES_PER_TURN_MAX
 
 
 @given(st.lists(valid_or_damaged(some_datagram)))
@@ -453,16 +465,18 @@ def test_client_memory_does_not_grow_with_received_frames():
 def test_a_client_survives_every_datagram(received):
     client = Client(CLUSTER, SECRET, Rng(1).bytes)
 
-    for at, data in enumerate(received):
-        client.datagram(data, 100 * at)
-        client.tick(100 * at)
+    for number, data in enumerate(received):
+        now_ms = 100 * number
+        client.datagram(data, now_ms)
+        client.tick(now_ms)
 
     assert len(client.received()) >= client.frames
 
 
 def test_a_wrong_configuration_does_not_stop_a_client():
-    """A Status answers a membership read with 20 invalid bytes, so the client retries."""
+    """The first reply to a membership read is garbage. The read ends with the second, valid one."""
     client = Client(CLUSTER, SECRET, Rng(1).bytes)
+    # Let the client accept frames without a handshake.
     client._handshake.drop_reason = lambda message, now_ms: None
     reading = client.read(1, 0, part=MEMBERS)
     members = membership.Configuration([(1, 1, VOTER, 7)])

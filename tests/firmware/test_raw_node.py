@@ -29,6 +29,7 @@ class CheckedRun(RandomRun, SafetyChecks):
         RandomRun.__init__(self, seed)
 
     def start(self, node_id):
+        """Start the node, and check the invariants each time before it applies entries."""
         super().start(node_id)
         core = self.nodes[node_id]._raft
         seen = Seen()
@@ -42,10 +43,12 @@ class CheckedRun(RandomRun, SafetyChecks):
         core.apply = check_and_apply
 
     def check_core(self, core, seen):
+        """Check the invariants on one node. `seen` is its state at the previous check."""
         base_index = core.log.base_index
         if base_index > seen.commit_index:
             # The node has restored or received a snapshot.
-            assert self.committed[base_index - 1][0] == core.log.base_term
+            committed_term = self.committed[base_index - 1][0]
+            assert committed_term == core.log.base_term
             self.events.add("snapshot")
             seen.entries = self.committed[:base_index]
             seen.commit_index = base_index
@@ -62,7 +65,8 @@ class CheckedRun(RandomRun, SafetyChecks):
         identities = []
         for node_id in self.ids:
             core = raft.RawNode(node_id, [1], History(), restored=self.records[node_id])._raft
-            if index < core.log.base_index or core.log.term_at(index) == term:
+            is_in_snapshot = index < core.log.base_index
+            if is_in_snapshot or core.log.term_at(index) == term:
                 identities.append(core.identity)
         return identities
 
@@ -135,6 +139,8 @@ def test_example_of_the_guide_keeps_a_write_when_all_its_processes_are_killed(tm
     # On a busy host, a request may time out before the other processes have started, so the request
     # is repeated.
     with running(1) as first, running(2), running(3):
+        # This line sets value 2 to 42.
         wait_until(lambda: ask(first, "2 42").startswith("was"), REAL_WAIT_S)
     with running(2), running(3) as third:
+        # An empty line reads all values.
         wait_until(lambda: ask(third, "") == "[0, 0, 42, 0, 0]", REAL_WAIT_S)

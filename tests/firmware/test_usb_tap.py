@@ -24,6 +24,7 @@ class Overloaded(WatchedLife):
         super().__init__()
 
     def _play(self):
+        """Fill the store, and then read it over USB while another node keeps writing."""
         world = self._world
         yield from self._peer_writes(KEYS // 20, batch=20, keys=KEYS)
         yield from self._pause(1000)
@@ -35,6 +36,7 @@ class Overloaded(WatchedLife):
         self.terms = set()
         self.silences_ms = []
         for value in range(85):
+            # The read begins when the writes are under way.
             if value == 8:
                 self.reading = client.read(self._peer().raft.leader, int(world.now_ms))
             world.propose(self._peer().id, set_command("sensor 000", value))
@@ -45,11 +47,11 @@ class Overloaded(WatchedLife):
 
 @pytest.mark.parametrize("leads", [False, True])
 def test_overloaded_link_drops_overheard_frames_but_serves_its_client_and_shows_every_node(leads):
-    life = Overloaded(leads)
+    run = Overloaded(leads)
 
-    assert life.viewer.client.subscription.dropped > 0
-    assert life.reading.state == DONE
-    assert len(life.reading.values) == KEYS
-    assert max(life.silences_ms) < SILENT_MS
-    assert len(life.terms) == 1
-    assert life.uart.overruns == 0
+    assert run.viewer.client.subscription.dropped > 0
+    assert run.reading.state == DONE
+    assert len(run.reading.values) == KEYS
+    assert max(run.silences_ms) < SILENT_MS
+    assert len(run.terms) == 1
+    assert run.uart.overruns == 0

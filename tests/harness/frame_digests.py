@@ -18,20 +18,22 @@ def pytest_addoption(parser):
 
 @pytest.fixture(autouse=True)
 def frame_digest(request, monkeypatch):
+    """After the test, append the count and a hash of its frames to the --frame-digests file."""
     frames = []
 
-    def record(kind: type, name: str, describe) -> None:
-        send = getattr(kind, name)
+    def record_calls(cls: type, method_name: str, describe) -> None:
+        """Patch a sending method, so that each call adds `describe(*arguments)` to `frames`."""
+        send = getattr(cls, method_name)
 
         def record_and_send(*arguments, **options):
             frames.append((time.monotonic_ns(), describe(*arguments)))
             return send(*arguments, **options)
 
-        monkeypatch.setattr(kind, name, record_and_send)
+        monkeypatch.setattr(cls, method_name, record_and_send)
 
-    record(Environment, "transmit", lambda world, node_id, mac, frame: (world.now_us, frame))
+    record_calls(Environment, "transmit", lambda world, node_id, mac, frame: (world.now_us, frame))
     # The frames of virtual boards also pass through Air.
-    record(Air, "submit", lambda air, now_us, mac, *rest: (now_us, mac))
+    record_calls(Air, "submit", lambda air, now_us, mac, *rest: (now_us, mac))
     yield
     with open(request.config.getoption("frame_digests"), "a") as file:
         digest = hashlib.sha256(repr(frames).encode()).hexdigest()

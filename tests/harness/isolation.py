@@ -49,6 +49,7 @@ def pytest_configure():
     # If a test has started this pytest, leave the seed file of that test alone.
     os.environ.pop(seeding.SEED_FILE, None)
     seeding.use_seed(_seed_of("collection"))
+
     # By default, Hypothesis fails a test by the wall clock, tries the failures of earlier runs
     # first, and draws the constants of all modules that any test has imported. Each of these would
     # make a test unrepeatable.
@@ -85,6 +86,7 @@ def pytest_fixture_setup(fixturedef):
 
 @pytest.fixture(autouse=True, scope="session")
 def seeded_children(tmp_path_factory):
+    """Make child processes load our sitecustomize.py, which seeds them from a file."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv(seeding.SEED_FILE, str(tmp_path_factory.mktemp("seed") / "seed"))
         patch.setenv("PYTHONPATH", os.path.dirname(seeding.__file__), prepend=os.pathsep)
@@ -125,6 +127,7 @@ def isolated_test(request):
 
 
 def _is_open(resource: object) -> bool:
+    """Return whether `resource` is a socket, file or event loop that still has to be closed."""
     kind = type(resource)
     if kind is socket.socket:
         return resource.fileno() >= 0
@@ -159,7 +162,7 @@ def _without_real_time() -> Iterator[None]:
 
     with clock.simulated_time(), pytest.MonkeyPatch.context() as patch:
         patch.setattr(threading.Thread, "start", start_participant)
-        # The module needs Linux, so it is patched only if a test has imported it.
+        # Virtual boards need Linux, so their module is patched only if a test has imported it.
         if boards := sys.modules.get("rigs.virtual.process"):
             # With time slices, the timing of virtual boards would depend on the host's speed.
             patch.setattr(boards, "SLICE_US", 0)

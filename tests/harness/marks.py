@@ -11,7 +11,10 @@ def slow_except(fast: Iterable, cases: Iterable) -> list:
 
 
 def defer_costly(items: Iterable[pytest.Item]) -> None:
-    """Mark each `costly` test as slow, except for `fast_cases` of its cases, evenly spread."""
+    """Mark the `costly` tests as slow.
+
+    With `costly(fast_cases=n)`, n cases stay fast, evenly spread from the first case to the last.
+    """
     cases_by_function: dict[str, list[pytest.Item]] = {}
     for item in items:
         if item.get_closest_marker("costly") and not item.get_closest_marker("slow"):

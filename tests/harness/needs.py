@@ -32,11 +32,9 @@ def _check_interpreter(find: Callable[[], object]) -> str | None:
 
 
 def _check_virtual_boards() -> str | None:
-    return (
-        _check_interpreter(library)
-        if sys.platform == "linux"
-        else "needs Linux, for virtual boards"
-    )
+    if sys.platform != "linux":
+        return "needs Linux, for virtual boards"
+    return _check_interpreter(library)
 
 
 def _check_images() -> str | None:

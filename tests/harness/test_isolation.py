@@ -58,13 +58,14 @@ def test_all_randomness_follows_from_the_seed_and_the_test(tmp_path):
     (tmp_path / "test_it.py").write_text(DRAWS)
 
     def draws(*options, seed=1):
+        """Run pytest, and return the five random values that the test in DRAWS prints."""
         output = run_pytest("-p", "tests.harness.isolation", "-s", tmp_path, *options, seed=seed)
         return output.partition("draws:")[2].splitlines()[:5]
 
     first = draws()
-    assert len(set(first)) == 5, "two child processes draw different numbers"
-    assert draws("-k", "not other") == first
-    assert not set(draws(seed=2)) & set(first)
+    assert len(set(first)) == 5, "all values must differ, even those of two child processes"
+    assert draws("-k", "not other") == first, "leaving out another test must change nothing"
+    assert set(draws(seed=2)).isdisjoint(first)
 
 
 @pytest.mark.slow

@@ -12,7 +12,7 @@ SKIPPED = {
 }
 
 
-def run(pytester, monkeypatch, source):
+def run_without_mosquitto(pytester, monkeypatch, source):
     monkeypatch.setattr(needs, "missing", lambda need: "install mosquitto")
     pytester.makeini("[pytest]\nmarkers = needs")
     pytester.makepyfile(source)
@@ -22,7 +22,7 @@ def run(pytester, monkeypatch, source):
 @pytest.mark.parametrize("how", SKIPPED)
 def test_a_skip_says_what_to_install(pytester, monkeypatch, how):
     monkeypatch.delenv("CI", raising=False)
-    result = run(pytester, monkeypatch, SKIPPED[how])
+    result = run_without_mosquitto(pytester, monkeypatch, SKIPPED[how])
     result.assert_outcomes(skipped=1)
     result.stdout.fnmatch_lines(["SKIPPED*install mosquitto"])
 
@@ -30,7 +30,7 @@ def test_a_skip_says_what_to_install(pytester, monkeypatch, how):
 @pytest.mark.parametrize("how", SKIPPED)
 def test_a_skip_fails_in_ci(pytester, monkeypatch, how):
     monkeypatch.setenv("CI", "true")
-    result = run(pytester, monkeypatch, SKIPPED[how])
+    result = run_without_mosquitto(pytester, monkeypatch, SKIPPED[how])
     assert result.ret != pytest.ExitCode.OK
     assert "skipped" not in result.parseoutcomes()
     result.stdout.fnmatch_lines(["no test may be skipped in CI*install mosquitto"])

@@ -24,16 +24,17 @@ def wait_until(
     timeout_s = timeout_s or CONDITION_S
     end_s = time.monotonic() + timeout_s
     while not condition():
-        assert time.monotonic() < end_s, f"after {timeout_s:g} s: {explained(condition)}"
+        assert time.monotonic() < end_s, f"after {timeout_s:g} s: {explain(condition)}"
         step()
 
 
-def explained(condition: Callable[[], object]) -> str:
+def explain(condition: Callable[[], object]) -> str:
     """Return the source of a lambda that is false, and the value of each operand in it."""
     code = getattr(condition, "__code__", None)
     if code is None or code.co_name != "<lambda>":
         return f"{condition!r} returns {condition()!r}"
 
+    # Find the lambda in its source file, by its line number.
     body = next(
         node.body
         for node in ast.walk(ast.parse(Path(code.co_filename).read_bytes()))
@@ -52,6 +53,7 @@ def explained(condition: Callable[[], object]) -> str:
 
 
 def _operands(node: ast.AST) -> Iterator[ast.expr]:
+    """Yield the expressions that a condition compares or combines, except for constants."""
     if isinstance(node, ast.BoolOp | ast.Compare | ast.UnaryOp):
         for child in ast.iter_child_nodes(node):
             yield from _operands(child)

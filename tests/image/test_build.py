@@ -20,13 +20,21 @@ def test_constants_are_inlined_without_moving_a_line(root):
     (root / "raft/a.py").write_text("from raftnow.raft.message import const\nA = const(-2)\n")
     (root / "raft/b.py").write_text(
         "from raftnow.raft import a as other\n"
-        "from raftnow.raft.a import (\n    A,\n    f,\n)\n"
-        "_TEXT = 'é' * -A\nB = other.A + 1\n_SIZE = len(_TEXT)\n"
+        "from raftnow.raft.a import (\n"
+        "    A,\n"
+        "    f,\n"
+        ")\n"
+        "_TEXT = 'é' * -A\n"
+        "B = other.A + 1\n"
+        "_SIZE = len(_TEXT)\n"
         "x = 'é', A**2, _TEXT, _SIZE, other.A\n",
         encoding="utf-8",
     )
 
-    assert build.inlined_sources(root)["/raftnow/raft/b.py"].decode().split("\n") == [
+    built = build.inlined_sources(root)["/raftnow/raft/b.py"].decode()
+
+    # The lines that defined or imported a constant are now empty.
+    assert built.split("\n") == [
         "",
         "from raftnow.raft.a import f",
         "",
@@ -59,14 +67,17 @@ def test_tuples_are_inlined_only_if_they_hold_nothing_but_literals(root):
     (root / "raft/a.py").write_text("_A = 1, ('b',)\n_B = 1, [2]\nx = _A, _B")
     built = build.inlined_sources(root)["/raftnow/raft/a.py"]
 
-    assert built == b"\n_B = 1, [2]\nx = ((1, ('b',))), _B"
+    # _A is inlined. _B stays, because it holds a list.
+    assert built.split(b"\n") == [b"", b"_B = 1, [2]", b"x = ((1, ('b',))), _B"]
 
 
 @pytest.mark.parametrize("name, first_line", [("a", "locals().clear()"), ("__init__", '"Doc."')])
 def test_docstring_becomes_locals_clear_in_classes_and_modules_but_not_in_packages(
     root, name, first_line
 ):
-    (root / "firmware" / (name + ".py")).write_text('"Doc."\nclass A:\n    """Doc.\n"""\n    x = 1')
+    source_lines = ['"Doc."', "class A:", '    """Doc.', '"""', "    x = 1"]
+    (root / "firmware" / f"{name}.py").write_text("\n".join(source_lines))
+
     lines = build.inlined_sources(root)[f"/raftnow/firmware/{name}.py"].decode().split("\n")
 
     assert lines == [first_line, "class A:", "    locals().clear()", "", "    x = 1"]

@@ -27,16 +27,18 @@ XTENSA = ("ESP32", "ESP32-S2", "ESP32-S3")
 
 
 @functools.cache
-def official(chip):
+def official_image(chip):
     return images.get(images.KINDS[chip])
 
 
 @pytest.mark.parametrize("chip", slow_except(["ESP32", "ESP32-C3"], images.KINDS))
 @pytest.mark.costly(fast_cases=1)
 def test_freezing_patches_only_a_few_words_of_the_official_application(chip):
-    """tests/firmware/test_official.py shows that MicroPython can read our tables."""
-    image = check_freezing(official(chip))
-    assert len(image.application[1]) + HEADROOM <= partitions.APPLICATION.size
+    """The result is not run here: tests/firmware/test_official.py does that."""
+    image = check_freezing(official_image(chip))
+
+    _address, application = image.application
+    assert len(application) + HEADROOM <= partitions.APPLICATION.size
 
 
 @pytest.mark.slow
@@ -71,48 +73,53 @@ def check_freezing(release, modules=None):
     pool_capacity_and_length = new.read(interpreter.pool + 8, "<2I")
     assert pool_capacity_and_length == (0, 0), "MicroPython would write strings into flash"
 
-    reserved_bytes = new.read(interpreter.region, "<I")[0] - old.read(interpreter.region, "<I")[0]
+    (old_region_start,) = old.read(interpreter.region, "<I")
+    (new_region_start,) = new.read(interpreter.region, "<I")
+    reserved_bytes = new_region_start - old_region_start
     added_pages = new.end // PAGE_BYTES - old.end // PAGE_BYTES
     assert reserved_bytes // PAGE_BYTES >= added_pages, "ESP-IDF would reuse the added pages"
     return image
 
 
 def test_only_the_plain_esp32_has_slow_flash():
-    speeds = {chip: measure.flash_mhz(official(chip).application[1]) for chip in images.KINDS}
+    speeds = {chip: measure.flash_mhz(official_image(chip).application[1]) for chip in images.KINDS}
     assert speeds == dict.fromkeys(images.KINDS, 80) | {"ESP32": 40}
 
 
 def test_fast_flash_in_the_cluster_file_changes_only_the_flash_clock(tmp_path, monkeypatch):
+    # Leave our firmware out, so that the image can be compared with the official one.
     monkeypatch.setattr(writer.ImageWriter, "firmware", lambda self: {})
-    monkeypatch.setattr(writer, "firmware_image", lambda official, modules: official)
+    monkeypatch.setattr(writer, "firmware_image", lambda official_image, modules: official_image)
     path = tmp_path / "cluster.toml"
 
-    def written(chip):
+    def image_to_flash(chip):
         return writer.ImageWriter(path, None).image(images.KINDS[chip], {})
 
-    old = written("ESP32")
-    assert old.data == official("ESP32").data
+    old = image_to_flash("ESP32")
+    assert old.data == official_image("ESP32").data
 
     ClusterConfig.create("garden", [1], fast_flash=True).save(path)
-    new = written("ESP32")
+    new = image_to_flash("ESP32")
     assert measure.flash_mhz(new.application[1]) == 80
     assert new.bootloader == old.bootloader
     assert Application(new.application[1]).segments == Application(old.application[1]).segments
-    assert written("ESP32-C3").data == official("ESP32-C3").data
+    # The flash of the ESP32-C3 is fast already.
+    assert image_to_flash("ESP32-C3").data == official_image("ESP32-C3").data
 
 
 @functools.cache
 def esp32_interpreter():
     """Return the Interpreter of the ESP32 image."""
-    return Interpreter(Application(official("ESP32").application[1]))
+    return Interpreter(Application(official_image("ESP32").application[1]))
 
 
-def altered(address, data):
+def patch_image(address, data):
     """Return the ESP32 image with `data` at `address`, and a valid checksum and SHA-256."""
-    image = official("ESP32")
-    application = Application(image.application[1])
+    image = official_image("ESP32")
+    _, original = image.application
+    application = Application(original)
     application.write(address, data)
-    return image.data[: -len(image.application[1])] + application.pack()
+    return image.data[: -len(original)] + application.pack()
 
 
 def with_two_applications(data):
@@ -128,7 +135,7 @@ def with_two_applications(data):
     [
         ("is not an image", lambda data: b"<!DOCTYPE html>".ljust(300000)),
         ("is not an image", lambda data: data[:TABLE_AT]),  # only the bootloader
-        ("is for the ESP32-C3.* download ESP32_GENERIC", lambda data: official("ESP32-C3").data),
+        ("is for the ESP32-C3.* download ESP32_GENERIC", lambda data: official_image("ESP32-C3").data),
         ("is older than", lambda data: data.replace(b"v1.27.0 on", b"v1.19.1 on")),
         ("has its application at another offset", with_two_applications),
         ("is damaged", lambda data: data[:-5000]),
@@ -136,20 +143,20 @@ def with_two_applications(data):
         # This image already contains the firmware.
         (
             "its regions of memory differ",
-            lambda _: firmware_image(official("ESP32")).data,
+            lambda _: firmware_image(official_image("ESP32")).data,
         ),
-        ("its frozen modules differ", lambda data: altered(esp32_interpreter().pool + 12, b"\1")),
-        ("its frozen modules differ", lambda data: altered(esp32_interpreter().names, b"x")),
+        ("its frozen modules differ", lambda data: patch_image(esp32_interpreter().pool + 12, b"\1")),
+        ("its frozen modules differ", lambda data: patch_image(esp32_interpreter().names, b"x")),
         (
             "its regions of memory differ",
-            lambda data: altered(esp32_interpreter().region + 8, bytes(4)),
+            lambda data: patch_image(esp32_interpreter().region + 8, bytes(4)),
         ),
     ],
 )
 @pytest.mark.slow
 def test_unrecognised_image_is_rejected(why, damage):
     with pytest.raises(ImageError, match=why + ".*micropython.org/download"):
-        firmware_image(images.Image(images.KINDS["ESP32"], damage(official("ESP32").data)))
+        firmware_image(images.Image(images.KINDS["ESP32"], damage(official_image("ESP32").data)))
 
 
 @pytest.mark.slow
@@ -165,21 +172,22 @@ def test_a_dry_run_needs_no_board(monkeypatch):
 @pytest.mark.parametrize("chip", slow_except(["ESP32"], images.KINDS))
 @pytest.mark.costly
 def test_an_application_can_extend_beyond_the_stock_partition(chip):
-    """The added pages must also be free in the chip's address space."""
-    size = partitions.APPLICATION.size - HEADROOM - len(official(chip).application[1])
+    # One module fills the enlarged partition, except for the headroom.
+    size = partitions.APPLICATION.size - HEADROOM - len(official_image(chip).application[1])
     modules = {"big.py": build.compiled("big.py", b"big = b'%s'" % (b"x" * size))}
-    _, application = firmware_image(official(chip), modules).application
+    _, application = firmware_image(official_image(chip), modules).application
     assert len(application) > partitions.STOCK_APPLICATION.size
 
+    # The grown segments must not overlap in the chip's address space.
     segments = sorted(Application(application).segments.items())
-    for (address, data), (following, _) in itertools.pairwise(segments):
-        assert address + len(data) <= following
+    for (address, data), (next_address, _) in itertools.pairwise(segments):
+        assert address + len(data) <= next_address
 
 
 def test_a_firmware_that_does_not_fit_is_rejected():
-    modules = {"big.py": build.compiled("big.py", b"big = b'%s'" % bytes(250_000).hex().encode())}
+    modules = {"big.py": build.compiled("big.py", b"big = b'%s'" % (b"0" * 500_000))}
     with pytest.raises(ImageError, match="with our firmware in it is .* bytes too long"):
-        firmware_image(official("ESP32-C6"), modules)
+        firmware_image(official_image("ESP32-C6"), modules)
 
 
 def test_a_module_that_cannot_be_frozen_is_rejected():
@@ -191,4 +199,4 @@ def test_a_module_that_cannot_be_frozen_is_rejected():
         ("a.py", b"print(1)", "not bytecode"),
     ):
         with pytest.raises(ValueError, match=why):
-            freeze(official("ESP32").application[1], {path: data})
+            freeze(official_image("ESP32").application[1], {path: data})

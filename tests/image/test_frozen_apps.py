@@ -68,15 +68,15 @@ except ZeroDivisionError as error:
 
 
 def board_with(app: dict[str, bytes], script: str) -> OfficialInterpreter:
-    """Return a chip on which `app`, {module path: .mpy data}, is frozen, and that runs `script`."""
+    """Return a chip with `app` and `script` frozen in. `app` is {module path: .mpy data}."""
     start = {"start.py": build.compiled("start.py", (STUB_MODULES + SCRIPT % script).encode())}
-    return OfficialInterpreter(freeze(_official(), _firmware() | start | firmware.app_modules(app)))
+    return OfficialInterpreter(freeze(_official_application(), _firmware() | start | firmware.app_modules(app)))
 
 
 _firmware = functools.cache(build.modules)
 
 
-def _official() -> bytes:
+def _official_application() -> bytes:
     return images.get(images.KINDS["ESP32-C3"]).application[1]
 
 
@@ -87,7 +87,7 @@ def run(board: OfficialInterpreter, app: dict[str, bytes]):
     return json.loads(board.run("start"))
 
 
-def compiled(sources: dict[str, str]) -> dict[str, bytes]:
+def compile_modules(sources: dict[str, str]) -> dict[str, bytes]:
     return {name: build.compiled(name + ".py", text.encode()) for name, text in sources.items()}
 
 
@@ -103,29 +103,36 @@ def test_frozen_copy_of_a_package_is_used_only_if_the_whole_package_is_unchanged
     random = Random(seed)
     flashed = random_app(random)
     frozen_flags = set()
-    with board_with(compiled(versioned(flashed)), IMPORTS_ALL) as board:
+    with board_with(compile_modules(versioned(flashed)), IMPORTS_ALL) as board:
         for app in [flashed] + [random_app(random, flashed) for _ in range(30)]:
-            imported = run(board, compiled(versioned(app)))
+            imported = run(board, compile_modules(versioned(app)))
+            # The board reports [version, whether the frozen copy was used] for each module.
             assert imported == {
                 name: [version, package(app, name) == package(flashed, name)]
                 for name, version in app.items()
             }
             frozen_flags |= {is_frozen for _, is_frozen in imported.values()}
 
-    assert frozen_flags == {True, False}
+    assert frozen_flags == {True, False}, "the test must meet both frozen and pushed modules"
 
 
 def test_tracebacks_name_the_file_and_line_of_frozen_and_pushed_modules():
-    app = compiled({"main": "\nimport p.x", "p/x": "\n\n1 / 0"})
+    app = compile_modules({"main": "\nimport p.x", "p/x": "\n\n1 / 0"})
+    # The pushed version of main.py has its import on line 1 instead of line 2.
+    edited_app = app | compile_modules({"main": "import p.x"})
+
     with board_with(app, RAISES) as board:
         assert run(board, app) == [["main.py", 2], ["p/x.py", 3]]
-        assert run(board, app | compiled({"main": "import p.x"})) == [["main.py", 1], ["p/x.py", 3]]
+        assert run(board, edited_app) == [["main.py", 1], ["p/x.py", 3]]
 
 
 def test_package_that_cannot_be_frozen_is_loaded_from_the_file():
     sources = versioned({"a": 1, "p/__init__": 1, "p/x": 1})
-    app = compiled(sources | {"p/x": sources["p/x"] + "ANYTHING = ..."})
+    # A module that contains an Ellipsis cannot be frozen.
+    app = compile_modules(sources | {"p/x": sources["p/x"] + "ANYTHING = ..."})
+
     with board_with(app, IMPORTS_ALL) as board:
+        # The board reports [version, whether the frozen copy was used] for each module.
         assert run(board, app) == {"a": [1, True], "p/__init__": [1, False], "p/x": [1, False]}
 
 
@@ -134,7 +141,10 @@ def modules_of(folder: Path) -> dict[str, bytes]:
 
 
 def measure_import(flashed: dict[str, bytes], app: dict[str, bytes]) -> tuple[int, list[str]]:
-    """Return the heap that importing `app` takes, and its plain modules that are not frozen."""
+    """Import `app` on a board that has the modules `flashed` frozen in.
+
+    Return (heap used in bytes, names of the plain modules that were not loaded from a frozen copy).
+    """
     with board_with(flashed, MEASURES_HEAP) as board:
         return run(board, app)
 
@@ -147,12 +157,12 @@ def test_estimates_are_close_and_frozen_code_takes_little_heap(tmp_path, library
     app = modules_of(folder)
     footprint = Footprint(folder)
 
-    flashed, _ = measure_import(app, app)
-    pushed, _ = measure_import({}, app)
+    flashed_bytes, _ = measure_import(flashed=app, app=app)
+    pushed_bytes, _ = measure_import(flashed={}, app=app)
 
-    assert flashed < 0.4 * pushed
-    assert footprint.flashed_bytes == pytest.approx(flashed, rel=0.15)
-    assert footprint.pushed_bytes == pytest.approx(pushed, rel=0.15)
+    assert flashed_bytes < 0.4 * pushed_bytes
+    assert footprint.flashed_bytes == pytest.approx(flashed_bytes, rel=0.15)
+    assert footprint.pushed_bytes == pytest.approx(pushed_bytes, rel=0.15)
 
 
 @pytest.mark.needs("libraries")
@@ -161,13 +171,13 @@ def test_only_the_edited_module_of_the_weather_station_is_loaded_into_the_heap(t
     station = tmp_path / "station.py"
     station.write_text(station.read_text().replace("PERIOD_S = 10", "PERIOD_S = 60"))
 
-    before, pushed_before = measure_import(flashed, flashed)
-    after, pushed_after = measure_import(flashed, modules_of(tmp_path))
+    bytes_before, pushed_before = measure_import(flashed, flashed)
+    bytes_after, pushed_after = measure_import(flashed, modules_of(tmp_path))
 
     assert pushed_before == []
     assert pushed_after == ["station"]
 
     estimate = Footprint(tmp_path).module_bytes(packing.digests(flashed).values())
-    assert 0 < after - before < estimate["station"]
+    assert 0 < bytes_after - bytes_before < estimate["station"]
     # The estimate is high for an edited module, because the module's names are already frozen.
-    assert after <= sum(estimate.values()) <= 1.3 * after
+    assert bytes_after <= sum(estimate.values()) <= 1.3 * bytes_after

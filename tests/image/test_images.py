@@ -52,6 +52,7 @@ def test_the_official_release_is_downloaded_once(network):
     network[url] = IMAGE.read_bytes()
     assert images.get(ESP32).data == IMAGE.read_bytes()
 
+    # The second call uses the cache, and so does not see this page.
     network[url] = b"a page of the hotel's Wi-Fi"
     assert images.get(ESP32).data == IMAGE.read_bytes()
 
@@ -90,6 +91,8 @@ def test_stock_table_matches_the_official_image(kind):
 
 def test_journal_and_file_system_follow_the_enlarged_application():
     table = partitions.unpack(images.get(ESP32, IMAGE).table[1])
+
+    # Each entry is (type, subtype, offset, size, label).
     assert partitions.with_file_system(table)[2:] == [
         (0, 0, 0x10000, 0x230000, "factory"),
         (1, 0x40, 0x240000, 0x40000, "raft"),

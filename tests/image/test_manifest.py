@@ -25,8 +25,9 @@ def test_manifest_freezes_the_modules_of_our_image_with_their_assertions(monkeyp
     runpy.run_path("manifest.py", functions)
     ours = build.firmware_files()
 
+    module_paths = ours.keys() - build.start_files()
     # Optimization level 0 keeps the assertions.
-    assert frozen == {path: (ours[path].resolve(), 0) for path in ours.keys() - build.start_files()}
+    assert frozen == {path: (ours[path].resolve(), 0) for path in module_paths}
 
 
 def test_documented_partition_table_is_ours():

@@ -27,6 +27,7 @@ def test_correct_firmware_passes_reproducibly(profile, only, seed):
 
 
 def test_double_counting_by_a_retried_add_is_detected(monkeypatch):
+    # Replace the recipe's `count_event` with a faulty one, which just retries `add`.
     recipe = expiry_runs.recipe()
     naive = {"count_event": lambda cluster, key: recipe["retry"](cluster.add, key)}
     monkeypatch.setattr(expiry_runs, "recipe", lambda: recipe | naive)

@@ -21,7 +21,8 @@ _real_seed = random.Random.seed
 
 
 def _urandom(size: int) -> bytes:
-    """Return `size` bytes from the stream of the nearest caller that is not in _WRAPPER_MODULES."""
+    """Return `size` seeded random bytes. Each calling module has a random stream of its own."""
+    # Find the nearest caller that is not in a wrapper module.
     frame = sys._getframe()
     while (module := frame.f_globals.get("__name__", "")) in _WRAPPER_MODULES and frame.f_back:
         frame = frame.f_back
@@ -31,6 +32,7 @@ def _urandom(size: int) -> bytes:
 
 
 def _seed_generator(generator: random.Random, a=None, version: int = 2) -> None:
+    """Replace `Random.seed`, so that a generator without a seed `a` is repeatable too."""
     _real_seed(generator, _urandom(32) if a is None else a, version)
 
 
