@@ -135,7 +135,10 @@ def with_two_applications(data):
     [
         ("is not an image", lambda data: b"<!DOCTYPE html>".ljust(300000)),
         ("is not an image", lambda data: data[:TABLE_AT]),  # only the bootloader
-        ("is for the ESP32-C3.* download ESP32_GENERIC", lambda data: official_image("ESP32-C3").data),
+        (
+            "is for the ESP32-C3.* download ESP32_GENERIC",
+            lambda data: official_image("ESP32-C3").data,
+        ),
         ("is older than", lambda data: data.replace(b"v1.27.0 on", b"v1.19.1 on")),
         ("has its application at another offset", with_two_applications),
         ("is damaged", lambda data: data[:-5000]),
@@ -145,7 +148,10 @@ def with_two_applications(data):
             "its regions of memory differ",
             lambda _: firmware_image(official_image("ESP32")).data,
         ),
-        ("its frozen modules differ", lambda data: patch_image(esp32_interpreter().pool + 12, b"\1")),
+        (
+            "its frozen modules differ",
+            lambda data: patch_image(esp32_interpreter().pool + 12, b"\1"),
+        ),
         ("its frozen modules differ", lambda data: patch_image(esp32_interpreter().names, b"x")),
         (
             "its regions of memory differ",

@@ -70,7 +70,9 @@ except ZeroDivisionError as error:
 def board_with(app: dict[str, bytes], script: str) -> OfficialInterpreter:
     """Return a chip with `app` and `script` frozen in. `app` is {module path: .mpy data}."""
     start = {"start.py": build.compiled("start.py", (STUB_MODULES + SCRIPT % script).encode())}
-    return OfficialInterpreter(freeze(_official_application(), _firmware() | start | firmware.app_modules(app)))
+    return OfficialInterpreter(
+        freeze(_official_application(), _firmware() | start | firmware.app_modules(app))
+    )
 
 
 _firmware = functools.cache(build.modules)

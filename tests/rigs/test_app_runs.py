@@ -19,11 +19,13 @@ def violated_properties(results):
     "profile, only, seed", [("api", "expiry", 1), ("outputs", "", 1), ("load", "router", 2)]
 )
 def test_correct_firmware_passes_reproducibly(profile, only, seed):
-    result = campaign.run(seed, 3, 10, only=only, profile=profile)
+    result = campaign.run(seed, nodes=3, seconds=10, only=only, profile=profile)
 
     assert result["ok"], result
     assert result["locks"], result
-    assert campaign.run(seed, 3, 10, only=only, profile=profile)["hash"] == result["hash"]
+
+    repeated = campaign.run(seed, nodes=3, seconds=10, only=only, profile=profile)
+    assert repeated["hash"] == result["hash"]
 
 
 def test_double_counting_by_a_retried_add_is_detected(monkeypatch):
@@ -32,12 +34,15 @@ def test_double_counting_by_a_retried_add_is_detected(monkeypatch):
     naive = {"count_event": lambda cluster, key: recipe["retry"](cluster.add, key)}
     monkeypatch.setattr(expiry_runs, "recipe", lambda: recipe | naive)
 
-    results = (campaign.run(seed, 3, 1, only="expiry,delay", profile="api") for seed in range(1, 9))
+    results = (
+        campaign.run(seed, nodes=3, seconds=1, only="expiry,delay", profile="api")
+        for seed in range(1, 9)
+    )
 
     assert "api events" in violated_properties(results)
 
 
 def test_firmware_that_ends_without_stopping_its_app_is_detected(monkeypatch):
     monkeypatch.setattr(SimulatedPlatform, "halt", lambda self, crash: None)
-    results = (campaign.run(seed, 3, 5, profile="outputs") for seed in range(1, 20))
+    results = (campaign.run(seed, nodes=3, seconds=5, profile="outputs") for seed in range(1, 20))
     assert output_runs.ONE_OUTPUT in violated_properties(results)

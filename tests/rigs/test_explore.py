@@ -14,11 +14,11 @@ from rigs.explore.search import explore
 from tests.support.broken import inject
 
 
-def run(budget, **options):
+def explore_quietly(budget, **options):
     return explore(budget=budget, on_progress=lambda text: None, **options)
 
 
-def states_of(budget, steps):
+def random_walk(budget, steps):
     """Yield (StateSpace, state) along a random walk of `steps` steps."""
     space = StateSpace(budget)
     state = load(space.initial())
@@ -39,12 +39,15 @@ def test_packed_state_captures_the_entire_core():
     budget = dict.fromkeys(model.KINDS, 200)
     roles = set()
 
-    for space, state in states_of(budget, 400):
+    for space, state in random_walk(budget, steps=400):
+        # The cores of `space` have been through the whole walk. Those of `fresh` have no past.
         fresh = StateSpace(budget)
         space.check_progress(state)
         for action in fresh.actions(state):
             assert space.successors(state, action) == fresh.successors(state, action), action
-        for raft, (packed, durable) in zip(fresh.cores.values(), state[0], strict=True):
+
+        nodes, *_ = state
+        for raft, (packed, durable) in zip(fresh.cores.values(), nodes, strict=True):
             model.unpack(raft, packed, durable)
             assert model.pack(raft) == packed
             roles.add(raft.role)
@@ -54,7 +57,7 @@ def test_packed_state_captures_the_entire_core():
 
 @pytest.mark.real_time
 def test_a_small_exploration_is_complete():
-    result = run({"timeout": 1})
+    result = explore_quietly({"timeout": 1})
 
     assert result["ok"]
     assert result["complete"]
@@ -66,14 +69,15 @@ def test_a_forgotten_vote_is_found_with_its_path(monkeypatch):
     """The bug shows only after a vote, a power cut, and a second candidate in the same term."""
     unpack = model.unpack
 
-    def forget(raft, packed, durable):
+    def unpack_and_forget_vote(raft, packed, durable):
         unpack(raft, packed, durable)
-        if packed is model._BLANK:
+        has_restarted = packed is model._BLANK
+        if has_restarted:
             raft.vote = NOBODY
 
-    monkeypatch.setattr(model, "unpack", forget)
+    monkeypatch.setattr(model, "unpack", unpack_and_forget_vote)
 
-    result = run({"timeout": 2, "crash": 1}, states=1_000_000)
+    result = explore_quietly({"timeout": 2, "crash": 1}, states=1_000_000)
 
     assert not result["ok"], result
     assert "lead term 1" in result["violation"], result
@@ -85,7 +89,7 @@ def test_a_forgotten_vote_is_found_with_its_path(monkeypatch):
 
 def assert_violation_is_found(what, budget, **options):
     """Assert that an exploration finds a violation whose text contains `what`."""
-    result = run(budget, **options)
+    result = explore_quietly(budget, **options)
     assert not result["ok"], result
     assert what in result["violation"], result
 
@@ -102,7 +106,7 @@ def test_truncation_without_a_conflict_is_found(monkeypatch):
     inject("the log is truncated without a conflict", monkeypatch)
     budget = {"timeout": 1, "propose": 2, "duplicate": 1}
 
-    result = run(budget, states=100_000)
+    result = explore_quietly(budget, states=100_000)
 
     assert not result["ok"], result
 
@@ -114,7 +118,7 @@ def test_follower_that_is_never_brought_up_to_date_is_found(monkeypatch):
 
 
 def all_short_logs():
-    """Yield every log with terms 1 to 3 and up to five entries after the first."""
+    """Yield every log that has a configuration entry and up to five commands of terms 1 to 3."""
     first = (1, CONFIGURATION, StateSpace({}).cores[1].configuration.encode())
     for count in range(6):
         for terms in combinations_with_replacement((1, 2, 3), count):
@@ -131,19 +135,22 @@ def satisfy_log_matching(one, other):
 @pytest.mark.parametrize("frame_capacity", [12, APPEND_DATA_MAX], ids=["small frames", "frames"])
 @pytest.mark.slow
 def test_a_leader_brings_any_log_up_to_date(monkeypatch, frame_capacity):
-    """With small frames a retransmission takes several, and only the last requests an ack."""
+    """Small frames split a retransmission into several, of which only the last requests an ack."""
     monkeypatch.setattr(replication, "APPEND_DATA_MAX", frame_capacity)
     space = StateSpace({})
     leader = space.cores[1]
     follower = space.cores[2]
+
+    def start_node(raft, log):
+        """Start `raft` with `log` in term 3, and return its (packed state, durable state)."""
+        model.unpack(raft, model._BLANK, (3, NOBODY, log))
+        if raft is leader:
+            raft.become_candidate()
+            raft.become_leader()
+        return model.pack(raft), (raft.term, NOBODY, model._entries(raft))
+
     for leader_log, follower_log in product(all_short_logs(), repeat=2):
         if satisfy_log_matching(leader_log, follower_log):
-            nodes = []
-            for raft, term, log in ((leader, 3, leader_log), (follower, 3, follower_log)):
-                durable = term, NOBODY, log
-                model.unpack(raft, model._BLANK, durable)
-                if raft is leader:
-                    raft.become_candidate()
-                    raft.become_leader()
-                nodes.append((model.pack(raft), (raft.term, NOBODY, model._entries(raft))))
-            space.check_progress((tuple(nodes),))
+            nodes = start_node(leader, leader_log), start_node(follower, follower_log)
+            # This raises if the follower does not catch up.
+            space.check_progress((nodes,))

@@ -17,7 +17,7 @@ from rigs.fuzz.shrink import shrink
 
 def play_household(only, seed=1, seconds=5):
     """Play a household run that is limited to the names in `only`, and return its result."""
-    return campaign.run(seed, 1, seconds, only=only, profile="household")
+    return campaign.run(seed, nodes=1, seconds=seconds, only=only, profile="household")
 
 
 @pytest.mark.slow
@@ -32,26 +32,29 @@ def test_run_is_reproducible():
 @pytest.mark.slow
 def test_rejected_command_with_an_effect_is_detected_and_shrunk(monkeypatch):
     def write_and_deny(*_):
+        """Act as a faulty command, which changes a board and then claims that it did not."""
         flash.SerialBoard(flash.Port(Board(2).mac)).write(provision.CONFIG, b"{}")
         raise BoardError("nothing was changed")
 
     monkeypatch.setattr(store, "backup", write_and_deny)
     monkeypatch.setattr(run, "FAULTS", ["router"])
     monkeypatch.setattr(run, "ACTIONS", ["back_up"])
+
+    # Find a seed whose run meets the bug.
     for seed in range(20):
-        result = play_household("", seed, 15)
+        result = play_household(only="", seed=seed, seconds=15)
         if not result["ok"]:
             break
     assert result["violation"]["property"] == "rejected command"
 
-    house, command, failure, _, replay = shrink(seed, 1, 15, profile="household").splitlines()
+    shrunk = shrink(seed, nodes=1, seconds=15, profile="household")
+    house, command, failure, _, replay = shrunk.splitlines()
     assert house.endswith("features: none")
     assert "raftnow backup" in command
-    assert play_household(replay.partition("ONLY=")[2], seed, 15)["diary"] == [
-        house,
-        command,
-        failure,
-    ]
+
+    # The last line says how to replay the shrunk run.
+    _, _, only = replay.partition("ONLY=")
+    assert play_household(only, seed, seconds=15)["diary"] == [house, command, failure]
 
 
 @pytest.mark.slow
@@ -62,6 +65,7 @@ def test_command_that_deletes_files_unasked_is_detected(monkeypatch):
 
 @pytest.mark.slow
 def test_node_that_never_tries_other_channels_is_detected(monkeypatch):
+    # With this limit, a node never stops probing its home channel.
     monkeypatch.setitem(run.SHORT_TIMERS, station, {"_HOME_PROBES": 1 << 29})
     results = (play_household("gateway,router", seed) for seed in range(1, 20))
 
@@ -71,6 +75,7 @@ def test_node_that_never_tries_other_channels_is_detected(monkeypatch):
 
 @pytest.mark.real_time
 def test_campaign_fails_if_an_action_never_succeeds(monkeypatch):
+    # Every run returns this made-up result, in which each action but "recover" succeeded once.
     actions = dict.fromkeys(run.ACTIONS, 1) | {"recover": 0}
     result = {"ok": True, "expired": [], "profile": "household", "nodes": 3, "actions": actions}
     result |= dict.fromkeys(["seconds", *campaign._SUMS], 1)
@@ -90,6 +95,7 @@ def test_final_write_is_repeated_if_its_node_restarts():
     propose = world.propose
 
     def propose_and_restart(node_id, command):
+        # Remove this wrapper, so that only the first write causes a restart.
         world.propose = propose
         proposal = propose(node_id, command)
         world.reset(node_id)
@@ -97,6 +103,7 @@ def test_final_write_is_repeated_if_its_node_restarts():
 
     world.propose = propose_and_restart
 
+    # This raises unless its final write succeeds.
     settle(world)
 
-    assert world.propose == propose
+    assert world.propose == propose, "the restart must have happened"

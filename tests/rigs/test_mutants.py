@@ -53,16 +53,12 @@ def test_unknown_killer_raises_instead_of_counting_as_a_kill(killer):
 @pytest.mark.real_time
 @pytest.mark.costly
 def test_mutant_survives_unless_every_killer_detects_it(set_catalogue):
-    killers = "figure_8_not_committed, first_start"
-    set_catalogue(
-        HEAD % ("counted", killers)
-        + COMMITS_OLD_TERMS
-        + "\n"
-        + HEAD % ("sorted", "first_start")
-        + NEUTRAL
-    )
+    # Only the first of these two killers detects the mutant.
+    selected = HEAD % ("counted", "figure_8_not_committed, first_start") + COMMITS_OLD_TERMS
+    not_selected = HEAD % ("sorted", "first_start") + NEUTRAL
+    set_catalogue(selected + "\n" + not_selected)
 
-    result, lines = run_mutants("counted")
+    result, lines = run_mutants(only="counted")
 
     assert not result["ok"]
     assert result["survivors"] == ["counted"]
@@ -85,7 +81,8 @@ def test_mutant_survives_unless_every_killer_detects_it(set_catalogue):
 )
 def test_failure_for_another_reason_is_no_kill(set_catalogue, killer, change):
     set_catalogue(HEAD % ("a", killer) + change)
-    assert run_mutants()[0]["survivors"] == ["a"]
+    result, _ = run_mutants()
+    assert result["survivors"] == ["a"]
 
 
 @pytest.mark.slow
@@ -104,6 +101,7 @@ def test_killer_that_fails_on_the_unmodified_core_fails_the_campaign(set_catalog
     set_catalogue(HEAD % ("counted", "stale_tail") + COMMITS_OLD_TERMS)
 
     def run_trial(mutant, killers):
+        """Return a trial in which the killer fails, with or without a mutant."""
         trial = campaign.Trial(mutant)
         trial.noticed = {"stale_tail": "prints something else"}
         return trial
@@ -144,7 +142,7 @@ class Log:
 
 
 @pytest.fixture
-def mutated(set_catalogue, monkeypatch):
+def mutate_sample(set_catalogue, monkeypatch):
     """Return a function that applies changes to SAMPLE_SOURCE."""
     monkeypatch.setattr(mutants, "_sources", lambda: {"firmware/new/place.py": SAMPLE_SOURCE})
 
@@ -155,11 +153,13 @@ def mutated(set_catalogue, monkeypatch):
     return mutate
 
 
-def test_mutant_does_not_depend_on_files_formatting_or_comments(mutated):
-    expression = "in cut\n- min(self.size, index - 1)\n+ 1 or 2\n"
-    statement = "in Log.cut\n- self.save(index)\n+ if index > 1:\n+     return\n"
+def test_mutant_does_not_depend_on_files_formatting_or_comments(mutate_sample):
+    expression = ["in cut", "- min(self.size, index - 1)", "+ 1 or 2"]
+    statement = ["in Log.cut", "- self.save(index)", "+ if index > 1:", "+     return"]
 
-    assert mutated(expression + statement).splitlines()[4:] == [
+    source = mutate_sample("\n".join(expression + statement) + "\n")
+
+    assert source.splitlines()[4:] == [
         '            self.size = "é" and (1 or 2)',
         "            if index > 1:",
         "                return",

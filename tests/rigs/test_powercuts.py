@@ -12,18 +12,22 @@ RECORDS_AT = 32
 
 @pytest.mark.real_time
 def test_short_run_passes():
-    result = powercuts.run(6)
+    result = powercuts.run(seeds=6)
     assert result["ok"], result
-    assert result["cuts"] > 2 * result["operations"] > 100, result
+    assert result["operations"] > 50, result
+    assert result["cuts"] > 2 * result["operations"], result
 
 
 class MarksFirst(RingStorage):
     """Writes the end mark of a record before the record."""
 
     def _program(self, sector, at, data):
-        if at < RECORDS_AT or len(data) == 1:
+        is_header_or_mark = at < RECORDS_AT or len(data) == 1
+        if is_header_or_mark:
             super()._program(sector, at, data)
             return
+
+        # This is the deliberate bug: the mark is written before the record's data.
         self._flash.writeblocks(sector, b"\0", at)
         self._flash.writeblocks(sector, data, at)
 
@@ -51,5 +55,6 @@ class ErasesAtOnce(RingStorage):
 )
 @pytest.mark.costly(fast_cases=1)
 def test_faulty_storage_is_detected(storage, expected):
-    errors = [powercuts.check_run(storage, seed)[2] or "" for seed in range(1, 9)]
+    results = [powercuts.check_run(storage, seed) for seed in range(1, 9)]
+    errors = [error for _operations, _cuts, error in results if error]
     assert any(expected in text for text in errors), errors

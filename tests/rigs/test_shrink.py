@@ -55,12 +55,14 @@ def test_failing_seed_shrinks_to_a_scenario_with_the_same_violation(
     seed, violated = first_failing_run()
 
     text = shrink(seed, NODES, SECONDS, LIMIT_S, progress.append)
+    # Each line of progress begins with the size of the scenario.
     size_before = int(progress[0].split()[0])
     size_after = int(progress[-1].split()[0])
     assert size_after < size_before / 2
     with pytest.raises(ScenarioError, match="broken: " + violated):
         write_scenario(tmp_path, text).play()
 
+    # Without the injected bug, the same scenario is safe.
     monkeypatch.undo()
     assert write_scenario(tmp_path, text).play().splitlines()[-1].startswith("safe; ")
 
@@ -93,13 +95,15 @@ def test_a_transcript_can_be_played_as_a_scenario(seed):
     plan = plan_run(seed, seconds=3)
     world = FaultRun(plan, actions).world
     world.run_until(3000)
+
+    # Replay the recorded actions in a second world, and transcribe that world too.
     runner = ScenarioRunner()
     run_line(runner, nodes_line({"seed": seed, **plan.world_options()}))
-    again = []
-    Transcript(runner.world, again)
+    replayed_actions = []
+    Transcript(runner.world, replayed_actions)
 
     for at_us, line in actions:
         runner.world.run_until(at_us / 1000)
         run_line(runner, line)
 
-    assert [line for _, line in again] == [line for _, line in actions]
+    assert [line for _, line in replayed_actions] == [line for _, line in actions]

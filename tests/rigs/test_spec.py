@@ -20,20 +20,23 @@ def test_every_guard_has_a_search_that_switches_it_off():
 def test_published_results_are_for_the_current_bounds_and_controls():
     saved = json.loads(campaign.RESULTS.read_text())
 
-    def published(part):
+    def published_searches(part):
+        """Return {search: (its bounds, the guard that it switches off or None)}, as saved."""
         return {name: (row["bounds"], row.get("without")) for name, row in saved[part].items()}
 
     controls = {}
 
     for part, group in campaign.SEARCHES.items():
-        assert published(part) == {
+        assert published_searches(part) == {
             name: (str(search.bounds), None) for name, search in group.items()
         }
         controls |= {name: (str(search.bounds), search.control) for name, search in group.items()}
 
-    assert published("controls") == controls
+    assert published_searches("controls") == controls
     guards = searches.NECESSARY | searches.NOT_SHOWN
-    assert published("guards") == {guard: (str(bounds), None) for guard, bounds in guards.items()}
+    assert published_searches("guards") == {
+        guard: (str(bounds), None) for guard, bounds in guards.items()
+    }
 
 
 def _is_explored(action, bounds):
@@ -48,11 +51,11 @@ def test_make_spec_proposes_a_client_write():
 def test_one_search_combines_membership_changes_with_overheard_commit_and_catch_up():
     actions = ("ChangeVoters", "OverheardCommit", "AcceptCatchUp")
     quick = [search.bounds for search in searches.QUICK.values()]
-    changing = [
+    with_all_actions = [
         bounds for bounds in quick if all(_is_explored(action, bounds) for action in actions)
     ]
 
-    assert any(bounds.changes for bounds in changing)
+    assert any(bounds.changes for bounds in with_all_actions)
 
 
 def test_search_that_leaves_states_unvisited_is_an_error(monkeypatch):
@@ -69,7 +72,8 @@ def test_table_of_rules_names_every_action_and_only_what_is_specified():
     modules = "".join(path.read_text() for path in tlc.FOLDER.glob("*.tla"))
     defined = set(re.findall(r"^(\w+)(?:\(.*\))? +==", modules, re.M))
 
-    assert _actions("Bounded") <= named <= defined
+    assert _actions("Bounded") <= named, "the table lacks an action"
+    assert named <= defined, "the table names something that no module defines"
 
 
 @pytest.mark.slow
@@ -85,4 +89,5 @@ def test_tracer_observes_a_heartbeat_that_proves_a_match():
     (trace,) = validation.record(["stale_tail"])
 
     accepted = [event for event in trace["events"] if event["action"] == "AcceptEntries"]
+    # A heartbeat carries no entries, so its last index equals its previous index.
     assert any(event["prev"] == event["last"] for event in accepted)

@@ -30,6 +30,7 @@ class FakeCollector:
     """
 
     def __init__(self, world, channel, secret=SECRET, is_free=False, secret_number=0):
+        """With `is_free`, no router dictates the channel, so the collector seeks the cluster."""
         self.world = world
         self.channel = channel
         world.add_listener(self.on_frame)
@@ -68,7 +69,8 @@ class FakeCollector:
 
     def tick(self, _):
         if self.on:
-            self.world.at(1000 * self.finder.tick(self.now_ms()), self.tick, None)
+            next_tick_ms = self.finder.tick(self.now_ms())
+            self.world.at(1000 * next_tick_ms, self.tick, None)
 
     def send(self, view):
         self.world.send_from_outside(bytes(view))
@@ -83,10 +85,10 @@ def wait_for_channel(world, channel, limit_ms):
     """Wait until all nodes are on `channel` and have a leader; return the elapsed ms."""
     begin_ms = world.now_ms
 
-    def homes():
+    def home_channels():
         return {node.channels.home for node in world.alive()}
 
-    assert world.run_until_true(lambda: homes() == {channel}, limit_ms), homes()
+    assert world.run_until_true(lambda: home_channels() == {channel}, limit_ms), home_channels()
     assert world.run_until_true(lambda: world.leader() is not None, 2000)
     return world.now_ms - begin_ms
 
@@ -102,17 +104,21 @@ def test_admin_request_moves_all_nodes_without_an_election():
         world = settled(seed)
         term = world.nodes[world.leader()].raft.term
 
-        move(world, 6)
+        move(world, channel=6)
         assert wait_for_channel(world, channel=6, limit_ms=1000) < 700
 
         world.run(1000)
         assert world.nodes[world.leader()].raft.term == term, "no node may campaign"
-        assert write(world, 1, 0, 1) == COMMITTED
+        assert write(world, node_id=1, key=0, value=1) == COMMITTED
 
 
 @pytest.mark.parametrize("is_free", [False, True])
 def test_collector_with_the_next_secret_makes_a_recovered_cluster_switch(is_free):
-    """The collector cannot read the nodes yet, and they ignore frames of earlier generations."""
+    """The node switches to its next secret, although a recovery has moved it to generation 2.
+
+    Until the switch, the collector cannot decrypt the node's frames to learn its generation. The
+    node in turn ignores frames for generation 1.
+    """
     world = World(1, 1, is_checked=False)
     node = world.nodes[world.run_until_true(world.leader, 5000)]
     node.power_off()
@@ -120,7 +126,7 @@ def test_collector_with_the_next_secret_makes_a_recovered_cluster_switch(is_free
     node.power_on()
     world.message_of = lambda frame: None
 
-    FakeCollector(world, 1, b"\x11" * 32, is_free, secret_number=1)
+    FakeCollector(world, channel=1, secret=b"\x11" * 32, is_free=is_free, secret_number=1)
 
     assert world.run_until_true(lambda: node.running.transport.codec.secrets.secret_number, 5000)
 
@@ -130,19 +136,19 @@ def test_a_node_that_was_off_finds_the_others():
     for seed in range(5):
         world = settled(seed)
         world.crash(3)
-        move(world, 11)
+        move(world, channel=11)
         world.run(3000)
 
         world.restart(3)
 
         assert world.nodes[3].radio.channel == 1
         assert wait_for_channel(world, channel=11, limit_ms=8000) < 8000
-        assert write(world, 1, 0, 1) == COMMITTED
+        assert write(world, node_id=1, key=0, value=1) == COMMITTED
 
 
 def test_after_a_power_cut_nodes_start_on_the_same_channel():
     world = settled(1)
-    move(world, 6)
+    move(world, channel=6)
     wait_for_channel(world, channel=6, limit_ms=1000)
 
     for node_id in world.nodes:
@@ -161,7 +167,7 @@ def test_nodes_on_different_channels_find_each_other():
     near, *far = [node_id for node_id in world.nodes if node_id != leader]
 
     # Three nodes receive the entry, but only two learn that it is committed.
-    move(world, 6)
+    move(world, channel=6)
     assert world.run_until_true(lambda: world.nodes[leader].channels._next_home, 1000)
 
     world.links.partition([[leader, near], far])
@@ -172,7 +178,7 @@ def test_nodes_on_different_channels_find_each_other():
     # A node may be visiting another channel just now, so allow it time to return.
     assert world.run_until_true(lambda: len(channels(world)) == 1, 500)
     assert world.run_until_true(lambda: world.leader() is not None, 3000)
-    assert write(world, 1, 0, 1) == COMMITTED
+    assert write(world, node_id=1, key=0, value=1) == COMMITTED
 
 
 @pytest.mark.slow
@@ -181,11 +187,11 @@ def test_a_router_moves_the_collector_and_the_nodes_follow():
 
     for seed in range(10):
         world = settled(seed)
-        collector = FakeCollector(world, 1)
+        collector = FakeCollector(world, channel=1)
         world.run(5000)
         collector.move(2 + seed)
         times_ms.append(wait_for_channel(world, 2 + seed, limit_ms=30000))
-        assert write(world, 1, 0, 1) == COMMITTED
+        assert write(world, node_id=1, key=0, value=1) == COMMITTED
 
     assert statistics.median_high(times_ms) < 7000, times_ms
     assert max(times_ms) < 12000, times_ms
@@ -194,10 +200,12 @@ def test_a_router_moves_the_collector_and_the_nodes_follow():
 def test_frames_on_other_channels_do_not_count_as_lost():
     """Nodes often scan for a missing collector, which must not show up as frame loss."""
     world = settled(1)
-    collector = FakeCollector(world, 1)
+    collector = FakeCollector(world, channel=1)
     world.run(4000)
     collector.on = False
     world.run(4000)
+
+    # Count the frames that an observer on channel 1 would regard as missed.
     table = Neighbours()
     message = Message()
     codec = Codec(cluster_hash(CLUSTER), SecretRing(SECRET), 0xE0, 1)
@@ -212,9 +220,9 @@ def test_frames_on_other_channels_do_not_count_as_lost():
     world.run(10_000)
 
     overheard = decode(table.encode())
-    # One missed frame is allowed, because a last ack may be in flight when a node leaves the
-    # channel.
     assert len(overheard) == 5, overheard
+    # One missed frame is allowed, because a last ack may be in flight when a node leaves the
+    # channel.) == 5, overheard
     assert max(missed for _, _, missed in overheard.values()) <= 1, overheard
 
 
@@ -224,7 +232,7 @@ def test_a_collector_stays_on_the_channel_on_which_nodes_answer():
     frames = []
     world.add_listener(frames.append)
     world.run(200)
-    collector = FakeCollector(world, 1, is_free=True)
+    collector = FakeCollector(world, channel=1, is_free=True)
 
     for channel in (1, 2, 9):
         if channel != 1:
@@ -240,14 +248,16 @@ def test_a_collector_stays_on_the_channel_on_which_nodes_answer():
 def test_only_a_holder_of_the_secret_can_move_a_cluster():
     """An attacker replays all frames, and sends some with a different secret."""
     world = settled(3)
+
+    # Record how a real collector moves the cluster to channel 9. Then move it to channel 3.
     overheard = record_frames(world, DISCOVER, ANNOUNCE)
-    collector = FakeCollector(world, 9)
+    collector = FakeCollector(world, channel=9)
     wait_for_channel(world, channel=9, limit_ms=60000)
     collector.on = False
     world.run(12000)
-    move(world, 3)
+    move(world, channel=3)
     wait_for_channel(world, channel=3, limit_ms=1000)
-    attacker = FakeCollector(world, 9, secret=bytes(32))
+    attacker = FakeCollector(world, channel=9, secret=bytes(32))
 
     for channel in (9, 3, 4):
         attacker.move(channel)
@@ -292,7 +302,10 @@ def test_channel_dwell_time_is_extended_only_once():
     while node.radio.channel == visited:
         channels.extend_visit(node.driver.replica.now_ms())
         world.run(5)
-    assert 90 <= world.now_ms - since_ms <= 160
+
+    # The visit has ended, although an extension was requested every 5 ms.
+    visit_ms = world.now_ms - since_ms
+    assert 90 <= visit_ms <= 160
 
 
 def test_collector_rate_limits_answers_to_a_replayed_discover():
@@ -301,12 +314,16 @@ def test_collector_rate_limits_answers_to_a_replayed_discover():
     discovers = record_frames(world, DISCOVER)
     assert world.run_until_true(lambda: discovers, 20_000)
 
-    collector = FakeCollector(world, 1)
+    collector = FakeCollector(world, channel=1)
     collector.send = sent.append
     for _ in range(250):
         collector.on_frame(discovers[0])
         world.run(4)
-    assert 1 <= len(sent) <= 1 + 1000 // 40 + 1, "answers per second, plus one announcement"
+
+    # In this second, the collector may answer at once and then every 40 ms.
+    answers_max = 1 + 1000 // 40
+    announcements = 1
+    assert 1 <= len(sent) <= answers_max + announcements
 
 
 def test_move_causes_no_election_if_a_busy_leader_learns_of_its_commit_late():
@@ -316,7 +333,7 @@ def test_move_causes_no_election_if_a_busy_leader_learns_of_its_commit_late():
         # The followers still commit, because they overhear each other's acks.
         world.links.cut(follower, leader)
 
-    move(world, 6)
+    move(world, channel=6)
     world.run(350)
     world.links.heal()
     world.run(2000)

@@ -10,20 +10,21 @@ from raftnow.tools.sim.world import World
 _ERROR_MS = 50
 
 
-def time_at(world, node_id):
+def cluster_time_ms(world, node_id):
+    """Return the cluster time in ms that an app on this node would read now."""
     world.nodes[node_id].clock.begin_work(world.now_us)
     return Cluster(Backend(world.nodes[node_id].running.replica)).clock_ms()
 
 
-def running_for_a_while(seed, nodes, **options):
+def start_world(seed, nodes, **options):
     """Return a World, and a function that checks that a node's cluster time has not jumped."""
     world = World(seed, nodes, **options)
     world.run(3000)
     began_ms = world.now_ms
-    first_ms = time_at(world, 1)
+    first_ms = cluster_time_ms(world, 1)
 
     def has_kept_time(node_id):
-        cluster_elapsed_ms = difference(time_at(world, node_id), first_ms)
+        cluster_elapsed_ms = difference(cluster_time_ms(world, node_id), first_ms)
         true_elapsed_ms = world.now_ms - began_ms
         return abs(cluster_elapsed_ms - true_elapsed_ms) < _ERROR_MS
 
@@ -34,7 +35,7 @@ def running_for_a_while(seed, nodes, **options):
 @pytest.mark.parametrize("survivor", [3, 4], ids=["voter", "learner"])
 @pytest.mark.costly(fast_cases=2)
 def test_time_survives_the_restart_of_all_nodes_but_one(survivor, seed):
-    world, has_kept_time = running_for_a_while(seed, nodes=4, voters=3)
+    world, has_kept_time = start_world(seed, nodes=4, voters=3)
 
     for node_id in set(world.nodes) - {survivor}:
         world.reset(node_id)
@@ -46,7 +47,7 @@ def test_time_survives_the_restart_of_all_nodes_but_one(survivor, seed):
 
 
 def test_survivor_that_was_cut_off_brings_the_time_back():
-    world, has_kept_time = running_for_a_while(seed=1, nodes=4, voters=3)
+    world, has_kept_time = start_world(seed=1, nodes=4, voters=3)
 
     world.links.partition([[1, 2, 3], [4]])
     for node_id in 1, 2, 3:
@@ -64,7 +65,7 @@ def test_survivor_that_was_cut_off_brings_the_time_back():
 
 @pytest.mark.parametrize("is_leader", [False, True])
 def test_nodes_agree_on_the_time_of_the_leader_after_a_clock_has_gone_wrong(is_leader):
-    world, has_kept_time = running_for_a_while(seed=1, nodes=3)
+    world, has_kept_time = start_world(seed=1, nodes=3)
     leader = world.leader()
     follower = leader % 3 + 1
     victim = leader if is_leader else follower
@@ -73,6 +74,8 @@ def test_nodes_agree_on_the_time_of_the_leader_after_a_clock_has_gone_wrong(is_l
     clock._offset_ms += 5000
     world.run(1500)
 
-    assert has_kept_time(leader) != is_leader
+    # The cluster time jumps only if the wrong clock is the leader's.
+    has_jumped = not has_kept_time(leader)
+    assert has_jumped == is_leader
     for node_id in world.nodes:
-        assert abs(time_at(world, node_id) - time_at(world, leader)) < _ERROR_MS
+        assert abs(cluster_time_ms(world, node_id) - cluster_time_ms(world, leader)) < _ERROR_MS

@@ -24,11 +24,11 @@ def unchecked_world(seed: int, nodes: int, voters: int) -> World[AppNode]:
     return World(seed, nodes, voters=voters, kind=AppNode, is_checked=False)
 
 
-def pumping(world: World[AppNode]) -> list[int]:
+def pumping_nodes(world: World[AppNode]) -> list[int]:
     return [node.id for node in world.alive() if node.output_level(PUMP_PIN)]
 
 
-def diverged(world: World[AppNode]) -> list[int]:
+def diverged_nodes(world: World[AppNode]) -> list[int]:
     return [node.id for node in world.alive() if node.running.replica.is_diverged]
 
 
@@ -41,22 +41,26 @@ def test_only_the_diverged_node_stops_until_it_is_repaired(seed):
     # The load ranges from 50 writes per second to one write in three seconds.
     pause_us = round(10 ** random.uniform(4.3, 6.5))
 
-    def write(_=None):
+    def keep_writing(_=None):
         world.propose(random.choice(list(world.nodes)), add_command("count", 1))
-        world.at(world.now_us + pause_us, write, None)
+        world.at(world.now_us + pause_us, keep_writing, None)
 
-    write()
+    keep_writing()
     world.run(4000)
-    victim = random.choice((world.leader(), *pumping(world), random.choice(list(world.nodes))))
+
+    # Change the store of one node without a log entry.
+    victim = random.choice(
+        (world.leader(), *pumping_nodes(world), random.choice(list(world.nodes)))
+    )
     world.nodes[victim].running.state_machine.apply(set_command("damage", True))
-    assert world.run_until_true(lambda: diverged(world), WAIT_MS) == [victim]
+    assert world.run_until_true(lambda: diverged_nodes(world), WAIT_MS) == [victim]
 
     world.run(600)
-    assert victim not in pumping(world)
+    assert victim not in pumping_nodes(world)
 
     world.run(4000)
-    assert diverged(world) == [victim]
-    assert pumping(world) not in ([], [victim])
+    assert diverged_nodes(world) == [victim]
+    assert pumping_nodes(world) not in ([], [victim]), "another node must have taken over the pump"
     store = world.nodes[victim].running.state_machine
     assert store.get("damage")
     assert store.leases()[LOCK + b"pump"]
@@ -65,7 +69,7 @@ def test_only_the_diverged_node_stops_until_it_is_repaired(seed):
     assert world.run_until_true(lambda: not world.nodes[victim].alive, WAIT_MS)
 
     world.run(6000)
-    assert diverged(world) == []
+    assert diverged_nodes(world) == []
     assert world.nodes[victim].running.replica.is_current()
     assert "damage" not in world.stores()[victim]
     assert world.stores()[victim]["count"]
@@ -81,4 +85,5 @@ def test_with_few_voters_a_damaged_leader_never_stops_a_healthy_node(nodes, vote
     world.nodes[victim].running.state_machine.apply(set_command("damage", True))
     world.run(3000)
 
-    assert diverged(world) == ([victim] if nodes > 2 else [])
+    # It takes a third node to tell which store is the damaged one.
+    assert diverged_nodes(world) == ([victim] if nodes > 2 else [])

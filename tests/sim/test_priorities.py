@@ -14,22 +14,22 @@ from tests.support.worlds import settled
 
 
 def keep_reading(cluster: BenchCluster, node_id: int, tasks: int) -> list[int]:
-    """Let tasks on a node read without a pause for 5 s. Return the list of their results."""
+    """Start tasks that read without a pause for 5 s. Return a list that collects their results."""
     world = cluster.world
     codes = []
     replica = world.nodes[node_id].running.replica
     end_ms = world.now_ms + 5000
 
-    def done(code):
+    def on_result(code):
         codes.append(code)
-        world.at(world.now_us, begin, None)
+        world.at(world.now_us, start_read, None)
 
-    def begin(_):
+    def start_read(_):
         if world.now_ms < end_ms:
-            world.nodes[node_id].call(lambda driver: replica.read(done))
+            world.nodes[node_id].call(lambda driver: replica.read(on_result))
 
     for _ in range(tasks):
-        begin(None)
+        start_read(None)
     return codes
 
 
@@ -42,7 +42,8 @@ def test_busy_readers_cause_no_lost_lock_and_no_failed_write(nodes, on_leader, o
     cluster = BenchCluster(nodes)
     world = cluster.world
     node_id = cluster.followers()[0]
-    holder = Holder(world, world.nodes[node_id], (2000,))
+    # This holder keeps its lock for the whole test, and writes nothing.
+    holder = Holder(world, world.nodes[node_id], ttls_ms=(2000,))
     holder.hold_mean_s = 1e6
     holder.write_share = 0
     cluster.wait(lambda: holder.token)
@@ -74,32 +75,37 @@ def test_follower_catches_up_under_the_highest_load():
     assert row["seconds"] < 15
 
 
-def overloaded() -> tuple[BenchCluster, int]:
+def overload_cluster() -> tuple[BenchCluster, int]:
     """Let 20 nodes write and read without a pause. Return the cluster, and the calls served."""
     cluster = BenchCluster(20, voters=7)
-    reads = [keep_reading(cluster, node_id, 1) for node_id in cluster.world.nodes]
-    writes = cluster.keep_writing(list(cluster.world.nodes), 1, 5)
+    reads = [keep_reading(cluster, node_id, tasks=1) for node_id in cluster.world.nodes]
+    writes = cluster.keep_writing(list(cluster.world.nodes), tasks=1, seconds=5)
     return cluster, sum(writes) + sum(codes.count(COMMITTED) for codes in reads)
 
 
 @pytest.mark.slow
 def test_overloaded_leader_paces_its_followers_until_the_load_has_passed(monkeypatch):
-    cluster, served = overloaded()
+    cluster, served = overload_cluster()
 
+    # The leader paces with admin requests, so these must end after the load.
     cluster.world.run(7000)
     assert not any(frame[TYPE_AT] == ADMIN_REQUEST for frame in list(cluster.world.sent)[-100:])
 
     monkeypatch.setattr(Pacing, "note_late_request", lambda *_: None)
-    _, served_without_pacing = overloaded()
+    _, served_without_pacing = overload_cluster()
     assert served > 1.3 * served_without_pacing
 
 
 @pytest.mark.parametrize("sizes", [(100,), (100, 100, 1)])
 @pytest.mark.costly(fast_cases=1)
 def test_entries_that_reach_nobody_are_not_retransmitted_without_a_pause(sizes):
-    """Regression: rejections and retransmissions caused each other. The world checks airtime."""
+    """Regression: rejections and retransmissions caused each other.
+
+    Such a storm would exceed the airtime limit, and the world's checks would raise.
+    """
     world = settled(1)
     leader = world.leader()
+    # Short frames, such as heartbeats, arrive. Long frames do not.
     world.air.reach = lambda frame, stations: stations if frame.length < 120 else []
 
     writes = [world.propose(leader, set_command(n, "x" * size)) for n, size in enumerate(sizes)]

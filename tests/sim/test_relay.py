@@ -14,7 +14,7 @@ from raftnow.tools.sim.world import World
 from tests.support.worlds import all_follow, led_by
 
 
-def in_a_row(leader, nodes, reach=1):
+def world_in_a_row(leader, nodes, reach=1):
     """Return a world in which each node hears only `reach` neighbours on either side."""
     world = led_by(leader, nodes)
     world.links.row(reach)
@@ -23,7 +23,7 @@ def in_a_row(leader, nodes, reach=1):
     return world
 
 
-def relaying(world):
+def relay_nodes(world):
     """Return the ids of the nodes that relay now."""
     return [
         node.id for node in world.alive() if node.id in node.driver.transport.relay.repeater.relays
@@ -37,16 +37,16 @@ def can_write(world, node_id):
 
 
 def test_far_node_writes_and_reads():
-    world = in_a_row(leader=1, nodes=3)
+    world = world_in_a_row(leader=1, nodes=3)
 
-    assert world.relays() == {3: 2}
+    assert world.relays() == {3: 2}, "node 3 uses node 2 as its relay node"
     assert can_write(world, 3)
     reading = world.read(3)
     assert world.run_until_true(lambda: reading.code, 500) == COMMITTED
 
 
 def test_frames_pass_through_two_relay_nodes():
-    world = in_a_row(leader=2, nodes=5)
+    world = world_in_a_row(leader=2, nodes=5)
     assert world.relays() == {4: 3, 5: 4}
     assert can_write(world, 5)
 
@@ -55,6 +55,7 @@ def test_relay_node_that_the_leader_does_not_hear_uses_a_relay_node():
     world = led_by(leader=2, nodes=5)
 
     world.links.row()
+    # Node 4 hears the leader, but the leader does not hear node 4.
     world.links.mend(2, 4)
     world.run(10_000)
 
@@ -73,17 +74,17 @@ def test_far_node_finds_the_only_neighbour_that_hears_it(helper):
     for deaf in {2, 3, 4, 5, 6} - {helper}:
         world.links.cut(7, deaf)
 
-    assert world.run_until_true(lambda: relaying(world) == [helper], 15_000)
+    assert world.run_until_true(lambda: relay_nodes(world) == [helper], 15_000)
 
 
 def test_another_node_takes_over_from_a_dead_relay_node():
-    world = in_a_row(leader=1, nodes=5, reach=3)
-    (first,) = relaying(world)
+    world = world_in_a_row(leader=1, nodes=5, reach=3)
+    (first,) = relay_nodes(world)
 
     world.crash(first)
     world.run(1000)
 
-    assert len(relaying(world)) == 1
+    assert len(relay_nodes(world)) == 1
     assert can_write(world, 5)
 
 
@@ -94,30 +95,30 @@ def test_far_nodes_share_a_relay_node():
 
     world.links.cut_link(1, 7)
     world.run(6000)
-    (only,) = relaying(world)
+    (only,) = relay_nodes(world)
 
     assert world.relays() == {6: only, 7: only}
 
 
 def test_relaying_ends_when_the_leader_is_in_range_again_despite_loss():
-    world = in_a_row(leader=1, nodes=3)
+    world = world_in_a_row(leader=1, nodes=3)
 
     world.links.heal()
     world.links.lose(0.05)
     world.run(9000)
 
-    assert not relaying(world)
+    assert not relay_nodes(world)
     assert not world.relays()
     assert can_write(world, 3)
 
 
 def test_relaying_ends_when_the_relay_node_becomes_leader():
-    world = in_a_row(leader=1, nodes=3)
+    world = world_in_a_row(leader=1, nodes=3)
     assert world.admin.transfer(2)
 
     world.run(400)
     assert world.leader() == 2
-    assert not relaying(world)
+    assert not relay_nodes(world)
     assert not world.relays()
 
 
@@ -125,16 +126,17 @@ def test_relaying_ends_when_the_relay_node_becomes_leader():
 def test_short_outage_of_a_relay_node_causes_no_election():
     """Regression: the far nodes and their relay node are a majority, and timed out together."""
     world = led_by(leader=2, nodes=5)
-    terms = len(world.checks.leaders)
+    elections_before = len(world.checks.leaders)
 
     for _ in range(4):
+        # This also ends the previous round's outage.
         world.links.row()
         # After a silence, the election timeout stays extended for about this long, so wait it out.
         world.run(6010)
         world.links.cut(2, 3)
         world.run(200)
 
-    assert len(world.checks.leaders) == terms
+    assert len(world.checks.leaders) == elections_before
 
 
 @pytest.mark.parametrize("nodes", [3, 5])
@@ -152,7 +154,7 @@ def test_node_on_a_one_way_link_is_served_without_interruption(link, nodes):
     world.links.heal()
     world.run(11_000)
 
-    assert not relaying(world)
+    assert not relay_nodes(world)
 
 
 def test_busy_leader_is_not_taken_for_a_distant_one():
@@ -201,6 +203,7 @@ def test_crowd_of_handshakes_postpones_a_request_for_a_relay():
     world = led_by(leader=1, nodes=3)
     hello = next(frame for frame in world.sent if frame[TYPE_AT] == HELLO)
 
+    # Node 3 needs a relay node, but receives a HELLO every 15 ms.
     world.links.cut(3, 1)
     for _ in range(400):
         world.links.deliver(3, hello)
@@ -208,6 +211,8 @@ def test_crowd_of_handshakes_postpones_a_request_for_a_relay():
 
     assert not world.relays()
     assert len([frame for frame in world.sent if frame[TYPE_AT] == RELAY_REQUEST]) <= 2
+
+    # Once the HELLOs have ended, it gets its relay node.
     assert world.run_until_true(world.relays, 6000)
 
 
@@ -215,16 +220,18 @@ def test_crowd_of_handshakes_postpones_a_request_for_a_relay():
 def test_node_that_no_relay_can_help_backs_off():
     world = led_by(leader=1, nodes=7)
     deaf = world.nodes[7]
+    # The node misses every frame of the leader, even a relayed copy.
     deaf.radio.misses = lambda frame: frame[SRC_AT] == 1
     world.run(20_000)
-    samples = []
+    relay_counts = []
 
     for _ in range(40):
         world.run(500)
-        samples.append(len(relaying(world)))
+        relay_counts.append(len(relay_nodes(world)))
 
-    assert max(samples) == 1
-    assert sum(samples) < len(samples) / 2
+    # One node at a time tries to help, for less than half of the time.
+    assert max(relay_counts) == 1
+    assert sum(relay_counts) < len(relay_counts) / 2
 
 
 @pytest.mark.costly
@@ -233,7 +240,7 @@ def test_copies_count_against_the_airtime_share():
     world.links.row()
     world.run(1500)
 
-    def load(ms):
+    def write_and_sum_airtime_us(ms):
         """Write every 4 ms for `ms`, and return the total airtime (us) of all nodes so far."""
         for number in range(ms // 4):
             world.propose(1, set_command("x", number))
@@ -241,9 +248,9 @@ def test_copies_count_against_the_airtime_share():
         return sum(station.airtime_us for station in world.air.stations.values())
 
     # Use up the burst allowance.
-    before_us = load(2000)
+    before_us = write_and_sum_airtime_us(2000)
 
-    after_us = load(1000)
+    after_us = write_and_sum_airtime_us(1000)
 
     share = (after_us - before_us) / 1_000_000
     assert 0.25 < share < 0.33
@@ -253,7 +260,7 @@ def test_copies_count_against_the_airtime_share():
 @pytest.mark.costly(fast_cases=1)
 def test_leadership_is_not_transferred_to_a_node_that_cannot_win(target):
     """Node 1 is in the leader's range, but in nobody else's."""
-    world = in_a_row(leader=2, nodes=5)
+    world = world_in_a_row(leader=2, nodes=5)
 
     world.run(4000)
     assert not world.admin.transfer(target)
@@ -264,8 +271,11 @@ def test_leadership_is_not_transferred_to_a_node_that_cannot_win(target):
 
 
 def test_leader_that_needed_relayed_votes_keeps_the_leadership():
-    """Regression: a gateway yielded at once, which left the row leaderless again and again."""
-    world = in_a_row(leader=2, nodes=3)
+    """Regression: a leader that was also the gateway gave up its leadership at once.
+
+    The other voter could not win that election, so the row was leaderless again and again.
+    """
+    world = world_in_a_row(leader=2, nodes=3)
     world.admin.change(LEARNER, 2)
     world.run(5000)
 
@@ -349,7 +359,7 @@ def replace_middle_node(world):
 )
 @pytest.mark.costly(fast_cases=1)
 def test_row_elects_a_leader_although_its_middle_node_is_no_voter(change):
-    world = in_a_row(leader=2, nodes=3)
+    world = world_in_a_row(leader=2, nodes=3)
     change(world)
     world.run(2000)
 
@@ -366,7 +376,8 @@ def test_row_elects_a_leader_although_its_middle_node_is_no_voter(change):
 @pytest.mark.parametrize("seed", range(8))
 def test_row_elects_a_leader_whichever_nodes_vote(seed):
     random = Random(seed)
-    world = in_a_row(leader=3, nodes=5)
+    world = world_in_a_row(leader=3, nodes=5)
+    # Demote two or three nodes. Each request is repeated until the leader accepts it.
     for node_id in random.sample(range(1, 6), random.randint(2, 3)):
         while not world.admin.change(LEARNER, node_id):
             assert world.now_ms < 60_000
@@ -401,27 +412,28 @@ def test_few_of_ten_nodes_relay_at_a_time_without_a_majority(members, voters, er
 
     for _ in range(8):
         world.run(3000)
-        turns.append(set(relaying(world)))
+        turns.append(set(relay_nodes(world)))
 
     mean_relay_nodes = sum(map(len, turns)) / len(turns)
     assert 0 < mean_relay_nodes < (4 if erased else 2)
     assert not set.intersection(*turns), "no node relays all the time"
 
 
-def test_votes_are_not_relayed_on_request():
-    world = in_a_row(leader=3, nodes=5)
+def test_relay_node_does_not_repeat_vote_frames_while_there_is_a_leader():
+    world = world_in_a_row(leader=3, nodes=5)
     world.sent.clear()
 
     world.admin.touch(1, lambda raft: raft.set_election_timer(0))
     world.run(100)
 
-    assert 2 in relaying(world)
+    assert 2 in relay_nodes(world)
     assert any(frame[TYPE_AT] == VOTE_REQUEST for frame in world.sent)
-    assert not any(frame[TYPE_AT] - COPY in (VOTE_REQUEST, VOTE) for frame in world.sent)
+    relayed_vote_types = VOTE_REQUEST + COPY, VOTE + COPY
+    assert not any(frame[TYPE_AT] in relayed_vote_types for frame in world.sent)
 
 
 def test_replayed_frames_are_not_relayed_and_start_no_relay():
-    world = in_a_row(leader=1, nodes=3)
+    world = world_in_a_row(leader=1, nodes=3)
     recorded = [original_of(frame) for frame in world.sent]
     assert any(frame[TYPE_AT] == RELAY_REQUEST for frame in recorded)
 
@@ -435,7 +447,7 @@ def test_replayed_frames_are_not_relayed_and_start_no_relay():
             for variant in (frame, as_copy, with_wrong_tag):
                 world.links.deliver(2, variant)
         assert world.checks.counts["relayed"] == before
-        assert bool(relaying(world)) == is_relaying
+        assert bool(relay_nodes(world)) == is_relaying
         world.run(3200)
 
 
@@ -458,7 +470,7 @@ def test_far_node_joins_and_receives_a_snapshot():
 
 
 def test_far_node_follows_a_channel_change():
-    world = in_a_row(leader=1, nodes=3)
+    world = world_in_a_row(leader=1, nodes=3)
 
     world.admin.touch(1, lambda _: world.nodes[1].channels.propose_move(6))
     world.run(1500)
@@ -467,7 +479,8 @@ def test_far_node_follows_a_channel_change():
     assert can_write(world, 3)
 
 
-def test_two_relay_nodes_that_cannot_sense_each_other():
+def test_far_nodes_write_through_two_relay_nodes_that_cannot_sense_each_other():
+    """Nodes 1 to 3 are close together. One branch leads over 4 to 6, and another over 5 to 7."""
     world = led_by(leader=1, nodes=7, timing=Timing())
     world.links.radio()
     positions = (0, 0), (-20, 0), (-20, 10), (200, -120), (200, 120), (300, -330), (300, 330)
@@ -476,7 +489,7 @@ def test_two_relay_nodes_that_cannot_sense_each_other():
 
     world.run(3000)
 
-    assert relaying(world) == [4, 5]
+    assert relay_nodes(world) == [4, 5]
     assert all(can_write(world, node_id) for node_id in (6, 7, 6, 7))
 
 
@@ -502,7 +515,8 @@ def test_relay_setting_changes_no_frame_in_a_fully_connected_cluster(loss):
         assert all_follow(world)
         sent.append(list(world.sent))
 
-    assert sent[0] == sent[1]
+    without_relaying, with_relaying = sent
+    assert without_relaying == with_relaying
 
 
 def test_disabled_node_neither_asks_nor_relays():
@@ -514,5 +528,6 @@ def test_disabled_node_neither_asks_nor_relays():
         world.run(1500)
 
         assert not world.checks.counts["relayed"]
+        # Node 3, the far node, still asks if only node 2 is disabled.
         is_relay_requested = bool(world.relays())
         assert is_relay_requested == (disabled == 2)

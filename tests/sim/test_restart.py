@@ -8,7 +8,7 @@ from raftnow.tools.sim.world import World
 from tests.support.worlds import world_with_leader
 
 
-def after_a_write(ms: int) -> World:
+def world_after_a_write(ms: int) -> World:
     world = world_with_leader(nodes=3)
     world.propose(1, set_command("lamp", 0))
     world.run(ms)
@@ -16,13 +16,17 @@ def after_a_write(ms: int) -> World:
 
 
 def test_new_board_with_an_old_id_does_not_repeat_its_boot_numbers():
-    """Regression: the checkers took the new board's empty store for a read that went back."""
-    assert world_with_leader(nodes=3).add_node(3).boots == 1
+    """Regression: the checks confused the two boards, and reported that a store had gone back."""
+    world = world_with_leader(nodes=3)
+
+    new_board = world.add_node(3)
+
+    assert new_board.boots == 1, "the count continues from the old board's one boot"
 
 
 @pytest.mark.costly
 def test_lone_node_restarts_only_if_its_radio_fails():
-    world = after_a_write(50_000)
+    world = world_after_a_write(ms=50_000)
     node = world.nodes[world.leader() % 3 + 1]
     node.time_of_day.set(SNTP, 0)
 
@@ -30,7 +34,7 @@ def test_lone_node_restarts_only_if_its_radio_fails():
         world.crash(node_id)
     world.run(70_000)
     assert node.boots == 1
-    assert node.time_of_day.unix_ms()
+    assert node.time_of_day.unix_ms(), "the node must still know the time of day"
 
     node.radio.is_silent = True
     world.run(1000)
@@ -38,13 +42,14 @@ def test_lone_node_restarts_only_if_its_radio_fails():
 
 
 def test_node_restarts_to_join_a_cluster_that_was_recovered_without_it():
-    world = after_a_write(100)
+    world = world_after_a_write(ms=100)
     # Switch off the invariant checks, because they cannot follow a cluster into a new generation.
     world.observers.clear()
     for node_id in world.nodes:
         world.crash(node_id)
     config = world.config_of(1)
 
+    # Recover the cluster with node 1 as its only voter. Node 2 keeps its old configuration.
     world.nodes[1].flash(config | {"generation": 2, "voters": config["voters"][:1]})
     world.restart(1)
     world.restart(2)
@@ -53,7 +58,7 @@ def test_node_restarts_to_join_a_cluster_that_was_recovered_without_it():
 
 
 def test_steady_writes_cost_no_extra_journal_record():
-    world = after_a_write(1000)
+    world = world_after_a_write(ms=1000)
     storage = world.nodes[1].storage
     before = storage.writes
 

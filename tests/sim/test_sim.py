@@ -34,8 +34,12 @@ from tests.support.worlds import world_with_leader
 
 @pytest.mark.slow
 def test_a_seed_gives_the_same_run_in_any_process():
-    code = "import json; from rigs.fuzz.campaign import run; print(json.dumps(run(4, 5, 5)))"
-    hashes = {run(4, 5, 5)["hash"]}
+    code = """
+import json
+from rigs.fuzz.campaign import run
+print(json.dumps(run(seed=4, nodes=5, seconds=5)))
+"""
+    hashes = {run(seed=4, nodes=5, seconds=5)["hash"]}
 
     for hash_seed in ("1", "2"):
         done = subprocess.run(
@@ -57,7 +61,7 @@ def test_a_seed_gives_the_same_run_in_any_process():
 @pytest.mark.parametrize("nodes,runs", [(1, 6), (2, 6)])
 @pytest.mark.slow
 def test_no_violation(nodes, runs):
-    result = fuzz(runs, nodes, 15, first_seed=100)
+    result = fuzz(runs, nodes, seconds=15, first_seed=100)
 
     assert result["ok"], result
     assert result["runs"] == runs
@@ -69,7 +73,8 @@ def test_no_violation(nodes, runs):
 @pytest.mark.real_time
 def test_an_event_that_is_too_rare_is_reported(monkeypatch):
     monkeypatch.setattr(campaign, "_COVERAGE_RUNS", 2)
-    result = fuzz(2, 3, 0.5)
+    # These runs are too short for any node to install a snapshot.
+    result = fuzz(runs=2, nodes=3, seconds=0.5)
 
     assert not result["ok"]
     assert "installed" in result["rare"]
@@ -78,6 +83,7 @@ def test_an_event_that_is_too_rare_is_reported(monkeypatch):
 
 @pytest.mark.real_time
 def test_a_campaign_fails_if_a_timer_never_expires(monkeypatch):
+    # Every run returns this made-up result, in which all timers but one have expired.
     *reached, missed = [name for profile in PROFILES.values() for name in profile.timers]
     result = {"ok": True, "expired": reached, "profile": "protocol", "nodes": 3}
     result |= dict.fromkeys(["seconds", *campaign._SUMS], 1)
@@ -93,7 +99,9 @@ def test_a_campaign_fails_if_a_timer_never_expires(monkeypatch):
 def test_each_block_of_seeds_has_the_shares_of_the_profiles():
     shares = {name: profile.share for name, profile in PROFILES.items()}
     size = sum(shares.values())
-    assert Counter(map(profile_of, range(7 * size, 8 * size))) == shares
+    arbitrary_block = range(7 * size, 8 * size)
+
+    assert Counter(map(profile_of, arbitrary_block)) == shares
 
 
 def test_seeds_combine_each_timing_with_each_last_phase():
@@ -108,9 +116,15 @@ def test_seeds_combine_each_timing_with_each_last_phase():
 def test_profile_can_be_chosen():
     words = "--seed", "3", "--seconds", "1", "--profile"
 
-    assert run_rig(0, "sim", *words, "protocol", "--only", "timed")["hash"] != run(3, 0, 1)["hash"]
-    assert run_rig(0, "fuzz", "--runs", "1", *words, "api")["profiles"] == {"api": 1}
-    assert "choose from: protocol," in CliRunner().invoke(rigs.group, ["fuzz", *words, "x"]).output
+    chosen = run_rig("sim", *words, "protocol", "--only", "timed")
+    default = run(seed=3, seconds=1)
+    assert chosen["hash"] != default["hash"]
+
+    report = run_rig("fuzz", "--runs", "1", *words, "api")
+    assert report["profiles"] == {"api": 1}
+
+    rejected = CliRunner().invoke(rigs.group, ["fuzz", *words, "x"])
+    assert "choose from: protocol," in rejected.output
 
 
 # Scenarios.
@@ -121,7 +135,8 @@ def test_profile_can_be_chosen():
 def test_leader_is_elected_within_two_timeouts_after_a_power_cycle(seed):
     """Time is counted from the boot of the node that completes a majority.
 
-    Nodes first wait out their longest lease grant (restart vote delay rule).
+    One timeout is not enough, because a restarted node votes only after any lease that it may have
+    granted has expired (restart vote delay rule).
     """
     world = world_with_leader(seed)
     for node_id in world.nodes:
@@ -151,10 +166,10 @@ def test_follower_that_cannot_reach_the_leader_keeps_following():
 
 @pytest.mark.costly
 def test_faults_that_have_ended_leave_the_links_alone():
-    """The last phase of a fuzz run relies on whole links, or cuts off a node itself."""
+    """A late cut or a late repair would disturb the last phase of a fuzz run."""
     for seed in range(1, 6):
         world = World(seed, 3)
-        RandomFaults(world, 2, "partitions,cuts,successions")
+        RandomFaults(world, seconds=2, only="partitions,cuts,successions")
         world.run(2000)
         for method in ("heal", "partition", "cut", "mend"):
             setattr(world.links, method, lambda *_: pytest.fail("a fault has changed a link"))
@@ -167,20 +182,24 @@ def test_a_full_receive_buffer_drops_the_newest():
     node = world.nodes[1]
 
     for number in range(100):
-        node.radio.enqueue_frame(bytes([number]) * 250, -50)
+        node.radio.enqueue_frame(bytes([number]) * 250, rssi=-50)
 
     # In the buffer, each frame takes 13 bytes besides its own 250.
-    assert node.radio.rxbuf_drops == 100 - RXBUF_BYTES // 263
-    radio = (ROOT / "firmware" / "board" / "espnow.py").read_text()
-    assert f"\nRXBUF_BYTES = const({RXBUF_BYTES})" in radio
+    frames_that_fit = RXBUF_BYTES // (250 + 13)
+    assert node.radio.rxbuf_drops == 100 - frames_that_fit
     assert node.radio.receive() == 250
-    assert node.radio.frame[0] == 0
+    assert node.radio.frame[0] == 0, "the oldest frame is kept"
+
+
+def test_simulated_receive_buffer_is_as_large_as_a_boards():
+    source = (ROOT / "firmware" / "board" / "espnow.py").read_text()
+    assert f"\nRXBUF_BYTES = const({RXBUF_BYTES})" in source
 
 
 @pytest.mark.costly
 def test_replay_attack_does_no_harm():
     """`make sim ONLY=replays SECONDS=3600` does this for an hour."""
-    replays = FaultRun(plan_run(1, 5, 20, only="replays"))
+    replays = FaultRun(plan_run(seed=1, nodes=5, seconds=20, only="replays"))
     world = replays.world
     faults = replays.faults
 
@@ -192,6 +211,9 @@ def test_replay_attack_does_no_harm():
     for proposal in world.history.proposals[:-5]:
         assert proposal.code not in (None, INDETERMINATE)
     assert sum(node.driver.transport.drops["replay"] for node in world.nodes.values()) > 20
+
+
+def test_unknown_kind_of_fault_is_rejected():
     with pytest.raises(ValueError, match="choose from: loss,"):
         run(1, only="rain")
 
@@ -202,8 +224,9 @@ def test_replay_attack_does_no_harm():
 def test_replayed_requests_do_not_starve_writes(kind, mhz, apart_ms):
     """An attacker replays frames from a leadership transfer or a channel scan.
 
-    Regression: this used to block a third or more of all writes. A chip gets only 50 frames per
-    second, because just checking 250 takes all its time (docs/design/security.md).
+    Regression: this used to block a third or more of all writes. Where processing takes time, only
+    50 frames per second are replayed, because authenticating 250 would take all of a chip's time
+    (docs/design/security.md).
     """
     cluster = BenchCluster(5, seed=3, mhz=mhz)
     world = cluster.world
@@ -219,7 +242,8 @@ def test_replayed_requests_do_not_starve_writes(kind, mhz, apart_ms):
 
     # Replay the newest eight frames in turn, and write after every fifth replay.
     for number in range(500):
-        world.send_from_outside(recorded[-1 - number % min(8, len(recorded))])
+        newest_first = recorded[-8:][::-1]
+        world.send_from_outside(newest_first[number % len(newest_first)])
         if number % 5 == 0:
             proposals.append(world.propose(1, set_command(0, number)))
         world.run(apart_ms)
@@ -242,6 +266,7 @@ def test_replayed_discover_gets_one_answer_from_the_entire_cluster():
         world.run(100)
 
     caused = [frame for frame in world.sent if frame[TYPE_AT] in (DISCOVER, ANNOUNCE)]
+    # There were 20 replays. If all seven nodes answered, they would send 140 frames.
     assert 20 <= len(caused) <= 30
 
 
@@ -266,7 +291,7 @@ def test_replayed_old_command_is_not_appended_to_the_log():
 
 def test_wiped_node_rejoins_quickly():
     """Regression: during a replay attack, rejoining took 10 s (seed 700000179)."""
-    world = FaultRun(plan_run(3, 5, 20, only="replays")).world
+    world = FaultRun(plan_run(seed=3, nodes=5, seconds=20, only="replays")).world
     assert world.run_until_true(world.leader, 5000)
 
     world.run(2000)

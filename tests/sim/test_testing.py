@@ -17,6 +17,8 @@ PRINTS_RANDOM_NUMBERS = (
 
 @pytest.fixture
 def app(app_file):
+    """Provide `app(*lines)`, which writes an app with this body of `main`, and returns its path."""
+
     def write(*lines):
         return app_file(_HEAD + "".join(f"    {line}\n" for line in lines))
 
@@ -40,7 +42,7 @@ def test_blocking_app_fails(app):
 
 def test_allowed_exception_restarts_the_app_and_pins_last_until_power_off(app):
     path = app("print('up')", "Pin(2, Pin.OUT).on()", "1 / 0")
-    with Simulation(path, 1, allow=ZeroDivisionError) as sim:
+    with Simulation(path, nodes=1, allow=ZeroDivisionError) as sim:
         node = sim.nodes[0]
 
         sim.run(0.8)
@@ -131,7 +133,7 @@ def test_writes_of_the_app_are_checked_for_linearizability(app):
 
 @pytest.mark.parametrize("method", ["always", "run_until"])
 def test_condition_that_is_not_a_function_is_rejected(app, method):
-    with Simulation(app("pass"), 1) as sim:
+    with Simulation(app("pass"), nodes=1) as sim:
         with pytest.raises(TypeError, match="lambda"):
             getattr(sim, method)(sim.get("x") is None)
         sim.run(0.1)
@@ -147,7 +149,7 @@ def test_partition_takes_a_single_node_as_a_group(app):
 
 def test_adc_input_outside_its_range_fails(app):
     with pytest.raises(SimulationFailure, match="from 0 to 1, not 6000"):
-        with Simulation(app("ADC(Pin(34)).read_u16()"), 1) as sim:
+        with Simulation(app("ADC(Pin(34)).read_u16()"), nodes=1) as sim:
             sim.nodes[0].set_sensor(34, 6000)
             sim.run(0.5)
 

@@ -60,10 +60,12 @@ def test_quorum_is_lost_within_two_seconds_or_four_if_the_node_is_only_not_heard
     leader = cluster.leader()
     mute = NODES_MAX
 
+    # This node still hears all others, but nobody hears it.
     for other in range(1, mute):
         world.links.cut(mute, other)
     assert is_true_within(cluster, 4000, lambda: not api(cluster, mute).has_quorum)
 
+    # The leader is cut off in both directions.
     for other in cluster.followers():
         world.links.cut_link(leader, other)
     assert is_true_within(cluster, 2000, lambda: not api(cluster, leader).has_quorum)
@@ -71,12 +73,13 @@ def test_quorum_is_lost_within_two_seconds_or_four_if_the_node_is_only_not_heard
 
 def test_ephemeral_keys_of_a_dead_learner_last_five_seconds_and_then_go_quickly(cluster):
     world = cluster.world
+    learner = NODES_MAX
     count = 60
     for key in range(count):
-        cluster.write(NODES_MAX, world.nodes[NODES_MAX].leases.as_ephemeral(set_command(key, 1)))
+        cluster.write(learner, world.nodes[learner].leases.as_ephemeral(set_command(key, 1)))
     world.run(1000)
 
-    world.crash(NODES_MAX)
+    world.crash(learner)
     world.run(4000)
 
     assert len(world.checks.store.leases()) == count
@@ -87,7 +90,10 @@ def test_ephemeral_keys_of_a_dead_learner_last_five_seconds_and_then_go_quickly(
 
 def test_lock_has_a_new_holder_soon_after_its_ttl():
     contest = Contest(NODES_MAX, 0.0)
-    assert contest.kill_holder(holder_leads=False) < contest.ttl_ms + 1000
+
+    failover_ms = contest.kill_holder(holder_leads=False)
+
+    assert failover_ms < contest.ttl_ms + 1000
     assert not contest.locks_lost()
 
 
@@ -118,8 +124,9 @@ def test_farthest_node_is_served_within_ten_seconds_of_a_power_cut(nodes, relays
     for node_id in world.nodes:
         world.reset(node_id)
     world.run(9000)
+    farthest_id = nodes
     for value in range(3):
-        proposal = world.propose(nodes, set_command("far", value))
+        proposal = world.propose(farthest_id, set_command("far", value))
         assert world.run_until_true(lambda p=proposal: p.code, 1000) == COMMITTED
 
     assert len(set(world.relays().values())) == relays

@@ -88,6 +88,6 @@ ENDINGS = {
 }
 
 
-def cleaned_up(lines):
+def cleaned_up_tasks(lines):
     """Return the names of the tasks whose `finally` block printed one of `lines`."""
     return sorted(line.strip().removeprefix("FINALLY ") for line in lines if "FINALLY" in line)

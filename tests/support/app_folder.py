@@ -77,7 +77,10 @@ MODULES = ("a", "b", "p/__init__", "p/x", "p/y", "q/z")
 
 
 def random_app(random: Random, like: dict[str, int] | None = None) -> dict[str, int]:
-    """Return {module path: version} of some of MODULES: mostly as in `like`, if that is given."""
+    """Return a random selection of MODULES, as {module path: version}.
+
+    If the app `like` is given, most modules keep the version that they have there.
+    """
     versions = {}
     for name in MODULES:
         if like and random.random() < 0.7:

@@ -68,6 +68,7 @@ def app_statuses(world):
 
 
 def texts(output):
+    """Return the printed lines of `output`, without their node ids."""
     return [text for _, text in output]
 
 

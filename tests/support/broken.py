@@ -21,12 +21,15 @@ def _find_mutant(name: str) -> Mutant:
 def inject(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Apply the mutant `name` to the board code of this process, until the test ends."""
     mutant = _find_mutant(name)
-    changed = {function.rpartition(".")[2] for function, _, _ in mutant.changes}
+    changed_names = {function.split(".")[-1] for function, _, _ in mutant.changes}
+
+    # Compile each mutated file, and put its code into the functions that are already imported.
     for file, text in mutant.texts().items():
         module = importlib.import_module("raftnow." + file.removesuffix(".py").replace("/", "."))
         for code in _nested_code(compile(text, file, "exec")):
-            if code.co_name in changed:
-                monkeypatch.setattr(operator.attrgetter(code.co_qualname)(module), "__code__", code)
+            if code.co_name in changed_names:
+                function = operator.attrgetter(code.co_qualname)(module)
+                monkeypatch.setattr(function, "__code__", code)
 
 
 def _nested_code(code: CodeType) -> Iterator[CodeType]:

@@ -65,11 +65,13 @@ class LossySocket:
         self._outgoing: deque[_Delayed] = deque()
 
     def recvfrom(self, size: int) -> tuple[bytes, object]:
+        """Return the next datagram whose delay has passed, or raise BlockingIOError."""
+        # Move all datagrams from the real socket into the queue, except those that get lost.
         with contextlib.suppress(BlockingIOError):
             while True:
                 datagram, address = self._udp.recvfrom(size)
                 if not self.is_down and not self.loses(datagram):
-                    self._incoming.append(self._delayed(datagram, address))
+                    self._incoming.append(self._delay(datagram, address))
 
         if not self._is_due(self._incoming):
             raise BlockingIOError
@@ -77,16 +79,17 @@ class LossySocket:
         return arrived.datagram, arrived.address
 
     def sendto(self, datagram: bytes, address: object) -> None:
+        """Queue a datagram for a client. STATE is dropped, because no real collector sends it."""
         if not self.is_down and protocol.kind_of(datagram) != simulated.STATE:
             self.on_sent(bytes(datagram))
-            self._outgoing.append(self._delayed(bytes(datagram), address))
+            self._outgoing.append(self._delay(bytes(datagram), address))
 
     def deliver(self) -> None:
         while self._is_due(self._outgoing):
             arrived = self._outgoing.popleft()
             self._udp.sendto(arrived.datagram, arrived.address)
 
-    def _delayed(self, datagram: bytes, address: object) -> _Delayed:
+    def _delay(self, datagram: bytes, address: object) -> _Delayed:
         return _Delayed(self._world.now_ms + self.delay_ms, datagram, address)
 
     def _is_due(self, queue: deque) -> bool:
@@ -119,6 +122,7 @@ class DemoCluster(Demo):
             self.nodes[node].random_range = timeouts
 
     def __enter__(self) -> "DemoCluster":
+        """Wait until node 1 leads and no store is empty. Then let the simulated clock take over."""
         assert self.world.run_until_true(self.world.leader, 5000) == 1
         assert self.world.run_until_true(lambda: all(self.world.stores().values()), 5000)
         self._clock = self._stack.enter_context(clock.simulated_time())
@@ -133,9 +137,11 @@ class DemoCluster(Demo):
         self._folder.cleanup()
 
     def waits_for(self) -> tuple[float, tuple]:
+        """Tell the simulated clock when to call `run` next, and that no input is awaited."""
         return self._due_us, ()
 
     def run(self) -> None:
+        """Advance the cluster to the time of the simulated clock, and schedule the next step."""
         self._due_us = self._clock.now_us + round(1e6 * STEP_S)
         self._step(self._clock.now_us / 1e6)
         self.network.deliver()

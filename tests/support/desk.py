@@ -54,6 +54,7 @@ class Desk:
         return ports
 
     def plug(self, board: int, socket: str = "") -> None:
+        """Plug a board into the USB socket of that name, by default its own, and start it."""
         self.sockets[board] = socket or f"1-{board}"
         self.boards.start(str(board))
 
@@ -73,6 +74,7 @@ class Desk:
         return ClusterConfig.load(self.file)
 
     def edit(self, **settings: object) -> None:
+        """Change these settings in the cluster file."""
         cluster = self.cluster
         vars(cluster).update(settings)
         cluster.save(self.file)
@@ -89,7 +91,7 @@ class Desk:
 
 @contextlib.contextmanager
 def desk_with(count: int, folder: Path, **settings: object) -> Iterator[Desk]:
-    """Provide a Desk with `count` boards, and a cluster file without boards but with `settings`."""
+    """Provide a Desk with `count` boards. Its cluster file has `settings`, but no boards yet."""
     with VirtualBoards(folder / "boards") as boards, pytest.MonkeyPatch.context() as patch:
         desk = Desk(boards, folder / "cluster.toml")
         ClusterConfig.create("desk", [], host="", port=free_udp_port(), **settings).save(desk.file)
@@ -113,9 +115,12 @@ def timed_write(link: Link, value: int) -> float:
 
 
 def linked_node(link: Link) -> int:
-    """Return the id of the node on USB through which `link` goes, or 0."""
-    via = link.via()
-    return int(via.split()[1]) if "on USB" in via else 0
+    """Return the id of the node to which `link` is connected over USB, or 0 if there is none."""
+    description = link.via()
+    if "on USB" not in description:
+        return 0
+    _, node_id, *_ = description.split()
+    return int(node_id)
 
 
 def idle(link: Link, seconds: float) -> None:

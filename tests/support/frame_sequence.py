@@ -20,7 +20,11 @@ class FrameSequence:
         self.received = [self.says(src, kind, term, **fields) for src, kind, term, fields in frames]
 
     def says(self, src, kind, term, /, **fields):
-        """Build a frame from node `src`. `lost` is the number of frames missed before it."""
+        """Return the next ReceivedFrame from node `src`, 10 ms after the previous frame.
+
+        Besides the message's own fields, `fields` may set the sender's `incarnation`, its epoch
+        (`boot`), the sequence number (`seq`), and the number of frames `lost` before this one.
+        """
         self.now_ms += 10
         identity = src, fields.pop("incarnation", 1)
         secrets = SecretRing(SECRET)
@@ -44,12 +48,15 @@ class FrameSequence:
 
 
 def appends(src, term, prev=0, prev_term=0, entries=(), commit=0, **fields):
-    """Describe an AppendEntries frame. An entry that is only a term stands for a no-op."""
+    """Return (sender, type, term, fields) of an AppendEntries frame.
+
+    Each of `entries` is a whole entry, or just a number, which stands for a no-op of that term.
+    """
     position = {"prev_index": prev, "prev_term": prev_term, "commit_index": commit}
     entries = [entry if isinstance(entry, tuple) else (entry, NOOP, b"") for entry in entries]
     return src, APPEND, term, {**position, "entries": entries, **fields}
 
 
 def applied(src, term, index, digest, **fields):
-    """Describe an ack from a node whose store has `digest` at the applied `index`."""
+    """Return (sender, type, term, fields) of an ack that reports an applied index and a digest."""
     return src, ACK, term, {"applied_index": index, "digest": digest, **fields}

@@ -26,10 +26,12 @@ class Home(House):
         self.first_file.save(self.file)
         self._host = Host(self)
         for board in self.boards:
+            # This file stands for data that the app has saved.
             board.files.put(_SAVED, b"1")
         self.world.run(3000)
 
     def _new_file(self, voters: int) -> ClusterConfig:
+        """Return the cluster file, with NAMES as the names of its nodes."""
         file = super()._new_file(voters)
         for entry, name in zip(file.boards[1:], NAMES, strict=True):
             entry.name = name

@@ -35,7 +35,7 @@ class Node(NamedTuple):
 
     @classmethod
     def on_card(cls, lines: list[str], log: list[Entry]) -> "Node":
-        """Read the lines of a node's card."""
+        """Return the Node that the lines of its card in the UI describe."""
         role, term = lines[0].split(", term ")
         text = " ".join(lines)
         vote = _number_in(text, r"node (\d+)")
@@ -69,25 +69,27 @@ class Picture(NamedTuple):
     def holders(self, index: int, term: int) -> list[int]:
         return [node_id for node_id, entry in self.entries_at(index).items() if entry.term == term]
 
-    def committed(self, index: int) -> set[int]:
+    def committed_terms(self, index: int) -> set[int]:
         """Return the terms of the entries at `index` that are shown as committed."""
         return {entry.term for entry in self.entries_at(index).values() if entry.is_committed}
 
     def tips_contain(self, index: int, words: str) -> bool:
         """Return True if the tooltips of all entries at `index` contain `words`."""
         tips = [entry.tip for entry in self.entries_at(index).values()]
+        # A tip is None if the UI has no tooltips.
         return bool(tips) and all(tip is None or words in tip for tip in tips)
 
     def is_in_flight(self, sign: str, senders: list[int]) -> bool:
         """Return True if frames of `sign` are in flight, and only from `senders`."""
         if self.in_flight is None:
+            # A UI that shows no frames cannot contradict the claim.
             return True
         actual_senders = {sender for frame_sign, sender, _ in self.in_flight if frame_sign == sign}
         return bool(actual_senders) and actual_senders <= set(senders)
 
 
 def _for_each_node(check: Callable[..., bool]) -> Callable[..., bool]:
-    """Make `check(node, ...)` a claim about each of a list of nodes."""
+    """Return a claim that takes node ids, and holds if `check(node, ...)` is true for each."""
 
     def claim(shown: Picture, ids: list[int], *rest) -> bool:
         return all(node_id in shown.nodes and check(shown.nodes[node_id], *rest) for node_id in ids)
@@ -96,11 +98,15 @@ def _for_each_node(check: Callable[..., bool]) -> Callable[..., bool]:
 
 
 def _for_each_index(check: Callable[..., bool]) -> Callable[..., bool]:
-    """Make `check(picture, index, ...)` a claim about each of a list of log indexes."""
-    return lambda shown, indexes, *rest: all(check(shown, index, *rest) for index in indexes)
+    """Return a claim that takes log indexes, and holds if `check` is true for each."""
+
+    def claim(shown: Picture, indexes: list[int], *rest) -> bool:
+        return all(check(shown, index, *rest) for index in indexes)
+
+    return claim
 
 
-def _held(shown: Picture, ids: list[int], indexes: list[int], term: int) -> list[bool]:
+def _hold_entries(shown: Picture, ids: list[int], indexes: list[int], term: int) -> list[bool]:
     """Return, for each pair of a node and an index, whether the node has that entry of `term`."""
     return [node_id in shown.holders(index, term) for node_id in ids for index in indexes]
 
@@ -118,8 +124,12 @@ def _has_longer_log(shown: Picture, ids: list[int], other_ids: list[int]) -> boo
 def _is_stored_on(shown: Picture, key: int, value: int, ids: list[int]) -> bool:
     """Return whether `key` has `value` on the nodes `ids`, and on no other node."""
     if shown.stores is None:
+        # A UI that shows no stores cannot contradict the claim.
         return True
-    return [n for n, text in enumerate(shown.stores[str(key)], 1) if text == str(value)] == ids
+
+    text_per_node = shown.stores[str(key)]
+    holders = [node_id for node_id, text in enumerate(text_per_node, 1) if text == str(value)]
+    return holders == ids
 
 
 def _are_timers_within(shown: Picture, ids: list[int], low_ms: int, high_ms: int) -> bool:
@@ -131,6 +141,7 @@ def _are_timers_within(shown: Picture, ids: list[int], low_ms: int, high_ms: int
 
 
 def _is_side_of_partition(shown: Picture, ids: list[int]) -> bool:
+    """Return whether the nodes `ids` form one group, or True if the UI shows no groups."""
     return shown.groups is None or ids in shown.groups
 
 
@@ -193,8 +204,8 @@ CLAIMS: dict[str, Callable[..., bool]] = {
         lambda node, term: node.log[-1].term == term
     ),
     "NODES has a longer log than NODES": _has_longer_log,
-    "NODES has ENTRIES of term N": lambda *words: all(_held(*words)),
-    "NODES lacks ENTRIES of term N": lambda *words: not any(_held(*words)),
+    "NODES has ENTRIES of term N": lambda *words: all(_hold_entries(*words)),
+    "NODES lacks ENTRIES of term N": lambda *words: not any(_hold_entries(*words)),
     "no node has ENTRIES of term N": _for_each_index(
         lambda shown, *entry: not shown.holders(*entry)
     ),
@@ -202,12 +213,14 @@ CLAIMS: dict[str, Callable[..., bool]] = {
         lambda shown, index, term, ids: shown.holders(index, term) == ids
     ),
     "NODES, which are a majority": lambda shown, ids: 2 * len(ids) > len(shown.nodes),
-    f"ENTRIES {_IS}(?: a)? committed": _for_each_index(Picture.committed),
+    f"ENTRIES {_IS}(?: a)? committed": _for_each_index(Picture.committed_terms),
     "ENTRIES of term N is committed": _for_each_index(
-        lambda shown, index, term: shown.committed(index) == {term}
+        lambda shown, index, term: shown.committed_terms(index) == {term}
     ),
     "ENTRIES of term N is not committed": _for_each_index(
-        lambda shown, index, term: shown.holders(index, term) and term not in shown.committed(index)
+        lambda shown, index, term: (
+            shown.holders(index, term) and term not in shown.committed_terms(index)
+        )
     ),
     f"ENTRIES {_IS}(?: a)?(?: committed)? write": _for_each_index(
         lambda shown, index: shown.tips_contain(index, "set key")
@@ -230,7 +243,10 @@ _PLACEHOLDER = re.compile("|".join(_PLACEHOLDERS))
 
 
 def _parse_placeholder(part: str, text: str | None) -> object:
-    """Return the value of `text`, which has matched the placeholder `part` of a phrase."""
+    """Return the value of `text`, which has matched the placeholder `part` of a phrase.
+
+    ROLE gives the text itself, and N a number. The others give a list: "2 to 4" is [2, 3, 4].
+    """
     if text is None or part == "ROLE":
         return text
     numbers = [int(digits) for digits in re.findall(r"\d+", text)]
@@ -240,7 +256,8 @@ def _parse_placeholder(part: str, text: str | None) -> object:
 
 
 def disagreements(text: str, shown: Picture) -> list[str]:
-    """Return what is wrong with `text` as a description of `shown`. Questions claim nothing."""
+    """Return what is wrong with `text` as a description of `shown`."""
+    # Remove the questions, because they claim nothing.
     statements = re.sub(r"[^.?]*\?", "", text)
     # Each character that a claim covers is replaced by "_" in this list.
     unchecked = list(statements)

@@ -48,7 +48,7 @@ class RandomFrames:
         fields = {**self._head, **fields}
         body = b""
         for name, code, _ in wire.HEADER_FIELDS + wire.FIELDS[fields["type"]]:
-            size = wire.FORMATS[code][1]
+            _, size, _, _ = wire.FORMATS[code]
             unsigned = fields.get(name, 0) % 256**size
             body += unsigned.to_bytes(size, "little")
         return self.sealed(body + tail)
@@ -63,6 +63,7 @@ class RandomFrames:
         return bytes(buf)
 
     def _some_data(self):
+        """Return a payload: mostly one of the samples in `self.data`, otherwise random bytes."""
         rng = self._rng
         if not self.data or rng.one_in(8):
             return rng.bytes(rng.below(wire.COMMAND_MAX))
@@ -86,6 +87,7 @@ class RandomFrames:
                 message.entries.pop()
                 continue
 
+            # Decrypt the frame again, and cut the entries out of it.
             start = wire.HEADER_SIZE + wire.BODY_SIZES[kind]
             end = length - wire.TAG_SIZE
             clear = self._secrets.open(buf, end, 0)

@@ -54,9 +54,10 @@ class RandomRecording:
         self.now_ms = 5000
 
     def items(self, count):
-        return [self._item() for _ in range(count)]
+        return [self._next_item() for _ in range(count)]
 
-    def _item(self):
+    def _next_item(self):
+        """Advance the time, and return the recording's next frame or note."""
         rng = self._rng
         self.now_ms += rng.pick((0, 0, 1, 3, 10, 50))
         if rng.one_in(60):
@@ -67,7 +68,7 @@ class RandomRecording:
         if kind == _NOTE:
             return Note(self.now_ms, rng.pick((None, 1)), f"a note: ♛ {rng.below(9)}")
         if kind == _DAMAGED_FRAME:
-            return self._received(rng.damaged(self._frames.some())[:FRAME_MAX])
+            return self._receive(rng.damaged(self._frames.some())[:FRAME_MAX])
         if kind == _OWN_POLL:
             frame = self._frames.some(type=POLL, src=0xE0)
             return ReceivedFrame.decode(self._codecs[0], self.now_ms, frame, ours=True)
@@ -76,10 +77,11 @@ class RandomRecording:
             codec.seq += 1
             header = {"src": NODES, "incarnation": 1, "epoch": codec.epoch, "seq": codec.seq}
             header |= {"term": self._term, "commit_index": 1, "applied_index": 1}
-            return self._received(self._frames.some(**header))
+            return self._receive(self._frames.some(**header))
         return self._next_frame_of(1 + rng.below(NODES))
 
     def _next_frame_of(self, node):
+        """Return a random frame that suits the role of `node`."""
         rng = self._rng
         codec = self._codecs[node]
         if rng.one_in(10):
@@ -96,7 +98,7 @@ class RandomRecording:
             self._leader = node
             return self._frame_from(node, VOTE_REQUEST, last_index=self._sent)
         if node == self._leader:
-            return self._append(node)
+            return self._next_append(node)
 
         kind = rng.pick((ACK, ACK, ACK, STATUS, VOTE))
         if kind == VOTE:
@@ -108,8 +110,8 @@ class RandomRecording:
         received.store = self._store.snapshot()
         return received
 
-    def _append(self, node):
-        """Commit all entries so far, and append one more."""
+    def _next_append(self, node):
+        """Return an AppendEntries with the next unsent entry, which commits all earlier ones."""
         key = self._rng.pick((0, 1, 4, "lamp", "größe"))
         command = set_command(key, self._rng.below(1000))
         self._log.append((self._term, COMMAND, command))
@@ -130,9 +132,9 @@ class RandomRecording:
         message = make_message(kind, node, self._term, dst=dst, **fields)
         buf = bytearray(FRAME_MAX)
         length = self._codecs[node].encode(message, buf)
-        return self._received(bytes(buf[:length]))
+        return self._receive(bytes(buf[:length]))
 
-    def _received(self, frame):
+    def _receive(self, frame):
         ticks_ms = self.now_ms & 0xFFFF
         rssi = -40
         mac = b"\2" * 6
@@ -140,5 +142,5 @@ class RandomRecording:
 
 
 def state(model):
-    """Return the state of `model` as a string for comparison, without its derived field."""
+    """Return the state of `model` as a string to compare, without the derived `silence_ms`."""
     return repr(replace(model, silence_ms=None))

@@ -7,7 +7,7 @@ from typer.testing import CliRunner
 from rigs import __main__ as rigs
 
 
-def run_rig(code, *words):
+def run_rig(*words, code=0):
     """Run a command, require exit status `code`, and return its last line parsed as JSON."""
     result = CliRunner().invoke(rigs.group, words)
     assert result.exit_code == code, result.output

@@ -37,7 +37,11 @@ def push_settings(world: World, revision: int, own: dict[int, dict] | None = Non
 
 
 def revision_of(node: SimulatedNode) -> int:
-    """Return the revision with which `node` has booted. Raises Violation if it has a mixture."""
+    """Return the revision with which `node` has booted.
+
+    Raises:
+        Violation: The node has only some of the settings by which `marks_of` marks that revision.
+    """
     config = node.config
     revision = node.config.stamp[0]
     is_pushed = revision > 0
@@ -52,7 +56,7 @@ def revision_of(node: SimulatedNode) -> int:
 def demand_equal_settings(world: World) -> None:
     """Run until all nodes have the cluster's settings, and none is on trial. Raises Violation.
 
-    The exception is a node that has failed for good with settings that are no longer on trial.
+    A node may keep other settings if it has given up the cluster's, and no rollback can follow.
     """
 
     def is_settled(node: SimulatedNode) -> bool:
@@ -62,12 +66,13 @@ def demand_equal_settings(world: World) -> None:
         metadata = node.running.replica.metadata()
         numbers = node.identity.numbers
         trial = numbers.get(nvs.TRIAL)
-        may_change = metadata[PREVIOUS_SETTINGS] & ON_TRIAL or numbers.get(nvs.TRIAL_BOOTS)
+        may_roll_back = metadata[PREVIOUS_SETTINGS] & ON_TRIAL
+        may_try_again = numbers.get(nvs.TRIAL_BOOTS)
 
         # A negative `trial` means that the settings identified by `-trial` have failed on this
         # node.
         has_failed = trial != 0 and metadata[SETTINGS] == -trial
-        is_excused = has_failed and not may_change
+        is_excused = has_failed and not may_roll_back and not may_try_again
 
         has_settings = node.config.pushed == metadata[SETTINGS]
         is_on_trial = trial > 0
@@ -79,11 +84,14 @@ def demand_equal_settings(world: World) -> None:
 
     demand(world, are_settled, "the same settings on all nodes", _SETTLED_MS)
     for node in world.nodes.values():
+        # This raises if the node mixes two revisions.
         revision_of(node)
 
 
 def demand_no_rollback(world: World, field: int) -> None:
-    """Run until the trial of `field`, APP or SETTINGS, has ended. Then let it fail on all nodes.
+    """Check that a push is not rolled back after its trial, even if all nodes report its failure.
+
+    `field` is APP or SETTINGS, and selects the kind of push.
 
     Raises:
         Violation: The trial does not end, or the cluster rolls back after it.
@@ -97,6 +105,7 @@ def demand_no_rollback(world: World, field: int) -> None:
         if not world.leader() or len(pushes()) != 1:
             return False
         [(_, previous)] = pushes()
+        # During the trial, the flag ON_TRIAL is set in the number of the previous push.
         return previous < ON_TRIAL
 
     demand(world, is_proven, "the end of the trial", _TRIAL_END_MS)
@@ -109,5 +118,5 @@ def demand_no_rollback(world: World, field: int) -> None:
     world.run(500)
 
     rolled_back = previous, previous
-    if rolled_back in pushes() - {proven}:
+    if rolled_back != proven and rolled_back in pushes():
         raise world.violation("trial rule", "the nodes have rolled back a push that was proven")

@@ -24,12 +24,14 @@ def _raises(kind, call):
 
 
 def _has_router_answered(board):
+    """Return whether the driver knows the router's signal strength, which takes an answer."""
     return not _raises(OSError, lambda: board.wlan.status("rssi"))
 
 
 def _probe(board, channel, network=NETWORK):
     """Start to connect to `network`, with a scan that begins on `channel`."""
     board.wlan.config(reconnects=0)
+    # `connect` with arguments forgets the channel, so the first call only stores the credentials.
     board.wlan.connect(*network)
     board.wlan.disconnect()
     board.wlan.config(channel=channel)
@@ -45,15 +47,21 @@ def _time_until(board, is_done):
 
 
 def scan_continues_on_other_channels(board):
-    _probe(board, 9, ("absent", "password"))
-    assert 100 <= _time_until(board, lambda: board.wlan.config("channel") != 9) <= 150
+    _probe(board, channel=9, network=("absent", "password"))
+
+    dwell_ms = _time_until(board, lambda: board.wlan.config("channel") != 9)
+    assert 100 <= dwell_ms <= 150
     assert board.wlan.config("channel") == 1
-    assert 2200 <= _time_until(board, lambda: board.wlan.status() == _NO_AP_FOUND) <= 2400
+
+    rest_of_scan_ms = _time_until(board, lambda: board.wlan.status() == _NO_AP_FOUND)
+    assert 2200 <= rest_of_scan_ms <= 2400
 
 
 def driver_waits_longer_on_a_passive_channel(board):
-    _probe(board, 13)
-    assert 340 <= _time_until(board, lambda: board.wlan.config("channel") != 13) <= 390
+    _probe(board, channel=13)
+
+    dwell_ms = _time_until(board, lambda: board.wlan.config("channel") != 13)
+    assert 340 <= dwell_ms <= 390
 
 
 def connect_with_arguments_forgets_the_channel(board):
@@ -62,23 +70,29 @@ def connect_with_arguments_forgets_the_channel(board):
     assert board.wlan.config("channel") == 1
 
 
-def only_the_first_answer_for_a_password_blocks(board):
-    for password, blocked_ms in ("first one", 235), ("first one", 0), ("second one", 235):
-        _probe(board, 6, ("home", password))
+def key_derivation_delays_only_the_first_use_of_a_password(board):
+    """When the router answers, the driver derives a key from the password, and then caches it."""
+    for password, derivation_ms in ("password A", 235), ("password A", 0), ("password B", 235):
+        _probe(board, channel=6, network=("home", password))
         assert not _has_router_answered(board)
-        assert 10 <= _time_until(board, lambda: _has_router_answered(board)) - blocked_ms <= 60
+
+        total_ms = _time_until(board, lambda: _has_router_answered(board))
+        answer_ms = total_ms - derivation_ms
+        assert 10 <= answer_ms <= 60
         board.wlan.disconnect()
 
 
-def address_comes_a_second_after_the_answer(board):
-    _probe(board, 6)
+def ip_address_comes_a_second_after_the_router_answers(board):
+    _probe(board, channel=6)
     assert board.wlan.status() == _IDLE
-    assert 1100 <= _time_until(board, board.wlan.isconnected) <= 1200
+
+    connect_ms = _time_until(board, board.wlan.isconnected)
+    assert 1100 <= connect_ms <= 1200
     assert board.wlan.config("channel") == 6
 
 
 def settings_are_refused_while_connecting_and_the_channel_while_connected(board):
-    _probe(board, 6)
+    _probe(board, channel=6)
     assert _raises(OSError, lambda: board.wlan.config(pm=0))
     _time_until(board, board.wlan.isconnected)
     board.wlan.config(pm=0)
@@ -86,17 +100,21 @@ def settings_are_refused_while_connecting_and_the_channel_while_connected(board)
 
 
 def wrong_password_fails_after_four_seconds_on_the_same_channel(board):
-    _probe(board, 6, ("home", "wrong password"))
-    assert 4000 <= _time_until(board, lambda: board.wlan.status() == _HANDSHAKE_TIMEOUT) <= 4100
+    _probe(board, channel=6, network=("home", "wrong password"))
+
+    failure_ms = _time_until(board, lambda: board.wlan.status() == _HANDSHAKE_TIMEOUT)
+    assert 4000 <= failure_ms <= 4100
     assert not _has_router_answered(board)
     assert board.wlan.config("channel") == 6
 
 
 def lost_router_is_noticed_late_and_without_a_scan(board):
-    _probe(board, 6)
+    _probe(board, channel=6)
     _time_until(board, board.wlan.isconnected)
     board.move_router(11)
-    assert 8400 <= _time_until(board, lambda: not board.wlan.isconnected()) <= 9000
+
+    unnoticed_ms = _time_until(board, lambda: not board.wlan.isconnected())
+    assert 8400 <= unnoticed_ms <= 9000
     assert board.wlan.status() == _BEACON_TIMEOUT
     assert board.wlan.config("channel") == 6
 
@@ -105,8 +123,8 @@ CASES = (
     scan_continues_on_other_channels,
     driver_waits_longer_on_a_passive_channel,
     connect_with_arguments_forgets_the_channel,
-    only_the_first_answer_for_a_password_blocks,
-    address_comes_a_second_after_the_answer,
+    key_derivation_delays_only_the_first_use_of_a_password,
+    ip_address_comes_a_second_after_the_router_answers,
     settings_are_refused_while_connecting_and_the_channel_while_connected,
     wrong_password_fails_after_four_seconds_on_the_same_channel,
     lost_router_is_noticed_late_and_without_a_scan,

@@ -11,9 +11,9 @@ def world_with_leader(seed=1, nodes=5, **options):
     return world
 
 
-def write(world, node_id, index, value):
-    """Set the key `index` to `value` through a node, and return the result code."""
-    proposal = world.propose(node_id, set_command(index, value))
+def write(world, node_id, key, value):
+    """Set `key` to `value` through a node, and return the result code."""
+    proposal = world.propose(node_id, set_command(key, value))
     assert world.run_until_true(lambda: proposal.code is not None, 5000)
     return proposal.code
 

@@ -15,12 +15,12 @@ class Pumps(VirtualCluster):
         worker = os.environ.get("PYTEST_XDIST_WORKER", "")
         super().__init__("test-leaving" + worker, nodes=nodes, app=source)
         try:
-            wait_until(self.on)
+            wait_until(self.active_boards)
         except BaseException:
             self.__exit__()
             raise
 
-    def on(self) -> list[str]:
+    def active_boards(self) -> list[str]:
         """Return the names of the boards whose output is on."""
         names = map(self.board, self.cluster.nodes)
         return [name for name in names if self.boards.level(name, OUTPUT)]
@@ -28,5 +28,5 @@ class Pumps(VirtualCluster):
     def console_after_restart(self) -> str:
         """Wait until the board has restarted and switched its output on again."""
         wait_until(lambda: self.console(1).count(", up") > 1)
-        wait_until(self.on)
+        wait_until(self.active_boards)
         return self.console(1)

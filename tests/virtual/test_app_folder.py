@@ -27,7 +27,9 @@ def test_folder_is_flashed_and_then_replaced_by_radio(tmp_path):
 
         # Listing every folder must work while an app is mounted, because `raftnow flash` may do so.
         list_all_folders = (
-            "import os\nfor path in os.ilistdir('/'):\n  if path[1] & 0x4000:\n"
+            "import os\n"
+            "for path in os.ilistdir('/'):\n"
+            "  if path[1] & 0x4000:\n"
             "    os.listdir(path[0])\n"
         )
         write(
@@ -35,4 +37,5 @@ def test_folder_is_flashed_and_then_replaced_by_radio(tmp_path):
             {"lib/web/defaults.py": list_all_folders + "PORT = 8\n", "www/en/index.html": "pushed"},
         )
         assert "main.py" in output_of("app", "push", tmp_path, on=site)
+        # The app's output now has the new port, 8, and the new page.
         site.boards.wait_for(name, "RESULT 1 8 21 6 pushed")

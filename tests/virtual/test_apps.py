@@ -27,7 +27,7 @@ class ClusterWithApp(VirtualCluster):
         super().__init__("test-apps", nodes=nodes, app=source, **options)
 
     def link(self):
-        """Return a new Link, because a link that is not polled continuously would lose frames."""
+        """Return a new Link. A shared one would lose frames whenever nobody polls it."""
         return Link.to(self.cluster)
 
     def leader(self):
@@ -47,6 +47,7 @@ class ClusterWithApp(VirtualCluster):
 
 
 def test_sleeping_node_sees_values_written_during_its_sleep():
+    # Node 4 runs the example, with a sleep of one second instead of a minute.
     source = (EXAMPLES / "sleeper.py").read_text().replace("60_000", "1000")
     with ClusterWithApp("async def main(cluster):\n    pass\n", nodes=3) as running:
         running.leader()
@@ -72,13 +73,13 @@ def test_app_that_raises_is_restarted():
         assert "app.py line 2: ValueError: a key must have 1 to 32 bytes" in console
         assert re.search(r'File "raftnow/firmware/api/cluster.py", line \d+, in set', console)
 
-        running.assert_write_commits(1, 2, 34)
+        running.assert_write_commits(node=1, key=2, value=34)
         assert running.boots() == [1]
 
         log = running.crash_log(1)
         assert "app.py: ValueError(" in log
         assert 'File "app.py", line 2, in main' in log
-        assert running.console(1).count(", up") == 2, "logs() waits until the node is up again"
+        assert running.console(1).count(", up") == 2, "reading the log restarts the node"
 
 
 def test_ctrl_c_reaches_the_repl_while_the_app_blocks():
@@ -128,7 +129,7 @@ IMPORT_UNGUARDED_NETWORK = "from raftnow.firmware.board.espnow import network\n"
 def test_an_app_that_cannot_start_does_not_stop_the_node(source, expected):
     with ClusterWithApp(source) as running:
         running.wait_for(1, expected)
-        running.assert_write_commits(1, 2, 34)
+        running.assert_write_commits(node=1, key=2, value=34)
 
 
 def test_files_of_an_app_do_not_collide_with_those_of_the_node():
@@ -171,7 +172,7 @@ async def main(cluster):
         console = running.wait_for(1, "a loop without await")
         held_ms = int(re.search(r"app.py blocked this node for (\d+) ms", console).group(1))
         assert held_ms >= 400
-        running.assert_write_commits(1, 2, 34)
+        running.assert_write_commits(node=1, key=2, value=34)
 
 
 BLOCKS = """
@@ -195,12 +196,16 @@ def test_an_app_that_blocks_for_long_is_stopped():
         received = []
         with Link.to(running.cluster, received.append) as link:
             leader = link.wait_leader(WAIT_S)
+            # Key 0 names the node whose app is to block.
             link.set(leader, 0, leader, WAIT_S)
             running.wait_for(leader, "BLOCKS")
 
             began_ms = clock_ms()
             running.wait_for(leader, BLOCKED_ERROR)
-            assert BLOCKED_MS - 200 < clock_ms() - began_ms < BLOCKED_MS + 200
+            stopped_after_ms = clock_ms() - began_ms
+            assert abs(stopped_after_ms - BLOCKED_MS) < 200
+
+            # The node soon takes part again, now as a follower.
             frames_before_stop = len(received)
             assert link.run(
                 lambda: any(is_ack_of(leader, frame) for frame in received[frames_before_stop:]),
@@ -264,7 +269,7 @@ async def main(cluster):
 def test_app_that_imports_espnow_fails_and_its_node_goes_on():
     with ClusterWithApp("import espnow") as running:
         running.wait_for(1, "app.py line 1: ImportError")
-        running.assert_write_commits(1, 0, 1)
+        running.assert_write_commits(node=1, key=0, value=1)
 
 
 def test_task_that_outlives_its_lock_is_named():
@@ -297,6 +302,7 @@ def test_app_that_leaks_the_memory_of_wifi_restarts_its_node():
     """The memory cannot be freed, because a firmware module references it."""
     with ClusterWithApp(HOARDS) as running, running.link() as link:
         leader = link.wait_leader(WAIT_S)
+        # Key 0 names the node whose app is to leak.
         link.set(leader, 0, leader, WAIT_S)
         running.wait_for(leader, "ran out of memory and could not be stopped")
         wait_until(lambda: running.boots()[leader - 1] == 2)
@@ -331,7 +337,7 @@ def test_apps_join_the_router_and_take_the_cluster_to_its_channel():
 def test_connect_names_the_setting_that_it_needs():
     with ClusterWithApp(JOINS) as running:
         running.wait_for(1, "app.py line 7: OSError: Wi-Fi needs memory: write app_wifi = true")
-        running.assert_write_commits(1, 0, 1)
+        running.assert_write_commits(node=1, key=0, value=1)
 
 
 EXAMPLE_NAMES = (
@@ -341,9 +347,10 @@ EXAMPLE_NAMES = (
 
 @pytest.mark.parametrize("name", EXAMPLE_NAMES.split())
 def test_examples_run_on_micropython(name):
-    """What the examples do is tested on simulated nodes."""
+    """This looks only for errors. The examples' behaviour is tested on simulated nodes."""
     with ClusterWithApp(EXAMPLES / (name + ".py")) as running, running.link() as link:
         link.wait_leader(WAIT_S)
+        # Let the example run for 2.5 s.
         link.run(lambda: False, 2.5)
         console = running.console(1)
 

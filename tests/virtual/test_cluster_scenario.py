@@ -40,8 +40,8 @@ def commit(link, node, key, value):
 
 def wait_until_all_stores_hold(link, demo, values):
     def all_hold_values():
-        stores = link.stores()
-        return all(n in stores and stores[n][1] == values for n in demo.cluster.nodes)
+        stores = {node: contents for node, (_, contents) in link.stores().items()}
+        return all(stores.get(node) == values for node in demo.cluster.nodes)
 
     assert link.run(all_hold_values, WAIT_S), link.stores()
 
@@ -82,8 +82,11 @@ def flip_a_bit_of_the_journal(path):
     _, _, address, size, _ = partitions.JOURNAL
     storage = RingStorage(MemoryFlash(image=bytearray(path.read_bytes()[address:][:size])))
     storage.find()
+    first_sector_at = address + storage._chain[0] * nor.SECTOR
+
     with open(path, "r+b") as flash:
-        flash.seek(address + storage._chain[0] * nor.SECTOR + 45)
+        # This byte belongs to one of the first records.
+        flash.seek(first_sector_at + 45)
         byte = flash.read(1)[0]
         flash.seek(-1, os.SEEK_CUR)
         flash.write(bytes([byte ^ 0x10]))
@@ -99,6 +102,7 @@ def test_node_with_a_damaged_journal_rejoins_as_learner(demo, link):
     leader = link.wait_leader(WAIT_S)
     victim = next(n for n in demo.cluster.nodes if n != leader)
     board = demo.board(victim)
+    # Each member is described by (incarnation, role).
     assert members(link, victim)[victim] == (1, VOTER)
 
     demo.boards.kill(board)

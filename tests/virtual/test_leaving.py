@@ -58,7 +58,7 @@ def app_with_lock_body(statement: str) -> str:
 def test_ctrl_c_switches_the_output_off(source):
     with Pumps(source) as pumps:
         press_ctrl_c(pumps, until=STOPPED)
-        wait_until(lambda: not pumps.on())
+        wait_until(lambda: not pumps.active_boards())
 
         assert pumps.boards.boots("node1") == 1
 
@@ -70,7 +70,7 @@ def test_ctrl_c_runs_every_finally_wherever_it_arrives(statement):
         running.boards.wait_for("node1", "READY")
         console = press_ctrl_c(running, until=STOPPED)
 
-        assert app_endings.cleaned_up(console.splitlines()) == app_endings.TASKS
+        assert app_endings.cleaned_up_tasks(console.splitlines()) == app_endings.TASKS
 
 
 def test_ctrl_c_forcibly_ends_a_lock_body_that_ignores_its_cancellation():
@@ -106,7 +106,7 @@ def test_output_is_off_before_the_chip_is_reset(statement):
 
         assert LATE not in console
         assert LEFT_ON not in console
-        assert not pumps.on()
+        assert not pumps.active_boards()
 
 
 def test_holder_whose_node_hangs_is_ended_by_force():
@@ -121,15 +121,15 @@ def test_holder_whose_node_hangs_is_ended_by_force():
 def test_lock_body_that_blocks_for_too_long_is_ended_by_force(body):
     with Pumps(lock_apps.source(body, TTL_S)) as pumps:
         pumps.boards.wait_for("node1", "blocked this node for too long inside the lock 'pump'")
-        assert not pumps.on()
+        assert not pumps.active_boards()
 
 
 @pytest.mark.parametrize("body", ["bare except", "busy when cancelled", "sleeps in a bare except"])
 def test_body_that_stays_in_a_lost_lock_is_ended_by_force(body):
     with Pumps(lock_apps.source(body), nodes=3) as pumps:
-        holder = pumps.on()[0]
+        holder = pumps.active_boards()[0]
         pumps.boards.air.partition([[name for name in pumps.boards.names if name != holder]])
         pumps.boards.wait_for(holder, LATE)
 
-        assert holder not in pumps.on()
+        assert holder not in pumps.active_boards()
         assert LEFT_ON not in pumps.boards.log(holder).read_text(errors="replace")

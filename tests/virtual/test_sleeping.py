@@ -65,12 +65,12 @@ async def main(cluster):
 @pytest.mark.parametrize("body", ["sleeps", "another task sleeps"])
 def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(body):
     with Pumps(lock_apps.source(body).replace("time.sleep(0.1)", "pass"), nodes=3) as pumps:
-        [holder] = pumps.on()
+        [holder] = pumps.active_boards()
         pumps.boards.air.partition([[name for name in pumps.boards.names if name != holder]])
-        wait_until(lambda: holder not in pumps.on())
+        wait_until(lambda: holder not in pumps.active_boards())
 
         left_ms = clock_ms()
-        wait_until(pumps.on)
+        wait_until(pumps.active_boards)
         assert clock_ms() - left_ms >= 300
         assert pumps.boards.boots(holder) == 1
         pumps.boards.wait_for(holder, "lost")
@@ -78,11 +78,11 @@ def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(bo
 
 def test_correct_holder_is_not_ended_by_force_because_another_task_sleeps():
     with Pumps(sleeping_apps.MEASURES_WHILE_LEAVING, nodes=3) as pumps:
-        [holder] = pumps.on()
+        [holder] = pumps.active_boards()
         pumps.boards.air.partition([[name for name in pumps.boards.names if name != holder]])
-        wait_until(lambda: set(pumps.on()) - {holder})
+        wait_until(lambda: set(pumps.active_boards()) - {holder})
 
-        assert holder not in pumps.on()
+        assert holder not in pumps.active_boards()
         assert pumps.boards.boots(holder) == 1
 
 
@@ -94,7 +94,7 @@ def test_holder_that_blocks_runs_its_finally_before_it_is_ended_by_force():
 
         assert "FINALLY" in console
         assert f"app.py line {line} did not leave" in console
-        assert not pumps.on()
+        assert not pumps.active_boards()
 
 
 @pytest.mark.parametrize(
@@ -114,7 +114,7 @@ def test_app_that_never_awaits_is_replaced_by_a_push(source, cleans_up, tmp_path
         lines = running.boards.wait_for("node1", "NEXT").splitlines()
 
         if cleans_up:
-            assert app_endings.cleaned_up(lines) == app_endings.TASKS
+            assert app_endings.cleaned_up_tasks(lines) == app_endings.TASKS
 
 
 @pytest.mark.parametrize("work", ["time.ticks_ms()", "time.sleep(1)"], ids=["computes", "sleeps"])
@@ -128,7 +128,7 @@ def test_holders_that_never_await_are_replaced_by_a_push(work, tmp_path):
         for node in pumps.cluster.nodes:
             pumps.boards.wait_for(pumps.board(node), "NEXT")
 
-        assert not pumps.on()
+        assert not pumps.active_boards()
 
 
 def test_error_of_the_node_during_a_sleep_is_not_raised_in_the_app():
@@ -152,10 +152,10 @@ async def main(cluster):
 
 def test_holder_whose_handler_sleeps_is_ended_before_the_next_enters():
     with Pumps(sleeping_apps.HANDLER_SLEEPS, nodes=3) as pumps:
-        [holder] = pumps.on()
-        wait_until(lambda: set(pumps.on()) - {holder})
+        [holder] = pumps.active_boards()
+        wait_until(lambda: set(pumps.active_boards()) - {holder})
 
-        assert holder not in pumps.on()
+        assert holder not in pumps.active_boards()
 
 
 def test_sleep_without_memory_does_not_make_later_sleeps_block():

@@ -18,7 +18,7 @@ def running_apps(world):
 
 
 def test_a_node_has_the_sources_of_its_app(tmp_path):
-    """Even a node that was down during the deployment has them, also after a power cut."""
+    """A node that was down during the push fetches the sources, and they survive a power cut."""
     (tmp_path / "house.py").write_text(MAIN)
     (tmp_path / "rooms.py").write_text(ROOMS)
     app = packing.load(tmp_path, is_source=True)
@@ -49,7 +49,7 @@ def test_a_leader_does_not_activate_an_app_that_it_does_not_have():
         apps.activate(7)
 
 
-def with_two_apps(nodes=3, **options):
+def world_with_two_apps(nodes=3, **options):
     """Return a world that has just switched apps, and the numbers of the old and the new one."""
     world = World(3, nodes, **options)
     numbers = []
@@ -69,7 +69,7 @@ def fail_everywhere(world):
     return running_apps(world)
 
 
-def go_back(world, number):
+def reactivate(world, number):
     """Activate the earlier app `number`, and wait until all nodes run it."""
     apps = world.nodes[world.leader()].apps
     assert world.run_until_true(lambda: apps.deployment().holds(number), 1000)
@@ -80,19 +80,20 @@ def go_back(world, number):
 @pytest.mark.parametrize(("nodes", "seconds"), [(1, 0), (3, 0), (1, 121), (1, 127)])
 @pytest.mark.costly(fast_cases=1)
 def test_app_that_fails_on_most_nodes_is_rolled_back_only_in_its_trial(nodes, seconds):
-    """An app that always fails after 59 s has its second failure after two minutes."""
-    world, old, new = with_two_apps(nodes)
+    """The trial lasts up to 125 s, which is enough for two failures that take 59 s each."""
+    world, old, new = world_with_two_apps(nodes)
     world.run(1000 * seconds)
     assert fail_everywhere(world) == {old if seconds < 125 else new}
 
 
 def test_app_is_proven_once_it_has_run_for_a_minute_on_the_leader():
-    world, _, new = with_two_apps(nodes=1)
+    world, _, new = world_with_two_apps(nodes=1)
     apps = world.nodes[1].apps
     world.run(60_000)
 
     apps.mark_stable()
     world.run(2000)
+    # During the trial, this failure would have caused a rollback.
     world.admin.touch(1, lambda raft: apps.note_failure(raft.identity, new))
     world.run(1000)
 
@@ -100,7 +101,7 @@ def test_app_is_proven_once_it_has_run_for_a_minute_on_the_leader():
 
 
 def test_trial_outlasts_a_power_cut_of_all_nodes():
-    world, old, _ = with_two_apps()
+    world, old, _ = world_with_two_apps()
 
     for node_id in world.nodes:
         world.crash(node_id)
@@ -112,7 +113,9 @@ def test_trial_outlasts_a_power_cut_of_all_nodes():
 
 
 def test_learners_that_sleep_through_the_trial_do_not_prevent_a_rollback():
-    world, old, _ = with_two_apps(voters=1, own_settings={2: {"vote": False}, 3: {"vote": False}})
+    world, old, _ = world_with_two_apps(
+        voters=1, own_settings={2: {"vote": False}, 3: {"vote": False}}
+    )
 
     world.crash(2)
     world.crash(3)
@@ -121,8 +124,9 @@ def test_learners_that_sleep_through_the_trial_do_not_prevent_a_rollback():
 
 
 def test_rollback_skips_an_app_that_was_replaced_while_it_failed_in_its_trial():
-    world, old, _ = with_two_apps(nodes=1)
+    world, old, _ = world_with_two_apps(nodes=1)
 
+    # The second app fails once, and a third app replaces it.
     world.admin.touch(1, lambda _: world.nodes[1].apps.failed("app.py line 1: NameError: x"))
     world.admin.app(3)
     world.run(1000)
@@ -132,13 +136,13 @@ def test_rollback_skips_an_app_that_was_replaced_while_it_failed_in_its_trial():
 
 
 def test_app_that_was_reactivated_by_hand_is_not_rolled_back():
-    world, old, _ = with_two_apps()
-    go_back(world, old)
+    world, old, _ = world_with_two_apps()
+    reactivate(world, old)
     assert fail_everywhere(world) == {old}
 
 
 def test_node_that_joined_later_can_reactivate_the_previous_app_as_leader():
-    world, old, _ = with_two_apps(nodes=2)
+    world, old, _ = world_with_two_apps(nodes=2)
 
     world.join(3)
     world.run(3000)
@@ -148,7 +152,7 @@ def test_node_that_joined_later_can_reactivate_the_previous_app_as_leader():
     assert world.run_until_true(lambda: world.leader() == 3, 1000)
 
     world.run(500)
-    go_back(world, old)
+    reactivate(world, old)
 
 
 def test_failure_reports_of_former_members_are_neither_kept_nor_counted():
@@ -158,6 +162,7 @@ def test_failure_reports_of_former_members_are_neither_kept_nor_counted():
     apps = world.nodes[world.leader()].apps
     number = apps.running_app
 
+    # Only incarnation 1 of node 2 is a member.
     for incarnation in range(2, 100):
         apps.note_failure(identity(2, incarnation), number)
     world.run(1000)

@@ -36,11 +36,11 @@ class Board(SimulatedNode):
     """A node that can lose power in any write, and that nobody hears if its settings are MUTE.
 
     Attributes:
-        cut_in: The power is cut at this many file or NVS operations from now; 0 for never.
+        operations_until_cut: The file or NVS operations left until a power cut; 0 for no cut.
         revisions: The revision of each boot.
     """
 
-    cut_in = 0
+    operations_until_cut = 0
     _is_cut = False
 
     def __init__(self, *arguments):
@@ -51,27 +51,32 @@ class Board(SimulatedNode):
         self._add_cuts(self.files, "open", "rename", "remove")
 
     def _add_cuts(self, target, *names):
+        """Let the power fail in these methods of `target`."""
         for name in names:
             setattr(target, name, self._with_cut(getattr(target, name)))
 
     def _with_cut(self, operation):
-        """Wrap a file or NVS operation, so that each call but a read counts towards `cut_in`."""
+        """Wrap a file or NVS operation, so that each write counts down to the power cut."""
 
         def call(*arguments):
-            if "rb" in arguments:
+            opens_for_reading = "rb" in arguments
+            opens_for_writing = "wb" in arguments
+            if opens_for_reading:
                 return operation(*arguments)
             self._step_towards_cut()
             result = operation(*arguments)
-            if "wb" in arguments:
+            if opens_for_writing:
+                # The power can also fail in the methods of the new file.
                 self._add_cuts(result, "write", "close")
             return result
 
         return call
 
     def _step_towards_cut(self):
-        if self.cut_in:
-            self.cut_in -= 1
-            if not self.cut_in:
+        """Count one operation, and raise PowerCut once the countdown has reached 0."""
+        if self.operations_until_cut:
+            self.operations_until_cut -= 1
+            if not self.operations_until_cut:
                 self._is_cut = True
                 self.site.on_cut(self)
         # After the cut, every operation fails, even one in a `finally` block.
@@ -126,19 +131,23 @@ class Site(Observer):
             self.world.at(self.world.now_us, self.world.crash, node_id)
             self.world.at(self.world.now_us + 1000 * OFF_MS, self.world.restart, node_id)
 
-    def begin(self, revision, own=None):
+    def start_rollout(self, revision, own=None):
         """Push settings until the leader accepts them. `own` is {node id: its extra settings}."""
         before = self.settings_metadata()
-        while not self.world.run_until_true(lambda: self.settings_metadata() != before, 1):
+
+        def is_accepted():
+            return self.settings_metadata() != before
+
+        while not self.world.run_until_true(is_accepted, limit_ms=1):
             push_settings(self.world, revision, own)
-            self.world.run_until_true(lambda: self.settings_metadata() != before, 1000)
+            self.world.run_until_true(is_accepted, limit_ms=1000)
 
     def roll_out(self, revision, own=None):
         """Push settings, and return the revision of each node once the cluster has settled."""
-        self.begin(revision, own)
-        return self.settled()
+        self.start_rollout(revision, own)
+        return self.await_revisions()
 
-    def settled(self):
+    def await_revisions(self):
         """Run until the rollout has ended, and return the revision of each node."""
         demand_equal_settings(self.world)
         return [node.revisions[-1] for node in self.world.nodes.values()]
@@ -155,10 +164,10 @@ class Site(Observer):
     def await_first_restart(self):
         """Run until a node has restarted, and return that node."""
 
-        def restarted():
+        def restarted_nodes():
             return [node for node in self.world.alive() if node.boots > 1]
 
-        return self.world.run_until_true(restarted, 1000)[0]
+        return self.world.run_until_true(restarted_nodes, 1000)[0]
 
     def followers(self):
         return [node for node in self.world.nodes.values() if node.id != self.world.leader()]
@@ -194,11 +203,14 @@ def test_only_voter_keeps_new_settings_only_if_a_learner_answers():
         lambda: site.world.nodes[1].raft.configuration.majority == 1, 3000
     )
     assert site.roll_out(2, learners) == [2, 2, 2]
+
+    # With revision 3, no learner hears the voter, so all nodes return to revision 2.
     assert site.roll_out(3, learners | {1: MUTE}) == [2, 2, 2]
 
 
 @pytest.mark.costly
 def test_node_that_reaches_no_leader_rolls_all_back_to_the_previous_push(site):
+    # The leader is the last node to try new settings.
     last = site.world.nodes[site.world.leader()]
 
     assert site.roll_out(2, {last.id: MUTE}) == [1, 1, 1]
@@ -210,19 +222,22 @@ def test_node_that_reaches_no_leader_rolls_all_back_to_the_previous_push(site):
 def test_no_node_tries_settings_after_the_first_has_failed():
     site = Site(nodes=5)
     assert site.roll_out(1, dict.fromkeys(site.world.nodes, INVALID)) == [0] * 5
+
+    # Only one node has restarted.
     assert sorted(node.boots for node in site.world.nodes.values()) == [1, 1, 1, 1, 2]
 
 
 def test_board_that_keeps_losing_power_with_the_new_settings_gives_them_up():
     site = Site()
-    site.begin(1)
+    site.start_rollout(1)
     weak = site.followers()[0]
 
+    # Reset the board each time that it has booted with revision 1.
     for boots in range(1, TRIAL_BOOTS_MAX + 1):
         site.world.run_until_true(lambda n=boots: weak.revisions.count(1) == n, 10_000)
         site.world.reset(weak.id)
 
-    assert site.settled() == [0, 0, 0]
+    assert site.await_revisions() == [0, 0, 0]
 
 
 @pytest.mark.parametrize("resets", [TRIAL_BOOTS_MAX - 1, TRIAL_BOOTS_MAX])
@@ -230,14 +245,17 @@ def test_board_that_keeps_losing_power_with_the_new_settings_gives_them_up():
 def test_crashes_with_settings_that_were_given_up_do_not_disable_the_app(resets):
     site = Site()
     weak = site.followers()[0]
-    site.begin(1, {weak.id: MUTE})
+    site.start_rollout(1, {weak.id: MUTE})
 
+    # Reset the board each time that it has booted with revision 1. Count each reset as a crash,
+    # except one that would put the board in safe mode.
     for boots in range(1, resets + 1):
         assert site.world.run_until_true(lambda n=boots: weak.revisions.count(1) == n, 10_000)
         if not weak.crashes.is_last_try():
             weak.crashes.crashed()
         site.world.reset(weak.id)
 
+    # When the board is back at revision 0, its crashes are forgotten.
     assert site.world.run_until_true(lambda: weak.revisions.count(0) == 2, 2 * TRIAL_MS)
     assert not weak.crashes.is_last_try()
 
@@ -250,9 +268,10 @@ def test_node_that_missed_the_rollout_tries_the_newest_settings_without_affectin
     site = Site()
     late = site.followers()[0]
 
+    # The node misses two revisions and two apps. Revision 2 gives it the extra settings `own`.
     site.world.crash(late.id)
     for revision in 1, 2:
-        site.begin(revision, {late.id: own} if revision == 2 else {})
+        site.start_rollout(revision, {late.id: own} if revision == 2 else {})
         site.world.run(6000)
         site.world.admin.app(revision)
         site.world.run(1000)
@@ -263,7 +282,7 @@ def test_node_that_missed_the_rollout_tries_the_newest_settings_without_affectin
     if own == INVALID:
         expected[late.id] = 0
 
-    assert site.settled() == list(expected.values())
+    assert site.await_revisions() == list(expected.values())
     assert late.boots == 2 + tries, "the first boot, the return, and one restart for each try"
     assert len({node.apps.running_app for node in site.world.alive()}) == 1
 
@@ -271,7 +290,7 @@ def test_node_that_missed_the_rollout_tries_the_newest_settings_without_affectin
 @pytest.mark.costly
 def test_turn_of_a_node_that_dies_expires():
     site = Site(nodes=5)
-    site.begin(1)
+    site.start_rollout(1)
     dead = site.await_first_restart()
 
     site.world.crash(dead.id)
@@ -279,12 +298,12 @@ def test_turn_of_a_node_that_dies_expires():
     assert [node.revisions for node in site.world.alive()] == [[0, 1]] * 4
 
     site.world.restart(dead.id)
-    assert site.settled() == [1] * 5
+    assert site.await_revisions() == [1] * 5
 
 
 def test_delayed_request_does_not_take_the_turn_from_another_node():
     site = Site()
-    site.begin(1)
+    site.start_rollout(1)
     first = site.await_first_restart()
     site.world.crash(first.id)
     (second,) = [node for node in site.followers() if node is not first]
@@ -293,7 +312,7 @@ def test_delayed_request_does_not_take_the_turn_from_another_node():
     second.running.replica.send_admin(site.world.leader(), ADMIN_TURN, 1 << 8 | second.id)
     site.world.run(2000)
 
-    assert second.boots == 1
+    assert second.boots == 1, "a node that got the turn would have restarted"
 
 
 def test_flash_overrules_earlier_pushes_but_not_later_ones(site):
@@ -303,20 +322,25 @@ def test_flash_overrules_earlier_pushes_but_not_later_ones(site):
     node.flash(node.first_settings | marks_of(1) | {"txpower": 8})
     site.world.restart(node.id)
 
+    # A rollback to revision 1 leaves the flashed value in place.
     assert site.roll_out(2, {site.world.leader(): INVALID}) == [1, 1, 1]
     assert node.config.txpower == 8
+
+    # A new revision replaces it.
     assert site.roll_out(3) == [3, 3, 3]
     assert node.config.txpower == 20
 
 
 def test_node_that_a_push_leaves_out_keeps_its_pushed_settings(site):
-    older_copy = {node.id: node.first_settings | marks_of(2) for node in site.followers()}
+    settings_of_followers = {
+        node.id: node.first_settings | marks_of(2) for node in site.followers()
+    }
     left_out = site.world.nodes[site.world.leader()]
 
-    site.world.admin.push(bundle_of(older_copy), ADMIN_CONFIGURE)
+    site.world.admin.push(bundle_of(settings_of_followers), ADMIN_CONFIGURE)
     site.world.run(1000)
 
-    assert sorted(site.settled()) == [1, 2, 2]
+    assert sorted(site.await_revisions()) == [1, 2, 2]
     assert left_out.revisions == [0, 1, 1]
 
 
@@ -325,6 +349,7 @@ def test_only_the_node_that_keeps_crashing_with_proven_settings_returns_to_its_f
     site.world.run(PROVEN_MS)
     flashed, crashing = site.followers()
     flashed.flash(flashed.first_settings | marks_of(2))
+    # A node calls `give_up` after repeated crashes. It returns whether pushed settings were in use.
     assert not give_up(flashed.files, flashed.identity.numbers)
 
     site.world.reset(flashed.id)
@@ -332,19 +357,20 @@ def test_only_the_node_that_keeps_crashing_with_proven_settings_returns_to_its_f
     assert give_up(crashing.files, crashing.identity.numbers)
 
     site.world.restart(crashing.id)
-    assert sorted(site.settled()) == [0, 2, 2]
+    assert sorted(site.await_revisions()) == [0, 2, 2]
     assert crashing.revisions == [0, 1, 2, 0]
     assert site.roll_out(3) == [3, 3, 3]
 
 
 def test_new_board_that_is_unplugged_after_its_restart_rolls_nothing_back(site):
     site.world.join(4)
+    # Node 4 restarts to try revision 1, and then reaches nobody until its trial has failed.
     site.world.run_until_true(lambda: site.world.nodes[4].boots == 2, 10_000)
     site.world.links.partition([[1, 2, 3], [4]])
     site.world.run(TRIAL_MS + 1000)
     site.world.links.heal()
 
-    assert site.settled() == [1, 1, 1, 0]
+    assert site.await_revisions() == [1, 1, 1, 0]
 
 
 def test_node_whose_file_is_lost_fetches_its_settings_again(site):
@@ -354,7 +380,7 @@ def test_node_whose_file_is_lost_fetches_its_settings_again(site):
         node.files.remove(name)
     site.world.reset(node.id)
 
-    assert site.settled() == [1, 1, 1]
+    assert site.await_revisions() == [1, 1, 1]
     assert node.revisions == [0, 1, 0, 1]
 
 
@@ -375,26 +401,28 @@ def test_node_whose_nvs_is_full_rolls_all_back_without_a_restart():
 def test_power_cut_in_any_write_leaves_old_or_new_settings(case, cuts_all):
     """`Board.boot` checks that no boot mixes the settings of two revisions.
 
-    In the last two cases, the leader's new settings are invalid. The power cut then hits a
-    follower that goes back to the old settings, or the leader whose settings fail.
+    In the cases "goes back" and "fails", the leader's new settings are invalid. In "goes back",
+    the power cut hits a follower, which has to return to the old settings. In "fails", it hits the
+    leader.
     """
     for operation in count(1):
         site = Site()
         site.roll_out(1)
         leader = site.world.nodes[site.world.leader()]
         victim = leader if case in ("leader", "fails") else site.followers()[0]
-        victim.cut_in = operation
+        victim.operations_until_cut = operation
         site.cuts_all = cuts_all
 
         if case in ("goes back", "fails"):
             assert site.roll_out(2, {leader.id: INVALID}) == [1, 1, 1]
         else:
             assert site.roll_out(2, {}) == [2, 2, 2]
+        # After its first boot, no node may fall back to the flashed settings, which are revision 0.
         assert all(0 not in node.revisions[1:] for node in site.world.nodes.values())
         # A cut that is still pending lies beyond the last write, so all writes have been tried.
-        if victim.cut_in:
+        if victim.operations_until_cut:
             break
-    assert operation > 12
+    assert operation > 12, "too few writes were interrupted"
 
 
 @pytest.mark.slow
@@ -404,21 +432,22 @@ def test_cluster_ends_with_one_revision_and_one_app_despite_random_faults(seed):
     draws = Random(seed)
     # A fault may last longer than a node's turn to try the settings, so the turns are not checked.
     site.checks_turns = False
-    RandomFaults(site.world, 20)
+    RandomFaults(site.world, seconds=20)
 
     for revision in range(1, 5):
         node = draws.choice(list(site.world.nodes.values()))
-        node.cut_in = draws.randrange(20)
+        node.operations_until_cut = draws.randrange(20)
         push_settings(site.world, revision, {node.id: draws.choice([{}, {}, INVALID, MUTE])})
         site.world.run(draws.randrange(2500))
         site.world.admin.app(revision)
         site.world.run(draws.randrange(2500))
 
+    # When all faults have ended, one more revision must reach every node.
     site.world.run_until(25_000)
     for node in site.world.nodes.values():
-        node.cut_in = 0
+        node.operations_until_cut = 0
     site.world.repair()
-    site.settled()
+    site.await_revisions()
     assert set(site.roll_out(5)) == {5}
 
     demand_no_rollback(site.world, SETTINGS)

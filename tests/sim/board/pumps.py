@@ -15,9 +15,9 @@ class Pumps(Observer):
         self.overlaps: list[list[int]] = []
         self.world = World(1, 3, kind=AppNode, observers=[self], is_checked=False)
         self.world.own_app = {"app": source.encode()}
-        [self.first] = self.world.run_until_true(self.on, 5000)
+        [self.first] = self.world.run_until_true(self.active_nodes, 5000)
 
-    def on(self) -> list[int]:
+    def active_nodes(self) -> list[int]:
         """Return the nodes whose output is on, whether or not their firmware runs."""
         return [node.id for node in self.world.nodes.values() if node.output_level(OUTPUT)]
 
@@ -25,20 +25,23 @@ class Pumps(Observer):
         self.lines.append(text)
 
     def output_changed(self, node) -> None:
-        if len(self.on()) > 1:
-            self.overlaps.append(self.on())
+        if len(self.active_nodes()) > 1:
+            self.overlaps.append(self.active_nodes())
 
-    def cut_off(self) -> None:
+    def cut_off_holder(self) -> None:
         """Partition the first holder from the other nodes."""
         others = [node_id for node_id in self.world.nodes if node_id != self.first]
         self.world.links.partition([[self.first], others])
 
     def await_next_holder(self) -> None:
-        assert self.world.run_until_true(lambda: set(self.on()) - {self.first}, 8000), self.lines
+        """Run until another node's output is on, and check that two were never on together."""
+        assert self.world.run_until_true(lambda: set(self.active_nodes()) - {self.first}, 8000), (
+            self.lines
+        )
         assert not self.overlaps, self.lines
         assert LEFT_ON not in self.lines, self.lines
 
     def report(self) -> str:
-        """Return what the first holder tells a client, once it has had time to restart."""
+        """Give the first holder time to restart, and return the app error that it reports."""
         self.world.run(600)
         return app_statuses(self.world)[self.first - 1].error

@@ -47,7 +47,7 @@ def test_every_finally_runs_before_the_next_app_starts(statement):
     push(world, "idle", IDLE)
     world.run(2000)
 
-    assert app_endings.cleaned_up(texts(output)) == app_endings.TASKS
+    assert app_endings.cleaned_up_tasks(texts(output)) == app_endings.TASKS
     assert texts(output)[-1] == "idle"
     assert boots(world) == [1]
 
@@ -71,6 +71,7 @@ def test_no_finally_runs_when_the_power_is_cut(statement):
     world.nodes[1].kill()
     world.nodes[1].start()
     world.run(500)
+    # A garbage collection closes abandoned coroutines, which could run their `finally` blocks.
     gc.collect()
 
     assert output == []
@@ -90,6 +91,7 @@ async def main(cluster):
     push(world, "idle", IDLE)
     world.run(5000)
 
+    # Each node prints the result of its write, and then its new app prints "idle".
     assert sorted(texts(output)) == 3 * ["1"] + 3 * ["idle"]
     assert boots(world) == [1, 1, 1]
 
@@ -134,6 +136,7 @@ async def main(cluster):
     push(world, "idle", IDLE)
     assert world.run_until_true(lambda: output, 2000) == [(1, "idle")]
 
+    # The old app must not write again, even when its coroutine is garbage-collected.
     world.run(100)
     count = world.stores()[1]["count"]
     gc.collect()
@@ -181,6 +184,7 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
     spare_bytes = []
 
     def free_memory(platform):
+        """Return the free bytes, at 500 per call and 260 per task, and record the margin."""
         run = platform._runner.run
         started = len(run._tasks) if run else 0
         calls = run.backend.calls if run else 0
@@ -195,7 +199,7 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
 
     assert world.run_until_true(lambda: "restarts in 2 s" in str(texts(output)), 5000), output
     assert re.search(r"line \d+ ran out of memory and was stopped", app_statuses(world)[0].error)
-    assert min(spare_bytes) >= -500
+    assert min(spare_bytes) >= -500, "the heap may be overdrawn by at most one call"
     assert boots(world) == [1]
     # Collect the refused task's coroutine now, while its warning is still filtered.
     gc.collect()
@@ -209,10 +213,16 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
     ],
 )
 def test_app_that_computes_and_catches_interrupts_is_stopped(handler, report, starts, slow_chip):
-    source = "import asyncio, time\nasync def main(cluster):\n  while True:\n"
-    world, output = world_running(
-        source + f"    try:\n      while True: pass\n    except:\n      {handler}\n"
-    )
+    source = f"""\
+import asyncio, time
+async def main(cluster):
+  while True:
+    try:
+      while True: pass
+    except:
+      {handler}
+"""
+    world, output = world_running(source)
 
     assert world.run_until_true(lambda: "app.py restarts in 8 s" in texts(output), 12_000)
     assert report in app_statuses(world)[0].error
@@ -248,18 +258,17 @@ def test_nodes_in_a_crash_loop_come_up_without_the_app_and_accept_the_next(sourc
     world.run(5000)
     assert texts(output).count("idle") == 3
     assert boots(world) == [3, 3, 3]
-    assert [(report.name, report.app_error) for report in app_statuses(world)] == 3 * [
-        ("idle.py", "")
-    ]
+    states = [(report.name, report.app_error) for report in app_statuses(world)]
+    assert states == 3 * [("idle.py", "")]
 
 
 def test_disabled_app_is_tried_again_after_a_long_pause(monkeypatch):
     monkeypatch.setattr(runner, "_PAUSE_MS", 20_000)
     world, _ = world_running(CRASHES_THE_NODE, for_ms=20_000)
-    assert boots(world) == [3]
+    assert boots(world) == [3], "the app is disabled after two crashes"
 
     world.run(5000)
-    assert boots(world) == [5]
+    assert boots(world) == [5], "after the pause, the app crashes the node twice more"
     assert "app.py is disabled" in app_statuses(world)[0].error
 
 
@@ -269,7 +278,8 @@ def test_app_that_resets_its_board_restarts_with_backoff_and_is_never_disabled()
     assert pauses == [f"app.py restarts in {seconds} s" for seconds in (1, 2, 4, 8, 16)]
     assert app_statuses(world)[0].error == "app.py has called machine.reset"
 
-    world.nodes[1].kill(0.1)
+    # The board has booted six times. The power cut adds a boot, and the app's next reset another.
+    world.nodes[1].kill(lasts_s=0.1)
     assert world.run_until_true(lambda: boots(world) == [8], 1000), "a power cut ends the pause"
 
 
@@ -300,6 +310,7 @@ def test_crashes_far_apart_do_not_disable_the_app():
 def test_a_node_that_restarts_is_not_shown_as_switched_off():
     world, _ = world_running(RESETS)
     assert world.run_until_true(lambda: not world.alive(), 100)
+    # A view shows a node as switched off only if `parts()` is None.
     assert world.nodes[1].parts() == []
 
     world.nodes[1].kill()
@@ -360,7 +371,7 @@ async def main(cluster):
 """
 
 
-def with_a_sleeper():
+def world_with_sleeper():
     """Return a world, and its learner that has just begun a deep sleep."""
     world, _ = world_running(GIVES_UP, nodes=3)
     world.join(LEARNER_ID)
@@ -381,7 +392,7 @@ def channels_visited(world, node, is_done, limit_ms):
 
 
 def test_each_wake_up_continues_the_search_for_the_channel():
-    world, sleeper = with_a_sleeper()
+    world, sleeper = world_with_sleeper()
     world.links.partition([[1, 2, 3], [LEARNER_ID]])
     boots_before = sleeper.boots
 
@@ -391,7 +402,7 @@ def test_each_wake_up_continues_the_search_for_the_channel():
 
 
 def test_node_that_may_not_vote_finds_any_channel_in_one_wake_up():
-    world, sleeper = with_a_sleeper()
+    world, sleeper = world_with_sleeper()
     world.configure(LEARNER_ID, ["vote=false"])
     world.links.partition([[1, 2, 3], [LEARNER_ID]])
 
@@ -402,7 +413,7 @@ def test_node_that_may_not_vote_finds_any_channel_in_one_wake_up():
 
 
 def test_learner_that_is_out_of_range_waits_for_a_leader_only_once_before_it_sleeps():
-    world, sleeper = with_a_sleeper()
+    world, sleeper = world_with_sleeper()
     world.links.partition([[1, 2, 3], [LEARNER_ID]])
 
     assert world.run_until_true(lambda: sleeper.alive, 5000)
@@ -411,16 +422,18 @@ def test_learner_that_is_out_of_range_waits_for_a_leader_only_once_before_it_sle
 
 @pytest.mark.slow
 def test_power_cut_while_a_sleeper_tries_proven_settings_only_delays_them():
-    world, sleeper = with_a_sleeper()
-    world.nodes[LEARNER_ID].kill()
+    world, sleeper = world_with_sleeper()
 
+    # The voters adopt revision 1 while the sleeper is off. Then the sleeper begins its trial.
+    world.nodes[LEARNER_ID].kill()
     push_settings(world, 1)
     world.run(15_000)
     world.nodes[LEARNER_ID].start()
     assert world.run_until_true(lambda: sleeper.config.pushed, 10_000)
 
+    # The voters lose power, so the sleeper finds no leader during that trial.
     for node_id in 1, 2, 3:
-        world.nodes[node_id].kill(40)
+        world.nodes[node_id].kill(lasts_s=40)
     world.run(60_000)
     assert [revision_of(node) for node in world.nodes.values()] == [1] * 4
 
@@ -499,11 +512,13 @@ def test_starting_a_task_does_not_examine_all_others():
     for _ in range(200):
         run.create_task(Mock())
 
-    assert task.done.call_count < 200 * 12
+    # Examining all earlier tasks would take about 100 calls for each new task.
+    calls_per_task = task.done.call_count / 200
+    assert calls_per_task < 12
 
 
 def test_app_that_is_being_replaced_is_polled_although_it_has_not_failed():
-    """Otherwise a board would wait a long pause before each of the cancellations that stop it."""
+    """Stopping an app takes several cancellations. Without polling, each would come late."""
     testbed = Testbed()
     testbed.boot(1)
     run = Run(testbed[1].driver.replica, None)

@@ -30,7 +30,8 @@ from tests.support.app_worlds import part_values, world_running
 )
 def test_an_app_that_fails_is_reported_with_its_line_and_restarted(source, what):
     world, output = world_running(source, for_ms=500)
-    assert output[0][1].startswith("app.py " + what)
+    _node_id, report = output[0]
+    assert report.startswith("app.py " + what)
     assert output[1:] == [(1, "app.py restarts in 1 s")]
 
     world.run(1000)
@@ -52,6 +53,7 @@ def test_an_app_that_blocks_is_stopped_with_its_line_and_restarted(busy, slow_ch
 
 def test_slow_import_causes_no_warning_as_on_a_board():
     source = "import time\ntime.sleep_us(150_000)\nasync def main(c):\n  time.sleep_us(%d)"
+    # The import always blocks for 150 ms, but only blocking in `main` causes a warning.
     for main_us, warnings in ((0, []), (120_000, ["app.py line 4 blocked this node for 120 ms"])):
         world, output = world_running(source % main_us, for_ms=500)
         assert [text.partition(":")[0] for _, text in output] == warnings
@@ -120,6 +122,7 @@ async def main(cluster):
         world.run(20)
     world.run(1600)
 
+    # The water's first conversion began before its temperature was set, and so still gives 21.0.
     assert [text for _, text in output] == ["pressed", "65535 30.5 21.0", "65535 30.5 -3.0"]
     kinds = [part["kind"] for part in world.nodes[1].parts()]
     assert kinds == ["button", "lamp", "thermometer", "lights", "thermometer", "slider"]

@@ -22,7 +22,7 @@ def machine(chip):
     return Modules(chip, print).load("machine")
 
 
-def lit(chip):
+def lit_pixels(chip):
     """Return the (x, y) of each pixel that is lit on the chip's display."""
     [part] = chip.parts.values()
     pixels = set()
@@ -67,8 +67,10 @@ def test_display_follows_its_commands(chip, machine, commands, pixels, is_one_tr
         for byte in ON + commands:
             i2c.writeto(ADDRESS, bytes([0x80, byte]))
 
-    assert i2c.writevto(ADDRESS, [CORNER[:1], bytearray(CORNER[1:])]) == 3
-    assert lit(chip) == pixels
+    acknowledged_bytes = i2c.writevto(ADDRESS, [CORNER[:1], bytearray(CORNER[1:])])
+
+    assert acknowledged_bytes == 3
+    assert lit_pixels(chip) == pixels
 
 
 def test_only_the_display_answers_on_i2c(chip, machine):
@@ -82,18 +84,21 @@ def test_only_the_display_answers_on_i2c(chip, machine):
 
 
 def test_transfers_block_the_node_while_their_bits_are_on_the_wire(chip, machine):
-    def blocked_ms(call, *arguments):
+    def result_and_ms(call, *arguments):
         """Return the result of the call, and for how many ms it has blocked the node."""
         chip.held_us = 0
         return call(*arguments), round(chip.held_us / 1000)
 
-    assert blocked_ms(machine.I2C(1, freq=100_000).writeto, ADDRESS, bytes(999)) == (999, 90)
-    assert blocked_ms(machine.SPI(1, baudrate=80_000).read, 100) == (bytes(100), 10)
+    # A byte takes 9 bits on I2C, and 8 bits on SPI.
+    assert result_and_ms(machine.I2C(1, freq=100_000).writeto, ADDRESS, bytes(999)) == (999, 90)
+    assert result_and_ms(machine.SPI(1, baudrate=80_000).read, 100) == (bytes(100), 10)
+
+    # A UART blocks until a read times out, or until all that is written fits into its buffer.
     uart = machine.UART(1, 10_000, tx=17, rx=16, timeout=7)
-    assert blocked_ms(uart.readline) == (None, 7)
-    assert blocked_ms(uart.write, "fits") == (4, 0)
+    assert result_and_ms(uart.readline) == (None, 7)
+    assert result_and_ms(uart.write, "fits") == (4, 0)
     assert not uart.txdone()
-    assert blocked_ms(uart.write, bytes(400)) == (400, 20)
+    assert result_and_ms(uart.write, bytes(400)) == (400, 20)
 
 
 @pytest.mark.parametrize(("bus", "number"), [("I2C", 2), ("SPI", 0), ("UART", 3)])

@@ -51,13 +51,14 @@ FIXED = [
 ]
 
 
-def drawing(random, format):
+def random_drawing(random, format):
     """Yield expressions that create a frame buffer and call each of its methods."""
 
-    def numbers(count, low=-6, high=24):
+    def random_ints(count, low=-6, high=24):
         return [random.randint(low, high) for _ in range(count)]
 
     def bitmap(width, height, format):
+        """Return the source of a random bitmap, in either of the forms that `blit` accepts."""
         data = random.randbytes(2 * width * height)
         layout = f"{width}, {height}, {format}"
         as_tuple = f"(bytes({data!r}), {layout})"
@@ -69,28 +70,35 @@ def drawing(random, format):
     stride = width + random.choice([0, 0, 1, 5])
     yield f"smallest({width}, {height}, framebuf.{format}, {stride})"
     for _ in range(3):
-        # As in MicroPython's documentation, `c` is the colour, and `f` says whether to fill.
-        c = random.choice([0, 1, 2, -1, random.getrandbits(17)])
-        f = random.random() < 0.5
-        corners = f"array('h', {numbers(random.randrange(12), -8, 16)!r})"
+        colour = random.choice([0, 1, 2, -1, random.getrandbits(17)])
+        is_filled = random.random() < 0.5
+        coordinates = random_ints(random.randrange(12), low=-8, high=16)
+        corners = f"array('h', {coordinates!r})"
         palette = random.choice([None, bitmap(16, 1, framebuf.RGB565)])
         # A palette of 16 colours covers only the formats with at most 4 bits per pixel.
         source_formats = [0, 2, 3, 4, 5] if palette else range(len(FORMATS))
-        source = bitmap(*numbers(2, 1, 9), random.choice(source_formats))
+        source = bitmap(*random_ints(2, low=1, high=9), random.choice(source_formats))
         calls = [
-            ("fill", c),
-            ("pixel", *numbers(2)),
-            ("pixel", *numbers(2), c),
-            ("hline", *numbers(3), c),
-            ("vline", *numbers(3), c),
-            ("line", *numbers(4), c),
-            ("rect", *numbers(4), c, f),
-            ("fill_rect", *numbers(4), c),
-            ("ellipse", *numbers(2), *numbers(2, 0, 12), c, f, random.choice([15, *range(16)])),
-            ("poly", *numbers(2, 0, 8), corners, c, f),
-            ("text", ascii("".join(random.choices("Ag~ \n°", k=2))), *numbers(2), c),
-            ("scroll", *numbers(2, -9, 9)),
-            ("blit", source, *numbers(2), random.randint(-1, 1), palette),
+            ("fill", colour),
+            ("pixel", *random_ints(2)),
+            ("pixel", *random_ints(2), colour),
+            ("hline", *random_ints(3), colour),
+            ("vline", *random_ints(3), colour),
+            ("line", *random_ints(4), colour),
+            ("rect", *random_ints(4), colour, is_filled),
+            ("fill_rect", *random_ints(4), colour),
+            (
+                "ellipse",
+                *random_ints(2),
+                *random_ints(2, low=0, high=12),
+                colour,
+                is_filled,
+                random.choice([15, *range(16)]),
+            ),
+            ("poly", *random_ints(2, low=0, high=8), corners, colour, is_filled),
+            ("text", ascii("".join(random.choices("Ag~ \n°", k=2))), *random_ints(2), colour),
+            ("scroll", *random_ints(2, low=-9, high=9)),
+            ("blit", source, *random_ints(2), random.randint(-1, 1), palette),
         ]
         for name, *arguments in random.sample(calls, len(calls)):
             listed = ", ".join(map(str, arguments))
@@ -100,14 +108,18 @@ def drawing(random, format):
 @pytest.mark.needs("micropython")
 def test_framebuf_draws_the_same_bytes_as_micropython(tmp_path, drawings=10):
     random = Random(1)
-    lines = FIXED + [line for format in drawings * FORMATS for line in drawing(random, format)]
+    lines = FIXED + [
+        line for format in drawings * FORMATS for line in random_drawing(random, format)
+    ]
     (tmp_path / "lines.txt").write_text("\n".join(lines))
     program = "import framebuf\nfrom array import array\n" + PRELUDE
     program += "for line in open('lines.txt'): print(run(line))"
 
     output = subprocess.check_output(micropython("-c", program), cwd=tmp_path, text=True)
-    ours = {"framebuf": framebuf, "array": array}
-    exec(PRELUDE, ours)
+
+    # Run the same lines with our framebuf. PRELUDE defines `run`.
+    namespace = {"framebuf": framebuf, "array": array}
+    exec(PRELUDE, namespace)
 
     for line, expected in zip(lines, output.splitlines(), strict=True):
-        assert ours["run"](line) == expected, line
+        assert namespace["run"](line) == expected, line

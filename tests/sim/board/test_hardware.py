@@ -142,6 +142,7 @@ def test_handlers_do_not_nest_and_at_most_eight_wait(output):
     await asyncio.sleep(0.1)
     print(len(calls))
     """
+    # The first call causes 20 edges. None is handled inside that call, and 8 are handled after it.
     assert output(app, wire) == ["1", "9"]
 
 
@@ -152,6 +153,8 @@ def test_only_a_change_of_level_interrupts(simulate):
         for _ in range(2):
             sim.nodes[0].press(0)
             sim.run(0.2)
+
+        # Pin 0 is never released, so only its first press interrupts. Pin 4 rises once, at 0.7 s.
         assert sim.nodes[0].output == ["1", "Pin(4)"]
 
 
@@ -160,6 +163,7 @@ def test_time_pulse_us_measures_an_echo(output):
         sent_us = -(10**9)
 
         def echo():
+            """Return the level of a pulse of 5800 µs, which begins 400 µs after pin 5 was high."""
             nonlocal sent_us
             if board.output(5):
                 sent_us = board.now_us
@@ -178,7 +182,10 @@ def test_time_pulse_us_measures_an_echo(output):
 
     length, too_long, missing = map(int, output(app, attach))
 
-    assert (length, too_long, missing) == (pytest.approx(5800, rel=0.01), -1, -2)
+    assert length == pytest.approx(5800, rel=0.01)
+    # These are the error codes of MicroPython.
+    assert too_long == -1
+    assert missing == -2
 
 
 def test_signal_inverts(output):
@@ -192,6 +199,7 @@ def test_signal_inverts(output):
 
 
 def test_rtc_is_set_by_the_app(output):
+    """`datetime` takes a weekday as its fourth field, and `init` does not."""
     app = """
     machine.RTC().datetime((2027, 3, 4, 0, 5, 6, 7, 0))
     print(time.gmtime()[:6])
@@ -221,6 +229,7 @@ def test_missing_i2c_device_raises_enodev_with_advice(output):
 
 def test_fakes_differ_between_nodes_and_survive_a_restart(simulate):
     def attach(board):
+        # `requests.get` counts up from 10 on node 1, and from 20 on node 2.
         counts = iter(range(10 * board.id, 100))
         board.modules["requests"] = SimpleNamespace(get=lambda: next(counts))
         board.modules["machine.TouchPad"] = lambda: board.name
@@ -237,9 +246,11 @@ def test_fakes_differ_between_nodes_and_survive_a_restart(simulate):
         ]
 
 
-def test_slider_drives_an_adc(simulate):
+def test_slider_drives_an_adc_and_unknown_controls_are_rejected(simulate):
     app = "print(machine.ADC(34).read_u16())"
-    with simulate(app, lambda board: board.drive(34, board.slider("light", 0, 0, 1))) as sim:
+    with simulate(
+        app, lambda board: board.drive(34, board.slider("light", value=0, low=0, high=1))
+    ) as sim:
         sim.nodes[0].set_sensor("light", 1)
         sim.run(0.5)
         assert sim.nodes[0].output == ["65535"]
@@ -269,7 +280,7 @@ def test_every_supported_chip_is_simulated():
         ("esp32.wake_on_ext0(Pin(4), 1)", "ESP32", "ESP32-C3", "wake_on_ext0"),
     ],
 )
-def test_chips_differ(output, call, has_it, lacks_it, error):
+def test_call_fails_only_on_a_chip_that_lacks_the_feature(output, call, has_it, lacks_it, error):
     output(call, on_chip(has_it))
     with pytest.raises(SimulationFailure, match=error):
         output(call, on_chip(lacks_it))
@@ -300,6 +311,7 @@ def test_pin_ends_a_deep_sleep(simulate, chip, pull, call, presses, reason):
 
         sim.run(0.8)
 
+        # Each boot prints its reset cause (1: power-on, 4: deep sleep), wake reason and RTC memory.
         assert node.output == ["1 0 b''", f"4 {reason} b'kept'"]
         # The pin is still pressed, and its level wakes the chip again without a new edge.
         sim.run_until(lambda: len(node.output) == 3)
@@ -321,6 +333,7 @@ def test_timer_ends_a_deep_sleep_and_a_power_cut_erases_the_rtc(simulate):
 
         sim.restart(node)
         sim.run(0.05)
+        # Each boot prints its reset cause, wake reason and RTC memory, and then the two clocks.
         after_power_on = ["1 0 b''", "0 0"]
         # The RTC counts the 3 s of sleep and a boot of 0.7 s. The ticks count only the boot.
         after_sleep = ["4 4 b'kept'", f"{int(awake_s + 3.7)} 7"]
@@ -329,6 +342,7 @@ def test_timer_ends_a_deep_sleep_and_a_power_cut_erases_the_rtc(simulate):
 
 def test_reset_keeps_the_rtc_memory(simulate):
     with simulate(_WOKEN % ("PULL_UP", "machine.reset()"), learners=1) as sim:
+        # Each boot prints its reset cause (2: hard reset), wake reason and RTC memory.
         sim.run_until(lambda: "2 0 b'kept'" in sim.nodes[1].output)
 
 
@@ -339,18 +353,19 @@ def test_deep_sleep_rejects_a_pin_that_cannot_wake_the_chip(simulate):
 
 
 def test_chaos_never_wakes_a_sleeper_except_by_a_power_cut(simulate):
-    boots = []
+    outputs = []
 
     for seed in range(4):
         with simulate(_WOKEN % ("PULL_UP", "machine.deepsleep()"), learners=2, seed=seed) as sim:
             sim.run_until(lambda: all(node.asleep for node in sim.nodes[1:]))
             sim.chaos(4)
             assert all(node.alive or node.asleep for node in sim.nodes)
-            boots += [node.output for node in sim.nodes[1:]]
+            outputs += [node.output for node in sim.nodes[1:]]
 
-    assert {line for lines in boots for line in lines} == {"1 0 b''"}
-    assert any(len(lines) > 1 for lines in boots), "some sleepers had a power cut"
-    assert any(len(lines) == 1 for lines in boots), "others slept through the chaos"
+    line_after_power_on = "1 0 b''"
+    assert {line for lines in outputs for line in lines} == {line_after_power_on}
+    assert any(len(lines) > 1 for lines in outputs), "some sleepers had a power cut"
+    assert any(len(lines) == 1 for lines in outputs), "others slept through the chaos"
 
 
 def test_demo_shows_a_sleeping_learner_and_its_controls():
@@ -370,8 +385,12 @@ def test_demo_shows_a_sleeping_learner_and_its_controls():
         world.run(300)
         assert door() == world.nodes[2].parts()[0]["value"] == is_open
 
-    assert world.run_until_true(lambda: output.lines[-1][1].startswith("was awake for"), 61_000)
-    assert output.lines[-1][1].endswith("slept for 60 s")
+    def last_line():
+        _node_id, text = output.lines[-1]
+        return text
+
+    assert world.run_until_true(lambda: last_line().startswith("was awake for"), 61_000)
+    assert last_line().endswith("slept for 60 s")
 
 
 def test_view_that_starts_during_a_sleep_shows_the_sleeper(tmp_path, simulated_time):
@@ -401,7 +420,13 @@ def test_status_counts_a_sleeper_as_healthy_unless_it_is_switched_off(tmp_path, 
 
 
 def test_wake_up_that_ends_before_the_handshake_is_not_out_of_range(tmp_path, simulated_time):
-    app = {"a": b"import machine\nasync def main(c):\n  c.node.id == 1 or machine.deepsleep()"}
+    source = b"""\
+import machine
+async def main(cluster):
+    if cluster.node.id != 1:
+        machine.deepsleep()
+"""
+    app = {"a": source}
     with (
         Demo(1, app=app, file=tmp_path / "cluster.toml", learners=["door"]) as demo,
         Watch(demo.cluster) as watching,
@@ -410,7 +435,7 @@ def test_wake_up_that_ends_before_the_handshake_is_not_out_of_range(tmp_path, si
 
         def watch(seconds):
             for _ in range(2 * seconds):
-                # The node sleeps again before this host can challenge it.
+                # Poll so rarely that the node sleeps again before this host can challenge it.
                 time.sleep(0.5)
                 watching.poll()
 
@@ -434,23 +459,23 @@ def test_hardware_file_imports_the_files_beside_it(tmp_path, monkeypatch, output
     assert output("print(Pin(4, Pin.IN)())", tmp_path / "hardware.py") == ["1"]
 
 
-async def attach_later(board):
-    pass
+async def async_attach(board):
+    """This is a user's mistake: the function that attaches hardware must not be async."""
 
 
-def device(answer):
+def i2c_device(answer):
     return SimpleNamespace(write=lambda data: None, read=lambda count: answer)
 
 
 @pytest.mark.parametrize(
     "attach, why",
     [
-        (attach_later, "remove `async`"),
-        (lambda board: setattr(board, "i2c", {5: device(b"ab")}), "do not replace `board.i2c`"),
-        (lambda board: board.i2c.update({"0x05": device(b"ab")}), "'0x05' is no I2C address"),
-        (lambda board: board.i2c.update({0xEC: device(b"ab")}), "236 is no I2C address"),
-        (lambda board: board.i2c.update({5: device(2)}), "0x05 must return bytes"),
-        (lambda board: board.i2c.update({5: device(None)}), "0x05 must return bytes"),
+        (async_attach, "remove `async`"),
+        (lambda board: setattr(board, "i2c", {5: i2c_device(b"ab")}), "do not replace `board.i2c`"),
+        (lambda board: board.i2c.update({"0x05": i2c_device(b"ab")}), "'0x05' is no I2C address"),
+        (lambda board: board.i2c.update({0xEC: i2c_device(b"ab")}), "236 is no I2C address"),
+        (lambda board: board.i2c.update({5: i2c_device(2)}), "0x05 must return bytes"),
+        (lambda board: board.i2c.update({5: i2c_device(None)}), "0x05 must return bytes"),
         (lambda board: board.drive(4, lambda: "1"), "function of pin 4 must return a number"),
         (lambda board: (board.drive(25, int), board.set_chip("ESP32-C3")), "has no pin 25"),
     ],

@@ -43,6 +43,7 @@ async def main(cluster):
 
 
 def outputs(app, seed: int) -> list[list[str]]:
+    """Run `app` through a click and some random faults, and return the output of each node."""
     with Simulation(app, nodes=3, seed=seed) as sim:
         sim.run(seconds=3)
         sim.nodes[0].click(0)

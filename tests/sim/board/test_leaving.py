@@ -32,7 +32,7 @@ def test_output_is_off_before_the_next_holder_enters(body, ending):
     pumps = Pumps(lock_apps.source(body, ttl=1))
 
     # Cut off the holder, or it would take the lock again itself.
-    pumps.cut_off()
+    pumps.cut_off_holder()
     ENDINGS[ending](pumps.world.nodes[pumps.first])
     pumps.await_next_holder()
 
@@ -52,7 +52,7 @@ def test_output_is_off_when_the_app_is_replaced(body):
     push(pumps.world, "idle", IDLE)
 
     assert pumps.world.run_until_true(lambda: pumps.lines.count("idle") == 3, 8000), pumps.lines
-    assert not pumps.on()
+    assert not pumps.active_nodes()
     assert not pumps.overlaps
     assert [report.error for report in app_statuses(pumps.world)] == 3 * [""]
 
@@ -64,7 +64,7 @@ def test_holder_that_is_removed_returns_as_a_learner_and_stays_the_only_one():
     pumps.world.run(4000)
     _, role, _ = pumps.world.nodes[pumps.first].raft.configuration.find(pumps.first)
     assert role == LEARNER
-    assert len(pumps.on()) == 1
+    assert len(pumps.active_nodes()) == 1
     assert not pumps.overlaps
 
 
@@ -75,7 +75,7 @@ def test_holder_that_is_removed_returns_as_a_learner_and_stays_the_only_one():
 def test_body_that_leaves_in_time_causes_no_restart(body):
     pumps = Pumps(lock_apps.source(body))
 
-    pumps.cut_off()
+    pumps.cut_off_holder()
     pumps.await_next_holder()
 
     assert pumps.lines == ["lost"]
@@ -94,10 +94,10 @@ def test_body_that_leaves_in_time_causes_no_restart(body):
     ],
 )
 @pytest.mark.costly(fast_cases=2)
-def test_body_that_stays_is_reported_with_its_line(body, statement):
+def test_body_that_keeps_running_without_its_lock_is_reported_with_its_line(body, statement):
     pumps = Pumps(lock_apps.source(body))
 
-    pumps.cut_off()
+    pumps.cut_off_holder()
     pumps.await_next_holder()
 
     line = lock_apps.line_of(statement, body)
@@ -114,7 +114,7 @@ def test_output_is_off_even_without_memory_for_the_report(monkeypatch, body, end
     monkeypatch.setattr(RestartPolicy, "line_of", fail)
     pumps = Pumps(lock_apps.source(body, ttl=1))
 
-    pumps.cut_off()
+    pumps.cut_off_holder()
     ENDINGS[ending](pumps.world.nodes[pumps.first])
     pumps.await_next_holder()
 
@@ -124,9 +124,9 @@ def test_app_runs_again_however_often_an_outage_ends_it_by_force():
 
     for _ in range(3):
         pumps.world.links.partition([[1], [2], [3]])
-        assert pumps.world.run_until_true(lambda: not pumps.on(), 2000)
+        assert pumps.world.run_until_true(lambda: not pumps.active_nodes(), 2000)
         pumps.world.links.heal()
-        assert pumps.world.run_until_true(pumps.on, 8000)
+        assert pumps.world.run_until_true(pumps.active_nodes, 8000)
 
     assert sum(boots(pumps.world)) == 3 + 3, "three first boots, and one restart for each outage"
     assert not any("disabled" in line for line in pumps.lines)
@@ -143,34 +143,36 @@ def test_handler_that_sleeps_is_ended_by_force_in_time():
 
 
 def test_app_that_is_being_stopped_cannot_enter_again():
+    # With a bare `except`, the app swallows its cancellation and asks for the lock again.
     source = lock_apps.source("careful").replace("except raftnow.Error", "except")
     pumps = Pumps(source)
 
     push(pumps.world, "idle", IDLE)
     pumps.world.run(3000)
 
-    assert not pumps.on()
+    assert not pumps.active_nodes()
     assert boots(pumps.world) == [1, 1, 1]
 
 
 def test_body_is_not_cancelled_twice_if_it_loses_its_lock_while_its_app_is_stopped():
     source = lock_apps.source("short finally", ttl=1)
+    # Try several delays, so that one of them makes the two events coincide.
     for delay_ms in range(200, 500, 50):
         pumps = Pumps(source)
 
-        pumps.cut_off()
+        pumps.cut_off_holder()
         pumps.world.run(delay_ms)
         pumps.world.own_app = {"app": IDLE.encode()}
         pumps.world.run(700)
 
-        assert not pumps.on()
+        assert not pumps.active_nodes()
         assert boots(pumps.world) == [1, 1, 1]
 
 
 def test_every_finally_runs_before_the_firmware_restarts():
     world, output = world_running(app_endings.SOURCE % "pass", for_ms=500)
     world.reset(1)
-    assert app_endings.cleaned_up(texts(output)) == app_endings.TASKS
+    assert app_endings.cleaned_up_tasks(texts(output)) == app_endings.TASKS
 
 
 def test_a_pin_stays_high_through_a_reset_but_not_through_deep_sleep():
@@ -185,11 +187,11 @@ async def main(cluster):
     pumps = Pumps(source % OUTPUT)
 
     pumps.world.reset(1)
-    assert pumps.on() == [1]
+    assert pumps.active_nodes() == [1]
     pumps.world.run(1000)
     assert pumps.lines[-1] == "1"
 
     pumps.world.nodes[1].sleep(0)
-    assert pumps.on() == []
+    assert pumps.active_nodes() == []
     pumps.world.run(1000)
     assert pumps.lines[-1] == "0"

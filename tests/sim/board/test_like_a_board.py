@@ -102,7 +102,7 @@ CASES = {
 
 
 @pytest.mark.parametrize("case", CASES.values(), ids=CASES)
-def test_output(run_until, case):
+def test_app_prints_and_reboots_as_its_case_expects(run_until, case):
     output, boots = run_until(case.source, case.until)
 
     assert case.prints in output, output
@@ -115,13 +115,14 @@ def test_every_finally_runs_when_an_app_ends(run_until, ending):
     statement, report = app_endings.ENDINGS[ending]
     output, boots = run_until(app_endings.SOURCE % statement, report)
 
-    assert app_endings.cleaned_up(output.splitlines()) == app_endings.TASKS
+    assert app_endings.cleaned_up_tasks(output.splitlines()) == app_endings.TASKS
     assert boots == 1
 
 
 def test_node_runs_during_every_spelling_of_sleep_but_not_in_a_handler(run_until):
     *expected, last = sleeping_apps.SPELLINGS_OUTPUT
     output, _ = run_until(sleeping_apps.SPELLINGS, last)
+    # The firmware's own lines begin with "raftnow:".
     app_lines = re.findall(r"(?m)^(?!raftnow:)\S.*\S", output)
 
     assert app_lines[-len(expected) :] == expected

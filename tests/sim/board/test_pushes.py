@@ -33,6 +33,7 @@ def test_rollback_deletes_the_file_that_the_push_has_added():
     world.admin.push(pack({"app": READS_CONFIG}).bundle)
     assert world.run_until_true(lambda: world.checks.store.get("starts") == 1, 5000)
 
+    # The invalid file makes the app fail, so the app counts a second start only once it is gone.
     world.admin.push(pack({"app": READS_CONFIG, "/config.json": b"{"}).bundle)
     assert world.run_until_true(lambda: "config.json" in world.nodes[1].files.contents, 5000)
     assert world.run_until_true(lambda: world.checks.store.get("starts") == 2, 20_000)
@@ -50,6 +51,7 @@ def test_far_battery_node_stays_awake_only_while_its_download_advances(has_space
     sleeper = world.nodes[4]
     assert world.run_until_true(lambda: sleeper.is_asleep, 20_000)
 
+    # While the sleeper is off, push a large app, and leave the sleeper only a lossy link to node 3.
     sleeper.kill()
     if not has_space:
         sleeper.files.put("log", bytes(990 * 1024))

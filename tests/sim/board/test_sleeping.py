@@ -16,14 +16,17 @@ from tests.support.cli import output_of
 from tests.support.demo_cluster import DemoCluster
 
 ADVICE = "look for a slow call, or a loop without await"
-# The parameters are the pause between calls (s), the condition for blocking, and its duration (ms).
-BLOCKS = """
+
+
+def blocking_app(pause_s, block_ms, condition="True"):
+    """Return an app that pauses and then, if `condition` is true, blocks its node, in a loop."""
+    return f"""
 import asyncio, time
 async def main(cluster):
     while True:
-        await asyncio.sleep(%s)
-        if %s:
-            time.sleep_us(%d_000)
+        await asyncio.sleep({pause_s})
+        if {condition}:
+            time.sleep_us({block_ms}_000)
 """
 
 
@@ -32,7 +35,8 @@ async def main(cluster):
 def test_sleeping_apps_cause_no_election_and_keep_their_locks(sleep_ms):
     row = measure(sleep_ms, seconds=6)
     assert (row["elections"], row["locks_lost"]) == (0, 0)
-    assert row["longest_gap"] <= 130
+    longest_heartbeat_gap_ms = row["longest_gap"]
+    assert longest_heartbeat_gap_ms <= 130
 
 
 @pytest.mark.parametrize("body", ["sleeps", "sleeps briefly", "another task sleeps"])
@@ -40,8 +44,8 @@ def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(bo
     pumps = Pumps(lock_apps.source(body).replace("time.sleep(0.1)", "pass"))
     pumps.world.run(500)
 
-    pumps.cut_off()
-    assert pumps.world.run_until_true(lambda: not pumps.on(), 3000)
+    pumps.cut_off_holder()
+    assert pumps.world.run_until_true(lambda: not pumps.active_nodes(), 3000)
 
     left_ms = pumps.world.now_ms
     pumps.await_next_holder()
@@ -61,22 +65,23 @@ def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(bo
 def test_correct_holder_is_not_ended_by_force_because_another_task_sleeps(source):
     pumps = Pumps(source)
 
-    pumps.cut_off()
+    pumps.cut_off_holder()
     pumps.await_next_holder()
 
     assert "restarts by force" not in pumps.lines
 
 
 def test_holder_in_a_long_sleep_is_cancelled_as_soon_as_one_that_awaits():
-    def leaves_after_ms(work: str) -> float:
+    def time_to_leave_ms(work: str) -> float:
+        """Cut off a holder that is running `work`, and return the time until its output is off."""
         pumps = Pumps(lock_apps.source("careful").replace("await forever()", work))
-        pumps.cut_off()
+        pumps.cut_off_holder()
         began_ms = pumps.world.now_ms
-        assert pumps.world.run_until_true(lambda: not pumps.on(), 3000)
+        assert pumps.world.run_until_true(lambda: not pumps.active_nodes(), 3000)
         return pumps.world.now_ms - began_ms
 
-    sleeping_ms = leaves_after_ms("time.sleep(100)")
-    awaiting_ms = leaves_after_ms("await forever()")
+    sleeping_ms = time_to_leave_ms("time.sleep(100)")
+    awaiting_ms = time_to_leave_ms("await forever()")
 
     assert sleeping_ms <= awaiting_ms + app_platform.STEP_MS
 
@@ -109,10 +114,11 @@ def test_holders_that_never_await_are_replaced(slow_chip, work):
 def test_one_push_outlasts_nodes_that_block_in_turn(delays, wait_s, tmp_path, monkeypatch):
     monkeypatch.setattr(Link, "is_simulated", True)
     (tmp_path / "idle.py").write_text(IDLE)
-    source = BLOCKS % (f"{delays!r}[cluster.node.id - 1]", True, 20_000)
+    source = blocking_app(pause_s=f"{delays!r}[cluster.node.id - 1]", block_ms=20_000)
     with DemoCluster(3) as cluster:
         cluster.world.own_app = {"app": source.encode()}
         cluster.sleep(wait_s)
+        # This asserts that the command succeeds.
         output_of("app", "push", tmp_path / "idle.py", on=cluster)
 
 
@@ -139,7 +145,8 @@ def test_without_threads_a_sleep_blocks_the_node(monkeypatch):
 
 
 def test_app_may_block_for_seconds_while_the_cluster_goes_on():
-    world, output = world_running(BLOCKS % (3, "cluster.node.id == 1", 5000), nodes=3, for_ms=5000)
+    source = blocking_app(pause_s=3, block_ms=5000, condition="cluster.node.id == 1")
+    world, output = world_running(source, nodes=3, for_ms=5000)
     assert world.leader() in (2, 3)
 
     world.run(12_000)
@@ -159,12 +166,12 @@ def test_holder_may_block_if_its_ttl_is_as_long_as_the_guide_says(seconds):
     cycle_ms = 1000 * (2 + seconds)
     pumps.world.run(2 * cycle_ms)
 
-    assert pumps.on() == [pumps.first]
+    assert pumps.active_nodes() == [pumps.first]
     assert all("blocked this node" in line for line in pumps.lines)
 
 
 def test_app_that_leaves_its_node_no_time_between_long_calls_is_stopped():
-    world, output = world_running(BLOCKS % (0.01, True, 3000), for_ms=10_000)
+    world, output = world_running(blocking_app(pause_s=0.01, block_ms=3000), for_ms=10_000)
     assert "app.py line 7 blocked this node for too long and was stopped" in str(output)
 
 
@@ -179,7 +186,7 @@ def test_leader_whose_app_keeps_blocking_hands_over_without_bouncing(condition, 
     leader = world.leader()
     term = world.nodes[leader].raft.term
     # Blocking for 100 ms is too short to cause an election.
-    source = BLOCKS % (0.5, condition.format(leader=leader), 100)
+    source = blocking_app(pause_s=0.5, block_ms=100, condition=condition.format(leader=leader))
 
     world.own_app = {"app": source.encode()}
     world.run(8000)

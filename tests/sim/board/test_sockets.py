@@ -26,12 +26,12 @@ async def main(cluster):
 """
 
 
-def silence(sim):
+def switch_servers_off(sim):
     sim.internet_off()
     sim.server_off(SILENT_SERVER)
 
 
-def output_of(folder, call, prepare=silence, calls=1):
+def output_of(folder, call, prepare=switch_servers_off, calls=1):
     """Return the output of an app that evaluates `call` at a depth of `calls` nested calls."""
     with Simulation(write(folder, {"a.py": CALLS.format(call=call, calls=calls)}), nodes=1) as sim:
         prepare(sim)
@@ -59,6 +59,7 @@ def test_call_fails_as_late_as_on_a_board_and_keeps_the_lock(tmp_path, call, err
 def test_ntptime_needs_wifi(tmp_path):
     call = "ntptime.settime() or time.gmtime()[:3]"
     assert output_of(tmp_path, call, Simulation.internet_on) == ["(2026, 1, 1) after 0"]
+    # On a board, a failed DNS look-up raises OSError -202.
     assert "-202" in output_of(tmp_path, call, Simulation.router_off)[0]
 
 
@@ -74,7 +75,7 @@ def test_ntptime_needs_wifi(tmp_path):
 def test_node_keeps_running_in_a_wait_up_to_the_documented_call_depth_and_warns_beyond_it(
     tmp_path, call, calls
 ):
-    assert len(output_of(tmp_path, call, calls=calls)) == 1
+    assert len(output_of(tmp_path, call, calls=calls)) == 1, "the app's own line, and no warning"
     assert output_of(tmp_path, call, calls=calls + 1)[0] == f"a.py line 5 {TOO_DEEP}"
 
 
@@ -98,13 +99,15 @@ def test_output_of_a_waiting_holder_is_off_before_the_next_enters(tmp_path, body
     allow = BaseException if "too deep" in body else ()
     with Simulation(write(tmp_path, {"a.py": lock_apps.source(body)}), allow=allow) as sim:
 
-        def on():
+        def active_nodes():
             return [node for node in sim.nodes if node.pin(OUTPUT)]
 
-        silence(sim)
-        sim.always(lambda: len(on()) <= 1)
+        switch_servers_off(sim)
+        sim.always(lambda: len(active_nodes()) <= 1)
         sim.run(5)
-        sim.run_until(on)
-        [holder] = on()
+        sim.run_until(active_nodes)
+        [holder] = active_nodes()
+
+        # Cut the holder off, and wait until another node has taken over.
         sim.partition([holder], [node for node in sim.nodes if node != holder])
-        sim.run_until(lambda: on() not in ([], [holder]))
+        sim.run_until(lambda: active_nodes() not in ([], [holder]))

@@ -54,8 +54,11 @@ RETRIES = {
 }
 
 
-def running(way: str, nodes: int, channel: int, seed=1, settings=None, **options):
-    """Return (world, its Wi-Fi, the output lines) for apps that retry as RETRIES[way] does."""
+def start_retrying_apps(way: str, nodes: int, channel: int, seed=1, settings=None, **options):
+    """Return (world, its Wi-Fi, the output lines) for apps that retry as RETRIES[way] does.
+
+    The router is on `channel`, or is off if that is 0.
+    """
     output = Output()
     wifi = Wifi()
     if settings is None:
@@ -66,20 +69,21 @@ def running(way: str, nodes: int, channel: int, seed=1, settings=None, **options
     return world, wifi, output.lines
 
 
-def connected(world: World) -> set[int]:
+def connected_nodes(world: World) -> set[int]:
     return {node.id for node in world.alive() if node.apps.station.is_connected()}
 
 
 @pytest.mark.slow
 def test_five_apps_retry_for_two_minutes_without_an_election_or_a_lost_lock():
-    world, wifi, lines = running("resets", nodes=5, channel=0, timing=Timing())
+    world, wifi, lines = start_retrying_apps("resets", nodes=5, channel=0, timing=Timing())
 
     world.run(120_000)
     assert lines == []
     assert len(world.checks.leaders) == 1
 
+    # The router is switched on. Following it to its channel may cost one change of leader.
     wifi.set_router(6)
-    assert world.run_until_true(lambda: len(connected(world)) == 5, 30_000)
+    assert world.run_until_true(lambda: len(connected_nodes(world)) == 5, 30_000)
 
     world.run(5000)
     assert {text for _, text in lines} == {"joined"}
@@ -91,11 +95,12 @@ def test_five_apps_retry_for_two_minutes_without_an_election_or_a_lost_lock():
 def test_all_nodes_join_and_the_cluster_follows_the_router(way):
     channel = random.choice((1, 6, 13))
     nodes = random.choice((1, 2, 3))
-    world, _, lines = running(way, nodes, channel=0, seed=random.randrange(1000))
+    world, _, lines = start_retrying_apps(way, nodes, channel=0, seed=random.randrange(1000))
 
     world.run(8000)
     assert len(world.checks.leaders) == 1
 
+    # The router is switched on. Following it to its channel may cost one change of leader.
     world.set_router(channel)
     assert world.run_until_true(lambda: len(set(lines)) == nodes, 60_000)
     assert {text for _, text in lines} == {"joined"}
@@ -104,15 +109,19 @@ def test_all_nodes_join_and_the_cluster_follows_the_router(way):
 
 
 def test_app_leaves_the_connection_of_the_active_gateway_alone():
-    world, wifi, _ = running("waits", nodes=3, channel=1, settings=GATEWAY_SETTINGS)
-    assert world.run_until_true(lambda: wifi.has_gateway() and len(connected(world)) == 3, 20_000)
+    world, wifi, _ = start_retrying_apps("waits", nodes=3, channel=1, settings=GATEWAY_SETTINGS)
+    assert world.run_until_true(
+        lambda: wifi.has_gateway() and len(connected_nodes(world)) == 3, 20_000
+    )
 
     connection = wifi.broker.connection
     probes = wifi.probes()
+
+    # The new app keeps switching Wi-Fi off and disconnecting, which must affect only the app.
     way = "wlan.active(False); wlan.connect('home', b'at the door'); wlan.disconnect()"
     world.own_app = {"app": (HOLDS % (way + "; await asyncio.sleep(1)")).encode()}
     world.run(5000)
-    assert not connected(world)
+    assert not connected_nodes(world)
     assert (wifi.broker.connection, wifi.probes()) == (connection, probes)
 
 
@@ -147,7 +156,7 @@ def test_all_apps_are_connected_within_3_s_on_the_clusters_channel(layout):
 
     connect(world, node_ids)
 
-    assert world.run_until_true(lambda: connected(world) == node_ids, 3000)
+    assert world.run_until_true(lambda: connected_nodes(world) == node_ids, 3000)
 
 
 @pytest.mark.slow
@@ -156,18 +165,21 @@ def test_all_apps_are_connected_within_3_s_on_the_clusters_channel(layout):
 def test_holder_of_a_lock_finds_the_router_on_channel_11(layout, leads):
     world = Home(layout, seed=random.randrange(1000), kind=AppNode, app_wifi=True).world
     world.set_router(11)
-    holder = random.choice([n for n in world.alive() if (n.id == world.leader()) == leads])
+    leaders = [node for node in world.alive() if node.id == world.leader()]
+    followers = [node for node in world.alive() if node.id != world.leader()]
+    holder = random.choice(leaders if leads else followers)
 
     connect(world, {holder.id})
     (claim,) = holder.leases.claims
 
-    assert world.run_until_true(lambda: connected(world), 30_000)
+    assert world.run_until_true(lambda: connected_nodes(world), 30_000)
     assert holder.leases.is_valid(claim)
 
 
 @pytest.mark.costly
 def test_leader_that_searches_alone_transfers_its_leadership_once():
     world = idle_world(3)
+    # Channel 0 switches the router off.
     world.set_router(0)
 
     connect(world, {world.leader()})
@@ -182,24 +194,27 @@ def test_leader_that_searches_alone_transfers_its_leadership_once():
 def test_node_beyond_the_routers_range_delays_nobody_and_does_not_pull_the_cluster_away():
     world = idle_world(3)
     far = next(node for node in world.alive() if node.id != world.leader())
+    # This node reaches only a repeater on channel 6. The others reach the router on channel 1.
     world.network.out_of_range = {far.id}
     world.network.repeaters.append(AccessPoint(6))
 
     connect(world, set(world.nodes))
-    assert world.run_until_true(lambda: len(connected(world)) == 2, 3000)
+    assert world.run_until_true(lambda: len(connected_nodes(world)) == 2, 3000)
 
     world.run(20_000)
-    probes = far.radio.router.wlan.scans
+    scans_before = far.radio.router.wlan.scans
     world.run(10_000)
-    assert 0 < far.radio.router.wlan.scans - probes <= 4
+    scans = far.radio.router.wlan.scans - scans_before
+    assert 0 < scans <= 4, "the far node keeps searching, but only now and then"
     assert far.channels.home == 1
-    assert len(connected(world)) == 2
+    assert len(connected_nodes(world)) == 2
 
 
 @pytest.mark.costly
 def test_leader_keeps_the_cluster_with_a_joined_node_even_if_its_answers_are_lost():
     world = idle_world(3)
     far = next(node for node in world.alive() if node.id != world.leader())
+    # This node reaches only a repeater on channel 6. The others reach the router on channel 1.
     world.network.out_of_range = {far.id}
     world.network.repeaters.append(AccessPoint(6))
     far.radio.misses = lambda frame: frame[TYPE_AT] == ADMIN_REQUEST
@@ -212,14 +227,17 @@ def test_leader_keeps_the_cluster_with_a_joined_node_even_if_its_answers_are_los
 @pytest.mark.slow
 @pytest.mark.parametrize("channel", [1, 6, 13])
 def test_node_without_a_leader_joins_on_any_channel_and_finds_its_cluster_again(channel):
-    world, wifi, _ = running("waits", 3, channel, random.randrange(1000), timing=Timing())
+    world, wifi, _ = start_retrying_apps(
+        "waits", nodes=3, channel=channel, seed=random.randrange(1000), timing=Timing()
+    )
+    # Node 1 reaches only the router. Nodes 2 and 3 reach only a repeater on channel 3.
     wifi.broker.out_of_range = {2, 3}
     wifi.broker.repeaters.append(AccessPoint(3))
     wifi.broker.repeaters[0].out_of_range = {1}
 
     world.links.partition([[1], [2, 3]])
     world.run(1000)
-    assert world.run_until_true(lambda: len(connected(world)) == 3, 30_000)
+    assert world.run_until_true(lambda: len(connected_nodes(world)) == 3, 30_000)
     assert world.nodes[2].channels.home == 3
 
     world.links.heal()
@@ -290,6 +308,7 @@ async def main(cluster):
 )
 def test_connections_are_refused_and_unsupported_calls_explain_why(tmp_path, status, refusal):
     with Simulation(write(tmp_path, {"app.py": USES}), nodes=1) as sim:
+        # Status 201 is STAT_NO_AP_FOUND.
         if status.startswith("201"):
             sim.router_off()
         sim.run(14)

@@ -42,15 +42,17 @@ def test_age_of_a_frame_counts_only_until_it_is_read(monkeypatch):
     codec = follower.running.transport.codec
 
     def decode_slowly(*arguments):
+        """Take 400 ms to decode this one frame, and put the real method back."""
         monkeypatch.undo()
         follower.clock.elapsed_us += 400_000
         return codec.decode(*arguments)
 
     monkeypatch.setattr(codec, "decode", decode_slowly)
 
+    # The world's checks raise if they regard an accepted frame as too old.
     world.run(1000)
 
-    assert codec.decode is not decode_slowly
+    assert codec.decode is not decode_slowly, "the slow decoding must have happened"
 
 
 def read_on_isolated_leader(seed, drift_ppm):
@@ -73,7 +75,9 @@ def read_on_isolated_leader(seed, drift_ppm):
 @pytest.mark.slow
 def test_lease_expires_in_time_with_bounded_clock_drift(seed):
     """Two clocks differ in rate by at most 2 %, the `drift_percent` setting."""
-    assert read_on_isolated_leader(seed, drift_ppm=10_000).checks.counts["reads"] > 0
+    # The world's checks raise on a stale read.
+    world = read_on_isolated_leader(seed, drift_ppm=10_000)
+    assert world.checks.counts["reads"] > 0
 
 
 @pytest.mark.costly
@@ -104,16 +108,17 @@ def test_violation_includes_a_command_that_reproduces_it(monkeypatch, capsys):
     # Unlike worker processes, threads see the injected bug.
     monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)
 
-    fuzzed = fuzz(1, 0, 2, first_seed=7)
+    fuzzed = fuzz(runs=1, seconds=2, first_seed=7)
     assert not fuzzed["ok"]
     assert fuzzed["violation"]["seed"] == 7
     assert fuzzed["violation"]["property"] == "liveness"
     assert fuzzed["violation"]["replay"] in capsys.readouterr().err
 
+    # Ask make which rig command the replay line stands for, and run that command.
     make, *arguments = fuzzed["violation"]["replay"].split()
     recipe = subprocess.check_output([make, "--dry-run", *arguments], cwd=ROOT, text=True)
     words = re.findall(r"-m rigs (.*)", recipe)[-1].split()
-    assert run_rig(1, *words)["violation"] == fuzzed["violation"]
+    assert run_rig(*words, code=1)["violation"] == fuzzed["violation"]
 
 
 @pytest.mark.parametrize("seed", (1, 2, 3))
@@ -121,7 +126,7 @@ def test_violation_includes_a_command_that_reproduces_it(monkeypatch, capsys):
 def test_leader_stalled_for_500_ms_serves_no_stale_read(seed):
     """A garbage collection or a flash erase can stall a node. The checker catches stale reads."""
     world = World(seed, 5)
-    changes = 0
+    leader_changes = 0
 
     for number in range(10):
         assert world.run_until_true(world.leader, 5000)
@@ -129,15 +134,16 @@ def test_leader_stalled_for_500_ms_serves_no_stale_read(seed):
         world.run(300)
         stalled = world.leader() or 1
         world.hardware.stall(stalled, 500)
+        other_node = stalled % 5 + 1
         readings = []
         # These reads begin during the stall, at its end, and after it.
         for step in range(12):
-            world.propose(stalled % 5 + 1, set_command(0, 12 * number + step))
+            world.propose(other_node, set_command(0, 12 * number + step))
             readings.append(world.read(stalled, LEASE))
             world.run(60)
         world.run(500)
         assert any(reading.code == COMMITTED for reading in readings)
         if world.leader() != stalled:
-            changes += 1
+            leader_changes += 1
 
-    assert changes >= 5, "500 ms are longer than any election timeout"
+    assert leader_changes >= 5, "500 ms are longer than any election timeout"

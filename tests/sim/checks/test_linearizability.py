@@ -27,7 +27,10 @@ ADD = add_command("a", 1)
 
 
 def write(command, called, applied, returned, code=COMMITTED, **more):
-    """Return a Write, and an Applied for each time in `applied`. Times double as log indexes."""
+    """Return the events of one write: a Write, and an Applied for each time in the list `applied`.
+
+    `called` and `returned` are times too. The time of each Applied also serves as its log index.
+    """
     if returned is None:
         code = INDETERMINATE
     times = {"called_us": called, "returned_us": returned, "index": min(applied, default=0)}
@@ -36,11 +39,12 @@ def write(command, called, applied, returned, code=COMMITTED, **more):
 
 
 def read(called, returned, values, **more):
+    """Return the events of a read that ran between the two times, and saw `values`."""
     more = {"prefix": "a"} | more
     return [Read(client="r", called_us=called, returned_us=returned, values=values, **more)]
 
 
-def stale(called, returned, values, boot=(1, 1)):
+def stale_read(called, returned, values, boot=(1, 1)):
     """Return the events of a stale read. `boot` identifies one boot of one node."""
     return read(called, returned, values, level=STALE, boot=boot)
 
@@ -64,8 +68,10 @@ GOOD = {
     "equal writes": write(ADD, 5, [30], None) + write(ADD, 10, [15], 20, value=1),
     "a read of one key": BOTH + read(30, 40, {"a": 1}, key="a"),
     "a read of a prefix": BOTH + read(30, 40, {"ab": 1}, prefix="ab"),
-    "a restarted node goes back": SET + stale(30, 40, {"a": 1}) + stale(50, 60, {}, (1, 2)),
-    "overlapping stale reads": SET + stale(30, 40, {"a": 1}) + stale(35, 60, {}),
+    "a restarted node goes back": SET
+    + stale_read(30, 40, {"a": 1})
+    + stale_read(50, 60, {}, (1, 2)),
+    "overlapping stale reads": SET + stale_read(30, 40, {"a": 1}) + stale_read(35, 60, {}),
 }
 _NO_MATCH = "matches none of the states"
 _NOT_PENDING = "no such write is pending"
@@ -73,8 +79,11 @@ BAD = {
     "a lost write": (SET + read(30, 40, {}), _NO_MATCH),
     "an overwritten value": (SET + write(A2, 21, [22], 23) + read(30, 40, {"a": 1}), _NO_MATCH),
     "a read from the future": (SET + read(1, 5, {"a": 1}), _NO_MATCH),
-    "a stale read from the future": (SET + stale(1, 5, {"a": 1}), _NO_MATCH),
-    "a stale read goes back": (SET + stale(30, 40, {"a": 1}) + stale(50, 60, {}), _NO_MATCH),
+    "a stale read from the future": (SET + stale_read(1, 5, {"a": 1}), _NO_MATCH),
+    "a stale read goes back": (
+        SET + stale_read(30, 40, {"a": 1}) + stale_read(50, 60, {}),
+        _NO_MATCH,
+    ),
     "a read mixes two moments": (BOTH + read(1, 40, {"ab": 1}), _NO_MATCH),
     "a read has the wrong type": (SET + read(30, 40, {"a": True}), _NO_MATCH),
     "a committed write is not applied": (write(A1, 10, [], 20), "never applied"),
@@ -104,10 +113,12 @@ def test_non_linearizable_history_is_rejected_with_a_reason(name):
 
 def test_equal_writes_with_other_results_may_return_in_any_order():
     claim = cas_command("a", None, 1)
-    winner, first = write(claim, 10, [15], 30)
-    loser, second = write(claim, 10, [16], 20, MISMATCH)
+    winner, winner_applied = write(claim, called=10, applied=[15], returned=30)
+    loser, loser_applied = write(claim, called=10, applied=[16], returned=20, code=MISMATCH)
+    # Without their log indexes, the check has to work out which write was applied first.
+    writes = [replace(winner, index=None), replace(loser, index=None)]
 
-    check(history([replace(winner, index=None), replace(loser, index=None), first, second]))
+    check(history([*writes, winner_applied, loser_applied]))
 
 
 def test_wrong_log_index_is_rejected():

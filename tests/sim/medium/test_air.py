@@ -19,7 +19,7 @@ DIFS_US = PROFILES["radio"].difs_us
 HIDDEN = {A: (0, 0), B: (300, 0), C: (150, 0)}
 
 
-def stations(profile="plain", seed=1, macs=(A, B, C), positions=None):
+def new_air(profile="plain", seed=1, macs=(A, B, C), positions=None):
     air = Air(random.Random(seed), profile)
     for mac in macs:
         air.station(mac)
@@ -30,11 +30,14 @@ def stations(profile="plain", seed=1, macs=(A, B, C), positions=None):
 
 @pytest.fixture
 def air():
-    return stations()
+    return new_air()
 
 
-def events_of(air, until_us=None):
-    """Return all events until `until_us`, or until none is pending."""
+def run_air(air, until_us=None):
+    """Advance the air to `until_us`, or until it is idle, and return the events on the way.
+
+    Each event is (time, frame, deliveries, whether the sender is done).
+    """
     events = []
     while (due_us := air.next_us()) is not None:
         if until_us is not None and due_us > until_us:
@@ -44,14 +47,14 @@ def events_of(air, until_us=None):
 
 
 def receivers(air, until_us=None):
-    """Return the stations that receive each of the pending frames."""
-    return [[mac for mac, _ in deliveries] for _, _, deliveries, _ in events_of(air, until_us)]
+    """Deliver the pending frames, and return a list of the receiving stations for each."""
+    return [[mac for mac, _ in deliveries] for _, _, deliveries, _ in run_air(air, until_us)]
 
 
-def receivers_of(air, src, now_us=0):
+def broadcast(air, src, now_us=0):
     """Send one frame at `now_us`, and return the stations that receive it."""
-    events_of(air, now_us)
-    air.submit(now_us, src, 50)
+    run_air(air, now_us)
+    air.submit(now_us, src, length=50)
     return sum(receivers(air), [])
 
 
@@ -87,13 +90,14 @@ def test_firmware_airtime_estimate_matches_the_model():
 # (blogs.ntu.edu.sg/ps9888-2020-g16, "ESP-NOW data transfer", 2020).
 @pytest.mark.parametrize("rate, measured", [(1, 404), (6.5, 2009), (11, 1988), (54, 3852)])
 def test_throughput_matches_published_measurements(rate, measured):
-    air = stations("radio", macs=(A, B))
+    air = new_air("radio", macs=(A, B))
     air.station(A, rate=rate)
     deliveries = 0
     now_us = 0
 
+    # Send full frames, one after the other, for a second.
     while now_us < 1_000_000:
-        air.submit(now_us, A, 250)
+        air.submit(now_us, A, length=250)
         while (due_us := air.next_us()) is not None:
             now_us = due_us
             deliveries += sum(len(received) for _, _, received, _ in air.advance(now_us))
@@ -107,11 +111,15 @@ def test_throughput_matches_published_measurements(rate, measured):
 def test_a_frame_is_delivered_when_it_ends(air):
     end_us = 1000 + airtime_us(50)
 
-    air.submit(1000, A, 50, token="mine")
+    air.submit(1000, A, length=50, token="mine")
     assert air.advance(end_us - 1) == []
 
     ((at_us, frame, deliveries, done),) = air.advance(end_us + 500)
-    assert (at_us, frame.token, deliveries, done) == (end_us, "mine", [(B, -40), (C, -40)], True)
+    assert at_us == end_us
+    assert frame.token == "mine"
+    # Each delivery is (station, RSSI).
+    assert deliveries == [(B, -40), (C, -40)]
+    assert done
     assert frame.begin_us == 1000
     assert air.next_us() is None
 
@@ -119,9 +127,10 @@ def test_a_frame_is_delivered_when_it_ends(air):
 def test_channel_carries_one_frame_at_a_time_in_fifo_order(air):
     air.station(D, channel=6)
     for number, mac in enumerate((A, B, A, D, C, B)):
-        air.submit(10, mac, 50, token=number)
+        air.submit(10, mac, length=50, token=number)
 
-    frames = [frame for _, frame, _, _ in events_of(air) if frame.sender.mac != D]
+    # Frame 3 is sent by D on another channel, and so delays none of the others.
+    frames = [frame for _, frame, _, _ in run_air(air) if frame.sender.mac != D]
     assert [frame.token for frame in frames] == [0, 1, 2, 4, 5]
     assert [frame.begin_us for frame in frames] == [10 + n * airtime_us(50) for n in range(5)]
     assert air.stats()["channels"]["1"]["busy_us"] == 5 * airtime_us(50)
@@ -129,9 +138,10 @@ def test_channel_carries_one_frame_at_a_time_in_fifo_order(air):
 
 def test_full_transmit_queue_drops_the_newest_frame(air):
     for number in range(QUEUE_MAX + 2):
-        air.submit(0, A, 50, token=number)
+        air.submit(0, A, length=50, token=number)
 
-    outcomes = [(frame.token, deliveries != []) for _, frame, deliveries, _ in events_of(air)]
+    # Each outcome is (frame number, whether it arrived). The drops are reported first.
+    outcomes = [(frame.token, deliveries != []) for _, frame, deliveries, _ in run_air(air)]
     dropped = [(QUEUE_MAX, False), (QUEUE_MAX + 1, False)]
     assert outcomes == dropped + [(number, True) for number in range(QUEUE_MAX)]
     assert air.lost["overflow"] == 2
@@ -141,14 +151,14 @@ def test_full_transmit_queue_drops_the_newest_frame(air):
 
 
 def test_an_interrupted_backoff_continues():
-    air = stations("radio")
+    air = new_air("radio")
     air.rng.randrange = Mock(side_effect=[10, 2])  # the backoffs, in slots
 
     # A would begin after DIFS and 10 slots, but B begins when four of those slots are over.
-    air.submit(0, A, 50)
-    air.submit(2 * SLOT_US, B, 50)
+    air.submit(0, A, length=50)
+    air.submit(2 * SLOT_US, B, length=50)
 
-    (b, a) = [frame for _, frame, _, _ in events_of(air)]
+    (b, a) = [frame for _, frame, _, _ in run_air(air)]
     assert b.begin_us == DIFS_US + 4 * SLOT_US
     assert a.begin_us == b.end_us + DIFS_US + (10 - 4) * SLOT_US
 
@@ -157,41 +167,43 @@ def test_an_interrupted_backoff_continues():
     "apart_us, collide", [(0, True), (SLOT_US - 1, True), (SLOT_US, False), (300, False)]
 )
 def test_frames_that_begin_within_one_slot_collide(apart_us, collide):
-    air = stations("radio")
-    air.rng.randrange = Mock(side_effect=[3, 3])
+    air = new_air("radio")
+    air.rng.randrange = Mock(side_effect=[3, 3])  # the backoffs, in slots
 
-    air.submit(0, A, 50)
-    air.submit(apart_us, B, 50)
+    air.submit(0, A, length=50)
+    air.submit(apart_us, B, length=50)
 
     assert receivers(air) == ([[], []] if collide else [[B, C], [A, C]])
     assert air.lost["collision"] == air.lost["deaf"] == (2 if collide else 0)
 
 
 def test_on_a_full_channel_frames_overlap_only_if_they_begin_in_the_same_slot():
-    """Also, each frame completes once, and overlapping frames count as busy time only once."""
     rng = random.Random(1)
     positions = {mac: (rng.uniform(0, 30), rng.uniform(0, 30)) for mac in (A, B, C, D, E)}
-    air = stations("radio", 1, (A, B, C, D, E), positions)
+    air = new_air("radio", macs=(A, B, C, D, E), positions=positions)
     sent = []
 
+    # In each of 100 rounds, five stations submit two frames each.
     for now_us in range(0, 2_000_000, 20_000):
-        sent += events_of(air, now_us)
+        sent += run_air(air, now_us)
         for mac in air.stations:
             for _ in range(2):
                 air.submit(now_us + rng.randrange(2), mac, rng.randrange(20, 200))
 
-    sent += events_of(air)
+    sent += run_air(air)
     frames = sorted([frame for _, frame, _, _ in sent], key=lambda frame: frame.begin_us)
     assert len(frames) == 1000
     assert len({id(frame) for frame in frames}) == 1000
 
-    apart = [
+    overlap_offsets_us = [
         later.begin_us - earlier.begin_us
         for earlier, later in itertools.pairwise(frames)
         if later.begin_us < earlier.end_us
     ]
-    assert apart
-    assert max(apart) < SLOT_US
+    assert overlap_offsets_us
+    assert max(overlap_offsets_us) < SLOT_US
+
+    # Overlapping frames count as busy time only once.
     stats = air.stats()
     airtime = sum(station["airtime_us"] for station in stats["stations"].values())
     assert 600_000 < stats["channels"]["1"]["busy_us"] < airtime < 2_000_000
@@ -201,39 +213,43 @@ def test_on_a_full_channel_frames_overlap_only_if_they_begin_in_the_same_slot():
 
 
 def test_hidden_terminals_collide_at_a_third_station():
-    air = stations("radio", positions=HIDDEN)
+    air = new_air("radio", positions=HIDDEN)
 
-    air.submit(0, A, 250)
+    air.submit(0, A, length=250)
     # A has long begun by now, but B cannot sense that.
-    air.submit(900, B, 250)
+    air.submit(900, B, length=250)
     assert receivers(air) == [[], []]
 
+    # Within range of A, B waits for its turn.
     air.place(B, (100, 0))
-    air.submit(1_000_000, A, 250)
-    air.submit(1_000_900, B, 250)
+    air.submit(1_000_000, A, length=250)
+    air.submit(1_000_900, B, length=250)
     assert receivers(air) == [[B, C], [A, C]]
 
 
 @pytest.mark.parametrize("metres, received", [(90, True), (100, False)])
 def test_much_stronger_frame_survives_a_collision(metres, received):
-    """Path loss is 30 dB per tenfold distance, so 10 dB is a ratio of 10 ** (1/3) = 2.15."""
-    air = stations("radio", positions={**HIDDEN, C: (metres, 0)})
+    """A frame survives if it is 10 dB stronger, which means that its sender is 2.15 times closer.
 
-    air.submit(0, A, 250)
-    air.submit(900, B, 250)
+    That ratio follows from a path loss of 30 dB per tenfold distance.
+    """
+    air = new_air("radio", positions={**HIDDEN, C: (metres, 0)})
+
+    air.submit(0, A, length=250)
+    air.submit(900, B, length=250)
     deliveries = {}
-    for _, frame, arrivals, _ in events_of(air):
+    for _, frame, arrivals, _ in run_air(air):
         deliveries[frame.sender.mac] = [mac for mac, _ in arrivals]
 
     assert deliveries == {A: [C] if received else [], B: []}
 
 
 def test_signals_get_weaker_with_distance_and_each_rate_has_its_range():
-    air = stations("radio", positions={A: (0, 0), B: (0, 10), C: (60, 80)})
+    air = new_air("radio", positions={A: (0, 0), B: (0, 10), C: (60, 80)})
 
-    air.submit(0, A, 9)
+    air.submit(0, A, length=9)
 
-    _, _, deliveries, _ = events_of(air)[0]
+    _, _, deliveries, _ = run_air(air)[0]
     assert deliveries == [(B, -50), (C, -80)]
 
     now_us = 0
@@ -245,7 +261,7 @@ def test_signals_get_weaker_with_distance_and_each_rate_has_its_range():
         for share, receives in ((0.9, True), (1.1, False)):
             air.place(B, (metres * share, 0))
             now_us += 1_000_000
-            deliveries = receivers_of(air, A, now_us)
+            deliveries = broadcast(air, A, now_us)
             assert (B in deliveries) == receives, rate
 
 
@@ -255,40 +271,42 @@ def test_signals_get_weaker_with_distance_and_each_rate_has_its_range():
 def test_loss_can_be_set_for_all_links_or_for_one(air):
     air.set_loss(1.0)
     air.set_loss(0.0, A, B)
-    assert receivers_of(air, A) == [B]
+    assert broadcast(air, A) == [B]
 
     air.set_loss(0.0)
-    assert receivers_of(air, A, now_us=10_000) == [B, C]
+    assert broadcast(air, A, now_us=10_000) == [B, C]
 
     air.set_loss(0.2)
-    deliveries = sum(len(receivers_of(air, A, n * 10_000)) for n in range(2, 2002))
+    # Without loss, 2000 frames to two stations would make 4000 deliveries.
+    deliveries = sum(len(broadcast(air, A, n * 10_000)) for n in range(2, 2002))
     assert 0.77 < deliveries / 4000 < 0.83
     with pytest.raises(ValueError):
         air.set_loss(1.5)
 
 
 def test_a_cut_affects_one_direction_and_only_later_frames(air):
-    air.submit(0, A, 50)
+    air.submit(0, A, length=50)
     air.cut(A, B)
     assert receivers(air) == [[B, C]]
-    assert receivers_of(air, A, now_us=10_000) == [C]
-    assert receivers_of(air, B, now_us=20_000) == [A, C]
+    assert broadcast(air, A, now_us=10_000) == [C]
+    assert broadcast(air, B, now_us=20_000) == [A, C]
 
     air.heal(A, B)
-    assert receivers_of(air, A, now_us=30_000) == [B, C]
+    assert broadcast(air, A, now_us=30_000) == [B, C]
 
 
 def test_a_node_can_be_in_two_groups_of_a_partition(air):
     air.partition([[A, B], [B, C]])
-    assert receivers_of(air, A) == [B]
-    assert receivers_of(air, B, now_us=10_000) == [A, C]
+    assert broadcast(air, A) == [B]
+    assert broadcast(air, B, now_us=10_000) == [A, C]
 
+    # The stations that are not listed form a group of their own.
     air.partition([[A]])
-    assert receivers_of(air, A, now_us=20_000) == []
-    assert receivers_of(air, B, now_us=30_000) == [C]
+    assert broadcast(air, A, now_us=20_000) == []
+    assert broadcast(air, B, now_us=30_000) == [C]
 
     air.heal()
-    assert receivers_of(air, A, now_us=40_000) == [B, C]
+    assert broadcast(air, A, now_us=40_000) == [B, C]
 
 
 # Faults of the entire medium.
@@ -299,9 +317,10 @@ def test_delayed_frames_may_be_reordered(air):
     arrivals = []
 
     for n in range(100):
-        air.submit(n * 1000, A, 9, token=n)
+        air.submit(n * 1000, A, length=9, token=n)
 
-    for at_us, frame, deliveries, done in events_of(air):
+    for at_us, frame, deliveries, done in run_air(air):
+        # The end of a transmission and its delayed deliveries are separate events.
         assert done == (not deliveries)
         if deliveries:
             assert 1000 <= at_us - frame.end_us <= 20_000
@@ -313,63 +332,65 @@ def test_delayed_frames_may_be_reordered(air):
 
 def test_frames_may_arrive_twice(air):
     air.set_duplicate(1.0)
-    assert receivers_of(air, A) == [B, B, C, C]
+    assert broadcast(air, A) == [B, B, C, C]
 
 
 @pytest.mark.parametrize("profile", PROFILES)
 def test_jamming_destroys_frames_and_defers_senders(profile):
-    air = stations(profile)
+    air = new_air(profile)
 
-    air.submit(0, A, 250)
-    events_of(air, 1000)
-    air.jam(1000, 50_000)
-    assert receivers(air, 5000) == [[]]
+    air.submit(0, A, length=250)
+    run_air(air, until_us=1000)
+    air.jam(now_us=1000, until_us=50_000)
+    assert receivers(air, until_us=5000) == [[]]
     assert air.lost["jammed"] == 2
 
-    air.submit(10_000, A, 50)
-    _, frame, _, _ = events_of(air)[0]
+    air.submit(10_000, A, length=50)
+    _, frame, _, _ = run_air(air)[0]
     assert frame.begin_us >= 50_000
 
 
 def test_calm_ends_all_faults_except_cuts():
-    air = stations("radio", positions={A: (0, 0), B: (5000, 0), C: (9000, 0)})
+    air = new_air("radio", positions={A: (0, 0), B: (5000, 0), C: (9000, 0)})
     air.set_loss(0.5, A, B)
     air.set_delay(5, 9)
     air.set_duplicate(0.5)
     air.jam(0, 10**9)
     air.cut(C, A)
-    air.submit(0, A, 50)
+    air.submit(0, A, length=50)
 
     air.calm(5000)
 
-    (held,) = (frame for _, frame, _, _ in events_of(air))
+    (held,) = (frame for _, frame, _, _ in run_air(air))
     assert 5000 <= held.begin_us < 6000
-    assert receivers_of(air, A, now_us=20_000) == [B, C]
-    assert receivers_of(air, C, now_us=30_000) == [B], "only heal() undoes cuts"
+    assert broadcast(air, A, now_us=20_000) == [B, C]
+    assert broadcast(air, C, now_us=30_000) == [B], "only heal() undoes cuts"
 
 
 # Stations that power off or change channel.
 
 
 def test_a_station_receives_a_frame_only_if_it_listens_until_the_end(air):
-    air.set_delay(5, 5)
-    air.submit(0, A, 50)
-    events_of(air, 500)
+    """B switches off, and C changes its channel, before the delayed frame arrives."""
+    air.set_delay(min_ms=5, max_ms=5)
+    air.submit(0, A, length=50)
+    run_air(air, until_us=500)
     air.station(B, on=False)
-    assert not any(receivers(air, 5000))
+    assert not any(receivers(air, until_us=5000))
 
     air.station(C, channel=6)
-    assert events_of(air) == []
+    assert run_air(air) == []
 
 
 def test_waiting_frames_follow_their_station_to_another_channel(air):
-    """A frame in flight ends on the channel where it began, even if its station powers off."""
     air.station(D, channel=6)
-    air.submit(0, A, 250)
-    events_of(air, 100)
-    air.submit(200, A, 50)
+    air.submit(0, A, length=250)
+    run_air(air, until_us=100)
+    air.submit(200, A, length=50)
     air.station(A, channel=6, on=False)
 
+    # The first frame was in flight, and ends on channel 1. The second was waiting, and is sent on
+    # channel 6. Switching A off stops neither of them.
     assert receivers(air) == [[B, C], [D]]
 
 

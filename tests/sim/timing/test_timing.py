@@ -26,14 +26,14 @@ def is_quiescent(world):
 
 def idle_world(**hardware):
     """Return an idle world of three nodes whose work takes time."""
-    world = world_with_leader(3, 3, boot_spread_ms=0, timing=Timing(**hardware))
+    world = world_with_leader(seed=3, nodes=3, boot_spread_ms=0, timing=Timing(**hardware))
     assert world.run_until_true(lambda: is_quiescent(world), 20_000)
     # The first write is slower than later ones, because it opens a session.
-    write_ms(world)
+    measure_write_ms(world)
     return world
 
 
-def write_ms(world):
+def measure_write_ms(world):
     """Return the latency of a write on the leader, in ms."""
     proposal = world.propose(world.leader(), set_command(0, 7))
     assert world.run_until_true(lambda: proposal.took_ms is not None, 5000)
@@ -43,7 +43,7 @@ def write_ms(world):
 
 def test_simulated_idle_load_is_that_of_the_emulated_chip():
     observed = costs().observed
-    (row,) = chip.latency(16, (5,), observed["mhz"])
+    (row,) = chip.latency(writes=16, nodes=(5,), mhz=observed["mhz"])
 
     for role in ("leader", "follower"):
         assert row[role + "_idle"] == pytest.approx(observed[role + "_idle_percent"], rel=0.25)
@@ -67,6 +67,7 @@ def test_every_kind_of_work_is_charged(monkeypatch):
     cluster = BenchCluster(3, snapshot_entries=4, keep_entries=0)
     behind = cluster.followers()[0]
 
+    # Cause each kind of work: writes, a snapshot transfer, relaying and lock renewals.
     cluster.world.crash(behind)
     for _ in range(30):
         cluster.write(cluster.leader())
@@ -80,12 +81,17 @@ def test_every_kind_of_work_is_charged(monkeypatch):
 
 
 def test_costs_are_interpolated_between_measured_sizes():
+    # Each point is [size, instructions, cache misses, allocated bytes].
     points = [[100, 1000, 10, 0], [300, 3000, 50, 16]]
     table = Costs({"pack": points, "in AppendEntries leader": points}, {}, 0)
     sizes = 50, 100, 200, 600
 
-    assert [table.counts("pack", 0, True, size)[1] for size in sizes] == [10, 10, 30, 100]
-    assert table.counts("in", ACK, False, 600) == [3000, 50, 16], "unmeasured type, role and size"
+    counts = [table.counts("pack", frame_type=0, is_leader=True, size=size) for size in sizes]
+    # Below the first point, a count is constant. Above the last, it is proportional to the size.
+    assert [misses for _, misses, _ in counts] == [10, 10, 30, 100]
+
+    # An unmeasured frame type and role cost the same as a measured one, here at its largest size.
+    assert table.counts("in", frame_type=ACK, is_leader=False, size=600) == [3000, 50, 16]
 
 
 def test_slower_processor_is_busier():
@@ -99,12 +105,15 @@ def test_only_a_sleeping_loop_waits_for_a_tick(monkeypatch):
     monkeypatch.setattr(node.driver, "idle_ms", lambda: 12)
     monkeypatch.setattr(node.driver, "sleep_ms", lambda: 10)
 
-    waits_us = [node.processor.wait(at_us, False) - at_us for at_us in range(TICK_US)]
+    # `wait` returns when the loop runs next. A sleep of 10 ms is rounded up to the next tick.
+    waits_us = [node.processor.wait(at_us, has_input=False) - at_us for at_us in range(TICK_US)]
     assert (min(waits_us), max(waits_us)) == (10_000, 10_000 + TICK_US - 1)
 
+    # A loop that does not sleep runs after exactly its idle time, and notices a frame within 1 ms.
     monkeypatch.setattr(node.driver, "sleep_ms", lambda: 0)
-    assert node.processor.wait(5, False) == 12_005
-    assert node.processor.notices_us(5) < 1005
+    now_us = 5
+    assert node.processor.wait(now_us, has_input=False) == now_us + 12_000
+    assert node.processor.notices_us(now_us) < now_us + 1000
 
 
 def test_sectors_are_erased_in_the_background_when_idle():
@@ -114,9 +123,9 @@ def test_sectors_are_erased_in_the_background_when_idle():
     assert not storage.dirty
 
     for _ in range(300):
-        write_ms(world)
+        measure_write_ms(world)
     assert storage.writes > 300
-    assert storage.forced == 0
+    assert storage.forced == 0, "no write may have had to erase a sector first"
 
     world.run(2000)
     assert storage.forced == 0
@@ -128,11 +137,12 @@ def test_followers_stagger_their_acks():
     cluster = BenchCluster(5, mhz=None)
     cluster.warm_up()
     for node_id in cluster.world.nodes:
-        cluster.world.hardware.slow(node_id, 3)
+        cluster.world.hardware.slow(node_id, ms=3)
     acks_us = record_times_us(cluster.world, ACK)
 
     for _ in range(20):
         acks_us.clear()
         cluster.write(cluster.world.leader())
-        assert min(b - a for a, b in itertools.pairwise(acks_us)) > 1000
+        gaps_us = [later - earlier for earlier, later in itertools.pairwise(acks_us)]
+        assert min(gaps_us) > 1000
         cluster.world.run(20)

@@ -21,7 +21,10 @@ from rigs.fuzz import campaign
 from rigs.wifi import GATEWAY_SETTINGS, Wifi, keep_own_lock
 
 
-def with_a_gateway(nodes: int = 3, **settings) -> tuple[World, Wifi]:
+NO_ROUTER = 0  # the channel that switches the router off
+
+
+def world_with_gateway(nodes: int = 3, **settings) -> tuple[World, Wifi]:
     wifi = Wifi()
     world = World(1, nodes, observers=[wifi], settings=GATEWAY_SETTINGS | settings)
     require_lock_retention(world)
@@ -30,8 +33,8 @@ def with_a_gateway(nodes: int = 3, **settings) -> tuple[World, Wifi]:
 
 
 def test_router_on_the_last_channel_is_found_although_every_node_holds_a_short_lock():
-    world, wifi = with_a_gateway(ephemeral_s=1)
-    holders = [keep_own_lock(world, node_id, 1000) for node_id in world.nodes]
+    world, wifi = world_with_gateway(ephemeral_s=1)
+    holders = [keep_own_lock(world, node_id, ttl_ms=1000) for node_id in world.nodes]
     for node in world.nodes.values():
         command = node.leases.as_ephemeral(set_command(node.id, 1))
         world.propose(node.id, command)
@@ -39,30 +42,31 @@ def test_router_on_the_last_channel_is_found_although_every_node_holds_a_short_l
     tokens = [holder.token for holder in holders]
     leader = world.leader()
 
-    wifi.set_router(0)
+    wifi.set_router(NO_ROUTER)
     world.run(15_000)
     wifi.set_router(13)
 
     assert world.run_until_true(wifi.has_gateway, 30_000)
     assert all(tokens)
     assert [holder.token for holder in holders] == tokens
-    assert len(world.stores()[leader]) == 3
+    assert len(world.stores()[leader]) == 3, "no ephemeral key may have expired"
     assert len(world.checks.leaders) == 1
 
 
 def gateway_id(world: World) -> int:
+    """Return the id of the gateway, which is the low byte of its field in the metadata."""
     return world.checks.metadata[GATEWAY] & 0xFF
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_outage_costs_nothing_and_a_gateway_is_soon_back_on_any_channel(layout):
-    (row,) = router_outage(1.5, [layout], random.randrange(1000))
+    (row,) = router_outage(minutes=1.5, layouts=[layout], seed=random.randrange(1000))
 
     assert row["locks_lost"] == 0
     assert row["no_quorum"] == 0
     assert row["elections"] == 0
-    assert row["log_entries"] == 1
+    assert row["log_entries"] == 1, "the only entry dismisses the gateway"
     assert row["same_channel_s"] < 10
     assert row["other_channel_s"] < 30
 
@@ -70,7 +74,7 @@ def test_outage_costs_nothing_and_a_gateway_is_soon_back_on_any_channel(layout):
 @pytest.mark.slow
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_lock_fails_over_almost_as_fast_as_without_wifi(layout):
-    (row,) = router_lock_failover(3, [layout], random.randrange(1000))
+    (row,) = router_lock_failover(deaths=3, layouts=[layout], seed=random.randrange(1000))
     assert row["router_off_max"] < row["no_wifi_max"] + 500
 
 
@@ -82,7 +86,9 @@ def test_router_that_changes_its_channel_is_found_under_steady_writes(layout):
     home.wifi.set_router(random.randint(2, 13))
     writers = [node.id for node in home.world.alive()]
 
-    assert all(home.keep_writing(writers, 1, 30, until=home.wifi.has_gateway))
+    commits_per_node = home.keep_writing(writers, tasks=1, seconds=30, until=home.wifi.has_gateway)
+
+    assert all(commits_per_node)
     assert home.wifi.has_gateway()
 
 
@@ -101,30 +107,33 @@ def test_slow_router_gets_a_gateway():
 @pytest.mark.parametrize("channel", [2, 6, 11])
 def test_no_node_probes_elsewhere_just_after_a_move(channel):
     """Regression: a move and a probe right after it kept a node away until its lock expired."""
-    world, wifi = with_a_gateway()
-    wifi.set_router(0)
+    world, wifi = world_with_gateway()
+    wifi.set_router(NO_ROUTER)
     world.run(LOSS_MS + 7000)
 
-    world.nodes[world.leader()].call(lambda d: d.replica.find(Channels).propose_move(channel))
+    def all_have_moved():
+        return all(node.channels.home == channel for node in world.alive())
 
-    assert world.run_until_true(
-        lambda: all(n.channels.home == channel for n in world.alive()), 1000
-    )
-    assert not world.run_until_true(
-        lambda: any(n.radio.channel != channel for n in world.alive()), 1500
-    )
+    def any_is_elsewhere():
+        return any(node.radio.channel != channel for node in world.alive())
+
+    leader = world.nodes[world.leader()]
+    leader.call(lambda driver: driver.replica.find(Channels).propose_move(channel))
+
+    assert world.run_until_true(all_have_moved, 1000)
+    assert not world.run_until_true(any_is_elsewhere, 1500)
 
 
 def test_only_member_finds_the_router_by_itself():
-    world, wifi = with_a_gateway(1)
+    world, wifi = world_with_gateway(nodes=1)
     wifi.set_router(random.randint(2, 13))
     assert world.run_until_true(wifi.has_gateway, 30_000)
 
 
 def test_gateway_follows_its_cluster_to_another_channel_at_once():
-    world, wifi = with_a_gateway()
+    world, wifi = world_with_gateway()
     wifi.broker.repeaters.append(AccessPoint(6))
-    holder = keep_own_lock(world, gateway_id(world), 1000)
+    holder = keep_own_lock(world, gateway_id(world), ttl_ms=1000)
     world.run(1000)
     token = holder.token
 
@@ -138,28 +147,33 @@ def test_gateway_follows_its_cluster_to_another_channel_at_once():
 
 
 def test_lock_fails_over_in_time_if_the_gateway_dies_with_it():
-    world, _ = with_a_gateway()
+    world, _ = world_with_gateway()
     gateway = gateway_id(world)
-    world.holders.append(Keeper(world, world.nodes[gateway], (2000,)))
+    holder = Keeper(world, world.nodes[gateway], ttls_ms=(2000,))
+    world.holders.append(holder)
     world.run(1000)
-    world.holders.append(Keeper(world, world.nodes[world.leader()], (2000,)))
+    waiter = Keeper(world, world.nodes[world.leader()], ttls_ms=(2000,))
+    world.holders.append(waiter)
 
     world.crash(gateway)
 
-    assert world.run_until_true(lambda: world.holders[1].token, 2200)
+    assert world.run_until_true(lambda: waiter.token, 2200)
 
 
 def test_node_that_stalls_during_a_probe_returns_from_wherever_the_driver_has_gone():
-    world, wifi = with_a_gateway()
-    wifi.set_router(0)
+    world, wifi = world_with_gateway()
+    wifi.set_router(NO_ROUTER)
     world.run(LOSS_MS + 3000)
     node = next(node for node in world.alive() if node.id != world.leader())
     assert world.run_until_true(lambda: not node.radio.router.wlan.is_idle(), 1000)
 
+    # During the stall, the Wi-Fi driver scans on to other channels by itself.
     world.hardware.stall(node.id, 500)
     world.run(490)
     node.radio.router.wlan.advance()
     assert node.radio.channel != 1
+
+    # After the stall, the node returns without losing its leader.
     assert not world.run_until_true(lambda: node.raft.leader != world.leader(), 200)
     assert node.radio.channel == 1
 
@@ -184,9 +198,9 @@ def test_console_says_once_why_there_is_no_wifi(capsys, fault, value, text):
 
 
 def test_renewal_that_is_lost_on_a_visit_to_another_channel_is_repeated_at_once():
-    world, wifi = with_a_gateway()
+    world, wifi = world_with_gateway()
     (node,) = [n for n in world.alive() if n.id not in (world.leader(), gateway_id(world))]
-    holder = keep_own_lock(world, node.id, 1000)
+    holder = keep_own_lock(world, node.id, ttl_ms=1000)
     world.run(1000)
     token = holder.token
     # With this many renewing nodes, an ordinary retry waits for 500 ms.
@@ -207,7 +221,7 @@ def test_apps_router_collector_recorder_and_faults_work_in_one_world():
     radio = CollectorRadio(world)
     recorder = Recorder(world)
 
-    AssumedFaults(world, 2, 0)
+    AssumedFaults(world, seconds=2, number=0)
     world.run(2000)
     settle(world)
 
@@ -220,5 +234,5 @@ def test_apps_router_collector_recorder_and_faults_work_in_one_world():
 
 @pytest.mark.slow
 def test_twelve_holders_do_not_overload_the_leader_with_their_retries():
-    result = campaign.run(41, 12, only="router", profile="load")
+    result = campaign.run(seed=41, nodes=12, only="router", profile="load")
     assert result["ok"], result

@@ -33,16 +33,18 @@ def await_result(world, request):
 def test_history_records_all_operations_and_results():
     world = world_with_leader(nodes=3)
 
-    for node_id, command in (
-        (1, set_command(1, 34)),
-        (2, add_command(0, -5)),
-        (3, cas_command(1, 35, 36)),
-        (1, set_command("größe", "on")),
-        (1, cas_command("k", None, 3)),
-        (2, add_command("größe", 4)),
-        (2, delete_command("größe")),
-        (3, b"\xff"),
-    ):
+    # Each write is (proposing node, command, expected result).
+    writes = [
+        (1, set_command(1, 34), COMMITTED),
+        (2, add_command(0, -5), COMMITTED),
+        (3, cas_command(1, 35, 36), MISMATCH),
+        (1, set_command("größe", "on"), COMMITTED),
+        (1, cas_command("k", None, 3), COMMITTED),
+        (2, add_command("größe", 4), NOT_AN_INTEGER),
+        (2, delete_command("größe"), COMMITTED),
+        (3, b"\xff", BAD_COMMAND),
+    ]
+    for node_id, command, _ in writes:
         await_result(world, world.propose(node_id, command))
 
     world.run(200)
@@ -59,8 +61,8 @@ def test_history_records_all_operations_and_results():
     world.propose(others[0], set_command(0, 7))
 
     history = history_of(world)
-    codes = [COMMITTED, COMMITTED, MISMATCH, COMMITTED, COMMITTED, NOT_AN_INTEGER, COMMITTED]
-    assert [write.code for write in history.writes] == [*codes, BAD_COMMAND, INDETERMINATE]
+    codes = [code for _, _, code in writes]
+    assert [write.code for write in history.writes] == [*codes, INDETERMINATE]
     assert [one.command for one in history.applied] == [one.command for one in history.writes[:-1]]
     assert [read.level for read in history.reads] == [LINEARIZABLE, LEASE, STALE]
     check_linearizability(world)
@@ -72,7 +74,7 @@ def test_runs_with_faults_have_reads_of_every_level():
     count = 0
 
     for seed in (1, 2, 5, 7):
-        world = FaultRun(plan_run(seed, 3, 5)).world
+        world = FaultRun(plan_run(seed, nodes=3, seconds=5)).world
         world.run_until(8000)
         runs.settle(world)
         history = history_of(world)
@@ -84,7 +86,7 @@ def test_runs_with_faults_have_reads_of_every_level():
 
 
 def test_every_forged_read_that_mixes_two_moments_is_detected():
-    """Each key of a forged read has a value that it had during the call, but not all at once."""
+    """Each value in a forged read was once in the store, but never together with the others."""
     world = world_with_leader(nodes=3)
     random = Random(1)
     workload = Workload(KeyValueStore())
@@ -92,6 +94,8 @@ def test_every_forged_read_that_mixes_two_moments_is_detected():
         await_result(world, world.propose(1 + number % 3, workload.command(random, number)))
     history = history_of(world)
     check(history)
+
+    # Work out the contents of the store after each write.
     states = [contents(KeyValueStore())]
     for applied in history.applied:
         state, _, _ = execute(states[-1], applied.command, history.bytes_max)
@@ -121,7 +125,7 @@ def test_wrong_read_result_is_detected_at_the_end_of_a_run(monkeypatch):
 
     monkeypatch.setattr(runs, "settle", settle_and_falsify)
 
-    result = campaign.run(3, 3, 3)
+    result = campaign.run(seed=3, nodes=3, seconds=3)
 
     assert not result["ok"]
     assert result["violation"]["property"] == LINEARIZABILITY

@@ -7,7 +7,7 @@ from raftnow.tools.sim.workloads.holders import require_lock_retention, start_ho
 from raftnow.tools.sim.world import World
 
 
-def with_a_holder():
+def world_with_holder():
     world = World(seed=1, nodes=3)
     for node_id in world.nodes:
         start_holder(world, node_id)
@@ -22,13 +22,21 @@ def with_a_holder():
 
 
 def test_a_holder_that_is_paused_beyond_the_margin_is_excused_but_has_the_lower_token():
-    world, holder = with_a_holder()
-    world.hardware.stall(holder.node.id, 5000)
-    assert world.run_until_true(lambda: world.checks.token > holder.token > 0, 4000)
+    """The world's checks do not raise, although two nodes believe that they hold the lock."""
+    world, holder = world_with_holder()
+
+    def has_newer_holder():
+        newest_token = world.checks.token
+        return 0 < holder.token < newest_token
+
+    world.hardware.stall(holder.node.id, ms=5000)
+
+    assert world.run_until_true(has_newer_holder, 4000)
 
 
 def test_a_token_that_does_not_rise_is_caught():
-    world, holder = with_a_holder()
+    world, holder = world_with_holder()
+    # Make the checks believe that an earlier holder had a huge token.
     world.checks.token = 1 << 20
 
     world.crash(holder.node.id)
@@ -37,18 +45,19 @@ def test_a_token_that_does_not_rise_is_caught():
         world.run(4000)
 
 
-def with_a_retained_holder():
-    """Return a world, the holder, and a follower that is not the holder."""
-    world, holder = with_a_holder()
+def world_checking_retention():
+    """Return (a world that checks lock retention, the holder's node, another follower's id)."""
+    world, holder = world_with_holder()
     require_lock_retention(world)
     world.run(3000)
     return world, holder.node, max(set(world.nodes) - {holder.node.id, world.leader()})
 
 
 def test_a_lock_that_is_lost_although_only_a_minority_has_failed_is_caught():
-    world, node, bystander = with_a_retained_holder()
+    world, node, bystander = world_checking_retention()
 
     world.crash(bystander)
+    # This cuts the holder off in a way that the checks do not count as a fault.
     node.radio.tune(6)
 
     with pytest.raises(Violation, match=f"lock retention: node {node.id} loses"):
@@ -57,7 +66,7 @@ def test_a_lock_that_is_lost_although_only_a_minority_has_failed_is_caught():
 
 @pytest.mark.parametrize("fault", ["cut", "power"])
 def test_a_lock_that_is_lost_to_a_fault_is_excused(fault):
-    world, node, _ = with_a_retained_holder()
+    world, node, _ = world_checking_retention()
 
     for other in sorted(set(world.nodes) - {node.id}):
         if fault == "cut":
