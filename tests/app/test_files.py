@@ -17,7 +17,7 @@ from raftnow.tools.sim.board.app_node import AppNode, Output
 from raftnow.tools.sim.timing.model import Timing
 from raftnow.tools.sim.world import World
 from tests.support.app_folder import MAIN, write
-from tests.support.worlds import settled
+from tests.support.worlds import settled_world
 
 FILE_NAMES = "a.json b.json www/a.html www/en/b.css data/c.bin data/.hidden .env lib/README".split()
 
@@ -155,7 +155,7 @@ def make_bundle(version: str, size: int = 5000) -> bytes:
 def world_running_app_a(nodes: int, **options) -> tuple[World, list]:
     """Return a world that runs app "a", and a list of what its nodes print from now on."""
     output = Output()
-    world = settled(1, nodes, kind=AppNode, observers=[output], **options)
+    world = settled_world(1, nodes, kind=AppNode, observers=[output], **options)
     world.admin.push(make_bundle("a"))
     assert world.run_until_true(lambda: len(output.lines) == nodes, 10_000)
     output.lines.clear()

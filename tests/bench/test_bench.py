@@ -218,7 +218,8 @@ def test_lock_survives_the_death_of_the_leader_but_not_a_partition():
 
     cluster = locks.Contest(3, 0.0)
     cluster.wait(cluster.holder)
-    cluster.world.links.lose(share=1)
+    # From now on, every frame is lost.
+    cluster.world.links.lose(1)
     cluster.world.run(cluster.ttl_ms)
     assert cluster.locks_lost() == 1
 

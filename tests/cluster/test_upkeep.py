@@ -34,7 +34,7 @@ def test_secret_is_rotated_after_a_death_without_deleting_files(home):
 
     home.run("cluster remove shed", answers="y")
     assert "all boards use the new secret" in home.run("cluster rotate-secret")
-    assert home.with_saved_file() == [1, 2, 3]
+    assert home.nodes_with_saved_file() == [1, 2, 3]
 
 
 @pytest.mark.parametrize(
@@ -90,7 +90,7 @@ def test_declined_lock_out_changes_nothing(home):
 
     assert "all other files of hall, attic, cellar" in output
     assert home.cluster == before
-    assert home.with_saved_file() == [1, 2, 3]
+    assert home.nodes_with_saved_file() == [1, 2, 3]
 
 
 def test_lock_out_with_one_cable_asks_before_each_deletion(home):
@@ -102,7 +102,7 @@ def test_lock_out_with_one_cable_asks_before_each_deletion(home):
     # Either command would continue the lock-out, and asks again for the next board.
     for command in "flash", "cluster rotate-secret":
         assert "all other files of attic" in home.run(command, answers="n", usb=[attic], code=1)
-    assert home.with_saved_file() == [2, 3, 4]
+    assert home.nodes_with_saved_file() == [2, 3, 4]
 
     # Finishing the lock-out creates no further secret.
     secret = home.cluster.secret

@@ -74,11 +74,11 @@ def some_frame(draw, **strategies):
     table = wire.HEADER_FIELDS[3:] + wire.FIELDS[kind]
     fields = {name: draw(strategies.get(name, field_values(code))) for name, code, _ in table}
     longest = wire.COMMAND_MAX if kind in (*wire.WITH_ENTRIES, *wire.WITH_BYTES) else 4
-    return FRAMES.made({"type": kind, **fields}, draw(st.binary(max_size=longest)))
+    return FRAMES.build({"type": kind, **fields}, draw(st.binary(max_size=longest)))
 
 
 # Frames that are damaged before they are sealed, so that their tags are valid.
-resealed = damaged(some_frame().map(lambda frame: frame[: -wire.TAG_SIZE])).map(FRAMES.sealed)
+resealed = damaged(some_frame().map(lambda frame: frame[: -wire.TAG_SIZE])).map(FRAMES.pad_and_seal)
 
 
 @given(st.one_of(valid_or_damaged(some_frame()), resealed))
@@ -432,7 +432,7 @@ def test_node_memory_does_not_grow_with_received_frames():
     testbed[1].storage.append = lambda record, sequence: None
 
     def receive_frames():
-        received = [frames.some(src=src, dst=1) for src in (2, 3, 4, FIRST_CLIENT_ID)]
+        received = [frames.random_frame(src=src, dst=1) for src in (2, 3, 4, FIRST_CLIENT_ID)]
         testbed.deliver_to(1, *received, ms=5)
         testbed.frames.clear()
 
@@ -448,7 +448,7 @@ def test_client_memory_does_not_grow_with_received_frames():
     def receive_frames():
         nonlocal now_ms
         now_ms += 100
-        received = [(0, -40, bytes(6), frames.some(src=src)) for src in (1, 2, 3)]
+        received = [(0, -40, bytes(6), frames.random_frame(src=src)) for src in (1, 2, 3)]
         client.datagram(datagram(*received), now_ms)
         client.set(1, 0, 1, now_ms)
         client.tick(now_ms)
@@ -485,7 +485,7 @@ def test_a_wrong_configuration_does_not_stop_a_client():
     for at_ms, data in enumerate((b"\xff" * 20, members.encode()), 1):
         assert not reading.finished
         fields = {"type": STATUS, "src": 1, "incarnation": 1, "seq": 1, "total": len(data)}
-        frame = FRAMES.made(fields | reply_to, data)
+        frame = FRAMES.build(fields | reply_to, data)
         client.datagram(datagram((0, -40, bytes(6), frame)), at_ms)
 
     assert reading.values == members.members

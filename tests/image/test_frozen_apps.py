@@ -16,7 +16,7 @@ from raftnow.tools.image import firmware, images
 from raftnow.tools.image.freeze import freeze
 from rigs import libraries
 from rigs.chip.interpreter import OfficialInterpreter
-from tests.support.app_folder import MODULES, random_app, versioned, write
+from tests.support.app_folder import MODULES, module_sources, random_app, write
 from tests.support.emulated_chip import STUB_MODULES
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
@@ -105,9 +105,9 @@ def test_frozen_copy_of_a_package_is_used_only_if_the_whole_package_is_unchanged
     random = Random(seed)
     flashed = random_app(random)
     frozen_flags = set()
-    with board_with(compile_modules(versioned(flashed)), IMPORTS_ALL) as board:
+    with board_with(compile_modules(module_sources(flashed)), IMPORTS_ALL) as board:
         for app in [flashed] + [random_app(random, flashed) for _ in range(30)]:
-            imported = run(board, compile_modules(versioned(app)))
+            imported = run(board, compile_modules(module_sources(app)))
             # The board reports [version, whether the frozen copy was used] for each module.
             assert imported == {
                 name: [version, package(app, name) == package(flashed, name)]
@@ -129,7 +129,7 @@ def test_tracebacks_name_the_file_and_line_of_frozen_and_pushed_modules():
 
 
 def test_package_that_cannot_be_frozen_is_loaded_from_the_file():
-    sources = versioned({"a": 1, "p/__init__": 1, "p/x": 1})
+    sources = module_sources({"a": 1, "p/__init__": 1, "p/x": 1})
     # A module that contains an Ellipsis cannot be frozen.
     app = compile_modules(sources | {"p/x": sources["p/x"] + "ANYTHING = ..."})
 

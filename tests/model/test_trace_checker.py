@@ -28,7 +28,7 @@ from raftnow.tools.sim.observer import Observer
 from rigs.fuzz.profiles import plan_run
 from rigs.fuzz.runs import FaultRun
 from tests.support.cli import run_cli
-from tests.support.frame_sequence import CLIENT_ID, FrameSequence, appends, applied
+from tests.support.frame_sequence import CLIENT_ID, FrameSequence, append_frame, digest_ack
 from tests.support.random_recording import CLUSTER
 
 
@@ -50,17 +50,17 @@ SET = (3, COMMAND, b"set it to 1")
 OTHER = (3, COMMAND, b"set it to 2")
 
 # {case: (invariant, frames of which the last one violates it, frames that nearly do)}
-# `appends` takes the sender, term, previous index, previous term, entries, commit index.
+# `append_frame` takes the sender, term, previous index, previous term, entries, commit index.
 CASES = {
     "two leaders": (
         trace_checker.ELECTION,
-        [appends(1, 3), appends(2, 3)],
-        [appends(1, 3), appends(2, 4), appends(1, 3)],
+        [append_frame(1, 3), append_frame(2, 3)],
+        [append_frame(1, 3), append_frame(2, 4), append_frame(1, 3)],
     ),
     "a leader, according to its STATUS": (
         trace_checker.ELECTION,
-        [appends(1, 3), status(2, 3, role=LEADER)],
-        [appends(1, 3), status(2, 3, role=FOLLOWER)],
+        [append_frame(1, 3), status(2, 3, role=LEADER)],
+        [append_frame(1, 3), status(2, 3, role=FOLLOWER)],
     ),
     "two votes": (
         trace_checker.VOTES,
@@ -92,66 +92,66 @@ CASES = {
     ),
     "a leader replaces its entry": (
         trace_checker.APPEND_ONLY,
-        [appends(1, 3, 0, 0, [2]), appends(1, 3, 1, 3)],
-        [appends(1, 3, 0, 0, [2]), appends(1, 3, 1, 2), appends(2, 4, 0, 0, [4])],
+        [append_frame(1, 3, 0, 0, [2]), append_frame(1, 3, 1, 3)],
+        [append_frame(1, 3, 0, 0, [2]), append_frame(1, 3, 1, 2), append_frame(2, 4, 0, 0, [4])],
     ),
     "two entries of one term": (
         trace_checker.MATCHING,
         [
-            appends(1, 3, 4, 2, [SET]),
+            append_frame(1, 3, 4, 2, [SET]),
             (2, CATCH_UP, 4, {"prev_index": 4, "prev_term": 2, "entries": [OTHER]}),
         ],
         [
-            appends(1, 3, 4, 2, [SET]),
+            append_frame(1, 3, 4, 2, [SET]),
             (2, CATCH_UP, 4, {"prev_index": 5, "prev_term": 3, "entries": [OTHER]}),
         ],
     ),
     "the same entry after two different ones": (
         trace_checker.MATCHING,
         [
-            appends(1, 3, 4, 2, [SET]),
+            append_frame(1, 3, 4, 2, [SET]),
             (2, CATCH_UP, 4, {"prev_index": 4, "prev_term": 1, "entries": [SET]}),
         ],
         [
-            appends(1, 3, 4, 2, [SET]),
+            append_frame(1, 3, 4, 2, [SET]),
             (2, CATCH_UP, 4, {"prev_index": 4, "prev_term": 2, "entries": [SET]}),
         ],
     ),
     "an old entry is committed by counting copies": (
         trace_checker.COMMIT_RULE,
-        [appends(1, 4, 0, 0, [2, 3, 4], 1), appends(1, 4, 3, 4, commit=2)],
-        [appends(1, 4, 0, 0, [2, 3, 4], 2), appends(1, 4, 3, 4, commit=3)],
+        [append_frame(1, 4, 0, 0, [2, 3, 4], 1), append_frame(1, 4, 3, 4, commit=2)],
+        [append_frame(1, 4, 0, 0, [2, 3, 4], 2), append_frame(1, 4, 3, 4, commit=3)],
     ),
     "a leader lacks a committed entry": (
         trace_checker.COMPLETENESS,
-        [appends(1, 3, 0, 0, [3, 3], 2), appends(2, 4, 0, 0, [3, 4])],
-        [appends(1, 3, 0, 0, [3, 3], 1), appends(2, 4, 0, 0, [3, 4])],
+        [append_frame(1, 3, 0, 0, [3, 3], 2), append_frame(2, 4, 0, 0, [3, 4])],
+        [append_frame(1, 3, 0, 0, [3, 3], 1), append_frame(2, 4, 0, 0, [3, 4])],
     ),
     "an old leader commits a replaced entry": (
         trace_checker.STATE_MACHINE_SAFETY,
         [
-            appends(1, 2, 0, 0, [2, 2]),
-            appends(2, 3, 0, 0, [2, 3], 2),
-            appends(1, 2, 2, 2, commit=2),
+            append_frame(1, 2, 0, 0, [2, 2]),
+            append_frame(2, 3, 0, 0, [2, 3], 2),
+            append_frame(1, 2, 2, 2, commit=2),
         ],
         [
-            appends(1, 2, 0, 0, [2, 2]),
-            appends(2, 3, 0, 0, [2, 3], 2),
-            appends(1, 2, 2, 2, commit=1),
+            append_frame(1, 2, 0, 0, [2, 2]),
+            append_frame(2, 3, 0, 0, [2, 3], 2),
+            append_frame(1, 2, 2, 2, commit=1),
         ],
     ),
     "two stores": (
         trace_checker.STATE_MACHINE_SAFETY,
-        [applied(1, 3, 8, 5), applied(2, 3, 8, 6)],
-        [applied(1, 3, 8, 5), applied(2, 3, 9, 6), applied(2, 3, 9, 6)],
+        [digest_ack(1, 3, 8, 5), digest_ack(2, 3, 8, 6)],
+        [digest_ack(1, 3, 8, 5), digest_ack(2, 3, 9, 6), digest_ack(2, 3, 9, 6)],
     ),
     "a term decreases": (
         trace_checker.MONOTONICITY,
-        [applied(1, 3, 0, 0), applied(1, 2, 0, 0, boot=2)],
+        [digest_ack(1, 3, 0, 0), digest_ack(1, 2, 0, 0, boot=2)],
         [
-            applied(1, 3, 0, 0, seq=9),
-            applied(1, 2, 0, 0, seq=8),
-            applied(1, 1, 0, 0, incarnation=2),
+            digest_ack(1, 3, 0, 0, seq=9),
+            digest_ack(1, 2, 0, 0, seq=8),
+            digest_ack(1, 1, 0, 0, incarnation=2),
         ],
     ),
     "an old read": (
@@ -161,8 +161,8 @@ CASES = {
     ),
     "a confirmed entry is replaced": (
         trace_checker.DURABILITY,
-        [appends(2, 4, 4, 3, [4], 5), CONFIRM],
-        [appends(2, 4, 4, 3, [3, 4], 6), CONFIRM],
+        [append_frame(2, 4, 4, 3, [4], 5), CONFIRM],
+        [append_frame(2, 4, 4, 3, [3, 4], 6), CONFIRM],
     ),
 }
 
@@ -211,7 +211,9 @@ def test_simulator_uses_the_same_invariant_names():
 
 def test_replayed_frames_raise_no_alarm():
     """Node 1 leads term 3 and node 2 leads term 4. Then all their frames arrive again."""
-    case = FrameSequence([appends(1, 3, 0, 0, [3], 1), votes(3, 4, 2), appends(2, 4, 1, 3, [4], 1)])
+    case = FrameSequence(
+        [append_frame(1, 3, 0, 0, [3], 1), votes(3, 4, 2), append_frame(2, 4, 1, 3, [4], 1)]
+    )
 
     _, alarms = check_frames(case.received * 2)
 
@@ -262,7 +264,10 @@ def test_a_recording_is_checked_when_it_is_opened(case, tmp_path):
 def test_entries_that_contradict_each_other_are_shown_as_text():
     """The text names the keys, and the raw bytes show any other difference."""
     one, other = (set_command("lamp", value) for value in ("on", "off"))
-    case = [appends(1, 3, 0, 0, [(3, COMMAND, one)]), appends(2, 3, 0, 0, [(3, COMMAND, other)])]
+    case = [
+        append_frame(1, 3, 0, 0, [(3, COMMAND, one)]),
+        append_frame(2, 3, 0, 0, [(3, COMMAND, other)]),
+    ]
 
     _, alarms = check_frames(FrameSequence(case).received)
 

@@ -15,7 +15,7 @@ from raftnow.raft.wire import SRC_AT
 from raftnow.tools.sim.environment import OUTSIDER
 from raftnow.tools.sim.world import CLUSTER, SECRET_HEX, World
 from tests.sim.listening import record_frames, record_times_us
-from tests.support.worlds import settled, write
+from tests.support.worlds import settled_world, write
 
 SECRET = bytes.fromhex(SECRET_HEX)
 
@@ -101,7 +101,7 @@ def move(world, channel):
 
 def test_admin_request_moves_all_nodes_without_an_election():
     for seed in range(5):
-        world = settled(seed)
+        world = settled_world(seed)
         term = world.nodes[world.leader()].raft.term
 
         move(world, channel=6)
@@ -134,7 +134,7 @@ def test_collector_with_the_next_secret_makes_a_recovered_cluster_switch(is_free
 @pytest.mark.costly
 def test_a_node_that_was_off_finds_the_others():
     for seed in range(5):
-        world = settled(seed)
+        world = settled_world(seed)
         world.crash(3)
         move(world, channel=11)
         world.run(3000)
@@ -147,7 +147,7 @@ def test_a_node_that_was_off_finds_the_others():
 
 
 def test_after_a_power_cut_nodes_start_on_the_same_channel():
-    world = settled(1)
+    world = settled_world(1)
     move(world, channel=6)
     wait_for_channel(world, channel=6, limit_ms=1000)
 
@@ -162,7 +162,7 @@ def test_after_a_power_cut_nodes_start_on_the_same_channel():
 
 def test_nodes_on_different_channels_find_each_other():
     """Two nodes know the new channel, two do not, and one is off."""
-    world = settled(2)
+    world = settled_world(2)
     leader = world.leader()
     near, *far = [node_id for node_id in world.nodes if node_id != leader]
 
@@ -186,7 +186,7 @@ def test_a_router_moves_the_collector_and_the_nodes_follow():
     times_ms = []
 
     for seed in range(10):
-        world = settled(seed)
+        world = settled_world(seed)
         collector = FakeCollector(world, channel=1)
         world.run(5000)
         collector.move(2 + seed)
@@ -199,7 +199,7 @@ def test_a_router_moves_the_collector_and_the_nodes_follow():
 
 def test_frames_on_other_channels_do_not_count_as_lost():
     """Nodes often scan for a missing collector, which must not show up as frame loss."""
-    world = settled(1)
+    world = settled_world(1)
     collector = FakeCollector(world, channel=1)
     world.run(4000)
     collector.on = False
@@ -228,7 +228,7 @@ def test_frames_on_other_channels_do_not_count_as_lost():
 
 def test_a_collector_stays_on_the_channel_on_which_nodes_answer():
     """A collector may also hear an adjacent channel, or another cluster with the same name."""
-    world = settled(4)
+    world = settled_world(4)
     frames = []
     world.add_listener(frames.append)
     world.run(200)
@@ -247,7 +247,7 @@ def test_a_collector_stays_on_the_channel_on_which_nodes_answer():
 @pytest.mark.slow
 def test_only_a_holder_of_the_secret_can_move_a_cluster():
     """An attacker replays all frames, and sends some with a different secret."""
-    world = settled(3)
+    world = settled_world(3)
 
     # Record how a real collector moves the cluster to channel 9. Then move it to channel 3.
     overheard = record_frames(world, DISCOVER, ANNOUNCE)
@@ -272,7 +272,7 @@ def test_only_a_holder_of_the_secret_can_move_a_cluster():
 
 def test_discover_is_answered_immediately():
     """A node that scans for its cluster listens for only 40 ms on each channel."""
-    world = settled(1)
+    world = settled_world(1)
     discovers = record_frames(world, DISCOVER)
     answers = record_times_us(world, ANNOUNCE)
     assert world.run_until_true(lambda: discovers, 20_000)
@@ -290,7 +290,7 @@ def test_discover_is_answered_immediately():
 
 
 def test_channel_dwell_time_is_extended_only_once():
-    world = settled(1)
+    world = settled_world(1)
     for node_id in (2, 3, 4, 5):
         world.crash(node_id)
     node = world.nodes[1]
@@ -309,7 +309,7 @@ def test_channel_dwell_time_is_extended_only_once():
 
 
 def test_collector_rate_limits_answers_to_a_replayed_discover():
-    world = settled(1)
+    world = settled_world(1)
     sent = []
     discovers = record_frames(world, DISCOVER)
     assert world.run_until_true(lambda: discovers, 20_000)
@@ -327,7 +327,7 @@ def test_collector_rate_limits_answers_to_a_replayed_discover():
 
 
 def test_move_causes_no_election_if_a_busy_leader_learns_of_its_commit_late():
-    world = settled(1, nodes=3)
+    world = settled_world(1, nodes=3)
     leader = world.leader()
     for follower in sorted(set(world.nodes) - {leader}):
         # The followers still commit, because they overhear each other's acks.

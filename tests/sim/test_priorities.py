@@ -10,7 +10,7 @@ from raftnow.raft.wire import TYPE_AT
 from raftnow.tools.sim.workloads.holders import Holder
 from rigs.bench import catching_up
 from rigs.bench.cluster import BenchCluster
-from tests.support.worlds import settled
+from tests.support.worlds import settled_world
 
 
 def keep_reading(cluster: BenchCluster, node_id: int, tasks: int) -> list[int]:
@@ -103,7 +103,7 @@ def test_entries_that_reach_nobody_are_not_retransmitted_without_a_pause(sizes):
 
     Such a storm would exceed the airtime limit, and the world's checks would raise.
     """
-    world = settled(1)
+    world = settled_world(1)
     leader = world.leader()
     # Short frames, such as heartbeats, arrive. Long frames do not.
     world.air.reach = lambda frame, stations: stations if frame.length < 120 else []

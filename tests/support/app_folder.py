@@ -96,6 +96,6 @@ def random_app(random: Random, like: dict[str, int] | None = None) -> dict[str, 
     return versions
 
 
-def versioned(app: dict[str, int]) -> dict[str, str]:
+def module_sources(app: dict[str, int]) -> dict[str, str]:
     """Return {module path: source} of a `random_app`."""
     return {name: f"VERSION = {version}\n" for name, version in app.items()}

@@ -47,7 +47,7 @@ class FrameSequence:
         return ReceivedFrame(self.now_ms, plaintext, message, None, ours=src >= CLIENT_ID)
 
 
-def appends(src, term, prev=0, prev_term=0, entries=(), commit=0, **fields):
+def append_frame(src, term, prev=0, prev_term=0, entries=(), commit=0, **fields):
     """Return (sender, type, term, fields) of an AppendEntries frame.
 
     Each of `entries` is a whole entry, or just a number, which stands for a no-op of that term.
@@ -57,6 +57,6 @@ def appends(src, term, prev=0, prev_term=0, entries=(), commit=0, **fields):
     return src, APPEND, term, {**position, "entries": entries, **fields}
 
 
-def applied(src, term, index, digest, **fields):
+def digest_ack(src, term, index, digest, **fields):
     """Return (sender, type, term, fields) of an ack that reports an applied index and a digest."""
     return src, ACK, term, {"applied_index": index, "digest": digest, **fields}

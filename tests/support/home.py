@@ -41,7 +41,7 @@ class Home(House):
     def cluster(self) -> ClusterConfig:
         return ClusterConfig.load(self.file)
 
-    def with_saved_file(self) -> list[int]:
+    def nodes_with_saved_file(self) -> list[int]:
         """Return the nodes that still have the file that their app has saved."""
         return [node.id for node in self.nodes() if _SAVED in node.board.files.contents]
 

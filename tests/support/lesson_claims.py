@@ -34,7 +34,7 @@ class Node(NamedTuple):
     timer_ms: int | None = None
 
     @classmethod
-    def on_card(cls, lines: list[str], log: list[Entry]) -> "Node":
+    def from_card(cls, lines: list[str], log: list[Entry]) -> "Node":
         """Return the Node that the lines of its card in the UI describe."""
         role, term = lines[0].split(", term ")
         text = " ".join(lines)

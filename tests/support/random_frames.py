@@ -22,7 +22,7 @@ class RandomFrames:
         self._head = {"version_secret": wire.VERSION << 4, "cluster": cluster}
         self.data = []
 
-    def some(self, **given):
+    def random_frame(self, **given):
         """Return a random frame in which the fields in `given` have fixed values."""
         rng = self._rng
         fields = {"type": rng.pick(sorted(TYPE_NAMES)), **given}
@@ -41,9 +41,9 @@ class RandomFrames:
             tail = self._entries(kind)
         elif kind in wire.WITH_BYTES:
             tail = self._some_data()
-        return self.made(fields, tail)
+        return self.build(fields, tail)
 
-    def made(self, fields, tail=b""):
+    def build(self, fields, tail=b""):
         """Return the frame with these fields and this tail; all other fields are 0."""
         fields = {**self._head, **fields}
         body = b""
@@ -51,9 +51,9 @@ class RandomFrames:
             _, size, _, _ = wire.FORMATS[code]
             unsigned = fields.get(name, 0) % 256**size
             body += unsigned.to_bytes(size, "little")
-        return self.sealed(body + tail)
+        return self.pad_and_seal(body + tail)
 
-    def sealed(self, content):
+    def pad_and_seal(self, content):
         """Truncate `content` (header, body, tail) to the frame size, pad it and seal it."""
         content = content[: wire.HEADER_SIZE + wire.BODY_MAX].ljust(16, b"\0")
         padding = 16 - len(content) % 16

@@ -68,16 +68,16 @@ class RandomRecording:
         if kind == _NOTE:
             return Note(self.now_ms, rng.pick((None, 1)), f"a note: ♛ {rng.below(9)}")
         if kind == _DAMAGED_FRAME:
-            return self._receive(rng.damaged(self._frames.some())[:FRAME_MAX])
+            return self._receive(rng.damaged(self._frames.random_frame())[:FRAME_MAX])
         if kind == _OWN_POLL:
-            frame = self._frames.some(type=POLL, src=0xE0)
+            frame = self._frames.random_frame(type=POLL, src=0xE0)
             return ReceivedFrame.decode(self._codecs[0], self.now_ms, frame, ours=True)
         if kind == _ARBITRARY_FRAME:
             codec = self._codecs[NODES]
             codec.seq += 1
             header = {"src": NODES, "incarnation": 1, "epoch": codec.epoch, "seq": codec.seq}
             header |= {"term": self._term, "commit_index": 1, "applied_index": 1}
-            return self._receive(self._frames.some(**header))
+            return self._receive(self._frames.random_frame(**header))
         return self._next_frame_of(1 + rng.below(NODES))
 
     def _next_frame_of(self, node):

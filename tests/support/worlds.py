@@ -18,7 +18,7 @@ def write(world, node_id, key, value):
     return proposal.code
 
 
-def settled(seed, nodes=5, **options):
+def settled_world(seed, nodes=5, **options):
     """Return a world that has had a leader for half a second."""
     world = world_with_leader(seed, nodes, **options)
     world.run(500)

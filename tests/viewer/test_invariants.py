@@ -5,7 +5,7 @@ from PyQt6.QtWidgets import QLabel, QToolTip
 
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import COMMAND
-from tests.support.frame_sequence import FrameSequence, appends, applied
+from tests.support.frame_sequence import FrameSequence, append_frame, digest_ack
 from tests.viewer.user import column, fill, message_boxes
 
 
@@ -19,7 +19,7 @@ def deliver(window, frames):
 
 def test_missed_frame_raises_no_alarm(window):
     # Node 6 sends heartbeats in term 90, of which the viewer misses one.
-    deliver(window, [appends(6, 90), appends(6, 90, lost=1)])
+    deliver(window, [append_frame(6, 90), append_frame(6, 90, lost=1)])
 
     assert "invariants hold" in window.invariants.summary.text()
     assert window.invariants.isHidden()
@@ -27,7 +27,15 @@ def test_missed_frame_raises_no_alarm(window):
 
 def test_each_alarm_shows_both_conflicting_claims_until_dismissed(window):
     # Nodes 6 and 7 both lead term 90, and nodes 8 and 9 have different stores at index 9.
-    deliver(window, [appends(6, 90), appends(7, 90), applied(8, 90, 9, 1), applied(9, 90, 9, 2)])
+    deliver(
+        window,
+        [
+            append_frame(6, 90),
+            append_frame(7, 90),
+            digest_ack(8, 90, 9, 1),
+            digest_ack(9, 90, 9, 2),
+        ],
+    )
     invariants = window.invariants
     show, close = invariants.buttons.values()
     text = invariants.label.text()
@@ -65,7 +73,7 @@ def test_strings_from_nodes_are_not_interpreted_as_html(window, qtbot):
     # Two conflicting entries put the text into an alarm.
     entry_a = (90, COMMAND, set_command("lamp", evil + "a"))
     entry_b = (90, COMMAND, set_command("lamp", evil + "b"))
-    deliver(window, [appends(6, 90, 0, 0, [entry_a]), appends(7, 90, 0, 0, [entry_b])])
+    deliver(window, [append_frame(6, 90, 0, 0, [entry_a]), append_frame(7, 90, 0, 0, [entry_b])])
     while window.invariants.isVisible() and "elsewhere" not in window.invariants.label.text():
         # Dismiss the alarms that precede the one about the entries.
         window.invariants.buttons["Close"].click()

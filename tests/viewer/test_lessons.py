@@ -40,7 +40,7 @@ def picture(window):
     for position, (node_id, card) in enumerate(window.topology.scene.nodes.items()):
         cells = filter(None, logs.cells[position]) if is_on_screen(logs) else ()
         log = [Entry(cell.term, cell.is_committed, cell.tip) for cell in cells]
-        nodes[node_id] = Node.on_card(card.lines, log)
+        nodes[node_id] = Node.from_card(card.lines, log)
 
     stores = {}
     for position in range(store.columnCount()):

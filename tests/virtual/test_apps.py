@@ -79,7 +79,7 @@ def test_app_that_raises_is_restarted():
         log = running.crash_log(1)
         assert "app.py: ValueError(" in log
         assert 'File "app.py", line 2, in main' in log
-        assert running.console(1).count(", up") == 2, "reading the log restarts the node"
+        assert running.console(1).count(", up") == 2, "reading the log has restarted the node"
 
 
 def test_ctrl_c_reaches_the_repl_while_the_app_blocks():

@@ -126,7 +126,7 @@ def test_node_with_a_damaged_journal_rejoins_as_learner(demo, link):
 def test_removed_node_becomes_a_learner_when_it_returns(demo, link):
     leader = link.wait_leader(WAIT_S)
     victim = next(n for n in demo.cluster.nodes if n != leader)
-    incarnation = members(link, leader)[victim][0]
+    incarnation, _role = members(link, leader)[victim]
     demo.boards.kill(demo.board(victim))
     admin.request(link, ADMIN_REMOVE, victim, WAIT_S)
     assert link.run(lambda: members(link, leader)[victim] == (incarnation, REMOVED), WAIT_S)
@@ -137,6 +137,8 @@ def test_removed_node_becomes_a_learner_when_it_returns(demo, link):
 
     admin.request(link, ADMIN_PROMOTE, victim, WAIT_S)
     assert link.run(lambda: members(link, leader)[victim] == (incarnation, VOTER), WAIT_S)
+
+    # A voter cannot be promoted again. The error lists the possible reasons for a refusal.
     with pytest.raises(LinkError, match="too few voters"):
         admin.request(link, ADMIN_PROMOTE, victim, 10)
 

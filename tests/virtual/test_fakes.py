@@ -8,9 +8,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 RADIO = (
     "import network, espnow, time, errno, machine, esp32",
-    "BC=b'\\xff'*6; L=[]",
+    "BROADCAST=b'\\xff'*6; ballast=[]",
     "sta=network.WLAN(network.STA_IF); sta.active(True)",
-    "e=espnow.ESPNow(); e.active(True); e.add_peer(BC)",
+    "radio=espnow.ESPNow(); radio.active(True); radio.add_peer(BROADCAST)",
 )
 
 
@@ -32,21 +32,26 @@ def test_queued_frames_time_out_and_are_settled_on_deactivation(boards):
     """
     start(boards, "A")
     boards.air.call("jam", 60)
-    boards.ask("A", "exec('try: e.send(BC, b\\'x\\')\\nexcept OSError as error: x = error')")
-    assert answer(boards, "A", "x.args == (errno.ETIMEDOUT,)") == "True"
-    assert answer(boards, "A", "e.active(False); e.active(True); s=e.stats(); s[0]==s[1]") == "True"
+    send_and_catch = "try: radio.send(BROADCAST, b'x')\nexcept OSError as error: caught = error"
+    boards.ask("A", f"exec({send_and_catch!r})")
+    assert answer(boards, "A", "caught.args == (errno.ETIMEDOUT,)") == "True"
+
+    boards.ask("A", "radio.active(False); radio.active(True); stats = radio.stats()")
+    boards.ask("A", "tx_packets, tx_responses = stats[:2]")
+    assert answer(boards, "A", "tx_packets == tx_responses") == "True"
 
     boards.air.call("calm")
-    assert answer(boards, "A", "time.sleep_ms(400); e.stats() == s") == "True"
+    assert answer(boards, "A", "time.sleep_ms(400); radio.stats() == stats") == "True"
 
 
 def test_send_completions_survive_serial_number_wraparound(boards):
-    """The fake's 16-bit serial numbers once wrapped after 24 minutes, and deposed each leader."""
+    """Regression: when the fake's 16-bit serial numbers wrapped, each leader was deposed."""
     start(boards, "A")
-    boards.ask("A", "e._serial = 0x7FFE")
-    boards.ask("A", "exec('for _ in range(4): e.send(BC, b\\'x\\')')")
+    boards.ask("A", "radio._serial = 0x7FFE")
+    boards.ask("A", "exec('for _ in range(4): radio.send(BROADCAST, b\\'x\\')')")
 
-    assert answer(boards, "A", "s = e.stats(); s[:2]") == "(4, 4)"
+    sent_and_completed = answer(boards, "A", "radio.stats()[:2]")
+    assert sent_and_completed == "(4, 4)"
 
 
 def test_the_watchdog_restarts_a_board_unless_it_is_fed(boards):
@@ -56,6 +61,8 @@ def test_the_watchdog_restarts_a_board_unless_it_is_fed(boards):
     )
     log_offset = boards.log("A").stat().st_size
     assert answer(boards, "A", feed_for_1200_ms) == "'ok'"
+
+    # From now on, nothing feeds the watchdog.
     boards.wait_for("A", "watchdog got triggered.\nMicroPython", start=log_offset)
     boards.wait_for("A", "information.\n>>> ", start=log_offset)
     assert answer(boards, "A", "import machine; machine.reset_cause()") == "3"  # WDT_RESET
@@ -72,38 +79,45 @@ def test_nvs_survives_a_power_cut(boards):
 
     boards.ask("A", "import esp32, machine; n=esp32.NVS('t')")
     assert answer(boards, "A", "n.get_i32('term'), n.get_i32('vote')") == "(7, 99)"
+    # It was a real power cut: the cause is PWRON_RESET, and the RTC's memory is empty.
     assert answer(boards, "A", "machine.reset_cause(), machine.RTC().memory()") == "(1, b'')"
 
 
 def test_a_frame_can_be_read_before_it_is_complete(boards):
-    """Measured on two cores: one read in 500 to 1,000 raises ValueError, as do all later reads.
+    """On a chip with two cores, one read in 500 to 1,000 meets a frame that is only half stored.
 
-    Frames that stats() has counted are complete.
+    That read raises ValueError, as do all later ones. A frame is safe to read once `stats()[3]`,
+    the number of received frames, has counted it.
     """
     start(boards, "A", "B", torn_every=1)
-    answer(boards, "A", "e.send(BC, b'first')")
-    assert answer(boards, "B", "e.any(), e.stats()[3], e.recv(0)[1]") == "(True, 1, b'first')"
+    answer(boards, "A", "radio.send(BROADCAST, b'first')")
+    assert (
+        answer(boards, "B", "radio.any(), radio.stats()[3], radio.recv(0)[1]")
+        == "(True, 1, b'first')"
+    )
 
-    answer(boards, "A", "e.send(BC, b'second')")
+    # This frame is read without asking `stats()` first.
+    answer(boards, "A", "radio.send(BROADCAST, b'second')")
     for _ in range(2):
-        assert answer(boards, "B", "e.recv(0)") == "ValueError: ESPNow.recv(): buffer error"
-    assert answer(boards, "B", "e.stats()[3]") == "2"
+        assert answer(boards, "B", "radio.recv(0)") == "ValueError: ESPNow.recv(): buffer error"
+    assert answer(boards, "B", "radio.stats()[3]") == "2"
 
 
 def test_peers_table_is_locked_by_a_flag_bit(boards):
-    """As on the official interpreter, a sender cannot be removed.
+    """As on the official interpreter, the table can be cleared only after its lock bit is reset.
 
-    The table's second word is 8 per sender, plus 2 for the lock.
+    The value of the table's second word is 8 per sender, plus 2 if the table is locked.
     """
     start(boards, "A", "B")
-    boards.ask("B", "t=e.peers_table; w=id(t)+4")
-    boards.ask("A", "e.send(BC, b'x')")
-    assert answer(boards, "B", "e.recv(99)[1], machine.mem32[w]") == "(b'x', 10)"
-    assert answer(boards, "B", "t.clear()") == "TypeError:"
-    assert answer(boards, "B", "machine.mem32[w] = 8; t.clear(); t") == "{}"
+    boards.ask("B", "table = radio.peers_table; word_at = id(table) + 4")
+    boards.ask("A", "radio.send(BROADCAST, b'x')")
+    assert answer(boards, "B", "radio.recv(99)[1], machine.mem32[word_at]") == "(b'x', 10)"
+    assert answer(boards, "B", "table.clear()") == "TypeError:"
+    assert answer(boards, "B", "machine.mem32[word_at] = 8; table.clear(); table") == "{}"
 
-    boards.ask("A", "e.send(BC, b'x')")
-    assert answer(boards, "B", "e.recv(99)[1], machine.mem32[w]") == "(b'x', 10)"
+    # The next frame adds its sender, and locks the table again.
+    boards.ask("A", "radio.send(BROADCAST, b'x')")
+    assert answer(boards, "B", "radio.recv(99)[1], machine.mem32[word_at]") == "(b'x', 10)"
 
 
 def test_the_heap_takes_memory_from_wifi_in_large_steps(boards):
@@ -117,24 +131,29 @@ def test_the_heap_takes_memory_from_wifi_in_large_steps(boards):
     start(boards, "A")
     wifi_free_bytes = "esp32.idf_heap_info(esp32.HEAP_DATA)[0][1]"
     for in_use_kb, expected in ((46, 98304), (56, 41000), (107, 41000), (118, 100)):
-        boards.ask("A", f"L.clear(); L.append(bytearray({in_use_kb * 1024 * HEAP_RATIO}))")
+        boards.ask(
+            "A", f"ballast.clear(); ballast.append(bytearray({in_use_kb * 1024 * HEAP_RATIO}))"
+        )
         assert answer(boards, "A", wifi_free_bytes) == str(expected), in_use_kb
 
-    sending = "t=time.ticks_ms(); e.send(BC, bytes(250), False)"
+    # Wi-Fi now has too little memory for a frame.
+    sending = "t=time.ticks_ms(); radio.send(BROADCAST, bytes(250), False)"
     assert answer(boards, "A", sending) == "OSError: (-12391, 'ESP_ERR_ESPNOW_NO_MEM')"
     assert int(answer(boards, "A", "time.ticks_diff(time.ticks_ms(), t)")) >= 2000
-    assert answer(boards, "A", "L.clear(); " + wifi_free_bytes) == "98304", "the memory is released"
+
+    # When the heap shrinks, Wi-Fi gets its memory back, and can send again.
+    assert answer(boards, "A", "ballast.clear(); " + wifi_free_bytes) == "98304"
     assert answer(boards, "A", "time.sleep_ms(100); " + sending) == "True"
-    assert answer(boards, "A", "time.sleep_ms(99); e.stats(); " + wifi_free_bytes) == "98304"
-    burst = "[e.send(BC, bytes(250), False) for _ in range(24)]; "
-    assert int(answer(boards, "A", burst + wifi_free_bytes)) <= 98304 - 20 * 436, (
-        "queued frames hold memory"
-    )
-    assert answer(boards, "A", "time.sleep_ms(99); e.stats(); " + wifi_free_bytes) == "98304"
+    assert answer(boards, "A", "time.sleep_ms(99); radio.stats(); " + wifi_free_bytes) == "98304"
+
+    # Queued frames hold memory until they have been sent.
+    burst = "[radio.send(BROADCAST, bytes(250), False) for _ in range(24)]; "
+    free_after_burst = int(answer(boards, "A", burst + wifi_free_bytes))
+    assert free_after_burst <= 98304 - 20 * 436
+    assert answer(boards, "A", "time.sleep_ms(99); radio.stats(); " + wifi_free_bytes) == "98304"
 
 
-def test_raft_partition_follows_the_application(boards):
-    """As was measured, the partition `vfs` comes after the partition `raft`."""
+def test_raft_and_vfs_partitions_have_the_address_and_size_of_a_real_board(boards):
     start(boards, "A")
 
     list_partitions = "[p.info()[2:5] for p in esp32.Partition.find(esp32.Partition.TYPE_DATA)][2:]"
@@ -145,13 +164,20 @@ def test_raft_partition_follows_the_application(boards):
 def test_ticks_wrap_at_2_to_the_30(boards):
     start(boards, "A", ticks_offset_ms=2**30 - 400)
 
-    wrapped = "a=2**30 - 400; b=time.sleep_ms(600) or time.ticks_ms(); b < a"
-    assert answer(boards, "A", wrapped) == "True"
-    assert 600 <= int(answer(boards, "A", "time.ticks_diff(b, a)")) < 30000
+    boards.ask("A", "at_boot = 2**30 - 400; time.sleep_ms(600); later = time.ticks_ms()")
+    assert answer(boards, "A", "later < at_boot") == "True"
+    elapsed_ms = int(answer(boards, "A", "time.ticks_diff(later, at_boot)"))
+    assert 600 <= elapsed_ms < 30000
+
     edge_cases = "time.ticks_add(0, -1), time.ticks_add(2**30 - 1, 1), time.ticks_diff(2**29, 0)"
     assert answer(boards, "A", edge_cases) == "(1073741823, 0, -536870912)"
     too_far = "OverflowError: ticks interval overflow"
     assert answer(boards, "A", "time.ticks_add(0, 2**29)") == too_far
+
+
+def test_dates_count_from_the_year_2000(boards):
+    start(boards, "A")
+
     date = "time.gmtime(0), time.gmtime(time.mktime((2026, 11, 23, 1, 2, 3, 0, 0)))[:6]"
     assert answer(boards, "A", date) == "((2000, 1, 1, 0, 0, 0, 5, 1), (2026, 11, 23, 1, 2, 3))"
 
@@ -159,10 +185,10 @@ def test_ticks_wrap_at_2_to_the_30(boards):
 def test_a_poll_sees_every_frame_in_the_receive_buffer(boards):
     """This holds even if no new frame arrives."""
     start(boards, "A", "B")
-    boards.ask("B", "import select; p=select.poll(); p.register(e, select.POLLIN); p.poll(0)")
-    boards.ask("A", "[e.send(BC, b'%d' % i) for i in range(10)]")
+    boards.ask("B", "import select; p=select.poll(); p.register(radio, select.POLLIN); p.poll(0)")
+    boards.ask("A", "[radio.send(BROADCAST, b'%d' % i) for i in range(10)]")
 
-    poll_and_read = "[int(e.recv(0)[1]) for i in range(10) if p.poll(5000)], p.poll(50)"
+    poll_and_read = "[int(radio.recv(0)[1]) for i in range(10) if p.poll(5000)], p.poll(50)"
     assert answer(boards, "B", poll_and_read) == f"({list(range(10))}, [])"
 
 

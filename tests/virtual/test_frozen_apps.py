@@ -17,7 +17,7 @@ from raftnow.tools.cluster.push import send
 from raftnow.tools.image import firmware
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import WAIT_S, wait_until
-from tests.support.app_folder import MODULES, random_app, versioned, write
+from tests.support.app_folder import MODULES, module_sources, random_app, write
 from tests.support.cli import run_cli
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
@@ -58,10 +58,11 @@ class FlashableCluster(VirtualCluster):
 
 
 def write_app(folder: Path, versions: dict[str, int]) -> Path:
+    """Write an app that has these {module: version}, and prints the versions that it imports."""
     main = MAIN % sorted(versions.items())
     for name in MODULES:
         main += IMPORT % {"name": name, "module": name.replace("/__init__", "").replace("/", ".")}
-    files = {name + ".py": text for name, text in versioned(versions).items()}
+    files = {name + ".py": text for name, text in module_sources(versions).items()}
     return write(folder, files | {"main.py": main})
 
 
@@ -77,9 +78,11 @@ def test_no_node_ever_runs_a_mixture_of_apps(tmp_path):
         nodes = site.cluster.nodes
 
         def printed_versions(node):
+            """Return (expected versions, imported versions) for each start of the node's app."""
             return re.findall(r"RUNS (\[.*?\]) (\[.*\])", site.console(node))
 
         def all_run(wanted):
+            """Return whether each node's latest app both expected and imported these versions."""
             return all(printed_versions(node)[-1:] == [(wanted, wanted)] for node in nodes)
 
         # The last node is a replacement board without an app.
@@ -111,6 +114,7 @@ def test_node_that_cannot_hold_the_app_reports_that_it_needs_usb(tmp_path):
     main = "import font\nasync def main(cluster):\n    print('VERSION', %d, len(font.DATA))\n"
     write(tmp_path, {"font.py": f"DATA = b'{'x' * 5000}'", "main.py": main % 1})
     with FlashableCluster("test-frozen-usb", nodes=2, seed=1) as site:
+        # Node 1 has the font frozen in. Node 2 has not, and regards pushed code as far too large.
         site.flash(1, tmp_path)
         site.kill(2)
         start = build.start_files()["/main.py"].read_text()
@@ -126,6 +130,7 @@ def test_node_that_cannot_hold_the_app_reports_that_it_needs_usb(tmp_path):
         assert "VERSION 2 5000" in site.console(1)
         assert "VERSION" not in site.console(2)
 
+        # Flashing even the old version freezes the font, so that the pushed version fits.
         write(tmp_path, {"main.py": main % 1})
         site.flash(2, tmp_path)
         site.boards.wait_for(site.board(2), "VERSION 2 5000")

@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards", "broker")]
 def test_writes_flow_both_ways_and_survive_gateway_and_broker_failures(broker):
     gateway = broker.settings(lamp={"component": "switch"})
     with (
-        VirtualCluster("served", 3, gateway=gateway) as running,
+        VirtualCluster("served", nodes=3, gateway=gateway) as running,
         Link.to(running.cluster) as link,
         closing(MqttUser(broker, "served")) as user,
     ):
@@ -30,6 +30,7 @@ def test_writes_flow_both_ways_and_survive_gateway_and_broker_failures(broker):
         assert link.set(None, 2, 34, REAL_WAIT_S).state == "committed"
         user.until(lambda: user.last("store/2") == "34")
 
+        # Another node takes over from a dead gateway.
         leader = link.wait_leader(REAL_WAIT_S)
         active, *_ = link.read(leader, REAL_WAIT_S, STALE, GATEWAY_STATUS).values
         running.kill(active)
@@ -45,6 +46,7 @@ def test_writes_flow_both_ways_and_survive_gateway_and_broker_failures(broker):
         broker.kill()
         until(lambda: "does not answer" in str(status.collect(running.cluster)["problems"]))
 
+        # A restarted broker is given the values again.
         broker.start()
         with closing(MqttUser(broker, "served")) as user:
             user.until(lambda: user.last("store/2") == "34")

@@ -21,11 +21,13 @@ STOPPED = "stopped from the keyboard"
 def press_ctrl_c(running: VirtualCluster, until: str) -> str:
     """Interrupt node 1, and return its console once it has printed `until`.
 
-    MicroPython prints and drops an exception in a timer callback, so Ctrl-C is then pressed again.
+    If Ctrl-C arrives during a timer callback, MicroPython only prints the KeyboardInterrupt, and
+    carries on. In that case, Ctrl-C is pressed again.
     """
     presses = 0
 
     def has_printed() -> bool:
+        """Press Ctrl-C unless a press is still pending. Return whether `until` has been printed."""
         nonlocal presses
         console = running.console(1)
         were_all_presses_dropped = presses <= console.count("KeyboardInterrupt")

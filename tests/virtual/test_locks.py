@@ -48,7 +48,7 @@ class Pumps(VirtualCluster):
     def __init__(self):
         super().__init__("test-locks", nodes=3, app=APP.format(version="first", output=OUTPUT))
         self.most_on = 0  # the most outputs that were ever on at once
-        self._counting = Thread(target=self._count)
+        self._counting = Thread(target=self._watch_outputs)
         self._counting.start()
 
     def __exit__(self, *_):
@@ -57,48 +57,53 @@ class Pumps(VirtualCluster):
         self._counting.join()
         super().__exit__()
 
-    def _count(self) -> None:
+    def _watch_outputs(self) -> None:
+        """Keep `most_on` up to date, until all boards are off."""
         while any(map(self.boards.pid, self.boards.names)):
-            self.most_on = max(self.most_on, len(self.on()))
+            self.most_on = max(self.most_on, len(self.active_nodes()))
             time.sleep(0.01)
 
-    def on(self) -> list[int]:
+    def active_nodes(self) -> list[int]:
         return [node for node in self.cluster.nodes if self.boards.level(self.board(node), OUTPUT)]
 
-    def blocked(self) -> list[int]:
+    def blocked_nodes(self) -> list[int]:
         """Return the nodes whose app has blocked while it held the lock."""
         return [node for node in self.cluster.nodes if " blocks " in self.console(node)]
 
-    def holder(self, other_than: int = 0, version: str = "first") -> int:
+    def await_holder(self, other_than: int = 0, version: str = "first") -> int:
         """Wait until a node that runs `version` has its output on, and return its id."""
 
-        def holds() -> bool:
-            nodes = [node for node in self.on() if node != other_than]
-            return any(re.findall(r"<(\w+) on", self.console(n))[-1] == version for n in nodes)
+        def last_printed_version(node: int) -> str:
+            return re.findall(r"<(\w+) on", self.console(node))[-1]
 
-        wait_until(holds)
-        return self.on()[0]
+        def has_holder() -> bool:
+            nodes = [node for node in self.active_nodes() if node != other_than]
+            return any(last_printed_version(node) == version for node in nodes)
+
+        wait_until(has_holder)
+        return self.active_nodes()[0]
 
 
 def test_never_two_outputs_on_when_the_holder_is_killed_cut_off_blocked_or_replaced(tmp_path):
     with Pumps() as pumps:
-        killed = pumps.holder()
+        killed = pumps.await_holder()
         pumps.kill(killed)
-        cut_off = pumps.holder(other_than=killed)
+        cut_off = pumps.await_holder(other_than=killed)
         pumps.start(killed)
 
         pumps.boards.air.partition([[n for n in pumps.boards.names if n != pumps.board(cut_off)]])
-        pumps.holder(other_than=cut_off)
+        pumps.await_holder(other_than=cut_off)
         pumps.boards.air.heal()
 
+        # While this key is set, each holder blocks its node.
         output_of("set", "block", "1", on=pumps)
-        wait_until(lambda: len(pumps.blocked()) > 1)
+        wait_until(lambda: len(pumps.blocked_nodes()) > 1)
 
         output_of("set", "block", "0", on=pumps)
-        pumps.holder()
+        pumps.await_holder()
 
         (tmp_path / "second.py").write_text(APP.format(version="second", output=OUTPUT))
         output_of("app", "push", tmp_path / "second.py", on=pumps)
-        pumps.holder(version="second")
+        pumps.await_holder(version="second")
 
     assert pumps.most_on == 1

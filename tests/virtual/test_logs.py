@@ -21,9 +21,11 @@ async def main(cluster):
 
 
 def test_owner_follows_the_output_sees_a_traceback_and_pushes_a_fix(tmp_path):
+    """The app divides 6 by `left`, which counts down to 0. The fix divides by `left + 1`."""
     with VirtualCluster("test-logs", nodes=3, app=APP % "left") as running:
 
         def raftnow(*words: str, code: int = 0) -> str:
+            """Run a command that must exit with `code`. Return its output without timestamps."""
             done = run_cli(*words, on=running)
             assert done.exit_code == code, done.output + str(done.exception)
             return re.sub(r"(?m)^\d\d:\d\d:\d\d  ", "", done.stdout)
@@ -40,6 +42,7 @@ def test_owner_follows_the_output_sees_a_traceback_and_pushes_a_fix(tmp_path):
         assert 'node 3: crash log:   File "app.py", line 7, in main' in shown
         assert [line for line in shown.splitlines() if "node 3" in line][-1] == "node 3: share 6"
 
+        # After the app's restart, its old output is followed by the new.
         raftnow("app", "restart", "1")
         again = "".join(f"node 1: {text}\n" for text in ("share 6", "starts", "share 1"))
         assert again in raftnow("logs", "1")

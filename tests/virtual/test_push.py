@@ -105,23 +105,25 @@ def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
         assert failed == "all nodes" or len(re.findall(r"\d", failed)) >= 2, output
         why = rf"the new app failed \(example\.py {error}.*\), so the nodes went back to example.py"
         wait_until(lambda why=why: re.search(why, run_cli("app", on=site).output))
-    expected_lines = ["BEGINS", "ENDS", "BEGINS", "ENDS", "BEGINS"]
-    wait_until(
-        lambda: (
-            [re.findall("BEGINS|ENDS", console) for console in site.consoles()]
-            == [expected_lines] * 3
-        )
-    )
 
+    def starts_and_ends():
+        return [re.findall("BEGINS|ENDS", console) for console in site.consoles()]
+
+    # The good app has started again after each of the two rollbacks.
+    wait_until(lambda: starts_and_ends() == 3 * [["BEGINS", "ENDS", "BEGINS", "ENDS", "BEGINS"]])
+
+    # An app that fails on only one node is reported, but stays.
     output = output_of("app", "push", write(site.folder / "house", BLOCKS_ON_ONE), on=site, code=1)
     assert len(re.findall(r"node \d  house\.py  for", output)) == 3, output
     assert re.search(r"rooms\.py line \d blocked this node for too long and was stopped", output)
 
+    # That app survives a restart, and can be rolled back by hand.
     site.boards.restart(site.board(3))
     wait_until(lambda: site.consoles()[2].count("WARM") == 2)
     assert output_of("app", "rollback", on=site).count("example.py  for") == 3
     assert site.boots() == [1, 1, 2]
 
+    # Flashing an app warns that the pushed app keeps running.
     (site.folder / "main.py").write_text(GOOD_APP)
     port = site.boards.directory / "node1" / "port"
     output = output_of("flash", "--port", port, "--app", site.folder / "main.py", on=site)
@@ -143,7 +145,7 @@ def test_an_app_that_fills_the_flash_and_nvs_can_be_replaced(site):
 
 
 def test_new_app_is_not_blamed_if_the_old_one_blocks_on_shutdown(site):
-    """Otherwise the nodes would roll back to the app that blocks."""
+    """Both pushes must succeed. A blamed app would be rolled back to the one that blocks."""
     site.push(GOOD_APP.replace('print("ENDS")', "while True: __import__('time').ticks_ms()"))
     site.push(GOOD_APP)
 
@@ -172,7 +174,7 @@ def test_no_app_disables_a_node_permanently(site):
             )
 
         wait_until(has_rolled_back)
-    assert site.boots() == [5, 5, 5]
+    assert site.boots() == [5, 5, 5], "the first boot, and two resets by each of the two apps"
 
 
 @pytest.mark.parametrize("victim", ["client", "collector"])
@@ -183,6 +185,7 @@ def test_push_succeeds_although_an_earlier_one_has_died(site, monkeypatch, victi
     sends_until_death = []
 
     def send_and_die(client, message, now_ms):
+        """Send `message`, and kill the victim once all of `sends_until_death` have been sent."""
         length = send(client, message, now_ms)
         if message.type in sends_until_death:
             sends_until_death.pop()
@@ -199,6 +202,7 @@ def test_push_succeeds_although_an_earlier_one_has_died(site, monkeypatch, victi
         sends_until_death[:] = [kind] * count
         with monkeypatch.context() as patch:
             patch.setattr(Client, "_send", send_and_die)
+            # The data makes each app different, and more than five chunks long.
             data = bytes([ord("A") + count]) * 1300
             source = f"DATA = {data!r}\n" + GOOD_APP
             site.push(source, code=9 if victim == "client" else 0)

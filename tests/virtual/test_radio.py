@@ -22,17 +22,17 @@ from tests.virtual.probing import answer
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
-FRAME = "f=memoryview(bytes(40))"
-SEND_OVERSIZED = "o.send(b'\\xff'*6, bytes(300)); time.sleep_ms(20)"
+FRAME = "frame=memoryview(bytes(40))"
+SEND_OVERSIZED = "radio.espnow.send(b'\\xff'*6, bytes(300)); time.sleep_ms(20)"
 
 
 def start(boards, name, **options):
-    """Start a board at the REPL, with `r` bound to a firmware.board.espnow.EspNowRadio."""
+    """Start a board at the REPL, with an EspNowRadio `radio` and a `frame` of 40 bytes."""
     boards.boot_to_repl(name, modules=modules(), **options)
     for line in (
         "import time",
         "from raftnow.firmware.board.espnow import EspNowRadio",
-        "r=EspNowRadio(6)",
+        "radio=EspNowRadio(6)",
         FRAME,
     ):
         boards.ask(name, line)
@@ -43,7 +43,7 @@ def test_the_radio_uses_the_power_of_the_config(boards):
     power = "import network; network.WLAN(0).config('txpower')"
     assert answer(boards, "A", power) == "20.0"
 
-    boards.ask("A", "r=EspNowRadio(6, txpower=8)")
+    boards.ask("A", "radio=EspNowRadio(6, txpower=8)")
     assert answer(boards, "A", power) == "7.0", "the chip rounds down"
 
 
@@ -56,7 +56,7 @@ def test_the_radio_uses_the_rate_of_the_config_if_the_chip_can(
 ):
     """`has_eui64` makes the board an ESP32-C6, which always sends at 1 Mbit/s."""
     start(boards, "A", has_eui64=has_eui64)
-    boards.ask("A", f"r=EspNowRadio(6, rate={rate!r}); r.send(f); time.sleep_ms(50)")
+    boards.ask("A", f"radio=EspNowRadio(6, rate={rate!r}); radio.send(frame); time.sleep_ms(50)")
     (station,) = boards.air.call("stats")["stations"].values()
 
     assert station["airtime_us"] == airtime_us(40, expected_mbps)
@@ -64,62 +64,76 @@ def test_the_radio_uses_the_rate_of_the_config_if_the_chip_can(
 
 def test_the_radio_notices_that_a_router_changes_the_channel(boards):
     start(boards, "A", wifi={"ssid": "home", "key": "eight letters", "channel": 4})
-    tune_to_3_and_4 = "r.tune(3), r.tune(4), r.channel"
+    # `tune` returns whether it has succeeded.
+    tune_to_3_and_4 = "radio.tune(3), radio.tune(4), radio.channel"
     assert answer(boards, "A", tune_to_3_and_4) == "(True, True, 4)"
 
-    boards.ask("A", "import network; w=network.WLAN(0); w.connect('another one')")
-    assert answer(boards, "A", "r.tune(13)") == "False", "it is scanning for the router"
+    boards.ask("A", "import network; wlan=network.WLAN(0); wlan.connect('another one')")
+    assert answer(boards, "A", "radio.tune(13)") == "False", "it is scanning for the router"
 
-    boards.ask("A", "w.disconnect(); r.tune(3); w.connect('home', 'eight letters')")
-    boards.ask("A", "exec('while not w.isconnected(): time.sleep_ms(100)')")
+    # A connected board is tied to the router's channel.
+    boards.ask("A", "wlan.disconnect(); radio.tune(3); wlan.connect('home', 'eight letters')")
+    boards.ask("A", "exec('while not wlan.isconnected(): time.sleep_ms(100)')")
     assert answer(boards, "A", tune_to_3_and_4) == "(False, True, 4)"
 
 
 def test_sending_a_burst_never_blocks(boards):
     start(boards, "A")
-    burst = (
-        "t=time.ticks_ms(); n=sum([r.send(f) for i in range(200)]); n, (r.sent, r.busy, r.failed)"
-    )
+    burst = "sum([radio.send(frame) for i in range(200)]), (radio.sent, radio.busy, radio.failed)"
     accepted, counts = eval(answer(boards, "A", burst))
+    # The queue holds 24 frames. While it is full, `send` refuses a frame instead of waiting.
     assert 24 <= accepted < 200
     assert counts == (accepted, 200 - accepted, 0)
 
     answer(boards, "A", "time.sleep_ms(300)")
-    assert answer(boards, "A", "r.send(f)") == "True"
+    assert answer(boards, "A", "radio.send(frame)") == "True"
 
 
 def test_first_burst_on_a_busy_channel_is_not_taken_for_a_stall(boards):
     """Regression: the wait for the first frame to leave was counted from boot."""
     start(boards, "A")
     boards.air.call("jam", WAIT_S)
+    # Stop the radio's clock at 5 s after the boot.
     boards.ask("A", "import raftnow.firmware.board.espnow as m")
     boards.ask("A", "m.time=type('T', (), dict(ticks_ms=lambda: 5000, ticks_diff=time.ticks_diff))")
 
-    assert answer(boards, "A", "sum([r.send(f) for i in range(30)]), r.resets") == "(24, 0)"
+    queued, resets = eval(
+        answer(boards, "A", "sum([radio.send(frame) for i in range(30)]), radio.resets")
+    )
+    assert queued == 24, "the queue is full"
+    assert resets == 0
 
 
 def test_stalled_transmitter_is_detected_after_one_frame(boards):
     start(boards, "A", leak_after=30)
 
-    send = "exec('for i in range(%d): r.send(f); time.sleep_ms(3)'); r.sent, r.busy, r.failed"
-    assert eval(answer(boards, "A", send % 30)) == (30, 0, 0)
-    assert answer(boards, "A", "r.is_silent") == "False"
-    assert eval(answer(boards, "A", send % 10)) == (30, 9, 1)
-    assert answer(boards, "A", "r.is_silent") == "True"
+    def send(count):
+        """Send `count` frames, and return the radio's counters (sent, busy, failed)."""
+        loop = f"for i in range({count}): radio.send(frame); time.sleep_ms(3)"
+        return eval(answer(boards, "A", f"exec({loop!r}); radio.sent, radio.busy, radio.failed"))
+
+    assert send(30) == (30, 0, 0)
+    assert answer(boards, "A", "radio.is_silent") == "False"
+
+    # Frame 31 fails. The other nine are not even tried, and count as busy.
+    assert send(10) == (30, 9, 1)
+    assert answer(boards, "A", "radio.is_silent") == "True"
 
 
 def test_oversized_frame_loses_at_most_the_receive_buffer(boards):
     start(boards, "old")
     start(boards, "new", espnow_v2=True)
     start(boards, "other")
-    boards.ask("other", "o=r.espnow")
+
+    # Send a frame of 300 bytes, which only ESP-NOW v2 allows, and then one of 40 bytes.
     boards.ask("other", SEND_OVERSIZED)
-    boards.ask("other", "r.send(f); time.sleep_ms(20)")
-    receive = "[r.receive() for i in range(3)], r.resets"
-    assert eval(answer(boards, "old", receive)) == ([44, 0, 0], 1), "300 modulo 256, then nonsense"
+    boards.ask("other", "radio.send(frame); time.sleep_ms(20)")
+    receive = "[radio.receive() for i in range(3)], radio.resets"
+    # The old driver stores the length modulo 256. That corrupts its buffer, so the radio is reset.
+    assert eval(answer(boards, "old", receive)) == ([44, 0, 0], 1)
     assert eval(answer(boards, "new", receive)) == ([300, 40, 0], 0)
 
-    boards.ask("other", "r.send(f); time.sleep_ms(20)")
+    boards.ask("other", "radio.send(frame); time.sleep_ms(20)")
     assert eval(answer(boards, "old", receive)) == ([40, 0, 0], 1), "recovered"
 
 
@@ -128,8 +142,8 @@ def test_no_frame_is_read_before_it_is_complete(boards):
     start(boards, "other")
 
     # The receiver must get 100 frames of 40 bytes, without resetting its radio.
-    boards.type("receiver", "n=0; exec('while n < 4000: n += r.receive()'); n, r.resets\n")
-    boards.ask("other", "exec('for i in range(100): r.send(f); time.sleep_ms(3)')")
+    boards.type("receiver", "n=0; exec('while n < 4000: n += radio.receive()'); n, radio.resets\n")
+    boards.ask("other", "exec('for i in range(100): radio.send(frame); time.sleep_ms(3)')")
     boards.wait_for("receiver", "(4000, 0)", WAIT_S)
 
 
@@ -183,7 +197,7 @@ def test_many_senders_do_not_fill_the_memory():
     spam = [(b"\x02BAD" + number.to_bytes(2), b"spam") for number in range(300)]
     with VirtualCluster("senders", nodes=3) as demo, Link.to(demo.cluster) as link:
         link.wait_leader(WAIT_S)
-        with foreign_sender(demo.boards, spam, 0.005) as sent:
+        with foreign_sender(demo.boards, spam, pause_s=0.005) as sent:
             assert link.run(lambda: sent.total() > 300, WAIT_S)
             assert link.set(link.wait_leader(WAIT_S), 0, 7, WAIT_S).state == "committed"
 
@@ -199,12 +213,14 @@ def test_a_foreign_board_at_full_rate_does_no_harm():
             link.run(lambda: False, 1)
             term, leader = link.client.leader
 
+            # Byte 5 of a frame is its destination.
             broadcasts = [frame for frame in received if frame[5] == EVERYONE]
             real = broadcasts[-1]
             forged = real[:-8] + bytes(8)
             frames = 5 * [forged, os.urandom(100), real[:20], real] + [bytes(300)]
 
-            with foreign_sender(demo.boards, [(b"\x02ALIEN", frame) for frame in frames], 0.003):
+            with_macs = [(b"\x02ALIEN", frame) for frame in frames]
+            with foreign_sender(demo.boards, with_macs, pause_s=0.003):
                 written = [link.set(leader, 0, value, WAIT_S).state for value in range(100)]
 
             assert link.client.leader == (term, leader)

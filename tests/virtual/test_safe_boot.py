@@ -30,18 +30,20 @@ for size in (65536, 4096, 100):
 """
 
 
-def add(boards, planted=None, files=None, **settings):
+def add_board(boards, planted=None, files=None, **settings):
     """Add a single-node cluster. `planted` holds sources that replace firmware modules."""
     config = ClusterConfig.create("alone", [1]).node_config(1) | settings
-    boards.add("board", config, files=start_files() | (files or {}), modules=frozen(planted))
+    boards.add(
+        "board", config, files=start_files() | (files or {}), modules=firmware_modules(planted)
+    )
 
 
-def start(boards, planted=None, files=None, **settings):
-    add(boards, planted, files, **settings)
+def start_board(boards, planted=None, files=None, **settings):
+    add_board(boards, planted, files, **settings)
     boards.start("board")
 
 
-def frozen(planted=None):
+def firmware_modules(planted=None):
     """Return all firmware modules, with overrides from `planted`, {"raft/core.py": source}."""
     return modules() | {
         "raftnow/" + path: compiled("raftnow/" + path, text.encode())
@@ -77,7 +79,7 @@ def built_source(path):
 
 
 def plant_in_step(text):
-    """Return a driver that runs `text` at the start of each step while the node is leader."""
+    """Return {path: source} of a driver that runs `text` in each step while its node leads."""
     source = built_source("firmware/node/driver.py")
     anchor = "        frames = self.transport.read_frames()\n"
     assert source.count(anchor) == 1
@@ -86,7 +88,7 @@ def plant_in_step(text):
 
 
 def plant_at_import(text):
-    """Return a module that runs `text` when it is imported."""
+    """Return {path: source} of a firmware module that runs `text` when it is imported."""
     path = "firmware/board/espnow.py"
     return {path: built_source(path) + f"\n{text}\n"}
 
@@ -102,7 +104,7 @@ BROKEN = {
 @pytest.mark.parametrize("what", BROKEN)
 def test_broken_firmware_restarts_three_times_and_then_stays_at_the_prompt(boards, what):
     planted, why = BROKEN[what]
-    start(boards, planted)
+    start_board(boards, planted)
     console = wait_for_prompt(boards)
     assert boards.boots("board") == CRASHES_MAX + 1
     assert console.count(why) >= CRASHES_MAX
@@ -111,8 +113,9 @@ def test_broken_firmware_restarts_three_times_and_then_stays_at_the_prompt(board
 
     entries = stop_and_read_crash_log(boards)
     assert entries.count(why) >= CRASHES_MAX
-    for n, cause in enumerate(["power on"] + ["reset"] * (CRASHES_MAX - 1), 1):
-        assert f"start {n}, " in entries
+    boot_causes = ["power on"] + ["reset"] * (CRASHES_MAX - 1)
+    for boot, cause in enumerate(boot_causes, 1):
+        assert f"start {boot}, " in entries
         assert f"after {cause}: " in entries
     repair_and_restart(boards)
 
@@ -124,7 +127,10 @@ def test_broken_firmware_restarts_three_times_and_then_stays_at_the_prompt(board
 def test_three_crashes_discard_pushed_settings_instead_of_entering_safe_mode(
     boards, name, value_after_fallback, files
 ):
-    """The planted code marks settings 7 as on trial or as confirmed, and crashes while they are."""
+    """At the first boot, the planted code records in NVS that pushed settings, number 7, are used.
+
+    It then crashes at each boot, until the firmware has given those settings up.
+    """
     text = (
         "import esp32\n"
         "nvs = esp32.NVS('raftnow')\n"
@@ -133,7 +139,7 @@ def test_three_crashes_discard_pushed_settings_instead_of_entering_safe_mode(
         "    nvs.commit()\n"
         f"assert nvs.get_i32({name!r}) == {value_after_fallback}"
     )
-    start(boards, plant_at_import(text), files)
+    start_board(boards, plant_at_import(text), files)
     boards.wait_for("board", "node 1, up", WAIT_S)
 
     assert boards.boots("board") == CRASHES_MAX + 1
@@ -141,11 +147,11 @@ def test_three_crashes_discard_pushed_settings_instead_of_entering_safe_mode(
 
 
 def test_restarts_are_delayed_and_a_reset_leaves_safe_mode(boards):
-    add(boards, plant_at_import("1/0"))
+    add_board(boards, plant_at_import("1/0"))
     began = time.monotonic()
     boards.start("board")
     log_offset = len(wait_for_prompt(boards))
-    assert time.monotonic() - began > CRASHES_MAX * 1.0
+    assert time.monotonic() - began > CRASHES_MAX * 1.0, "each restart waits for a second"
 
     boards.type("board", "import machine; machine.reset()\n")
     console = wait_for_prompt(boards, log_offset + len(PROMPT))
@@ -162,8 +168,9 @@ def test_restarts_are_delayed_and_a_reset_leaves_safe_mode(boards):
     ],
 )
 def test_a_board_without_its_supervisor_stays_at_the_prompt(boards, broken, why):
-    add(boards)
-    boards.flash("board", frozen(broken) if broken else None)
+    add_board(boards)
+    # Flash a broken firmware, or none at all.
+    boards.flash("board", firmware_modules(broken) if broken else None)
     boards.start("board")
     console = wait_for_prompt(boards)
     assert "safe mode" in console
@@ -188,7 +195,7 @@ def test_a_board_without_its_supervisor_stays_at_the_prompt(boards, broken, why)
     ],
 )
 def test_a_broken_config_stays_at_the_prompt(boards, config, message):
-    add(boards)
+    add_board(boards)
     good = boards.read_file("board", "raftnow-config.json")
     if isinstance(config, dict):
         config = json.dumps(json.loads(good) | config)
@@ -206,8 +213,9 @@ def test_a_crash_is_reported_even_if_the_flash_is_full(boards, is_log_there):
     files = {"/main.py": FILL}
     if is_log_there:
         files["/" + OLD_LOG] = "x" * 5000
-    start(boards, plant_at_import("1/0"), files)
+    start_board(boards, plant_at_import("1/0"), files)
     log_offset = len(wait_for_prompt(boards))
+    # FILL has written until it got error 28, ENOSPC.
     assert "full 28" in boards.log("board").read_text()
 
     boards.kill("board")
@@ -223,7 +231,8 @@ def test_a_crash_is_reported_even_if_the_flash_is_full(boards, is_log_there):
 
 
 def test_safe_mode_button_pin_is_configurable(boards):
-    add(boards, button=9)
+    add_board(boards, button=9)
+    # The default pin no longer has any effect.
     boards.hold("board", 0)
     boards.start("board")
     boards.wait_for("board", "node 1, up")
@@ -234,7 +243,8 @@ def test_safe_mode_button_pin_is_configurable(boards):
     boards.start("board")
     assert "safe mode: the BOOT button is held" in wait_for_prompt(boards, log_offset)
 
-    names = {
+    # Without the setting, the pin depends on the chip.
+    default_pins = {
         "Generic ESP32 module with ESP32": 0,
         "Generic ESP32S3 module with ESP32S3": 0,
         "ESP32C3 module with ESP32C3": 9,
@@ -242,7 +252,7 @@ def test_safe_mode_button_pin_is_configurable(boards):
         "ESP32C6 module with ESP32C6": 9,
         "ESP32C5 module with ESP32C5": 28,
     }
-    for name, pin in names.items():
+    for name, pin in default_pins.items():
         code = f"from raftnow.firmware.board.button import default_button; default_button({name!r})"
         output = boards.ask("board", code)
         assert output == f"{pin}\n", name
@@ -250,14 +260,14 @@ def test_safe_mode_button_pin_is_configurable(boards):
 
 @pytest.mark.parametrize("pin", [-1, 48])
 def test_a_board_without_a_button_runs(boards, pin):
-    add(boards, button=pin)
+    add_board(boards, button=pin)
     boards.hold("board", 0)
     boards.start("board")
     boards.wait_for("board", "node 1, up")
 
 
 def test_ctrl_c_and_power_cuts_are_not_crashes(boards):
-    add(boards)
+    add_board(boards)
     for _ in range(CRASHES_MAX + 1):
         log_offset = boards.log("board").stat().st_size if boards.boots("board") else 0
         boards.start("board")
@@ -287,22 +297,19 @@ def test_ctrl_c_and_power_cuts_are_not_crashes(boards):
     ],
 )
 def test_a_driver_that_makes_no_progress_is_restarted(boards, text):
-    start(boards, plant_in_step(text), watchdog_s=2)
+    start_board(boards, plant_in_step(text), watchdog_s=2)
     console = wait_for_prompt(boards)
     assert console.count("watchdog got triggered") == CRASHES_MAX
     assert boards.boots("board") == CRASHES_MAX + 1
     assert f"safe mode: {CRASHES_MAX} crashes" in console
-    assert (
-        stop_and_read_crash_log(boards).count(
-            "after watchdog: the watchdog has restarted the board"
-        )
-        == CRASHES_MAX
-    )
+
+    entries = stop_and_read_crash_log(boards)
+    assert entries.count("after watchdog: the watchdog has restarted the board") == CRASHES_MAX
     repair_and_restart(boards)
 
 
 def test_the_watchdog_is_fed_and_does_not_disturb_the_prompt(boards):
-    start(boards, watchdog_s=2)
+    start_board(boards, watchdog_s=2)
     boards.wait_for("board", "node 1, up")
 
     time.sleep(2.5)
@@ -321,7 +328,7 @@ def test_a_collector_has_a_watchdog_too(boards):
 
     config = {"role": "collector", "udp_port": free_udp_port(), "watchdog_s": 2}
     config |= {"cluster": "demo", "discovery_key": "00" * 32}
-    boards.add("board", config, files=start_files(), modules=frozen(hung))
+    boards.add("board", config, files=start_files(), modules=firmware_modules(hung))
     boards.start("board")
     boards.wait_for("board", "watchdog got triggered")
 
@@ -331,6 +338,7 @@ def test_a_collector_has_a_watchdog_too(boards):
     boards.start("board")
     boards.wait_for("board", "collector, UDP port", WAIT_S, log_offset)
 
+    # The repaired collector feeds its watchdog.
     boots = boards.boots("board")
     time.sleep(2.5)
     assert boards.boots("board") == boots
@@ -345,7 +353,7 @@ def test_a_crash_for_lack_of_memory_is_logged(boards):
                 except MemoryError:
                     if size == 8: raise
                     size //= 2"""
-    start(boards, plant_in_step(fill_heap), watchdog_s=10)
+    start_board(boards, plant_in_step(fill_heap), watchdog_s=10)
     console = wait_for_prompt(boards)
     assert f"safe mode: {CRASHES_MAX} crashes" in console
     assert "triggered" not in console
@@ -359,7 +367,7 @@ def test_a_crash_for_lack_of_memory_is_logged(boards):
 # --- the LED ---
 
 
-def levels(boards, seconds):
+def led_levels(boards, seconds):
     """Return the set of levels that the LED on GPIO 2 shows during `seconds`."""
     seen = set()
     end = time.monotonic() + seconds
@@ -371,15 +379,15 @@ def levels(boards, seconds):
 
 @pytest.mark.parametrize("led_low,lit_level", [(False, 1), (True, 0)])
 def test_the_led_shows_the_leader_and_is_off_at_the_prompt(boards, led_low, lit_level):
-    start(boards, led=2, led_low=led_low)
+    start_board(boards, led=2, led_low=led_low)
     boards.wait_for("board", "node 1, up")
     # The LED shines steadily once the node has become the leader.
-    wait_until(lambda: levels(boards, 1) == {lit_level})
-    assert levels(boards, 2.2) == {lit_level}
+    wait_until(lambda: led_levels(boards, 1) == {lit_level})
+    assert led_levels(boards, 2.2) == {lit_level}
 
     boards.type("board", "\x03")
     wait_for_prompt(boards)
-    assert levels(boards, 0.3) == {1 - lit_level}
+    assert led_levels(boards, 0.3) == {1 - lit_level}
 
 
 def test_app_is_restarted_even_if_its_error_cannot_be_reported(boards):
@@ -392,7 +400,7 @@ class Odd:
 async def main(cluster):
     raise ValueError(Odd())
 """
-    start(boards, files={"/app.py": app})
+    start_board(boards, files={"/app.py": app})
     boards.wait_for("board", "restarts in 2 s")
 
 
@@ -400,7 +408,7 @@ def test_node_runs_its_app_and_says_so_if_the_file_system_fails(boards):
     source = built_source("firmware/board/files.py")
     failing = source + "\ndef open(*arguments):\n    raise OSError(5)\n"
     app = b"async def main(cluster):\n    await cluster.set('k', 1)\n    print('written')\n"
-    start(boards, {"firmware/board/files.py": failing}, {"app.py": app})
+    start_board(boards, {"firmware/board/files.py": failing}, {"app.py": app})
     boards.wait_for("board", "the file system fails", WAIT_S)
     boards.wait_for("board", "written", WAIT_S)
 

@@ -38,12 +38,13 @@ def push(running, old, new, code=0):
 def test_new_wifi_password_and_unit_take_effect(broker):
     gateway = broker.settings(t={"component": "sensor", "unit_of_measurement": "°C"})
     router = {"ssid": gateway["wifi"], "key": "a new password 🔑", "channel": 1}
-    with VirtualCluster("test-settings-gateway", 3, gateway=gateway, wifi=router) as running:
+    with VirtualCluster("test-settings-gateway", nodes=3, gateway=gateway, wifi=router) as running:
 
         def await_unit(unit):
             user = MqttUser(broker, running.cluster.name)
 
             def units():
+                """Return the unit in the latest discovery message of each entity."""
                 configs = [
                     payloads[-1]
                     for topic, payloads in user.payloads.items()
@@ -65,7 +66,10 @@ def test_new_wifi_password_and_unit_take_effect(broker):
 
 
 def test_pushed_name_takes_effect_and_a_push_with_an_invalid_led_pin_is_rolled_back():
-    with VirtualCluster("test-settings", 2, app=APP) as running, Link.to(running.cluster) as link:
+    with (
+        VirtualCluster("test-settings", nodes=2, app=APP) as running,
+        Link.to(running.cluster) as link,
+    ):
 
         def names():
             return link.read(link.wait_leader(WAIT_S), WAIT_S, LINEARIZABLE).values

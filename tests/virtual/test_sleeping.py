@@ -32,7 +32,8 @@ def test_sleeping_apps_cause_no_election_and_keep_their_locks():
 
         console = "".join(boards.log(name).read_text() for name in names)
         slept_ms = [int(ms) for ms in re.findall(r"slept (\d+)\s", console)]
-        assert 750 <= min(slept_ms) <= max(slept_ms) < 800
+        assert min(slept_ms) >= 750
+        assert max(slept_ms) < 800
         assert "leaves" not in console
         assert "blocked" not in console
         assert running.boots() == [1, 1, 1]
@@ -87,6 +88,7 @@ def test_correct_holder_is_not_ended_by_force_because_another_task_sleeps():
 
 
 def test_holder_that_blocks_runs_its_finally_before_it_is_ended_by_force():
+    # The `finally` block leaves the output on, so only the firmware can switch it off.
     source = lock_apps.source("blocks").replace("  pump.off()", "  print('FINALLY')")
     with Pumps(source) as pumps:
         console = pumps.boards.wait_for("node1", "app.py restarts in 1 s")
@@ -177,7 +179,7 @@ async def main(cluster):
 
 
 def test_memory_shortage_during_a_sleep_stops_only_the_app():
-    """Wi-Fi can still send in this test. Otherwise the node would hang in a send, and restart."""
+    """The app only fakes the shortage. In a real one, a send would hang and restart the node."""
     source = """
 import esp32, machine, time
 async def main(cluster):

@@ -29,6 +29,7 @@ POWER_CUT = [(3.0, "blackout"), (3.2, "heal")]
 def test_short_soak_passes(monkeypatch):
     """Each kind of fault works, and the history is saved."""
     faults = sorted(set(FAULTS))
+    # After a power cut, each fault happens once, at intervals of 0.1 s.
     events = [*POWER_CUT, *((5.0 + 0.1 * n, fault) for n, fault in enumerate(faults))]
     monkeypatch.setattr(soak, "schedule", lambda *_: events)
     words = ["soak", "--minutes", "0.12", "--seed", "1", "--nodes", "3"]
@@ -41,7 +42,9 @@ def test_short_soak_passes(monkeypatch):
     assert result["leader_changes"] > 0
     # Admin operations need a leader, so they may have been skipped.
     assert set(result["faults"]) >= set(FAULTS) - set(ADMIN_OPERATIONS)
+
     lines = soak.HISTORY.read_text().splitlines()
+    # The line of an operation begins with its time span, "called..returned".
     operations = [line for line in lines if ".." in line.split()[0]]
     final_reads = [line for line in lines if " final: " in line]
     assert len(operations) == result["operations"]
@@ -59,7 +62,14 @@ def test_the_soak_finds_nodes_that_forget_their_log(tmp_path, monkeypatch):
     monkeypatch.setattr(soak, "CLIENTS_A_LINK", 0)
     progress = []
 
-    result = soak.run(0, 1, progress.append, 3, history=tmp_path / "history.txt", root=root)
+    result = soak.run(
+        minutes=0,
+        seed=1,
+        on_progress=progress.append,
+        nodes=3,
+        history=tmp_path / "history.txt",
+        root=root,
+    )
 
     assert not result["ok"], result
     assert not result["linearizable"], result
@@ -72,6 +82,7 @@ def test_history_records_boots_and_result_codes():
         notes.record_read(
             "a", 10, Reading(1, node, 0, level=STALE, values={0: 7, 1: 8}, boot=(1, epoch))
         )
+    # A boot is identified by (node, incarnation, epoch).
     assert [read.boot for read in notes.history.reads] == [
         (1, 1, 5),
         (2, 1, 5),
@@ -84,10 +95,11 @@ def test_history_records_boots_and_result_codes():
         (DONE, 0),
         (STATE_INDETERMINATE, 0),
         (STATE_REJECTED, MISMATCH),
+        # A rejected command without a result code was never sent.
         (STATE_REJECTED, 0),
     ):
         command.state = state
         command.code = code
         notes.record_write("a", 10, command)
     codes = [write.code for write in notes.history.writes]
-    assert codes == [COMMITTED, INDETERMINATE, MISMATCH, REJECTED], "the last one was never sent"
+    assert codes == [COMMITTED, INDETERMINATE, MISMATCH, REJECTED]

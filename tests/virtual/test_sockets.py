@@ -51,7 +51,8 @@ READ = "get(3, 'http://127.0.0.1:%d/' % PORT)"
 CONNECT = "MQTTClient('a', '127.0.0.1', DEAD_PORT).connect()"
 
 
-def keeps_calling(*calls: str) -> str:
+def body_that_repeats(*calls: str) -> str:
+    """Return the body of an app that holds a lock, and makes these calls again and again."""
     attempts = "".join(map(ATTEMPT.format, calls))
     return KEEPS_CALLING.format(attempts=indent(attempts, 12 * " "))
 
@@ -107,19 +108,19 @@ class Network:
     def console(self, until: str = "DONE") -> str:
         return self.boards.wait_for("node1", until)
 
-    def on(self) -> list[str]:
+    def active_boards(self) -> list[str]:
         """Return the names of the boards whose output is on."""
         return [name for name in self.boards.names if self.boards.level(name, OUTPUT)]
 
-    def holder(self) -> str:
-        wait_until(self.on)
-        return self.on()[0]
+    def await_holder(self) -> str:
+        wait_until(self.active_boards)
+        return self.active_boards()[0]
 
     def overlaps_after_cutting_off(self, holder: str) -> bool:
         """Cut `holder` off, and return whether its output is still on when another goes on."""
         self.boards.air.partition([[name for name in self.boards.names if name != holder]])
-        wait_until(lambda: set(self.on()) - {holder})
-        return holder in self.on()
+        wait_until(lambda: set(self.active_boards()) - {holder})
+        return holder in self.active_boards()
 
 
 def when_ready(call):
@@ -152,8 +153,8 @@ def network():
 def test_holder_keeps_its_lock_through_a_minute_of_silence_and_leaves_if_cut_off(
     network, calls, errors
 ):
-    network.start(keeps_calling(*calls), nodes=3)
-    holder = network.holder()
+    network.start(body_that_repeats(*calls), nodes=3)
+    holder = network.await_holder()
     time.sleep(60)
     console = network.boards.log(holder).read_text()
 
@@ -176,11 +177,12 @@ def test_holder_keeps_its_lock_through_a_minute_of_silence_and_leaves_if_cut_off
     ids=["too deep", "in a handler", "connect", "asyncio"],
 )
 def test_output_is_off_in_time_wherever_a_name_is_looked_up(network, call):
-    network.start(keeps_calling(call), nodes=3)
-    assert not network.overlaps_after_cutting_off(network.holder())
+    network.start(body_that_repeats(call), nodes=3)
+    assert not network.overlaps_after_cutting_off(network.await_holder())
 
 
 def test_mutant_that_uses_the_resolver_of_the_chip_runs_two_pumps(network, tmp_path):
+    """The chip's resolver blocks the holder, so its output stays on after its lock has expired."""
     change = "getaddrinfo", "_look_up(host)", "chip.getaddrinfo(host, port)[0][-1][0]"
     mutant = Mutant("the chip resolves names", __file__, "emulated ESP32s", [], [change])
     shutil.copy(ROOT / "boot.py", tmp_path)
@@ -188,23 +190,30 @@ def test_mutant_that_uses_the_resolver_of_the_chip_runs_two_pumps(network, tmp_p
         shutil.copytree(ROOT / folder, tmp_path / folder)
     for file, text in mutant.texts().items():
         (tmp_path / file).write_text(text)
-    network.start(keeps_calling(LOOKUP), nodes=3, root=tmp_path)
+    network.start(body_that_repeats(LOOKUP), nodes=3, root=tmp_path)
 
-    assert network.overlaps_after_cutting_off(network.holder())
+    assert network.overlaps_after_cutting_off(network.await_holder())
 
 
 @pytest.mark.parametrize("name, wants_recursion", [("example.org", 1), ("pi.local", 0)])
 def test_request_survives_a_lost_query_and_a_response_in_pieces(network, name, wants_recursion):
     network.start(f"print(requests.post('http://{name}:%d/' % PORT, data='full').text)")
+    # Ignore the first DNS query, and answer the second.
     when_ready(lambda: network.dns.recv(512))
     query, requester = when_ready(lambda: network.dns.recvfrom(512))
     assert query[2] == wants_recursion
 
     # This DNS record gives the queried name the address 127.0.0.1 for 60 s.
     answer = b"\xc0\x0c\0\1\0\1\0\0\0\x3c\0\4\x7f\0\0\1"
-    network.dns.sendto(query[:2] + b"\x81\x80\0\1\0\1" + query[8:] + answer, requester)
+    query_id = query[:2]
+    flags_and_counts = b"\x81\x80\0\1\0\1"  # a response, with one question and one answer
+    network.dns.sendto(query_id + flags_and_counts + query[8:] + answer, requester)
     peer = network.accept()
-    wait_until(lambda: when_ready(lambda: peer.recv(1000, socket.MSG_PEEK)).endswith(b"\r\nfull"))
+
+    def request_so_far():
+        return when_ready(lambda: peer.recv(1000, socket.MSG_PEEK))
+
+    wait_until(lambda: request_so_far().endswith(b"\r\nfull"))
 
     for piece in b"HTTP/1.0 2", b"00 OK\r\n\r", b"\nthank ", b"you":
         peer.send(piece)
@@ -241,7 +250,7 @@ def test_wrapped_socket_supports_the_stream_api(network):
         except OSError as error:
             print(error)
     """)
-    assert "REFUSED" in network.console("LISTENS")
+    assert "REFUSED" in network.console(until="LISTENS")
 
     time.sleep(1)
     client = network.connect(network.free_port)
@@ -267,7 +276,7 @@ def test_tls_gets_the_socket_of_the_chip_and_its_settings(network):
             context.wrap_socket(socket.socket())
         except ValueError as error:
             print(error)
-        socket.socket.write = None
+        socket.socket.write = None  # TLS would now fail if it wrote through our wrapper.
         _, writer = await asyncio.open_connection("127.0.0.1", PORT, ssl=context)
         writer.write(b"secret")
     """)
@@ -288,15 +297,18 @@ def test_error_in_a_handler_closes_only_its_connection(network):
             asyncio.create_task(fail())
         await asyncio.start_server(handle, "0.0.0.0", port=FREE_PORT)
     """)
-    network.console()
+    network.console(until="DONE")
+
+    # An empty request makes the handler raise ValueError.
     empty = network.connect(network.free_port)
     empty.shutdown(socket.SHUT_WR)
     assert when_ready(lambda: empty.recv(1)) == b""
 
     time.sleep(0.5)
-    assert "restarts" not in network.console("ValueError")
+    assert "restarts" not in network.console(until="ValueError")
 
+    # The server still works. An error in a task that a handler has started does restart the app.
     client = network.connect(network.free_port)
     client.send(b"GET /valve\n")
     assert when_ready(lambda: client.recv(9)) == b"/valve"
-    assert "ZeroDivisionError" in network.console("restarts in 1 s")
+    assert "ZeroDivisionError" in network.console(until="restarts in 1 s")

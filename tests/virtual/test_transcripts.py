@@ -39,6 +39,7 @@ def normalize(lines):
 
 
 def matches(pattern, answer):
+    """Match `answer` against `pattern`, in which <n> is any number and <any> is any text."""
     pattern = re.escape(pattern).replace("<n>", r"-?\d+(\.\d+)?").replace("<any>", ".*")
     return re.fullmatch(pattern, answer, re.S)
 
@@ -49,6 +50,7 @@ def exchanges(text):
         typed, *lines = part.split("\n")
         board, _, line = typed.partition(">>> ")
         lines = [line for line in lines if not line.startswith("# ")]
+        # Lines of the form "#word: text" replace the recorded response.
         overrides = [line.partition(": ")[2] for line in lines if re.match(r"#\w+: ", line)]
         yield board or "A", line, normalize(overrides or lines)
 
@@ -73,18 +75,14 @@ def test_virtual_board_matches_the_transcript(path, tmp_path):
                 answer = boards.ask(board, f"exec({line!r})")
             else:
                 answer = boards.ask(board, line.replace("[Ctrl-D]", "\x04"))
-            assert matches(expected, normalize(answer.splitlines())), (
-                board,
-                line,
-                expected,
-                answer,
-            )
+            actual = normalize(answer.splitlines())
+            assert matches(expected, actual), (board, line, expected, answer)
             if "send(" in line:
                 wait_for_quiet(boards)
 
 
 def wait_for_quiet(boards):
-    """Wait until all queued frames have been sent, as they would be before a person types on."""
+    """Wait until the air's counters stop changing, which means that all frames have been sent."""
     counters = None
     while counters != (now := boards.air.call("stats")["stations"]):
         counters = now

@@ -120,6 +120,7 @@ def test_watching_restarts_no_board_and_causes_no_election(desk, random):
         if random.random() < 0.6:
             timed_write(links[-1], value)
             leaders.add(links[-1].client.leader)
+        # Close random links, until at most two are left.
         while len(links) > random.randrange(3):
             links.pop(random.randrange(len(links))).close()
 
@@ -137,11 +138,13 @@ def test_link_moves_away_from_a_node_that_becomes_the_leader(desk):
             leader = linked_node(link)
             desk.run("transfer", leader)
             idle(link, 3)
-            assert linked_node(link) not in (0, leader)
+            assert linked_node(link), "the link must still use USB"
+            assert linked_node(link) != leader
 
 
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_write_commits_soon_after_the_serving_command_has_ended(desk, monkeypatch, is_killed):
+    """The first link owns the serial port, and the second goes through it until it closes."""
     first = desk.link()
     timed_write(first, 1)
     with desk.link() as second:
@@ -175,7 +178,8 @@ def test_write_commits_soon_after_the_linked_board_is_lost(desk, random):
 
 
 def test_garbage_on_the_line_loses_no_data(desk, monkeypatch, random):
-    def damaged(data):
+    def damage(data):
+        """In 5% of the calls, replace up to two bytes of `data` with garbage that has no Ctrl-C."""
         if not data or random.random() > 0.05:
             return data
         at = random.randrange(len(data) + 1)
@@ -184,8 +188,8 @@ def test_garbage_on_the_line_loses_no_data(desk, monkeypatch, random):
 
     read = serial.Serial.read
     write = serial.Serial.write
-    monkeypatch.setattr(serial.Serial, "read", lambda port, size: damaged(read(port, size)))
-    monkeypatch.setattr(serial.Serial, "write", lambda port, data: write(port, damaged(data)))
+    monkeypatch.setattr(serial.Serial, "read", lambda port, size: damage(read(port, size)))
+    monkeypatch.setattr(serial.Serial, "write", lambda port, data: write(port, damage(data)))
     boots = desk.boots()
 
     with desk.link() as link:
@@ -289,6 +293,7 @@ def test_unknown_port_is_opened_only_after_use_port(desk, monkeypatch):
 
 
 def test_error_has_the_reason_for_each_port(desk):
+    # Board 1 is stopped with Ctrl-C, board 2 is off, and the port of board 3 is in use.
     desk.boards.type("1", "\x03")
     desk.boards.kill("2")
 
@@ -309,6 +314,7 @@ def test_board_of_another_cluster_is_not_used(desk):
 def test_link_uses_a_node_that_may_sleep_only_as_a_last_resort(desk):
     sleeper = desk.add()
     desk.run("flash", "--port", desk.port(sleeper), "--no-vote")
+    # A link normally avoids the leader, but it must prefer even the leader to the sleeper.
     desk.run("transfer", 1)
     desk.unplug(2, 3, keeps_power=True)
 

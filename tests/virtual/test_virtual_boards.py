@@ -55,6 +55,7 @@ def test_programming_clears_bits_and_erasing_sets_them_in_steps(tmp_path, monkey
         flash.read(address, sector)
         erased_counts.append(sector.count(0xFF))
 
+    # An erase sleeps before each of its 16 steps, which lets the test watch its progress.
     monkeypatch.setattr(nor, "sleep_us", count_erased_bytes)
     flash.program(address + 2, b"\x0f\xf0")
     flash.program(address + 2, b"\xf3\xff")
@@ -70,7 +71,7 @@ def test_programming_clears_bits_and_erasing_sets_them_in_steps(tmp_path, monkey
 # --- boot ---
 
 
-def test_boot_order(boards):
+def test_boot_py_runs_before_main_py_and_both_share_their_globals_with_the_repl(boards):
     console = boards.boot_to_repl(
         "board",
         config={"id": 3},
@@ -107,6 +108,7 @@ def test_main_is_skipped_when_boot_raises(boards):
 def test_damaged_file_system_stops_the_board(boards):
     boards.add("board", files={"main.py": "print('main')\n"})
     flash = nor.NorFlash(boards.image("board"))
+    # The file system begins where the journal ends.
     flash.program(JOURNAL.end, bytes(8192))
     flash.close()
     boards.start("board")
@@ -154,7 +156,12 @@ while True:
 
 
 def test_a_board_that_starts_slowly_is_interrupted_when_it_sleeps(boards):
-    main = "import time\nprint('begins')\nwhile time.ticks_ms() < 200: pass\ntime.sleep(99)\n"
+    main = """\
+import time
+print('begins')
+while time.ticks_ms() < 200: pass
+time.sleep(99)
+"""
     run_main(boards, main)
     boards.wait_for("board", "begins")
 
@@ -178,6 +185,7 @@ asyncio.run(main())
     boards.wait_for("board", "begins")
 
     began_s = time.monotonic()
+    # Suspend the process for 0.3 s of real time, during which simulated time must stand still.
     os.kill(boards.pid("board"), signal.SIGSTOP)
     with subprocess.Popen(f"sleep 0.3; kill -CONT {boards.pid('board')}", shell=True):
         assert "watchdog" not in boards.wait_for("board", "ends")
@@ -223,14 +231,19 @@ print("cause", machine.reset_cause())
 
 
 def test_a_pin_stays_high_through_a_reset_but_not_through_deep_sleep(boards):
-    """The reset causes are 1 for power-on, 2 for hard, 5 for soft, and 4 for deep sleep."""
+    """The board boots after power-on (cause 1), a reset (2), a soft reset (5) and a sleep (4)."""
     main = """
 import machine
 pin = machine.Pin(5, machine.Pin.OUT)
 cause = machine.reset_cause()
 print("cause", cause, "level", pin.value())
 pin.on()
-{1: machine.reset, 2: machine.soft_reset, 5: lambda: machine.deepsleep(1), 4: print}[cause]()
+if cause == 1:
+    machine.reset()
+elif cause == 2:
+    machine.soft_reset()
+elif cause == 5:
+    machine.deepsleep(1)
 """
     run_main(boards, main)
     console = boards.wait_for("board", "cause 4 level 0")
@@ -244,6 +257,7 @@ pin.on()
 
 @pytest.mark.parametrize("ending", [signal.SIGKILL, None])
 def test_boards_exit_with_their_parent_process(tmp_path, ending):
+    """The parent is ended by the signal `ending`, or exits by itself if that is None."""
     program = """
 import signal, time
 from rigs.virtual.boards import VirtualBoards

@@ -27,7 +27,7 @@ class SimulatedBoard:
     """A simulated node whose firmware leaves its Wi-Fi alone."""
 
     def __init__(self) -> None:
-        self._world = World(1, 1, settings={"app_wifi": True})
+        self._world = World(seed=1, nodes=1, settings={"app_wifi": True})
         self._world.network.ssid, self._world.network.key = NETWORK
         self._world.run(1000)
         self._clock = self._world.nodes[1].clock

@@ -52,7 +52,7 @@ def web_steps(name: str) -> Iterator[tuple[str, Picture]]:
         nodes = {}
         for node, (_, cells) in zip(state["nodes"], state["logs"]["rows"], strict=True):
             log = [Entry(cell["term"], cell["is_committed"], cell["tip"]) for cell in cells if cell]
-            nodes[node["node_id"]] = Node.on_card(node["lines"], log)
+            nodes[node["node_id"]] = Node.from_card(node["lines"], log)
         in_flight = {tuple(frame[:3]) for frame in lesson["in_flight"]}
         stores = {head: [cell[0] for cell in cells] for head, _, cells in state["store"][1]}
         assert not state["marks"], "the page would animate these after the lesson has paused"

@@ -6,7 +6,7 @@ from raftnow.raft.core import Busy
 from raftnow.raft.message import VOTER, identity
 from raftnow.tools.app import packing
 from raftnow.tools.sim.world import World
-from tests.support.worlds import settled
+from tests.support.worlds import settled_world
 
 MAIN = "import rooms\nasync def main(cluster):\n    print(rooms.NAMES)\n"
 ROOMS = f"NAMES = {[str(number) for number in range(2000)]!r}\n"
@@ -22,7 +22,7 @@ def test_a_node_has_the_sources_of_its_app(tmp_path):
     (tmp_path / "house.py").write_text(MAIN)
     (tmp_path / "rooms.py").write_text(ROOMS)
     app = packing.load(tmp_path, is_source=True)
-    world = settled(1)
+    world = settled_world(1)
     assert world.nodes[1].modules() == {}
 
     late = next(node_id for node_id in world.nodes if node_id != world.leader())
@@ -42,7 +42,7 @@ def test_a_node_has_the_sources_of_its_app(tmp_path):
 
 def test_a_leader_does_not_activate_an_app_that_it_does_not_have():
     """Otherwise all nodes would wait for chunks that possibly no node has."""
-    world = settled(2)
+    world = settled_world(2)
     apps = world.nodes[world.leader()].apps
 
     with pytest.raises(Busy):
@@ -156,7 +156,7 @@ def test_node_that_joined_later_can_reactivate_the_previous_app_as_leader():
 
 
 def test_failure_reports_of_former_members_are_neither_kept_nor_counted():
-    world = settled(1, 3)
+    world = settled_world(1, 3)
     world.admin.app(1)
     world.run(2000)
     apps = world.nodes[world.leader()].apps

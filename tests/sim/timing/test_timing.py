@@ -136,8 +136,9 @@ def test_followers_stagger_their_acks():
     """Regression: all nodes finished writing the entry together, and acked simultaneously."""
     cluster = BenchCluster(5, mhz=None)
     cluster.warm_up()
+    # Each flash write takes 3 ms on every node.
     for node_id in cluster.world.nodes:
-        cluster.world.hardware.slow(node_id, ms=3)
+        cluster.world.hardware.slow(node_id, 3)
     acks_us = record_times_us(cluster.world, ACK)
 
     for _ in range(20):

@@ -29,7 +29,7 @@ def test_a_holder_that_is_paused_beyond_the_margin_is_excused_but_has_the_lower_
         newest_token = world.checks.token
         return 0 < holder.token < newest_token
 
-    world.hardware.stall(holder.node.id, ms=5000)
+    world.hardware.stall(holder.node.id, 5000)
 
     assert world.run_until_true(has_newer_holder, 4000)
 
