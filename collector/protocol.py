@@ -26,8 +26,8 @@ until a client has proved its address by returning a nonce, no response is longe
 In a FIND, `cluster` is the same hash of the network name as in a frame's header.
 
 In a WELCOME, `channel` is the radio channel on which the collector has found the cluster, or to
-which it wants to move the cluster. `dropped` counts the overheard frames for which the USB link has
-had no room since it started. A collector board always reports 0.
+which it wants to move the cluster. `dropped` is the total number of overheard frames that the USB
+link has discarded for lack of room. A collector board always reports 0.
 
 In FRAMES, each record holds one radio frame: ticks u32 ms, RSSI i8 dBm, MAC 6 bytes, length u8,
 frame. An unknown RSSI or MAC is all zeros. The frames are still encrypted, because the collector

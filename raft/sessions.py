@@ -29,8 +29,9 @@ session evicts the least recently used one.
 
 The client of an evicted session may repeat a command in a new session only if that command was
 never applied. The order of eviction can prove this. For example, suppose that a session is still
-open although it was last used at index 50. The evicted session must have been idle for even longer.
-So a command that its client first sent after index 50 was never applied.
+open although it was last used at index 50. The evicted session was the least recently used, so its
+last use was before index 50. If the evicted client first sent a command after index 50, that
+command was therefore never applied.
 
 Both the table and the cluster metadata are determined by the log alone. The core does not interpret
 the metadata's fields.

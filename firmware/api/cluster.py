@@ -65,9 +65,9 @@ class Node:
 
         The leader regards a node as offline after 1.5 s without an answer, and tells the other
         nodes every 1.5 s. So the value can be out of date for up to 4 s, or longer if those reports
-        are lost. The same delay follows an election, and a boot of this node. A node that has had
-        no leader for 1.5 s regards all others as offline. If the setting `rate` is `farthest`, all
-        these times are four times as long.
+        are lost. It can be out of date for just as long after an election, or after this node
+        boots. A node that has had no leader for 1.5 s regards all others as offline. If the setting
+        `rate` is `farthest`, all these times are four times as long.
         """
         return self._replica.is_online(self._id)
 
@@ -126,8 +126,8 @@ class Cluster(StoreApi):
         Nodes that are in contact with the leader share its time, give or take the delay of a frame.
         It is not the time of day, and like `time.ticks_ms()` it wraps after 2**30 ms (12.4 days).
 
-        The cluster time keeps running for as long as one node does. A node that is less than a
-        second ahead of the leader pauses its time instead of setting it back.
+        The cluster time keeps running for as long as one node does. If a node is less than a second
+        ahead of the leader, its time stands still until the leader's has caught up.
 
         Measure durations with `time.ticks_ms()`, because the cluster time can jump forwards or
         backwards in three cases:

@@ -94,7 +94,7 @@ class StoreApi:
         As with `set`, the key then expires after `ttl` seconds, or never if that is None.
 
         Returns:
-            The sum that this call produced, so concurrent increments return different numbers.
+            The value right after this addition. Concurrent increments get different results.
 
         Raises:
             Rejected: The key does not hold an integer, or the sum does not fit into 32 bits.

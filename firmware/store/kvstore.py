@@ -1,6 +1,6 @@
 """The replicated key-value store, and the encoding of its commands and snapshots.
 
-A snapshot is the records of all keys (firmware/store/encoding.py), in ascending key order.
+A snapshot holds the records of all keys (firmware/store/encoding.py), in ascending key order.
 
 A command is a sequence of clauses, which take effect together or not at all. A clause is an
 operation as u8, and a record:
@@ -17,9 +17,9 @@ Two kinds of values are stored under reserved keys. A lease names the owner of a
 ephemeral key, and a timer says when a key expires. A command that changes a reserved key directly
 must be a single compare-and-set. A key is always deleted together with its lease or timer.
 
-Only the owner may change an ephemeral key. So such a command begins with a header, which is one of
-the operations below followed by the writer's lease. That lease must be the key's current lease, or
-a newer lease of the same node id:
+Only the owner may change an ephemeral key. So a command that changes one begins with a header: one
+of the operations below followed by the writer's lease. That lease must be the key's current lease,
+or a newer lease of the same node id:
 
     4  AS_OWNER      the command may change the ephemeral keys of this lease
     5  AS_EPHEMERAL  likewise, and the keys that it sets become ephemeral, with this lease

@@ -81,7 +81,7 @@ def throughput(
 
 
 def flash_speed() -> list[dict]:
-    """What the setting `fast_flash` gains. The first row is without it, and the second is with it.
+    """The speed of a cluster without the setting `fast_flash` (first row) and with it (second).
 
     The `leader` and `follower` columns are those of the benchmark `latency`. `committed` is the
     number of writes per second with eight writing tasks per node. `failover` is the median time in

@@ -80,8 +80,8 @@ def file_writes(times: int = 64, nodes: int = 5) -> list[dict]:
     leader logs an exception of its app. The store is full, and three apps write without a pause.
 
     Both events write files. Now and then a file operation is slow, because the file system
-    (littlefs) compacts a folder. Each event is therefore repeated, until each of its operations has
-    met that slow case. `times` is the number of repetitions.
+    (littlefs) compacts a folder. Each event is therefore repeated, until a compaction has hit each
+    of its file operations. `times` is the number of repetitions.
 
     `longest_gap` is the gap between heartbeats in the worst repetition, and `median_gap` is the gap
     in a typical one. The time to import the app is not included.

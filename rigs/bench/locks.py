@@ -82,7 +82,7 @@ def lock_failover(
 ) -> list[dict]:
     """The median time in ms from the death of a lock's holder until another node holds the lock.
 
-    The columns `follower` and `leader` stand for the role of the holder that died. `ttl_ms` is the
+    The columns `follower` and `leader` say which role the holder had when it died. `ttl_ms` is the
     lock's time to live (TTL). The first rows have the default TTL.
     """
     rows = []

@@ -121,8 +121,8 @@ def router_lock_failover(
     search for a router that is off.
 
     The holder is a follower that relays for no other node. In the layout "two of three", one node
-    is already off, and a second death would stop the cluster. So there the holder keeps running,
-    and only stops renewing its lock.
+    is already off, and a second death would stop the cluster. In that layout, the holder therefore
+    keeps running, and only stops renewing its lock.
     """
     rows = []
     with contextlib.redirect_stdout(io.StringIO()):

@@ -19,7 +19,7 @@ _I2C_ADDRESSES = range(0x80)
 class Board:
     """The hardware of one simulated node, as `attach(board)` gets it.
 
-    What you add stays through restarts, deep sleep and power cuts.
+    The hardware that you add stays attached through restarts, deep sleep and power cuts.
 
     Attributes:
         id: The node id, from 1.
@@ -49,7 +49,7 @@ class Board:
         return self._now_us
 
     def set_chip(self, name: str) -> None:
-        """Give the board the pins, timers and wake-up sources of another chip than the `"ESP32"`.
+        """Give the board the pins, timers and wake-up sources of a chip other than the `"ESP32"`.
 
         Raises:
             ValueError: `name` is not one of the supported chips, such as `"ESP32-S3"`.
@@ -77,8 +77,8 @@ class Board:
 
         Args:
             pin: The pin's number.
-            value: Returns 0 or 1, or None to leave the pin to its pull resistor. For an ADC it
-                returns 0 to 1, and for a DHT or a DS18X20 degrees Celsius.
+            value: Returns 0 or 1, or None to leave the pin to its pull resistor. For an ADC, it
+                returns 0 to 1. For a DHT or a DS18X20, it returns degrees Celsius.
 
         Raises:
             ValueError: The chip has no such pin.
