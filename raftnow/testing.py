@@ -398,7 +398,8 @@ class Simulation:
         if app_entries < _ENTRIES_MIN:
             return
 
-        # Take the node that has written most, and count only the app's share of its writes.
+        # Take the node that has written the most bytes. Count only the share of these bytes that
+        # the app's log entries have caused.
         most_bytes = 0
         for storages in self._watcher.storages.values():
             most_bytes = max(most_bytes, sum(storage.written for storage in storages))
@@ -644,7 +645,7 @@ class Simulation:
         """Undo every `partition`, `cut` and `row`."""
         self._world.links.heal()
 
-    # Running the world, and raising the failure that the watcher has recorded
+    # Helpers that run the simulation, and raise any failure that the watcher records
 
     def _run(self, condition: Callable[[], object], seconds: float) -> bool:
         """Run until `condition()` is true, for at most `seconds`. Return whether it is true."""
@@ -656,7 +657,7 @@ class Simulation:
 
         if self._call_checked(world.run_until_true, must_stop, 1000 * seconds):
             return True
-        # No event is left before the end, so this only advances the clock.
+        # No more events are due before `end_ms`, so this call only advances the clock.
         world.run_until(end_ms)
         return bool(condition())
 

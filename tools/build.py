@@ -37,8 +37,9 @@ _LITERALS = (int, str, bytes, tuple)  # the types of the constants that are inli
 _FORGET_NAMES = "locals().clear()"
 # `raftnow measure` runs this script on a board that has been flashed before.
 _MEASURE_SCRIPT = pathlib.Path(__file__).parent / "boards" / "measure_on_board.py"
-# A module that keeps at least this many constants serves them through the `__getattr__` in _TABLE.
-# Fewer constants take less heap as global names than that function would.
+# If a module must keep at least this many constants by name, they are looked up by the
+# `__getattr__` in _TABLE. Fewer constants stay global variables, which then take less heap than
+# that function.
 _TABLE_MIN = 4
 _TABLE = """
 def __getattr__(name):
@@ -145,7 +146,7 @@ def _inlined(sources: tuple[tuple[str, bytes], ...], mentioned: frozenset[str]) 
                         namespace[name] = value
         return namespace
 
-    # A constant also keeps its name if any module looks it up at run time.
+    # A constant also stays defined in its module if any module looks it up by name at run time.
     kept = set(mentioned)
     for path, tree in trees.items():
         _check_names(path, tree, constants(path))
@@ -277,7 +278,8 @@ def _inline(path: str, source: bytes, tree: ast.Module, constants: dict, kept: s
         else:
             public[name] = node
 
-    # Many kept constants go into one table at the end. A few stay as plain assignments.
+    # With at least _TABLE_MIN kept constants, put them all into one table at the end of the module.
+    # With fewer, leave them as plain assignments.
     has_table = len(public) >= _TABLE_MIN
     for name, node in public.items():
         edits.append((node, "" if has_table else f"{name} = {constants[name]!r}"))

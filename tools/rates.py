@@ -19,10 +19,10 @@ class Rate(NamedTuple):
     dbm: float
 
 
-# The keys are Mbit/s. These are the rates that ESP-NOW has names for, and MCS0.
-# Espressif does not publish the format of the long range mode (0.25 and 0.5). Its rates and its
-# gain of 4 dB are from the ESP-IDF Wi-Fi guide. We assume that its preamble is slower by the same
-# factor as its bits.
+# {Mbit/s: Rate}, for the rates that have a name in ESP-NOW, and for MCS0. The rates 0.25 and 0.5
+# are the long range mode. These two rates and their gain of 4 dB are from the ESP-IDF Wi-Fi guide.
+# Espressif does not publish the mode's frame format, so we assume that the preamble is slowed down
+# as much as the data.
 RATES = {
     0.25: Rate(768, 1, 0, 0, -102.4),
     0.5: Rate(384, 1, 0, 0, -102.4),

@@ -20,7 +20,7 @@ WARNING = "warning: "
 # function takes about this many bytes.
 _FUNCTION_BYTES = 37
 _TOP_LEVEL_FACTOR = 2  # bytes of heap for each byte of bytecode that an import runs
-# A module that is not frozen also makes the pool of interned strings grow by about this much.
+# Importing a module that is not frozen adds about this many bytes to the pool of interned strings.
 _POOL_BYTES = 100
 _TLS = ("ssl", "ussl", "tls")
 _HTTP = ("requests", "urequests", "aiohttp")

@@ -27,7 +27,8 @@ class Heap(NamedTuple):
 APP_KB = Heap(24, 12)
 WIFI_APP_KB = Heap(17, 6)  # with the setting `app_wifi`
 GATEWAY_APP_KB = Heap(9, 2)  # on a node that may be the MQTT gateway
-# A gateway's worst case has this many writing tasks, because the usual eight do not fit its heap.
+# The worst case normally has eight tasks that write at once. Eight do not fit into a gateway's
+# heap, so its worst case has only this many.
 GATEWAY_TASKS = 4
 LARGE_APP_KB = 8  # the worst case with 15 nodes instead of five
 
@@ -56,7 +57,8 @@ class Model(NamedTuple):
         else:
             on_esp32 = APP_KB
 
-        # The firmware counts as equally large on all models, so only the app's share differs.
+        # Assume that the firmware needs the same heap on every model. So the heap of the app
+        # differs from that on an ESP32 by as much as the total heap does.
         extra_kb = self.heap_kb - MODELS[ESP32].heap_kb
         return Heap(max(0, on_esp32.ordinary + extra_kb), max(0, on_esp32.worst + extra_kb))
 
@@ -69,8 +71,9 @@ MODELS = {
     "ESP32-C5": Model(152),
     "ESP32-C6": Model(222, has_tls=True),
 }
-# PSRAM has megabytes, but collecting that much garbage takes long enough to disturb elections. So
-# this model adds only the 133 KB that an app gained at least from PSRAM on an emulated S3.
+# On an emulated S3, PSRAM gave an app at least 133 KB more heap, and this model adds only that
+# much. PSRAM has megabytes, but a garbage collection of so large a heap is slow enough to disturb
+# elections.
 PSRAM = Model(MODELS["ESP32-S3"].heap_kb + 133, has_tls=True)
 
 

@@ -50,7 +50,8 @@ def find(path: Path, app_modules: list[modules.AppModule]) -> AppFiles:
     """Return the files of the app in the file or folder `path`, whose modules are `app_modules`."""
     named_paths = {_path_in(text) for _, _, text in modules.strings(app_modules)} - {"", _LIB}
     if not path.is_dir():
-        # An app that is a single file is sent alone. Only report the files that it would miss.
+        # If the app is a single file, no other file is sent. Report the files that its code names,
+        # because they will be missing on the board.
         names = [name.removesuffix("/") for name in named_paths]
         missed = [name for name in names if _may_send(name) and os.path.isfile(path.parent / name)]
         return AppFiles(sent={}, left_out=[], missed=sorted(missed))

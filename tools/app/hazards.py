@@ -45,8 +45,8 @@ def _may_wait_in_c(call: ast.Call) -> bool:
         case "I2S":
             return True  # An audio transfer blocks for as long as its sound lasts.
         case "time_pulse_us":
-            # `time_pulse_us` may wait for its timeout twice, so the limit is halved. The timeout is
-            # the third argument, and one second by default.
+            # `time_pulse_us` can block for twice its timeout: it waits for the pulse to start, and
+            # then to end. The timeout is the third argument, and one second by default.
             has_default_timeout = len(call.args) == 2
             return has_default_timeout or _any_exceeds(call.args[2:], 1000 * LEAVE_MS // 2)
         case "UART" | "init" | "wait_done":

@@ -33,7 +33,7 @@ _ARCHITECTURE_MASK = 0x0F
 _HAS_ARCHITECTURE_FLAGS = 0x40
 _ARCHITECTURES = {10: "xtensawin", 11: "rv32imc"}  # the processors of the ESP32 chips
 
-# These conditions are false when a board imports a module, so the code under them is skipped.
+# These conditions are false when a board imports a module, so imports under them are ignored.
 _NEVER_TRUE = ("TYPE_CHECKING", "typing.TYPE_CHECKING", "__name__ == '__main__'")
 _FUNCTIONS = {ast.FunctionDef, ast.AsyncFunctionDef}
 _ADD_MODULE = "make the app a folder with that module in it or in its lib/, and name the folder"
@@ -149,8 +149,9 @@ def _check_names(
     `app_modules` and `failing` are the results of `_follow_imports`. A problem that is certain to
     make the app fail raises UserError instead.
     """
-    # Rate how surely each source file runs. Collect the names from compiled modules, and from the
-    # app's replacements for the image's libraries.
+    # Give each source file its Reach, which says how certain it is that an error there makes the
+    # app fail. Also collect the names that occur in compiled modules, and in the app's own versions
+    # of the image's libraries.
     reach_by_file = {}
     compiled_names = set()
     replaced_names = set()
@@ -241,7 +242,8 @@ def _find_mains(path: Path) -> dict[Path, ast.AsyncFunctionDef]:
 
     if errors and not mains:
         raise errors[0]
-    # Prefer a `main` that takes a parameter: one without may belong to a host script.
+    # Prefer a `main` that takes a parameter, as an app's does. A `main` without parameters may
+    # belong to a script for the host.
     with_parameter = {file: node for file, node in mains.items() if node.args.args}
     return with_parameter or mains
 

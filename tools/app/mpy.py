@@ -60,7 +60,7 @@ class Module:
         if architecture:
             raise ValueError(f"{path} has machine code, which cannot be frozen")
 
-        # An import interns the path, for `__file__`.
+        # When MicroPython imports the module, it interns the path as the value of `__file__`.
         self.texts = {path}
         string_count = read_number(self._file)
         constant_count = read_number(self._file)

@@ -107,7 +107,8 @@ def _walk(node: ast.AST, reach: Reach, function_reach: Reach) -> Iterator[tuple[
         for child in children:
             if isinstance(child, ast.AST):
                 yield from _walk(child, child_reach, function_reach)
-            # A statement that may leave the block also guards the statements after it.
+            # If this statement may leave the block, as by `return`, the statements after it run
+            # only conditionally. So their Reach is limited like that of its body.
             if isinstance(child, ast.If | ast.Try) and _may_leave(child):
                 child_reach = min(child_reach, _max_reach(child, "body", function_reach))
 
@@ -183,7 +184,7 @@ class _Scope:
         match node:
             case ast.Name(id="start_new_thread") | ast.Attribute(attr="start_new_thread"):
                 yield _NO_THREADS, Reach.CERTAIN
-            # This is the same function, imported under another name.
+            # This case finds `start_new_thread` if it was imported under another name.
             case ast.Name() if references == [("_thread", "start_new_thread")]:
                 yield _NO_THREADS, Reach.CERTAIN
             case ast.Try():
@@ -277,7 +278,7 @@ class _Scope:
         if isinstance(node, ast.Call):
             return "str" if self._resolve(node.func) == (subset.BUILTINS, "str") else None
         reference = self._resolve(node)
-        # A top-level module has the owner "", which leaves a leading dot.
+        # The owner of a top-level module is "", so its path begins with a dot. Strip the dot.
         return subset.path_of(*reference).lstrip(".") if reference else None
 
 

@@ -105,7 +105,8 @@ def parse(source: bytes, file: str = "<unknown>") -> ast.Module:
         try:
             return ast.parse(b"".join(lines), file)
         except SyntaxError as error:
-            # Retry once for each line that has an error. A second error in that line is real.
+            # Rewrite the f-strings of the failing line, and parse again. If the same line fails
+            # twice, it has a real syntax error.
             row = (error.lineno or 0) - 1
             if row in requoted or not 0 <= row < len(lines):
                 raise

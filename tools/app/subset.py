@@ -61,8 +61,8 @@ HOST_TYPES: dict[type, str] = {
 DEQUE = "collections.deque"
 STRUCT_FUNCTIONS = ("calcsize", "pack", "pack_into", "unpack", "unpack_from")
 _STRUCT_FORMAT = re.compile(r"[@<>!]?[\dbBhHiIlLqQefdsxPOS]*")
-# These are the keyword arguments that some functions accept. They are listed by hand, because an
-# image shows only whether a function takes any.
+# This table lists the keyword arguments that some functions accept. It is written by hand, because
+# an image shows whether a function takes keywords, but not their names.
 _KEYWORDS = {
     "print": ("sep", "end", "file"),
     "json.dump": ("separators",),

@@ -27,9 +27,9 @@ from raftnow.tools.image.partitions import TABLE_ADDRESS
 # Disable esptool's hex dump, which it computes for every packet even when tracing is off.
 loader.HexFormatter.__str__ = lambda self: ""
 
-# Each opening of the port uses one of these pairs of (esptool's connect mode, number of tries).
-# "no-reset" is for a chip that is in its bootloader already, because native USB has reconnected or
-# the user has pressed BOOT.
+# The attempts to enter the bootloader alternate between these pairs of (esptool's connect mode,
+# number of tries). "no-reset" finds a chip that is in its bootloader already, because native USB
+# has reconnected or the user has pressed BOOT.
 _ATTEMPTS = (("default-reset", 4), ("no-reset", 1))
 # After this many attempts, the user is asked to press the buttons.
 _AUTOMATIC_ATTEMPTS = 4
@@ -40,8 +40,9 @@ _FAST_BAUD = 460800
 _CHUNK = 0x10000
 _SECTOR = 4096
 _LITTLEFS_MAGIC_OFFSET = 8  # littlefs SPEC.md, "LFS_TYPE_SUPERBLOCK"
-# This mark occupies the partition table's sector while everything else is written. The board cannot
-# boot in that state, and an interrupted run can resume without asking again.
+# This mark replaces the partition table until the rest of the image is written. It keeps a
+# half-written board from booting. After an interruption, the next run finds the mark, and does not
+# ask the user again before it overwrites the flash.
 _IN_PROGRESS_MARK = b"raftnow writes this board, run it again "
 # Only this many bytes are erased at the start of each data partition. MicroPython and raftnow look
 # no further to decide that a partition is blank.
@@ -232,7 +233,8 @@ class Chip:
 
         Either the flash is blank, or it has the _IN_PROGRESS_MARK of an interrupted run.
         """
-        # The flash counts as blank if the bootloader and the partition table begin erased.
+        # The flash counts as blank if the first bytes of both the bootloader and the partition
+        # table are erased.
         starts = (self.kind.offset, TABLE_ADDRESS)
         is_blank = all(self.read(at, 64) == b"\xff" * 64 for at in starts)
         return is_blank or self.read(TABLE_ADDRESS, len(_IN_PROGRESS_MARK)) == _IN_PROGRESS_MARK

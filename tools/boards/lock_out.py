@@ -88,8 +88,8 @@ def _exclude_stolen(cluster: ClusterConfig, stolen: list[BoardEntry]) -> Cluster
     if cluster.next_secret:
         cluster = cluster.with_next_secret()
     cluster.begin_secret_rotation()
-    # Restart the settings' revision at 0, because a thief may have raised it to its limit. This is
-    # safe because no board keeps its pushed settings.
+    # A thief may have raised the settings' revision to its limit, so restart it at 0. This is safe
+    # because the lock-out discards the pushed settings of every board.
     return replace(cluster.with_next_secret(), is_compromised=True, revision=0)
 
 

@@ -22,7 +22,8 @@ from raftnow.tools.sim.timing import model, probes
 
 CODE = pathlib.Path(__file__).with_name("measure_on_board.py")
 # This script sets up the board's own node as a boot does, but does not run it. Memory is measured
-# after this script, because the benchmarks enlarge the heap at the expense of Wi-Fi.
+# in this state. The benchmarks would distort the figures, because they make the heap grow into
+# memory that Wi-Fi could use.
 _START_NODE = """
 import esp32, gc, machine
 from raftnow.firmware.board import start

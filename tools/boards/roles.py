@@ -42,8 +42,8 @@ def port_for_collector(
                 node_labels[port] = node_label(node, cluster.names.get(node))
 
     spare = [port for port in ports if port not in node_labels]
-    # Choose the only spare board without asking, unless its port is recorded for the cluster: a
-    # silent board at such a port may be a sleeping node.
+    # If there is only one spare board, choose it without asking. But do ask if the cluster file
+    # records its port, because a silent board at such a port may be a sleeping node.
     if len(spare) == 1 and spare[0].name not in recorded_ports:
         return spare[0]
     options = {port.name: node_labels.get(port, "unknown") for port in ports}

@@ -48,7 +48,8 @@ def report(cluster: ClusterConfig, chips: Collection[str], say: Callable[[str], 
             f"There is no leader after {_FORM_S} s. {_likely_reason(cluster, heard, flashed_nodes)}"
         )
         say("'raftnow status' looks again.")
-        # Having no leader is normal while some nodes may be without power.
+        # The nodes that this run has not flashed may be unplugged. A missing leader is then no
+        # error.
         may_lack_power = flashed_nodes != cluster.node_ids
         return may_lack_power
 

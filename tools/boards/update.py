@@ -72,7 +72,7 @@ def update_one_by_one(
         successors = [node for node in updated if node in voters]
         if board.node == leader:
             successors += [node for node in voters if node != leader]
-        # A board that is not identified yet has the node None, and may be the leader's.
+        # `board.node` is None until the board is identified, so such a board may be the leader.
         may_be_leader = board.node in (leader, None) and leader not in updated
         if may_be_leader and successors:
             _transfer_leadership(link, leader, successors, on_progress)

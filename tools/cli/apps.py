@@ -209,7 +209,7 @@ def _fail_as_replaced(
         elif report.running_app == number:
             errors[node] = report.error
         else:
-            errors[node] = report.failed  # This node has already left the failed app.
+            errors[node] = report.failed  # The node no longer runs the failed app.
 
     if not any(errors.values()):
         fail("the nodes run a different app, and report no error for this one: try again")

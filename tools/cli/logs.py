@@ -69,7 +69,8 @@ def logs(
 
         if not follow:
             raise typer.Exit(1 if silent else 0)
-        # The callback returns None, so `run` calls it until the time is up.
+        # `run` calls the callback until it returns a true value. This callback always returns None,
+        # so lines are printed until the time is up.
         link.run(lambda: _print_lines(link, follower.tick(link.now_ms())), seconds or float("inf"))
 
 

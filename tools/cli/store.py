@@ -223,7 +223,7 @@ def print_changes(cluster: str, key: str | None, seconds: float, as_json: bool) 
     async def await_quorum(store: Connection) -> None:
         while True:
             with contextlib.suppress(raftnow.Unavailable):
-                # Any key will do, because every read needs a quorum.
+                # This read only tests for a quorum, so any key will do.
                 return await store.get(key or "0")
 
     async def follow_for_a_time(store: Connection) -> None:

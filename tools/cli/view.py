@@ -62,7 +62,8 @@ def _parse_names(option: str, text: str, earlier: list[str]) -> list[str]:
     try:
         if re.fullmatch(r"-?[0-9]{1,9}", text):
             count = int(text)
-            # A negative count must be rejected even if the total would be valid.
+            # Check a negative count on its own. Added to the earlier nodes, it could give a valid
+            # total.
             check_size(count if count < 0 else len(earlier) + count)
             return [""] * count
 

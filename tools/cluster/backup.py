@@ -207,7 +207,7 @@ def restore(link: Link, wanted: Values, on_progress: Callable[[], object]) -> No
         LinkError: The cluster is unreachable or has no leader.
         UserError: The store could not be read, or still differs after ROUNDS rounds.
     """
-    # This reason applies if every write succeeds, and the store still differs.
+    # The final error gives this reason, unless a failed write replaces it with another.
     why = "another client is writing the same keys"
     for _ in range(ROUNDS):
         _, present = read(link)

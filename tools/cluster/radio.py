@@ -21,7 +21,8 @@ FRAMES_MIN = 20
 LOSS_HIGH = 0.1
 # Above this RSSI, distance does not explain lost frames.
 LOUD_DBM = -70
-# A link needs this fade margin, because people and doors move.
+# A link's RSSI should exceed the rate's minimum by this margin, because the signal varies as people
+# and doors move.
 SPARE_DB = 10
 # This share of the airtime is reported as high. A cluster's budget is 30 % (raft.settings).
 AIRTIME_HIGH = 0.25
@@ -74,8 +75,8 @@ def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
         links += _link_qualities(receiver, tables_before[receiver], tables_after[receiver], nodes)
     silent = [node for node in nodes if tables_after[node] is None]
     heard = {sender for sender, _, _, loss in links if loss is not None}
-    # A node that has answered neither request, but that other nodes still receive, is working
-    # outside the host's range.
+    # A node is distant if it has answered neither of the host's two requests, although other nodes
+    # receive its frames. Such a node works, but is out of the host's range.
     distant = [node for node in silent if tables_before[node] is None and node in heard]
     return {
         "channel": channel,

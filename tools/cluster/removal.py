@@ -37,8 +37,8 @@ def remove_node(path: str | PathLike, node: str, confirm: Callable[[str], None])
     if report["leader"] is None:
         raise UserError("there is no leader, so nothing was changed: see 'raftnow status'")
 
-    # If a new board waits to take over this id, frames with the id may come from that board. So the
-    # id need not be silent, and its section stays in the cluster file.
+    # A new board may be waiting to take over this id, and its frames already carry the id. In that
+    # case, do not require the node to be silent, and keep its section in the cluster file.
     has_successor = any(waiting["id"] == node_id for waiting in report["waiting"])
     if has_successor:
         confirm(f"A new board waits for the id {node_id}. Remove the old one from the cluster?")

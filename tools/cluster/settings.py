@@ -159,14 +159,16 @@ def _add_differences(push_plan: Plan, link: Link, cluster: ClusterConfig, node: 
     needs_usb = report.usb_digest != config["usb_digest"]
     if not needs_push and not needs_usb:
         if report.running != report.desired:
-            # The node matches the file, but has yet to try the last push, or has failed with it.
+            # The node's settings match the file, but the last push asks for others. The node has
+            # not tried those settings yet, or they have failed on it.
             push_plan.changes.setdefault("withdraw the last push", []).append(node)
         return
 
     new = _flatten(comparable(config))
     old = _read_values(link, cluster, node)
     if not old:
-        # The node cannot report its values, so no difference can be named.
+        # The node has not reported its values. Treat them as equal to the new values, so that no
+        # individual change is listed.
         old = new
     enables_wifi = any(new.get(name) and not old.get(name) for name in ("gateway.wifi", "app_wifi"))
     if enables_wifi:
@@ -270,9 +272,9 @@ def push(
     if len(bundle) > packing.SIZE_MAX:
         raise UserError(f"the settings have over {packing.SIZE_MAX // 1024} KB: remove entities")
 
-    # Save the revision before sending. A board that is flashed from the file later then knows that
-    # this push is no newer than its own settings. The file is reloaded first, because the user may
-    # have edited it while being asked to confirm.
+    # Save the new revision in the cluster file before sending. A board that is flashed later gets
+    # this revision, and so does not take this push for newer settings. Reload the file first,
+    # because the user may have edited it during the confirmation prompt.
     assert cluster.path is not None
     latest = ClusterConfig.load(cluster.path)
     latest.revision = max(latest.revision, cluster.revision)
@@ -340,12 +342,13 @@ def _follow_rollout(
             if leader_report.desired != desired:
                 on_progress("the cluster gives up these settings")
             if leader_report.turn not in (NOBODY, turn):
-                # A new turn has begun. After a rollback, its node restarts for a second time.
+                # It is now another node's turn to restart. Let that restart be announced even if
+                # the node has restarted before, as happens in a rollback.
                 announced.discard(leader_report.turn)
                 last_progress_ms = link.now_ms()
 
-            # A node can restart entirely between two polls, so also announce those that have
-            # finished.
+            # A node's whole turn can pass between two polls. So also announce the nodes that
+            # already run the new settings.
             restarted = [node for node, answer in answers.items() if answer.running == number]
             for node in (*restarted, leader_report.turn):
                 if node != NOBODY and node not in announced:

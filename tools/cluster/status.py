@@ -48,7 +48,7 @@ READ_S = 3
 # This is the timeout for reading one small report from a node, such as its flash wear.
 PART_S = 1
 RELAYS_S = 1.3  # Each far node sends two relay requests within this time.
-# This many restarts in a row are reported as a problem. Fewer may be the user's own doing.
+# This many restarts in a row are reported as a problem. Fewer may just be manual resets.
 RESTARTS_HIGH = 5
 WEAK_DBM = -85  # Slightly below this RSSI, most of the leader's frames are lost.
 LOSS_HIGH = 0.2  # Above this loss rate, a node starts spurious elections.
@@ -186,8 +186,8 @@ def _general_facts(
 
 def _missing_members(members: dict[int, int], reachable: list[int], facts: dict) -> list[int]:
     """Return the members that are silent without a known reason."""
-    # A node that may sleep never counts as missing. Otherwise, it would be reported as out of range
-    # after a brief wake-up.
+    # A node that may sleep never counts as missing. If it did, and had woken just long enough for
+    # the leader to hear it, it would be reported as out of the host's range.
     explained = {*reachable, *facts.get("switched_off", ()), *facts["may_sleep"]}
     present = {node_id for node_id, role in members.items() if role != REMOVED}
     return sorted(present - explained)
@@ -329,7 +329,8 @@ def build_summary(
     names = names or {}
     nodes = _all_nodes(model, members, facts, now_ms, names, restarts or {})
     agreed = _agreed_settings(nodes, leader)
-    # Hide former members. A node that was refused for its settings stays, to explain that problem.
+    # Hide former members. But keep a node that was refused for its settings, so that the report can
+    # explain the refusal.
     nodes = [node for node in nodes if not _has_left(node) or _is_refused(node, agreed)]
     _explain_silence(nodes, facts)
     voters = _classify_voters(model, nodes, leader, agreed, facts)

@@ -116,7 +116,8 @@ class BrowserDemo:
         # Let the old app stop first, so that even an unchanged app restarts.
         self.world.own_app = {}
         self.world.run(2 * STEP_MS)
-        # Discard the old app's output, or a late error would mark a line of the new app.
+        # Discard the old app's output. Otherwise, an error of the old app could arrive late, and be
+        # shown at a line of the new app.
         self._live.output.clear({node.id: node.console.end for node in self.world.alive()})
 
         app = {"app": source.encode()} if source.strip() else {}

@@ -214,7 +214,8 @@ def _elect_with_old_entries(controls: BugControls) -> None:
                 link.flush()
         # Keep the pause short, or the leader would notice that it has lost its quorum.
         controls.pause(0.15)
-        # Leave one more node out, so that a candidate needs the buggy node's vote.
+        # Isolate the leader, and also one of the other followers, so that a candidate needs the
+        # buggy node's vote.
         controls.simulated.part([[leader], [NODE, *others[1:]]])
         controls.link.wait_leader(WAIT_S, other_than=leader)
         controls.pause(1)

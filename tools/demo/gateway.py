@@ -86,7 +86,7 @@ class HostNetwork(MemoryNetwork):
     def __init__(self, world: World) -> None:
         super().__init__(world.network.clock, world.network.channel)
         self._nodes = world.nodes
-        # Each boot of a node has its own MemoryRouter. Only its latest stream is kept.
+        # {router: its latest stream}. A node gets a new MemoryRouter at each boot.
         self._streams: dict[MemoryRouter, HostStream] = {}
 
     def connect(self, router: MemoryRouter, host: str, port: int, is_udp: bool) -> HostStream:

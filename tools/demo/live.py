@@ -54,8 +54,8 @@ def random_ranges(count: int, seed: int | None) -> list[tuple[float, float]]:
     """
     if seed is None:
         return []
-    # Leave gaps between the ranges, because a node that campaigns only slightly later can still
-    # win.
+    # Leave gaps between the ranges. If two election timeouts were close, the node with the longer
+    # timeout could still win.
     ranges = [(position / count, (position + 0.5) / count) for position in range(count)]
     Random(seed).shuffle(ranges)
     return ranges
@@ -108,7 +108,8 @@ class LiveCluster(Observer[DemoNode]):
             own_kinds[node_id] = kind
             own_settings[node_id] |= differences
 
-        # With a seed, all nodes start at once, so that only their random ranges decide who leads.
+        # With a seed, all nodes boot at once. The first leader then depends only on the election
+        # timeouts, which `random_ranges` puts in order.
         spread_ms = BOOT_SPREAD_MS if seed is None else 0
         world = World(
             Random().getrandbits(30) if seed is None else seed,

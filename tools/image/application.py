@@ -9,7 +9,7 @@ from raftnow.tools.image import ImageError
 from raftnow.tools.image.images import BY_NUMBER
 
 _DAMAGED = "the application in this image is damaged"
-_FLASH_80_MHZ = 0x0F  # the code of that clock in an image header
+_FLASH_80_MHZ = 0x0F  # the code for an 80 MHz flash clock in an image header
 
 
 class Application:

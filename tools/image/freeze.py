@@ -22,8 +22,9 @@ _PAGE = 0x10000
 # The read-only data grows in steps of this many bytes, so that small changes move nothing else.
 _STEP = 0x4000
 
-# A qstr (interned string) pool: previous pool, number of strings in earlier pools, capacity,
-# length, hashes, sizes. The string pointers follow.
+# This is the header of a pool of qstrs (interned strings). Its fields are: previous pool, number of
+# strings in earlier pools, capacity, length, hashes, sizes. The pointers to the strings follow the
+# header.
 _POOL = struct.Struct("<6I")
 _SORTED = 1 << 31  # This bit of the second field says that the pool is sorted.
 _POOL_CAPACITY = 10  # the capacity field of each pool in the official image
@@ -88,7 +89,8 @@ def _intern_strings(image: Application, pool_at: int, tables: "Tables", texts: s
     (last_pool,) = image.read(pool_at, f"{_POOL.size + 4 * length}s")
     moved_pool_at = tables.add(last_pool)
     new_pool_at = tables.add_strings(texts, previous=moved_pool_at)
-    # The empty pool has a capacity and a length of 0, so MicroPython never adds strings to it.
+    # Overwrite the original last pool with an empty pool that points to the new pool. Its capacity
+    # and length are 0, so MicroPython never adds strings to it.
     image.write(pool_at, _words(new_pool_at, len(tables.strings), 0, 0))
 
 
@@ -204,8 +206,9 @@ class Interpreter:
             (address,) = self._read(at + 4, "<I")
             if application.start <= address < application.end:
                 its_type, its_name = self._read(address, "<I2xH")
-                # Every type object has the type `type`. While `type` itself is being located, its
-                # address is not known yet, but it points to itself.
+                # The first field of every type object points to `type`. During the search for
+                # `type` itself, that address is still unknown, so look for an object that points to
+                # itself.
                 expected_type = self.types.get("type", address)
                 if its_type == expected_type and its_name == number:
                     matches.add(address)
@@ -262,7 +265,8 @@ def _redirect(image: Application, old: int, new: int) -> None:
     # Xtensa code loads an address from a literal word.
     changes = [(at, _words(new)) for at in image.find(_words(old))]
 
-    # RISC-V code builds an address with two instructions. Another one may lie between them.
+    # RISC-V code builds an address with a `lui` and an `addi`. An unrelated instruction may lie
+    # between the two.
     for register in range(1, 32):
         old_lui, old_addi = _encode_load(old, register)
         new_lui, new_addi = _encode_load(new, register)
@@ -363,7 +367,8 @@ class Tables:
             return address
         pointers = self.add(_words(*[self._add_code(*function) for function in functions]))
 
-        # The generator flag is in the second byte of the signature, if there is one (py/bc.h).
+        # The bytecode begins with the function's signature (py/bc.h). The generator flag is in the
+        # signature's second byte, which is optional.
         has_second_byte = bytecode[0] >= 0x80
         is_generator = has_second_byte and bool(bytecode[1] & 0x40)
         return self.add(struct.pack("<2x2B2I", _KIND_BYTECODE, is_generator, address, pointers))

@@ -45,8 +45,8 @@ STOCK_APPLICATION = PartitionEntry(TYPE_APP, _SUBTYPE_FACTORY, 0x10000, 0x1F0000
 # The partition is enlarged, because on an ESP32-C6 the stock size leaves only 160 KB for frozen
 # modules.
 APPLICATION = STOCK_APPLICATION._replace(size=STOCK_APPLICATION.size + 256 * 1024)
-# The journal must follow the application directly, because MicroPython's file system begins after
-# the last entry.
+# MicroPython puts its file system after the last partition. So the journal must directly follow the
+# application, to leave the rest of the flash for files.
 JOURNAL = PartitionEntry(TYPE_DATA, _SUBTYPE_JOURNAL, APPLICATION.end, 256 * 1024, "raft")
 
 STOCK = (*_SYSTEM, STOCK_APPLICATION)  # the table of the official images, on all chips

@@ -52,7 +52,8 @@ from raftnow.tools.sim.timing.model import FlashTime, Processor, Timing, erased_
 from raftnow.tools.sim.timing.timed_files import TimedFiles
 
 _STEP_GAP_US = 100  # the shortest time between two steps of a node
-# The watchdog's limit is in steps instead of time, because an injected stall must not count.
+# The watchdog may go unfed for this many steps. The limit is not a time, because an injected stall
+# would then trigger the watchdog.
 _UNFED_STEPS_MAX = 100
 S = TypeVar("S")
 
@@ -378,7 +379,8 @@ class SimulatedNode:
                 processor.charge("call", len(calls))
             call(driver)
 
-        # After a stall, the driver first sees the time from before the stall.
+        # A stall may hit just after the firmware has read its clock. To model that, the clock
+        # reports the time at which the stall began, until the driver next polls the radio.
         clock.stale_us = self._paused_us
         self._paused_us = None
         deadline_ms = driver.step()

@@ -21,7 +21,7 @@ from raftnow.tools.sim.world import World
 # An emulated ESP32 takes this long from a reset or a wake-up to its first step.
 BOOT_MS = 700
 CLICK_MS = 150  # A button stays pressed for at least this time.
-# The inputs that the user's hardware drives are read this often.
+# The user's simulated hardware can drive input pins. Those pins are polled at this interval.
 _POLL_MS = 10
 
 
@@ -179,7 +179,8 @@ class AppNode(SimulatedNode):
             self.crashes.crashed()
         self._stop_firmware(HARD_RESET)
 
-        # After too many crashes, the node boots again only if it has pushed settings to give up.
+        # After too many crashes, the node tries to roll back its pushed settings. If there is
+        # nothing to roll back, it stays in safe mode.
         if self.crashes.limit_reached() and not give_up(self.files, self.crashes):
             self.platform.report("stays in safe mode after its crashes: switch it on again")
             self.is_restarting = False

@@ -113,7 +113,8 @@ class SimulatedPlatform:
         self._seen_node_state: tuple = ()  # the `_node_state` that the app's tasks have seen
         self._idle_until_us = 0
         self._has_warned_of_stack = False  # Each run of an app gets one warning.
-        # The parts at the wake-up pins are kept here, so that they remain after the app has ended.
+        # {pin: its button} for the pins that wake the node. These buttons remain after the app has
+        # ended.
         self._wake_buttons: dict[int, dict] = {}
         # open() sets these two for each run of an app.
         self._loop: Loop
@@ -161,8 +162,9 @@ class SimulatedPlatform:
         Args:
             builtin_app: The built-in app, as in World.own_app.
         """
-        # While one task is in time.sleep, the other tasks cannot react to the node's state. Record
-        # no state then, so that `is_idle` grants them another step after the sleep.
+        # While one task is in time.sleep, the other tasks do not run, and so do not see the node's
+        # state. Record an empty state in that case. After the sleep, `is_idle` then finds a change,
+        # and the tasks get another step.
         self._seen_node_state = () if self._app_thread else self._node_state(builtin_app)
         self._idle_until_us = self._node.clock.began_us + 1000 * IDLE_APP_MS
         runner = self._current_runner(builtin_app)
@@ -229,7 +231,7 @@ class SimulatedPlatform:
         except Reset as error:
             self._report_failure(error)
             self.report("restarts by force")
-            # A deep sleep of no length reboots the node, and also switches its outputs off.
+            # A deep sleep of 0 ms reboots the node, and also switches its outputs off.
             self._sleep(0)
 
     def report(self, text: str) -> None:
@@ -389,7 +391,8 @@ class SimulatedPlatform:
         """Schedule a pin or timer handler. Unlike a task, it also runs while the app sleeps."""
 
         def handler() -> None:
-            # `_run_handlers` may get here before the loop does, so cancel the loop's call.
+            # Either the event loop or `_run_handlers` calls this function. Cancel the loop's
+            # pending call, so that the handler cannot run twice.
             self._handlers.pop(handler).cancel()
             self._chip.is_in_handler = True
             try:
@@ -496,8 +499,9 @@ class SimulatedPlatform:
 
     def close(self) -> None:
         """End the run of the app: unwind its tasks, and drop its event loop and its chip."""
-        # CPython would run the `finally` blocks of leftover tasks when it collects them. A node
-        # never does, so they are unwound now, on a halted chip.
+        # CPython would run the `finally` blocks of leftover tasks at some later garbage collection,
+        # whereas a board never runs them. So unwind the tasks now, and halt the chip first, so that
+        # their code has no effect.
         self._chip.halted = GeneratorExit()
         self._chip.begin_step(self._modules.names, 0)
         host_trace = sys.gettrace()
@@ -541,7 +545,8 @@ class SimulatedPlatform:
         """
         if isinstance(error, Reset):
             raise error
-        # If the trace function has raised `error`, Python has removed that function.
+        # Python removes a trace function that raises an exception. `error` may have come from the
+        # trace function that counts the app's lines, so install that function again.
         self._chip.resume_counting()
         return BLOCKED if isinstance(error, Blocked) else None
 

@@ -16,7 +16,8 @@ class PausableCall:
     def __init__(self, function: Callable[[], object]) -> None:
         self._error: BaseException | None = None
         self._is_done = False
-        # Each side waits for its own lock, which the other side releases.
+        # The caller and the thread take turns. Each waits on its own lock until the other releases
+        # it.
         self._own_turn = _thread.allocate_lock()
         self._callers_turn = _thread.allocate_lock()
         self._own_turn.acquire()

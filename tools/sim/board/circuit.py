@@ -134,7 +134,8 @@ class Circuit:
     def pin_wake_reason(self) -> int:
         """Return the wake reason if the levels of the pins end a deep sleep now, or else 0."""
         for source, (pins, wake_level) in self.wake_sources.items():
-            # WAKEUP_ALL_LOW needs all pins low only on a plain ESP32. Other chips need one pin.
+            # With WAKEUP_ALL_LOW, a plain ESP32 wakes when all pins are low. The other chips wake
+            # when any pin is low.
             needs_all = source == "ext1" and not wake_level and self.chip == "ESP32"
             matches = (self.level(pin) == wake_level for pin in pins)
             is_woken = all(matches) if needs_all else any(matches)

@@ -307,8 +307,8 @@ class FakeChip:
             raise self.halted
 
         self.busy_at = self.frames()
-        # A board's timer cannot interrupt a handler, so during a handler the locks are checked only
-        # while the handler sleeps.
+        # On a board, a timer checks the app's locks. That timer cannot interrupt a pin or timer
+        # handler. So while a handler runs, the locks are checked only if the handler sleeps.
         is_watched = not self.is_in_handler or self.is_sleeping_in_handler
         is_overdue = is_watched and self.runner.watch_locks(self.now_ms())
         assert self.runner.run is not None
@@ -362,7 +362,8 @@ class Modules:
         self._user_fakes = chip.circuit.modules
         self._files = FileSystem(chip.node.files, chip.sleep_us, lambda: chip.halted is None)
 
-        # The app gets its own builtins, and the user's fakes take precedence among them.
+        # The app gets its own builtins. If the user has supplied a fake for a builtin, the fake
+        # wins.
         overrides = {"__import__": self._import, "print": self._print, "open": self._files.open}
         overrides[_CHECKPOINT] = chip.checkpoint
         self._builtins = stdlib.builtins_of_app() | overrides | self._user_fakes_in(subset.BUILTINS)

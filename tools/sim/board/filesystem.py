@@ -45,7 +45,8 @@ _ERRORS = {
     120: "EALREADY",
     128: "ENOTCONN",
 }
-# This is an ESP32's `errno` module. Apps often test for its numbers, which differ from a host's.
+# This is the `errno` module of an ESP32. Its error numbers differ from the host's, which matters
+# because apps often compare with literal numbers.
 errno = SimpleNamespace(errorcode=_ERRORS, **{name: number for number, name in _ERRORS.items()})
 
 
@@ -274,5 +275,6 @@ class File:
     def __del__(self) -> None:
         """Save a file that was not closed, as a board does at its next garbage collection."""
         if self._written:
-            # Report 0 bytes as written, so that a garbage collection does not block the node.
+            # A save blocks the node for longer the more bytes it writes. Pass 0 bytes, so that the
+            # host's garbage collection takes no simulated time.
             self._save(self._name, self._data.getvalue(), 0)

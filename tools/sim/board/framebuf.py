@@ -51,7 +51,8 @@ class _Canvas:
         self.format = format
         self.bits = _BITS[format]
         self.mask = (1 << self.bits) - 1
-        # Rows begin at a byte, except in MONO_VLSB, where a byte is a column of eight rows.
+        # Each row starts at a byte boundary. MONO_VLSB is different: each byte is a column of eight
+        # pixels, so eight rows share `stride` bytes.
         self.row_bytes = stride if format == MONO_VLSB else (stride * self.bits + 7) // 8
         last_offset, _ = self._locate(width - 1, height - 1)
         self.size = last_offset + (self.bits + 7) // 8
@@ -230,7 +231,8 @@ class FrameBuffer:
                 canvas.line(x + x1, y + y1, x + x2, y + y2, c)
             return
 
-        # Fill each row between pairs of the points at which the edges cross it.
+        # In each row, find where the edges cross it. Then fill from the first crossing to the
+        # second, from the third to the fourth, and so on.
         for row in range(-y, canvas.height - y):
             crossings = []
             for x1, y1, x2, y2 in edges:
@@ -256,7 +258,8 @@ class FrameBuffer:
 
     def scroll(self, xstep: int, ystep: int, /) -> None:
         canvas = self._framebuf_canvas
-        # Begin at the side towards which the pixels move, so that none is overwritten unread.
+        # Begin at the side towards which the pixels move, so that each pixel is copied before it is
+        # overwritten.
         y_direction = -1 if index(ystep) >= 0 else 1
         x_direction = -1 if index(xstep) >= 0 else 1
         for y in range(canvas.height)[::y_direction]:

@@ -18,11 +18,12 @@ from raftnow.firmware.wifi.dns import DNS_TRIES, TRY_MS
 from raftnow.tools.sim.board.filesystem import errno, os_error
 from raftnow.tools.sim.medium.memory_router import MemoryRouter
 
-# A wait of this length lasts until the node stops its app.
+# This time is practically infinite, so the wait ends only when the node stops its app.
 _FOREVER_US = 1 << 40
 # Asking a name server and then a time server takes this long.
 _ROUND_TRIPS_MS = 50
-# How many calls a board has on its stack during a wait, between the app and its time.sleep_ms.
+# When an app on a board waits for the network, this many nested calls lie between the app's code
+# and time.sleep_ms. They count towards the stack depth.
 _SOCKET_CALLS = 2
 _LIBRARY_CALLS = _SOCKET_CALLS + 2
 _NO_SUCH_HOST = -202

@@ -37,8 +37,8 @@ def _call_names(source: bytes) -> dict[tuple[int | None, int | None], str]:
     The variable is `fan` for both `fan = Pin(4)` and `fan.on()`.
     """
     names = {}
-    # The walk visits an assignment before the calls in it, so a method call gets the name of its
-    # object rather than that of the assigned variable.
+    # In `x = sensor.read()`, the call should be named `sensor`, not `x`. The walk visits the
+    # assignment first and the call later, so the object's name overwrites the variable's.
     for node in ast.walk(parse(source)):
         if isinstance(node, ast.Assign):
             for target, value in _assigned_pairs(node):

@@ -31,8 +31,8 @@ def is_too_deep(app_files: Collection[str], library_calls: int) -> bool:
         app_files: The files of the app's code.
         library_calls: The calls that only a board makes, because a fake replaces them here.
     """
-    # The loop counts one call too many (`main`, which MAIN_BYTES already includes) and one too few
-    # (`sleep_ms`), so the total is right.
+    # The loop counts `main`, although MAIN_BYTES already includes it, and it misses `sleep_ms`.
+    # These two errors cancel out.
     calls = library_calls
     for frame, _ in walk_stack(inspect.currentframe()):
         code = frame.f_code

@@ -71,7 +71,8 @@ def why_absent(owner: str, name: str) -> str | None:
     if name not in subset.names_in(owner) and not is_opaque:
         return None
 
-    # The user can supply a fake of one name in a module, but a class only as a whole.
+    # The message suggests what to fake. A single name of a module can be faked, but for a method
+    # the user must fake the whole class.
     path = f"{owner}.{name}"
     fake_path = path if subset.module_named(owner) else owner
     return why_not_simulated(path, fake_path)
@@ -147,7 +148,8 @@ def _classes(value: object) -> tuple[type, ...]:
 
 def _name_in_subset(kind: type) -> str:
     """Return the name under which `subset` may list the class `kind`."""
-    # Some fakes are defined in another module than the one that has the class on a board.
+    # Some fake classes are defined in helper modules. Use the name of the module that has the class
+    # on a board.
     module = "machine" if kind.__module__ in ("_buses", "_pin") else kind.__module__
     if module.endswith(".networking"):
         module = "network" if kind.__name__ == "WLAN" else "socket"

@@ -13,13 +13,13 @@ from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
 
 _REPEATS_MAX = 40  # identical frames that a node may send per second: twice the heartbeat rate
-# Because of rounding, a node may accept a frame that is this much older than its longest election
-# timeout.
+# A node must drop a frame that is older than the longest election timeout. The checker allows this
+# much more, because nodes round their times.
 _ROUNDING_US = 2000
 _CLIENT_AGE_US = 2_000_000 + _ROUNDING_US  # the greatest age of an accepted client frame
 _CLOCK_ESTIMATE_US = 600_000_000  # how long a node relies on its estimate of a peer's clock
-# A node may relay for this many heartbeats after a relay request. The request holds for 60, and the
-# node notices its expiry a little later.
+# A node may relay for this many heartbeats after a relay request. The request is valid for 60
+# heartbeats, and the other 10 give the node time to notice that it has expired.
 _RELAYS_BEATS = 70
 # A node considers an election stuck 60 heartbeats after the first RequestVote. The checker's limit
 # is a little lower, to leave a margin.
@@ -94,7 +94,8 @@ class FrameChecks(Observer[SimulatedNode]):
 
     def accepted(self, node: SimulatedNode, frame: bytes, message: Message) -> None:
         """Check that a `frame` accepted by `node` is neither too old nor a duplicate."""
-        # A frame that the checker no longer remembers counts as sent before the run began.
+        # A frame that the checker has forgotten must be old, so give it a send time before the
+        # start of the run.
         sent_us, receivers = self._sent_at.get(frame, (-_CLIENT_AGE_US, set()))
         self._check_age(node, message, sent_us)
         if (node.id, node.boots) in receivers:

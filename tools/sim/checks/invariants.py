@@ -86,7 +86,8 @@ from raftnow.tools.sim.observer import Observer, Proposal, SimulatedRead
 
 # A restart may undo only the entries that the node applied in its last _RESTART_LOSS_MS of running.
 _RESTART_LOSS_MS = 5000
-_FRESH_TIMEOUTS = 4000 / 300  # the 4 s of the freshness rule, in longest election timeouts
+# The limit of the freshness rule is this multiple of the longest election timeout: 4 s for 300 ms.
+_FRESH_TIMEOUTS = 4000 / 300
 
 
 @dataclass
@@ -263,7 +264,8 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
     def _check_freshness(self, node: SimulatedNode) -> None:
         """Check that `node` does not consider itself current while it lacks an old commit."""
         index = node.raft.applied_index
-        # The list begins with entry 1, so this is the commit time of the first missing entry.
+        # Log indexes start at 1, and list indexes at 0. So this is the commit time of entry `index
+        # + 1`, the first that the node has not applied.
         committed_us = self._committed_us[index]
         since_us = max(committed_us, self.clocks_wrong_until_us)
         lag_ms = (self.world.now_us - since_us) / 1000
@@ -392,8 +394,9 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             template = "node %d has a snapshot up to entry %d of term %d, but %d are committed"
             self.fail("state machine safety", template, node.id, base, log.base_term, commit_index)
         if base != seen.base_index:
-            # Fill in the compacted entries that are known to be committed. Any others were in the
-            # node's log before this event, so `seen` has them already.
+            # The node has compacted its log. Copy the compacted entries into `seen` from the list
+            # of committed entries. A compacted entry that is not in that list yet was in the node's
+            # log before this event, so `seen` has it already.
             seen.base_index = base
             end = min(base, commit_index)
             seen.entries[:end] = self.committed[:end]

@@ -215,7 +215,8 @@ def execute(store: Values, command: bytes, bytes_max: int) -> tuple[Values, int,
 
 def _failed_expectation(store: Values, expect: Values) -> int | None:
     """Return the result code if `store` differs from the values in `expect`, or else None."""
-    # Check in reverse: a lock is the last expectation, but its failure outranks a mismatch.
+    # If both a lock and a value differ, the store reports the lock. The lock is the last item of
+    # `expect`, so check in reverse order.
     for key, value in reversed(expect.items()):
         if store.get(key) != value:
             expects_lock = key[0] == _LOCK and value is not None
@@ -256,7 +257,7 @@ def _side_effects(store: Values, command: bytes, key: str, value: Any) -> Values
     """Return what else changes when `command` sets `key` to `value`. None deletes a key."""
     header = command[1 : 1 + LEASE_SIZE]
     if key.startswith(_LEASE_PREFIXES):
-        # When a key's owner lease or timer ends, the key itself is deleted.
+        # If the command ends the owner lease or the timer of a key, that key is deleted too.
         has_ended = value is None and key in store
         if has_ended and not key.startswith(_LOCK):
             leased_key = key[1:]
@@ -294,8 +295,8 @@ def _match_writes(history: OperationHistory, codes: list[int]) -> list[Write]:
             text = f"{applied} is applied, but no such write is pending then"
             others = [write for write in history.writes if write.command == applied.command]
             raise NotLinearizable("\n  ".join(map(str, [text, *others[-_STATES_SHOWN:]])))
-        # Among equal writes with the right result, choose the one that returns first: the others
-        # can still explain later entries.
+        # Several writes may have the same command and the right result. Choose the write that
+        # returns first, because the writes that return later can still be matched to later entries.
         with_right_result = [write for write in candidates if write.code in (code, INDETERMINATE)]
         cause = min(with_right_result or candidates, key=_deadline_us)
         causes.append(cause)
@@ -336,8 +337,9 @@ def _check_reads(history: OperationHistory, states: list[Values]) -> None:
     `states[n]` is the store after n applied writes.
     """
     apply_times_us = [applied.at_us for applied in history.applied]
-    # A node's store never goes back within one boot. So for each boot, this table lists every read
-    # as (its return time, the index of the oldest state that later reads may see).
+    # Within one boot of a node, a read never sees an older state than an earlier read did. `floors`
+    # has a list for each boot, with a pair for each read: (its return time, the index of the oldest
+    # state that later reads may see).
     floors = defaultdict(lambda: [(-inf, 0)])
     for read in sorted(history.reads, key=attrgetter("returned_us")):
         boot_floors = floors[read.boot]
@@ -350,7 +352,8 @@ def _check_reads(history: OperationHistory, states: list[Values]) -> None:
         state_at_return = bisect_right(apply_times_us, read.returned_us)
         visible_states = range(oldest, state_at_return + 1)
 
-        # The oldest matching state leaves the most choices to later reads.
+        # If several states match, choose the oldest, because that choice restricts later reads the
+        # least.
         match = next(
             (n for n in visible_states if _is_same(read.view(states[n]), read.values)), None
         )

@@ -149,8 +149,8 @@ class SafetyChecks:
             term, kind, _ = entry
             known = (entry, prev_term)
             if term <= durable_term:
-                # Record only entries whose term is durable. A power cut may still remove an entry
-                # of a newer term, which no other node has received.
+                # Record an entry only once its term is on the node's flash. Until then, no other
+                # node has received the entry, and a power cut may remove it without a trace.
                 known = self.entries.setdefault((index, term), known)
             if known != (entry, prev_term):
                 template = "node %d holds %s after term %d at index %d, elsewhere it is %s after %d"
@@ -218,8 +218,8 @@ class SafetyChecks:
         """Check that a majority of the voters has the entry at `index` on flash."""
         term, _, _ = seen.entries[index - 1]
         holders = self.holders(index, term)
-        # One step may commit an entry and then change the configuration, so a majority of either
-        # configuration suffices.
+        # One step may commit an entry and then change the configuration. So accept a majority of
+        # the configuration before the step, or of the one after it.
         for configuration in (seen.configuration, raft.configuration):
             voters = [voter for voter in configuration.voters if voter in holders]
             if configuration.voters and len(voters) >= configuration.majority:

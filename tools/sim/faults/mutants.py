@@ -134,7 +134,7 @@ def _edit(function: str, old: str, new: str) -> tuple[str, int, int, str]:
         raise LookupError(f"`{old}` is not in {function}, but in {places}")
 
     [(file, _, node)] = occurrences
-    # `new` is parsed only to check that it is an expression or a statement, as `old` is.
+    # Parse `new` only to check its syntax. If `old` is an expression, `new` must be one too.
     if isinstance(node, ast.expr):
         ast.parse(new, mode="eval")
         code = f"({new})"

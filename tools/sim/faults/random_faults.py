@@ -48,7 +48,8 @@ _EDITS = (
 )
 _JUMP_MAX_MS = 1500
 _SILENT_US = 400_000  # After this time, a leader knows that a node is silent.
-# An old leader is probed for this long, which covers its lease and the following election.
+# An old leader is tested for stale reads for this long. The time covers its lease and the following
+# election.
 _PROBE_US = 500_000
 _DEPOSED_US = 1_000_000  # how long an unreachable leader may stay in its role
 _ELECTION_US = 600_000  # An election takes less time than this.
@@ -249,7 +250,8 @@ class RandomFaults:
         for node_id in self._ids:
             world.links.place(node_id, *self._random_position())
         if self.random.random() < 0.3:
-            # Hidden terminals: two nodes cannot sense each other, but all others receive both.
+            # Create hidden terminals: place two nodes so far apart that they cannot sense each
+            # other. Their frames then collide at the nodes between them.
             for node_id, x in zip(self._ids, (0, 180), strict=False):
                 world.links.place(node_id, x, 0)
             for node_id in self._ids[2:]:
@@ -280,7 +282,7 @@ class RandomFaults:
     def kind_topologies(self, strength: float) -> None:
         """Keep the nodes in a row, or keep some links cut, so that frames are relayed."""
         if self.random.random() < 0.5:
-            # A node reaches its neighbours only, about a quarter of the row, or half of it.
+            # Choose each node's range: one neighbour, about a quarter of the row, or half the row.
             reach = self.random.choice((1, 1 + len(self._ids) // 4, max(1, len(self._ids) // 2)))
             apply_cuts = partial(self.world.links.row, reach)
         else:
@@ -450,7 +452,8 @@ class RandomFaults:
 
     def _configure(self, node_id: int, words: Sequence[str]) -> None:
         """Restart the node with its config edited by `words`, which are `name=value` settings."""
-        # An edit before the first commit could create the cluster with another capacity.
+        # Make no edits before the first commit. An edited node could otherwise found the cluster,
+        # and give the store a different capacity.
         if not self.world.checks.committed:
             return
         if words:
@@ -537,7 +540,7 @@ class RandomFaults:
         """Lose most frames, and erase nodes until only a bare majority of the voters is intact."""
         self.world.links.lose(0.9)
         for node_id in self.random.sample(self._ids, len(self._ids)):
-            # Every node crashes, but `_wipe` spares the flash of those that a majority needs.
+            # `_wipe` crashes every node, but does not erase a node that is needed for a majority.
             self._wipe(node_id)
             self._later(_SILENT_US + 1, self.world.restart, node_id)
 
@@ -637,7 +640,7 @@ class AssumedFaults(RandomFaults):
         self._every(1000 - 900 * strength, self._pause)
 
     def _pause(self) -> None:
-        # Keep the pauses apart, because together they could exceed a lock's margin.
+        # Keep the pauses apart, because several in a row could exceed the safety margin of a lock.
         if self.world.now_us >= self._next_pause_us:
             self._next_pause_us = self.world.now_us + 500_000
             super()._pause()

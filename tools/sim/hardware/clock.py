@@ -64,6 +64,7 @@ class NodeClock:
     def shift(self, ms: float) -> None:
         """Move the clock forward by `ms`, or stop it for `-ms` if `ms` is negative."""
         if ms < 0:
-            # The clock is set back, but shows this value until it has caught up.
+            # To stop the clock, set it back, and keep reporting the current reading until the clock
+            # reaches that reading again.
             self._stopped_ms = self.local_ms(max(self._world.now_us, self.time_us))
         self._zero_us -= round(ms * 1000) * _MILLION // self._rate

@@ -145,7 +145,8 @@ class WatchedJournal(Journal):
         super().__init__(storage)
         self._durable = durable
         self._on_write = on_write
-        # Each (method of the view, *arguments) in this list is called after the next sync.
+        # These changes to the DurableView are applied after the next sync. Each is (method,
+        # *arguments).
         self._unsynced_changes = []
 
     def recover(self) -> Recovered:

@@ -12,7 +12,7 @@ from raftnow.tools.sim.hardware.clock import NodeClock
 from raftnow.tools.sim.medium.memory_router import MemoryRouter
 from raftnow.tools.sim.medium.wifi_driver import WifiDriver
 
-RXBUF_BYTES = 4096  # what firmware.board.espnow asks ESP-NOW for
+RXBUF_BYTES = 4096  # the size of ESP-NOW's receive buffer, as in firmware.board.espnow
 RXBUF_OVERHEAD = 13  # bytes per frame in that buffer, in addition to the payload
 
 
@@ -56,7 +56,8 @@ class SimulatedRadio:
         self._on_send = on_send
         self._rxbuf: deque[tuple[bytes, int]] = deque()
         self._rxbuf_bytes = 0
-        # A scheduled transmission or channel change is dropped if this count has changed meanwhile.
+        # This count lets a scheduled transmission or channel change detect a power cut since it was
+        # scheduled. It is then dropped.
         self._power_cuts = 0
         world.air.station(mac, on=False)
 

@@ -77,7 +77,8 @@ class Station:
     position: tuple[float, float] | None = None  # metres; None: in range of all stations
     queue: deque["Frame"] = field(default_factory=deque)  # The head is contending or being sent.
     slots: int = 0  # remaining backoff slots
-    # The station last sensed the channel become idle at this time. Its backoff begins DIFS later.
+    # This is when the channel last became idle, as this station senses it. The station's backoff
+    # begins `difs_us` later.
     idle_us: int = 0
     start_us: int = 0  # when the head of the queue may be transmitted
     ready_us: int = 0  # when the radio is ready for the next frame
@@ -195,7 +196,7 @@ class Air(Links):
         """Return the time at which to call `advance` next, or None if nothing is pending."""
         if self._output:
             return self._now_us
-        return self._events[0][0] if self._events else None  # An event begins with its time.
+        return self._events[0][0] if self._events else None  # Field 0 of an event is its time.
 
     def advance(self, now_us: int) -> list[tuple[int, Frame, list[tuple[bytes, int]], bool]]:
         """Run the model until `now_us`.
@@ -292,7 +293,8 @@ class Air(Links):
         ready = [station for station in self._contending if station.start_us == due_us]
         # The station whose frame was submitted first goes first.
         for station in sorted(ready, key=lambda station: station.queue[0].order):
-            # The station may have deferred to a frame that began earlier in this loop.
+            # Check the start time again, because a frame that began earlier in this loop may have
+            # made this station postpone its own.
             if station.start_us == due_us:
                 self._contending.remove(station)
                 self._start_transmission(station, station.queue[0])

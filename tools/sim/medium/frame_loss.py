@@ -20,7 +20,8 @@ class Links:
     def __init__(self, rng: Random) -> None:
         self.rng = rng
         self.lost = Counter()  # missed deliveries, by reason
-        # (src, dst) -> when a fault last cost that link a frame. A collision is not a fault.
+        # (src, dst) -> when that link last lost a frame to an injected fault. Collisions do not
+        # count.
         self.faulty_us: dict[tuple[bytes, bytes], int] = {}
         self._now_us = 0
         self._loss_of_all = 0.0

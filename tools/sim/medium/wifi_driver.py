@@ -221,7 +221,7 @@ class WifiDriver:
         if self._answering is None:
             return self._since_ms + (_PASSIVE_DWELL_MS if is_passive else _DWELL_MS)
         if is_passive:
-            # The router's next beacon ends the visit.
+            # The scan stays on this channel until the router's next beacon.
             return self._since_ms + _BEACON_MS - self._since_ms % _BEACON_MS
         return self._since_ms + _ANSWER_MS
 

@@ -132,7 +132,8 @@ class ScenarioOutput(ABC):
             role = NodeState(node.id, 0, **facts).role_name
             state = node.raft if node.alive else node.durable
             terms, _ = _terms_and_commit_index(node)
-            # The brackets enclose what the cluster has committed, even if this node is unaware.
+            # The output puts brackets around the entries that the cluster has committed, even if
+            # this node does not know of the commit yet. An "s" is an entry in the snapshot.
             pairs = zip(terms, committed_terms, strict=False)
             commit_index = sum(1 for term, committed_term in pairs if term in ("s", committed_term))
             log = f"[{_format_terms(terms[:commit_index])}]" if commit_index else " "

@@ -17,7 +17,8 @@ from raftnow.tools.sim.world import World
 
 # {an action that the topology view shows: the viewer's name for that action}
 _FAULT_NAMES = {"crash": "kill", "restart": "start", "partition": "partition", "heal": "heal"}
-# Actions not listed as events: they are evident from the frames, or last for the entire run.
+# These actions are not listed as events, because the frames already show them or because they last
+# for the entire run.
 _UNLISTED = ("propose", "read", "client", "hear", "play", "lose", "delay", "duplicate")
 
 

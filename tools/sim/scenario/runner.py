@@ -52,7 +52,8 @@ def run_line(runner: "ScenarioRunner", line: str) -> list[str]:
 
     node_ids = None if runner.created_world is None else list(runner.created_world.nodes)
     command, argument_lists = find(COMMANDS[name], line, node_ids)
-    # An action is a method of the world or one of its parts. The runner has all other commands.
+    # Find the object whose method the command is. For an action, that is the world or one of its
+    # parts. For any other command, it is the runner.
     target = _ACTIONS[command](runner.world) if command in _ACTIONS else runner
     printed = []
     for arguments in argument_lists:
@@ -93,7 +94,7 @@ class _Events(Observer[SimulatedNode]):
         if role == CANDIDATE:
             self._lines.append(campaign_line)
         elif role == LEADER:
-            # A campaign that is won within the same command needs no line of its own.
+            # If the node has campaigned and won during one scenario command, report only the win.
             if campaign_line in self._lines:
                 self._lines.remove(campaign_line)
             self._lines.append(f"{node.id} leads term {term}")

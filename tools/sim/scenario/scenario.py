@@ -142,7 +142,8 @@ class Scenario:
                 return
 
             recorder.report()
-            # The comment above a command becomes a note. Above `explain`, it is a lesson step.
+            # The comment above a command becomes a note in the recording. If the command is
+            # `explain`, the note is marked as a step of the lesson.
             if comment or command == "explain":
                 prefix = STEP if command == "explain" else ""
                 recorder.note(prefix + " ".join(comment))

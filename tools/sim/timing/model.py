@@ -37,8 +37,8 @@ READ_US = 23  # the time that the file system takes to read 32 bytes
 TICK_US = 10_000  # A sleeping loop notices frames and timeouts only at a tick of FreeRTOS.
 SECTORS = 64  # size of the `raft` partition that `make flash` creates: 256 KB
 
-# These factors convert the cost table's counts, which come from an ESP32-C3 image with fake
-# hardware, to an ESP32's. docs/reference/benchmarks.md derives them under "Calibration".
+# The counts in the cost table were measured on an ESP32-C3 image with fake hardware. These factors
+# convert them to counts for a plain ESP32. See "Calibration" in docs/reference/benchmarks.md.
 INSTRUCTIONS_FACTOR = 0.8
 MISSES_FACTOR = 1.15
 
@@ -244,7 +244,8 @@ class Processor:
         sleep_ms = 0 if has_input else self._driver.sleep_ms()
         self._poll_us = TICK_US if sleep_ms else _WATCH_US
 
-        # The loop sleeps if it can. Otherwise it goes on at once if it has work, or else polls.
+        # The loop sleeps if it can. If it must stay awake, the next step comes at once when there
+        # is work, and otherwise at the driver's next deadline.
         if sleep_ms:
             return self.notices_us(now_us + 1000 * sleep_ms)
         if has_input or self._results:
@@ -253,8 +254,9 @@ class Processor:
 
     def notices_us(self, at_us: int) -> int:
         """Return when the waiting loop notices something that happens at `at_us`."""
-        # Round up to the node's next poll. Each node polls at its own phase. Multiples of 3819 us
-        # (a tick divided in the golden ratio) spread the phases evenly.
+        # Round up to the node's next poll. Nodes must not all poll at the same instant, so each has
+        # an offset of its id times 3819 us. That number divides a tick in the golden ratio, which
+        # spreads the offsets evenly.
         phase_us = self._driver.raft.id * 3819
         return at_us + (phase_us - at_us) % self._poll_us
 

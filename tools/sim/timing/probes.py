@@ -261,7 +261,7 @@ def _attach_frames(driver: "Driver", mark: "Mark") -> None:
     """Mark the work of receiving, decoding and sending frames."""
     radio = driver.transport.radio
     codec = driver.transport.codec
-    # Take the methods from the class, because a simulated radio outlives its driver, and so the
+    # Take the unwrapped methods from the class. A simulated radio survives a reboot, so the
     # instance may still have the wrappers of an earlier boot.
     receive = type(radio).receive
     send = type(radio).send
@@ -272,7 +272,8 @@ def _attach_frames(driver: "Driver", mark: "Mark") -> None:
     def marked_receive() -> int:
         length = receive(radio)
         if length:
-            # Every frame costs "skip". Only a frame that is then decoded also costs "in".
+            # Every received frame is charged as "skip" work. If the frame is then decoded, it is
+            # also charged as "in" work.
             mark(SWITCH, "skip", 0, 0)
         return length
 
@@ -294,7 +295,8 @@ def _attach_frames(driver: "Driver", mark: "Mark") -> None:
         return send(radio, frame)
 
     def marked_sleep(us: int) -> None:
-        # A chip's busy wait does not count as work, because the simulator adds that time itself.
+        # Leave a busy wait out of the measured work, because the simulator adds the waiting time
+        # separately.
         mark(ENTER, None, 0, 0)
         sleep_us(radio, us)
         mark(LEAVE, None, 0, 0)

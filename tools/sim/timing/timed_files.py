@@ -15,11 +15,13 @@ from raftnow.tools.sim.hardware.memory_storage import MemoryFiles
 from raftnow.tools.sim.timing.model import ERASE_US, READ_US, program_us
 
 _BLOCK = 4096  # littlefs erases a block when a file first grows into it.
-# littlefs programs this many bytes at a time, and reads them back. A shorter file needs no block.
+# littlefs programs this many bytes at a time, and reads them back. A file of at most this size
+# needs no block of its own.
 _CACHE = 128
 # littlefs appends each change of a folder to a log, and compacts the log after this many commits.
 _COMMITS_MAX = 61
-# These operations scan a folder. Each value is the `reads_per_record` of `_charge_scan`.
+# Listing, renaming and compacting each read a folder's whole log once per file (`_charge_scan`).
+# Each record of the log then takes this many flash reads.
 _LIST_READS = 2.4
 _RENAME_READS = 3.6
 _COMPACT_READS = 10
@@ -122,7 +124,8 @@ class _TimedFile:
             return  # The whole file still fits in the cache.
 
         if not self._has_block:
-            # To append, littlefs copies what the last block holds to a new one.
+            # Before it appends to a file, littlefs copies the contents of the file's last block to
+            # a new block.
             self._has_block = True
             start = start - start % _BLOCK
             self._files.charge_erase()

@@ -113,7 +113,7 @@ class SimulatedClient:
             self._start()
         self._value += 1
         data = self._workload.command(self.random, self._value)
-        # Every second command names no node, so that its retries may go to any node.
+        # Every second command is not bound to a node, so its retries may go to any node.
         node_id = None if self._value % 2 else self._random_node()
         self.write(node_id, data)
 
@@ -169,7 +169,8 @@ class SimulatedClient:
             elif command.state == STATE_INDETERMINATE:
                 code = INDETERMINATE
             else:
-                # The command has definitely failed, so its code must be at least REJECTED.
+                # The command has definitely failed. Only the codes from REJECTED upwards say so, so
+                # replace any lower code.
                 code = max(command.code, REJECTED)
             proposal = self._proposal
             self._proposal = None

@@ -19,7 +19,7 @@ from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.workloads.histories import recording_replica
 from raftnow.tools.sim.world import World
 
-# A Violation reports these names of properties.
+# These are the names of the checked properties, as a Violation reports them.
 MUTUAL_EXCLUSION = "mutual exclusion"
 LOCK_RETENTION = "lock retention"
 KEY = LOCK + b"pump"
@@ -99,14 +99,16 @@ class _Retention(Observer[SimulatedNode]):
         since_us = node.clock.world_us(claim.renewed_ms) - _RECOVERY_US
         off = {node_id for node_id, at_us in self._last_off_us.items() if at_us >= since_us}
         leaders = {node_id for node_id, at_us in self._last_leading_us.items() if at_us >= since_us}
-        # The default TTL outlasts an election, so a leader's power cut does not excuse losing the
-        # lock. With a shorter TTL it does, and so does a node that its Wi-Fi driver has blocked.
+        # The default TTL outlasts an election, so the lock must survive a leader's power cut. A
+        # lock with a shorter TTL may be lost then. It may also be lost while the Wi-Fi driver
+        # blocks a node, so such a node counts as off.
         if claim.ttl_ms >= default_ttl_ms(node.raft.settings):
             leaders -= off
         else:
             off |= self._blocked_by_wifi(since_us)
 
-        # The loss has no cause if any one majority was free of faults.
+        # The node should have kept its lock if no fault has hit the node, the leaders and some
+        # majority of the voters.
         for majority in combinations(map(id_of, configuration.voters), configuration.majority):
             group = sorted({node.id, *majority, *leaders})
             links = permutations([world.nodes[node_id].mac for node_id in group], 2)
@@ -169,7 +171,8 @@ class Holder:
             node.clock.begin_work(world.now_us)
             self._run(node.leases)
             if node.running.idle_ms() <= 0:
-                # The node has work to do now. An empty change makes it run a step.
+                # The node has work to do now. `touch` makes it run a step, even with a function
+                # that does nothing.
                 world.admin.touch(node.id, lambda raft: None)
         if repeats and self.keeps_running:
             world.after(1000 * CHECK_MS, self._poll, repeats)
@@ -181,7 +184,7 @@ class Holder:
         if not self.keeps_running:
             leases.release_all()
         elif claim is None or claim not in leases.claims:
-            # Claim the lock, also if a restart or the end of an app has dropped the earlier claim.
+            # There is no claim, or a restart or the end of an app has dropped it. Make a new claim.
             self._claim = leases.claim(self.key, self._random.choice(self._ttls_ms), self._wake)
             self._boot = self.node.boots
             self._is_lost = False
@@ -194,7 +197,8 @@ class Holder:
             leases.release(claim)
             self._claim = None
         elif self._is_lost or not leases.is_valid(claim):
-            # Report the loss once. Like a real app, this one takes a grace period to leave.
+            # Report the loss only once. Like a real app, the holder stays inside the lock for a
+            # grace period.
             if not self._is_lost:
                 for observer in self._world.observers:
                     observer.lock_lost(self.node, claim)

@@ -32,7 +32,7 @@ def settle(world: World) -> None:
     demand(world, _write_poller(world), "a write on every node")
 
     def all_run_one_app() -> object:
-        # Agreeing on the app takes one more entry, which may not be on all nodes yet.
+        # A switch of apps adds a log entry, so check again that all nodes have converged.
         return len({node.apps.running_app for node in world.alive()}) == 1 and has_converged()
 
     demand(world, all_run_one_app, "one app")
@@ -49,7 +49,8 @@ def _write_poller(world: World) -> Callable[[], bool]:
 
     def has_failed() -> bool:
         last = tries[-1]
-        # An unanswered write has failed if its node has restarted since, which an app can cause.
+        # An app can restart its node. A write that was pending then never gets an answer, so it
+        # counts as failed.
         if not last.code:
             return world.nodes[last.node].boots != boots[-1]
         return last.code != COMMITTED

@@ -78,7 +78,8 @@ class Pin:
             return
 
         if mode == Pin.IN and self._mode in _OUTPUTS:
-            # An output that becomes an input switches its lamp off.
+            # The simulator shows an output pin as a lamp. Switch that lamp off, because the pin is
+            # now an input.
             _chip.tell({"pin": self._id, "level": 0})
         if mode is not None:
             self._mode = mode

@@ -12,7 +12,7 @@ _HORIZONTAL, _VERTICAL, _BY_PAGE = range(3)
 # These are the bits of a control byte.
 _ONE_BYTE_FOLLOWS = 0x80
 _IS_DATA = 0x40
-# This maps each command that has arguments to the number of their bytes.
+# {command: the number of argument bytes that follow it}
 _ARGUMENTS = {0x21: 2, 0x22: 2, 0xA3: 2, 0x26: 6, 0x27: 6, 0x29: 5, 0x2A: 5}
 for _command in b"\x20\x81\x8d\xa8\xad\xd3\xd5\xd9\xda\xdb":
     _ARGUMENTS[_command] = 1

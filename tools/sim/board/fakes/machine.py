@@ -204,7 +204,7 @@ class RTC:
 
     def memory(self, data: bytes | str | None = None) -> bytes | None:
         """Return the contents of the RTC memory, or replace them with `data`."""
-        # The memory holds a length of two bytes, and then the data.
+        # The first two bytes of the memory hold the length of the data, which follows.
         store = _chip.rtc
         if data is None:
             store.seek(0)
@@ -273,7 +273,8 @@ def _wait_for_level(pin: Pin, level: int, timeout_us: int) -> int | None:
     while pin.value() != level:
         if waited_us >= timeout_us:
             return None
-        # The steps grow with the wait, which saves time and keeps the error within 0.5 %.
+        # Poll less often as the wait gets longer, to save time. A step is about 0.5 % of the time
+        # waited so far, which limits the error of the result.
         step_us = min(1 + waited_us // 200, timeout_us - waited_us)
         time.sleep_us(step_us)
         waited_us += step_us
