@@ -84,7 +84,8 @@ class Server:
         Raises:
             OSError: If the port cannot be bound.
         """
-        # aiohttp calls `print` for its banner once it is listening, so that call signals `ready`.
+        # aiohttp prints a banner once it is listening. The function passed as `print` calls `ready`
+        # instead.
         web.run_app(self.app(), host=host, port=port, print=lambda _: ready(), access_log=None)
 
     def app(self) -> web.Application:

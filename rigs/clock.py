@@ -41,7 +41,8 @@ _JOIN_S = 0.005
 _IDLE_US = 10_000
 # If the real-time clock falls behind the host's clock, it catches up by at most this much.
 _LAG_US = 50_000
-# A clock starts between day 13 and day 51, a span in which a 30-bit count of ms wraps.
+# A clock starts at a random time between day 13 and day 51. A 30-bit count of ms wraps every 12.4
+# days, so it may start with any value.
 _STARTS_US = range(1 << 40, 1 << 42)
 # At simulated time 0, `time.time_ns` returns the start of the year 2026.
 _UNIX_NS = 1_767_225_600 * 10**9

@@ -117,7 +117,7 @@ class MemoryBroker(MemoryNetwork):
         self.udp_sockets = 0
         self.retained = {}
         self.published = []  # (topic, payload) of each message from the client, in order
-        self.most_at_once = 0  # the most bytes that a node has sent without a following ping
+        self.most_at_once = 0  # the most bytes that a node has sent between two pings
         self.connection = None
         self._unacked = []  # unacknowledged (packet id, topic, payload)
         self._packet_id = 0

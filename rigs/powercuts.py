@@ -31,8 +31,8 @@ from raftnow.tools.sim.hardware.memory_flash import (
 from rigs.rng import Rng
 from rigs.workers import workers
 
-# The recorded events are (kind, value).
-# The flash is written or erased, as in tools.sim.hardware.memory_flash.
+# A recorded event is (kind, value), and these constants are the kinds. _OPERATION means that the
+# flash is written or erased, as in tools.sim.hardware.memory_flash.
 _OPERATION = 1
 # The node has a new state. After a power cut, it may recover this state or an earlier one.
 _STATE = 2
@@ -48,7 +48,7 @@ _CHUNK = 1000
 _SECTORS = 8
 # Before the power cuts start, at most this many actions fill the flash.
 _PAST_ACTIONS = 60
-# The power is cut during this many actions.
+# Power cuts are then tried during this many further actions.
 _ACTIONS = 8
 # A node that has recovered from a torn operation loses power this many more times.
 _FURTHER_CUTS = 2
@@ -95,7 +95,7 @@ def damage(chip: MemoryFlash, rng: Rng) -> str:
         chip.image[sector * SECTOR : (sector + 1) * SECTOR] = bytes([fill_byte]) * SECTOR
         return f"sector {sector} holds nothing but {fill_byte}"
 
-    # Flip a bit in the 32 bytes of headers or in the records, but not in the erased rest.
+    # Flip a bit in the used part of the sector: its 32 bytes of headers, or its records.
     used_bytes = SECTOR
     while used_bytes > _RECORDS_AT and chip.image[sector * SECTOR + used_bytes - 1] == 0xFF:
         used_bytes -= 1
@@ -429,8 +429,9 @@ class PowerCutChecker:
         Raises:
             DataLost: One of these checks failed.
         """
-        # Recovery may return the last state, or an empty state if the journal's only sector was
-        # hit. An empty state is safe: a mark in NVS tells the node that it has lost its journal.
+        # Recovery must return the last state, or an empty state if the journal's only sector was
+        # damaged. An empty state is safe: a mark in NVS tells the node that it has lost its
+        # journal.
         acceptable = (self._states[-1], summarize(Recovered()))
         for _ in range(_DAMAGES):
             self._trial[:] = self._image

@@ -22,7 +22,8 @@ _HEAD = (
     f' After a name, "{subset.POSITIONAL}" means that it takes no keyword arguments.\n'
     f'# "{subset.UNKNOWN}" stands for the names of a module that only a real chip can import.\n'
 )
-# The word for an interned string holds the string's number above a tag (py/obj.h).
+# An interned string is encoded in one word: a tag in the low bits, and the string's number in the
+# other bits (py/obj.h).
 _TAG_BITS = 3
 _TAG_MASK = 7
 _STRING_TAG = 2
@@ -32,23 +33,24 @@ _DICTIONARY_AT = 4
 _VALUE_AT = 4
 # The addresses of functions begin here.
 _CODE = 0x40000000
-# The frozen script _START executes the source code at this address, which follows its 4-byte
-# length.
+# The source code to run is put at this address: first its length in 4 bytes, and then its text. The
+# frozen script _START executes it.
 _SOURCE_AT = 0x20000000
 _START = b"""\
 import uctypes
 size = int.from_bytes(uctypes.bytearray_at(%d, 4), "little")
 exec(str(uctypes.bytearray_at(%d, size), "utf8"), {"__name__": "__main__"})
 """ % (_SOURCE_AT, _SOURCE_AT + 4)
-# The image's Python modules import these C modules, which the emulator replaces: two need a real
-# chip, and one differs between chips.
+# The image's Python modules import these C modules, so the emulator provides stand-ins. `socket`
+# and `network` need a real chip, and `esp32` differs between chips.
 _STAND_INS = ("socket", "network", "esp32")
 _STAND_IN = """\
 import sys
 anything = type("Anything", (), {"__getattr__": lambda self, name: 0})()
 sys.modules[%r] = type("module", (), dict.fromkeys(%r, anything))
 """
-# The classes that compute attributes or are written in Python: {name: an object to ask}.
+# These classes compute their attributes or are written in Python, so their names are found by
+# examining an instance: {class name: an expression that creates an instance}.
 _SAMPLES = {
     "float": "1.0",
     "range": "range(1)",

@@ -14,7 +14,7 @@ from rigs.memory_broker import MemoryBroker
 
 # Every node may be the gateway.
 GATEWAY_SETTINGS: dict = {"gateway": gateway_settings("10.0.0.5", 1883)}
-# `set_router` takes this in place of a channel.
+# Passing this channel to `set_router` switches the router off.
 ROUTER_OFF = 0
 
 

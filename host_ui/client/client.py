@@ -68,7 +68,7 @@ from raftnow.raft.wire import COPY, EPOCH_MS, FRAME_MAX, TAG_SIZE
 
 COLLECTOR_SILENT_MS = 5000
 COMMAND_TIMEOUT_MS = 5000
-# A leader in range sends a frame within this time.
+# A leader that is in radio range sends at least one frame within this time.
 LEADER_SILENCE_MAX_MS = 250
 # Request numbers count up from a random start. This limit on the start leaves half of their range
 # free for counting.
@@ -508,7 +508,8 @@ class Client:
             return
         is_from_node = message.src < FIRST_CLIENT_ID
         if is_from_node:
-            # A node only accepts frames with a secret number that it has, so use the sender's.
+            # A node drops a frame whose secret number it does not know. So the client sends with
+            # the number that this node has just used.
             self.codec.secrets.secret_number = frame[0] % _SECRET_NUMBERS
 
         # An AppendEntries reveals the leader, so its sender is noted even if it is dropped below.
@@ -577,8 +578,8 @@ class Client:
 
     def _note_commit(self, index: int, now_ms: int) -> None:
         """Tell the commands that the log is committed up to `index`, unless that news is old."""
-        # An expired subscription means that this host has paused. The frames that waited in the
-        # socket meanwhile report an outdated commit index.
+        # If the subscription has expired, this process was paused. Frames have queued up in the
+        # socket meanwhile, and their commit index is outdated.
         if not self.subscription.has_expired(now_ms):
             self._commands.note_commit(index, now_ms)
 

@@ -10,8 +10,9 @@ from tomlkit.items import Table
 
 from raftnow.host_ui.client import cluster_schema
 
-# The values are placeholders. A section's comments follow its header, because tomlkit appends new
-# settings to the very end of the previous section.
+# The values in this template are placeholders. A section's comments stand below its header. If they
+# stood above it, tomlkit would append new settings of the previous section between the comments and
+# the header.
 _TEMPLATE = """\
 # The settings of a raftnow cluster: see docs/reference/cluster-toml.md.
 # This file has the cluster's secret, so keep it private, and back it up.
@@ -67,7 +68,7 @@ def flatten(document: dict) -> dict:
     values = document | document["state"]
     del values["state"]
 
-    # Each board has a table in both parts, so those tables are merged too.
+    # Each board has one table under [boards] and another under [state.boards]. Merge these too.
     board_states = document["state"].get("boards", {})
     boards = document.get("boards", {})
     values["boards"] = {chip: board | board_states[chip] for chip, board in boards.items()}

@@ -24,13 +24,15 @@ if TYPE_CHECKING:
     from raftnow.firmware.interfaces import Key, Value
 
 TICK_S = 0.01
-RETRY_MS = 100  # minimum interval between retries, and between the reads that serve `watch`
+# This is the minimum interval between two retries, and between two reads made for `watch`.
+RETRY_MS = 100
 # A read that does not advance for this long moves to another node.
 FAILOVER_MS = 1500
-# The copy that serves `watch` is confirmed by a linearizable read this many times per timeout.
+# `watch` uses a local copy of the store. A linearizable read confirms that copy this many times per
+# timeout.
 _CONFIRMATIONS = 5
 _OWN_CLOCK = "use the host's own clock"
-# {attribute of an app's `cluster` that a host lacks: what to do}
+# {an attribute of `cluster` that exists only in an app: advice for a script that uses it}
 APP_ONLY = {
     "lock": "a lock belongs to a node; use cas() to claim a key instead",
     "node": "a host is not a node",

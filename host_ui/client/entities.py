@@ -133,8 +133,9 @@ COMPONENTS = {
 }
 # A key whose entry names no component gets one of these, depending on its type.
 _DEFAULT_COMPONENTS = ("number", "switch", "text")
-# Abbreviations save a gateway's heap. If a gateway or a Role also sets an option, the option must
-# be listed here, so that the user's value has the same name and replaces the default.
+# Abbreviated names save heap on the gateway. Every option for which the gateway or a Role has a
+# default must be listed here. The user's value then gets the same name as the default, and so
+# replaces it.
 ABBREVIATIONS = {
     "command_template": "cmd_tpl",
     "device": "dev",
@@ -254,7 +255,8 @@ def _gateway_entry(name: str, declared: dict[str, Any]) -> dict:
     if omitted:
         entry["omit"] = " ".join(sorted(omitted))
     if options:
-        # The gateway appends this text to a JSON object, so a comma replaces the opening brace.
+        # The gateway joins these options to its own JSON object. They continue that object, so they
+        # begin with a comma instead of an opening brace.
         entry["options"] = "," + json.dumps(options, separators=(",", ":"), sort_keys=True)[1:]
     return entry
 

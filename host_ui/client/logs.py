@@ -21,8 +21,8 @@ ROUND_MS = 600
 POLL_MS = 50
 # A node that has been silent for this long is not polled.
 SILENT_MS = 3000
-# A poll for a crash log gives way to polls for output for this long, because output is soon
-# overwritten.
+# Polls for output come first, because a node soon overwrites its output. A poll for a crash log is
+# therefore ranked as if it were due this much later.
 _CRASH_WAITS_MS = 500
 # A node is polled more often for this long after its boot.
 _YOUNG_S = 3
@@ -67,7 +67,8 @@ class _Reader:
         self.due_ms = now_ms
         self.reading: Reading | None = None
         self.boot: tuple | None = None  # the node's (incarnation, epoch)
-        self.is_complete = False  # True once the log is read up to its end at the first poll
+        # This becomes True once everything that the log held at the first poll has been read.
+        self.is_complete = False
 
     def turn_ms(self) -> int:
         """Return the sort key by which due readers are polled, lowest first.
@@ -101,8 +102,8 @@ class _OutputReader(_Reader):
     def note_boot(self, boot: tuple, now_ms: int) -> Iterator[Line]:
         """If the node has restarted, poll it at once, because it may soon sleep again."""
         incarnation, _ = boot
-        # The first `boot` is recorded only once the node has an incarnation. Joining changes
-        # `boot`, which would otherwise look like a restart.
+        # A node gets its incarnation when it joins, which changes `boot`. That change must not look
+        # like a restart, so `boot` is not recorded until the node has an incarnation.
         if self.boot is None and incarnation:
             self.boot = boot
 
@@ -126,7 +127,8 @@ class _OutputReader(_Reader):
         has_new_epoch = self.boot not in (None, boot)
         has_kept_running = _EPOCH_S <= self._node_s <= piece.now_s
         if has_new_epoch and not has_kept_running:
-            # The piece answers a position from before the restart, so it is discarded.
+            # The node has restarted. The poll asked for a position in its old output, so the piece
+            # is discarded.
             yield from self._start_over(boot, now_ms)
             return
 
@@ -143,7 +145,8 @@ class _OutputReader(_Reader):
             self._text += piece.data
         yield from self._pop_timed_lines(piece.now_s, now_ms)
 
-        # The backlog is the output that the node had at the first poll, less what is read or lost.
+        # The backlog is the output that the node held at the first poll. Count how many of those
+        # bytes are still to be read.
         if self._backlog_bytes is None:
             backlog_bytes = piece.left - len(piece.data)
         else:
@@ -202,7 +205,8 @@ class _OutputReader(_Reader):
                 yield self._make_line(CUT + text if gap_notice else text, at_ms)
 
     def _make_line(self, text: str, at_ms: int) -> Line:
-        # The node's seconds are rounded, which must not make a later line seem earlier.
+        # The node reports whole seconds, so a line could seem older than the line before it. Taking
+        # the maximum keeps the times in order.
         self._at_ms = at_ms if self._at_ms is None else max(self._at_ms, at_ms)
         return Line(self.node, self._at_ms, text)
 

@@ -104,7 +104,8 @@ class Push:
                 any_node_knows_app = True
                 missing = status.missing
             else:
-                # The first chunk announces the app. The node may already have the other chunks.
+                # The node does not know of this app yet. Send only the first chunk, which announces
+                # the app, because the node may already have the others.
                 missing = {0}
             needed_offsets |= missing
             if missing:

@@ -52,14 +52,16 @@ RESEND_MS = 250
 PROMPT_COPIES = 4
 # A node responds to a request for the next chunk within this time.
 CHUNK_MS = 150
-# A read of many pages holds up background polls until it has been stuck for this long.
+# Background polls pause during a read of many pages. They resume if that read makes no progress for
+# this long.
 PAGES_MS = 500
 # Each node is polled at this interval, because its acks do not carry its role, vote and uptime.
 EVERY_MS = 2000
 AGAIN_MS = 300  # minimum poll interval for a node whose store has changed
 AIRTIME_SHARE = 0.02  # the share of the airtime that background polls may take
 REACHABLE_MS = 1000  # A node counts as reachable for this long after its last frame.
-# These parts are polled in rotation while the copy of a node's store is up to date.
+# While the copy of a node's store is up to date, polls ask for these other parts of its state in
+# rotation.
 TURNS = (APP_STATUS, MEMBERS, WEAR)
 
 # These are the reasons to poll a node, the most urgent first.
@@ -228,7 +230,7 @@ class ClientReads:
         wait_ms = RESEND_MS if reading.copies < PROMPT_COPIES else 2 * RESEND_MS
         reading.due_ms = now_ms + wait_ms
         if reading.is_poll:
-            # A background poll pays for its own airtime, and for that of the expected answer.
+            # Both the poll and its expected answer are charged to the airtime budget.
             peer = self.nodes[reading.node]
             peer.polled_ms = now_ms
             self._charge_airtime(length, now_ms)
@@ -326,7 +328,7 @@ class ClientReads:
         if not message.offset:
             peer.answer_length = length
         elif reading.is_poll and reading.part == STORE:
-            # Only the first page was charged to the airtime budget when the poll was sent.
+            # Charge this page to the airtime budget. The poll was charged only for the first page.
             self._charge_airtime(length, now_ms)
         # A STATUS tells the state of the node's store, as an ACK does.
         peer.reported = message.applied_index, message.digest

@@ -136,7 +136,8 @@ class Chunks:
     """Reassembly of a part from chunks, which must all be from the same applied index."""
 
     data: bytearray = field(default_factory=bytearray)
-    # (applied index, digest, total); None if no transfer is in progress.
+    # All chunks of one transfer must agree on this tuple: (applied index, digest, total size), or
+    # (epoch, total size) with `is_fixed`. It is None if no transfer is in progress.
     moment: tuple | None = None
 
     def take(self, message: Message, is_fixed: bool = False) -> bytes | None:

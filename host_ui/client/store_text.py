@@ -84,7 +84,7 @@ def ephemeral_owners(store: KeyValueStore) -> dict[Key, int]:
 def expiring_keys(store: KeyValueStore) -> dict[Key, str]:
     """Return {key: its TTL, like `60 s`} of the keys that were last written with a TTL."""
     timers = map(store.timer, range(len(store.deadlines)))
-    # A timer is stored under one reserved byte, followed by the key that it belongs to.
+    # A timer's key is one reserved byte plus the key that will expire. `key[1:]` drops that byte.
     return {key[1:].decode(): _ttl_text(timer) for key, timer in timers}
 
 
@@ -212,7 +212,7 @@ def _describe_clauses(clauses: list[tuple[int, bytes, bytes]]) -> tuple[list[str
 
 def _lease_text(key: bytes, value: bytes, names: Mapping[int, str]) -> str:
     """Describe a write to the reserved `key` of a lock, an ephemeral key's owner, or a TTL."""
-    # The key's first byte tells which of the three it is, and the rest is a name.
+    # The key's first byte tells whether it is a lock, an owner or a TTL. A name follows that byte.
     name = key_text(key[1:].decode())
     # The value begins with a type byte and a length byte. For a deletion, `lease` is empty.
     lease = value[2:]

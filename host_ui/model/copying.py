@@ -22,7 +22,7 @@ def copy_record(record: Record) -> Record:
 
 def _copy_value(value: Any) -> Any:
     if isinstance(value, dict):
-        # The values of a dict all have the same type, so the first one stands for all.
+        # All values of a dict have the same type, so only the first value is examined.
         first = next(iter(value.values()), None)
         if _is_mutable_dataclass(first):
             return {key: copy_record(item) for key, item in value.items()}

@@ -9,8 +9,8 @@ from raftnow.host_ui.model.events import Mark
 from raftnow.raft.message import RESULT
 
 HOP_MS = 550  # how long a mark travels; a real transmission takes about a millisecond
-# A mark that would be delayed for longer is left out. When a client writes through a follower, the
-# result's mark waits for four earlier marks, or for more if there is a relay node.
+# A mark is not shown if it would have to wait longer than this. The limit allows for a write
+# through a follower, whose result waits for four earlier marks, or more with a relay node.
 DELAY_MAX_MS = 5 * HOP_MS
 
 
@@ -35,7 +35,8 @@ class Journeys:
         if way in self._arrivals:
             return None
 
-        # A mark waits for those that are on their way to its sender, as they may be its cause.
+        # A mark leaves its sender only after all marks travelling to that sender have arrived,
+        # because one of those frames may have caused this frame.
         leaves_ms = mark.at_ms
         for (_, sender, addressee), arrives_ms in self._arrivals.items():
             is_incoming = sender != mark.src and addressee in (mark.src, None)

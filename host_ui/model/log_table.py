@@ -101,8 +101,8 @@ def _observed_entry(model: Model, node: NodeState, index: int) -> tuple[int, int
     """Return (index, term, state) of the node's entry at `index`, or None if none is known."""
     if node.log is None or index < _first_known_index(model, node.log):
         return None
-    # An entry before `log.first` was not observed. If it passes the check above, it is committed
-    # and has the same term as the entry at `log.first`, so that entry is looked up instead.
+    # Entries before `log.first` were not observed. After the check above, such an entry is known to
+    # be committed and to have the term found at `log.first`. So `log.first` is looked up instead.
     observed = max(index, node.log.first)
     term = node.log.term_at(observed)
     if term is None:

@@ -78,8 +78,8 @@ class ObservedLog:
         if first >= self.first and agrees_at_end:
             return self  # This log already contains the segment.
 
-        # Keep the entries before the segment, if they are known to lead up to it. Their last run
-        # has the same term as the segment's first run, and so replaces that run.
+        # Keep this log's entries before the segment, if they are known to lead up to it. The last
+        # kept run has the same term as the segment's first run, so the two runs become one.
         if self.term_at(first) == first_term:
             runs[:1] = self._runs_up_to(first)
         elif self.last < first and self.term_at(self.last) == first_term:

@@ -103,8 +103,9 @@ class NodeActions:
 
     def _note_begun_faults(self, now_ms: int) -> None:
         for fault, commands in list(self._pending_faults.items()):
-            # A fault without commands, such as a kill, begins at once. An indeterminate command
-            # counts, because a node that does not respond may still have applied the fault.
+            # A fault that needs no commands, such as a kill, begins at once. Any other fault begins
+            # when one of its commands is done or indeterminate: a node may have applied it without
+            # responding.
             has_begun = not commands or any(
                 command.state in (DONE, STATE_INDETERMINATE) for command in commands
             )
@@ -134,7 +135,8 @@ class NodeActions:
         With real boards, a common leader is the only sign that another host has ended the
         partition.
         """
-        # A common leader proves nothing if some frames pass, or if the partition is still new.
+        # Both sides may still name the same leader if the partition lets some frames pass, or if it
+        # is new. That would not prove that it has healed.
         is_total_partition = fault.kind == "partition" and fault.amount >= 100
         if not is_total_partition or age_ms < NOTICED_MS:
             return False

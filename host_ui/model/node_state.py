@@ -21,8 +21,8 @@ ROLE_SIGNS = {
 }
 DISTANT = "far from host"  # This text replaces the role of a node that `is_distant`.
 
-# A burst of writes can take this much more heap than a quiet cluster needs. With less to spare, the
-# app would be stopped.
+# A node with less free heap than this is low on memory. A burst of writes can take this much extra
+# heap, and the node would then stop its app.
 LOW_MEMORY_KB = 3
 LOW_MEMORY = "%s is low on memory: at times, only %d KB were free for its app"
 YEARS_LOW = 2  # Users are warned if the flash would wear out within this many years.
@@ -63,8 +63,8 @@ class NodeState:
 
     node_id: int
     last_seen_ms: int
-    silent: bool = False  # True if the collector no longer receives the node
-    is_distant: bool = False  # True if the node is silent, but the leader still receives it
+    silent: bool = False  # True if the node's frames no longer reach the collector
+    is_distant: bool = False  # True if the node is silent, but its frames still reach the leader
     is_off: bool | None = None  # True if the node has no power
     role: int | None = None
     votes: bool = True  # False for a learner

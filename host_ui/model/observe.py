@@ -62,7 +62,7 @@ from raftnow.raft.message import (
 from raftnow.raft.wire import SRC_AT
 
 VIA_MS = 3000  # A relay request is valid for this long (firmware.node.relay).
-MARK_MS = DELAY_MAX_MS + HOP_MS  # The topology view shows no mark that is older.
+MARK_MS = DELAY_MAX_MS + HOP_MS  # The topology view shows no mark older than this.
 COMMITS_MAX = 512  # One frame adds at most this many commit events.
 TERMS_MAX = 256
 STORES_MAX = 64
@@ -94,8 +94,8 @@ def apply_frame(model: Model, received: ReceivedFrame) -> None:
         _add_mark(model, received, message)
         return
     if message.src == NOBODY or message.type in (DISCOVER, ANNOUNCE):
-        # A collector is not a node. Discovery frames are skipped because they are numbered apart
-        # from a node's other frames (raft.wire.Codec).
+        # The sender NOBODY is a collector, not a node. Discovery frames are skipped too, because
+        # they are numbered separately from a node's other frames (raft.wire.Codec).
         return
 
     node = _get_or_add_sender(model, message, received.at_ms)
@@ -214,7 +214,8 @@ def _accept_if_newest(model: Model, node: NodeState, message: Message, now_ms: i
         # Incarnations only increase. A lower one is a replay, unless the node was silent.
         if message.incarnation < node.incarnation and not node.silent:
             return False
-        # A new incarnation means an erased flash, unless the node has just joined (it had 0).
+        # A change from incarnation 0 means that the node has just joined. Any other change means
+        # that its flash was erased.
         if node.incarnation:
             text = f"{node.label} is back with an erased flash"
             model.add_event(now_ms, REBOOT, node.node_id, text)

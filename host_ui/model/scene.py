@@ -30,13 +30,14 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.settings import Settings
 
-# Two leaders count as a partition only after this time, because they are normal just after an
-# election.
+# It is normal to see two leaders just after an election. They indicate a partition only if both
+# remain for this long.
 APART_MS = 1000
 REPLACED_MS = 300  # A replaced leader counts as silent after this long without a frame.
 ELECTION = Settings()  # the nodes' default timeouts
 
-# How a node is drawn. Its sign and its word show the same without colour.
+# These are the styles in which a node is drawn. Its symbol and its role's name give the same
+# information without relying on colour.
 LEADS = "leads"
 FOLLOWS = "follows"
 CAMPAIGNS = "campaigns"
@@ -273,7 +274,8 @@ class SceneBuilder:
             members = [node for node in model.nodes.values() if node.is_member]
             return _leader_headline(model, leader), followers_text(len(followers), len(members))
 
-        # This host receives no leader, but a majority may follow one that is out of its range.
+        # No leader's frames reach this host. A majority may still follow a leader that is out of
+        # the host's radio range.
         for leader, group in model.groups().items():
             votes, voters = self._count_voters(model, group)
             if 2 * votes > voters and self._may_be_out_of_range(model, leader):
@@ -356,7 +358,7 @@ class SceneBuilder:
         parts = simulated.get(node.node_id) or []
         style = FOLLOWS
         sign = ROLE_SIGNS[None]
-        term = None  # Only a node that this host receives shows its term.
+        term = None  # The term is shown only for a node whose frames reach this host.
         if is_asleep(parts):
             word = ASLEEP
             parts = parts[:-1]  # The last part is only the marker of deep sleep.

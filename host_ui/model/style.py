@@ -81,7 +81,8 @@ FRAME_SIGNS = {
     "vote": Sign(YELLOW, ((0, -1.3), (1.3, 0), (0, 1.3), (-1.3, 0))),
     "write or its result": Sign(VERMILION, ((0, 1.3), (1.2, -0.9), (-1.2, -0.9))),
 }
-# The tail and the head of the arrow through a Sign that travels to the right, as lines of points.
+# A moving Sign has an arrow through it. These two lists of points are the arrow's tail and head,
+# for a Sign that moves to the right.
 ARROW = (((-3.2, 0), (-1.5, 0)), ((1.5, -0.7), (2.3, 0), (1.5, 0.7)))
 EVENT_SIGNS = {  # {kind of event: (symbol, name of its colour)}
     events.BACK: ("●", "text"),

@@ -37,7 +37,8 @@ from raftnow.host_ui.model.series import Series
 from raftnow.raft.message import STALE
 
 KEEP_MS = 600_000
-NEIGHBOURS_MS = 2000  # how often to ask the leader whether it receives the silent nodes
+# At this interval, the leader is asked whether it still gets frames from the silent nodes.
+NEIGHBOURS_MS = 2000
 # This limit bounds the memory, as each line takes about 200 bytes.
 LINES_MAX = 250_000
 CHECKPOINT_EVERY = 1000  # items per checkpoint; doubles when there are too many checkpoints
@@ -225,7 +226,8 @@ class Live(History):
         nodes = self.model.nodes
         state = link.client.subscription.state
         simulated = state.nodes if state else {}
-        # A simulation reports its sleeping nodes. The last part of such a node holds its name.
+        # A simulation also reports the nodes that are in deep sleep. The name of such a node is in
+        # the last item of `parts`.
         for node_id, parts in simulated.items():
             if parts and is_asleep(parts) and node_id not in nodes:
                 nodes[node_id] = NodeState(node_id, now_ms, silent=True, name=parts[-1]["name"])
@@ -342,8 +344,8 @@ class Cursor:
         at_ms = max(history.first_ms, min(at_ms, history.last_ms))
         position = bisect_right(history.checkpoints, at_ms, key=lambda point: point.at_ms)
         nearest = history.checkpoints[position - 1]
-        # A model cannot be rewound, so going back needs a checkpoint. Going forward, a checkpoint
-        # is a shortcut.
+        # A model cannot be rewound, so a move backwards restarts from a checkpoint. A move forwards
+        # skips to a checkpoint if there is one on the way.
         if at_ms < self.at_ms or self.number < nearest.number:
             self._begin_at(nearest)
 

@@ -146,7 +146,7 @@ class TraceChecker:
             self._add_alarm(MONOTONICITY, first_claim, Claim(f"is in term {term}", source))
         self.terms[source.who] = Fact(term, source)
 
-    # What each type of frame claims.
+    # The methods below extract the claims from each type of frame.
 
     def _on_consistent_read(self, message: Message, source: Source) -> None:
         """Record the highest confirmed index, which the answer to a client's read must include."""

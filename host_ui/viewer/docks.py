@@ -23,7 +23,8 @@ from raftnow.host_ui.viewer.qt import not_null
 LAYOUT = 6  # version of the default layout: increment it when you change the layout
 BOTTOM = Qt.DockWidgetArea.BottomDockWidgetArea
 RIGHT = Qt.DockWidgetArea.RightDockWidgetArea
-# The groups on the right, from the top. One panel of each is open at a time.
+# These are the groups of panels on the right, from top to bottom. In each group, one panel is open
+# at a time.
 GROUPS = (("store",), ("logs", "nodes"), ("events", "plot", "frames"))
 AT_FIRST = ("store", "logs", "events")  # the panels that are open in the default layout
 WIDTH = 620  # the width of the panels on the right, in px
@@ -90,7 +91,7 @@ class Docks:
         self.actions = {}  # panel name -> the action that toggles it
         self.buttons = []  # the same actions as buttons
         self._fitted = set()  # panels that have already been given their preferred width
-        # For each panel that `offer` has opened, this records whether it was closed before.
+        # {a panel that `offer` has opened: True if it was closed before}
         self._offered: dict[str, bool] = {}
         self._heights = {}  # dock -> the height that it was last given
 

@@ -92,7 +92,8 @@ class FaultBanner(Banner):
         for fault, at_ms in active_faults(self._model, now_ms).items():
             if fault.kind in LASTING:
                 left_s = math.ceil((at_ms + fault.lasts_ms - now_ms) / 1000)
-                # A fault's text omits the default duration. Only the time left is wanted here.
+                # Only the time left should be shown. A fault's text omits the duration if it is the
+                # default, so the text is taken from a copy with the default duration.
                 description = str(replace(fault, lasts_s=LASTS_S))
                 texts.append(f"{description}: {left_s} s left")
         if not texts and self._topology.scene.groups:

@@ -166,7 +166,7 @@ class Form(QWidget):
         """Return the field whose name begins the message `error`, or else the value field."""
         fields = {"node": self.node, "key": self.key, "expected": self.expected}
         for name, field in fields.items():
-            # The name may follow an article, as in "a key ...".
+            # An error begins with the field's name, or with "a" and the name, as in "a key ...".
             if error.removeprefix("a ").startswith(name):
                 return field
         return self.value

@@ -41,7 +41,7 @@ class InvariantBanner(Banner):
 
         # The checker keeps only some of the alarms that it has counted.
         undismissed = min(checker.alarm_count - self._dismissed, len(checker.alarms))
-        # The oldest of them is shown, because it is usually the cause of the others.
+        # The oldest undismissed alarm is shown, because it is usually the cause of the others.
         self._alarm = checker.alarms[-undismissed] if undismissed > 0 else None
         self.show_text(self._alarm_html(self._alarm) if self._alarm else "")
 

@@ -20,7 +20,7 @@ from raftnow.raft.message import FIRST_CLIENT_ID
 
 MARKS_MAX = 600  # If there are more marks, the oldest are dropped.
 BROADCAST_SHARE = 0.85  # The mark of a broadcast travels only this share of the way.
-STANDS_AT = 0.5  # position along the path, 0 to 1, if animation is off
+STANDS_AT = 0.5  # If animation is off, a mark stands still at this fraction of its path.
 REACH = 4.5  # px: radius of a mark
 FADING = 0.25  # final fraction of the path, over which a mark fades
 
@@ -55,7 +55,8 @@ class _Departure(NamedTuple):
 
 def paint_arrow(painter: QPainter, flight: Flight, radius: float) -> None:
     """Paint the arrow that shows where a mark is going, even while it stands still."""
-    # The points of ARROW are in radii: x along the flight, and y across it.
+    # A point of ARROW is measured in multiples of `radius`. Its x runs in the direction of flight,
+    # and its y at a right angle to that.
     ahead = flight.direction * radius
     aside = QPointF(-ahead.y(), ahead.x())
     painter.setPen(QPen(theme.colour("dim"), radius / 5))
@@ -112,8 +113,8 @@ class MovingMarks:
             if sender is None or receiver is None or not 0 <= progress < 1:
                 continue
 
-            # A mark flies from edge to edge. `start` and `end` are fractions of the path between
-            # the centres.
+            # `path` joins the centres of the two cards, but a mark flies only from edge to edge.
+            # `start` and `end` give those edges as fractions of `path`.
             path = receiver.center() - sender.center()
             start = _share_inside(sender, path, radius)
             end = 1 - _share_inside(receiver, path, radius)
@@ -140,5 +141,5 @@ def _share_inside(box: QRectF, path: QPointF, radius: float) -> float:
     width = box.width() + 3 * radius
     height = box.height() + 3 * radius
     length_in_boxes = max(abs(path.x()) / width, abs(path.y()) / height, 1)
-    # From the centre to the edge is half a box.
+    # The edge is half a box away from the centre.
     return 0.5 / length_in_boxes

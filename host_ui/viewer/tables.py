@@ -24,7 +24,7 @@ from raftnow.host_ui.viewer.theme import look
 from raftnow.raft.message import NOBODY
 
 ENTRIES_MAX = 60  # Only the newest log entries are shown.
-MARK = 10  # px: the side of the mark for an entry without a label
+MARK = 10  # the side, in px, of the square that stands for an entry without a label
 
 
 class Table(QTableWidget):
@@ -272,7 +272,7 @@ def _app_text(node: NodeState) -> str | None:
 
 
 _Read = Callable[[NodeState], object]
-# (label, tooltip, function that reads it from a NodeState)
+# Each fact is (label, tooltip, a function that reads the value from a NodeState).
 FACTS = (
     (
         "role",

@@ -44,7 +44,7 @@ SWITCH = QSizeF(40, 18)
 TIMER_HEIGHT = 8
 WIDTH_STEP = 8
 ZOOM_AT_PX = 560  # In a larger view, the cards are magnified.
-STRETCH = 1.4  # the greatest ratio of a ring's width to its height
+STRETCH = 1.4  # The cards are magnified in a view larger than this.
 GLIDE_SHARE = 0.25  # fraction of the remaining distance that a node moves in each repaint
 AS_TEXT = "The Nodes and Events panels show the same information as text"
 LEFT = Qt.AlignmentFlag.AlignVCenter
@@ -214,7 +214,7 @@ class TopologyView(QWidget):
         places = [scene_node.place for scene_node in self.scene.nodes.values()]
         for (group, x, y), (other_group, other_x, other_y) in combinations(places, 2):
             if group == other_group:
-                # It is enough if two cards are apart in one direction.
+                # Two cards do not overlap if they are apart either horizontally or vertically.
                 side_by_side = _zoom_that_separates(abs(x - other_x), ring_width, card_width)
                 stacked = _zoom_that_separates(abs(y - other_y), ring_height, card_height)
                 zoom = min(zoom, max(side_by_side, stacked))
@@ -307,7 +307,8 @@ class TopologyView(QWidget):
             paint_arrow(painter, flight, radius)
             paint_sign(painter, sign_of(flight.mark), flight.position, radius)
             if self.moving.beats:
-                continue  # The legend is shown together with the heartbeats.
+                # With heartbeats on, a legend explains the marks, so they get no captions.
+                continue
             word = word_of(flight.mark)
             box = self._caption_box(flight, word)
             if not any(map(box.intersects, occupied)):

@@ -363,7 +363,7 @@ class Window(QMainWindow):
     def closeEvent(self, event: QCloseEvent) -> None:
         self._timer.stop()
         if self.link is not None:
-            # The live window takes with it the lessons and recordings that it has opened.
+            # Closing the live window also closes the lessons and recordings that it has opened.
             for other in self.others:
                 other.close()
         # This window saves its layout last, so that the other windows do not overwrite it.

@@ -28,7 +28,8 @@ def _measure_airtime(writes: int, nodes: int, loss: float) -> dict:
     cluster.warm_up()
     idle_us = cluster.measure_airtime_us(lambda: cluster.world.run(_IDLE_MS))
 
-    # Measure one write only for the side effect: `frame_airtime_us` needs its frames' lengths.
+    # The result is not used. The write records the lengths of its frames, which `frame_airtime_us`
+    # needs.
     cluster.measure_airtime_us(lambda: cluster.write(cluster.leader()))
     acks = cluster.world.nodes[cluster.leader()].raft.configuration.majority - 1
     floor_us = cluster.frame_airtime_us(APPEND) + acks * cluster.frame_airtime_us(ACK)

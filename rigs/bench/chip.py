@@ -36,8 +36,8 @@ def latency(
             role = "leader" if node_id == world.leader() else "follower"
             latencies_ms[role].append(cluster.write(node_id).took_ms)
             world.run(100 + world.random.randrange(100))
-            # Each write shifts the heartbeats against the ticks, which changes the idle load. The
-            # load is therefore measured again after each write.
+            # The idle load depends on the offset between the heartbeats and the ticks. Each write
+            # changes that offset, so the load is measured after each write.
             idle_loads[role].append(cluster.load(node_id, _IDLE_MS))
 
         row = {"nodes": count} | median_and_p99("leader", latencies_ms["leader"])
@@ -175,7 +175,8 @@ def _power_up(nodes: int, voters: int, seed: int) -> dict[str, float]:
     row["regathered"] = round((world.now_ms - began_ms) / 1000, 1)
     world.run(_WATCH_MS)
 
-    # The last leader of each of the two power-ups stayed. The leaders before it were deposed.
+    # There were two power-ups, and each ended with one stable leader. Every other leader elected
+    # during them was deposed.
     row["deposed"] = power_up_leaders - 2
     row["elections"] = len(world.checks.leaders) - power_up_leaders
     return row

@@ -103,7 +103,8 @@ def file_writes(times: int = 64, nodes: int = 5) -> list[dict]:
         leaders_before = len(world.checks.leaders)
         gaps_ms = []
         for _ in range(times):
-            # Keep only the latest heartbeat, at which the first gap of this repetition begins.
+            # Forget all heartbeats but the latest. The first gap of this repetition is measured
+            # from it.
             del beats_us[:-1]
             begin()
             writers = [cluster.leader(), *cluster.followers()][:3]

@@ -154,7 +154,8 @@ def _fail_over(home: Home) -> float:
     if len(others) > 1:
         world.crash(victim.id)
     else:
-        # The quorum needs the holder, so the holder keeps running and only stops renewing its lock.
+        # Without the lock's holder there would be no quorum. So instead of crashing, the holder
+        # only stops renewing its lock.
         victim.leases.tick = lambda now_ms: now_ms + CHECK_MS
     home.wait(lambda: standby.token)
     took_ms = world.now_ms - began_ms

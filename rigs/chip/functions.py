@@ -19,8 +19,8 @@ COLLECT = 0x42050E6C  # gc_collect
 FIRST_AREA = 0x3FC9BA58  # mp_state_ctx.mem.area
 ALLOCATED_BLOCKS = 0x3FC9BC80  # mp_state_ctx.mem.gc_alloc_amount
 
-# Printed text passes through these functions in order. interpreter.py skips the UART and USB in
-# WRITE.
+# Printed text passes through PRINT, WRITE and DUPLICATE, in that order. interpreter.py makes WRITE
+# jump straight to DUPLICATE, which skips the UART and USB.
 PRINT = 0x420499E8  # mp_hal_stdout_tx_strn_cooked
 WRITE = 0x42029C4A  # mp_hal_stdout_tx_strn
 DUPLICATE = 0x42045A7E  # mp_os_dupterm_tx_strn

@@ -41,15 +41,15 @@ _STACK_SIZE = 0x4000
 _STACK_RESERVE = 0x400
 _PATH = 0x10010000
 _HEAP = 0x10011000
-# Further areas of the heap start here, one in each _BLOCK.
+# When the heap grows, its new areas are placed from this address on, _BLOCK bytes apart.
 _AREAS = 0x10200000
 _RETURN = 0x40080000  # Functions that we call return to this address.
 _COLLECTED = 0x40080100  # A garbage collection that we watch returns to this address.
 _WRITTEN = 0x40080200  # A write to the console that we watch returns to this address.
 _PERIPHERALS = 0x60000000  # The peripherals' registers are ordinary memory here.
 _BLOCK = 0x100000  # Memory is mapped in blocks of this size.
-# Only memory from this address up is executable, because the emulator writes much faster to memory
-# that is not.
+# The emulator writes much more slowly to executable memory. So only the memory from this address up
+# is executable.
 _CODE = 0x40000000
 
 _READ_WRITE = unicorn.UC_PROT_READ | unicorn.UC_PROT_WRITE
@@ -164,8 +164,8 @@ class OfficialInterpreter:
         """Call `on_collection(free bytes, bytes of the largest free block)` after every garbage
         collection. A script cannot find that out without changing its heap.
         """
-        # To notice the end of a collection, `on_begin` replaces the return address by _COLLECTED.
-        # There, `on_end` restores the real address.
+        # `on_begin` replaces the garbage collector's return address by _COLLECTED. When the
+        # collection ends, `on_end` runs at that address and restores the real one.
         callers = []
 
         def on_begin(cpu: Uc, *_: object) -> None:
@@ -185,7 +185,8 @@ class OfficialInterpreter:
 
     def watch_console(self, on_write: Callable[[bytes], object]) -> None:
         """Call `on_write(data)` for everything that the image would pass to its UART."""
-        # To set a write's result, make it return to _WRITTEN, and from there to its real caller.
+        # Each write is made to return to _WRITTEN. A hook there sets the write's result, and then
+        # returns to the real caller.
         calls = []
 
         def on_begin(cpu: Uc, *_: object) -> None:
@@ -211,7 +212,7 @@ class OfficialInterpreter:
         def on_write(cpu: Uc, access: int, address: int, size: int, blocks: int, _: object) -> None:
             """Report by how much this write raises MicroPython's count of allocated blocks."""
             added = blocks - int.from_bytes(cpu.mem_read(address, size), "little")
-            # A garbage collection resets the count, which is no allocation.
+            # The count falls when a garbage collection resets it. That is not an allocation.
             if added > 0:
                 on_allocation(_HEAP_BLOCK * added)
 
@@ -304,8 +305,8 @@ class OfficialInterpreter:
     def _replace_chip_functions(self) -> None:
         """Replace the functions that need the chip."""
         for number, (at, code) in enumerate(LIBRARY.items(), 1):
-            # An entry of the ROM's jump table has space only for a jump. The code of the first
-            # function therefore lies 4 KB after its entry, that of the second 8 KB, and so on.
+            # An entry of the ROM's jump table has space only for a jump, so the code goes
+            # elsewhere. The code of function n is placed n * 4 KB after its entry.
             distance = number << 12
             self.put(at, _encode_jump(distance))
             self.put(at + distance, bytes.fromhex(code))

@@ -45,7 +45,7 @@ _IS_STEPPING = const(3)
 
 shared = uctypes.bytearray_at(SHARED_AT, 4)
 mac = uctypes.bytes_at(SHARED_AT + 4, 6)
-# Byte 0 says whether the app should hold the lock, and byte 1 whether it does.
+# The host sets byte 0 while the app should hold the lock. Byte 1 is set while the app holds it.
 locking = uctypes.bytearray_at(SHARED_AT + 16, 2)
 inbox = uctypes.bytearray_at(SHARED_AT + 256, _FRAME)
 outbox = uctypes.bytearray_at(SHARED_AT + 512, _FRAME)

@@ -25,8 +25,8 @@ LIBRARY = {
     0x400003E0: "93f5f50f034705006305b70005057dfb01458280",  # strchr
 }
 
-# File systems split paths with these functions, which count the leading bytes that are in a set
-# (True) or not in it (False).
+# File systems split paths with these functions. Each counts the leading bytes of a string that are
+# in a given set (True), or that are not in it (False).
 PATHS = {0x40000410: True, 0x400003E4: False}  # strspn, strcspn
 
 
@@ -59,9 +59,9 @@ def _trailing_zeros(value: int) -> int:
     return (value & -value).bit_length() - 1
 
 
-# GCC's helpers for arithmetic that the CPU lacks: (argument and result types as struct format
-# characters, function). The ROM has more floating-point helpers; a script that needs one stops with
-# an error.
+# GCC calls these helpers for arithmetic that the CPU lacks. Each item is {address: (signature,
+# function)}, with the signature "arguments>result" in struct format characters. The ROM has more
+# floating-point helpers, and a script that calls one of those stops with an error.
 ARITHMETIC = {
     0x40000770: ("ff>f", operator.add),  # __addsf3
     0x4000077C: ("QI>Q", operator.lshift),  # __ashldi3

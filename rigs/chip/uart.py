@@ -15,7 +15,7 @@ from rigs.chip.interpreter import OfficialInterpreter
 FIFO_BYTES = 128
 # A byte takes ten bits on the line, with its start bit and stop bit.
 _BYTE_US = 10 * 1_000_000 / BAUD
-_RING = struct.Struct("<IHHH")  # ringbuf_t: the address, the size, and where to get and to put
+_RING = struct.Struct("<IHHH")  # MicroPython's ringbuf_t: (address, size, read index, write index)
 
 
 class _Wire:
@@ -23,7 +23,7 @@ class _Wire:
 
     def __init__(self) -> None:
         self._bytes: deque[tuple[float, int]] = deque()  # (when it arrives, the byte)
-        self.idle_us = 0.0  # when the last byte has arrived
+        self.idle_us = 0.0  # when the last queued byte arrives, which leaves the line idle
 
     def send(self, data: bytes, now_us: float) -> None:
         for byte in data:

@@ -20,8 +20,8 @@ def generate(mhz: int = model.MHZ, on_progress: Callable[[str], object] = print)
     """
     workload = Everyday(mhz, on_progress)
     samples = workload.chip.samples
-    # The other workloads add only the kinds of work that they are made for, and any kinds that have
-    # no samples yet.
+    # Everyday supplies most samples. The other two workloads add samples only for snapshots, for
+    # relaying, and for any kind of work that has none yet.
     for name, new_samples in Snapshots(mhz, on_progress).chip.samples.items():
         if name in model.SNAPSHOT_KINDS or name not in samples:
             samples[name] += new_samples

@@ -12,8 +12,8 @@ from pathlib import Path
 
 from raftnow.tools.build import ROOT
 
-# The demo page exists only on the website. Links in the repository lead to a section about the
-# demo, and on the website they lead to the page itself.
+# The demo page exists only on the website. In the repository, links to the demo lead to a section
+# that describes it. On the website, they are redirected to the page.
 WEBSITE_ONLY = {"docs/how-to/install.md#the-demo-in-a-browser": "try/index.html"}
 _MOVED = WEBSITE_ONLY | {"README.md": "index.md"}
 _COPIED = (".md", ".png", ".gif", ".svg")

@@ -150,8 +150,8 @@ class StateSpace:
                 continue
             node_id, content = frame
             if node_id in new_nodes:
-                # New nodes are interchangeable. If several of them await the same content, it is
-                # enough to deliver it to the first.
+                # New nodes are interchangeable. If the same frame is in flight to several of them,
+                # it is enough to deliver it to the first.
                 earlier_ids = (new_id for new_id in new_nodes if new_id < node_id)
                 if any((earlier_id, content) in frames for earlier_id in earlier_ids):
                     continue
@@ -480,7 +480,8 @@ _BLANK_NODE = (_BLANK, (0, NOBODY, ()))
 
 def dump(state: State) -> bytes:
     """Serialize a state, so that equal states give equal bytes."""
-    # Marshal's versions after 2 record object identity, in which equal states can differ.
+    # Marshal's versions after 2 also record which objects are shared, so two equal states could
+    # give different bytes.
     return marshal.dumps(state, 2)
 
 

@@ -81,8 +81,9 @@ _EPHEMERAL_S = 2
 _QUORUM_MS = 2000
 _ONLINE_MS = 4000
 _ELECTION_MS = 3000
-# A new time of day must reach all nodes within this limit. A follower and then the leader each wait
-# before they send it. The limit allows for two attempts, because frames can collide.
+# A new time of day must reach all nodes within this limit. A follower waits before it sends the
+# time, and so does the leader before it passes the time on. The limit allows for two attempts,
+# because frames can collide.
 _SPREAD_MS = 15_000
 
 _LOCK = "pump"
@@ -94,7 +95,8 @@ _LAST = _PREFIX + "z"
 _TICKET = _PREFIX + "ticket"
 _SUM = _PREFIX + "sum"
 _KEYS = _FIRST, _LAST, _SUM
-# `items` lets other tasks run between _FIRST and _LAST only if there are this many keys.
+# These keys sort between _FIRST and _LAST. There are enough of them that `items` lets other tasks
+# run after it has read _FIRST and before it reads _LAST.
 _FILLERS = {f"{_PREFIX}f{n}": n for n in range(16)}
 # Each exception stands for one result code. The apps cause no other rejection.
 _CODES = {Unavailable: codes.NO_LEADER, StoreFull: FULL, Rejected: NOT_AN_INTEGER}
@@ -305,8 +307,8 @@ class _ApiApp:
             del self._waiting[key, prefix]
             changed_key, value = pair
             known[changed_key] = value
-            # A slow watcher's pair is not recorded, because `wait_for` with a timeout returns it a
-            # few turns late.
+            # A slow watcher uses `wait_for` with a timeout, which returns the pair a few turns
+            # late. So only the pairs of the other watchers are recorded as reads.
             if not slowness_s:
                 self._record_read(self._world.now_us, changed_key, [pair], codes.STALE)
             elif self._random.random() < 0.1:
@@ -446,7 +448,8 @@ class ApiNode(SimulatedNode):
         super().boot()
         self.app = _ApiApp(self)
         self._sample: _ClockSample | None = None
-        # A node that has lost its journal may see any older state, so no read is carried over.
+        # A node that has lost its journal may go back to any older state. So its reads are not
+        # compared with its state before the restart.
         if self.running.persistence.lost is not None:
             self._stepped_us = 0
         self._carry_over_an_old_read()
@@ -530,7 +533,8 @@ class ApiNode(SimulatedNode):
 
         step_ms = difference(now_ms, before.cluster_ms)
         passed_ms = self.clock_ms() - before.local_ms
-        # A larger step backwards counts as a jump, which may be allowed.
+        # A step back by _JUMP_MS or more is not counted here. It is a jump, which is sometimes
+        # allowed.
         steps_back = -_JUMP_MS < step_ms < 0
         has_jumped = abs(step_ms - passed_ms) >= _JUMP_MS
         if steps_back or (has_jumped and not self._may_jump(before.base_term, base_term)):
@@ -542,8 +546,9 @@ class ApiNode(SimulatedNode):
         """Return True if the cluster clock may jump between readings with these time bases."""
         if not old_base_term or self.run.clocks_differ:
             return True
-        # The clock may jump only from a newer time base to an older one. The newer base may be that
-        # of the last reading, or that of a recent leader which the clock followed meanwhile.
+        # The clock may jump only to an older time base. So `base_term` must be below the base of
+        # the last reading, or below the base of a recent leader that the clock may have followed
+        # since.
         since_us = self.world.now_us - 1000 * _CLOCK_SETTLES_MS
         recent_terms = [term for term, led_us in self.run.led_us.items() if led_us > since_us]
         return base_term < max([old_base_term, *recent_terms])
@@ -562,7 +567,7 @@ class ApiRun(Observer[ApiNode]):
         time_checker: The check of the time of day.
     """
 
-    expired = ()  # This phase is too short for the long timers.
+    expired = ()  # This lists the long timers that have expired. The phase is too short for any.
 
     def __init__(self, seed: int, **options: Any) -> None:
         self.are_apps_calling = True
@@ -720,7 +725,8 @@ class ApiRun(Observer[ApiNode]):
                 )
 
         isolate(self.world, alone.id)
-        # Intercept the node's frames too, because a prompt replay could bridge the partition.
+        # The node's frames are also held back. Otherwise a frame that is replayed at once could
+        # cross the partition.
         self.world.links.hold_back(alone.id, 60_000)
         cut_ms = self.world.now_ms
         self.world.run(_QUORUM_MS)

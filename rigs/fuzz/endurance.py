@@ -29,8 +29,8 @@ LONG_S = 680  # The longest timers last 600 s, and some start only after the fir
 _FAULTS = 4  # clock jumps and floods in a phase, on average
 _PAUSE_MAX_MS = 10_000  # the longest time between two rounds
 _RECOVERY_MS = 3000
-# This limit is longer, because a node that the leader cannot hear may first have to find a relay
-# node for the handshake of a new epoch.
+# Recovery takes longer for a node whose frames do not reach the leader. It may have to find a relay
+# node before it can do the handshake for a new epoch.
 _RELAYED_RECOVERY_MS = 6000
 _FLOOD_MS = 3000
 # During a flood, a node may send this many Hellos per second. That allows for the rate limit, its

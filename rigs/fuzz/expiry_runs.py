@@ -48,8 +48,9 @@ class ExpiryRun(ApiRun):
     def __init__(self, seed: int, **options: Any) -> None:
         self._random = Random(f"{seed}/expiry")
         self._recipe = recipe()
-        self._boots: dict[int, int] = {}  # node id -> the boot whose app has these tasks
-        # key -> (`now_us`, `real_us`) at the call of the latest write that has returned
+        # {node id: the boot in which this run's tasks were last added to its app}
+        self._boots: dict[int, int] = {}
+        # {key: when its latest successful write was called, as (`now_us`, `real_us`)}
         self._written: dict[str, tuple[int, int]] = {}
         super().__init__(seed, **options)
 

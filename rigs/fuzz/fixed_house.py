@@ -20,7 +20,8 @@ from raftnow.tools.sim.world import World
 
 RANGE = "range"
 
-# This limit is long, because a far node may try several relay nodes, and waits longer after each.
+# This limit is long, because a far node may try several relay nodes, and waits longer after each
+# failed attempt.
 _SERVED_MS = 120_000
 _ROUNDS = 3  # All nodes must write in this many consecutive rounds.
 # A round lasts as long as a far node's request for relaying stays valid.

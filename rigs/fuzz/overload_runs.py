@@ -27,7 +27,8 @@ from rigs.fuzz.healthy_runs import HealthyRun
 SERVICE = "service"
 
 _KINDS = ("writers", "readers", "long_values", "excess", "outages", "wipes")
-# At most this many tasks write in the whole cluster, and as many read. Long values halve the limit.
+# The whole cluster has at most this many writing tasks, and as many reading tasks. With long
+# values, the limit is half as high.
 _TASKS_MAX = 8
 _EXCESS_TASKS_MAX = 40
 _LONG_KEYS = 30  # This many keys with the longest values nearly fill the store.

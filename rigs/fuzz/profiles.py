@@ -107,7 +107,8 @@ _LOADS = [
     Trait("overload", 1, new_faults=overload_runs.Overload, sizes=_LARGE, has_partition=True),
 ]
 
-# The shares give the household a third of the time: see `profile_seconds` in a campaign's report.
+# The shares are chosen so that household runs take a third of a campaign's time. See
+# `profile_seconds` in its report.
 PROFILES = {
     "protocol": Profile(
         61,

@@ -62,7 +62,7 @@ class RouterFaults(HealthyRun, Observer):
         random = Random(f"{world.seed}/router")
         super().__init__(world, seconds, random)
         self._writes = 0
-        self._leader = NOBODY  # the leader that must stay
+        self._leader = NOBODY  # the node that must remain the leader
         self._sensors: set[str] = set()  # the ephemeral keys that have been seen
         self.kinds = [kind for kind in _LOADS if random.random() < 0.5]
         self.kinds += random.choice(([], [], ["crashes"], ["crashes", "isolation"]))

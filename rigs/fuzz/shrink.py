@@ -89,7 +89,8 @@ class _Failure:
         try:
             run_line(runner, nodes_line(options))
         except CommandError:
-            return None, executed  # A setting that another one depends on was removed.
+            # The options are invalid: shrinking has removed a setting that another one needs.
+            return None, executed
 
         def play() -> None:
             for at_us, line in actions:

@@ -42,7 +42,7 @@ class _Setting(NamedTuple):
         A regular setting beats any fallback. `bonus_s` shifts the comparison of ages in this
         setting's favor.
         """
-        # The oldest fallback wins among fallbacks, and the newest setting among the others.
+        # Of two fallbacks, the older wins. Of two ordinary settings, the newer wins.
         precedence_s = -self.at_s if self.is_fallback else self.at_s
         return not self.is_fallback, precedence_s + bonus_s
 
@@ -103,7 +103,8 @@ class TimeChecker:
         restarts = self._total_boots() - setting.boots
         handovers = len(self._world.nodes) - 1 + restarts
         drift_s = self._drift_s(setting) + _BURST_S
-        # Drift goes either way. Each handover loses time, and `time()` rounds down by up to 1 s.
+        # Drift can make the time early or late. It can lag further, because each handover loses
+        # time and `time()` rounds down by up to 1 s.
         lag_max_s = drift_s + _HANDOVER_S * handovers + 1
         if not -lag_max_s <= error_s <= drift_s:
             facts = f"the time of node {node.id} is wrong by {error_s:.2f} s"

@@ -99,8 +99,9 @@ class EmulatedBoard(MeasuredChip):
         # Before the radio has started, the firmware cannot yet choose the second area's size.
         if not self._read_flag(_HAS_RADIO_AT):
             return 0
-        # Offer exactly the size that the second area has on a board. Given more, MicroPython would
-        # make it at least as large as the first area, which is enlarged here for the fakes.
+        # Offer exactly the size that the second area has on a real board. If more were offered,
+        # MicroPython would make the second area at least as large as the first. That would be too
+        # large, because the first area is enlarged here for the fakes.
         return self._second_bytes
 
     def _on_lent(self, size: int) -> None:

@@ -46,7 +46,7 @@ TASKS = 8  # the number of writing tasks on each node
 
 _GATEWAY = {"wifi": "Home", "broker": "10.0.0.5"}
 _VOTERS = 5
-# The heap that `network.WLAN` takes counts as the app's, like that of a library.
+# `network.WLAN` takes this much heap. It is charged to the app, as a library's heap would be.
 _WLAN_BYTES = 1024
 # A peer's task pauses this long between its writes.
 _PEER_PAUSE_MS = 1000
@@ -69,7 +69,8 @@ _IDLE_MS = 2000
 _TRIES = 3
 # A median is taken over this many garbage collections, which is about a second of load.
 _SAMPLES = 25
-# The peers advance this much at a time, which halves the run time.
+# The peers advance in steps of this length, instead of at every read of the chip's clock. That
+# halves the run time.
 _STEP_US = 1000
 _BOTH = """\
 import asyncio, load, other
@@ -429,8 +430,8 @@ class _Life(Workload):
         entries_until_compaction = (
             follower.config.settings.snapshot_entries + follower.config.settings.keep_entries
         )
-        # After this many entries, the followers have compacted their logs. The leader has too,
-        # because the late node is silent.
+        # After this many entries, the followers have compacted their logs. So has the leader,
+        # because it does not postpone compaction for a silent node.
         yield lambda: self._peer().raft.applied_index > last_index + entries_until_compaction
 
         # The peers stop writing, so that the board can catch up and take over the leadership.

@@ -67,8 +67,8 @@ CASES = {
     ),
     # Without pauses, this leader is so overloaded that it never gets to send the snapshot.
     "large": Case(chips.LARGE_APP_KB * 1024, nodes=15, pause_ms=1500),
-    # This app runs in an ordinary cluster. In the worst case, it would leave gaps in the heap that
-    # are sometimes too small for the node.
+    # This app is measured in an ordinary cluster. Under the worst-case load it would fragment the
+    # heap, and the node would sometimes find no free block that is large enough.
     "weather": _ORDINARY(0, is_gateway=True, also_runs=_STATION),
     "web": Case(0, app_wifi=True, tasks=1, also_runs=RESULTS.with_name("web_app.py")),
 }
@@ -79,14 +79,15 @@ _OVERLOADS = {
     "hoard": (("held", -1500), ("held", 25_000), ("leak", 3000)),
 }
 _SLEEPER = Case(0, tasks=1, also_runs=RESULTS.with_name("sleeping_app.py"))
-# This much stack must stay free for what the emulator lacks: an interrupt handler during the
-# deepest step, and the stack frames of an ESP32.
+# This much stack must stay free, because a real board needs more than the emulator. An interrupt
+# handler may run during the deepest step, and an ESP32's stack frames differ in size.
 _SPARE_STACK_BYTES = 1500
 # Each of these names can be measured alone.
 NAMES = (*CASES, *_OVERLOADS, "sleep", "basics", "entities", "link", "sockets")
 
 # An operation on the store should take about 5 ms. The limit is higher, because the measurement
-# starts with an empty flash cache. That costs a write 4 ms, of which a running node pays 3 ms.
+# starts with an empty flash cache. Cache misses then cost a write 4 ms, compared with 3 ms on a
+# running node.
 _STORE_MS = 6.5
 _STORE_OPERATIONS = ("get", "next_key", "items", "records", "set", "add", "delete", "pack")
 # No figure may exceed its limit in these two tables.
@@ -157,8 +158,8 @@ def _missed_limits(name: str, figures: dict) -> dict:
     elif name == "sleep":
         distances = {"spare_stack_bytes": _SPARE_STACK_BYTES - figures["spare_stack_bytes"]}
     elif name in CASES:
-        # A node must have room for a large buffer. A node that may use a router lacks that room
-        # under load, so it only needs room for its own largest allocation.
+        # The largest free block must hold _LARGE_BLOCK. A node that may use a router has no such
+        # block under load, so its block only has to hold its own largest allocation.
         block = figures["largest_allocation_bytes"] if CASES[name].uses_router else _LARGE_BLOCK
         distances = {"largest_block_bytes": block - figures["largest_block_bytes"]}
         # Demand at least 1 KB to spare, because otherwise the timing decides whether the app fits.

@@ -18,7 +18,7 @@ from rigs.costs.workload import CHIP, Script, Workload, world_of_peers
 from rigs.ram.board import EmulatedBoard
 from rigs.ram.life import IDLE_APP
 
-# The free heap is the median after this many garbage collections.
+# The free heap is measured after each of this many garbage collections, and the median is used.
 _SAMPLES = 7
 _SETTLE_MS = 1000
 _WRITE_MS = 200

@@ -20,7 +20,8 @@ PARTS = (*SEARCHES, "controls", "guards", "traces", "mutants")
 _GUARD_SEED = 1
 _FRESH_RUNS = 3
 _MUTANT_SEED = "1"
-# With both mutants, the core allows two leaders in one term. Validation must detect that.
+# With both of these mutants applied, the core allows two leaders in one term. Validation must
+# detect that.
 _TWO_LEADERS = (
     "a candidate accepts entries while it counts votes",
     "a candidate's configuration can change undetected",

@@ -152,8 +152,9 @@ class LockBounds:
         definitions = f"CONSTANTS {', '.join(contenders)}\n"
         definitions += f"Symmetry == Permutations({tlc.literal(set(contenders))})"
         config = "INIT Init NEXT Next VIEW View SYMMETRY Symmetry INVARIANTS MutualExclusion "
-        # Check this stronger invariant only if all guards are enabled. With a guard disabled, it
-        # would end the counterexample before the second holder enters the lock.
+        # LeaseOutlivesBody is stronger than MutualExclusion, and is checked only if all guards are
+        # enabled. With a guard disabled it would fail first, and the counterexample would end
+        # before a second holder enters the lock.
         if not disabled:
             config += "LeaseOutlivesBody "
         config += _model_values([*contenders, "Nobody"])

@@ -27,7 +27,8 @@ _NODES = 5
 # Only a mutant that hangs needs this much CPU time for one run.
 _LIMIT_S = 60
 
-# A hook is a generator. The wrapped function runs at the hook's `yield`, which returns its result.
+# A hook is a generator. The wrapped function runs at the hook's `yield`, and the function's result
+# becomes the value of that `yield`.
 _Hook = Generator[tuple | None, Any, None]
 
 

@@ -21,15 +21,16 @@ import struct
 from collections.abc import Callable
 from ctypes import POINTER, c_int, c_long, c_short, c_size_t, c_ssize_t, c_uint, c_void_p
 
-# A WAIT holds the deadline in us, and whether the board is being charged for computing.
+# A board sends a WAIT to let simulated time pass. It holds the deadline in us, and a flag that is
+# True if the time stands for computing rather than for a sleep.
 WAIT = struct.Struct("d?")
 # A WAKE holds the time in us, the address of a function to schedule (or 0), that function's
 # argument, and whether to raise KeyboardInterrupt.
 WAKE = struct.Struct("qQq?")
 _STDIN = 0
-# A board that reads the clock this often without waiting is charged 1 ms.
+# If a board reads the clock this many times without waiting, its time advances by 1 ms.
 _READS_PER_MS = 200
-# After this long without a sleep, reading the clock is charged ten times as much.
+# Once a board has gone this long without a sleep, those reads advance its time by 10 ms instead.
 _LOOP_MS = 20
 # These two tags belong to the dynamic section of an ELF file.
 _DT_PLTRELSZ = 2
@@ -192,8 +193,8 @@ class BoardClock:
         while True:
             signal.sigwait([signal.SIGPROF])
             with self._waiting:
-                # If the timer has been restarted, the board has slept since the signal, so it is
-                # not charged for computing.
+                # A sleep restarts the timer. So if the timer is running, the board has slept since
+                # the signal, and no time is charged for computing.
                 left_s, _ = signal.getitimer(signal.ITIMER_PROF)
                 if not left_s:
                     self._wait(self._now_us + self._slice_us, is_computing=True)

@@ -14,7 +14,7 @@ from rigs.ports import free_tcp_port
 from rigs.virtual.image import VirtualBoardError
 
 WAIT_S = 60
-_PUBLISH_QOS_1 = 0x32  # the first byte of such a packet
+_PUBLISH_QOS_1 = 0x32  # the first byte of a PUBLISH packet with QoS 1
 _CONFIG = """
 listener %d 127.0.0.1
 allow_anonymous true

@@ -25,8 +25,8 @@ from rigs.virtual.port import SerialPort
 # machine.reset_cause() for each kind of reset.
 CAUSES = {"power": 1, "hard": 2, "panic": 2, "wdt": 3, "deepsleep": 4, "soft": 5}
 
-# A board is charged for computing in slices of this length (board_clock.py). A step of the firmware
-# takes far less on a host.
+# Each time that a board computes for this long without sleeping, simulated time advances
+# (board_clock.py). A step of the firmware takes far less on a host.
 SLICE_US = 20_000
 _REBOOT_US = 200_000  # the minimum time between two boots; a real board takes longer
 # Input and output that could not be delivered are tried again after this time.
@@ -38,11 +38,11 @@ _START = "__import__('startup').main(globals())"
 # MicroPython's prompt in raw mode, and in normal mode.
 _IS_RAW = b"raw REPL"
 PROMPT = b">>> "
-# The fakes are written in Python, so an interrupt could tear a call that is atomic on a chip. That
-# cannot happen during a sleep, so Ctrl-C is deferred until the board sleeps, for at most this long.
+# Ctrl-C is deferred until the board sleeps, but for at most this long. The fakes are written in
+# Python, so an earlier interrupt could break off a call that is atomic on a chip.
 _INTERRUPT_US = 300_000
-# An interrupt that a scheduled callback requests is deferred for at most this long, by which time
-# the callback has returned.
+# If a scheduled callback requests the interrupt, it is deferred for at most this long. That is
+# enough for the callback to return.
 _SCHEDULED_US = 40_000
 # This value disables a special key of a terminal.
 _NO_KEY = bytes([os.pathconf("/", "PC_VDISABLE")])
@@ -99,7 +99,8 @@ class VirtualBoard:
         self._channel = -1  # file descriptor of the socket to its clock (board_clock.py)
         self._typed = b""  # input that has not reached the terminal yet
         self._is_booting = False  # whether boot.py has yet to begin
-        self._is_computing = False  # whether the board's current wait is a charge for computing
+        # True if the board's current wait stands for computing time, and not for a sleep
+        self._is_computing = False
         self._timers: dict[int, _Timer] = {}
         self._can_interrupt = False  # whether Ctrl-C interrupts the running code
         self._is_raw = False  # whether the REPL is in raw mode; survives a soft reset
@@ -155,7 +156,8 @@ class VirtualBoard:
             os.close(descriptor)
 
         self._output = select.poll()
-        # The channel comes first, so a poll that reports a WAIT also reports all output before it.
+        # The channel is polled first. So when a poll finds a WAIT on the channel, it also finds all
+        # output that the board wrote before that WAIT.
         for descriptor in (self._channel, self._terminal, self._messages):
             os.set_blocking(descriptor, False)
             self._output.register(descriptor, select.POLLIN)

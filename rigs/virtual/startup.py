@@ -24,8 +24,8 @@ import vfs
 
 _CTRL_C = 3
 _BLOCK = 4096
-# A call takes 400 bytes of stack both here and on an ESP32. But an app's `main` was measured to
-# begin this much deeper in the stack here.
+# An app's `main` was measured to begin this many bytes deeper in the stack here than on an ESP32.
+# Each further call takes the same 400 bytes on both.
 _HOST_STACK = 5808 - 3536
 _BALLAST_PIECE = 1024
 # Interning this many names makes MicroPython allocate a string pool with room for over 4,000 more.

@@ -12,7 +12,7 @@ STEP_S = 0.005  # Ports are polled, because `select` cannot wait for them on Win
 _READ_BYTES = 4096
 _WRITE_S = 0.2
 _GOODBYE_MS = 300  # how long `close` waits for the node to close its tap
-# This time is enough even for a board that restarts when its port is opened.
+# A board gets this long to identify itself. That is enough even if opening its port restarts it.
 _IDENTIFY_MS = 3000
 
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from raftnow.firmware.board import usb_tap
 
-# A tap counts as silent after this long, in which it should have sent its state three times.
+# A tap counts as silent after this long. A working tap sends its state three times in this period.
 SILENT_MS = 800
 # A KNOCK is a byte that the tap acknowledges, for flow control. An idle host sends a KNOCK at this
 # interval.

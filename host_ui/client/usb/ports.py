@@ -45,8 +45,8 @@ _MAKERS = {
     0x0403: "FTDI",
     0x067B: "Prolific",
 }
-# On a Mac, these drivers give a board a second port. The port from Apple's own driver remains, but
-# may not work.
+# On a Mac, a driver from the adapter's maker adds a second port with one of these prefixes. The
+# port from Apple's own driver remains, but may not work.
 _MAKERS_PORTS = ("/dev/cu.wchusbserial", "/dev/cu.SLAB_USBtoUART")
 _SERIAL_NUMBER_MIN = 5  # A shorter serial number is not unique: every CP2102 has "0001".
 _MAC_DIGITS = 12
@@ -142,8 +142,8 @@ def _port_of(adapter: ListPortInfo) -> Port:
     location = adapter.location
     serial_number = (adapter.serial_number or "").replace(":", "").lower()
     if adapter.vid == _ESPRESSIF:
-        # The interface is cut from the location, because the bootloader and MicroPython appear as
-        # USB devices with different interfaces.
+        # The location ends with ":" and a USB interface number. That number differs between the
+        # bootloader and MicroPython, so it is removed.
         if location:
             location, _, _ = location.partition(":")
         # MicroPython 1.27 appends two uninitialized bytes to the MAC address.
@@ -238,7 +238,8 @@ def claimed(name: str) -> Iterator[None]:
         while not (claim := try_claim(name)):
             if time.monotonic() >= end_s:
                 raise BoardError(in_use_text(name))
-            # The USB link releases the port when it sees that this second lock is held.
+            # Holding this second lock signals that the port is wanted. The USB link then releases
+            # the port.
             if wanted := _try_want(name):
                 waiting.enter_context(wanted)
             time.sleep(_RETRY_S)

@@ -16,7 +16,8 @@ from raftnow.host_ui.client.usb.line import NodeState
 from raftnow.raft.message import NOBODY
 
 _CLAIMS_MS = 100  # the interval between checks whether another command wants a port
-_SEARCH_MS = 400  # A running node answers within this time, and then the next port is opened.
+# A running node answers within this time. Without an answer, the search opens the next port.
+_SEARCH_MS = 400
 _BOOT_MS = 3000  # the time to wait for a board that has restarted when its port was opened
 _RETRY_MS = 2000  # A port whose board has refused is opened again after this time.
 # These times apply while one node serves as the link, and a better node is sought.
@@ -42,7 +43,8 @@ class _Failure(NamedTuple):
 
     at_ms: int
     text: str  # empty if the port was closed only because it was not needed
-    was_open: bool  # If True, the next attempt is delayed, because each costs the board time.
+    # True if the port was opened. Each opening costs the board time, so the next one is delayed.
+    was_open: bool
     was_reset: bool = False  # True if opening the port has restarted its board
 
 
@@ -168,7 +170,7 @@ class UsbRadio:
         if rank == Rank.SILENT:
             best = None
         elif best and self.cable and best is not self.cable:
-            # The previous cable has already delivered the frames that wait on the new cable.
+            # The frames queued on the new cable are duplicates of frames from the previous cable.
             best.line.frames.clear()
 
         if rank != self._rank:
@@ -187,7 +189,8 @@ class UsbRadio:
         """Close the cables at which no better node can be expected."""
         others = [cable for cable in self._open_cables if cable is not self.cable]
         for cable in others:
-            # A node that has answered was not chosen, and no node is better than a follower.
+            # The cable is not needed if its node has answered but was not chosen. Nor is it needed
+            # if the node in use is a follower, which is the best rank.
             if cable.line.node or self._rank == Rank.FOLLOWER:
                 self._close(cable, _Failure(now_ms, text="", was_open=True))
             elif now_ms - cable.line.heard_ms >= _BETTER_SILENT_MS:

@@ -42,8 +42,8 @@ FEATURES = {
 }
 ROOMS = 3
 _SHORT_SETTINGS = {"promote_ms": 3000, "replace_ms": 30_000}
-# A small store must hold all keys except the apps' log: 60 bytes for each of six nodes, and 60 for
-# the rest.
+# Even the small store must hold all keys except the apps' log. Each of six nodes needs 60 bytes,
+# and the shared keys need another 60.
 _SMALL_STORE = 450
 # An app gets a turn this often. With a turn every 10 ms, a run would take twice as long.
 _TURN_US = 50_000
@@ -423,8 +423,8 @@ class House(Observer[HouseNode]):
         self.wifi.set_router(channel)
         if channel and random.random() < 0.3:
             broker.reason = 0x88  # The server is unavailable.
-        # In addition, either DNS or the server that the apps call stops answering. The channel's
-        # parity serves as the coin toss.
+        # In addition, DNS stops answering if the channel is odd. If it is even, the server that the
+        # apps call stops answering.
         if channel % 2:
             broker.has_internet = False
         else:

@@ -156,7 +156,9 @@ class Invariants(Observer[HouseNode]):
         the change.
         """
         self.changes.append((field, number))
-        previous = before[field + 1]  # PREVIOUS_APP follows APP, and likewise for SETTINGS.
+        # The previous value is in the next field: PREVIOUS_APP follows APP, and the same holds for
+        # SETTINGS.
+        previous = before[field + 1]
         is_rollback = previous == (number | ON_TRIAL)
         if (field, number) not in self.permitted and not is_rollback:
             what = "app" if field == APP else "settings"

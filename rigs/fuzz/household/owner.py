@@ -459,8 +459,8 @@ class Owner:
             node.start()
 
         self._house.close_gaps()
-        # A former single voter is a cluster of its own until it learns of the recovery, so give it
-        # time to learn.
+        # If there was only one voter, it is a majority by itself. It runs on as a separate cluster
+        # until it learns of the recovery, so wait for that.
         if len(voters) == 1:
             self._world.run(_SILENT_MS)
         return is_recovered

@@ -12,14 +12,15 @@ import socket
 import airlink
 import utime
 
-# The heap grows in large steps when a garbage collection frees too little. Each pair is (maximum
-# bytes in use, bytes left for ESP-IDF), measured with the official image.
+# The heap grows in large steps when a garbage collection frees too little, and takes that memory
+# from ESP-IDF. A pair (a, b) means that while at most a bytes of heap are in use, ESP-IDF has b
+# bytes left. The figures were measured with the official image.
 _GROWTH_STEPS = ((51_000, 98_304), (112_000, 41_000))
 _LEFT_AT_LAST = 100
 _TIMERS = 4
-# One byte of a chip's heap takes about three here: pointers are twice as wide, and a chip keeps
-# some names in flash. A node with 60 log entries needs 55,248 bytes in the official MicroPython for
-# the ESP32-C3, and 159,040 here.
+# Data takes about three times as much heap here as on a chip, because pointers are twice as wide
+# and a chip keeps some names in flash. For example, a node with 60 log entries needs 55,248 bytes
+# in the official MicroPython for the ESP32-C3, and 159,040 here.
 _HEAP_RATIO = 3
 HEAP = 152 * 1024 * _HEAP_RATIO  # equivalent to MicroPython's heap on a chip
 
@@ -104,7 +105,8 @@ def start_timer(
     """Have the supervisor schedule `callback(timer)` whenever the timer `number` expires."""
     global _starts
     _starts += 1
-    # An activation identifies both the timer and this start of it, in one integer.
+    # `activation` combines the timer's number and the count of starts in one integer, so it is
+    # different for each start.
     activation = _starts * _TIMERS + number
     _timers[number] = activation, callback, timer
     # The supervisor schedules the function by its address, with one small integer as the argument.

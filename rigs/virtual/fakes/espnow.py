@@ -104,8 +104,8 @@ class _PeersTable(dict):
 
     def __init__(self) -> None:
         self._is_locked = True
-        # The firmware unlocks the real table through `machine.mem32`, in the dict's second word.
-        # This object stands in for that word.
+        # The real table is a read-only dict. The firmware makes it writable by changing the dict's
+        # second word through `machine.mem32`. This object stands in for that word.
         _chip.words[id(self) + 4] = self
 
     def read(self) -> int:

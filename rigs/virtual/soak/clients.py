@@ -26,7 +26,7 @@ THINK_S = 0.15  # mean think time between a response and the next request
 TRIES = 5  # maximum attempts for a write with an indeterminate result
 RETRY_PROBABILITY = 0.8  # the probability of each retry
 _ANY_NODE_PROBABILITY = 0.03  # the share of requests that may go to an unreachable node
-# New values are this far apart, so that additions do not turn one into another.
+# The values that clients write are this far apart, so that `add` does not turn one into another.
 _VALUE_STEP = 1 << 10
 _DELTA_MAX = 100
 
