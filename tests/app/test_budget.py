@@ -66,7 +66,7 @@ def test_app_that_exceeds_only_the_worst_case_budget_gets_a_note(tmp_path):
 def test_commands_name_the_largest_modules_of_an_app_that_is_too_large(
     tmp_path, monkeypatch, simulated_time, command
 ):
-    # Without any kind of chip, a dry run builds no image, which would be slow.
+    # Building an image is slow. With KINDS empty, the dry run builds none.
     monkeypatch.setattr("raftnow.tools.image.firmware.KINDS", {})
     write(tmp_path, {"lamp.py": "import many\n" + MAIN, "many.py": FUNCTIONS})
 

@@ -133,7 +133,7 @@ def test_module_list_includes_the_modules_of_the_official_build():
     """tests/golden/language.txt is a transcript that was recorded on an official build."""
     golden = (ROOT / "tests" / "golden" / "language.txt").read_text()
 
-    # The transcript lists the modules in import statements with six names or more.
+    # The modules are taken from the transcript's import statements that have six names or more.
     imported = re.findall(r"^>>> import ((?:\w+(?:\.\w+)?, ){5,}.*)$", golden, re.M)
     names = {name.split(".")[0] for line in imported for name in line.split(", ")}
     assert len(names) > 20

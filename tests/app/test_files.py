@@ -121,7 +121,8 @@ def test_restart_keeps_the_saved_files_of_a_node_and_restores_deleted_ones(tmp_p
         sim.restart(2)
         sim.run(2)
 
-    # Each start prints the saved number of earlier starts, and the text and name of data/gone.
+    # At each start, the app prints how often it has started before, the content of data/gone, and a
+    # list with that file's name.
     first, second = sim.nodes
     assert first.output == ["0 back ['gone']"]
     assert second.output[1:] == ["1 back ['gone']"]

@@ -18,8 +18,8 @@ from tests.support.cli import run_cli
 
 SECTIONS = snippets.load()
 ALL_SNIPPETS = [*sum(SECTIONS.values(), []), *(each.snippet for each in snippets.DIFFERENCES)]
-# An import like this causes only a warning in the app check, so no snippet is rejected before it
-# runs.
+# The import is inside `try`, so the app check only warns about problems in `cases`. No snippet is
+# therefore rejected before it runs.
 SNIPPET_RUNNER = """\
 try:
     import cases
@@ -300,7 +300,7 @@ def test_every_module_of_a_board_can_be_imported(tmp_path):
     for module in names:
         public = [name for name in subset.names_in(module) if not name.startswith("_")]
         lines += [f"from {module} import {name}\n" for name in public]
-    # The table does not list the names in flashbdev.
+    # subset.TABLE does not list the contents of flashbdev, so this import is added by hand.
     lines.append("from flashbdev import bdev\n")
 
     # The simulation's warning about TLS is expected.

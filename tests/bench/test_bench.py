@@ -24,7 +24,7 @@ from rigs.docs import tables
 from rigs.ram import measure
 from tests.portable.testbed import Testbed
 
-# The smallest runs of the benchmarks that no test below uses.
+# Arguments for a minimal run of each benchmark that has no test of its own below.
 SMALL_RUNS = {
     "airtime": {"writes": 2, "nodes": (3,), "losses": (0.2,)},
     "failover": {"deaths": 2, "nodes": 3, "losses": (0.05,)},

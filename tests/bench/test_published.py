@@ -18,8 +18,8 @@ pytestmark = pytest.mark.slow
 
 HEAP = json.loads(measure.RESULTS.read_text())
 HEAP_SLACK_BYTES = 256
-# Times may differ by this share, because moving code changes which functions share a line of the
-# emulated flash cache.
+# A time may differ from the published time by this fraction. Merely moving code affects its speed,
+# because other functions then share a line of the emulated flash cache.
 TIME_SLACK = 0.05
 # The load gets more slack, because it differed by over 5 % between five orderings of the same
 # modules.

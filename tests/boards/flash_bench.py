@@ -105,7 +105,8 @@ class Bench(contextlib.ExitStack):
         call_before(
             ConsoleReporter, "info", lambda _, port, text: self._react_to_output(port, text)
         )
-        # Each call of these methods is one step for the option `kill_at` of `run`.
+        # Each call of these methods counts as one step. `run(kill_at=...)` kills the command at a
+        # given step.
         for owner, name in (Chip, "_write"), (SerialBoard, "run"), (SerialBoard, "_verify_digest"):
             call_before(owner, name, lambda *_: self._count_step())
 

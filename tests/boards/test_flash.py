@@ -167,7 +167,8 @@ def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_upda
         assert link.run(lambda: store_of(link, 4).get("2") == 34, WAIT_S)
         assert roles(link)[4] == LEARNER
 
-        # The leader is updated last. Serial numbers, as on native USB, show which port is its own.
+        # The leader must be updated last. Give the ports serial numbers, as native USB does, so
+        # that the tool can tell which port is the leader's.
         for board in bench.usb.values():
             board.device.info.serial_number = board.virtual.mac.hex()
         output = bench.run("update", *words, names=voters, version=2)
@@ -226,7 +227,7 @@ def test_official_micropython_is_restored_if_the_board_crashes(bench, file):
     assert board.flash.data[start : start + len(application)] == application
 
     (console_log,) = Path(re.search(r"Its console output is in (\S+):", error)[1]).iterdir()
-    # The name needs its prefix, because on Windows 10 COM3.txt would name the port, not a file.
+    # The file name starts with "port-", because Windows 10 would treat COM3.txt as the port itself.
     assert console_log.name == "port-ttyBENCH0.txt"
     assert "Guru Meditation" in console_log.read_text()
     assert not file.exists()
@@ -243,7 +244,7 @@ def test_wiped_board_rejoins_as_learner_and_destroy_wipes_all_boards(monkeypatch
             assert command.state == "committed"
 
             with serial.SerialBoard(connected_ports[2].name) as board:
-                # Leave NVS values, a settings file and an app, which `forget` must all remove.
+                # Create NVS values, a settings file and an app. `forget` must remove all of them.
                 nvs_names = nvs.GOOD_APP, nvs.SETTINGS, nvs.PREVIOUS_SETTINGS, nvs.TRIAL
                 open_nvs = (
                     "from raftnow.firmware.board.nvs import NvsIntegers; n = NvsIntegers(); "
@@ -311,7 +312,8 @@ def test_cluster_file_remembers_the_custom_image_of_a_board(bench, file, small_i
     small_image.unlink()
 
     while_running = bench.run(*words, code=1)
-    board.press_reset(holds_boot=True)  # Now only its bootloader can tell which board it is.
+    # The board stays in its bootloader, so the tool cannot ask the firmware which board this is.
+    board.press_reset(holds_boot=True)
     in_bootloader = bench.run(*words, code=1)
 
     assert "small.bin, which is gone: pass one with" in while_running
@@ -681,7 +683,8 @@ def test_only_one_board_becomes_the_collector(file, reporter):
 def test_cluster_is_reported_lost_only_if_no_board_remembers_it(boards, file, port, reporter):
     """The file lists the only board as ready, but the board has no config: it was erased."""
     old_copy = file.read_bytes()
-    # The second round restores the file, so only the board knows that it was erased.
+    # The first run records in the file that the board was erased. The second run starts from the
+    # old file again, so it must learn that fact from the board.
     for _ in range(2):
         file.write_bytes(old_copy)
         assert not flash.Flasher(file, reporter).run([port])

@@ -136,7 +136,7 @@ def test_cluster_of_two_keeps_working_when_either_voter_becomes_the_collector(tm
 
 
 def test_channel_that_the_access_point_cannot_use_is_rejected_or_reported(desk):
-    # A cluster gets to this channel by following a router.
+    # A real cluster can end up on channel 12 by following its router.
     desk.run("cluster", "set-channel", 12)
     desk.add()
     make_collector(desk)

@@ -113,7 +113,7 @@ def test_nothing_that_a_thief_has_pushed_survives_or_sees_the_new_secret(tmp_pat
         owner_config.save(file)
         output_of("app", "push", tmp_path / "spy.py", on=demo)
 
-        # The stolen node 3 may also have the secret of an unfinished rotation.
+        # A rotation was already under way, so the stolen node 3 may know the next secret too.
         owner_config.begin_secret_rotation()
         owner_config.boards[2].name = "shed"
         # The owner has pushed settings on top of the thief's.

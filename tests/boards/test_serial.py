@@ -81,7 +81,7 @@ def test_files_can_be_written_listed_read_and_deleted(boards):
 
 def test_a_boot_message_is_seen_although_the_port_was_reopened_too_late(boards, monkeypatch):
     monkeypatch.setattr(serial, "_REOPENED_S", 0.1)
-    # This path to the port stays the same when the board is unplugged.
+    # Open the port by a path that stays valid after the board has been unplugged.
     with SerialBoard(str(boards.log("board").with_name("port"))) as board:
         board.restart()
         # Consume the boot message, as if nobody had received it.

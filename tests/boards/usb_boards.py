@@ -55,7 +55,7 @@ class Bootloader:
         self._requests.put(b"")
         self._thread.join()
 
-    # The socket that the mock uses.
+    # The mock bootloader uses this object as its socket, through the following methods.
 
     def recv(self, size: int) -> bytes:
         """Hand the mock's output to `exchange`, and wait for the host's next request."""

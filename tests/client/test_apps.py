@@ -182,7 +182,7 @@ def test_20_kb_app_reaches_five_nodes_in_seconds_during_writes(make_testbed):
     testbed.frames.clear()
     assert testbed.run(10_000, write_and_push)
 
-    # Node 2 reports its progress during the download, and None when it is complete.
+    # Node 2 reports a fraction while it downloads, and None once the download is complete.
     statuses = [status for status in testbed.messages(STATUS, 2) if status.part == APP_STATUS]
     progress = [AppStatus.read(status.data).received_fraction(SIZE) for status in statuses]
     assert progress[-1] is None
@@ -227,7 +227,7 @@ def test_write_latency_during_a_push_is_bounded_by_one_erase(make_testbed):
         return push.step(testbed.now_ms)
 
     assert testbed.run(10_000, write_and_push)
-    # The first write opens a session, and the last one may be unfinished.
+    # Leave out the first write, which also opens a session, and the last, which may be unfinished.
     took_ms = [write.elapsed_ms for write in writes[1:-1]]
     assert len(took_ms) > 50, took_ms
     assert ERASE_MS < max(took_ms) < 2 * ERASE_MS, took_ms
@@ -270,7 +270,7 @@ def test_nodes_converge_on_one_app_after_any_power_loss(make_testbed):
         was_activated.append(app_after == number_of(bundle))
         app_before = app_after
 
-    # Most pushes succeed, but one whose client stops early is never activated.
+    # Most pushes activate their app. Some do not, because their client stops early.
     assert was_activated.count(True) >= 15
     assert not all(was_activated)
 
@@ -292,7 +292,7 @@ def test_node_that_was_off_fetches_the_app_from_its_peers(make_testbed):
     assert testbed.run(20_000, lambda: testbed.apps() == {number_of(bundle)})
 
     chunks_sent = len(testbed.recorded(APP_CHUNK))
-    # A chunk that one node requests reaches both, so far fewer than two copies are sent.
+    # A chunk that one node requests reaches the other node too, so few chunks are sent twice.
     assert chunks_sent < 1.6 * app_files.count_chunks(SIZE)
 
 
@@ -528,7 +528,8 @@ class FailingFile(io.BytesIO):
         return super().read(size)
 
 
-# An app's file is read in this order: the app's size, the positions of its chunks, a chunk.
+# A node reads an app's file in this order: the app's size, the positions of its chunks, and then a
+# chunk. Each case makes another of these reads fail.
 EACH_FAILING_READ = pytest.mark.parametrize(
     "good_reads", [0, 1, 2], ids=["size", "positions", "chunk"]
 )

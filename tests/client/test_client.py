@@ -153,7 +153,7 @@ def test_a_command_that_no_node_accepted_is_certainly_rejected(client):
 
     assert command.state == admin_request.state == requests.STATE_REJECTED
     assert "nothing was changed" in command.text
-    # In contrast, a node may have accepted the request that was sent after its handshake.
+    # This request was sent after the handshake with node 3, so that node may have accepted it.
     assert after_handshake.state == requests.STATE_INDETERMINATE
 
 
@@ -223,7 +223,7 @@ def test_write_for_any_node_fails_over_between_nodes():
     again = [message for message in sent(client) if message.type == FORWARD]
     assert [(message.dst, message.data) for message in again] == [(5, first.data)]
 
-    # The result counts, whichever node sends it.
+    # The client accepts the result from any node, not only from the node that it asked last.
     client.datagram(result(nodes[4], client, command, COMMITTED, index=9, term=2), now_ms=310)
     assert command.text == "committed as entry 9 in 310 ms"
 
@@ -317,7 +317,8 @@ def test_retransmitted_command_gets_a_new_session_only_if_it_cannot_have_been_ap
     client = make_client()
     node = FakeNode(3)
     open_session(client, node)
-    # The command is created after index 30, so it can only have been applied at a later index.
+    # The client learns that index 30 is applied before it creates the command. The command can
+    # therefore only get a higher index.
     client.datagram(node.says(ACK, 1, applied_index=30), now_ms=0)
     command = client.set(node=3, key=0, value=7, now_ms=0)
     client.tick(RESEND_MS)
@@ -350,7 +351,7 @@ def test_commands_in_flight_are_limited_to_the_session_window(client, node):
     client.tick(now_ms=260)
     # The sequence number follows the four bytes of the session.
     sequence_numbers = {message.data[4] for message in sent(client) if message.type == FORWARD}
-    # Command 1 opened the session and command 2 has finished. A full window follows them.
+    # Command 1 opened the session, and command 2 has finished. The next WINDOW commands are sent.
     assert max(sequence_numbers) == 2 + WINDOW
 
 
@@ -479,7 +480,8 @@ def test_node_with_a_changed_store_is_polled_first():
     for node in nodes.values():
         client.datagram(node.says(ACK, 1, applied_index=7, digest=digest), now_ms)
 
-    # The client polls the three stores first, and then the other parts of each node.
+    # The first three polls ask for the nodes' stores. Later polls ask for the other parts of their
+    # status.
     polled = []
     for _ in range(12):
         now_ms += 300

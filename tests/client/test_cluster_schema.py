@@ -213,7 +213,7 @@ def test_only_a_possible_gateway_gets_its_settings(load):
     assert "gateway" not in plain_config
     assert gateway_config["gateway"] == gateway
     assert plain_config["gateway_nodes"] == gateway_config["gateway_nodes"] == [2]
-    # The settings are checked even if no existing node may be the gateway.
+    # The gateway's settings are checked even if `nodes` lists no existing node.
     assert "IP address" in load({("gateway", "nodes"): [9], ("gateway", "broker"): "nas"})
 
 

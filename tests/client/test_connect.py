@@ -287,7 +287,7 @@ async def test_script_writes_keys_that_expire(cluster, demo):
 async def test_script_reads_the_nodes_and_the_holder_of_a_lock(cluster, demo):
     assert await cluster.holder("pump") is None
 
-    # Node 2 claims the lock. The empty `touch` wakes the node, so that it sends the claim.
+    # Node 2 claims the lock. The call of `touch` only wakes the node, so that it sends the claim.
     demo.world.nodes[2].leases.claim(LOCK + b"pump", 60_000)
     demo.world.admin.touch(2, lambda raft: None)
     await cluster.sleep(0.3)

@@ -22,8 +22,9 @@ def links_between(nodes, others):
     return [link for node in nodes for other in others for link in ((node, other), (other, node))]
 
 
-# {situation: the (from, to) links that are cut}. Node 1 leads, and commits with node 2.
-# The host's view must count as out of date in the BEHIND situations, but not in the CURRENT ones.
+# Each table maps a situation to the (from, to) links that are cut. Node 1 is the leader, and forms
+# a majority with node 2. The host's view must count as out of date in the BEHIND situations, but
+# not in the CURRENT situations.
 BEHIND = {
     "minority": links_between((HOST, 3), (1, 2)),
     "unheard node": links_between((HOST,), (1, 2)) + [(3, 1), (3, 2)],
@@ -82,7 +83,8 @@ def test_watch_raises_within_its_timeout_only_if_it_is_behind(demo, situation):
             assert isinstance(following.exception(), raftnow.Unavailable)
 
             heal(demo)
-            # The new value arrives now, unless it arrived before the watcher raised.
+            # If the watcher did not deliver the new value before it raised, it must deliver the
+            # value now.
             assert seen == [1] or await anext(watcher) == ("0", 1), "the watcher can continue"
 
     asyncio.run(script())

@@ -66,7 +66,8 @@ def test_queued_frames_are_not_backdated_before_the_last_poll():
     """Three frames are read at 5000 ms, and dated back by the collector's timestamps."""
     last_poll_ms = 3210
     for collector_ticks, expected_ms in (
-        # The first frame was delayed.
+        # By its timestamp, the first frame is older than the last poll, so it gets the time of that
+        # poll.
         ((100, 900, 1900), (last_poll_ms, 4000, 5000)),
         # The collector's clock restarted at 0.
         ((9000, 50, 60), (last_poll_ms, 4990, 5000)),

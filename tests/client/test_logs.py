@@ -82,7 +82,7 @@ def check_shown(shown: list[str], printed: list[str]) -> None:
         if text.startswith("["):
             follows_marker = True
         elif text.startswith(logs.CUT):
-            # Only the end of this line has survived the omission.
+            # The start of this line was omitted, so only its end can be compared.
             assert follows_marker
             assert any(line.endswith(text[1:]) for line in printed[last_position + 1 :])
         else:
@@ -166,7 +166,8 @@ def test_app_that_prints_without_a_pause_costs_no_election_no_lock_and_no_flash_
     # Each app prints "enters" when it gets its lock, and "leaves" if it loses the lock.
     assert world.run_until_true(lambda: [text for _, text in printed].count("enters") == 3, 5000)
 
-    # Wait until the applied index of the locks' entries is durable.
+    # The nodes save their applied index with a delay. Wait for that flash write, so that it is not
+    # counted below.
     world.run(3500)
 
     def flash_state() -> list:

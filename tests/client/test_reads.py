@@ -25,7 +25,7 @@ from raftnow.tools.cluster import backup
 from tests.client.fake_node import FakeNode, make_client, poll_in, sent
 from tests.support.demo_cluster import DemoCluster
 
-# The space that a page needs for a key like "room/00100" with its integer, and for its deletion.
+# The bytes that a key like "room/00100" takes in a page: with an integer value, and as a deletion.
 ITEM_BYTES = 16
 DELETION_BYTES = 12
 
@@ -233,7 +233,7 @@ def test_every_read_is_a_consistent_snapshot_despite_writes_loss_and_restarts(se
     assert completed_reads
 
 
-# Each node moves amounts between the first and the last keys, whose sum is therefore constant.
+# Each node keeps writing n to a key at the start of the store, and -n to a key at its end.
 WRITERS = b"""
 import raftnow
 async def main(cluster):

@@ -28,8 +28,8 @@ def test_local_time_of_a_node_matches_zoneinfo(name):
     service = TimeOfDay(Mock(), Mock(), Mock(), rules, Mock())
     zone = ZoneInfo(name)
     moments = [FIRST_S, END_S - 1, *random.Random(name).sample(range(FIRST_S, END_S), 500)]
-    # Add the second before and after each transition. A rule has three bytes, of which the first
-    # two are its duration in quarters of an hour.
+    # Also test the last second before each transition, and the first second after it. A rule has
+    # three bytes, of which the first two are its duration in quarters of an hour.
     transition_s = FIRST_S
     for at in range(0, len(rules) - 3, 3):
         transition_s += 900 * int.from_bytes(rules[at : at + 2])

@@ -311,7 +311,7 @@ def test_cluster_without_a_quorum_is_down():
 
 
 def test_leader_that_has_lost_its_followers_is_not_reported_as_leader(demo):
-    # The last follower dies 0.3 s into the collection of the status.
+    # The last follower dies 0.3 s later, while the status is being collected.
     demo.world.at(demo.world.now_us + 300_000, demo.kill, 2)
     demo.kill(3)
 
@@ -652,7 +652,7 @@ def test_commands_use_the_current_members_and_not_the_initial_voters(founders):
     with DemoCluster(3, learners=["asleep"]) as demo:
         demo.cluster.nodes = founders
         demo.cluster.save(demo.cluster.path)
-        # A silent learner is no error, whereas the silent voter below is reported.
+        # The commands succeed although a learner is silent. A silent voter is tested further down.
         demo.kill(4)
         for words in ("transfer 3", "logs", "app", "set x 1", "radio --seconds 1"):
             assert run_cli(*words.split(), on=demo).exit_code == 0, words

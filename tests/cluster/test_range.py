@@ -59,13 +59,15 @@ def test_topology_view_crosses_out_a_silent_node_only_if_the_leader_misses_it_to
         # The host stops hearing nodes 3 and 4, but only node 4 is really off.
         demo.live.radio.unheard.add(3)
         demo.world.nodes[4].kill()
-        # Wait for three neighbour tables, because the first may predate the silence.
+        # Wait for three rounds of neighbour tables, because the first may still list node 4 as
+        # heard.
         nodes = nodes_after(7)
         assert nodes[3].style != GONE
         assert nodes[3].word == "far from host"
         assert nodes[4].style == GONE
 
-        # Node 3 stays out of the host's range, so the view follows what the leader hears of it.
+        # The host still cannot hear node 3, so the view relies on the leader's reports about that
+        # node.
         demo.world.restart(4)
         demo.world.nodes[3].kill()
         assert nodes_after(5)[3].style == GONE

@@ -244,7 +244,8 @@ def test_push_after_the_last_revision_leaves_the_cluster_file_valid(garden):
     garden.edit(lambda cluster: setattr(cluster, "revision", 2**30 - 2))
     garden.edit(lambda cluster: cluster.settings.update(ephemeral_s=9))
     garden.push()
-    # Put back the original file, with revision 0. No revision is left for its push.
+    # Put back the original file, with revision 0. Pushing it would need a revision above the
+    # maximum.
     garden.cluster.save(garden.cluster.path)
 
     assert "rotate-secret --stolen" in garden.push(code=1)

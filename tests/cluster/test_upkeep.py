@@ -18,7 +18,7 @@ def home(tmp_path):
 
 def test_dead_voter_is_reported_until_a_person_removes_it(home):
     home.lose(3)
-    # Meanwhile, the leader gives the vote of the dead node "cellar" to the fourth node.
+    # During this wait, the leader makes the fourth node a voter in place of the dead node "cellar".
     home.world.run(32_000)
     report = home.run("status", code=DEGRADED)
     assert "3 of 3 voters" in report
@@ -70,7 +70,8 @@ def test_removal_keeps_the_section_of_a_new_board_that_waits_for_the_id(home):
     cluster = home.cluster
     cluster.boards[4].chip = new.mac
     cluster.save(home.file)
-    # Keep the cluster from admitting the new board in place of the lost one by itself.
+    # Delay the automatic replacement, or the cluster would swap the lost board for the new one by
+    # itself.
     for node in home.nodes():
         node.raft.settings.replace_ms = 600_000
     assert "another board has its id" in home.run("flash", usb=[new])
@@ -99,7 +100,8 @@ def test_lock_out_with_one_cable_asks_before_each_deletion(home):
     output = home.run(LOCK_OUT_COMMAND, answers="nnnyy", usb=[hall], code=1)
     assert "new secret yet: attic, cellar" in output
 
-    # Either command would continue the lock-out, and asks again for the next board.
+    # Both commands continue the lock-out, so both ask before they delete the files of the next
+    # board.
     for command in "flash", "cluster rotate-secret":
         assert "all other files of attic" in home.run(command, answers="n", usb=[attic], code=1)
     assert home.nodes_with_saved_file() == [2, 3, 4]

@@ -41,7 +41,8 @@ def test_tour_ends_in_agreement_and_its_figures_match_the_transmitted_frames(
 
     assert len(output.splitlines()) <= 45
     assert output.isascii()
-    # All five nodes show the first write. One is cut off from the last, and has it by step 5.
+    # All five nodes show the first write. One node misses the last write while it is cut off, and
+    # has caught up by step 5.
     assert output.count("[0, 34, 0, 0, 0]") == 5
     assert output.count("cut off   [0, 34, 55, 0, 0]") == 1
     assert output.partition("\n5. ")[2].count("[0, 34, 55, 0, 89]") == 5

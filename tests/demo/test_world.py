@@ -49,7 +49,8 @@ def test_collector_does_not_follow_a_node_that_visits_another_channel():
     world.find(CollectorRadio).send(bytes(40))
     world.run(10)
 
-    # The leader has dropped the invalid frame, so the collector has sent on the leader's channel.
+    # The leader counts the invalid frame as dropped. That proves that the collector sent it on the
+    # leader's channel.
     assert sum(leader.running.transport.codec.drops.values()) == 1
 
 
@@ -64,7 +65,7 @@ def test_clock_follows_the_caller_without_catching_up_after_a_gap():
     live.advance(500)
     assert world.now_ms == pytest.approx(20 + STEP_MAX_MS)
 
-    # At half speed, 20 ms of the caller are 10 ms of the world.
+    # At half speed, 20 ms on the caller's clock advance the simulation by 10 ms.
     live.run_at(0.5)
     live.advance(500.02)
     assert world.now_ms == pytest.approx(30 + STEP_MAX_MS)

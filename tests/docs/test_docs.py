@@ -28,7 +28,7 @@ def test_the_generated_parts_are_up_to_date(path):
     text = path.read_text()
     assert tables.regenerate(path, text) == text, "run 'make regen' and read the diff"
 
-    # The check above can fail: each part is really rewritten when it is out of date.
+    # Prove that the check above can fail: `regenerate` must rewrite each part that is out of date.
     for table in tables.DOCUMENTS[path]().values():
         outdated = text.replace(table, "something else\n", 1)
         assert outdated != text

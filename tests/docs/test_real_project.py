@@ -71,7 +71,7 @@ def test_logs_show_the_fault_and_the_pushed_fix_ends_it(simulated_time):
         return fan.output_level(FAN)
 
     with demo:
-        # The fault: the fan switches whenever the humidity crosses 65%.
+        # The first version has a flaw: the fan switches every time the humidity crosses 65%.
         assert [fan_level_at_humidity(percent) for percent in (66, 64, 66)] == [1, 0, 1]
         clock = re.compile(r"\d\d:\d\d:\d\d")
         assert clock.sub("", first_code_block("text")) in clock.sub("", run("logs"))

@@ -9,7 +9,7 @@ from raftnow.testing import Simulation, SimulationFailure
 
 APP = Path(__file__).parents[2] / "examples" / "irrigation.py"
 VALVE = 4
-CHECK_S = 5  # the time between two checks of the app
+CHECK_S = 5  # how often the app checks the time
 
 
 @pytest.fixture
@@ -90,7 +90,8 @@ def test_irrigation_is_not_repeated_after_a_failed_claim_while_the_date_was_wron
 def test_leader_death_at_six_skips_irrigation_only_if_the_leader_had_claimed_the_day(app, seed):
     with Simulation(app, seed=seed) as sim:
         sim.always(lambda: open_valves(sim) <= 1)
-        # Each day, the leader dies at another time: before 06:00 if the delay is negative.
+        # On each day, the leader is killed after a different delay. A negative delay means before
+        # 06:00.
         for day, delay_ms in enumerate((-200, 0, 0.5, 1, 1.5, 2, 3, 5, 20), start=11):
             today = f"2026-06-{day}"
             sim.run_until(lambda: sim.leader)

@@ -62,7 +62,7 @@ def test_readings_reach_home_assistant_with_the_documented_settings(tmp_path):
     def sensor_topics():
         return [topic for topic in broker.retained if topic.startswith("homeassistant/sensor/")]
 
-    # Two nodes with three readings make six sensors, and the cluster has its own too.
+    # Two nodes with three readings each make six sensors. The cluster's own sensors add to these.
     world.run_until_true(
         lambda: published_readings() == wanted and len(sensor_topics()) > 6, 20_000
     )

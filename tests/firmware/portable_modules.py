@@ -3,7 +3,7 @@
 from raftnow.tools.build import ROOT
 
 PORTABLE = ROOT / "tests" / "portable"
-# The number of tests in each module, by a name such as "raft.test_wire".
+# Maps the name of each module, such as "raft.test_wire", to the number of its tests.
 MODULES = {
     f"{path.parent.name}.{path.stem}": path.read_text().count("\ndef test_")
     for path in sorted(PORTABLE.glob("*/test_*.py"))

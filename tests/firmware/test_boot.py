@@ -78,5 +78,5 @@ def test_imports_search_the_file_system_only_for_the_app_and_the_repl(tmp_path):
         before_the_app, _, _ = output.partition("the app begins")
         assert re.findall(r"searches (\S+)", before_the_app) == searched
         assert ("safe mode" if is_button_held else "a module from a file") in output
-        # Both start files must restore `sys.path`, because mpremote runs only boot.py.
+        # boot.py must restore `sys.path` just as main.py does, because mpremote runs only boot.py.
         assert output.count(".py ['', '.frozen', '/lib']") == 2

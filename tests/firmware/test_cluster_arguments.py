@@ -61,7 +61,8 @@ def test_no_argument_makes_the_loop_of_the_node_raise(name):
 
     nodes = Nodes()
 
-    # Mix valid and invalid values, or the check of the first argument would mask all the others.
+    # Each argument may also be valid. Otherwise the first argument would nearly always be rejected,
+    # and the checks of the others would not run.
     mixed_arguments = st.tuples(*[st.just(value) | ANYTHING for value in valid])
 
     @settings(max_examples=60, deadline=None, database=None)

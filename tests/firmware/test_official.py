@@ -122,7 +122,7 @@ def test_module_without_tests_passes_nothing_and_a_missing_module_raises():
         run("no_such_module")
 
 
-# A blank flash device that replaces the one MicroPython looks for.
+# A replacement for MicroPython's module `flashbdev`, with a blank flash device.
 FLASHBDEV = b"""
 class Blank:
     data = bytearray(b"\\xff" * 65536)

@@ -363,7 +363,8 @@ def test_the_store_survives_every_command_and_snapshot(data):
     # Any reachable state must be restorable.
     KeyValueStore().restore([store.snapshot()])
 
-    # Any other snapshot is restored exactly, or is rejected without changing the store.
+    # A snapshot that may be damaged is either restored exactly, or rejected without changing the
+    # store.
     snapshot_data = data.draw(valid_or_damaged(st.just(store.snapshot())))
     before = restored.snapshot()
 
@@ -395,7 +396,8 @@ def test_a_node_survives_every_signed_frame(received):
     testbed.boot(1)
     testbed.run(100)
 
-    # Neither the frames nor a restart from what the node has stored may raise.
+    # The node must not raise, either on receiving the frames or on restarting from what it has
+    # stored.
     testbed.deliver_to(1, *received)
     testbed.boot(1)
 

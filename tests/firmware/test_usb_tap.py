@@ -10,7 +10,8 @@ from rigs.ram.usb_link import WatchedLife
 pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
 
 KEYS = 200
-# The simulated peers work in no time, so the test limits writes to the pace of real chips.
+# The simulated peers take no time to compute, so the test slows its writes to the pace of real
+# chips.
 WRITE_MS = 65
 
 

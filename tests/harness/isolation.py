@@ -24,7 +24,7 @@ from tests.harness.marks import runs_like_a_fast_test
 from tests.harness.seeding import sitecustomize as seeding
 
 SEED = os.environ.setdefault("PYTHONHASHSEED", "1")
-# A thread gets this long to exit, because it may still be returning when its test ends.
+# A thread may still be finishing when its test ends, so it gets this long to exit.
 _EXIT_S = 10
 
 
@@ -46,13 +46,13 @@ def pytest_configure():
     clock.install()
     # Each test ends with a garbage collection, so few are needed in between.
     gc.set_threshold(100_000)
-    # If a test has started this pytest, leave the seed file of that test alone.
+    # This pytest may have been started by another test, whose seed file it must not change.
     os.environ.pop(seeding.SEED_FILE, None)
     seeding.use_seed(_seed_of("collection"))
 
-    # By default, Hypothesis fails a test by the wall clock, tries the failures of earlier runs
-    # first, and draws the constants of all modules that any test has imported. Each of these would
-    # make a test unrepeatable.
+    # Three defaults of Hypothesis would make tests unrepeatable. It has deadlines in real time. It
+    # retries the failures of earlier runs. And it takes example values from the constants in all
+    # modules that any test has imported.
     hypothesis.settings.register_profile(
         "repeatable",
         hypothesis.settings.get_profile("default"),
@@ -61,7 +61,8 @@ def pytest_configure():
         suppress_health_check=[hypothesis.HealthCheck.too_slow],
     )
     hypothesis.settings.load_profile("repeatable")
-    # The constants have no setting, so replace a private function, after checking that it exists.
+    # No setting disables the use of constants, so replace a private function. The assertion fails
+    # if that function is renamed.
     assert providers._get_local_constants
     providers._get_local_constants = providers.Constants
 
@@ -112,7 +113,7 @@ def isolated_test(request):
 
     # Drop the values of the test's fixtures, so that they are collected too.
     test.funcargs.clear()
-    # This collection fails the test if it finds an unclosed object: the object warns, and
+    # An unclosed object issues a warning when it is collected. That fails the test, because
     # pyproject.toml turns warnings into errors.
     gc.collect()
     leaks = [resource for resource in gc.get_objects() if _is_open(resource)]

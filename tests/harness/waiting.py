@@ -47,7 +47,7 @@ def explain(condition: Callable[[], object]) -> str:
         try:
             lines.append(f"{source} = {eval(source, names)!r:.2000}")
         except Exception as error:
-            # In the lambda, an `and` may have guarded this operand.
+            # The lambda itself may never evaluate this operand, for example after a false `and`.
             lines.append(f"{source} raises {error!r}")
     return "\n  ".join(lines)
 

@@ -6,7 +6,7 @@ import runpy
 from raftnow.tools import build
 from raftnow.tools.image import partitions
 
-# The names in ESP-IDF's partition tables.
+# The numbers behind the type and subtype names in ESP-IDF's partition tables.
 NAMES = {"app": 0, "data": 1, "factory": 0, "phy": 1, "nvs": 2}
 
 

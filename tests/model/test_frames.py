@@ -99,7 +99,7 @@ def test_search_follows_the_playback_position(history):
     all_matches = [record[0] for record in full_search.found]
     assert len(all_matches) > 100
 
-    # At each position, a limited search has the 50 newest matches up to that item number.
+    # Wherever the search is moved, it must hold the 50 newest matches up to that item.
     search = frames.Search(history, filter, most=50)
     for number in (900, 905, 1100, 1100, 1500, 1800, 300):
         search.go(number, lambda: True)

@@ -110,8 +110,8 @@ def test_logs_of_figure_6_are_inferred_from_frames():
     source.says(3, ACK, term=2, flags=SUCCESS, index=4)
     nodes = source.model.nodes
     assert [terms(nodes[n].log, 4) for n in (1, 2, 3)] == [[1] * 4, [1, 1, 1, 2], [1, 1, 1, 2]]
-    # The arguments are an index and a term. The leader is not yet a holder, because only its next
-    # frame reports its durable index.
+    # `holders(index, term)` lists the nodes that have the entry on flash. The leader is not listed
+    # yet, because only its next frame will report its durable index.
     assert source.model.holders(4, 2) == [3]
     assert source.model.entry(4, 2) == (0, b"")
     assert source.model.entry(4, 1) == (1, b"lost")

@@ -96,7 +96,7 @@ def test_step_back_undoes_silence(live, items):
     cursor.go(items[gap].at_ms - 1)
     assert any(node.silent for node in cursor.model.nodes.values())
 
-    # The last item that the cursor has applied is items[gap - 1]. This step takes it back.
+    # The cursor has applied the items up to items[gap - 1]. One step back undoes that last item.
     cursor.step(-1)
     assert state(cursor.model) == state(model_after(items[: gap - 1]))
 

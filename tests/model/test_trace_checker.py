@@ -49,8 +49,9 @@ READ = (CLIENT_ID, POLL, 0, {"dst": 2, "request": 7, "level": LINEARIZABLE})
 SET = (3, COMMAND, b"set it to 1")
 OTHER = (3, COMMAND, b"set it to 2")
 
-# {case: (invariant, frames of which the last one violates it, frames that nearly do)}
-# `append_frame` takes the sender, term, previous index, previous term, entries, commit index.
+# Each case is (invariant, violating frames, similar frames that violate nothing). Only the last of
+# the violating frames causes the alarm. The arguments of `append_frame` are the sender, term,
+# previous index, previous term, entries and commit index.
 CASES = {
     "two leaders": (
         trace_checker.ELECTION,
@@ -184,7 +185,8 @@ def test_violation_raises_an_alarm_immediately(case):
     alarm = alarms[-1][0]
     # The alarm cites two different statements.
     assert alarm.one.text != alarm.other.text or alarm.one.node != alarm.other.node
-    # The alarm has the time of the last frame. Frames follow every 10 ms after 1000 ms.
+    # The alarm has the time of the last frame. The clock starts at 1000 ms, and advances by 10 ms
+    # for each frame.
     assert alarm.at_ms == 1000 + 10 * len(breaking)
     assert alarm.at_ms > alarm.one.source.at_ms
     assert checker.broken == {name: alarm.text}

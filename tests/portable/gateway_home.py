@@ -30,7 +30,7 @@ class Home:
 
     poll_ms = 10
     round_trip_ms = 0
-    # This attribute and the method `write` let a Home serve as the connection's GatewayWriter.
+    # A Home also acts as the connection's GatewayWriter, through this attribute and `write`.
     result = COMMITTED
 
     def __init__(self, entities: dict) -> None:

@@ -36,7 +36,7 @@ from raftnow.raft.wire import FRAME_MAX, TYPE_AT
 from raftnow.tools.sim.hardware.memory_storage import MemorySpool
 
 SECRET = b"0123456789abcdef"
-# No timeout or lease grant lasts this long.
+# This time is longer than any timeout or lease grant.
 LONG_MS = 1000
 
 # Each Network starts at this time, which run.py may override.
@@ -124,7 +124,8 @@ class Member:
 
     def __init__(self, node_id, voters, durable=None, settings=None):
         self.durable = durable or {"term": 0, "vote": 0, "entries": [], "snapshot": None}
-        # Each node draws its own fixed number, so that the election timeouts differ.
+        # Each node gets a different fixed number in place of a random one, so that the election
+        # timeouts differ.
         self.raft = new_core(node_id, voters_of(voters), settings, lambda n: (37 * node_id) % n)
         saved = self.durable
         self.raft.restore(saved["term"], saved["vote"], saved["entries"], saved["snapshot"])

@@ -248,7 +248,7 @@ class RandomRun(Cluster):
             if node_id not in self.nodes:
                 self.start(node_id)
         self.run(4000)
-        # Only the requests of nodes that have crashed since may still be pending.
+        # A request may still be pending only if its node has crashed since.
         assert not any(node in self.nodes.values() for node in self.pending.values())
 
         status = self.leader().status()

@@ -91,7 +91,8 @@ def test_make_target_installs_everything_that_its_command_imports(target):
         if installed.isdisjoint(map(canonicalize_name, packages))
     ]
 
-    # None of these targets installs the site generator, so this shows that `missing` is filled.
+    # None of these targets installs zensical, so it must be listed. This guards against an empty
+    # `missing`.
     assert "zensical" in missing
     # Import the command's modules while everything that the target does not install is blocked.
     run_python("-c", IMPORT_WITHOUT, IMPORTS[target], *missing)

@@ -40,7 +40,7 @@ def test_packed_state_captures_the_entire_core():
     roles = set()
 
     for space, state in random_walk(budget, steps=400):
-        # The cores of `space` have been through the whole walk. Those of `fresh` have no past.
+        # `space` has reused its Raft cores throughout the walk, whereas `fresh` has new ones.
         fresh = StateSpace(budget)
         space.check_progress(state)
         for action in fresh.actions(state):

@@ -222,7 +222,7 @@ def test_frames_on_other_channels_do_not_count_as_lost():
     overheard = decode(table.encode())
     assert len(overheard) == 5, overheard
     # One missed frame is allowed, because a last ack may be in flight when a node leaves the
-    # channel.) == 5, overheard
+    # channel.
     assert max(missed for _, _, missed in overheard.values()) <= 1, overheard
 
 

@@ -85,5 +85,5 @@ def test_with_few_voters_a_damaged_leader_never_stops_a_healthy_node(nodes, vote
     world.nodes[victim].running.state_machine.apply(set_command("damage", True))
     world.run(3000)
 
-    # It takes a third node to tell which store is the damaged one.
+    # With only two nodes, the cluster cannot tell which of the two stores is damaged.
     assert diverged_nodes(world) == ([victim] if nodes > 2 else [])

@@ -87,7 +87,8 @@ def overload_cluster() -> tuple[BenchCluster, int]:
 def test_overloaded_leader_paces_its_followers_until_the_load_has_passed(monkeypatch):
     cluster, served = overload_cluster()
 
-    # The leader paces with admin requests, so these must end after the load.
+    # During an overload, the leader sends admin requests that tell the followers to slow down. Once
+    # the load is gone, it must stop sending them.
     cluster.world.run(7000)
     assert not any(frame[TYPE_AT] == ADMIN_REQUEST for frame in list(cluster.world.sent)[-100:])
 

@@ -129,9 +129,10 @@ def test_short_outage_of_a_relay_node_causes_no_election():
     elections_before = len(world.checks.leaders)
 
     for _ in range(4):
-        # This also ends the previous round's outage.
+        # Laying out the row again also restores the links that the previous round has cut.
         world.links.row()
-        # After a silence, the election timeout stays extended for about this long, so wait it out.
+        # A gap between the leader's frames extends a node's election timeout. Wait until the
+        # previous outage has lost that effect.
         world.run(6010)
         world.links.cut(2, 3)
         world.run(200)
@@ -212,7 +213,7 @@ def test_crowd_of_handshakes_postpones_a_request_for_a_relay():
     assert not world.relays()
     assert len([frame for frame in world.sent if frame[TYPE_AT] == RELAY_REQUEST]) <= 2
 
-    # Once the HELLOs have ended, it gets its relay node.
+    # Once the HELLOs have stopped, node 3 gets a relay node.
     assert world.run_until_true(world.relays, 6000)
 
 
@@ -229,7 +230,7 @@ def test_node_that_no_relay_can_help_backs_off():
         world.run(500)
         relay_counts.append(len(relay_nodes(world)))
 
-    # One node at a time tries to help, for less than half of the time.
+    # At most one node relays at any moment, and for over half of the time none does.
     assert max(relay_counts) == 1
     assert sum(relay_counts) < len(relay_counts) / 2
 
@@ -528,6 +529,6 @@ def test_disabled_node_neither_asks_nor_relays():
         world.run(1500)
 
         assert not world.checks.counts["relayed"]
-        # Node 3, the far node, still asks if only node 2 is disabled.
+        # If relaying is disabled only on node 2, the far node 3 still requests a relay.
         is_relay_requested = bool(world.relays())
         assert is_relay_requested == (disabled == 2)

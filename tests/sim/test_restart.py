@@ -67,6 +67,6 @@ def test_steady_writes_cost_no_extra_journal_record():
         world.run(1000)
     assert storage.writes - before == 10
 
-    # Only after the writes have ended does the applied index need a record of its own.
+    # Once the writes have ended, the node saves its applied index in one extra flash write.
     world.run(20_000)
     assert storage.writes - before == 11

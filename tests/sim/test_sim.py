@@ -236,7 +236,7 @@ def test_replayed_requests_do_not_starve_writes(kind, mhz, apart_ms):
     while not world.admin.transfer(successor):
         # The leader's processor is busy, so try again a moment later.
         world.run(1)
-    # Wait for a channel scan, which the nodes make every 10 s.
+    # Wait until a follower has visited another channel, which happens every 10 s.
     world.run(12_000)
     proposals = []
 
@@ -255,7 +255,7 @@ def test_replayed_requests_do_not_starve_writes(kind, mhz, apart_ms):
 
 def test_replayed_discover_gets_one_answer_from_the_entire_cluster():
     world = world_with_leader(nodes=7)
-    # Wait for a channel scan, which the nodes make every 10 s.
+    # Wait until a follower has visited another channel, which happens every 10 s.
     world.run(12_000)
     recorded = next(frame for frame in world.sent if frame[TYPE_AT] == DISCOVER)
 

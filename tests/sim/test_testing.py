@@ -127,7 +127,8 @@ def test_writes_of_the_app_are_checked_for_linearizability(app):
         with Simulation(app("await asyncio.sleep(1)", "await cluster.add('n', 1)")) as sim:
             sim.run_until(lambda: sim.get("n") == 3)
             histories.check_linearizability(sim._world)
-            # Without this write in the history, the check at the end of the block must fail.
+            # Remove the last write from the history, so that the check at the end of the block
+            # fails.
             sim._world.history.proposals.pop()
 
 

@@ -1,7 +1,7 @@
 """Support for scripts that run on the official image in the emulated processor."""
 
-# A script must begin with this if it imports the app runner. The emulator has neither ESP-IDF's
-# heap nor its network stack, which the real modules need.
+# A script that imports the app runner must begin with these stubs. The real modules need ESP-IDF's
+# heap and network stack, which the emulator lacks.
 STUB_MODULES = """
 import sys
 class esp32:

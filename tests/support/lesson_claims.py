@@ -163,7 +163,8 @@ def _voters(shown: Picture) -> list[int]:
 
 
 _IS = "(?:is|are)(?: still)?"
-# {phrase: whether it is true of a picture}. NODES and ENTRIES are lists, and N is a number.
+# Maps each phrase to a function that tells whether the phrase is true of a Picture. In a phrase,
+# NODES and ENTRIES stand for lists, and N for a number.
 CLAIMS: dict[str, Callable[..., bool]] = {
     "NODES leads term N": _for_each_node(
         lambda node, term: (node.role, node.term) == ("leader", term)

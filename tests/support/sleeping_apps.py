@@ -81,7 +81,7 @@ EACH_HOLDS_A_LOCK = (
     .replace("await forever()", "while True: %s")
 )
 
-# The holder awaits, and another task of its app reads a sensor.
+# The task that holds the lock only awaits, while another task of the app reads a sensor.
 _STARTS_SENSOR = lock_apps.source("careful").replace("pump.on()", "pump.on(); start_sensor()")
 _SENSOR = """
 async def sensor(ms):

@@ -31,7 +31,8 @@ def _has_router_answered(board):
 def _probe(board, channel, network=NETWORK):
     """Start to connect to `network`, with a scan that begins on `channel`."""
     board.wlan.config(reconnects=0)
-    # `connect` with arguments forgets the channel, so the first call only stores the credentials.
+    # `connect` with arguments resets the configured channel. So call it once to store the
+    # credentials, and again without arguments after setting the channel.
     board.wlan.connect(*network)
     board.wlan.disconnect()
     board.wlan.config(channel=channel)

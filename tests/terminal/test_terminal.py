@@ -119,7 +119,7 @@ async def test_everything_fits_in_80_by_24_characters(pilot, app, cluster):
 
     app.post_message(AppBlur())
     await pilot.pause()
-    # Without the focus, the key bindings would vanish in a browser.
+    # The app must keep its focus, or the key bindings would vanish when it runs in a browser.
     assert app.app_focus
 
 
@@ -303,7 +303,7 @@ def test_closed_pipe_is_not_an_error(demo):
     assert child.stdout.readline().endswith(b"\n")
 
     child.stdout.close()
-    # Make the command print another line, which has no reader.
+    # Make the command print another line, now that its output pipe is closed.
     with Link.to(demo.cluster) as link:
         leader = link.wait_leader(REAL_WAIT_S)
         SimulationControl(link).kill(leader)

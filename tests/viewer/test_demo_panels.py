@@ -58,7 +58,7 @@ def test_first_screen_has_few_controls_and_its_hint_works(window, qtbot):
 
     click_power_switch(window, qtbot, leader)
     qtbot.waitUntil(lambda: "has restarted" in window.panels.output.toPlainText())
-    # A restart neither opens the Output panel nor adds a text to the log.
+    # A restart neither opens the Output panel nor adds a labelled entry to the Log panel.
     assert not window.panels.output.isVisible()
     assert len(log_texts(window)[0]) == 2
 
@@ -140,7 +140,7 @@ def follow_marks(window, qtbot):
 
 @pytest.mark.costly
 def test_write_and_election_travel_hop_by_hop_and_each_node_shows_its_term(window, qtbot):
-    # Let the journey of the demo's first value end.
+    # Wait until the animation of the demo's first write has ended.
     follow_marks(window, qtbot)
     leader = window.model.leader()
     follower = leader % 5 + 1
@@ -184,7 +184,7 @@ def test_example_replaces_the_users_app_and_its_output(open_window, qtbot, tmp_p
         window.demo.choices[NO_APP].trigger()
         qtbot.waitUntil(lambda: window.demo.choices[NO_APP].isChecked())
 
-        # Give the old app's lines and answers time to arrive.
+        # Give any late output of the old app time to arrive.
         qtbot.wait(1500)
         assert not window.panels.output.toPlainText()
         assert not window.panels.output.isVisible()

@@ -46,10 +46,10 @@ def prepare(window, name):
         box.close()
 
     window.player.go_live()
-    # Go to the opposite end of the speed range.
+    # Test "faster" from the lowest speed, and "slower" from the highest.
     speed_steps = {"faster": -100, "slower": 100}
     window.player.change_speed(speed_steps.get(name, 0))
-    # These actions move through the history, so pause in its middle.
+    # These actions move through the history, so start from a pause in the middle of the history.
     if name in {"back", "step", "next", "before", "live"}:
         window.history.note(window.now_ms(), None, "an event behind it")
         window.player.go((window.history.first_ms + window.history.last_ms) / 2)

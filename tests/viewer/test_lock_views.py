@@ -59,7 +59,7 @@ def test_views_follow_a_lock_to_its_next_holder(demo):
         assert live.model.lock_holders() == {"pump": first}
 
         demo.kill(first)
-        # Each node owns one ephemeral key. Wait until that of the dead node has expired.
+        # Each node owns one ephemeral key. Wait until the dead node's key has expired.
         link.run(lambda: len(live.model.ephemeral_owners()) == 2, 15)
         holder = NAMES[pumping_node(demo) - 1]
         dead = NAMES[first - 1]

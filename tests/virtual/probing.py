@@ -1,6 +1,6 @@
 """Evaluates code on a virtual board, and relates the board's heap to a real one."""
 
-# A virtual board's heap is this many times a chip's, as in rigs/virtual/fakes/_chip.py.
+# A virtual board's heap is this many times as large as a real chip's (rigs/virtual/fakes/_chip.py).
 HEAP_RATIO = 3
 
 

@@ -99,8 +99,8 @@ async def main(cluster):
     raise ValueError("lost")
 """
     with ClusterWithApp(source) as running:
-        # Wait for several failures of the app, because after its first boot the node writes the
-        # crash log only once it has erased its reserve of flash.
+        # After its first boot, the node first writes the files that reserve flash space, and only
+        # then the crash log. Waiting for several failures of the app gives it time for both.
         running.wait_for(1, "restarts in 4 s")
         with running.link() as link:
             # To answer this read, the node must import a module.

@@ -114,7 +114,8 @@ def test_node_that_cannot_hold_the_app_reports_that_it_needs_usb(tmp_path):
     main = "import font\nasync def main(cluster):\n    print('VERSION', %d, len(font.DATA))\n"
     write(tmp_path, {"font.py": f"DATA = b'{'x' * 5000}'", "main.py": main % 1})
     with FlashableCluster("test-frozen-usb", nodes=2, seed=1) as site:
-        # Node 1 has the font frozen in. Node 2 has not, and regards pushed code as far too large.
+        # Node 1 has the font frozen into its image. Node 2 does not, and is patched to regard
+        # pushed code as far too large.
         site.flash(1, tmp_path)
         site.kill(2)
         start = build.start_files()["/main.py"].read_text()
@@ -130,7 +131,7 @@ def test_node_that_cannot_hold_the_app_reports_that_it_needs_usb(tmp_path):
         assert "VERSION 2 5000" in site.console(1)
         assert "VERSION" not in site.console(2)
 
-        # Flashing even the old version freezes the font, so that the pushed version fits.
+        # Flashing the old version is enough: the font is then frozen, so the pushed version fits.
         write(tmp_path, {"main.py": main % 1})
         site.flash(2, tmp_path)
         site.boards.wait_for(site.board(2), "VERSION 2 5000")

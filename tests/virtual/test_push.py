@@ -112,7 +112,7 @@ def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
     # The good app has started again after each of the two rollbacks.
     wait_until(lambda: starts_and_ends() == 3 * [["BEGINS", "ENDS", "BEGINS", "ENDS", "BEGINS"]])
 
-    # An app that fails on only one node is reported, but stays.
+    # An app that fails on only one node is reported, but is not rolled back.
     output = output_of("app", "push", write(site.folder / "house", BLOCKS_ON_ONE), on=site, code=1)
     assert len(re.findall(r"node \d  house\.py  for", output)) == 3, output
     assert re.search(r"rooms\.py line \d blocked this node for too long and was stopped", output)

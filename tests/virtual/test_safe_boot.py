@@ -219,7 +219,7 @@ def test_a_crash_is_reported_even_if_the_flash_is_full(boards, is_log_there):
     assert "full 28" in boards.log("board").read_text()
 
     boards.kill("board")
-    # Removing the file frees the space for its replacement.
+    # The flash is full, so the old main.py must be removed to make room for the new one.
     boards.write_files("board", start_files(), ["/main.py"])
     boards.start("board")
     console = wait_for_prompt(boards, log_offset)

@@ -164,7 +164,8 @@ def test_write_commits_soon_after_the_linked_board_is_lost(desk, random):
             idle(link, random.uniform(2, 3))
             lost = linked_node(link)
 
-            # The six rounds lose a leader or a follower, by unplugging it or by cutting its power.
+            # Each round loses the linked node. The six rounds cover a leader and a follower, each
+            # by unplugging and by a power cut.
             if value % 3 == 0:
                 desk.run("transfer", lost)
             if value % 2:

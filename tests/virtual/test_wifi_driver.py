@@ -53,7 +53,8 @@ def test_wifi_of_a_virtual_board_behaves_like_the_real_driver(boards, case):
     source = inspect.getsource(wifi_cases) + ON_A_VIRTUAL_BOARD
     router = {"ssid": NETWORK[0], "key": NETWORK[1], "channel": 6}
     boards.boot_to_repl("A", files={"cases.py": source}, wifi=router)
-    # The word is split, so that an echo of the input cannot match.
+    # "passed" is typed in two parts, so that the REPL's echo of this line does not contain the
+    # word.
     output = boards.ask("A", f"import cases; cases.{case.__name__}(cases.Board()); 'pass' + 'ed'")
 
     assert "passed" in output

@@ -12,7 +12,8 @@ pytestmark = pytest.mark.slow
 
 MB_MAX = 8
 EDITOR = ".cm-content"
-# This script presses and releases at once, because a held button switches the lamps repeatedly.
+# This script releases the button right after pressing it, because a held button would switch the
+# lamps repeatedly.
 PRESS = """button => {
   button.dispatchEvent(new KeyboardEvent("keydown", { key: "Enter" }));
   button.dispatchEvent(new KeyboardEvent("keyup", { key: "Enter" }));
@@ -119,7 +120,8 @@ def test_list_stays_scrolled_to_its_end_unless_the_user_scrolls_up(page, address
       ];
     }""")
 
-    # At the top, a list of 50 px hides the other 550 px of its two lines.
+    # The two lines are 600 px high in total, and the list shows 50 px. So the top is 550 px from
+    # the end.
     assert distances == [0, 0, 550]
 
 

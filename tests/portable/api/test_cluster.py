@@ -257,7 +257,7 @@ def test_watcher_converges_on_the_store_despite_snapshots_overflows_and_cancella
             task.cancel()
 
     for prefix in ("", "a"):
-        # A Cluster belongs to one event loop.
+        # A Cluster object works in only one event loop, so each `asyncio.run` needs a new one.
         nodes.start_app(1)
         asyncio.run(scenario(prefix))
 
@@ -454,5 +454,6 @@ def test_clock_pauses_instead_of_stepping_back_a_little():
     assert nodes[node_id].clock_ms() == before_ms
 
     nodes.run(60)
-    # The clock has paused for 100 of the 120 ms.
+    # The cluster time went back by 100 ms. `clock_ms` never goes back, so it stood still for 100 of
+    # the last 120 ms.
     assert nodes[node_id].clock_ms() == before_ms + 20

@@ -150,7 +150,7 @@ def test_an_incomplete_or_damaged_app_is_deleted():
         assert not app_files.is_intact(FILES, number)
         assert FILES.names() == [], "the damaged file must be deleted"
 
-        # A file of a few erased bytes is no app either.
+        # A file that holds only a few bytes is not accepted as an app either.
         for size in (0, 1, 2, 5):
             with open("raftnow-pushed/%d" % number, "wb") as file:
                 file.write(b"\xff" * size)
@@ -277,7 +277,8 @@ def test_power_cut_at_any_flash_operation_leaves_the_old_files_or_the_new_ones()
             folder.mount(before).cut_at = operation
             try:
                 list(unpack(FILES, new_app))
-                # The unpacking has ended before the cut, so every operation has been tried.
+                # The unpacking finished before the power cut was due, so a cut has now been tried
+                # at every flash operation.
                 assert operation > 10
                 break
             except FlashPowerCut:
@@ -299,7 +300,7 @@ def test_file_that_the_next_app_lacks_is_deleted_unless_it_was_changed():
             file.write(b"19")
         use_all_space(folder)
 
-        # None stands for no app, which lacks every file.
+        # Unpacking None (no app) is like unpacking an app without any files.
         list(unpack(FILES, None))
         assert [path for path in OLD if FILES.size(path)] == ["goal"]
 

@@ -18,7 +18,7 @@ WATCHDOG = 3
 DEEP_SLEEP = 4
 SOFT = 5
 
-# The results of `boot` if there is no unlogged crash.
+# What `boot` returns when it has no crash to report.
 STARTS = (None, False)
 STAYS_AT_REPL = (None, True)
 

@@ -123,7 +123,8 @@ def test_garbage_is_collected_in_quiet_moments_before_the_threshold_is_reached()
         idle_gc.collect_if_quiet(received, lambda is_quiet=is_quiet: is_quiet)
 
     assert heap.size - lowest_free < GARBAGE_MAX
-    # Only every second quiet moment finds enough garbage for a collection.
+    # There are about 1000 quiet moments, but only at every second one is there enough garbage to
+    # collect.
     assert heap.collections == 500
 
 

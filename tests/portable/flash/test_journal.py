@@ -130,7 +130,8 @@ def test_a_flipped_bit_in_an_acknowledged_record_is_damage():
                 if at == begin:
                     check_complete(recover(backend))
                     if backend.name == "ring":
-                        # The recovery has corrected the mark, so the bit must not be flipped back.
+                        # The first byte of a record is its mark. Recovery has repaired the mark, so
+                        # the bit must not be flipped back.
                         continue
                 else:
                     raises(JournalDamaged, recover, backend)

@@ -99,8 +99,8 @@ def test_after_a_torn_record_the_next_sector_is_used():
     chip.image[new_records_at : new_records_at + 2 * RECORD_SIZE] = ERASED[: 2 * RECORD_SIZE]
     assert recover(chip).term == 3
 
-    # That header refers to the last record of the old sector, so the loss of that record is
-    # noticed.
+    # The new sector's header refers to the last record of the old sector. Recovery therefore
+    # notices if that record is missing.
     at = old_sector * SECTOR + RECORDS_AT + 2 * RECORD_SIZE
     chip.image[at : at + RECORD_SIZE] = ERASED[:RECORD_SIZE]
     raises(JournalDamaged, open_journal, chip)
@@ -111,7 +111,7 @@ def test_one_flipped_bit_neither_sets_nor_clears_a_mark():
         chip, journal = journal_with_terms_below(4)
         begin = end_of(journal)
 
-        # Begin a record, and flip one bit of its mark, which has not been programmed.
+        # Write the start of a further record. Its mark is still erased, apart from one flipped bit.
         chip.image[begin + 4] = 0
         chip.image[begin] ^= 1 << bit
         assert recover(chip).term == 3, "the last record counts as torn"
@@ -193,7 +193,8 @@ def test_wear_is_levelled_and_counted():
     uptime_s = 36_000
     assert storage.years(uptime_s) == endurance * uptime_s // incurred // year_s
     assert storage.years(uptime_s) > 2
-    # The same wear in one minute leaves less than a year, which is rounded up.
+    # If the same wear took only a minute, the flash would last less than a year. That is rounded up
+    # to 1.
     assert storage.years(60) == 1, "0 would be reported as unknown"
 
 
@@ -370,7 +371,7 @@ def test_a_half_erased_sector_is_not_taken_for_an_erased_one():
         journal.storage.background_erase()
     write_terms(journal, range(1, 400))
     journal.rewrite(400, 1, NO_SNAPSHOT, Log())
-    # For this flash, any value but 0 means that the next erase loses power.
+    # With HalfErasing, any `cut_at` other than 0 cuts the power during the next erase.
     chip.cut_at = 1_000_000
 
     # Cut the power during up to eight erases in a row, and reboot after each.
@@ -409,7 +410,8 @@ def test_missing_marks_are_completed_at_the_next_start():
     # The rewritten journal spans two sectors.
     first, second = journal.storage._chain
 
-    # A complete mark is 0. Each `torn` value is a mark that is missing or partly programmed.
+    # A fully programmed mark is 0. Each `torn` value is a mark that is missing or partly
+    # programmed.
     for sector, at, torn in (
         (older, CLOSED_MARK_AT, 0xFF),
         (first, COMPLETE_MARK_AT, 0x07),

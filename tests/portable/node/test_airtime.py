@@ -31,7 +31,7 @@ def test_neither_the_wait_nor_the_credit_grows_without_limit():
     assert 0 < airtime.wait_ms(now_ms=10) <= 1001
     assert airtime.wait_ms(now_ms=20_000) == 0
 
-    # Even after this long pause, the credit lasts for only a few frames.
+    # The airtime credit is capped, so even after this long pause it lasts for only a few frames.
     for _ in range(3):
         airtime.used(250)
     assert airtime.wait_ms(now_ms=20_000) == 0

@@ -55,15 +55,16 @@ def test_very_different_time_is_adopted_only_from_an_older_base_or_from_the_lead
     newer_base = _BASE_TERM + 1
     assert not clock.on_heartbeat(9000, newer_base, now_ms=0)
 
-    # Ignored: no base, a newer base, and the same base from a node that is not the leader.
+    # A Hello is ignored if it has no time base or a newer one, or if it has the same base but is
+    # not from the leader.
     for base_term, is_from_leader in (0, True), (newer_base, True), (_BASE_TERM, False):
         clock.on_hello(9000, base_term, is_from_leader, now_ms=0)
         assert clock.at(0) == 100
 
-    # Adopted: the same base from the leader.
+    # A Hello with the same time base is adopted if it is from the leader.
     clock.on_hello(9000, _BASE_TERM, is_from_leader=True, now_ms=0)
     assert clock.at(0) == 9000
 
-    # Adopted: an older base from any node.
+    # A Hello with an older time base is adopted from any node.
     clock.on_hello(3000, older_base, is_from_leader=False, now_ms=0)
     assert (clock.at(0), clock.base_term) == (3000, older_base)

@@ -121,7 +121,7 @@ def test_retried_admin_request_is_executed_once():
         assert [answer.code for answer in testbed.client_receives(RESULT)] == [ACCEPTED]
         assert testbed.leader().number == other
 
-    # A new request number is no retry, so the former leader refuses it.
+    # A request with a new number is not a retry, so the former leader rejects it.
     testbed.client_sends(
         ADMIN_REQUEST, leader, request=10, operation=ADMIN_TRANSFER, argument=leader
     )

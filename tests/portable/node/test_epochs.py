@@ -73,7 +73,7 @@ def test_a_leader_without_a_successor_begins_its_next_epoch_a_minute_later():
     testbed.run(2000)
     assert codec.epoch == epoch + 1
 
-    # The node still commits: this call asserts that.
+    # `write` asserts that the node still commits.
     testbed.write(7)
 
 

@@ -150,7 +150,7 @@ def test_a_node_whose_identity_was_replaced_gets_a_new_one():
     testbed.write(8)
     last = node.raft.log.last_index
 
-    # The leader records incarnation 2, which the node never had. The node then gets the next one.
+    # The leader records incarnation 2, which the node never had. The node then gets incarnation 3.
     testbed.at_leader(change, number, 2, LEARNER, 1000 + number)
     testbed.run(2200)
 
@@ -195,7 +195,8 @@ def test_invalid_identity_is_rejected():
     assert testbed.members() == before
     assert leader.driver.transport.drops["no node"] == 1
 
-    # Node 9 (chip 7) gets the highest incarnation, so there is no next one when it is lost.
+    # Node 9 (chip 7) gets the highest possible incarnation. When it then loses its journal, the
+    # leader has no higher one to assign.
     testbed.at_leader(change, 9, 65535, LEARNER, 7)
     hello = testbed.hello(9, incarnation=0, state=LOST, chip=7, answers=[leader.number])
     testbed.deliver_to(leader.number, hello, ms=100)
@@ -351,7 +352,7 @@ def test_stale_leader_does_not_assign_an_identity_twice():
     stale.driver.step()
     testbed[4].driver.step()
     testbed.nodes = all_nodes
-    # The one Welcome that is allowed is that from before the stall.
+    # The leader may have sent one Welcome before its stall, but must send none afterwards.
     assert len(testbed.messages(WELCOME, stale.number)) <= 1, "a used identity is assigned again"
     assert testbed[4].state == LOST
 

@@ -54,7 +54,7 @@ def test_replayed_hello_does_not_count_as_a_new_node():
     testbed.boot(1)
     testbed.run(200)
 
-    # Like a replay, neither Hello echoes the clock of node 1.
+    # These Hellos look like replays, because they do not echo the clock of node 1.
     for src, state in ((2, NEW), (3, READY)):
         testbed.deliver_to(1, testbed.hello(src, incarnation=1, state=state, chip=1), ms=100)
 
@@ -75,7 +75,7 @@ def test_hellos_back_off():
     assert in_first_second >= 6
     assert in_last_ten_seconds <= 8
 
-    # Provoke a thousand more tries. The interval doubles after every eight.
+    # Let the node send a thousand more Hellos. Its backoff doubles after every eight tries.
     for _ in range(1000):
         testbed.now_ms += 2000
         testbed[2].driver.step()

@@ -259,7 +259,8 @@ def test_returned_node_is_online_even_if_the_report_of_that_is_lost():
     testbed.run(ONLINE_BOUND_MS)
     assert 5 not in online_ids_seen_by(testbed[4])
 
-    # The last report, which lists node 5 as offline, expires in the end.
+    # Node 4 relies on the last report that it received, which lists node 5 as offline. Wait until
+    # that report has expired.
     testbed.run(9000)
     assert 5 in online_ids_seen_by(testbed[4])
 

@@ -63,7 +63,7 @@ def test_a_delayed_frame_is_rejected_even_if_its_hello_was_delayed_too():
             pair.peers.drop_reason(pair.message_at(1001), now_ms=1001 + LATE_MS + 1) == "unverified"
         )
 
-    # A Hello that is itself delayed by more than LATE_MS verifies nobody.
+    # A Hello that is itself delayed by more than LATE_MS does not verify its sender.
     pair = Pair()
     hello = pair.hello(at_ms=100, received_ms=100)
     assert pair.peers.drop_reason(hello, now_ms=100 + LATE_MS + 1) == "unverified"
@@ -106,7 +106,8 @@ def test_an_erased_node_may_have_any_epoch():
     before_erasure = pair.hello(at_ms=100, received_ms=95, sender_epoch=9)
     assert pair.peers.drop_reason(before_erasure, now_ms=100) is None
 
-    # Node 2 returns in epoch 1. Soon after the last Hello, that cannot be told from a replay.
+    # Node 2 returns in epoch 1. So soon after the previous Hello, node 1 cannot tell the new Hello
+    # from a replay.
     pair.ahead_ms = -5000
     assert (
         pair.peers.drop_reason(pair.hello(at_ms=5100, received_ms=200), now_ms=205) == "unverified"
@@ -160,7 +161,8 @@ def test_replays_do_not_prevent_peer_verification():
     pair.peers.fill(hello, now_ms=112)
 
     peer_codec = Codec(cluster=1, secrets=None, src=2, incarnation=1, epoch=1)
-    # The Hello echoes the newest frame of the peer's current epoch (1). True asks for an echo back.
+    # Of the frames in the peer's current epoch (1), the Hello echoes the newest. `True` means that
+    # the Hello asks for an echo in return.
     assert find_echo(hello, peer_codec) == (101 + pair.ahead_ms, True)
 
 
@@ -169,7 +171,8 @@ def test_one_handshake_verifies_a_peer_again_after_a_clock_jump():
         pair = Pair(ahead_ms=4_000_000)
         pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=100), now_ms=100)
         pair.ahead_ms += jump_ms
-        # A clock can fall behind only by stopping, so at least that much time must have passed.
+        # The peer's clock can fall behind only by stopping, so a jump back by n ms takes at least n
+        # ms.
         now_ms = 1000 - min(jump_ms, 0)
 
         assert pair.peers.drop_reason(pair.message_at(now_ms), now_ms) == "unverified"
@@ -302,7 +305,7 @@ def test_many_clients_evict_no_active_peer_and_no_evicted_hello_counts_twice():
         assert pair.peers.drop_reason(hellos[-1], now_ms) is None
         assert pair.peers.drop_reason(pair.message_at(now_ms), now_ms) is None
 
-    # Each replay is dropped, also if its client has been evicted since.
+    # Each replay is dropped, even if its client has been evicted since.
     assert all(pair.peers.drop_reason(hello, now_ms=1000) for hello in hellos)
 
 
@@ -310,7 +313,8 @@ class ReplayTestbed(Testbed):
     """A Testbed with a leader, in which an attacker records all frames."""
 
     def __init__(self):
-        # With relaying, a node that is cut off from the leader would still get fresh frames.
+        # Relaying is off. Otherwise a node that is cut off from the leader would still get fresh
+        # frames.
         super().__init__(step_ms=1, relay=False)
         self.start_all(ms=800)
         self.old_leader = self.leader().number

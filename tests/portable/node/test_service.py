@@ -169,9 +169,9 @@ def test_follower_reads_its_frames_before_it_campaigns_after_a_service_has_stall
 
 def test_node_that_has_just_stepped_down_does_not_act_as_leader_for_a_service():
     testbed = Testbed(1, step_ms=1).start_all(ms=1500)
-    # The leader steps down as it does at the end of an epoch.
+    # `withhold_votes` makes the leader step down, as at the end of an epoch.
     testbed[1].for_update().withhold_votes(testbed.now_ms + 100)
-    # Skip the minimum pause between two channel changes.
+    # Pretend that the minimum pause of 10 s between two channel changes has passed.
     testbed[1].channels._moved_ms -= 10_000
 
     # The node is not the leader at this moment, so the move to channel 6 has no effect.

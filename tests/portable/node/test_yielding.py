@@ -38,7 +38,7 @@ def test_leadership_that_keeps_coming_back_is_yielded_ever_more_rarely():
 
         most_yields = max(len(own_ms) for own_ms in times_ms.values())
         assert most_yields >= 3
-        # Each node's minimum pause doubles with every yield.
+        # Each time a node yields the leadership, its minimum pause before the next time doubles.
         for own_ms in times_ms.values():
             for count in range(len(own_ms) - 1):
                 pause_ms = own_ms[count + 1] - own_ms[count]
@@ -59,7 +59,8 @@ def test_back_off_ends_after_a_quiet_minute():
     testbed = Testbed(step_ms=10).start_all(ms=1000)
     node = testbed.leader()
 
-    # Without the quiet minute, the third yield would need twice FIRST_PAUSE_MS.
+    # A minute without yielding resets the pause. Otherwise the third yield would have to wait twice
+    # FIRST_PAUSE_MS.
     for wait_ms in (0, FIRST_PAUSE_MS + 60_000, FIRST_PAUSE_MS):
         testbed.run(wait_ms)
         assert try_to_yield(node, "gateway")

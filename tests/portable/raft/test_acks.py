@@ -188,7 +188,8 @@ def test_overheard_commit_stops_at_matched_prefix():
     """The follower's stale entries at these indexes differ from the acknowledged ones."""
     network, raft = with_follower(entries=3, durable_index=0)
     raft.become_follower(term=2, leader=NOBODY)
-    # Give entry 3 the current term, so that only the matched prefix keeps it from being committed.
+    # Give entry 3 the current term. The only remaining obstacle to its commit is that the entry is
+    # not known to match the leader's log.
     raft.log._terms[2] = 2
     raft.log._data[2] = b"unmatched"
 
@@ -335,8 +336,8 @@ def test_entries_request_acks_from_a_rotating_majority():
         network.tick(0)
         network.run(SLOT_MS)
 
-    # Each entry asks two followers, who form a majority with the leader. The next asks the other
-    # two.
+    # For each entry, the leader asks two followers to ack, which is enough for a majority. For the
+    # next entry, it asks the other two.
     assert [bin(mask).count("1") for mask in masks] == [2] * 4
     assert masks[0] | masks[1] == mask_of(2, 3, 4, 5)
     assert masks[1] | masks[2] == mask_of(2, 3, 4, 5)

@@ -16,7 +16,7 @@ _KINDS = (APPEND, ACK, VOTE) if hasattr(gc, "mem_alloc") else ()
 
 def bytes_allocated(function, *arguments):
     """Return the bytes that one call allocates, including garbage."""
-    # The first call may allocate once-only objects, so it is not measured.
+    # The first call may allocate objects that later calls reuse, so it is not measured.
     function(*arguments)
     gc.collect()
     gc.disable()

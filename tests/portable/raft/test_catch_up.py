@@ -92,7 +92,8 @@ def test_catch_up_is_accepted_only_from_a_more_up_to_date_log():
 
 def test_no_catch_up_is_sent_during_or_soon_after_leader_contact():
     network = with_lagging_node()
-    # A voter helps only after two election timeouts without a leader. One millisecond is missing.
+    # A voter sends a CatchUp only after two election timeouts without a leader. Node 2 is one
+    # millisecond short of that.
     required_ms = 2 * network[2].settings.election_max_ms
     network[2].leader_contact_ms = network.now_ms - required_ms + 1
 

@@ -128,8 +128,8 @@ def test_new_id_takes_the_slot_of_a_removed_one_if_the_frame_is_full():
     new = raft.configuration
     assert len(new.members) == MEMBERS_MAX
     assert len(new.voters) == 3
-    # Node 4 has lost its slot, yet none of its incarnations can be used again. Node 5 is still
-    # listed.
+    # Node 4 has been dropped from the configuration, but its incarnations still cannot be reused.
+    # Node 5 is still listed.
     assert new.may_have_dropped(4)
     assert new.next_incarnation(4) > 7
     assert new.next_incarnation(5) == 2

@@ -203,7 +203,7 @@ def test_votes_are_staggered_and_cancelled_once_a_leader_emerges():
     last = waiting[3 * slot_ms]
     assert sorted(waiting)[:3] == [slot_ms, 2 * slot_ms, 3 * slot_ms]
 
-    # A heartbeat from the new leader would have this effect.
+    # Pretend that the last voter hears the new leader's heartbeat before its slot has come.
     last.become_follower(term=1, leader=1)
     for raft, votes in ((second, 1), (last, 0)):
         raft.tick(network.now_ms + 3 * slot_ms)
@@ -336,7 +336,7 @@ def test_lagging_transfer_target_is_caught_up_first():
 
 def test_transfer_target_must_be_another_voter():
     network = with_leader()
-    # Node 1 is the leader itself, and node 9 is no member.
+    # Node 1 is the leader itself, and node 9 is not a member.
     for target in (1, 9):
         assert "voter" in str(raises(ValueError, network[1].transfer, target))
 

@@ -66,7 +66,8 @@ def test_leader_that_lacks_committed_entries_is_rejected():
     now_ms = network.now_ms
     committed = [(1, NOOP, b""), (1, COMMAND, set_command(0, 5))]
 
-    # Each message has an entry of term 0 at or after an index that was committed in term 1.
+    # Each message claims term 0 for some index. That is impossible, because an entry of term 1 is
+    # committed at or before that index.
     for prev_index, prev_term, entries in (
         (1, 0, []),
         (2, 0, []),
@@ -110,7 +111,7 @@ def test_implausibly_high_term_is_ignored():
     # By this time, the lease grant has expired, and the leader counts as lost.
     now_ms = network.now_ms + 10_000
 
-    # The node is in term 1, and believes a jump of at most 2**24 terms.
+    # The node is in term 1. It accepts a term that is at most 2**24 higher than its own.
     for term, is_believed in ((COUNTER_LIMIT - 1, False), (2 + (1 << 24), False), (65536, True)):
         message = make_message(VOTE_REQUEST, src=3, term=term, last_index=9, last_term=1, flags=0)
         assert rejects(raft, message, now_ms) != is_believed
@@ -123,7 +124,8 @@ def with_full_follower(**settings):
     raft = network[2]
     index = 0
     while index < 5000:
-        # If `log_bytes` is given, sixteen entries fill it. Otherwise, the entries are empty.
+        # If the setting `log_bytes` is given, the entries are sized so that sixteen fill the log.
+        # Otherwise they are empty.
         entry = (2, COMMAND, bytes(settings.get("log_bytes", 0) // 16))
         message = make_message(
             APPEND, src=3, term=2, prev_index=index, prev_term=2 if index else 0, entries=[entry]
@@ -159,8 +161,8 @@ def test_full_follower_accepts_entries_again_after_a_commit():
     )
     message.commit_index = last
 
-    # The first delivery brings the commit index. Applying the entries then makes room for the
-    # second.
+    # The message is delivered twice. The first time, the log is full, so only the commit index
+    # advances. Applying the committed entries then makes room for the new ones.
     assert raft.step(message, network.now_ms)
     assert raft.commit_index == last
 

@@ -131,7 +131,8 @@ def test_lease_starts_at_the_oldest_heartbeat_acked_by_the_majority():
 
     network.now_ms = first_ms + 100
     exchange_heartbeat(network, 4)
-    # The two newest acks are now those of nodes 3 and 4, and the older of them dates from 60 ms.
+    # The lease now rests on the acks of nodes 3 and 4. It is counted from the older of the two, at
+    # 60 ms.
     assert has_lease_at(network, first_ms + 60 + LEASE_MS - 1)
     assert not has_lease_at(network, first_ms + 60 + LEASE_MS)
 

@@ -253,7 +253,7 @@ def test_delayed_ack_does_not_count_as_recent_contact():
 
 def test_invalid_or_redundant_role_change_is_rejected():
     network = with_leader()
-    # Node 9 is no member, and node 2 is a voter already.
+    # Node 9 is not a member, and node 2 is a voter already.
     for member, role in ((9, VOTER), (9, REMOVED), (2, VOTER)):
         assert "node %d" % member in str(raises(ValueError, change_role, network[1], member, role))
 
@@ -485,7 +485,7 @@ def test_learner_is_promoted_to_make_the_voter_count_odd():
     network.join(leader=1, node_id=3)
     caught_up_ms = network[1].followers[identity_of(3)].caught_up_ms
 
-    # `promote_ms` is 500, so nothing may happen until one heartbeat before that.
+    # `promote_ms` is 500, so the learner must not be promoted during the first 450 ms.
     while network.now_ms < caught_up_ms + 450:
         network.run_heartbeats(1, rounds=1)
         assert identity_of(3) in network[1].configuration.learners
@@ -550,7 +550,8 @@ def test_no_majority_is_made_to_rely_on_a_node_that_receives_no_entries():
     network.run_heartbeats(1, rounds=30)
     assert identity_of(3) in network[1].configuration.learners
 
-    # Node 3 can be promoted by hand. But without node 2, every majority would need node 3.
+    # Node 3 can be promoted by hand. The leader then refuses to remove node 2, because every
+    # majority would need the lagging node 3.
     network.change_role(1, 3, VOTER)
     raises(ChangePending, change_role, network[1], 2, REMOVED)
 
@@ -612,7 +613,7 @@ def rotate_leadership(network, ids, duration_ms, restart=False):
     return leader
 
 
-# Both timers are longer than a node leads in `rotate_leadership`.
+# Both timers are longer than the time for which `rotate_leadership` leaves a node in charge.
 SLOW = Settings(promote_ms=5000, replace_ms=10_000)
 
 
@@ -692,7 +693,8 @@ def test_timers_that_the_leader_no_longer_reports_are_not_inherited():
     network.run_heartbeats(1, rounds=2 * SLOW.replace_ms // 50)
     network.heal()
     network.run_heartbeats(1, rounds=4)
-    # The leader reports only once that no timer runs. Pretend that this report was lost.
+    # When its last member timer stops, the leader sends only one report of that. Pretend that this
+    # report was lost.
     network[1].timer_report.data = b""
     network.run_heartbeats(1, rounds=400)
 

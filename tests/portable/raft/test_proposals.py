@@ -122,7 +122,7 @@ def test_a_first_command_whose_leader_is_replaced_is_applied_once():
     for opens_other_session in (False, True):
         network = with_leader()
         network.isolate(1)
-        # This entry takes index 2, so that the session's opening gets index 3.
+        # This entry takes index 2, so that the entry that opens the session gets index 3.
         network[1].propose(set_command(1, 7))
 
         answers = propose(network, 1, add_command(0, 1))
@@ -146,7 +146,7 @@ def test_command_never_uses_the_session_of_another_node():
     """The proposer is re-elected before it notices that its opening entry was replaced."""
     network = with_leader(5)
     network.isolate(1)
-    # This entry takes index 2, so that the session's opening gets index 3.
+    # This entry takes index 2, so that the entry that opens the session gets index 3.
     network[1].propose(set_command(1, 7))
 
     answers = propose(network, 1, add_command(0, 1))
@@ -513,7 +513,7 @@ def test_own_command_is_sent_again_if_its_idle_session_was_evicted_before_it_arr
         network[1].propose(client_name(0xE9, number, 1), OPEN_SESSION)
     network.run_heartbeats(1, rounds=5)
 
-    # This opening evicts the session of node 2, just ahead of that node's next command.
+    # One more session evicts the session of node 2, just before that node's next command.
     network[1].propose(client_name(0xE9, SESSIONS_MAX, 1), OPEN_SESSION)
     second = propose(network, 2, add_command(0, 1))
     network.run_heartbeats(1, rounds=10)

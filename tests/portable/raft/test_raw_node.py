@@ -25,7 +25,7 @@ from tests.portable.raw_cluster import Cluster, History, RandomRun
 
 
 def test_guarantees_hold_under_random_faults():
-    # The run checks the guarantees itself.
+    # `RandomRun` contains the assertions for the guarantees.
     run = RandomRun(seed=1).play(seconds=5)
 
     assert len(run.longest) > 20, "too few commands were committed to prove anything"
@@ -56,7 +56,8 @@ def test_restart_keeps_term_and_vote():
     followers = [node_id for node_id in cluster.ids if node_id != leader_id]
     voter_id = [node_id for node_id in followers if term_and_vote(node_id) == winning_vote][0]
 
-    # If the restart had lost the vote, the record of the next write would show that.
+    # The next write makes the node persist its state again, which would reveal a vote lost in the
+    # restart.
     cluster.start(voter_id)
     cluster.write(cluster.nodes[voter_id], b"command")
 
@@ -90,7 +91,8 @@ def test_node_without_its_records_is_not_given_the_results_of_its_earlier_comman
     cluster.run(100)
 
     assert cluster.histories[node_id].commands == [b"yesterday", b"today", b"later"]
-    # The output is the length of the history. For "yesterday", it was 1.
+    # A command's output is the length of the history. Output 2 belongs to "today"; 1 would be the
+    # old result of "yesterday".
     assert results == [(COMMITTED, 2)]
 
 
@@ -268,7 +270,7 @@ def test_id_beyond_the_capacity_of_a_configuration_is_rejected():
     cluster = Cluster(ids=[1], voters=[1])
     cluster.run(500)
 
-    # A configuration holds 22 ids, and removed nodes keep theirs.
+    # A configuration holds 22 ids, and the ids of removed nodes still count.
     for node_id in range(2, 23):
         for role in (LEARNER, REMOVED):
             cluster.leader().change_member(node_id, role)
@@ -294,7 +296,8 @@ def test_callbacks_run_only_in_advance_and_may_make_the_next_request():
     cluster.run(1000)
     assert codes == [COMMITTED] * 6
 
-    # The queue holds 32 proposals. Even the rejection of the 33rd must wait for `advance`.
+    # The queue holds 32 proposals, so the 33rd is rejected. Even that callback runs only in
+    # `advance`.
     for _ in range(33):
         node.propose(b"many", done)
     assert codes[6:] == []

@@ -323,7 +323,7 @@ def test_new_configuration_is_sent_even_if_two_bursts_are_uncommitted():
         run(100)
     # The new member has the lowest id, so each voter moves to the next slot.
     index = change(network[5], member=1, incarnation=1, role=LEARNER, chip=1)
-    # This restores the link from node 6 to the leader.
+    # `isolate` replaces all earlier cuts, so this call restores the link from node 6 to the leader.
     network.isolate(7)
     run(200)
 
@@ -358,7 +358,8 @@ def test_lagging_minority_catches_up_at_a_limited_rate():
 
     network.heal()
     network.run_heartbeats(1, rounds=10)
-    # `retransmit_frames` limits the rate, so node 3 has only some of its 40 missing entries by now.
+    # `retransmit_frames` limits the rate, so node 3 has received only some of its 40 missing
+    # entries.
     assert 20 <= network[3].log.last_index <= 30
 
     network.run_heartbeats(1, rounds=16)

@@ -97,8 +97,8 @@ def test_session_id_is_the_index_of_its_opening_entry():
     assert sessions.session_of(client(1)) == 0, "this client has no session"
     assert not sessions.state_machine.applied
 
-    # Id, incarnation and epoch all count towards a client's name. So each boot is a separate
-    # client, as it must be, since its sequence numbers restart at 1.
+    # A client's name consists of its id, incarnation and epoch, so each boot is a separate client.
+    # That is necessary, because sequence numbers restart at 1 after a boot.
     names = [client_name(*fields) for fields in ((1, 2, 3), (2, 2, 3), (1, 3, 3), (1, 2, 4))]
     assert len(set(names)) == 4
     assert all(len(name) == CLIENT_SIZE for name in names)
@@ -164,7 +164,7 @@ def test_batched_commands_are_applied_in_order_and_once_each():
 def test_batch_is_applied_only_up_to_the_session_window():
     sessions = table_with(ALICE)
 
-    # The batch begins at sequence number 4, while the client still waits for the 3 before it.
+    # The batch begins at sequence number 4, while the client still waits for commands 1 to 3.
     commands = [b"c"] * WINDOW
     sessions.apply(2, SESSION_COMMAND, commands_entry(1, 4, 3, *commands))
 
@@ -265,7 +265,7 @@ def test_duplicate_command_and_duplicate_opening_count_as_uses():
     apply_command(sessions, index=100, session=2, sequence=1)
     apply_command(sessions, index=101, session=1, sequence=1)
     apply_command(sessions, index=102, session=2, sequence=1)
-    # Client 2 already has session 3, so this opening is a duplicate.
+    # Client 2 already has session 3, so this request to open a session is a duplicate.
     sessions.apply(103, OPEN_SESSION, client(2))
     # Evict all but the two most recently used sessions.
     for index in range(SESSIONS_MAX - 2):
@@ -385,7 +385,7 @@ def test_fenced_command_is_applied_only_while_the_metadata_matches():
     assert apply(index=6, sequence=3, field=2, value=7) == FENCED
     assert apply(index=7, sequence=4, field=255, value=0) == FENCED, "there is no such field"
 
-    # A repeat has the result of its first copy, whether or not its fence holds now.
+    # A repeated command gets the result of its first copy, whether or not its fence holds now.
     assert apply(index=8, sequence=1, field=2, value=7) == COMMITTED
     assert apply(index=9, sequence=2, field=2, value=8) == FENCED
     assert sessions.state_machine.applied == [b"\x01"]

@@ -273,7 +273,7 @@ def test_snapshot_that_always_fails_is_sent_with_a_backoff():
     # The receiver's spool stores zeros instead of the data.
     spool.write = lambda offset, data: write(offset, bytes(len(data)))
 
-    # The snapshot has one chunk, so each chunk is an attempt.
+    # The snapshot fits into one chunk, so the number of chunks sent is the number of attempts.
     attempts = count_chunks(network, rounds=300)
     assert 3 < attempts < 10
 
@@ -325,7 +325,8 @@ def test_append_entries_that_overlaps_the_snapshot_truncates_nothing():
     message.entries = [(1, COMMAND, set_command(0, 0))] * 3 + [follower.log.entry(base + 1)]
     on_append(follower, message)
     answers = drain(follower, "flags", "index")
-    # The entire log has matched before, so each ack covers all of it.
+    # The follower already knows that its whole log matches the leader's, so both acks name its last
+    # index.
     assert [(flags & SUCCESS, index) for flags, index in answers] == [(SUCCESS, last)] * 2
     assert (follower.log.base_index, follower.log.last_index) == (base, last)
 
@@ -577,6 +578,6 @@ def test_entries_after_an_installed_snapshot_are_retained():
     raft.step(chunk(Snapshot(3, 1, [EMPTY]), offset=0, data=EMPTY), network.now_ms)
     assert (raft.log.base_index, raft.log.last_index, raft.commit_index) == (3, 5, 3)
 
-    # Entry 4 of the log has another term than this snapshot, so the whole log is discarded.
+    # The snapshot and the log disagree on the term of entry 4, so the whole log is discarded.
     raft.step(chunk(Snapshot(4, 9, [EMPTY]), offset=0, data=EMPTY, term=9), network.now_ms)
     assert (raft.log.base_index, raft.log.base_term, raft.log.last_index) == (4, 9, 4)

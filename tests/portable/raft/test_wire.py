@@ -18,7 +18,7 @@ from raftnow.raft.message import (
 from tests.portable.network import SECRET, raises
 from tests.portable.wire_codec import codec
 
-# The bytes that follow the cleartext header of a Forward, by the size of its data.
+# Maps the size of a Forward's data to the expected bytes after the frame's cleartext header.
 SEALED = {
     0: b"7e183f016ba16b451ea0e87148309fe1ef3fd694f916f89f",
     23: b"22055c90f3817c6181f0cacf2bb442ba7829bdfafd422c868725b2189122b3d90fae615f32f1dab7"
@@ -305,7 +305,7 @@ def test_frames_are_numbered():
 
     for n in range(1, 4):
         encode_frame(message, peer_codec)
-        # `codec()` is that of node 1, in incarnation 3 and epoch 9.
+        # By default, `codec()` encodes for node 1, in incarnation 3 and epoch 9.
         assert (message.src, message.incarnation, message.epoch, message.seq) == (1, 3, 9, n)
 
     # The numbers do not wrap around.

@@ -94,7 +94,7 @@ def test_a_node_that_gets_answers_stays_on_its_channel():
         node.channels.postpone_scan(node.now)
 
     node.visit()
-    # On another channel, an answer does not count.
+    # The node is visiting another channel, so this call must have no effect.
     node.channels.postpone_scan(node.now)
 
     assert DISCOVER in [kind for kind, _, _ in node.run(100)]
@@ -146,7 +146,8 @@ def test_node_reports_the_collector_channel_to_the_leader():
 def test_a_node_that_has_begun_a_new_epoch_finds_a_collector():
     node = ChannelNode()
     for channel in (6, 4):
-        # The wait differs between the two epochs, and so do the clock values in their echoes.
+        # Each round has its own epoch. The waits differ, so that the two echoes carry different
+        # clock values.
         node.run(1000 * channel)
         node.announce(channel, node.visit(), src=NOBODY)
         node.raft.leader = 2
@@ -164,7 +165,7 @@ def test_node_with_a_pending_proposal_does_not_scan():
 
     assert DISCOVER not in [kind for kind, _, _ in node.run(15_000)]
 
-    # An empty queue stands for the end of the proposal.
+    # Imitate the end of the proposal, by giving the node an empty queue.
     node.replica.proposals = Proposals(node.raft)
     assert DISCOVER in [kind for kind, _, _ in node.run(15_000)]
 

@@ -127,7 +127,7 @@ def test_unsorted_snapshot_does_not_stop_the_leader():
 
 def test_elections_do_not_delay_the_expiry():
     testbed = start_cluster()
-    # A node that has just booted writes checkpoints of its timers, so wait until that is over.
+    # A timer that starts within 10 s of a boot gets an early checkpoint. Wait, to avoid that.
     testbed.run(10_000)
     write(testbed, set_command("k", 1), ttl=3)
 
@@ -156,7 +156,7 @@ def test_key_expires_although_each_node_restarts_more_often_than_its_ttl():
 
 def test_key_expires_although_each_leader_has_just_installed_a_snapshot():
     testbed = start_cluster(step_ms=20, snapshot_entries=2, keep_entries=0)
-    # A node that has just booted writes checkpoints of its timers, so wait until that is over.
+    # A timer that starts within 10 s of a boot gets an early checkpoint. Wait, to avoid that.
     testbed.run(10_000)
     write(testbed, set_command("k", 1), ttl=12)
     began_ms = testbed.now_ms
@@ -246,7 +246,7 @@ def test_app_that_has_filled_the_heap_loads_no_service_into_it():
 
     raises(MemoryError, nodes.do, cluster.set("k", 1, ttl=5))
     assert replica.find(Expiry) is None
-    # A question about a lock would load the lease service.
+    # `holder` has to load the lease service, for which there is no memory either.
     raises(MemoryError, nodes.do, cluster.holder("k", stale=True))
 
 

@@ -37,7 +37,8 @@ class HeldLock:
         self.claim = self.leases.claim(KEY, ttl_ms)
         testbed.run(300)
         assert self.is_stored()
-        # Tests pass `drop` to block the renewal that must confirm the claim before it is entered.
+        # A lock can be entered only after a renewal has confirmed the claim. Tests pass `drop` to
+        # block that renewal.
         has_entered = self.leases.enter(self.claim)
         assert has_entered == (drop is None)
 
@@ -132,12 +133,12 @@ def test_no_read_is_granted_while_an_expiry_is_unsent():
 
 def test_a_renewal_counts_only_once_an_entry_of_the_current_term_is_applied():
     held = HeldLock()
-    # The holder gets heartbeats but no entries, so it never applies one of the new term.
+    # The holder gets heartbeats but no entries, so it never applies an entry of the new term.
     held.testbed.drop = lambda message, to: to == held.node.number and bool(message.entries)
     held.transfer(held.other)
 
-    # Imitate a new leader that has not sent its first entry yet. The holder has already applied
-    # the read index of such a leader.
+    # Imitate a new leader that has not sent its first entry yet. Such a leader answers with a read
+    # index that the holder has already applied.
     reads = held.node.driver.replica.reads
     for read in reads._reads:
         read.index = held.node.raft.applied_index

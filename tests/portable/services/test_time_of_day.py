@@ -100,7 +100,8 @@ def test_time_survives_on_one_node_without_a_quorum_but_not_a_power_cut_of_all()
 def test_time_that_was_set_last_wins_after_a_partition_even_if_it_turns_the_clock_back():
     nodes = Clocks()
     alone = nodes.follower()
-    # Give the node a time first, so that its next `set_time` does not count as a fallback.
+    # A time that is set on a node without a time is only a fallback. Give the node a time first, so
+    # that its next `set_time` counts fully.
     nodes.set_time(alone, NOON)
     nodes.isolate(alone)
     # Set the time repeatedly, so that the leader's side of the partition has the higher serial
@@ -120,7 +121,8 @@ def test_time_that_was_set_last_wins_after_a_partition_even_if_it_turns_the_cloc
 def test_fallback_time_does_not_override_the_time_of_other_nodes():
     """A time that is set on a node without a time is only a fallback."""
     for set_first in (
-        # This setting is a fallback too, but the earlier fallback wins.
+        # The leader has no time yet, so this time is a fallback too. Of two fallbacks, the one set
+        # first wins.
         lambda nodes: nodes.set_time(nodes.leader(), NOON),
         lambda nodes: nodes[nodes.leader()]._time_of_day().set(SNTP, NOON - FIRST_S),
     ):
@@ -173,7 +175,7 @@ def test_app_that_sets_the_time_in_a_loop_does_not_flood_the_radio():
         if is_time_broadcast(message)
     ]
 
-    # The 50 calls took half a second, and a node broadcasts about every 100 ms at most.
+    # The 50 calls took half a second, and a node's broadcasts are at least about 100 ms apart.
     assert 4 <= len(broadcasts) <= 6
 
 

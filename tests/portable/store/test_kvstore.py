@@ -103,7 +103,7 @@ def test_frequently_written_key_does_not_push_others_out_of_the_change_log():
     for _ in range(100):
         store.apply(add_command("busy", 1))
 
-    # Writing the value that "same" already had is no change.
+    # The key "same" was set to the value that it already had, which does not count as a change.
     assert store.changed_since(revision) == ["gone", "busy"]
     assert store.changed_since(store.revision) == []
     assert store.changed_since(0) is None, "the log does not reach back to revision 0"

@@ -180,8 +180,8 @@ def test_election_does_not_disturb_the_active_gateway():
     testbed.leader().off()
     testbed.until(lambda: testbed.leader() is not None)
     testbed.run(1000)
-    # If the gateway won that election, it has transferred its leadership. Wait out the pause before
-    # it may do so again.
+    # If the gateway won that election, it has since transferred its leadership. Wait until it is
+    # allowed to make another transfer.
     testbed.run(6000)
     term = testbed.leader().raft.term
 
@@ -338,7 +338,8 @@ def test_answer_of_an_mqtt_3_broker_is_recognised():
 def test_gateway_that_the_broker_rejects_is_replaced_only_after_a_minute():
     testbed = GatewayTestbed()
     first = testbed.gateway_id()
-    # A rejection of 20 s leaves the gateway in office. The reason 0 means success.
+    # If the broker rejects the gateway for only 20 s, the gateway keeps its appointment. Setting
+    # `reason` to 0 ends the rejection.
     testbed.broker.reason = BAD_CREDENTIALS
 
     testbed.broker.connection.send_packet(DISCONNECT, bytes([SERVER_SHUTTING_DOWN]))
@@ -394,7 +395,8 @@ def test_gateway_recovers_from_router_restarts_channel_changes_and_rejections():
     testbed = GatewayTestbed(5)
     term = testbed.leader().raft.term
 
-    # During an outage, the router is off if `rejection` is 0, and otherwise rejects all nodes.
+    # Each outage is (channel, rejection code, duration in ms). With code 0 the router is off. With
+    # any other code it rejects all nodes.
     outages = ((6, 5, 7000), (11, 15, 30_000), (1, 203, 60_000), (6, 0, 180_000), (11, 5, 2000))
     for value, (channel, rejection, outage_ms) in enumerate(outages, 1):
         testbed.broker.has_router = False

@@ -87,7 +87,7 @@ def test_string_can_be_emptied_but_not_by_invalid_text():
     assert home.store.get("note") == "hello"
     assert home.command("note", "").endswith("committed")
     assert home.store.get("note") == ""
-    # A key that does not exist yet cannot be set to an empty text.
+    # A key that does not exist yet cannot be set to an empty string.
     assert home.command("other", "").endswith("the value is empty")
 
 
@@ -216,7 +216,8 @@ def allow_for_new_gateway(before: dict, entities: dict, must_stay: dict, may_sta
         if key in entities or is_changed:
             must_stay.pop(key, None)
         if entities.get(key, {}).get("component") in SENSORS:
-            # A configured sensor without a value looks like one whose ephemeral key is gone.
+            # The gateway cannot tell a configured sensor without a value from a sensor whose
+            # ephemeral key is gone, so the entity may stay.
             may_stay.setdefault(key, 1)
         if key in may_stay and is_changed:
             # One more entity may stay if the settings change back before the resync ends.
@@ -294,7 +295,7 @@ def run_with_random_changes(seed: int) -> int:
 
 
 def test_broker_ends_with_what_the_store_and_the_settings_mean():
-    # Each run checks the broker itself.
+    # `run_with_random_changes` contains the assertions about the broker.
     outlived = sum([run_with_random_changes(seed) for seed in range(6)])
 
     assert outlived > 0, "no entity had to outlive its key, so that case was not tested"

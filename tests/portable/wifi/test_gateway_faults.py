@@ -41,12 +41,13 @@ def record_changes(testbed: GatewayTestbed, key: int, number: int = 0) -> list:
 
 
 def test_write_of_a_replaced_gateway_does_not_overwrite_newer_ones():
-    # The write must outlast the failover.
+    # The long `proposal_ms` keeps the old gateway's write pending until after the failover.
     testbed = GatewayTestbed(5, proposal_ms=10_000)
     testbed.write_by_mqtt(1, "9")
     values = record_changes(testbed, key=1)
 
-    # The isolated gateway cannot commit the 1. Its successor gets both writes from the broker.
+    # The isolated gateway cannot commit the write of 1. Its successor gets both writes from the
+    # broker.
     testbed.isolate(testbed.gateway_id())
     testbed.request_write(1, "1")
     testbed.write_by_mqtt(1, "2")
@@ -179,7 +180,7 @@ def run_with_random_faults(seed: int) -> int:
 def test_random_faults_never_let_an_older_change_overwrite_a_newer_one():
     seeds = range(6)
 
-    # Each run checks the order of the changes itself.
+    # `run_with_random_faults` asserts that the changes are in order.
     failovers = sum([run_with_random_faults(seed) for seed in seeds])
 
     assert failovers >= len(seeds), "there were too few failovers to prove anything"
@@ -333,7 +334,8 @@ def test_oversized_packet_is_not_buffered():
 
 def test_random_bytes_from_the_broker_only_end_the_connection():
     rng = Rng(1)
-    # These beginnings of malformed packets lead the random bytes deeper into the parser.
+    # Each prefix is the start of a packet, so that the random bytes after it get deeper into the
+    # parser.
     starts = (
         b"",
         b"\0\0",

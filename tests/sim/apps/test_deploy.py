@@ -93,7 +93,7 @@ def test_app_is_proven_once_it_has_run_for_a_minute_on_the_leader():
 
     apps.mark_stable()
     world.run(2000)
-    # During the trial, this failure would have caused a rollback.
+    # The trial is over, so this failure must not cause a rollback.
     world.admin.touch(1, lambda raft: apps.note_failure(raft.identity, new))
     world.run(1000)
 

@@ -28,7 +28,7 @@ from tests.support.worlds import world_with_leader
 
 MUTE = {"txpower": 2}
 OFF_MS = 400
-# Settings count as proven this long after the last node has had its turn.
+# New settings count as proven this long after the last node has tried them.
 PROVEN_MS = 7000
 
 
@@ -326,7 +326,7 @@ def test_flash_overrules_earlier_pushes_but_not_later_ones(site):
     assert site.roll_out(2, {site.world.leader(): INVALID}) == [1, 1, 1]
     assert node.config.txpower == 8
 
-    # A new revision replaces it.
+    # A new revision replaces the flashed value.
     assert site.roll_out(3) == [3, 3, 3]
     assert node.config.txpower == 20
 
@@ -419,7 +419,8 @@ def test_power_cut_in_any_write_leaves_old_or_new_settings(case, cuts_all):
             assert site.roll_out(2, {}) == [2, 2, 2]
         # After its first boot, no node may fall back to the flashed settings, which are revision 0.
         assert all(0 not in node.revisions[1:] for node in site.world.nodes.values())
-        # A cut that is still pending lies beyond the last write, so all writes have been tried.
+        # If the power cut has not happened, it was scheduled after the last write. A cut has then
+        # been tried at every write.
         if victim.operations_until_cut:
             break
     assert operation > 12, "too few writes were interrupted"

@@ -175,7 +175,8 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
     their calls to the cluster do not.
     """
     random = Random(seed)
-    # The heap has room for this many calls of 500 bytes. A task takes 260 bytes.
+    # `room` is the number of cluster calls that fit into the heap. A call takes 500 bytes, and a
+    # task 260.
     room = random.randrange(8, 40)
     if seed % 2:
         tasks = random.randrange(room * 3 // 4, room)
@@ -278,7 +279,8 @@ def test_app_that_resets_its_board_restarts_with_backoff_and_is_never_disabled()
     assert pauses == [f"app.py restarts in {seconds} s" for seconds in (1, 2, 4, 8, 16)]
     assert app_statuses(world)[0].error == "app.py has called machine.reset"
 
-    # The board has booted six times. The power cut adds a boot, and the app's next reset another.
+    # The board has booted six times. The power cut causes the seventh boot, and the app's next
+    # reset the eighth.
     world.nodes[1].kill(lasts_s=0.1)
     assert world.run_until_true(lambda: boots(world) == [8], 1000), "a power cut ends the pause"
 

@@ -122,7 +122,8 @@ async def main(cluster):
         world.run(20)
     world.run(1600)
 
-    # The water's first conversion began before its temperature was set, and so still gives 21.0.
+    # The water sensor began its first measurement before the temperature was set, so it still
+    # reports 21.0.
     assert [text for _, text in output] == ["pressed", "65535 30.5 21.0", "65535 30.5 -3.0"]
     kinds = [part["kind"] for part in world.nodes[1].parts()]
     assert kinds == ["button", "lamp", "thermometer", "lights", "thermometer", "slider"]

@@ -49,7 +49,7 @@ ALL = {(x, y) for x in range(128) for y in range(64)}
         (b"\xd3\x01", {(0, 63), (1, 0)}),  # display offset 1
         # These bytes 0xAE are arguments, so they must not switch the display off.
         (b"\x81\xae\x26\xae\xae\xae\xae\xae\xae", {(0, 0), (1, 1)}),
-        # Page addressing stays in its page.
+        # In page addressing mode, data wraps around within the same page.
         (b"\xb2\x0f\x17", {(127, 16), (0, 17)}),
         (b"\x20\x00\x21\x05\x05\x22\x01\x02", {(5, 8), (5, 17)}),  # horizontal, one column
         (b"\x20\x01\x21\x05\x09\x22\x01\x02", {(5, 8), (5, 17)}),  # vertical
@@ -93,7 +93,8 @@ def test_transfers_block_the_node_while_their_bits_are_on_the_wire(chip, machine
     assert result_and_ms(machine.I2C(1, freq=100_000).writeto, ADDRESS, bytes(999)) == (999, 90)
     assert result_and_ms(machine.SPI(1, baudrate=80_000).read, 100) == (bytes(100), 10)
 
-    # A UART blocks until a read times out, or until all that is written fits into its buffer.
+    # A UART read blocks until its timeout. A write blocks until the rest of its data fits into the
+    # buffer.
     uart = machine.UART(1, 10_000, tx=17, rx=16, timeout=7)
     assert result_and_ms(uart.readline) == (None, 7)
     assert result_and_ms(uart.write, "fits") == (4, 0)

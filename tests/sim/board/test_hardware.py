@@ -142,7 +142,8 @@ def test_handlers_do_not_nest_and_at_most_eight_wait(output):
     await asyncio.sleep(0.1)
     print(len(calls))
     """
-    # The first call causes 20 edges. None is handled inside that call, and 8 are handled after it.
+    # The handler's first call causes 20 edges. None of them is handled during that call, and only 8
+    # afterwards.
     assert output(app, wire) == ["1", "9"]
 
 
@@ -435,7 +436,8 @@ async def main(cluster):
 
         def watch(seconds):
             for _ in range(2 * seconds):
-                # Poll so rarely that the node sleeps again before this host can challenge it.
+                # Poll so rarely that the node is asleep again before the host can start a handshake
+                # with it.
                 time.sleep(0.5)
                 watching.poll()
 

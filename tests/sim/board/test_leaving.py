@@ -19,7 +19,7 @@ ENDINGS = {
     "restarted": lambda node: node.reset(),
     "crashed": lambda node: node.reset("after an error", is_crash=True),
 }
-# The bodies that enter their lock in the ordinary way.
+# The names of the lock bodies in BODIES whose app enters the lock in the ordinary way.
 ENTERING = [name for name in BODIES if not name.startswith("enters")]
 # The bodies of ENTERING that keep waiting, instead of ending their app after two seconds.
 WAITING = [name for name in ENTERING if "asyncio.sleep(2)" not in BODIES[name]]
@@ -156,7 +156,7 @@ def test_app_that_is_being_stopped_cannot_enter_again():
 
 def test_body_is_not_cancelled_twice_if_it_loses_its_lock_while_its_app_is_stopped():
     source = lock_apps.source("short finally", ttl=1)
-    # Try several delays, so that one of them makes the two events coincide.
+    # Try several delays, so that in one case the lock is lost just as the app is being stopped.
     for delay_ms in range(200, 500, 50):
         pumps = Pumps(source)
 

@@ -33,7 +33,8 @@ def test_rollback_deletes_the_file_that_the_push_has_added():
     world.admin.push(pack({"app": READS_CONFIG}).bundle)
     assert world.run_until_true(lambda: world.checks.store.get("starts") == 1, 5000)
 
-    # The invalid file makes the app fail, so the app counts a second start only once it is gone.
+    # The invalid config.json makes the app fail. The app can count its second start only after that
+    # file has been removed.
     world.admin.push(pack({"app": READS_CONFIG, "/config.json": b"{"}).bundle)
     assert world.run_until_true(lambda: "config.json" in world.nodes[1].files.contents, 5000)
     assert world.run_until_true(lambda: world.checks.store.get("starts") == 2, 20_000)

@@ -154,7 +154,8 @@ def test_an_interrupted_backoff_continues():
     air = new_air("radio")
     air.rng.randrange = Mock(side_effect=[10, 2])  # the backoffs, in slots
 
-    # A would begin after DIFS and 10 slots, but B begins when four of those slots are over.
+    # A would begin after DIFS and 10 slots. B begins first, when A has waited only four of its
+    # slots.
     air.submit(0, A, length=50)
     air.submit(2 * SLOT_US, B, length=50)
 

@@ -87,10 +87,12 @@ def test_costs_are_interpolated_between_measured_sizes():
     sizes = 50, 100, 200, 600
 
     counts = [table.counts("pack", frame_type=0, is_leader=True, size=size) for size in sizes]
-    # Below the first point, a count is constant. Above the last, it is proportional to the size.
+    # Below the first point, a count is constant. Above the last, the count of snapshot work such as
+    # "pack" is proportional to the size.
     assert [misses for _, misses, _ in counts] == [10, 10, 30, 100]
 
-    # An unmeasured frame type and role cost the same as a measured one, here at its largest size.
+    # Acks have no measurement, so they cost as much as an AppendEntries. Only snapshot work is
+    # scaled up, so a larger frame gets the cost of the largest measured size.
     assert table.counts("in", frame_type=ACK, is_leader=False, size=600) == [3000, 50, 16]
 
 
@@ -105,7 +107,8 @@ def test_only_a_sleeping_loop_waits_for_a_tick(monkeypatch):
     monkeypatch.setattr(node.driver, "idle_ms", lambda: 12)
     monkeypatch.setattr(node.driver, "sleep_ms", lambda: 10)
 
-    # `wait` returns when the loop runs next. A sleep of 10 ms is rounded up to the next tick.
+    # `wait` returns the time at which the loop next runs. A sleep of 10 ms is rounded up to the
+    # next tick.
     waits_us = [node.processor.wait(at_us, has_input=False) - at_us for at_us in range(TICK_US)]
     assert (min(waits_us), max(waits_us)) == (10_000, 10_000 + TICK_US - 1)
 
