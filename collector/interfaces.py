@@ -12,7 +12,7 @@ class Station(Protocol):
         """Leave the router's network, and tune to `channel`."""
 
     def settle(self, channel: int, /) -> object:
-        """Join the network again, which was on `channel`."""
+        """Rejoin the router's network, which was last seen on `channel`."""
 
 
 class CollectorRadio(Protocol):

@@ -204,6 +204,7 @@ class Batch:
         self._buf[:HEAD_SIZE] = head(FRAMES)
 
     def __len__(self) -> int:
+        """Return the size of the batched records in bytes, which is 0 for an empty batch."""
         return self._end - FRAMES_HEAD_SIZE
 
     def add(self, ticks_ms: int, rssi: int, mac: bytes, frame: "Buffer", length: int) -> bool:

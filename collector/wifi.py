@@ -29,7 +29,11 @@ class AccessPoint:
         self.settle(radio.channel)
 
     def visit(self, channel: int) -> None:
-        """Tune to `channel` briefly. Stop the access point, whose hosts would pin the channel."""
+        """Tune to `channel` for a scan.
+
+        The access point is stopped first, because the channel cannot change while hosts are
+        connected.
+        """
         if self._wlan.active():
             self._wlan.active(False)
         self._radio.tune(channel)
@@ -38,7 +42,8 @@ class AccessPoint:
         """Move the network to `channel`, if that is possible. Hosts reconnect automatically."""
         if channel > ACCESS_POINT_CHANNELS:
             print("raftnow: the cluster is on channel %d, where no network can be opened" % channel)
-            channel = 1  # Hosts can still connect there, and learn the reason.
+            # Fall back to channel 1, so that hosts can still connect and learn what is wrong.
+            channel = 1
         wlan = self._wlan
         settings = self._settings
         self.visit(channel)
@@ -68,7 +73,11 @@ class WifiStation:
         self.settle(radio.channel)
 
     def visit(self, channel: int) -> None:
-        """Tune to `channel` briefly. Leave the router's network, which would pin the channel."""
+        """Tune to `channel` for a scan.
+
+        The station disconnects first, because the channel cannot change while it is connected to a
+        router.
+        """
         if not self._is_away:
             self._is_away = True
             self.is_connected = False
@@ -90,7 +99,8 @@ class WifiStation:
         is_connected = self._wlan.isconnected()
         if is_connected:
             if not self.is_connected:
-                # The Wi-Fi driver enables power saving on each connection, which loses frames.
+                # The Wi-Fi driver enables power saving each time it connects. A sleeping radio
+                # misses frames, so disable power saving again.
                 self._wlan.config(pm=network.WLAN.PM_NONE)
             has_new_channel = self._radio.follow()
             if has_new_channel or not self.is_connected:

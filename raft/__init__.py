@@ -76,11 +76,12 @@ __all__ = [
 
 
 def __getattr__(name: str) -> object:
-    """Import a public name on first use, because the firmware needs only the other modules."""
+    """Import a public name on first use, so that the firmware never has to load `raw_node`."""
     if name in __all__:
         return getattr(__import__("raftnow.raft.raw_node", None, None, [name]), name)
     try:
-        # Import a submodule here, because MicroPython looks for none after an AttributeError.
+        # `name` may be a submodule. Import it here: unlike CPython, MicroPython does not try that
+        # import after an AttributeError.
         return __import__("raftnow.raft." + name, None, None, [name])
     except ImportError:
         raise AttributeError("module 'raftnow.raft' has no attribute '%s'" % name)

@@ -16,7 +16,9 @@ if TYPE_CHECKING:
     from raftnow.raft.core import Raft
     from raftnow.raft.message import Message
 
-_GUARD_SLOTS = const(6)  # slots allowed for receiving and handling the last requested ack
+# An unsolicited ack waits this many extra time slots, so that its sender can first receive and
+# handle the last requested ack.
+_GUARD_SLOTS = const(6)
 
 
 class AckState:
@@ -44,12 +46,14 @@ class AckState:
             self.last_leader = self.leader
         self.leader = NOBODY
         self.matched_index = 0  # our log matches the leader's up to this index
-        self.quiet_until_ms = 0  # until then, a gap is reported only on request
+        # Until this time, we report a gap in our log only if the leader requests an ack.
+        self.quiet_until_ms = 0
         self.leader_commit = 0  # the highest commit index that the leader has sent
         # Epoch and sequence number of the newest AppendEntries. Our next ack echoes them.
         self.epoch = 0
         self.seq = 0
-        self.grants_lease = False  # whether we granted the lease that this AppendEntries asked for
+        # Whether we granted the leader lease that the newest AppendEntries asked for.
+        self.grants_lease = False
         self.cancel_reply()
 
     def invalidate_from(self, index: int) -> None:
@@ -64,13 +68,17 @@ class AckState:
     def cancel_reply(self) -> None:
         """Cancel the pending ack or vote."""
         self.due_ms: int | None = None  # when the reply is sent; None if none is scheduled
-        # The wait for the reply's time slot. When our write to storage has finished, this wait is
-        # converted to `due_ms`, and becomes None.
+        # How long the reply must wait for its time slot. The wait starts when our write to storage
+        # has finished: `due_ms` is then set, and this field becomes None.
         self.wait_ms: int | None = None
-        self.is_requested = False  # whether the reply is mandatory: requested, or a gap report
-        # An unsolicited ack is sent only if the leader may not know that this index is committed.
+        # True if the reply must be sent: the leader has requested it, or it reports a gap.
+        self.is_requested = False
+        # The index for which an unsolicited ack is scheduled. The ack is dropped if the leader
+        # evidently knows that this index is committed.
         self.pending_index = 0
-        self.gap_index: int | None = None  # the logs may match up to here; None if there is no gap
+        # If our log has a gap, the highest index at which it may match the leader's log. Otherwise
+        # None.
+        self.gap_index: int | None = None
         self.gap_term = 0  # the term of our entry at `gap_index`
         # If the reply is a vote: (candidate id, candidate incarnation, flags).
         self.vote: tuple[int, int, int] | None = None
@@ -99,6 +107,7 @@ def accept_append(raft: "Raft", message: "Message", index: int, has_new_entries:
     """
     ack_state = raft.ack_state
     ack_state.matched_index = max(ack_state.matched_index, index)
+    # The leader's durable index counts as the leader's own ack.
     ack_state.acks[ack_state.leader] = max(
         ack_state.acks.get(ack_state.leader, 0), message.durable_index
     )
@@ -115,8 +124,8 @@ def accept_append(raft: "Raft", message: "Message", index: int, has_new_entries:
         and raft.identity in raft.configuration.voters  # only voters' acks commit entries
     ):
         ack_state.pending_index = ack_state.matched_index
-        # We were not asked, but a requested ack may be lost. So schedule an unsolicited ack, which
-        # `reply_if_due` sends only if it has overheard too few others.
+        # The leader did not ask us, but another voter's ack may get lost. So schedule an
+        # unsolicited ack. `reply_if_due` drops it if we overhear enough acks from other voters.
         _schedule_ack(raft, message, False)
 
 
@@ -130,7 +139,8 @@ def report_gap(raft: "Raft", message: "Message", index: int, term: int) -> None:
         term: The term of our entry at `index`.
     """
     if not _is_requested(raft, message):
-        # Unsolicited reports could overload the leader, so they pause, and learners take turns.
+        # Too many unsolicited gap reports would overload the leader. So a node sends none before
+        # `quiet_until_ms` (see `postpone_gap_reports`), and learners take turns.
         if raft.now_ms < raft.ack_state.quiet_until_ms:
             return
         is_learner = raft.identity in raft.configuration.learners
@@ -139,8 +149,8 @@ def report_gap(raft: "Raft", message: "Message", index: int, term: int) -> None:
 
     ack_state = raft.ack_state
     if ack_state.gap_index is None or index < ack_state.gap_index:
-        # A retransmission may span several frames, and only the last one requests an ack. Report
-        # the lowest gap.
+        # A retransmission may span several frames, and only the last one requests an ack. Each
+        # frame may reveal a gap, so keep the lowest index for that ack.
         ack_state.gap_index = index
         ack_state.gap_term = term
     _schedule_ack(raft, message, True)
@@ -150,21 +160,22 @@ def _is_requested(raft: "Raft", message: "Message") -> bool:
     """Return True if the AppendEntries `message` requests an ack from this node."""
     slot = raft.configuration.slot(raft.identity)
     if slot is None:
-        # We are not in our own newest configuration, so the mask has no bit for us. Reply to every
-        # eighth frame, so that the leader notices us.
+        # Our newest configuration does not list us, so we know of no bit for us in the ack mask.
+        # Reply to every eighth frame, so that the leader notices us.
         return message.count % 8 == raft.id % 8
     return (message.ack_mask & (1 << slot)) != 0
 
 
 def _schedule_ack(raft: "Raft", message: "Message", is_requested: bool) -> None:
-    """Schedule our ack of `message` in its time slot, and send it at once if that is the first.
+    """Schedule our ack of `message` for our time slot. If we have the first slot, send it now.
 
-    Without `is_requested`, the ack is unsolicited, and is dropped if it turns out to be redundant.
+    If `is_requested` is False, the ack is dropped should it turn out to be redundant.
     """
     ack_state = raft.ack_state
     wait_ms = raft.settings.slot_ms * _slots_before(raft, message)
     if is_requested and not ack_state.is_requested:
-        ack_state.due_ms = None  # discard the time of the unsolicited ack
+        # The requested ack replaces any unsolicited ack that was scheduled.
+        ack_state.due_ms = None
     if ack_state.wait_ms is None or wait_ms < ack_state.wait_ms:
         ack_state.wait_ms = wait_ms
     if is_requested:
@@ -186,8 +197,9 @@ def _slots_before(raft: "Raft", message: "Message") -> int:
     if slot is None:
         return bit_count(selected) + _GUARD_SLOTS
 
-    # The frame's count selects the slot that replies first. `earlier` has the bits from that slot
-    # up to just below ours. The modulo wraps the range around if the first slot is above ours.
+    # Members reply in the order of their slots, starting at a slot that rotates with the frame's
+    # count. `earlier` is the mask of the slots from that start up to, but excluding, ours. If the
+    # start is above our slot, `% everyone` wraps the mask around.
     earlier = ((1 << slot) - (1 << (message.count % len(configuration.members)))) % everyone
     if not selected & (1 << slot):
         # An unsolicited ack waits for all requested acks, and for the earlier unsolicited ones.
@@ -262,7 +274,7 @@ def schedule_vote(raft: "Raft", request: "Message", flags: int) -> None:
     ack_state = raft.ack_state
     voters = raft.configuration.voters
     previous_leader = ack_state.last_leader if ack_state.leader == NOBODY else ack_state.leader
-    # Count the voters that reply before us. The frame's count selects the first of them.
+    # Count the voters that reply before us. Which voter starts rotates with the frame's count.
     position = 0
     for slot in range(request.count, request.count + len(voters)):
         peer = voters[slot % len(voters)]
@@ -281,7 +293,8 @@ def on_ack(raft: "Raft", message: "Message") -> None:
         return
     ack_state = raft.ack_state
     if len(ack_state.acks) > MEMBERS_MAX:
-        # Forget former members. The leader's commit index makes up for the discarded acks.
+        # Former members have piled up in the table, so empty it. The discarded acks are not
+        # essential, because the leader also sends us its commit index.
         ack_state.acks.clear()
     ack_state.acks[message.sender] = max(ack_state.acks.get(message.sender, 0), message.index)
     advance_commit(raft)
@@ -299,8 +312,8 @@ def advance_commit(raft: "Raft") -> None:
     limit = ack_state.matched_index
     if raft.role != FOLLOWER or limit <= raft.commit_index:
         return
-    # If our newest configuration lies beyond the entries known to match the leader's, the leader
-    # may have other voters. A majority of ours would prove nothing, so commit nothing.
+    # If our newest configuration lies beyond `limit`, the leader may not have that entry, and may
+    # have other voters. Acks from a majority of our voters then prove nothing.
     if raft.configuration_index > limit:
         return
     raft.commit_if_majority(lambda peer: ack_state.acks.get(peer, 0), limit)

@@ -69,8 +69,8 @@ def on_catch_up(raft: "Raft", message: "Message") -> None:
     hint_term = log.term_at(hint_index)
     if hint_term is not None:  # None if the entry has been compacted
         answer = raft.outbox.add(ACK, message.src, raft.term)
-        # Refer to no AppendEntries. Then the receiver cannot mistake this reply for an ack, even if
-        # it has become the leader meanwhile.
+        # These zeros match no AppendEntries. So the receiver cannot count this reply as an ack,
+        # even if it has become the leader meanwhile.
         answer.dst_epoch = 0
         answer.acked_seq = 0
         answer.flags = 0
@@ -107,9 +107,11 @@ def _has_invalid_entries(raft: "Raft", message: "Message") -> bool:
 
 
 def _lacks_committed(raft: "Raft", index: int, term: int) -> bool:
-    """Return True if a log with an entry of `term` at `index` must lack a committed entry.
+    """Return True if another log, which has `term` at `index`, conflicts with committed entries.
 
-    This relies on terms never decreasing along a log.
+    Terms never decrease along a log. So an entry after our commit index cannot have a lower term
+    than our last committed entry. An entry up to our commit index must have the same term as ours,
+    which we can check only until we compact that entry.
     """
     log = raft.log
     if index > raft.commit_index:

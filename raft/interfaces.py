@@ -64,7 +64,7 @@ class StateMachine(Protocol):
     """
 
     def apply(self, command: bytes, /) -> int:
-        """Apply a committed command. After a restart, those since the last snapshot are replayed.
+        """Apply a committed command. A restart replays the commands since the last snapshot.
 
         Args:
             command: At most `raft.wire.ENTRY_MAX` bytes.
@@ -116,11 +116,17 @@ class Spool(Readable, Protocol):
     """
 
     def reset(self, size: int, /) -> None:
-        """Discard the data, and reserve `size` bytes (up to 65,535), or none if they do not fit."""
+        """Discard the data, and reserve `size` bytes, at most 65,535.
+
+        If there is not enough space, nothing is reserved.
+        """
         ...
 
     def write(self, offset: int, data: Buffer, /) -> None:
-        """Store `data` at `offset`, as far as space is reserved. Each byte is written only once."""
+        """Store `data` at `offset`, dropping any bytes beyond the reserved size.
+
+        The core writes each byte only once after a `reset`.
+        """
         ...
 
 
@@ -135,7 +141,10 @@ class Sealer(Protocol):
         ...
 
     def seal(self, buf: bytearray | memoryview, end: int, /) -> None:
-        """Encrypt the whole blocks `buf[:end]` in place, and write their 8-byte tag after them."""
+        """Encrypt `buf[:end]` in place, and write the 8-byte tag after it.
+
+        `end` is a multiple of the block size.
+        """
         ...
 
     def open(self, frame: Buffer, end: int, secret_number: int, /) -> memoryview | None:

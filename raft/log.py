@@ -25,7 +25,8 @@ class Log:
     """
 
     def __init__(self) -> None:
-        # One sequence per field. A tuple per entry would take 1.3 KB more of a busy node's heap.
+        # Terms, kinds and data are stored in parallel sequences. A tuple per entry would take 1.3
+        # KB more of a busy node's heap.
         self._terms: list[int] = []
         self._kinds = bytearray()
         self._data: list[bytes] = []

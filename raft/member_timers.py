@@ -53,8 +53,8 @@ def silence_ms(raft: "Raft", peer: int) -> int:
 def is_silent_for(raft: "Raft", peer: int, duration_ms: int) -> bool:
     """Return True if the follower with identity `peer` has been silent for `duration_ms`.
 
-    Leader only. The follower first gets one election timeout to ack this leader, because it may
-    have been unreachable only from the previous one.
+    Leader only. A follower that the previous leader could not reach may be in this leader's range.
+    So it counts as silent only after it has had one election timeout to ack this leader.
     """
     return not raft.is_recently_active(peer) and silence_ms(raft, peer) >= duration_ms
 
@@ -62,8 +62,8 @@ def is_silent_for(raft: "Raft", peer: int, duration_ms: int) -> bool:
 def is_online(raft: "Raft", peer: int) -> bool:
     """Return True unless the member with identity `peer` has been silent for `quorum_ms`.
 
-    A follower goes by the leader's last report. Once it has had no leader for `quorum_ms`, it
-    counts only itself as online.
+    A follower takes the answer from the leader's last report. A node that has had no leader for
+    `quorum_ms` counts only itself as online.
     """
     limit_ms = raft.settings.quorum_ms
     if peer == raft.identity:

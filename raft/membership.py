@@ -52,7 +52,8 @@ _ROLE = const(2)
 _MEMBER_SIZE = const(8)  # bytes per member in an encoded configuration
 _INCARNATION_MAX = const(0xFFFF)
 NODES_MAX = const(20)  # voters and learners; the largest cluster that the benchmarks cover
-MEMBERS_MAX = const(22)  # the most ids that fit into one entry, including those of removed nodes
+# The most members that fit into one configuration entry. Removed nodes count too.
+MEMBERS_MAX = const(22)
 VOTERS_MAX = const(7)  # seven tolerate three failures; each additional voter slows down writes
 _LEARNERS_AT_ONCE = const(3)  # about how many learners may send an extra ack for one frame
 
@@ -100,9 +101,11 @@ class Configuration:
         return self.identities.index(peer) if self.contains(peer) else None
 
     def is_learners_turn(self, turn: int) -> bool:
-        """Return True if a learner may send an extra ack. `turn` is the frame count plus an offset.
+        """Return True if it is a learner's turn to send an extra ack.
 
-        If all learners missed the same frame, their acks would otherwise overload the leader.
+        Learners take turns, because their acks would overload the leader if all of them missed the
+        same frame. `turn` is a count of frames or heartbeats, plus an offset that differs between
+        learners.
         """
         return turn % (1 + len(self.learners) // _LEARNERS_AT_ONCE) == 0
 
@@ -129,6 +132,7 @@ class Configuration:
     def next_incarnation(self, member: int) -> int:
         """Return an incarnation that the id `member` has never had."""
         if self.may_have_dropped(member):
+            # The id's last incarnation is unknown, so exceed the incarnations of all members.
             return 1 + max([m[_INCARNATION] for m in self.members])
         incarnation, _, _ = self.find(member)
         return incarnation + 1
@@ -137,8 +141,8 @@ class Configuration:
         """Return a copy in which the member with id `member` is replaced or added."""
         others = [m for m in self.members if m[_ID] != member]
         if len(others) >= MEMBERS_MAX:
-            # Drop a member with the lowest role, REMOVED. There always is such a member, because
-            # MEMBERS_MAX exceeds NODES_MAX.
+            # Make room by forgetting a removed node; REMOVED is the lowest role. There always is
+            # such a node, because MEMBERS_MAX exceeds NODES_MAX.
             others.remove(min(others, key=lambda m: m[_ROLE]))
         return Configuration(others + [(member, incarnation, role, chip)])
 
@@ -160,7 +164,7 @@ class Configuration:
 
 
 def bit_count(mask: int) -> int:
-    """Return the number of slots that `mask` selects."""
+    """Return the number of set bits in `mask`."""
     count = 0
     while mask:
         mask &= mask - 1  # clear the lowest set bit
@@ -294,7 +298,8 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
     if len(new.voters) > VOTERS_MAX:
         raise ValueError("at most %d nodes vote: remove a voter first" % VOTERS_MAX)
     if added and _may_vote(raft, added[0]) is None and raft.is_recently_active(added[0]):
-        raise ChangePending()  # the new voter's first ack is on the way
+        # Wait for the node's first ack, which says whether it may vote.
+        raise ChangePending()
     if added and not _may_vote(raft, added[0]):
         raise MayNotVote("node %d has vote = false, or has not answered this leader" % member)
 
@@ -307,7 +312,8 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
         )
     behind = [v for v in reachable if v != raft.identity and raft.followers[v].is_behind()]
     if len(reachable) - len(behind) < new.majority:
-        raise ChangePending()  # the majority would need a voter that may never catch up
+        # The new majority would depend on a voter that is behind, and that may never catch up.
+        raise ChangePending()
 
     raft.send_within(0)
     return raft.append_as_leader(CONFIGURATION, new.encode())
@@ -373,8 +379,8 @@ def adjust_voters(raft: "Raft") -> None:
     needs_successor = False
     for peer in configuration.voters:
         if _may_vote(raft, peer) is False and may_change(raft):
-            # If the demotion succeeds, `may_change` turns False and this function returns below.
-            # If it is rejected, a learner must be promoted first.
+            # This voter must not vote, so try to demote it. If that succeeds, `may_change` becomes
+            # False, and nothing else is changed now. If it fails, a learner must be promoted first.
             needs_successor = True
             _try_change_role(raft, peer, LEARNER)
 
@@ -430,6 +436,7 @@ def _is_promotable(raft: "Raft", peer: int) -> bool:
 
 
 def _try_change_role(raft: "Raft", peer: int, role: int) -> None:
+    """Change the role of identity `peer`, or do nothing if the change is not possible now."""
     try:
         change_role(raft, id_of(peer), role)
     except (ChangePending, ValueError):

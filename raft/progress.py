@@ -44,22 +44,26 @@ class Progress:
 
     def __init__(self, now_ms: int) -> None:
         self.match_index = 0  # the follower's log is durable and matches ours up to this index
-        self.matched_seq = 0  # the newest AppendEntries that the follower has accepted
-        self.acked_seq = 0  # the newest AppendEntries of this term that the follower answered
-        self.last_contact_ms = now_ms  # when that AppendEntries was sent
+        self.matched_seq = 0  # `seq` of the newest AppendEntries that the follower has accepted
+        self.acked_seq = 0  # `seq` of the newest AppendEntries that the follower has answered
+        self.last_contact_ms = now_ms  # when the AppendEntries with `acked_seq` was sent
         self.last_ack_ms = now_ms  # when an ack last arrived
         self.last_direct_ms = now_ms  # when an ack last arrived without a relay node
         self.is_electable = True  # False if the follower reports too few voters in its range
         self.may_vote: bool | None = None  # the follower's `may_vote`; None until its first ack
-        self.inherited_silence_ms = 0  # silence under earlier leaders (raft.member_timers)
+        # How long the follower had already been silent under earlier leaders (raft.member_timers).
+        self.inherited_silence_ms = 0
         self.grants_lease = False  # whether the follower's newest ack granted the lease
         self.is_ack_pending = True  # an ack was requested, and has not arrived yet
         self.ack_requested_ms = 0  # when that ack was first requested
-        # Since when the follower has lagged by at most a quarter of `settings.window`. None while
-        # it lags more.
+        # When the follower caught up, or None while it lags. It counts as caught up if it lags by
+        # at most a quarter of `settings.window`.
         self.caught_up_ms: int | None = None
-        self.retransmit_seq = 0  # a retransmission needs an ack of a frame newer than this one
-        self.catch_up_index = 0  # the follower needs retransmissions until it matches up to here
+        # The leader retransmits again only after the follower has answered a frame with a higher
+        # `seq` than this.
+        self.retransmit_seq = 0
+        # The follower needs retransmissions until its `match_index` reaches this index.
+        self.catch_up_index = 0
 
     def is_behind(self) -> bool:
         """Return True if the follower is known to lack entries that were already broadcast."""
@@ -99,11 +103,12 @@ class Progress:
             self.ack_requested_ms = now_ms
 
     def note_contact(self, raft: "Raft", message: "Message") -> None:
-        """Update the last contact. Only an ack of a newer AppendEntries proves contact."""
+        """Record the ack `message` as contact, if it answers a frame newer than `acked_seq`."""
         if message.dst_epoch != raft.epoch or message.acked_seq <= self.acked_seq:
             return
         if raft.now_ms - self.last_contact_ms > raft.settings.absent_ms:
-            self.caught_up_ms = None  # after an absence, the time spent caught up starts over
+            # The follower was absent, so restart the measurement of how long it has been caught up.
+            self.caught_up_ms = None
         self.is_ack_pending = False
         self.acked_seq = message.acked_seq
         sent_ms = raft.sent_at_ms(message.acked_seq)
@@ -127,7 +132,9 @@ class AckSchedule:
         self.next_slot = 0  # where the round-robin choice of voters continues
         self.members: list[tuple[int, Progress]] = []  # each follower's (mask bit, progress)
         self.voter_mask = 0  # the ack mask that selects the voters among `members`
-        self.confirm_seq = 0  # a majority must ack an AppendEntries newer than this one
+        # To confirm our leadership for pending reads, a majority must ack an AppendEntries with a
+        # higher `seq` than this.
+        self.confirm_seq = 0
         # The extra time that acks may spend in the receive buffer of an overloaded leader. The
         # leader waits that much longer before it asks again, so as not to add to its own load.
         self.lag_ms = 0
@@ -158,11 +165,13 @@ class AckSchedule:
         """
         now_ms = raft.now_ms
         heartbeat_ms = raft.settings.heartbeat_ms
-        # `overdue` selects the followers whose ack, or our request for it, appears to be lost.
+        # `overdue` is the mask of the followers that should have acked by now. Either our request
+        # or their ack was probably lost.
         overdue = self._pending_before(now_ms - raft.settings.response_ms - self.lag_ms)
         mask = 0
         if not has_new_entries and raft.commit_index < raft.sent_index and not self.lag_ms:
-            # The voters that were asked first did not commit the entries, so ask the others too.
+            # The acks that we requested have not sufficed to commit the entries. So ask every voter
+            # that has not acked them.
             mask = self._voters_lacking(raft.sent_index)
 
         if now_ms >= self.beat_at_ms:
@@ -171,11 +180,13 @@ class AckSchedule:
             self.beat += 1
             self.beat_at_ms = now_ms + heartbeat_ms
             mask |= self._followers_in_turn(raft, overdue)
-            # To keep its lease, the leader needs acks from a majority within every two consecutive
-            # periods. So ask enough voters to form a majority with those of the last period.
+            # To keep its lease, the leader needs acks from a majority in any two consecutive
+            # periods. So add voters until the voters asked in this period and in the previous
+            # period form a majority.
             mask |= self._complete_majority(raft, mask | recently_asked, overdue) & ~recently_asked
 
-        # New entries and pending reads need a majority. A transfer needs its target's ack.
+        # New entries and pending reads need acks from a majority. A leadership transfer needs an
+        # ack from its target.
         if has_new_entries or not is_confirmed(raft, self.confirm_seq):
             mask = self._complete_majority(raft, mask, overdue)
         if raft.transfer_to != NOBODY:
@@ -187,7 +198,7 @@ class AckSchedule:
         return mask
 
     def _pending_before(self, before_ms: int) -> int:
-        """Return the followers that still owe an ack that was requested before `before_ms`."""
+        """Return the mask of the followers that still owe an ack requested before `before_ms`."""
         mask = 0
         for bit, follower in self.members:
             if follower.is_ack_pending and follower.ack_requested_ms < before_ms:
@@ -195,7 +206,7 @@ class AckSchedule:
         return mask
 
     def _voters_lacking(self, index: int) -> int:
-        """Return the voters that have not acked the entry at `index`."""
+        """Return the mask of the voters that have not acked the entry at `index`."""
         mask = 0
         for bit, follower in self.members:
             if follower.match_index < index:
@@ -203,7 +214,10 @@ class AckSchedule:
         return mask & self.voter_mask
 
     def _asked_since(self, since_ms: int) -> int:
-        """Return the followers whose latest ack was first requested since `since_ms`."""
+        """Return the mask of the followers that were asked for an ack since `since_ms`.
+
+        Repeating the request for a pending ack does not count.
+        """
         mask = 0
         for bit, follower in self.members:
             if follower.ack_requested_ms >= since_ms:
@@ -211,7 +225,11 @@ class AckSchedule:
         return mask
 
     def _followers_in_turn(self, raft: "Raft", overdue: int) -> int:
-        """Return the followers that ack this heartbeat. Those in `overdue` get extra turns."""
+        """Return the mask of the followers whose turn it is to ack this heartbeat.
+
+        A voter has its turn every _BEATS_PER_ACK heartbeats, and a learner half as often. Voters in
+        the mask `overdue` are always asked, and overdue learners get extra turns.
+        """
         mask = overdue & self.voter_mask
         turn = self.beat
         for bit, _ in self.members:
@@ -245,11 +263,12 @@ class AckSchedule:
 def request_confirmation(raft: "Raft") -> None:
     """Request acks from a majority with the next AppendEntries, to confirm leadership for a read.
 
-    That frame is sent at once, but no sooner than `slot_ms` after the previous one, so that
-    concurrent reads share it.
+    That frame is sent as soon as `slot_ms` has passed since the previous AppendEntries. The short
+    delay lets concurrent reads share one frame.
     """
     raft.ack_schedule.confirm_seq = max(raft.ack_schedule.confirm_seq, raft.append_seq)
-    if not is_confirmed(raft, raft.append_seq):  # always confirmed on a sole voter
+    # A sole voter is a majority by itself, and so needs no acks.
+    if not is_confirmed(raft, raft.append_seq):
         due_ms = (raft.sent_at_ms(raft.append_seq) or 0) + raft.settings.slot_ms
         raft.send_within(max(0, due_ms - raft.now_ms))
 

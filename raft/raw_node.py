@@ -31,7 +31,9 @@ if TYPE_CHECKING:
 # Every member has this incarnation, so a node that has lost its storage needs a new id.
 _INCARNATION = 1
 _RETRY_MS = 10  # pending proposals and reads are ticked at least this often
-_STATE_MAX = 60_000  # with the members and the sessions, a snapshot stays below 2**16 bytes
+# The largest state in bytes. It leaves space for the members and the sessions in a snapshot, which
+# must stay below 2**16 bytes.
+_STATE_MAX = 60_000
 # Each start of a node draws this many random bytes. The first _EPOCH_BYTES of them are its epoch,
 # and the rest become part of its session's name.
 _NONCE_BYTES = 7
@@ -83,7 +85,8 @@ INDETERMINATE = Result("INDETERMINATE")
 NO_LEADER = Result("NO_LEADER")
 BUSY = Result("BUSY")
 
-# The core uses small integers, which cost a board no heap.
+# The core represents roles and results as small integers, to save heap on a board. These tables
+# translate between those integers and the public constants.
 _ROLES = {
     codes.FOLLOWER: FOLLOWER,
     codes.PRE_CANDIDATE: PRE_CANDIDATE,
@@ -193,7 +196,8 @@ class RawNode:
         self._saved_hard_state = hard_state  # None until the first record is durable
         self._is_persisting = False  # True from a `Ready` until `advance`
         self._needs_tick = True
-        # Callbacks wait here for the end of `advance`, so that they may call this node.
+        # Callbacks are queued until the end of `advance`, where they can safely call this node's
+        # methods.
         self._callbacks: list[Callable[[], object]] = []
         self._frames: list[bytes] = []  # not yet returned by `advance`
 
@@ -219,8 +223,8 @@ class RawNode:
 
         raft.step(message, raft.now_ms)
         if self._state_machine.error is not None:
-            # The core has caught a ValueError from `restore`, taking it for a damaged snapshot.
-            # Raise it again, so that the caller learns of it.
+            # The state machine's `restore` raised a ValueError, which the core caught and treated
+            # as a damaged snapshot. Raise the error again, so that the caller sees it.
             raise self._state_machine.error
 
         if message.dst != raft.id:
@@ -313,6 +317,7 @@ class RawNode:
         membership.change_role(raft, node_id, _MEMBER_CODES[role])
 
     def _add_learner(self, node_id: int) -> None:
+        """Add a learner. Its id must never have been used, since incarnations are fixed here."""
         configuration = self._raft.configuration
         if configuration.may_have_dropped(node_id):
             raise ValueError("a cluster can use only %d ids in its life" % membership.MEMBERS_MAX)
@@ -345,6 +350,7 @@ class RawNode:
         if changes is not None and changes.snapshot is not None:
             packed = changes.snapshot
             snapshot = packed.index, packed.term, bytes(packed.read(0, packed.size))
+            # A record with a snapshot replaces the stored log, so it repeats all later entries.
             first_index = packed.index + 1
         indexes = range(first_index, raft.log.last_index + 1)
         entries = tuple((index,) + raft.log.entry(index) for index in indexes)
@@ -373,14 +379,16 @@ class RawNode:
             raise RuntimeError("persist what ready() returns before you call advance()")
 
         if raft.applied_index < raft.commit_index:
-            self._needs_tick = True  # a session may open, or a snapshot be taken
+            # Applying entries may open a session or take a snapshot, so there may be more work
+            # afterwards.
+            self._needs_tick = True
         raft.apply(self._proposals.on_applied)
         self._proposals.collect_results()
         self._reads.tick()
         raft.send(self._queue_frame)
         raft.send_chunks(self._queue_frame)
 
-        # A callback may add further callbacks, which wait for the next call.
+        # Run only the callbacks queued so far. Any that they add wait for the next `advance`.
         for _ in range(len(self._callbacks)):
             callback = self._callbacks.pop(0)
             callback()
@@ -446,6 +454,7 @@ class RawNode:
             self._callbacks.append(lambda: done(_RESULTS[code], *output))
 
     def _queue_frame(self, message: Message) -> None:
+        """Encode `message`, and keep the frame for `advance` to return."""
         frame = bytearray(wire.FRAME_MAX)
         length = self._codec.encode(message, frame)
         if message.type == codes.APPEND:
@@ -454,6 +463,7 @@ class RawNode:
 
 
 def _first_configuration(node_id: int, voters: set[int]) -> membership.Configuration:
+    """Validate the ids, and return the configuration with which the cluster begins."""
     if not 1 <= len(voters) <= membership.VOTERS_MAX:
         raise ValueError("a cluster begins with 1 to %d voters" % membership.VOTERS_MAX)
     if not all(codes.NOBODY < member < codes.FIRST_CLIENT_ID for member in voters | {node_id}):
@@ -464,7 +474,7 @@ def _first_configuration(node_id: int, voters: set[int]) -> membership.Configura
 def _replay(
     node_id: int, records: "Iterable[Ready]"
 ) -> "tuple[tuple[int, ...] | None, Snapshot | None, list[Entry]]":
-    """Return the hard state, the snapshot and the entries after it that `records` add up to."""
+    """Replay the stored `records`. Return (hard state, snapshot, entries after the snapshot)."""
     hard_state = None
     snapshot = None
     first_index = 1
@@ -489,7 +499,7 @@ def _replay(
     return hard_state, snapshot, log
 
 
-# What the core needs from its surroundings (`raft.interfaces`), in the simplest form.
+# Minimal implementations of the interfaces that the core needs (`raft.interfaces`).
 
 
 class _StateMachineAdapter:
@@ -583,5 +593,6 @@ class _Pseudorandom:
         self._state = pack("<BI", node_id, term)
 
     def below(self, limit: int) -> int:
+        """Return the next pseudorandom number, from 0 to `limit - 1`."""
         self._state = sha256(self._state).digest()
         return int.from_bytes(self._state[:3], "little") % limit

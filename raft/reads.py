@@ -32,8 +32,8 @@ if TYPE_CHECKING:
 
 CAPACITY = const(8)
 RESEND_MS = const(100)
-# The average gap between renewal retries, counted over all nodes. If retries came faster than the
-# leader can read them, the leader would never answer one in time again.
+# The nodes space out their renewal retries, so that the leader receives about one in this time.
+# Faster retries could pile up in its queue, until all its answers came too late.
 _RENEWAL_GAP_MS = const(25)
 _REQUESTER_ID = const(0)  # the position of the id in a Requester
 _BY_LEASE = (codes.LEASE, codes.RENEWAL)
@@ -58,8 +58,8 @@ class _Read:
         self.key = key
         self.index: int | None = None  # the confirmed read index, or None until it is known
         self.term = 0  # the term in which a leader recorded the index
-        # On the leader: the unconfirmed read index, and the sequence number after which a majority
-        # must ack an AppendEntries.
+        # On the leader: `unconfirmed_index` becomes the read index once a majority has acked an
+        # AppendEntries newer than `after_seq`.
         self.unconfirmed_index = 0
         self.after_seq = 0
         # On a follower: the leader that was asked, the request number, and when to retry.
@@ -111,6 +111,7 @@ class ReadQueue:
         self.tick()
 
     def _count_local(self) -> int:
+        """Return the number of this node's own pending reads, not counting renewals."""
         count = 0
         for read in self._reads:
             if read.requester is None and read.level != codes.RENEWAL:
@@ -118,7 +119,11 @@ class ReadQueue:
         return count
 
     def on_read(self, message: "Message") -> None:
-        """Handle a follower's Read or Renew. It replaces an earlier one of the same level."""
+        """Handle a follower's Read or Renew.
+
+        The leader keeps one request per follower and level, so a new request replaces the previous
+        one.
+        """
         raft = self.raft
         if raft.role != codes.LEADER or message.sender not in raft.followers:
             return
@@ -150,7 +155,7 @@ class ReadQueue:
         self.tick()
 
     def resend(self) -> None:
-        """Repeat all requests in the next tick, because the node has been unable to receive."""
+        """Repeat all requests in the next tick. Call this if responses may have been missed."""
         for read in self._reads:
             read.resend_at_ms = 0
 
@@ -174,7 +179,8 @@ class ReadQueue:
 
         # Obtain the read index.
         if read.index is not None and read.term < raft.term and read.index > raft.applied_index:
-            read.index = None  # a new leader's log may be shorter, so request a new index
+            # The new leader's log may end before the old read index, so request a new index.
+            read.index = None
         if read.index is None:
             if raft.role == codes.LEADER:
                 self._confirm(read)
@@ -183,7 +189,8 @@ class ReadQueue:
             elif raft.leader != codes.NOBODY:
                 self._ask_leader(read)
 
-        # Send the index to the follower that asked, or serve a local read once it is applied.
+        # If a follower asked, send it the read index. Serve a local read once the log is applied up
+        # to that index.
         if read.index is not None:
             if read.requester is not None:
                 self._send_read_index(read.requester, read.index)
@@ -201,13 +208,16 @@ class ReadQueue:
         return True
 
     def _confirm(self, read: _Read) -> None:
-        """Record the read index, and release it once leadership is confirmed. Leader only."""
+        """Choose the read index, and set `read.index` once our leadership is confirmed.
+
+        Leader only.
+        """
         raft = self.raft
         if read.term != raft.term:
             read.term = raft.term
             # The read index is `sent_index`. On a new leader that is the end of the log, so the
-            # read waits until an entry of this term is committed (thesis 6.4, step 1). Only on a
-            # sole voter can `commit_index` be higher, because it commits before it sends.
+            # read waits until an entry of this term is committed (thesis 6.4, step 1). `max` is for
+            # a sole voter, which commits entries before it sends them.
             read.unconfirmed_index = max(raft.sent_index, raft.commit_index)
             if read.level == codes.RENEWAL:
                 # A renewal does not wait for clients' writes.

@@ -61,7 +61,9 @@ if TYPE_CHECKING:
 
 SESSIONS_MAX = const(24)
 WINDOW = const(16)  # the most commands that one client may have outstanding
-HEAD_SIZE = const(9)  # bytes of session, sequence and waiting in an entry of commands
+# An entry of commands begins with the fields `session`, `sequence` and `waiting`, of this total
+# size.
+HEAD_SIZE = const(9)
 CLIENT_SIZE = const(11)  # bytes of a client name
 _HAS_FENCE = const(0x80)
 _FENCE_SIZE = const(5)
@@ -70,7 +72,7 @@ _NOT_APPLIED = bytes(_RESULT_SIZE)
 _METADATA_SIZE = const(28)
 # Offsets in a session.
 _ID_AT = const(11)
-_OLDEST_AT = const(15)  # results of lower sequence numbers have been discarded
+_OLDEST_AT = const(15)  # the oldest sequence number whose result is still cached
 _USED_AT = const(19)  # the log index of the session's latest entry, for LRU eviction
 _RESULTS_AT = const(23)
 _PART_BYTES = const(256)
@@ -79,8 +81,9 @@ _PART_BYTES = const(256)
 def client_name(src: int, incarnation: int, epoch: int, nonce: int = 0) -> bytes:
     """Return the 11-byte name that identifies a client (a node or a host) until it restarts.
 
-    A node adds a random `nonce`. If an older image of its flash is restored, it repeats an epoch,
-    and would take the cached results of that epoch's session for those of its new commands.
+    A node repeats an epoch if an older image of its flash is restored. It could then mistake the
+    old session's cached results for the results of its new commands. To prevent that, a node adds a
+    random `nonce`.
     """
     return pack("<BHII", src, incarnation, epoch, nonce)
 
@@ -91,7 +94,7 @@ def metadata_entry(metadata: tuple[int, ...]) -> bytes:
 
 
 def _is_metadata(data: "Buffer") -> bool:
-    """Return True if `data` begins with seven fields that are small enough for a frame."""
+    """Return True if `data` begins with seven metadata fields, each below COUNTER_LIMIT."""
     return len(data) >= _METADATA_SIZE and max(unpack_from("<7I", data)) < COUNTER_LIMIT
 
 
@@ -134,9 +137,9 @@ def commands_entry(
     return data
 
 
-# A session is a bytearray, which takes half the heap of an object. Invariants: `id <= used`,
-# `oldest` never decreases, and there are at most WINDOW results: only as many as the client has
-# commands outstanding at once.
+# A session is a bytearray, which takes half the heap of an object. It caches only as many results
+# as its client has commands outstanding, and at most WINDOW. Invariants: `id <= used`, and `oldest`
+# never decreases.
 
 
 def _last_used(session: bytearray) -> int:
@@ -145,7 +148,10 @@ def _last_used(session: bytearray) -> int:
 
 
 def _result_offset(session: bytearray, sequence: int) -> int:
-    """Return the offset of a command's result, which is below _RESULTS_AT if it was discarded."""
+    """Return the offset in `session` of the cached result for `sequence`.
+
+    An offset below _RESULTS_AT means that the result has been discarded.
+    """
     return _RESULTS_AT + (sequence - unpack_from("<I", session, _OLDEST_AT)[0]) * _RESULT_SIZE
 
 
@@ -252,6 +258,7 @@ class Sessions:
         """
         session = self._open.get(session_id)
         if session is None:
+            # Eviction takes the least recently used session, so every open session was used later.
             return NO_SESSION, 0, min(map(_last_used, self._open.values()), default=0)
         return _cached_result(session, _result_offset(session, sequence))
 
@@ -317,7 +324,7 @@ class Sessions:
             if session_id not in spans:
                 del self._open[session_id]
         for session_id, (at, size) in spans.items():
-            # Reuse the objects: new ones would be scattered among the garbage, and split the heap.
+            # Reuse the existing bytearrays, because allocating new ones would fragment the heap.
             self._open.setdefault(session_id, bytearray())[:] = table.read(at, size)
 
 
@@ -326,6 +333,7 @@ def _find_sessions(table: "Readable") -> dict[int, tuple[int, int]]:
     spans = {}
     at = _METADATA_SIZE
     while at < table.size:
+        # Each session is preceded by one byte, the number of its cached results.
         head = table.read(at, 1 + _RESULTS_AT)
         result_count = head[0]
         size = _RESULTS_AT + result_count * _RESULT_SIZE

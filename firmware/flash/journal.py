@@ -118,6 +118,7 @@ class Journal:
         self._identity = (member, incarnation, chip)
         pack_into("<BHI", self._buf, HEAD, member, incarnation, chip)
         self._append(IDENTITY, 7)
+        # A journal without a GENERATION record belongs to generation 1.
         if self.generation > 1:
             pack_into("<H", self._buf, HEAD, self.generation)
             self._append(GENERATION, 2)
@@ -132,7 +133,7 @@ class Journal:
         self._append(EPOCH, 8)
 
     def applied(self, index: int) -> None:
-        """Write that the entries up to `index`, which are already in the journal, are applied."""
+        """Record `index` as the applied index. Its entry must already be in the journal."""
         self._flush_entries()
         pack_into("<I", self._buf, HEAD, index)
         self._append(APPLIED, 4)
@@ -140,8 +141,8 @@ class Journal:
     def entry(self, index: int, entry: "Entry", applied_index: int = 0) -> None:
         """Write `entry`, a (term, kind, data), at `index`, replacing all entries from there on.
 
-        Consecutive entries share a record if they fit. The record also carries `applied_index`,
-        which must be below `index`, and so saves a call of `applied`.
+        Consecutive entries share a record if they fit. A new record also stores `applied_index`, so
+        no separate call of `applied` is needed. `applied_index` must be below `index`.
         """
         term, kind, data = entry
         size = 1 + len(data)
@@ -163,6 +164,7 @@ class Journal:
             self._term = term
             self._kind = kind
 
+        # Add the entry to the open record: a length byte, then the data.
         end = self._end
         self._buf[end] = len(data)
         self._buf[end + 1 : end + size] = data
@@ -189,6 +191,7 @@ class Journal:
 
         Later entries are retained only if the log has a matching entry at that index (§7).
         """
+        # Even an empty snapshot needs one record.
         for offset in range(0, max(1, snapshot.size), CHUNK):
             self._write_chunk(snapshot, offset)
 
@@ -222,6 +225,7 @@ class Journal:
         self.storage.finish()
 
     def _begin(self) -> None:
+        """Begin a new journal, which replaces the old one when `storage.finish` is called."""
         self.storage.begin()
         self._sequence = 0
         self._end = 0

@@ -88,6 +88,8 @@ class Recovery:
         recovered = Recovered()
         storage = self.storage
         storage.find()
+        # The storage is read in parts, such as sectors. Each part knows the sequence number of the
+        # record before it, which reveals lost records.
         while True:
             torn_at = self._read_part(recovered)
             previous_sequence = storage.next_part()
@@ -134,6 +136,7 @@ class Recovery:
 
         self.sequence = sequence
         self._restore(kind, rest[:length], recovered, at)
+        # The record is intact, but a power cut may have kept its mark from being written.
         if mark != MARK:
             storage.mark(at)
         return HEAD + length + FOOT
@@ -174,9 +177,10 @@ class Recovery:
                     % (self.storage.location(at), entry_kind)
                 )
 
-            # The record replaces all entries from its index on.
+            # Drop the entries at and after the record's first index. The record replaces them.
             while len(recovered.entries) >= position:
                 recovered.entries.pop()
+            # Each entry is a length byte followed by its data.
             start = ENTRIES_HEAD
             while start < len(payload):
                 end = start + 1 + payload[start]
@@ -211,6 +215,7 @@ class Recovery:
                 _install_snapshot(recovered, Snapshot(index, term, [partial]))
 
     def _note_applied(self, index: int, recovered: Recovered, at: int) -> None:
+        """Raise the applied index to `index`, and check that the log reaches that far."""
         recovered.applied_index = max(recovered.applied_index, index)
         base_index = 0 if recovered.snapshot is None else recovered.snapshot.index
         if recovered.applied_index > base_index + len(recovered.entries):
@@ -234,10 +239,11 @@ def _install_snapshot(recovered: "Recovered", snapshot: "Snapshot") -> None:
     base_index = 0 if recovered.snapshot is None else recovered.snapshot.index
     position = snapshot.index - base_index
     entries = recovered.entries
-    # `position` is 0 if the same snapshot is written again: then all entries stay.
+    # If the same snapshot was written twice, `position` is 0, and all entries are kept.
     if 0 < position <= len(entries):
         term, _, _ = entries[position - 1]
         if term != snapshot.term:
+            # The log conflicts with the snapshot, so drop all entries.
             position = len(entries)
     recovered.entries = entries[position:]
     recovered.snapshot = snapshot

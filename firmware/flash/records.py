@@ -12,14 +12,16 @@ if TYPE_CHECKING:
 
 FULL = const(28)  # the errno of a full flash: ENOSPC, for which MicroPython has no name
 APP_FOLDER = "raftnow-pushed"  # the folder of the apps that were deployed by radio
-UNPACKED_FILES = "raftnow-pushed/files"  # the list of the files that came with those apps
+# The file that lists which other files were unpacked from the deployed apps.
+UNPACKED_FILES = "raftnow-pushed/files"
 
 # The largest record in bytes, with header and checksum. Each record costs time, so records are
 # large: eight of this size fill a sector.
 RECORD_MAX = const(508)
 HEAD = const(9)  # bytes of a record before its payload
 FOOT = const(4)  # bytes after the payload: the CRC-32
-MARK = const(0)  # the first byte of a record, once the rest has been programmed
+# The first byte of a complete record. This byte is programmed last, after the rest of the record.
+MARK = const(0)
 PAYLOAD_MAX = RECORD_MAX - HEAD - FOOT
 
 # The record types, and their payloads.
@@ -36,7 +38,9 @@ GENERATION = const(6)
 # The payload is index u32, term u32, kind u8, applied index u32, then length u8 and data for each
 # entry. These entries replace the log from the record's first index on.
 ENTRIES = const(7)
-APPLIED = const(8)  # applied index u32, if no record of entries has carried it
+# The payload is applied index u32. This record is needed only if no ENTRIES record holds that
+# index.
+APPLIED = const(8)
 ENTRIES_HEAD = const(13)  # bytes of an ENTRIES payload before its first entry
 CHUNK = PAYLOAD_MAX - 12  # the most snapshot data in one record, after its 12 bytes of fields
 
@@ -50,7 +54,7 @@ class JournalDamaged(Exception):
 
 
 def head_check(length: int, kind: int) -> int:
-    """Return the byte that protects the length and the type of a record."""
+    """Return the one-byte checksum of a record's length and type."""
     return (length ^ length >> 8 ^ kind ^ 0xA5) & 0xFF
 
 
@@ -117,7 +121,8 @@ class WearCounters:
     def years(self, uptime_s: int) -> int | None:
         """Estimate the flash lifetime in years from the wear in the last `uptime_s` seconds.
 
-        Returns at least 1, or None if it is unknown or over 1000 years.
+        The estimate is at least 1. It is None if there have been too few erases to tell, or if the
+        lifetime exceeds 1000 years.
         """
         erases = self.erases_incurred()
         if erases < _ERASES_MIN or not uptime_s:

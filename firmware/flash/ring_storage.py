@@ -61,14 +61,18 @@ _ERASE = const(6)
 
 _AHEAD_AT_BOOT = const(2)  # sectors that are erased in advance at boot
 _RESERVE = const(3)  # erased sectors to keep ready: enough for one compaction
-_GROWTH_MAX = const(6)  # sectors that a chain may grow before compaction; boot reads them all
+# Compaction is due once a chain has grown by this many sectors, because every boot reads the whole
+# chain.
+_GROWTH_MAX = const(6)
 _RUN_MAX = const(512)  # bytes of records that are programmed together
-# A sector that is unreadable at boot may have the highest number, so new sectors skip this many
-# numbers. That is more than incomplete chains can have used since the newest readable sector.
+# A sector that is unreadable at boot may have the highest serial number. To stay above it, new
+# sectors skip this many numbers. Incomplete chains cannot have used up so many numbers since the
+# newest readable sector was opened.
 _NUMBER_SKIP = const(1000)
 _ENOSPC = const(28)
 _EIO = const(5)
-_INVALID_HEADER = bytes(_COMPLETE)  # invalidates a header without changing the marks
+# These zeros are written over a header to invalidate it. They end before the sector's marks.
+_INVALID_HEADER = bytes(_COMPLETE)
 _INVALIDATING_ZEROS = const(8)  # this many zeros after a record's mark invalidate the record
 _BLANK = b"\xff" * 128
 _MARK = b"\0"
@@ -95,7 +99,9 @@ class RingStorage(WearCounters):
         self._states = bytearray(count)  # each sector's state
         self._erases = array("I", [0] * count)  # each sector's lifetime erase count
         self._chain = []  # sectors of the current chain, oldest first
-        self._previous_sequences = []  # during recovery: each chain sector's header field `before`
+        # Used only during recovery. For each sector of the chain, this holds the sequence number of
+        # the last record before that sector (the header field `before`).
+        self._previous_sequences = []
         self._rewriting = False
         self._replaced = -1  # the newest sector of the chain that is being replaced
         self._length_at_rewrite = 1  # length of the chain after the last compaction
@@ -117,6 +123,7 @@ class RingStorage(WearCounters):
         self._end = 0  # end of the records in `_buffer`; only blank bytes follow
 
     def erases_incurred(self) -> int:
+        """Return the number of sectors used since boot. Each costs one erase, sooner or later."""
         return self._opened
 
     def lifetime_erases(self) -> int:
@@ -132,7 +139,7 @@ class RingStorage(WearCounters):
         """
         opened, orphan, torn = self._scan()
 
-        # Try the chains from the newest on, until one is complete or has a missing sector.
+        # Try each chain, newest first. Stop at a chain that is complete or that lacks a sector.
         chain = []
         missing = 0
         while opened:
@@ -140,8 +147,9 @@ class RingStorage(WearCounters):
             chain, missing = _chain_to(number, opened)
             if missing or self._has_mark(opened[chain[0]][_POSITION], _COMPLETE):
                 break
-            # Power failed before this chain was complete, so it was never valid. Invalidate its
-            # newest sector first: after another power cut, the rest is still an incomplete chain.
+            # Power failed before this chain was complete, so the chain was never valid. Invalidate
+            # its sectors from newest to oldest. If power fails again, the remaining sectors then
+            # still form an incomplete chain.
             while chain:
                 number = chain.pop()
                 self.invalidate_sector(opened.pop(number)[_POSITION])
@@ -159,10 +167,11 @@ class RingStorage(WearCounters):
 
         self._newest, previous, before = opened[number]
         self._number = number
+        # A sector is closed only after its successor was opened, so the newest is never closed.
         if self._has_mark(self._newest, _CLOSED):
             raise JournalDamaged("the sector after number %d of the journal is missing" % number)
 
-        # A power cut may have skipped or torn the following writes, so repeat them.
+        # A power cut may have interrupted the last writes of headers and marks, so repeat them.
         self._invalidate_torn(torn)
         self._write_header(self._newest, number, previous, before)
         self._mark(opened[chain[0]][_POSITION], _COMPLETE)
@@ -226,13 +235,14 @@ class RingStorage(WearCounters):
             self._highest_number = max(opened)
             self._newest = opened[self._highest_number][_POSITION]
         if self.bad:
-            # A bad sector may become readable again, and must not look like the newest one then. So
-            # skip past any serial number that it can have.
+            # A bad sector may become readable again, and could then be mistaken for the newest
+            # sector. So skip past any serial number that the bad sector can have.
             self._highest_number += _NUMBER_SKIP
 
         erases_max = max(self._erases)
         for sector in range(self.sectors):
-            # A power cut right after an erase loses the count. Wear is even, so use the maximum.
+            # A power cut right after an erase loses the sector's erase count. All sectors wear
+            # evenly, so the highest count is a good estimate.
             if self._erases[sector] == 0:
                 self._erases[sector] = erases_max
         return opened, orphan, torn
@@ -281,7 +291,7 @@ class RingStorage(WearCounters):
             self._load(self._part + 1)
             return self._previous_sequences[self._part]
 
-        # All parts have been read. Writing continues where reading has stopped.
+        # All sectors of the chain have been read. Writing continues where reading has stopped.
         if self._chain:
             self._write_at = self._read_at
         self._buffer = None
@@ -318,6 +328,7 @@ class RingStorage(WearCounters):
 
     def cut(self, at: int) -> None:
         """Drop the torn record at offset `at` of the last part, and stop using that sector."""
+        # Overwrite the bytes after the mark with zeros, so that the record can never read as valid.
         begin = _RECORDS + at + 1
         try:
             self._program(self._newest, begin, bytes(min(_INVALIDATING_ZEROS, SECTOR - begin)))
@@ -399,13 +410,14 @@ class RingStorage(WearCounters):
             self._set_state(sector, _DIRTY)
 
     def needs_compaction(self) -> bool:
-        """Return True if rewriting the journal would free a lot of space."""
+        """Return True if the chain has grown enough since the last compaction to need another."""
         growth_max = min(_GROWTH_MAX, (self.sectors - self.bad) // 4)
         return len(self._chain) - self._length_at_rewrite >= growth_max
 
     def _open(self, before: int) -> None:
         """Open the next sector. `before` is the sequence number of the last record so far."""
         previous = self._number if self._chain else 0
+        # Try erased sectors until the header can be written to one of them.
         while True:
             sector = self.take_sector()
             self._highest_number += 1
@@ -419,7 +431,9 @@ class RingStorage(WearCounters):
         if self._chain:
             self._mark(self._newest, _CLOSED)
         elif not self._rewriting:
-            self._program(sector, _COMPLETE, _MARK)  # there is no older chain
+            # This is the first sector of an empty journal. There is nothing to copy from an older
+            # chain, so the new chain is complete at once.
+            self._program(sector, _COMPLETE, _MARK)
         self._set_state(sector, _TAKEN)
         self._chain.append(sector)
         self._opened += 1
@@ -455,7 +469,8 @@ class RingStorage(WearCounters):
                 self.forced += 1
                 self.background_erase()
                 continue
-            # Lend a different sector each time: a stuck bit may have spoiled the last transfer.
+            # Lend a different sector each time. If a stuck bit has spoiled one transfer, the retry
+            # then avoids that bit.
             sector = self._next_sector(_READY, self._lent)
             self._lent = sector
             try:
@@ -469,7 +484,7 @@ class RingStorage(WearCounters):
         return None
 
     def take_back(self, sector: int) -> None:
-        """Take back a sector from `lend_sector`."""
+        """Take back a sector that `lend_sector` has lent to the spool."""
         self._set_state(sector, _DIRTY)
 
     # Background erase.
@@ -480,7 +495,7 @@ class RingStorage(WearCounters):
             self.erase_sector(self._next_sector(_DIRTY))
 
     def needs_erase(self) -> bool:
-        """Return True if an upcoming write may block on an erase without `background_erase`."""
+        """Return True if erased sectors are running out, so that `background_erase` is due."""
         return self.ready < _RESERVE and self.dirty > 0
 
     def _erase_ahead(self) -> None:
@@ -489,9 +504,10 @@ class RingStorage(WearCounters):
             self.background_erase()
 
     def _next_sector(self, state: int, after: int = -1) -> int:
-        """Return the next sector in state `state`, which must exist. Ring order levels the wear.
+        """Return the next sector in the ring that has `state`. There must be such a sector.
 
-        The search begins behind the sector `after`, or by default behind the newest one.
+        The search begins after the sector `after`, or by default after the newest sector. Using the
+        sectors in ring order spreads the wear evenly.
         """
         sector = self._newest if after < 0 else after
         for _ in range(self.sectors):
@@ -504,7 +520,8 @@ class RingStorage(WearCounters):
         """Erase `sector` and write its "erased" header. If that fails, the sector counts as bad."""
         self.erases += 1
         try:
-            # Invalidate first: the header of a partly erased sector must not look valid.
+            # Invalidate the header first, so that an interrupted erase cannot leave it looking
+            # valid.
             self._flash.writeblocks(sector, _INVALID_HEADER, 0)
             self._flash.ioctl(_ERASE, sector)
             if not self._is_blank(sector, 0):
@@ -547,7 +564,7 @@ class RingStorage(WearCounters):
         return is_marked(self._scratch[0])
 
     def _mark(self, sector: int, at: int) -> None:
-        """Set or complete a mark. If some of its bits fail, the others suffice."""
+        """Program the mark byte at `at`. Ignore errors: a mark needs only most of its bits."""
         try:
             self._program(sector, at, _MARK)
         except OSError:
@@ -584,7 +601,7 @@ class Spool:
         self._sectors: list[int] = []
 
     def reset(self, size: int) -> None:
-        """Discard the data, and reserve `size` bytes, or none if the ring lacks them."""
+        """Discard the data, and reserve `size` bytes. If space is lacking, `self.size` is 0."""
         while self._sectors:
             self._ring.take_back(self._sectors.pop())
         self.size = size
@@ -596,7 +613,7 @@ class Spool:
             self._sectors.append(sector)
 
     def write(self, offset: int, data: "Buffer") -> None:
-        """Store `data` at `offset`, as far as space is reserved."""
+        """Store `data` at `offset`. Bytes beyond the reserved size are dropped."""
         self._transfer(self._flash.writeblocks, offset, data)
 
     def read(self, offset: int, size: int) -> bytearray:
@@ -633,6 +650,7 @@ def _chain_to(number: int, opened: dict) -> tuple[list[int], int]:
             return chain, number
         chain.insert(0, number)
         previous = opened[number][_PREVIOUS]
+        # A link must lead to a lower number. Treat any other link as broken, since it could loop.
         if previous >= number:
             return chain, previous
         number = previous

@@ -23,7 +23,8 @@ class ChangeLog:
         self.revision = 0
         self._complete_from = 0  # every key that changed after this revision is listed
         self._keys = bytearray(_BYTES_MAX)  # each key has a separator on both sides
-        self._revisions = array("I", bytes(4 * _KEYS_MAX))  # the last change of each key
+        # For each key in `_keys`, the revision at which it last changed.
+        self._revisions = array("I", bytes(4 * _KEYS_MAX))
         self.reset()
 
     def reset(self) -> None:
@@ -39,6 +40,7 @@ class ChangeLog:
         keys = self._keys
         revisions = self._revisions
         entry = key + _SEPARATOR
+        # Each key is listed only once, so remove its earlier change.
         at = keys.find(_SEPARATOR + entry)
         if at >= 0:
             self._remove(at)

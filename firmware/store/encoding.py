@@ -94,7 +94,7 @@ def encode_value(value: "Value | None") -> bytes:
     if type(value) is int:
         if 0 <= value <= _SMALL_MAX:
             return pack("B", _ZERO + value)
-        # Shifting out 31 bits leaves 0 or -1 exactly if the value is a signed 32-bit integer.
+        # Only for a signed 32-bit integer does a right shift by 31 bits give 0 or -1.
         if not -1 <= value >> 31 <= 0:
             text = "%d does not fit into 32 bits (-2147483648..2147483647): store it as a string"
             raise ValueError(text % value)
@@ -128,7 +128,8 @@ def encode_value(value: "Value | None") -> bytes:
 def decode_value(data: "Bytes", at: int = 0) -> "Value | None":
     """Decode the well-formed value at offset `at`.
 
-    Where floats have 64 bits, a float becomes the shortest decimal with the same 32 bits.
+    Floats are stored with 32 bits. An interpreter with 64-bit floats gets the shortest decimal that
+    has the same encoding, such as 0.1 instead of 0.10000000149.
     """
     tag = data[at]
     if tag < _ZERO:
@@ -204,7 +205,7 @@ def is_string(value: "Bytes") -> bool:
 
 
 def is_lease(value: "Bytes") -> bool:
-    """Return True if the encoded `value` has the form of a key lease, which a timer has too."""
+    """Return True if the encoded `value` has the format that key leases and timers share."""
     return len(value) == 2 + LEASE_SIZE and value[0] == _BYTES and value[1] == LEASE_SIZE
 
 
@@ -216,7 +217,8 @@ def key_at(data: "Bytes", at: int) -> bytes:
 def record_sizes(parts: "Iterable[Bytes]", size_max: int) -> bytearray | None:
     """Return the size of each record in the concatenated `parts`; None if they exceed `size_max`.
 
-    Except in leases, only the lengths are read: `key_end` and `value_end` are slow on a chip.
+    Only leases are fully validated. For other records, just the lengths are checked, because
+    `key_end` and `value_end` are slow on a board.
 
     Raises:
         ValueError: A record is too long, the last one is incomplete, or a lease is malformed.
@@ -270,10 +272,10 @@ def decode_records(data: "Bytes") -> "Iterator[tuple[str, Value | None]]":
 
 
 def _as_integer(data: "Bytes") -> int | None:
-    """Return the integer that an encoded value equals, if there is one.
+    """Return the integer that an encoded value equals, or None if there is none.
 
-    `are_equal` compares these integers, so that all platforms agree. To compare an integer directly
-    with a float, a chip would round the integer, and a host would not.
+    `are_equal` compares these integers, so that all platforms agree. If it compared an integer
+    directly with a float, a board would round the integer first, but a host would not.
     """
     if data[0] == _FLOAT:
         value = unpack_from("<f", data, 1)[0]
@@ -310,12 +312,13 @@ def _encode_text(text: str) -> bytes:
 def _is_utf8(data: "Bytes") -> bool:
     """Return True for strict UTF-8. MicroPython's decoder accepts overlong forms and surrogates."""
     if not data or max(data) < 0x80:
-        # ASCII is not decoded. To create a string, MicroPython searches all interned strings, which
-        # would cost a tenth of the throughput.
+        # ASCII is always valid, so do not decode it. For each new string, MicroPython searches all
+        # interned strings, which would cost a tenth of the throughput.
         return True
     try:
         text = str(data, "utf-8")
-        # A letter in an overlong form differs from the letter that `chr` builds.
+        # `chr` builds the shortest form of a character, so a comparison with it detects overlong
+        # forms.
         return all(
             [
                 chr(ord(letter)) == letter

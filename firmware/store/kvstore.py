@@ -84,10 +84,12 @@ WITH_TTL = const(6)
 OWNER_ID_AT = const(2)  # a lease begins with the incarnation (u16) and the id of its node
 
 BYTES_MAX = const(4500)  # enough for 281 keys of ten letters, each with any integer
-# A store holds at most one key per this many bytes of capacity, which limits the size of the index.
+# The most keys in a store is its capacity divided by this number. That limits the size of the
+# index.
 BYTES_PER_KEY = const(9)
-# Locks may exceed the capacity by this much. Otherwise a write could take the space that a dead
-# holder's lock has freed. The reserve holds five locks with the longest names.
+# Locks may exceed the store's capacity by this many bytes, enough for five locks with the longest
+# names. Otherwise a write could fill the space of an expired lock, and nobody could acquire that
+# lock again.
 LOCK_BYTES = const(240)
 _GROUP = const(8)  # the index stores one offset for each group of this many records
 _KEY = 1  # the position of the key in a parsed clause
@@ -132,7 +134,7 @@ def cas_command(key: "Key", expected: "Value | None", value: "Value | None") -> 
 
 
 def swap_command(key: bytes, expected: "Value | None", value: "Value | None") -> bytes:
-    """Encode a compare-and-set of an encoded key, which may be that of a lease."""
+    """Encode a compare-and-set. `key` is already encoded, so it may be a reserved key."""
     return _check_size(_clause(EXPECT, key, expected) + _clause(SET, b"", value))
 
 
@@ -142,7 +144,7 @@ def with_header(op: int, lease: bytes, command: bytes) -> bytes:
 
 
 def while_held(key: bytes, lease: bytes, command: bytes) -> bytes:
-    """Add the condition to `command` that the lock with the encoded `key` still has `lease`."""
+    """Make `command` conditional: it applies only if the lock `key` (encoded) still has `lease`."""
     return _check_size(command + _clause(EXPECT, key, lease))
 
 
@@ -168,6 +170,7 @@ def update_command(
         if key in expected:
             command += _clause(EXPECT, key, expected[key])
         if key in new:
+            # A SET that follows the EXPECT of the same key omits the key.
             command += _clause(SET, b"" if key in expected else key, new[key])
     if not command:
         raise ValueError("an update needs at least one key")
@@ -185,6 +188,7 @@ def _encode_keys(values: "Mapping[Any, Value | None]") -> "dict[bytes, Value | N
 
 
 def _clause(op: int, key: bytes, value: "Value | None") -> bytes:
+    """Encode one clause of a command: the operation, the key's length, the key and the value."""
     return pack("BB", op, len(key)) + key + encode_value(value)
 
 
@@ -215,6 +219,7 @@ def parse(command: bytes) -> "list[tuple[int, bytes, bytes]] | None":
                 value_at = key_end(command, at + 1)
                 previous_key = key
                 key = bytes(command[at + 2 : value_at])
+                # The clauses must be sorted by key, without duplicates.
                 if key <= previous_key:
                     return None
             at = value_end(command, value_at)
@@ -227,7 +232,8 @@ def parse(command: bytes) -> "list[tuple[int, bytes, bytes]] | None":
             elif op != SET and op != EXPECT:
                 return None
             if key >= RESERVED and op != EXPECT:
-                # A reserved key changes only by a compare-and-set that is the whole command.
+                # A reserved key may only be changed by a compare-and-set, with no other clauses in
+                # the command.
                 is_swap = len(clauses) == 1 and clauses[0][_KEY] == key and at == size
                 if not is_swap or (value != ABSENT and not is_lease(value)):
                     return None
@@ -272,7 +278,7 @@ class KeyValueStore:
         self.output = 0
 
     def reserve(self, bytes_max: int) -> None:
-        """Set the capacity of a store to which nothing has been applied yet, and allocate it."""
+        """Set the capacity and allocate the memory. Call this before any command is applied."""
         self.bytes_max = bytes_max
         self.keys_max = bytes_max // BYTES_PER_KEY
         size_max = bytes_max + LOCK_BYTES
@@ -292,8 +298,8 @@ class KeyValueStore:
     def items(self, prefix: str = "") -> "Iterator[tuple[str, Any]]":
         """Return an iterator over the (key, value) pairs whose key begins with `prefix`.
 
-        They are sorted by key, and are those at the time of this call. The call only copies their
-        bytes; a chip then needs about 0.5 ms to decode each pair.
+        The pairs are sorted by key. The call copies their bytes, so later writes do not affect the
+        iterator. A board then needs about 0.5 ms to decode each pair.
         """
         first = encode_prefix(prefix)
         _, begin = self._find(first)
@@ -303,7 +309,8 @@ class KeyValueStore:
     def next_key(self, after: str = "", prefix: str = "") -> str | None:
         """Return the first key above `after` that begins with `prefix`, or None if there is none.
 
-        This walks the store one key at a time, without a copy, while the store may change.
+        Use this to iterate over the keys without copying the store. The store may change between
+        calls.
         """
         first = encode_prefix(prefix)
         # Appending a zero byte gives the smallest possible key above `after`.
@@ -314,7 +321,7 @@ class KeyValueStore:
         return str(key, "utf-8") if key < first + RESERVED else None
 
     def records(self, first: bytes, end: bytes, size: int) -> tuple[bytes, bytes]:
-        """Copy the records of the encoded keys from `first` to before `end`, up to `size` bytes.
+        """Copy at most `size` bytes of the records with `first <= encoded key < end`.
 
         Returns:
             The records, and the key to continue with, which is `end` if none was left out.
@@ -355,7 +362,8 @@ class KeyValueStore:
         for size in self._sizes[position:]:
             key = key_at(self.buffer, at)
             at += size
-            if key >= LOCK:  # an unsorted, faulty snapshot may have put other keys here
+            # Only locks should follow here, but a faulty snapshot may have left the keys unsorted.
+            if key >= LOCK:
                 leases[key] = bytes(self.buffer[at - LEASE_SIZE : at])
         return leases
 
@@ -373,7 +381,8 @@ class KeyValueStore:
             end = at + self._sizes[position]
             if self.buffer[at + 1] == TTL_OF[0]:
                 return key_at(self.buffer, at), bytes(self.buffer[end - LEASE_SIZE : end])
-        # The timer is missing, as can happen after an unsorted, faulty snapshot. Return a dummy.
+        # The timer is missing, which can happen if a faulty snapshot has left the keys unsorted.
+        # Return a placeholder.
         return TTL_OF, bytes(LEASE_SIZE)
 
     @property
@@ -384,8 +393,8 @@ class KeyValueStore:
     def changed_since(self, revision: int) -> list[str] | None:
         """Return the keys that were set or deleted since the store had `revision`, oldest first.
 
-        None means that any key may have changed: too many have (about 40), a snapshot was restored,
-        or `revision` is 0, which no store has.
+        None means that any key may have changed. That is the result if more than about 40 keys have
+        changed, if a snapshot was restored, or if `revision` is 0.
         """
         changes = self.change_log.since(revision)
         if changes is None:
@@ -410,8 +419,9 @@ class KeyValueStore:
             if not self._add_lease_clauses(command, clauses):
                 return NOT_OWNER
 
-        # Check all clauses and plan the writes, without changing the store.
-        # Begin at the end, where a lock's clause is, so that NOT_HELD has priority over MISMATCH.
+        # Check all clauses and plan the writes, without changing the store. The clause that checks
+        # a lock comes last. Go backwards, so that a lost lock (NOT_HELD) is reported before a wrong
+        # value (MISMATCH).
         clauses.reverse()
         writes = []
         size = len(self.buffer)
@@ -446,7 +456,8 @@ class KeyValueStore:
                 if not record:
                     count -= 1
 
-        # While locks exceed the capacity, a write that needs no more space must still succeed.
+        # Locks may have filled the store beyond its capacity. A write that does not grow the store
+        # must still succeed then, so the limits are never below the current usage.
         count_max = max(size_max // BYTES_PER_KEY, len(self._sizes))
         if size > max(size_max, len(self.buffer)) or count > count_max:
             return FULL
@@ -458,7 +469,8 @@ class KeyValueStore:
                 position, at = self._find(key)
             if self.on_reshape is not None and self._reshapes(at, old_size, record):
                 self.on_reshape(key)
-            # When a timer is created, changed or deleted, insert, reset or remove its deadline.
+            # Keep `deadlines` in step with the timers: a new or changed timer gets a fresh
+            # deadline, and a deleted timer loses its deadline.
             if key[0] == TTL_OF[0]:
                 first_timer, _ = self._find(TTL_OF)
                 number = position - first_timer
@@ -483,7 +495,7 @@ class KeyValueStore:
         return type(decode_value(new)) is not type(decode_value(old))
 
     def _add_lease_clauses(self, command: bytes, clauses: "list[tuple[int, bytes, bytes]]") -> bool:
-        """Append the clauses that keep keys together with their leases and their timers.
+        """Extend `clauses`, so that a key's lease and timer change together with the key.
 
         Returns:
             False if `command` changes an ephemeral key that is not its own.
@@ -494,7 +506,8 @@ class KeyValueStore:
         for op, key, value in clauses[:]:
             if op != EXPECT and key < RESERVED:
                 owner_lease = self.lease(OWNER_OF + key) if has_owners else b""
-                # Only the key's lease, or a newer lease of the same node, may change the key.
+                # To change an ephemeral key, the command must carry the owner's lease, or a newer
+                # lease of the same node.
                 if owner_lease:
                     if lease < owner_lease or lease[OWNER_ID_AT] != owner_lease[OWNER_ID_AT]:
                         return False
@@ -516,7 +529,10 @@ class KeyValueStore:
         return True
 
     def _find(self, key: bytes) -> tuple[int, int]:
-        """Return the position and the offset of the first record whose key is not below `key`."""
+        """Return (position, offset) of the first record whose key is `key` or sorts after it.
+
+        The position counts records, and the offset counts bytes in `buffer`.
+        """
         buffer = self.buffer
         sizes = self._sizes
 
@@ -541,7 +557,10 @@ class KeyValueStore:
         return position, at
 
     def _look_up(self, key: bytes) -> "tuple[int, int, bytes | bytearray]":
-        """Return the position and offset that `key` has or would get, and its encoded value."""
+        """Return (position, offset, encoded value) of `key`.
+
+        For a missing key, the value is ABSENT, and the two numbers say where to insert the key.
+        """
         buffer = self.buffer
         position, at = self._find(key)
         value_at = at + 1 + len(key)
@@ -583,11 +602,14 @@ class KeyValueStore:
         return self.buffer
 
     def restore(self, parts: "Iterable[Buffer]") -> None:
-        """Replace the contents with a snapshot, which may be split anywhere, and is read twice.
+        """Replace the contents with a snapshot.
 
-        Only the framing and the leases are checked. A store accepts nothing but valid keys and
-        values, and its snapshot arrives with a checksum. To check them again would take a chip
-        100 ms. So `apply` and `leases`, which run at every boot, must tolerate invalid records.
+        `parts` is the snapshot's data, split at any offsets. It is iterated twice.
+
+        Only the lengths of the records and the leases are checked. The keys and values were
+        validated when they were written, and a checksum protects the snapshot. Validating them
+        again would take a board 100 ms. A faulty snapshot can therefore bring in invalid records.
+        `apply` and `leases` must tolerate those, because they run at every boot.
 
         Raises:
             ValueError: The data is malformed or exceeds the capacity. The store is unchanged.
@@ -598,6 +620,7 @@ class KeyValueStore:
             text = "the snapshot is too large: the store has space for %d bytes and %d keys"
             raise ValueError(text % (self.bytes_max, self.keys_max))
 
+        # Copy the records, and rebuild the index.
         self.buffer[:] = b""
         for part in parts:
             self.buffer.extend(part)

@@ -18,15 +18,18 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from raftnow.firmware.store.kvstore import KeyValueStore
 
-# The most pages in one reply. With fewer, three busy keys with long values would fill every reply.
+# The most pages in one reply. Changed keys are sent first. With fewer pages, three long values that
+# change often would fill every reply, and the client's copy would never be completed.
 PAGES_MAX = const(4)
 PAGE_HEAD = "<IB"  # revision, flags
 PAGE_HEAD_SIZE = const(5)
-RESTART = const(1)  # flag: discard the copy before applying this page
-# This flag means that the client's copy is complete with this page: it equals the requested range
-# at the reported applied index.
+# This flag tells the client to discard its copy of the store before it applies the page.
+RESTART = const(1)
+# This flag marks the page that completes the client's copy. The copy then holds the requested keys
+# as they were at the reply's applied index.
 COMPLETE = const(2)
-ALL_KEYS = (b"", b"\xff")  # (first, end), including the reserved keys
+# The key range (first, end) that covers all keys, including the reserved ones.
+ALL_KEYS = (b"", b"\xff")
 
 _QUERY_HEAD = "<IBB"  # revision, length of `first`, length of `end`
 _QUERY_HEAD_SIZE = const(6)
@@ -34,7 +37,10 @@ _KEY = 1  # the position of the key in a change from `ChangeLog.since`
 
 
 def encode_query(revision: int, first: bytes, end: bytes, cursor: bytes) -> bytes:
-    """Encode the query of a client that wants the encoded keys from `first` to before `end`."""
+    """Encode a client's query for the records with `first <= encoded key < end`.
+
+    The client has already copied the keys below `cursor`, with their changes up to `revision`.
+    """
     return pack(_QUERY_HEAD, revision, len(first), len(end)) + first + end + cursor
 
 
@@ -56,6 +62,7 @@ def reply(store: "KeyValueStore", query: bytes) -> list[bytes]:
         changes = []
         flags = RESTART
         cursor = first
+    # Only changes below the cursor matter, because the client has yet to copy the other keys.
     changes = [change for change in changes if first <= change[_KEY] < cursor]
 
     pages: list[bytes] = []

@@ -24,10 +24,11 @@ _FALSE = ("false", "off")
 
 
 def parse_text(text: str, current: "Value | None" = None) -> "Value":
-    """Convert `text` to a value for a key whose value is `current`, or None if it is new.
+    """Convert `text` to a value of the same type as `current`, the key's current value.
 
-    A key changes its type in one case only: a fraction makes an integer a float. So a typing error
-    cannot give an app a string where it expects a number.
+    For a new key, `current` is None, and the type is inferred from the text. An existing key keeps
+    its type, so that a typo cannot give an app a string where it expects a number. The one
+    exception is an integer, which becomes a float if the text has a fraction.
 
     Raises:
         ValueError: The key has a type that `text` cannot take.
@@ -50,13 +51,14 @@ def parse_text(text: str, current: "Value | None" = None) -> "Value":
     elif value is None or isinstance(value, bytes):
         wanted = "a number"
     elif isinstance(current, float):
-        # An integer is converted from its text, because float(huge int) raises OverflowError.
+        # Convert an integer from its text: `float` of a huge int would raise OverflowError.
         return float(word if type(value) is int else value)
     elif isinstance(value, float):
-        # The key holds an integer. It stays one if the text is a whole number, such as 21.0.
+        # The key holds an integer. Keep that type if the text is a whole number, such as 21.0.
         digits, _, fraction = word.partition(".")
         if not fraction.strip("0") and _is_integer(digits):
-            return int(digits)  # this is exact, whereas a chip's float has only 24 bits
+            # Convert the digits, not the float: a board's float has only 24 bits of precision.
+            return int(digits)
         is_exact_integer = abs(value) < 1 << 24 and value % 1 == 0
         return int(value) if is_exact_integer else value
     else:
