@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.interfaces import Files
 
-_NEW = PREFIX + "new"  # an app that is incomplete or not yet verified
+_NEW = PREFIX + "new"  # the path of an app that is incomplete or not yet verified
 _MISSING = const(0xFF)
 
 
@@ -31,6 +31,8 @@ class Download:
             raise OSError(EINVAL)
         self._files = files
         self._number = number
+        # Chunks are written in the order of arrival. For each chunk of the app, this table holds
+        # the chunk's position in the file, or _MISSING.
         self._slots = bytearray(bytes([_MISSING]) * count_chunks(total))
         self._total = total
         self.saved_chunks = 0
@@ -75,6 +77,7 @@ class Download:
             # Pad a short chunk, so that the next chunk begins at a multiple of APP_CHUNK_MAX.
             self._write(bytes(APP_CHUNK_MAX - size))
             return False
+        # That was the last missing chunk. End the file with the position table and the app's size.
         self._write(self._slots)
         self._write(self._total.to_bytes(2, "little"))
         return True
@@ -89,7 +92,8 @@ class Download:
         Raises:
             OSError: The flash is full.
         """
-        # The file is closed in a later step than its last write, as each may erase a sector.
+        # Writing and closing may each erase a flash sector, which is slow. So the file is closed
+        # here, and not in the step that wrote the last chunk.
         self._file.close()
         for is_valid in verify(self._files, _NEW, self._number):
             if is_valid:
@@ -99,7 +103,7 @@ class Download:
             yield is_valid
 
     def _write(self, data: bytes | bytearray) -> None:
-        """Write all of `data`. If the flash is full, use the reserve."""
+        """Write all of `data`. If the flash is full, free the space reserved for downloads."""
         end = self._file.tell() + len(data)
         while self._file.tell() < end:
             try:
@@ -121,4 +125,6 @@ class Download:
         self._files.remove(_NEW)
         if self._uses_reserve:
             for _ in self._files.keep_reserve():
-                pass  # reserve all blocks at once, before the running app can use the space
+                # Restore the whole flash reserve in this step, or the running app could take the
+                # space.
+                pass

@@ -37,8 +37,10 @@ if TYPE_CHECKING:
 
 APP_CHUNKS_MAX = const(254)
 READ_ERRORS = OSError, ValueError, IndexError  # raised when reading a damaged file
-FLASHED = "raftnow-app.bundle"  # the file of app 0
-FROZEN = "raftnow_app"  # the frozen package that has a folder for each digest in its DIGESTS
+FLASHED = "raftnow-app.bundle"  # the file of the app flashed over USB, which has number 0
+# The package of app code that is frozen into the image. Its DIGESTS lists the digests of that code,
+# and each digest has a folder in the package.
+FROZEN = "raftnow_app"
 # The path of an app is this prefix, followed by the app's number.
 PREFIX = APP_FOLDER + "/"
 STAMP_DIGITS = const(16)
@@ -124,7 +126,7 @@ class AppFile:
             self._file.seek(max(0, size_at))
             self.total = int.from_bytes(self._file.read(_TOTAL_SIZE), "little")
 
-            # The positions of the chunks, one byte each, come just before the size.
+            # Just before the size is a table with one byte per chunk: its position in the file.
             chunk_count = count_chunks(self.total)
             if size_at < chunk_count:
                 raise ValueError("the app is not complete")
@@ -137,6 +139,7 @@ class AppFile:
     def read(self, at: int) -> bytes:
         """Return the bytes from offset `at` to the end of its chunk."""
         start = at % APP_CHUNK_MAX
+        # The chunks may be stored out of order. `_slots` gives the position of each in the file.
         self._file.seek(self._slots[at // APP_CHUNK_MAX] * APP_CHUNK_MAX + start)
         return self._file.read(min(APP_CHUNK_MAX - start, self.total - at))
 
@@ -210,6 +213,7 @@ class AppFileSystem:
         return iter(())
 
     def stat(self, path: str) -> tuple[int, ...]:
+        """Tell `import` whether `path` is a module's file or a package's folder."""
         if path in self._spans:
             return (_IS_FILE, 0, 0, 0, 0, 0, 0, 0, 0, 0)
         path += "/"
@@ -242,4 +246,5 @@ class _Module(io.IOBase):
         return count
 
     def ioctl(self, request: int, argument: int) -> int:
+        """Tell MicroPython to read one chunk at a time. Ignore all other requests."""
         return APP_CHUNK_MAX if request == _GET_BUFFER_SIZE else 0

@@ -23,7 +23,8 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.interfaces import Files
 
-# In the record, this mark follows the stamp of a file that is kept because an app has changed it.
+# If an app has changed an unpacked file, the file is kept. The record of unpacked files then has
+# this mark after the file's stamp.
 _CHANGED = "+"
 # A file is first written under this temporary name, in its destination folder. A move between
 # folders is avoided, because after a power cut during such a move, littlefs cannot find other files
@@ -60,7 +61,7 @@ def unpack(files: "Files", number: int | None) -> "Iterator[None]":
                 yield
         yield from _delete_unchanged(files, leftovers, record)
 
-        # Write each file that this app has in another version, or that is missing.
+        # Write each file of this app, unless the same version is already in flash.
         for count, (path, stamp, at, size) in enumerate(_entries(app), 1):
             if not record.get(path, "").startswith(stamp) or _read(files, path, size=0) is None:
                 record[path] = stamp
@@ -114,8 +115,8 @@ def _delete_unchanged(files: "Files", paths: list[str], record: dict[str, str]) 
         yield from _write(files, PREFIX + _TEMPORARY, _record_lines(record))
         files.rename(PREFIX + _TEMPORARY, UNPACKED_FILES)
     except OSError as error:
-        # A full flash must not keep the app from starting, because this app may free the space. The
-        # old record still satisfies the invariant.
+        # Ignore a full flash, because the app that is about to start may free some space. The old
+        # record stays, and it still satisfies the invariant in the module docstring.
         if error.args[0] != FULL:
             raise
     yield
@@ -138,6 +139,7 @@ def _has_stamp(files: "Files", path: str, stamp: str) -> "Generator[None, None, 
 
 
 def _chunks(app: "app_files.AppFile", at: int, size: int) -> "Iterator[bytes]":
+    """Yield `size` bytes of `app` from offset `at` on, at most one chunk at a time."""
     while size:
         data = app.read(at)[:size]
         yield data
@@ -160,7 +162,8 @@ def _replace(
     yield from _write(files, folder + _TEMPORARY, chunks)
     yield from _write(files, PREFIX + _TEMPORARY, _record_lines(record))
 
-    # The file is absent while the record changes, so a power cut cannot give it a wrong stamp.
+    # Remove the old file before the record changes. Otherwise a power cut could leave a file whose
+    # recorded stamp belongs to another version.
     if _read(files, path, size=0) is not None:
         files.remove(path)
         yield
@@ -176,6 +179,7 @@ def _write(files: "Files", path: str, chunks: "Iterable[bytes]") -> "Iterator[No
     try:
         for data in chunks:
             file.write(data)
+            # This is true if the write has reached or crossed a block boundary.
             if file.tell() % _BLOCK < len(data):
                 yield
         file.close()
@@ -188,7 +192,7 @@ def _write(files: "Files", path: str, chunks: "Iterable[bytes]") -> "Iterator[No
 
 
 def _read(files: "Files", path: str, size: int = -1) -> bytes | None:
-    """Return up to `size` bytes of a file, or None if there is none."""
+    """Return up to `size` bytes of a file, or None if the file does not exist."""
     try:
         file = files.open(path, "rb")
     except OSError:

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
 
 _UPDATE_MS = const(30_000)  # how long a node waits for the next chunk of a newer app or settings
-# A client is taken to follow the logs if its last poll is less than this long ago.
+# A client that has polled the logs within this time counts as still following them.
 _FOLLOWED_MS = const(1000)
 
 
@@ -32,9 +32,9 @@ class DeepSleep:
         self.request = request
         self._replica = replica
         self._apps = apps
-        self._read_ms: int | None = None  # when the read ended
-        # Only progress beyond this many chunks keeps the node awake. A download that keeps starting
-        # over would otherwise drain the battery.
+        self._read_ms: int | None = None  # when the linearizable read, started below, ended
+        # The most chunks that a download has saved so far. Only a new maximum keeps the node awake,
+        # or a download that keeps starting over would drain the battery.
         self._most_chunks = 0
         self._advanced_ms = 0  # when `_most_chunks` last grew
         replica.read(self._on_read)
@@ -78,8 +78,8 @@ class DeepSleep:
         raft = self._replica.raft
         if raft.identity in raft.configuration.voters:
             return "a voter must not deep-sleep, as the quorum needs it: use asyncio.sleep"
-        # Reset the crash count now, because a node that sleeps is never up long enough for the
-        # usual reset.
+        # The crash count is normally reset after some uptime. A node that sleeps never stays up
+        # that long, so reset the count now.
         crashes.forget()
         try:
             platform.deepsleep(*self.request.args)

@@ -39,8 +39,8 @@ if TYPE_CHECKING:
 SPARE_KB = 8  # flash kept free for the crash log
 _ALL_MISSING = b"\xff" * 32
 _FIRST_MISSING = b"\x01"
-# At most this many chunks wait in memory. A client sends about as many between two steps of the job
-# that writes them.
+# At most this many chunks wait in memory to be written. About this many arrive from a client
+# between two steps of the job `_save`.
 _WAITING_MAX = const(6)
 _CHECK_CHUNKS = const(16)  # chunks verified in one step
 _PAUSE_MS = const(25)  # pause after each chunk, to use only a tenth of the airtime
@@ -88,12 +88,13 @@ class Deployment:
         # This is True while `_save` is pending. Meanwhile, only that job may change `_wanted`.
         self._is_saving = False
         self._served_ms = -_PAUSE_MS  # when a request was last answered
-        # If the last app did not fit, this is the free flash in KB. Otherwise it is 0.
+        # The free flash in KB if the last app did not fit, and otherwise 0.
         self._insufficient_kb = 0
         self._pushed_ms = -2 * _RARELY_MS  # when a client last sent a chunk
         self._asked_ms = -2 * _RARELY_MS  # when a peer last asked for a chunk
         self._due_ms = 0  # when to request the next chunk
-        self._backoff_ms = 0  # the pause after a damaged download, which has worn the flash
+        # The pause after a damaged download, so that retries do not wear out the flash.
+        self._backoff_ms = 0
         self._tries = 0  # requests since the last answer
         self._peer_position = 0  # selects the peer to ask
         self._prefetch_end_ms = 0  # 0 if there is no prefetch
@@ -114,8 +115,8 @@ class Deployment:
         The node must keep it while a push is unfinished, while a lack of space has to be reported,
         and while a peer may request another chunk.
         """
-        # A new Deployment has yet to list the apps in flash, so it cannot answer a peer's first
-        # request. It must therefore last until the peer asks again.
+        # A new Deployment must first list the apps in flash, so it misses a peer's first request.
+        # Keep it long enough to answer the peer's next request.
         is_used = now_ms - max(self._pushed_ms, self._asked_ms) < 2 * _RARELY_MS
         return self._wanted in (0, self._running()) and not (is_used or self._insufficient_kb)
 
@@ -126,6 +127,7 @@ class Deployment:
         """
         if not missing:
             return now_ms + _RARELY_MS
+        # Request nothing from peers while a client is pushing.
         if now_ms >= self._due_ms and now_ms - self._pushed_ms >= _PUSH_MS:
             self._request_chunk(missing, now_ms)
         if self._is_saving:
@@ -133,7 +135,11 @@ class Deployment:
         return max(now_ms + _PAUSE_MS, self._due_ms)
 
     def prefetch(self, number: int, now_ms: int) -> bool:
-        """Download app `number` once no other download runs. Return False when done or given up."""
+        """Advance the download of app `number`, which waits until no other download runs.
+
+        Return True if this must be called again, or False once the app is complete or the prefetch
+        has timed out.
+        """
         if not self._prefetch_end_ms:
             self._prefetch_end_ms = now_ms + _PREFETCH_MS
         is_needed = not self.holds(number) and now_ms < self._prefetch_end_ms
@@ -155,7 +161,8 @@ class Deployment:
         number = message.digest
         now_ms = self._raft.now_ms
         if number != self._wanted:
-            # While one client is pushing an app, ignore other clients.
+            # Only a client may start the download of another app, and only if no push or write is
+            # in progress.
             is_busy = self._download is not None and now_ms - self._pushed_ms < _PUSH_MS
             if is_busy or self._is_saving or message.src < codes.FIRST_CLIENT_ID:
                 return
@@ -178,7 +185,7 @@ class Deployment:
             self._write_files(self._save(message.total))
 
     def _save(self, total: int) -> "Iterator[None]":
-        """Write the waiting chunks of the wanted app, which has `total` bytes. This is a job."""
+        """Write the waiting chunks to flash, as a job. The wanted app has `total` bytes."""
         try:
             # The app may be in flash already, if its chunk arrived before `_find_apps` had listed
             # the apps. Then there is nothing to write.
@@ -238,6 +245,7 @@ class Deployment:
         if self._download is not None:
             self._write_files(_discard(self._download))
             self._download = None
+        # Move the app to the end of the list, where `remove_old` spares it.
         if number in self._complete_apps:
             self._complete_apps.remove(number)
             self._complete_apps.append(number)
@@ -287,7 +295,7 @@ class Deployment:
             request.offset = offset
 
     def _next_offset(self) -> int:
-        """Return the offset of the chunk to request, or a negative number if none can be taken."""
+        """Return the offset of the next chunk to request, or a negative number to request none."""
         if self._download is None:
             return -1 if self._is_saving else 0
         offset = self._download.wanted()
@@ -296,7 +304,11 @@ class Deployment:
         return offset if len(self._waiting) < _WAITING_MAX else -1
 
     def on_chunk_request(self, message: "Message") -> None:
-        """Answer a CHUNK_REQUEST, unless one was just answered: all nodes receive each chunk."""
+        """Answer a CHUNK_REQUEST by broadcasting the chunk.
+
+        A request that comes right after an answer is ignored. Its sender has probably asked for the
+        same chunk, and receives the broadcast too.
+        """
         number = message.digest
         now_ms = self._replica.now_ms()
         self._asked_ms = now_ms
@@ -332,7 +344,8 @@ class Deployment:
         if self._download is not None:
             missing = self._download.missing()
         if self._is_saving and (self._download is None or not any(missing)):
-            # A chunk is reported as missing, so that the client polls again after the job.
+            # The job `_save` has not finished. Report a chunk as missing, so that the client polls
+            # again.
             missing = _FIRST_MISSING
         return self._wanted, missing, self._insufficient_kb
 

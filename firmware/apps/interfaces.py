@@ -44,18 +44,18 @@ class Platform(Protocol):
         ...
 
     def create_task(self, coroutine: Any) -> Any:
-        """Start a task in that event loop."""
+        """Start a task in the app's event loop."""
         ...
 
     def origin_of(self, coroutine: Any) -> str:
-        """Return words by which a user finds the task that is being started for `coroutine`."""
+        """Describe the new task for `coroutine`, so that a user can find it in the app's code."""
         ...
 
     def begin_import(self) -> Callable[[str], Any]:
         """Return the function that imports a module of the app.
 
-        Returning the function saves a nested call, which leaves the module's code 400 more bytes of
-        an ESP32's stack.
+        The caller does the import itself, so that this method is not on the stack meanwhile. On an
+        ESP32, that leaves 400 more bytes of stack for the module's code.
         """
         ...
 
@@ -66,7 +66,7 @@ class Platform(Protocol):
     def classify(self, error: BaseException) -> str | None:
         """Return the violation if the platform raised `error` to stop the app, otherwise None.
 
-        If `error` must end the firmware, as Ctrl-C does, the platform sees to that.
+        Some errors, such as Ctrl-C, must end the whole firmware. This method also arranges that.
         """
         ...
 

@@ -41,8 +41,8 @@ def check(run: "Run", policy: "RestartPolicy", now_ms: int) -> None:
     if lock.task.done():
         text = "%s has a task that ended inside the lock %r: use `async with`"
         policy.force_restart(text, policy.file, lock.name)
-    # The violation is recorded first, because `suspended_at` may resume the task, which could then
-    # block.
+    # `suspended_at` may resume the task, and the task could then block. So record the violation
+    # first.
     run.on_interrupt(LOCK_OVERDUE, now_ms)
     _end_by_force(run, policy, lock, run.platform.suspended_at(lock.task))
 
@@ -65,11 +65,12 @@ def check_in_sleep(run: "Run", policy: "RestartPolicy", now_ms: int) -> None:
 def watch(run: "Run", policy: "RestartPolicy", now_ms: int) -> bool:
     """Do the work of `check` from a timer. Return True if a blocking app must be interrupted.
 
-    The interrupt runs the app's `finally` blocks, and its traceback shows the blocking line. If
-    `check` has not restarted the node by the timer's next call, that call restarts it.
+    The interrupt runs the app's `finally` blocks, and its traceback shows the blocking line.
+    Normally `check` then restarts the node. Otherwise the next call of this function does.
     """
     if run.interrupted is not None:
         _, _, interrupted_ms = run.interrupted
+        # Restart the node, unless the interrupt has only just happened.
         if now_ms - interrupted_ms >= WATCH_MS // 2:
             _end_interrupted(run, policy)
     if _overdue_lock(run, now_ms) is None:
@@ -93,7 +94,7 @@ def confirm_left(run: "Run", policy: "RestartPolicy") -> None:
 
 
 def _stuck_lock(run: "Run", now_ms: int) -> "LockState | None":
-    """Return a lock whose body has ended without leaving, or has had its time to leave."""
+    """Return a held lock whose task has ended or has run out of time to leave it, or None."""
     for lock in run.backend.locks:
         if lock.task is not None and lock.task.done():
             return lock
@@ -103,7 +104,7 @@ def _stuck_lock(run: "Run", now_ms: int) -> "LockState | None":
 
 
 def _overdue_lock(run: "Run", now_ms: int) -> "LockState | None":
-    """Return a lost lock whose body has not left in time, or None. A timer may call this."""
+    """Return a lost lock that its task has not left in time, or None. A timer may call this."""
     for lock in run.backend.locks:
         if lock.is_overdue(now_ms):
             return lock
@@ -119,7 +120,8 @@ def _end_interrupted(run: "Run", policy: "RestartPolicy") -> None:
     lock, violation, _ = run.interrupted
     try:
         frames = [] if run.interrupt is None else run.platform.traceback(run.interrupt)
-        # A CancelledError comes from `check_in_sleep`, so the app has slept and not blocked.
+        # Only `check_in_sleep` interrupts with a CancelledError. So the app was in time.sleep, and
+        # has not blocked the node.
         if isinstance(run.interrupt, asyncio.CancelledError):
             _end_by_force(run, policy, lock, frames)
         if violation == LOCK_OVERDUE:
@@ -134,8 +136,8 @@ def _end_interrupted(run: "Run", policy: "RestartPolicy") -> None:
 def _end_by_force(
     run: "Run", policy: "RestartPolicy", lock: "LockState", frames: "Sequence[tuple[str, int]]"
 ) -> None:
-    """Restart the node, whose app is still inside `lock` at `frames`."""
-    # An error of the app's own could recur after each boot, so it needs a backoff.
+    """Restart the node, because the app is still inside `lock`. `frames` shows at which line."""
+    # If the app itself has failed, it may fail again after each boot. So delay its next start.
     backoff = run.error is not None and not isinstance(run.error, OUTAGES)
     try:
         where = policy.line_of(frames)

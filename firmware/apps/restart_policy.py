@@ -16,12 +16,13 @@ if TYPE_CHECKING:
     from raftnow.firmware.apps.interfaces import CrashCounter, Platform
     from raftnow.firmware.apps.trial_and_rollback import AppManager
 
-# These are not the app's fault, so they are neither logged nor reported, and cause no backoff.
+# These errors are not the app's fault. They are neither logged nor reported, and cause no backoff.
 OUTAGES = (Unavailable, Indeterminate, LockLost)
 _BACKOFF_MIN_MS = const(1000)  # delay before restarting the app, doubled after each failure
 _BACKOFF_MAX_MS = const(60_000)
-# A forced restart has no time to write to flash, so it leaves a note in RTC memory: this prefix,
-# a byte for what the next boot does, one for the backoff in s, and the reason, which is logged.
+# A forced restart has no time to write to flash, so it leaves a note in RTC memory. The note has
+# four parts: this prefix, one of the actions below (1 byte), the backoff in seconds (1 byte), and
+# the reason as text.
 _NOTE = b"raftnow:"
 _LOG = const(0)  # The next boot only logs and prints the reason.
 _REPORT = const(1)  # The next boot also shows the reason to clients.
@@ -76,7 +77,7 @@ class RestartPolicy:
     def on_failure(
         self, error: BaseException, violation: str | None, free_bytes: int
     ) -> int | None:
-        """Log and report why a run has failed. Return the ms until the next, or None for never.
+        """Log and report a failed run. Return the ms until the next run, or None for no restart.
 
         Args:
             error: The run's `error`.
@@ -100,7 +101,8 @@ class RestartPolicy:
     def _log(self, error: BaseException) -> None:
         try:
             self._apps.write_files(self._platform.log(error, self.file + ": "))
-        except Exception as reason:  # Logging needs memory, and calls the app's __repr__.
+        except Exception as reason:
+            # Logging can fail, because it needs memory and calls the __repr__ of the app's error.
             self._platform.print_line(
                 "%s: the error cannot be logged: %s" % (self.file, type(reason))
             )
@@ -115,7 +117,7 @@ class RestartPolicy:
             delay_ms = self._backoff_ms
             self._backoff_ms = min(2 * delay_ms, _BACKOFF_MAX_MS)
         if delay_ms > _BACKOFF_MIN_MS:
-            self._apps.give_up()  # the second failure in a row is a vote for a rollback
+            self._apps.give_up()  # After two failures in a row, vote to roll the app back.
         self._platform.print_line("%s restarts in %d s" % (self.file, delay_ms // 1000))
         return delay_ms
 
@@ -144,8 +146,8 @@ class RestartPolicy:
         try:
             self.force_restart("%s %s and could not be stopped", self.file, violation)
         except MemoryError:
-            # There is no memory for the note in RTC memory. Restart without it, because the pins
-            # must be released.
+            # The heap is too full to build the note for the next boot. Restart without the note,
+            # because the app's pins must be released.
             self._platform.force_restart(violation)
 
     def force_restart(self, text: str, *details: str, backoff: bool = True) -> None:
@@ -170,7 +172,7 @@ class RestartPolicy:
         backoff_s = self._crashes.take_app_reset()
         text = "%s has called machine.reset" % self.file
 
-        # A forced restart has left a note in RTC memory instead.
+        # If the boot follows a forced restart, RTC memory holds a note with the details.
         memory = self._platform.rtc_memory()
         if memory.startswith(_NOTE):
             self._platform.rtc_memory(b"")
@@ -197,7 +199,7 @@ def describe(error: BaseException) -> str:
             return name + ": the flash is full, so delete old files"
         # A SyntaxError's `msg` is preferred, because it omits the file and the line.
         text = "%s: %s" % (name, getattr(error, "msg", error))
-        # Encoding fails for a lone surrogate, and then only the name is returned.
+        # This raises if the text is not valid Unicode. Then only the error's name is returned.
         text.encode()
         return text
     except Exception:

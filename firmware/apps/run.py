@@ -22,38 +22,40 @@ if TYPE_CHECKING:
     from raftnow.firmware.apps.stray_tasks import StrayTasks
     from raftnow.firmware.node.replica import Replica
 
-# The violations for which a platform stops an app, besides lock_guard.LOCK_OVERDUE.
+# A platform stops an app for these two violations, and for lock_guard.LOCK_OVERDUE.
 BLOCKED = "blocked this node for too long"
 OUT_OF_MEMORY = "ran out of memory"
 
 # This is the longest time slice that an app may take. It allows for a socket timeout of 5 s.
 BLOCKED_MS = const(8000)
-SLOW_MS = const(100)  # two heartbeats: a time slice this long counts as blocking
-# A sleep of at least this length steps the node. A shorter sleep usually does not, so that its
-# duration stays exact.
+SLOW_MS = const(100)  # A time slice of this length (two heartbeat intervals) counts as blocking.
+# During a time.sleep of at least this length, the node keeps running. During a shorter sleep it
+# usually does not, so that the sleep ends on time.
 SERVING_MS = const(20)
-# A sleep steps the node only if the app has used no more stack than this, in bytes. An ESP32 has
-# 15,360, and a step needs up to 7,900 of them. The rest is for a handler that interrupts the step.
+# The node runs inside an app's sleep only if the app uses at most this many bytes of stack. Of an
+# ESP32's 15,360 bytes, that leaves 7,900 for the node's step and 1,460 for a handler that
+# interrupts the step.
 STACK_BYTES = const(6000)
 NO_ESPNOW = const("ESP-NOW belongs to the node: share data through the store instead")
 # The functions of `machine` that switch off the radio. A platform replaces them while an app runs.
 POWER_FUNCTIONS = ("deepsleep", "reset", "lightsleep", "sleep", "bootloader")
 
-_CALL_BYTES = const(512)  # at most this much heap for a new task, or for a call that waits
-# Cancelling a task takes this much heap. The node's reserve is enough to cancel _COVERED_TASKS
-# tasks, as `make ram` checks.
+_CALL_BYTES = const(512)  # the most heap that one new task or one pending call takes
+# Cancelling one task takes this much heap. The heap that is reserved for the node is enough to
+# cancel _COVERED_TASKS tasks. `make ram` checks this.
 _CANCEL_BYTES = const(224)
 _COVERED_TASKS = const(10)
 _STOPPING_MS = const(800)  # the longest time slice of an app that is being stopped
-# In the long run, an app may block its node this many times as long as it lets the node run.
+# On average, an app may block its node for this many ms for each ms that the node gets to run.
 _BLOCKED_RATIO = const(3)
-# Once a time slice has lasted this long, even a short sleep steps the node.
+# Once the app's time slice has lasted this long, the node runs even during a short sleep.
 _OVERDUE_MS = const(30)
 # A task that must be cancelled may stay in time.sleep for this long, because it may soon reach an
 # `await`. If it sleeps longer, the cancellation is raised inside the sleep.
 _PATIENCE_MS = const(50)
 _GRACE_MS = const(500)  # how long the `finally` blocks of a cancelled app may wait
-# After the grace period, an app gets this many time slices. Each cancels one more nested `await`.
+# After the grace period, an app gets this many more time slices. Its tasks are cancelled again for
+# each slice, because a `finally` block may have reached another `await`.
 _FORCED_TURNS = const(8)
 
 
@@ -101,18 +103,19 @@ class Run:
         self.cancel_ms: int | None = None
         self.is_out_of_memory = False
         self._tasks = []
-        self._prune_at = 0  # with this many tasks, the finished ones are dropped
+        self._prune_at = 0  # When `_tasks` reaches this length, finished tasks are dropped.
         # The exception is created now, while there is memory for it.
         self._no_memory = _OutOfMemory()
-        self._load_max = 1  # with more tasks and calls than this, the free memory is measured
+        # When the number of tasks plus pending calls exceeds this, the free memory is measured.
+        self._load_max = 1
         self._deadline_ms: int | None = None  # end of the grace period; None: not cancelled yet
         self._forced_turns = 0
         self._was_interrupted = False
-        # An app that blocks owes its node running time (see `charge`). The debt ends at this time.
+        # When the node will have made up for the time that the app has blocked it. See `charge`.
         self._repaid_ms = 0
 
     async def main(self, module: str) -> None:
-        """Import the app and run its `main`. Its other tasks outlive this task."""
+        """Import the app and run its `main`. Tasks that `main` starts go on after it returns."""
         try:
             import_module = self.platform.begin_import()
             app = import_module(module)
@@ -130,6 +133,7 @@ class Run:
         self._require_memory()
         task = self.platform.create_task(self._guard(coroutine))
         self._tasks.append(task)
+        # A task that starts inside a lock may outlive the lock. StrayTasks warns if it does.
         if self.backend.held_lock() is not None:
             if self.strays is None:
                 from raftnow.firmware.apps.stray_tasks import StrayTasks
@@ -198,7 +202,7 @@ class Run:
         return functions
 
     def _terminate(self, request: BaseException) -> None:
-        """Terminate the app, so that its `finally` blocks run before the Runner takes `request`."""
+        """Terminate the app. The Runner carries out `request` after the app's `finally` blocks."""
         self.fail(request)  # The run ends even if the app catches the exception.
         raise request
 
@@ -215,7 +219,10 @@ class Run:
             self.is_out_of_memory = True
 
     def on_interrupt(self, violation: str, now_ms: int) -> None:
-        """Call this before interrupting the app: that may cut a lock's `finally` block short."""
+        """Record an imminent interrupt of the app, and any lock that the app holds.
+
+        The lock matters because the interrupt may cut short a `finally` block inside it.
+        """
         self._was_interrupted = True
         lock = self.backend.held_lock()
         if lock is not None and self.interrupted is None:
@@ -234,6 +241,8 @@ class Run:
 
     def charge(self, began_ms: int, took_ms: int) -> None:
         """Record a time slice that has blocked the node, which shortens `allowed_ms` for a time."""
+        # The node is owed 1 ms for each _BLOCKED_RATIO ms of blocking. `took_ms` is added as well,
+        # because the node could not run during the slice itself.
         self._repaid_ms = max(self._repaid_ms, began_ms) + took_ms + took_ms // _BLOCKED_RATIO
 
     def is_late(self, now_ms: int) -> bool:
@@ -241,7 +250,7 @@ class Run:
         return self._deadline_ms is not None and now_ms >= self._deadline_ms
 
     def cancel_if_late(self, now_ms: int) -> None:
-        """Raise CancelledError in a task that sleeps although the app has had its time to stop.
+        """Raise CancelledError in a sleeping task if the app's grace period is over.
 
         Call this before the time slice ends: an app that keeps catching the exception then exceeds
         its slice, and is stopped as BLOCKED.
@@ -250,9 +259,10 @@ class Run:
             raise asyncio.CancelledError
 
     def cancel_sleep_if_due(self, must_stop: bool, now_ms: int, end_ms: int) -> None:
-        """Cancel the current task, which sleeps until `end_ms`, if an `await` would be cancelled.
+        """Cancel the current task in its time.sleep if the app must stop or has lost a lock.
 
-        As at an `await`, a task is cancelled only once, so that its `finally` blocks can sleep too.
+        The sleep lasts until `end_ms`. As at an `await`, a task is cancelled only once, so that its
+        `finally` blocks can sleep too.
         """
         self.cancel_if_late(now_ms)
         sleeper = asyncio.current_task()
@@ -275,17 +285,17 @@ class Run:
             cancellations = [lock.cancel_in_sleep() for lock in own_locks]
             raise cancellations[0]
         if not must_stop:
-            # Another task has lost a lock, but cannot leave it until this sleep ends. A sleep must
-            # not return early, so the whole app fails.
+            # Another task has lost a lock, but cannot run to leave the lock until this sleep ends.
+            # The sleep can end early only by raising, so the whole app fails.
             self.fail(LockLost("the lock %r was lost during time.sleep" % lost_locks[0].name))
         self._stop_in_sleep(now_ms, sleeper)
 
     def _stop_in_sleep(self, now_ms: int, sleeper: "asyncio.Task | None") -> None:
-        """Cancel the app from within its task `sleeper`, in which the cancellation is raised."""
+        """Cancel the whole app from inside a time.sleep of its task `sleeper`."""
         self.wind_down(now_ms, sleeper)
         if isinstance(self.error, (SleepRequest, ResetRequest)):
-            # Raise nothing, because the sleep may be in a `finally` block that this request has
-            # already triggered.
+            # The app's own request to sleep or reset is already ending it. This sleep may be in one
+            # of its `finally` blocks, so do not interrupt it.
             return
         if self.interrupt is not None and self.violation == OUT_OF_MEMORY:
             # Raising the error here puts the app's own line into the traceback.
@@ -344,5 +354,5 @@ def must_serve(sleep_ms: int, slice_ms: int) -> bool:
 
 
 def _reject_power_down(*arguments: object) -> None:
-    """Reject a call that stops the radio and the watchdog: the node could not be fixed remotely."""
+    """Reject a call that would stop the radio and the watchdog, leaving the node unreachable."""
     raise RuntimeError("this would switch off the radio: use asyncio.sleep or machine.deepsleep")

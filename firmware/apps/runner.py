@@ -115,7 +115,7 @@ class Runner:
         policy = RestartPolicy(apps, platform, crashes, self.is_replaced)
         self._policy = policy
         self._state = _WAITING
-        self._until_ms = replica.now_ms()  # when WAITING, RUNNING or DISABLED ends by itself
+        self._until_ms = replica.now_ms()  # when the state WAITING, RUNNING or DISABLED times out
         self._sleep: DeepSleep | None = None  # the pending sleep, in the state BEFORE_SLEEP
         self._free_bytes = 0  # the heap that was free for the app when its current run began
         self._warned_ms: int | None = None  # time of the last warning about blocking, if recent
@@ -141,6 +141,7 @@ class Runner:
             self._disable(problem)
 
     def _enter(self, state: int, duration_ms: int = 0) -> None:
+        """Enter `state`, which may time out after `duration_ms`. RETIRED is never left."""
         if self._state != _RETIRED:
             self._until_ms = self._replica.now_ms() + duration_ms
             self._state = state
@@ -209,6 +210,7 @@ class Runner:
             self._enter(_UNPACKED)
 
     def _begin_sleep(self) -> None:
+        """Begin the deep sleep that the app has asked for. If that fails, disable the app."""
         sleep = self._sleep
         self._sleep = None
         self._enter(_ENDED)
@@ -289,7 +291,10 @@ class Runner:
             self._platform.print_line(text)
 
     def check_locks(self) -> None:
-        """End the app by force if that is due. Call this before the node can release a lock."""
+        """End the app by force if it is stuck in a lock, or was interrupted in one.
+
+        Call this before the node gets a chance to release the lock.
+        """
         assert self.run is not None
         lock_guard.check(self.run, self._policy, self._replica.now_ms())
 
@@ -304,9 +309,10 @@ class Runner:
     # The end of a run.
 
     def halt(self, crash: Exception | None) -> None:
-        """Begin to stop the app, because the firmware ends: with the error `crash`, or on request.
+        """Begin to stop the app, because the firmware is ending.
 
-        The platform then gives it time slices as usual, but no longer steps the node.
+        `crash` is the firmware's error, or None if it was asked to end. The platform keeps giving
+        the app time slices, but no longer steps the node.
         """
         self._enter(_STOPPING)
         self.run.error = crash
@@ -331,7 +337,7 @@ class Runner:
             if not self.is_replaced():
                 self._policy.report("%s has ended" % self._policy.file)
         elif isinstance(error, SleepRequest):
-            # The app's memory has just been freed, so the module fits however full the heap was.
+            # Import only now: the app's memory has just been freed, so the module is sure to fit.
             from raftnow.firmware.apps.deep_sleep import DeepSleep
 
             unload("apps.deep_sleep")

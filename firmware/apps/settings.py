@@ -59,7 +59,8 @@ class SettingsManager:
         self._restart = restart
         self._number = config.pushed
         self._stamp = config.stamp
-        # This node has nothing left to do while the cluster's settings have this bundle number.
+        # The bundle number of the settings that this node has finished dealing with. While the
+        # cluster's settings have the same number, there is nothing to do.
         self._settled = _UNSETTLED if numbers.get(nvs.TRIAL) > 0 else config.pushed
         self._rollout = None  # the generator of a change in progress
         replica.on_poll(admin.SETTINGS_STATUS, self.status)
@@ -67,10 +68,11 @@ class SettingsManager:
         replica.on_admin(admin.ADMIN_TURN, self._pass_turn)
 
     def tick(self, now_ms: int) -> int:
-        """Begin or continue a change, and return the next deadline (ms)."""
+        """Begin or continue a change of the settings, and return the next deadline (ms)."""
         replica = self._replica
         if self._rollout is None:
-            # The leader watches the node that has the turn, in case that node never releases it.
+            # Nodes take turns to restart with new settings. A node may never release its turn, so
+            # the leader watches for a timeout.
             must_watch = replica.metadata()[TURN] & ID_MASK and replica.raft.role == LEADER
             if not (must_watch or self.is_outdated()):
                 return now_ms + IDLE_MS
@@ -106,7 +108,7 @@ class SettingsManager:
         return pack(STATUS, self._number, metadata[SETTINGS], trial, turn, *self._stamp)
 
     def _report(self) -> bytes:
-        """Return the answer to a POLL for SETTINGS_VALUES. It is empty if they cannot be read."""
+        """Answer a POLL for SETTINGS_VALUES. Return b"" if the settings cannot be read."""
         try:
             from raftnow.firmware.apps.settings_files import report
 

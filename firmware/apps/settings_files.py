@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from raftnow.firmware.interfaces import Files, Integers
 
 FLASHED = "raftnow-config.json"
-# The file is named after the number of the bundle that brought the settings.
+# The path of pushed settings. %d is the number of the bundle that contained them.
 SETTINGS_FILE = APP_FOLDER + "/%d.json"
 # A push replaces these keys of a config. The cluster still works while nodes have different values
 # for them.
@@ -54,8 +54,8 @@ PUSHED = (
     "digest",
     "revision",
 )
-# Only USB can change these settings. All nodes must agree on `rate` and `bytes_max`, and a wrong
-# `button` would stop a board before its trial begins.
+# Only USB can change these settings. All nodes must agree on `rate` and `bytes_max`. A wrong
+# `button` would stop a board so early that it could not roll the settings back.
 USB_ONLY = ("rate", "bytes_max", "button", "faults")
 _BLOCK = const(16)
 _CBC = const(2)
@@ -74,7 +74,7 @@ def load_pushed(
         new_config: firmware.config.Config, which validates values. The flashed ones must be valid.
         log: `log(text)` records why pushed settings are not used.
     """
-    # Start from the confirmed settings, or from the flashed ones if those cannot be read.
+    # Start from the confirmed settings. If they cannot be read, use the flashed settings.
     flashed = _read(files, FLASHED)
     confirmed = numbers.get(nvs.SETTINGS)
     try:
@@ -88,8 +88,8 @@ def load_pushed(
         values = flashed
         config = new_config(flashed, 0)
 
-    # Settings on trial take their place. If they cannot be used, a negated number marks the
-    # failure.
+    # If new settings are on trial, use them instead. If they turn out to be unusable, mark them as
+    # failed by negating their number in nvs.TRIAL.
     trial = numbers.get(nvs.TRIAL)
     if trial > 0 and trial != confirmed:
         try:
@@ -97,7 +97,7 @@ def load_pushed(
             _extract(flashed, files, trial, confirmed)
             new_values = _merged(flashed, files, trial)
             config = new_config(new_values, trial)
-            # Settings that change nothing for this node, as on a new board, need no trial.
+            # Skip the trial if only the revision differs, as it does on a new board.
             if new_values | {"revision": 0} == values | {"revision": 0}:
                 numbers.set(nvs.SETTINGS, trial)
         except (OSError, ValueError, IndexError, MemoryError) as error:
@@ -113,8 +113,9 @@ def load_pushed(
 def give_up(files: "Files", numbers: "Integers") -> bool:
     """Mark the pushed settings as failed, after repeated crashes. Return False if none are in use.
 
-    Confirmed settings can fail too: a node may become the gateway long after its trial. It then
-    boots with the flashed ones, because nobody can reach a board in safe mode by radio.
+    Even confirmed settings can cause crashes, for example when the node becomes the gateway long
+    after their trial. The node then goes back to the flashed settings. The alternative would be
+    safe mode, in which a board cannot be reached by radio.
     """
     trial = numbers.get(nvs.TRIAL)
     confirmed = numbers.get(nvs.SETTINGS)
@@ -127,8 +128,8 @@ def give_up(files: "Files", numbers: "Integers") -> bool:
         is_pushed = _merged(flashed, files, confirmed) is not flashed
     except (OSError, ValueError):
         return False
-    # Mark the confirmed settings as failed, with no boots left for a retry, and select the flashed
-    # ones. Each `set` returns False if NVS is full.
+    # Go back to the flashed settings. Mark the confirmed settings as failed, and allow no retry.
+    # Each `set` returns False if NVS is full.
     return (
         is_pushed
         and numbers.set(nvs.TRIAL_BOOTS, 0)
@@ -182,7 +183,10 @@ def _extract(flashed: dict, files: "Files", number: int, confirmed: int) -> None
 
 
 def _merged(flashed: dict, files: "Files", number: int) -> dict:
-    """Return the values of the config with the pushed settings `number`, or with none for 0."""
+    """Return the `flashed` config, overridden by the pushed settings of bundle `number`.
+
+    Return `flashed` itself if `number` is 0, or if the pushed settings are not newer.
+    """
     own = _read(files, SETTINGS_FILE % number) if number else {}
     if own.get("revision", 0) <= flashed.get("revision", 0):
         return flashed
@@ -199,19 +203,22 @@ def _read(files: "Files", name: str) -> dict:
 
 
 def comparable(values: dict) -> dict:
-    """Return the config's `values` that a host compares. The secret is not among them."""
+    """Return the settings that a host compares with its cluster file. The secret is left out."""
     names = [name for name in PUSHED + USB_ONLY if name not in ("zone_rules", "digest", "revision")]
     return {name: values[name] for name in names if name in values}
 
 
 def report(files: "Files", number: int) -> bytes:
-    """Return the sealed `comparable` values of a node that runs the pushed settings `number`."""
+    """Return this node's `comparable` settings, encrypted. `number` is their bundle number."""
     values = _merged(_read(files, FLASHED), files, number)
     return seal(newest_secret(values), json.dumps(comparable(values)).encode())
 
 
 def newest_secret(values: dict) -> bytes:
-    """Return the secret that seals settings. A config keeps `next_secret` after a rotation."""
+    """Return the secret that encrypts settings: `next_secret` if there is one, else `secret`.
+
+    A config still has its `next_secret` after a rotation of the secret is complete.
+    """
     return unhexlify(values.get("next_secret") or values["secret"])
 
 
@@ -219,6 +226,7 @@ def seal(secret: bytes, text: bytes) -> bytes:
     """Encrypt and authenticate the JSON `text`."""
     data = bytearray(text)
     data.extend(b" " * (-len(data) % _BLOCK))
+    # The authentication tag doubles as the cipher's initialization vector.
     iv = tag(secret, data)
     _cipher(secret, iv).encrypt(data, data)
     return iv + data
@@ -236,7 +244,7 @@ def unseal(secret: bytes, sealed: bytes) -> "Any":
 
 
 def tag(secret: bytes, data: bytes | bytearray) -> bytes:
-    """Return 16 bytes that identify `data`, but do not help to guess a password in it."""
+    """Return a 16-byte keyed hash of `data`. Unlike a plain hash, it cannot reveal a password."""
     return Authenticator(derive(secret, b"settings tag")).digest(data)[:_BLOCK]
 
 

@@ -75,8 +75,9 @@ class Rollout:
         self._number = number
         trial = numbers.get(nvs.TRIAL)
         self._is_on_trial = trial > 0 and trial == number
-        # `_failed` is the bundle number of settings that have failed on this node, or 0. After a
-        # failure, nvs.TRIAL holds that number negated, or unchanged if NVS was full.
+        # `_failed` is the bundle number of settings that have failed on this node, or 0. A failure
+        # normally negates the number in nvs.TRIAL. That write fails if NVS is full, so the number
+        # may still be positive.
         self._failed = 0 if self._is_on_trial else abs(trial)
         self._may_retry = trial < 0 and numbers.get(nvs.TRIAL_BOOTS) > 0
         self._turn = None  # the last value of the metadata's TURN
@@ -153,7 +154,7 @@ class Rollout:
         is_leader = raft.role == LEADER
 
         if is_leader and holder and waited_ms >= TURN_MS:
-            # The holder may be off, so the leader takes the turn away.
+            # The node that has the turn may be off, so the leader takes the turn away.
             self._pass_turn(metadata, NOBODY)
         elif has_failed and metadata[PREVIOUS_SETTINGS] & ON_TRIAL:
             # The failure is reported before the turn is released, so that the next node does not
@@ -165,13 +166,14 @@ class Rollout:
             # A leader is not done while a node has the turn, as it may have to take the turn away.
             return not (is_leader and holder)
         elif not (self._is_known(wanted) or self._apps.deployment().holds(wanted)):
-            # Fetch the bundle, but only after a newer app: a node downloads one bundle at a time.
+            # Download the bundle with the settings. A node downloads one bundle at a time, so a
+            # newer app goes first.
             if not self._apps.is_outdated():
                 self._apps.deployment().tick(wanted, now_ms)
         elif holder == raft.id:
             yield from self._switch(metadata)
         elif not holder and (waited_ms >= _LEADER_DELAY_MS or not is_leader):
-            # Ask for the free turn. A leader lets the other nodes go first.
+            # No node has the turn, so ask for it. A leader lets the other nodes go first.
             self._pass_turn(metadata, raft.id)
         return False
 
@@ -202,7 +204,8 @@ class Rollout:
         if self._is_known(wanted):
             is_saved = numbers.set(nvs.SETTINGS, wanted)
         else:
-            # Unknown settings begin a trial. A retry gets only the boots that are left.
+            # These settings are not known to work, so put them on trial. A retry does not reset the
+            # count of remaining trial boots.
             is_saved = (
                 numbers.set(nvs.PREVIOUS_SETTINGS, self._number)
                 and (wanted == self._failed or numbers.set(nvs.TRIAL_BOOTS, TRIAL_BOOTS_MAX))
@@ -217,7 +220,8 @@ class Rollout:
 
     def _catch_up(self, end_ms: int) -> "Generator[int, None, bool]":
         """Return True once a linearizable read succeeds, or False at `end_ms`."""
-        # The list is empty while a read is pending. It starts as if a read had failed.
+        # `answers` holds the result of the last read, and is empty while a read is pending. The
+        # initial failure makes the loop start the first read.
         answers = [NO_LEADER]
         while answers != [COMMITTED]:
             if self._replica.now_ms() >= end_ms:

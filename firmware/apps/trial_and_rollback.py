@@ -46,15 +46,15 @@ if TYPE_CHECKING:
 # one being downloaded. Then: seconds since the last switch; free flash in KB if that is not enough,
 # else 0; length in bytes of the bitmap of missing chunks that follows.
 HEAD = "<IIIIIHB"
-# In the metadata, the previous app or settings come this many fields after the current ones.
+# In the metadata, APP + _PREVIOUS is the field PREVIOUS_APP, and likewise for SETTINGS.
 _PREVIOUS = const(1)
 _JOBS_MS = const(100)
 _RARELY_MS = const(5000)
 _REPORT_EVERY_MS = const(1000)
 # An app's trial ends after this long if the app is stable on the leader.
 _APP_TRIAL_MS = const(60_000)
-# If the app is not stable on the leader, its trial ends after this long. An app that never becomes
-# stable has failed twice by then.
+# If the app is not stable on the leader, its trial ends after this long. This gives a faulty app
+# time to fail twice, which makes a node vote for a rollback.
 _APP_TRIAL_MAX_MS = const(125_000)
 # A trial of settings ends once no node has taken the turn for this long. By then, each node that is
 # awake has had its turn.
@@ -96,7 +96,8 @@ class AppManager:
         self._status = status
         self.files = files
         self._numbers = numbers
-        # The deployment exists only while it is in use, because with its module it takes 1 KB.
+        # The Deployment is created on demand and freed when idle, because it and its module take 1
+        # KB of heap.
         self._deployment = None
         self._file_error = b""  # the last error of the file system
         self.running_app = numbers.get(nvs.APP)
@@ -105,22 +106,22 @@ class AppManager:
         self.must_restart = False
         self._since_ms = replica.now_ms()
         self._module = ""  # name of the running module, or empty
-        self._error = b""  # its last error
+        self._error = b""  # the running app's last error
         self.rollback_error = b""  # the error of the newer app that was rolled back
         self._report_ms: int | None = None  # when to report next that the app fails; None: never
-        # This is the number of the previous app that this node holds, or has given up fetching. If
-        # the cluster names a different previous app, a voter prefetches that app.
+        # The number of the previous app, once this node has that app or has given up downloading
+        # it. While the cluster's previous app has another number, a voter prefetches it.
         self._previous_app = replica.metadata()[PREVIOUS_APP] % ON_TRIAL
         if not (self._previous_app and self._is_voter() and self._is_intact(self._previous_app)):
             self._previous_app = 0
-        # The leader times a trial from `_trial_ms`, when the values in `_trial` last changed.
+        # `_trial` identifies the trial that the leader is timing, and `_trial_ms` is when it began.
         self._trial: tuple | None = None
         self._trial_ms = 0
         # These nodes have reported the app's failure since `_trial_ms`.
         self._failed_nodes = []
         # Until this time, the node does not take over from a leader, because its app has blocked.
         self._unfit_until_ms = 0
-        self._relief_position = 0  # selects the voter that this node last asked to relieve it
+        self._relief_position = 0  # selects the voter that was last asked to take over as leader
         replica.route(frame_types.APP_CHUNK, FROM_NODES | FROM_CLIENTS, self.on_app_chunk)
         replica.route(frame_types.CHUNK_REQUEST, FROM_NODES, self._on_chunk_request)
         replica.on_poll(admin.APP_STATUS, self.status)
@@ -155,7 +156,7 @@ class AppManager:
         self._replica.defer(job())
 
     def note_file_error(self, error: OSError) -> None:
-        """Print an error of the file system, and show it to clients unless the app has one."""
+        """Print a file system error. Clients see it too, unless the app has an error to show."""
         text = "the file system fails (%r): erase this board's flash, and flash it again" % error
         if text.encode() != self._file_error:
             self._file_error = text.encode()
@@ -176,8 +177,8 @@ class AppManager:
             if self.deployment().holds(app):
                 self._switch_app(app, previous, now_ms)
         elif previous != self._previous_app and raft.is_current() and self._is_voter():
-            # A leader can activate the previous app only if it has the file. So every voter fetches
-            # that app, even if it joined after the app was replaced.
+            # A leader can go back to the previous app only if it has that app's file. Any voter may
+            # become leader, so every voter downloads the file.
             if self.deployment().prefetch(previous, now_ms):
                 return min(due_ms, now_ms + _JOBS_MS)
             self._previous_app = previous
@@ -278,8 +279,8 @@ class AppManager:
 
         text = self._error or self._file_error
         if self.rollback_error:
-            # The rolled-back app's error has priority. The running app's error keeps a quarter of
-            # the space, for its file and line.
+            # Two errors share the space. The rolled-back app's error has priority, but the running
+            # app's error gets at least a quarter, to show its file and line.
             free = max(0, STATUS_DATA_MAX - len(head) - 1)
             text = text[: max(free // 4, free - len(self.rollback_error))]
             text += b"\n" + self.rollback_error
@@ -300,8 +301,8 @@ class AppManager:
     def note_blocking(self) -> bool:
         """Record that the app has blocked this node. Return True if it keeps doing so.
 
-        A leader then asks the next voter to take over. A voter accepts only if its own app does not
-        block, so the leadership never bounces back.
+        A leader that is blocked repeatedly asks another voter to take over. That voter accepts only
+        if its own app does not block, so the leadership never bounces back.
         """
         raft = self._replica.raft
         now_ms = self._replica.now_ms()
@@ -319,7 +320,7 @@ class AppManager:
         """Offer to take over from a leader whose app blocks, if this node is fit to lead."""
         replica = self._replica
         raft = self._replica.raft
-        # The gateway lacks the heap to lead.
+        # The gateway has too little free heap to be the leader as well.
         is_gateway = replica.metadata()[GATEWAY] & ID_MASK == raft.id
         is_fit = replica.now_ms() >= self._unfit_until_ms and not is_gateway
         if is_fit and raft.role != codes.LEADER:
@@ -335,14 +336,15 @@ class AppManager:
             replica.send_admin(replica.raft.leader, admin.ADMIN_FAILS, self.running_app)
         return self._report_ms
 
-    # The leader applies the trial rule. `field` is the metadata field APP or SETTINGS.
+    # The leader's side of trials and rollbacks. `field` is the metadata field APP or SETTINGS.
 
     def activate(self, number: int, field: int = APP) -> None:
         """As leader, propose that all nodes switch to the app or the settings `number`.
 
-        A return to the previous app or settings begins no trial, so that no rollback can undo the
-        user's decision. If the current app is on trial and fails on this node, it does not replace
-        the previous app as the target of a rollback.
+        Normally this begins a trial, and a rollback would restore the current app or settings.
+        There are two exceptions. A return to the previous app or settings begins no trial, so that
+        no rollback can undo the user's decision. And if the current app is on trial and fails on
+        this node, the previous app remains the target of a rollback.
 
         Raises:
             Busy: The change cannot be proposed now, or this node does not have the file. In that
@@ -366,8 +368,8 @@ class AppManager:
     def note_failure(self, peer: int, number: int) -> None:
         """As leader, record that the app or the settings `number` fail on the node `peer`.
 
-        All nodes try an app at once, so it takes most of them to roll it back. Settings are tried
-        by one node at a time, and the first failure spares the others.
+        All nodes try an app at once, and it is rolled back if it fails on most of them. Settings
+        are tried by one node at a time, and are rolled back at the first failure.
 
         Raises:
             Busy: The rollback cannot be proposed now.
@@ -399,7 +401,8 @@ class AppManager:
     def _watch_trials(self, now_ms: int) -> int:
         """As leader, end each trial that has lasted long enough. Return the next deadline (ms).
 
-        The time begins again in each term, because no failure can be reported without a leader.
+        A trial's timer restarts in each term, because nodes could not report failures while there
+        was no leader.
         """
         raft = self._replica.raft
         metadata = self._replica.metadata()

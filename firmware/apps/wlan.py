@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 NEEDS_APP_WIFI = "Wi-Fi needs memory: write app_wifi = true under [settings] in cluster.toml"
 NO_SCAN = "a scan would cut this node off from its cluster: just call connect"
 
-# As in the ESP32's module `network`.
+# These constants have the same values as in the ESP32's module `network`.
 _STA_IF = const(0)
 _AP_IF = const(1)
 _STAT_IDLE = const(1000)
@@ -27,7 +27,7 @@ _STAT_CONNECTING = const(1001)
 _STAT_GOT_IP = const(1010)
 
 _SET_BY_THE_NODE = ("pm", "reconnects", "txpower")
-_ATTEMPT_MS = const(2400)  # as on the chip, no `connect` fails sooner
+_ATTEMPT_MS = const(2400)  # A `connect` takes at least this long to fail, as on the chip.
 
 
 def guarded_station(
@@ -48,7 +48,7 @@ def guarded_station(
             return ap if interface == _AP_IF else sta
 
         def __init__(self, interface: int = _STA_IF) -> None:
-            pass  # as on the chip, each call returns the same object, with its state
+            pass  # Do not reset anything: as on the chip, each WLAN(...) returns the same object.
 
     sta = object.__new__(WLAN)
     ap = object.__new__(WLAN)
@@ -94,7 +94,10 @@ class GuardedWlan:
         return self._station
 
     def active(self, *is_on: object) -> bool:
-        """Switch the access point on or off. Switching the station off only disconnects it."""
+        """Switch this interface on or off if `is_on` is given, and return whether it is on.
+
+        The node needs the station interface, so switching that off only disconnects it.
+        """
         if is_on and bool(is_on[0]) != self._is_active:
             if self is not self._ap:
                 self.disconnect()
@@ -106,7 +109,7 @@ class GuardedWlan:
                 try:
                     self._wlan.config(channel=channel, **self._deferred)
                 except Exception:
-                    # The access point must not stay on without its password.
+                    # The password may not have been set, so switch the access point off again.
                     self._wlan.active(False)
                     raise
                 finally:
@@ -115,7 +118,7 @@ class GuardedWlan:
         return self._is_active
 
     def connect(self, ssid: "Any" = None, key: "Any" = None, *, bssid: object = None) -> None:
-        """Ask the node to join the network, and return at once. It retries until `disconnect`."""
+        """Ask the node to join the network, and return. The node retries until `disconnect`."""
         station = self._require_station()
         if ssid is not None:
             if not isinstance(ssid, str):
@@ -190,10 +193,10 @@ class GuardedWlan:
             self._deferred.update(values)
             return None
         if values and self is self._ap:
-            # Without a channel, the driver would return to the channel that it has saved.
+            # Always pass the cluster's channel, or the driver would revert to its saved channel.
             values["channel"] = channel
         if values and station and station.state != JOINED:
-            # The station stops first, because the driver refuses any setting while it connects.
+            # The driver rejects all settings during a connection attempt, so end the attempt first.
             station.leave()
         return self._wlan.config(**values) if values else None
 

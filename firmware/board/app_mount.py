@@ -19,8 +19,8 @@ _FOLDER = "/raftnow-modules"  # where the modules that are not frozen are mounte
 def mount(files: "Files", number: int, free_bytes: int) -> tuple[list[str], bool]:
     """Make the modules of app `number` importable. Return their names, and whether it has files.
 
-    Frozen code is in folders that are named by its digest. Only those that the app names get onto
-    the path, so it can never import a module of another app.
+    Frozen code is in folders that are named after the code's digest. Only the folders that this app
+    lists are added to `sys.path`, so it can never import a module of another app.
 
     Raises:
         MemoryError: The modules that are not frozen need more heap than `free_bytes`.

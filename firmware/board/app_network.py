@@ -6,7 +6,8 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-# `__all__` is defined here, because MicroPython 1.27 does not ask `__getattr__` for it.
+# `from network import *` needs `__all__`, and MicroPython 1.27 does not look it up through
+# `__getattr__`.
 __all__ = tuple([name for name in dir(original) if name[0] != "_"])  # type: ignore[varies by chip]
 # firmware.board.board_runner sets this to a function that wraps the chip's class WLAN.
 guarded: "Any" = None

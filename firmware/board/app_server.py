@@ -22,7 +22,7 @@ def start_server(cb: "Callable", host: str, *arguments: "Any", **options: "Any")
         try:
             await cb(reader, writer)
         except MemoryError:
-            raise  # the node needs that memory back
+            raise  # End the app, so that the node gets memory back.
         except Exception as error:
             # The error is only printed. If it were logged, clients could wear out the flash.
             print("raftnow: a connection is closed, because its handler has failed")
@@ -33,16 +33,16 @@ def start_server(cb: "Callable", host: str, *arguments: "Any", **options: "Any")
     if host and not is_ip_address(host):
         host = app_socket.getaddrinfo(host, 0)[0][-1][0]
     starting = _start_server(handle, host, *arguments, **options)
-    # A server's sockets never wait, so they can be the chip's own, which saves the app 1 KB of
-    # heap. Swap in the chip's module `socket`, and run the server up to its first `await`. By then
-    # it has imported that module, and no other task has seen the swap.
+    # A server's sockets never block, so they do not need our wrapper, which takes 1 KB of heap.
+    # `_start_server` imports `socket` before its first `await`. So run it up to that `await` with
+    # the original module in place. No other task can run meanwhile.
     sys.modules["socket"] = app_socket.original
     try:
         starting.send(None)
     finally:
         sys.modules["socket"] = app_socket
 
-    # `send` has consumed the server's first `await`, so this generator yields in its place.
+    # `send` above ran into an `await`, which never reached the event loop. Yield to the loop now.
     try:
         yield
     except BaseException as error:

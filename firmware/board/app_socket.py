@@ -14,8 +14,8 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-# `__all__` is defined here, because MicroPython 1.27 does not ask `__getattr__` for it. The names
-# are spelled out, because a constant tuple stays in flash.
+# `from socket import *` needs `__all__`, and MicroPython 1.27 does not look it up through
+# `__getattr__`. The names are written out, because a constant tuple takes no heap.
 __all__ = (
     "AF_INET",
     "AF_INET6",
@@ -43,6 +43,7 @@ loaded: "Any" = None
 
 
 def __getattr__(name: str) -> "Any":
+    """Look up `name` in the original module, but `socket` and `getaddrinfo` in `waiting_socket`."""
     global loaded
     if name not in ("socket", "getaddrinfo"):
         return getattr(original, name)

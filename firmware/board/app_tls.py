@@ -8,8 +8,8 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-# `__all__` is defined here, because MicroPython 1.27 does not ask `__getattr__` for it. The names
-# are spelled out, because a constant tuple stays in flash.
+# `from tls import *` needs `__all__`, and MicroPython 1.27 does not look it up through
+# `__getattr__`. The names are written out, because a constant tuple takes no heap.
 __all__ = (
     "CERT_NONE",
     "CERT_OPTIONAL",

@@ -45,17 +45,17 @@ if TYPE_CHECKING:
 _MEASURE_MS = const(1000)  # interval between measurements of the heap
 _MEASURE_LOW_MS = const(250)  # the interval while little heap is free
 _CTRL_C = const(3)
-_FIRMWARE_MODULES = ("asyncio", "raftnow")  # modules that stay loaded
+_FIRMWARE_MODULES = ("asyncio", "raftnow")  # These stay loaded when an app is unloaded.
 
 # The originals of the functions that are replaced while an app runs.
 _power_functions: dict = {name: getattr(machine, name, None) for name in POWER_FUNCTIONS}
 
-# These modules enter `sys.modules` under the names of the modules that they replace. Removing their
-# own names keeps that table from growing.
+# An app imports these modules as `espnow`, `socket` and `tls`. Their entries under their real names
+# are not needed, and would only make `sys.modules` grow.
 unload("board.app_espnow")
 unload("board.app_socket")
 unload("board.app_tls")
-# Nothing imports these again, so their module objects and their slots can be freed too.
+# Nothing imports these modules again, so remove them from `sys.modules` too, to save heap.
 unload("api.backend")
 unload("apps.runner")
 
@@ -117,7 +117,8 @@ class BoardPlatform:
 
     def run_tasks(self) -> None:
         """Run the app until it terminates. If the firmware ends first, stop the app."""
-        # No caller may keep a reference to the run, or `_return_memory_to_wifi` would fail.
+        # The run is not an argument, because a reference in the caller would keep the app's memory
+        # alive. `_return_memory_to_wifi` could then not free it.
         run = self._runner.run
         assert run is not None
         watch = stopper.Stopper(self._runner, self._node.watchdog.feed)
@@ -159,7 +160,7 @@ class BoardPlatform:
                 self._recover(main_task, error)
 
     def _recover(self, main_task: "Any", error: BaseException) -> None:
-        """Repair the event loop, which `error` has ended. Raise an error that is not the app's."""
+        """Repair the event loop after `error` has ended it. Re-raise unless the app caused it."""
         main_task.close()
         asyncio_internals.requeue_current_task()
         if not (self._stopper.is_running or self._stopper.is_interrupting):
@@ -178,7 +179,8 @@ class BoardPlatform:
             self._runner.check_locks()
             # The node does not run while the app is out of memory, because sending needs memory.
             if not self._is_halting and not run.is_out_of_memory:
-                # If the node has applied entries during a sleep, the app must see them at once.
+                # If the node has applied entries during the app's time.sleep, the app must see them
+                # soon. So the node then takes a single step, without waiting.
                 is_behind = self._raft.applied_index != seen_index
                 self._run_node(0 if is_behind else _longest_pause_ms(run))
                 self._check_memory(run)
@@ -190,7 +192,7 @@ class BoardPlatform:
             await asyncio.sleep_ms(0)
 
     def _end_slice(self, run: "Run") -> None:
-        """Make way for the node, and fail the app if the stopper has found a violation."""
+        """End the app's time slice, and fail the app if the stopper has found a violation."""
         violation = self._stopper.end_slice()
         # The app may have changed the directory, and the firmware uses relative paths.
         os.chdir("/")
@@ -217,8 +219,8 @@ class BoardPlatform:
     def _sleep_ms(self, ms: int) -> None:
         """Replace time.sleep_ms: step the node meanwhile, if that is needed and safe."""
         watch = self._stopper
-        # Only an integer is handled here. A float causes a TypeError, which must be raised in the
-        # app and not in the node.
+        # A float goes straight to the original function, so that its TypeError is raised in the app
+        # and not inside the node.
         if isinstance(ms, int) and must_serve(ms, watch.slice_ms()):
             now_ms = supervisor.clock.now_ms()
             # The extra millisecond keeps the clock's resolution from shortening the sleep.
@@ -237,7 +239,11 @@ class BoardPlatform:
         time.sleep_ms(ms)
 
     def _watch_locks_until(self, end_ms: int) -> int:
-        """Watch the locks while a handler blocks the timer. Return the ms left until `end_ms`."""
+        """Sleep inside a pin or timer handler, and keep checking the locks.
+
+        The timer that normally checks them cannot run during a handler. Return shortly before
+        `end_ms`, with the ms that are left.
+        """
         while True:
             now_ms = supervisor.clock.now_ms()
             self._runner.watch_locks(now_ms)
@@ -246,9 +252,10 @@ class BoardPlatform:
             time.sleep_ms(WAIT_MAX_MS)
 
     def _serve_until(self, end_ms: int) -> int:
-        """Step the node between two time slices, at least once. Return the ms left until `end_ms`.
+        """Step the node during a sleep of the app, at least once. Return the ms left to `end_ms`.
 
-        A step can wait a tick longer than it was told, so the last tick is left to the caller.
+        A step may wait up to TICK_MS too long. So this returns early, and the caller sleeps for the
+        remaining time.
         """
         run = self._runner.run
         folder = os.getcwd()
@@ -256,8 +263,8 @@ class BoardPlatform:
         assert run is not None
         try:
             while True:
-                # `_end_slice` is called in every round, because it reports a lack of memory, which
-                # a pin or timer handler may cause during the sleep.
+                # A pin or timer handler may fill the heap during the sleep. `_end_slice` detects
+                # that, so it is called in every round.
                 self._end_slice(run)
                 self._runner.check_sleep(end_ms)
                 self._step_in_sleep(run, left_ms - TICK_MS)
@@ -285,14 +292,15 @@ class BoardPlatform:
             self._runner.halt(error if isinstance(error, Exception) else None)
 
     def _check_memory(self, run: "Run") -> None:
-        """Find an app that grows slowly, before the node's own objects spill out of the heap."""
+        """Measure the heap if that is due, to stop a slowly growing app before the heap is full."""
         if time.ticks_diff(time.ticks_ms(), self._measure_ms) >= 0:
             run.check_memory()
 
     def _return_memory_to_wifi(self) -> None:
-        """Free the area that the ended app has added to the heap, if any. Restart if that fails.
+        """If the app has made the heap grow, shrink it again. Restart the node if that fails.
 
-        MicroPython frees only an area in which no object is left. Until then, the node cannot send.
+        A full heap grows by taking an area of memory that Wi-Fi needs, so the node cannot send.
+        MicroPython gives the area back only once it holds no live object.
         """
         if not stopper.has_heap_grown():
             return
@@ -301,7 +309,8 @@ class BoardPlatform:
         asyncio.new_event_loop()
         self._node.garbage.forget_lowest()
         self._node.driver.replica.drop_cancelled()
-        # Without memory, MicroPython reuses one static exception, which keeps its last traceback.
+        # When memory runs out, MicroPython raises a static exception object. Its traceback may be
+        # in the new area too.
         micropython.heap_lock()
         MemoryError()  # With the heap locked, this call resets the static exception.
         micropython.heap_unlock()
@@ -310,20 +319,21 @@ class BoardPlatform:
             self._runner.stop_by_force(OUT_OF_MEMORY)
 
     def _keep_reserve(self) -> None:
-        """Reserve flash for the next app, as this one may fill the rest."""
+        """Reserve flash for the next push, before the running app can fill the file system."""
         self._node.apps.write_files(self._files.keep_reserve())
 
     # The Platform interface.
 
     def load(self, number: int) -> tuple[list[str], bool]:
-        # This result stands for the user's own /app.py, which is one module without other files.
+        # If no app was pushed and the user has put an /app.py on the board, that file is the app:
+        # one module, and no other files.
         loaded = ["app"], False
         if number or "app.py" not in os.listdir("/"):
             from raftnow.firmware.board.app_mount import mount
 
             unload("board.app_mount")
             loaded = mount(self._files, number, max(0, self.free_memory()))
-        # Unlike the firmware, an app imports from files too, as on plain MicroPython.
+        # Let the app import from the current folder and from /lib, as on plain MicroPython.
         sys.path.insert(-len(self._path), "")
         sys.path.append("/lib")
         return loaded
@@ -343,8 +353,8 @@ class BoardPlatform:
         asyncio_internals.forget_last_error()
         for name in _app_modules() - self._modules:
             del sys.modules[name]
-        # Attach the node's console again. The app may have replaced it, or detached it by printing
-        # on a full stack.
+        # Attach the node's console again. The app may have replaced it. MicroPython also detaches
+        # it if a `print` overflows the stack.
         os.dupterm(supervisor.console)
         gc.collect()
 
@@ -376,7 +386,8 @@ class BoardPlatform:
     def end_import(self) -> None:
         if self._stopper.is_heap_full():
             self._runner.run.check_memory()
-        # Compiling takes long but deserves no warning, so a new time slice begins.
+        # An import may be slow, but should not cause a warning about blocking. So restart the time
+        # slice.
         self._stopper.begin_slice()
 
     def classify(self, error: BaseException) -> str | None:
@@ -481,14 +492,14 @@ def _patch_modules(
 
 
 def _replace_networking(run: "Run") -> None:
-    """Give the app of `run` sockets during whose waits the node runs, and no ESP-NOW."""
+    """Give the app sockets that keep the node running while they wait, and deny it ESP-NOW."""
     del sys.modules["espnow"]
     sys.modules["_espnow"] = app_espnow
     sys.modules["socket"] = app_socket
     sys.modules["usocket"] = app_socket
     sys.modules["tls"] = app_tls
     app_socket.backend = run.backend
-    # A timer of the previous app may have loaded the sockets' module again.
+    # A leftover timer of the previous app may have loaded `waiting_socket` without a backend.
     app_socket.loaded = None
     asyncio.start_server = _start_server
 

@@ -19,8 +19,8 @@ class MonotonicClock:
         self._total_ms = 0
 
     def now_ms(self) -> int:
-        # A timer callback may call this method too. MicroPython runs callbacks only at a jump, so
-        # the method must have no branch or loop.
+        # A timer callback may call this method too, and must not interrupt it. MicroPython runs
+        # callbacks only at branches and loops, so do not add any here.
         ticks = time.ticks_ms()
         self._total_ms += time.ticks_diff(ticks, self._last)
         self._last = ticks

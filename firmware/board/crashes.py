@@ -65,7 +65,7 @@ class Crashes:
             self.record_clean_stop()
 
     def take_app_reset(self) -> int:
-        """Return and clear the `backoff_s` of the app's reset that caused this boot, or 0."""
+        """If the app's machine.reset caused this boot, return and clear its backoff (s), else 0."""
         backoff_s = self.get("backoff")
         if backoff_s:
             self.set("backoff", 0)
@@ -94,11 +94,12 @@ class Crashes:
             self.crashed()
             return "the chip was reset, or has panicked"
 
-        # There was no crash, but clients are also told how often the power has failed.
+        # There was no crash. But a power failure also counts as a restart in the report to clients.
         if cause == _POWER_ON:
             self.set("restarts", self.get("restarts") + 1)
         else:
-            # A node that sleeps is never up for long enough to clear this count otherwise.
+            # This count is normally cleared after some uptime, which a node that deep-sleeps never
+            # reaches. So clear it here.
             self.set("restarts", 0)
         self.record_clean_stop()
         return None
@@ -110,7 +111,7 @@ class Crashes:
     def is_last_try(self) -> bool:
         """Return True if one more crash would put the board in safe mode.
 
-        If NVS is full, so that crashes cannot be counted, this is assumed after any reset.
+        If NVS is full, crashes cannot be counted. The result is then True after any reset.
         """
         return self.consecutive() >= CRASHES_MAX - 1 or (self._was_reset and not self._can_count)
 
@@ -166,6 +167,7 @@ def write(
 def _append(
     files: "Files", head: str, write_details: "Callable[[Any], object] | None"
 ) -> "Iterator[None]":
+    """Append one entry to LOG, cut to ENTRY_MAX bytes. Yield between the slow operations."""
     file = files.open(LOG, "ab")
     try:
         yield

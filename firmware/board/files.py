@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 # The second name repeats app_files.FLASHED, because importing that module would cost heap.
 _APPS = ("app.py", "raftnow-app.bundle")
-_RESERVE_BLOCKS = const(16)  # blocks: the largest app, plus what firmware.apps.deploy keeps free
+_RESERVE_BLOCKS = const(16)  # enough blocks for the largest app plus deploy.SPARE_KB
 _RESERVE = "raftnow-reserve"
 _BLOCK_KB = const(4)
 _LOOKUPS_PER_STEP = const(4)  # One step looks up the sizes of this many placeholder files.
@@ -86,6 +86,7 @@ class Files:
                 raise
 
     def _write_placeholder(self, name: str) -> None:
+        """Write a file that occupies one flash block. Remove it if writing fails."""
         chunk = bytes(_BLOCK_KB * 1024 // _CHUNKS)
         file = open(name, "wb")
         try:
@@ -118,5 +119,5 @@ def _paths(folder: str) -> list[str]:
 
 
 def has_local_app() -> bool:
-    """Return True if the board has a local app file (firmware.board.board_runner)."""
+    """Return True if the board has an app that was installed over USB, rather than pushed."""
     return any(name in os.listdir("/") for name in _APPS)

@@ -26,11 +26,12 @@ if TYPE_CHECKING:
     from raftnow.firmware.config import Config
     from raftnow.firmware.interfaces import Router
 
-# `grow_heap` leaves a third of ESP-IDF's memory to Wi-Fi: 32 KB on an ESP32, of which a full send
-# queue needs 10 KB. A node that uses a router leaves at least this many bytes. An active gateway
-# has used 19 KB of them.
+# `grow_heap` normally leaves a third of ESP-IDF's free memory to Wi-Fi. On an ESP32 that is 32 KB,
+# and a full send queue needs 10 KB. On a node that uses a router, Wi-Fi gets at least this many
+# bytes. An active gateway was measured to use 19 KB.
 _ROUTER_BYTES = const(40_500)
-# This limit matters with PSRAM, where collecting megabytes of garbage would disturb elections.
+# The most bytes that `grow_heap` adds. With PSRAM, the heap could otherwise have megabytes, and a
+# garbage collection would take long enough to disturb elections.
 _AREA_MAX = const(256_000)
 # An object of this size keeps the new heap area in use. It spans more than one block, because
 # MicroPython 1.27 frees an area in which only the first block is in use.
@@ -54,8 +55,8 @@ class Board:
         self.radio = EspNowRadio(channel, txpower=config.txpower, rate=config.rate)
         anchor = grow_heap(config.app_wifi or config.gateway is not None)
         self.files = Files()
-        # IdleGc is created early, so that it first measures the heap before loading the journal has
-        # left garbage there.
+        # IdleGc measures the heap when it is created. Do that now, before loading the journal fills
+        # the heap with garbage.
         self.garbage = IdleGc(gc.collect, free_for_app, anchor)
         self.clock_ms = supervisor.clock.now_ms
         self.set_rtc = set_rtc
@@ -77,10 +78,11 @@ class Board:
 
 
 def grow_heap(uses_router: bool) -> bytes:
-    """Give MicroPython's heap its second area: all that Wi-Fi, which has started, can spare.
+    """Grow MicroPython's heap by all the memory that Wi-Fi can spare. Wi-Fi must have started.
 
-    MicroPython makes a new area as large as the allocation that needs it, and at least as large as
-    the heap so far. So one large allocation chooses the size, unless the heap has already grown.
+    When an allocation does not fit, MicroPython adds an area to the heap. The area is as large as
+    that allocation, and at least as large as the heap so far. So this function sets the area's size
+    by making one large allocation. That works only if the heap has not grown yet.
 
     Returns:
         An object in that area. The caller must keep it. Otherwise the area is freed whenever it is

@@ -16,20 +16,22 @@ if TYPE_CHECKING:
 
 HEALTHY_MS = 60_000  # uptime after which the crash count is reset
 _DEAF_MS = 60_000
-# MicroPython collects automatically after allocating this many bytes. It allocates at the lowest
-# free address, so the rest of the free heap stays in one block, which `make ram` measures.
+# MicroPython collects garbage automatically after allocating this many bytes. It always allocates
+# at the lowest free address, so this limit keeps the top of the heap free in one block. `make ram`
+# measures that block.
 GARBAGE_MAX = 18_000
-# With little free heap, the threshold is lowered so that this many bytes stay free of garbage, or
-# half of the free heap if that is less. The extra collections cost time, but long-lived objects
-# would otherwise be scattered until no gap holds 500 bytes.
+# When little heap is free, `garbage_max` lowers that limit, to keep a block of this size free (at
+# most half of the free heap). The extra collections cost time. Without them, long-lived objects
+# would fragment the heap until no gap holds 500 bytes.
 _BLOCK_BYTES = 10_000
 # An app must leave this much heap free: for gaps that are too small to use, and for what the node
 # allocates until the next measurement. With 4 KB, the heap of a busy gateway overflowed.
 RESERVE_BYTES = 6144
-# A collection is due after this many frames. Their garbage plus one write's is below GARBAGE_MAX.
+# A collection is due after this many frames. The garbage of these frames and of one write stays
+# below GARBAGE_MAX, so it triggers no automatic collection.
 _GARBAGE_FRAMES = 16
 _MEASURE_FRAMES = 512  # frames between two measurements of the heap
-# A measurement that is due waits for a quiet moment for at most this many frames.
+# A heap measurement is postponed by at most this many frames while the node is busy.
 _OVERDUE_FRAMES = 64
 
 
@@ -81,9 +83,10 @@ class RadioCheck:
         self._received_ms = 0
 
     def failure(self, now_ms: int, has_leader: bool = False) -> str | None:
-        """Return why the board must restart, or None.
+        """Return why the board must restart, or None. Restart ESP-NOW if reception has stopped.
 
-        A node that `has_leader` although it receives nothing is the only voter, and is left alone.
+        Silence is normal while the node `has_leader`: a node that has a leader without receiving
+        anything is itself the leader, and the only voter.
         """
         radio = self._radio
         if radio.is_silent:
@@ -137,9 +140,10 @@ class IdleGc:
         self._free = None
 
     def collect_if_quiet(self, frames: int, is_quiet: "Callable[[], bool]") -> bool:
-        """Collect if that is due and `is_quiet()`, and return True if so.
+        """Collect garbage if that is due and the node is quiet. Return True if it was collected.
 
-        `frames` counts the frames since boot. An overdue measurement no longer waits for quiet.
+        `frames` counts the frames since boot. Some collections also measure the heap. Once such a
+        measurement is overdue, it is made even if the node is busy.
         """
         if frames < self._collect_at:
             return False
@@ -153,7 +157,7 @@ class IdleGc:
         return True
 
     def measure(self, frames: int) -> int:
-        """Collect now, after `frames` since boot. Return the bytes that are free for the app."""
+        """Collect garbage, and return the bytes free for the app. `frames` counts from the boot."""
         self._collect()
         self._collect_at = frames + _GARBAGE_FRAMES
         self._measure_at = frames + _MEASURE_FRAMES

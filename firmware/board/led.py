@@ -62,6 +62,7 @@ class Led:
         on = is_on(pattern_of(raft, is_participating), now_ms)
         if on != self._on:
             self._on = on
+            # The level is inverted for an active-low LED.
             self._switch(on != self._is_low)
 
     def off(self) -> None:

@@ -15,8 +15,8 @@ if TYPE_CHECKING:
 
     Started = tuple[Callable[[], object], None] | tuple[None, str]
 
-# Only the start needs these modules of raftnow.firmware. They are imported inside functions, so
-# that they can be unloaded afterwards, which frees about 2 KB of heap.
+# These modules of raftnow.firmware are needed only during startup. They are imported inside
+# functions, so that they can be unloaded afterwards. That frees about 2 KB of heap.
 _BOOT_MODULES = (
     "assemble",
     "board.hardware",
@@ -26,8 +26,7 @@ _BOOT_MODULES = (
     "flash.journal_reader",
 )
 # The code of these modules stays in use, but nothing imports them again. Unloading them frees their
-# module objects, and leaves slots in `sys.modules` for the app runner, so that this table need not
-# grow.
+# module objects. The app runner's modules then reuse their slots, so `sys.modules` need not grow.
 _ASSEMBLED_MODULES = (
     "board.identity",
     "node.airtime",
@@ -102,9 +101,10 @@ def start(collect: "Callable[[Config], object]") -> "Started":
 
 
 def _shrink_packages() -> None:
-    """Make our packages forget their modules, which frees 700 bytes of heap.
+    """Remove the submodules from the namespaces of our packages, which frees 700 bytes of heap.
 
-    An import still finds these modules in `sys.modules`. A table shrinks only when it is cleared.
+    An import still finds them in `sys.modules`. Each namespace is cleared and refilled, because
+    deleting items does not shrink a dict.
     """
     for package_name, package in sys.modules.items():
         if package_name.startswith("raftnow.") and hasattr(package, "__path__"):
@@ -134,7 +134,7 @@ def _main_loop(node: "MainLoop") -> "Callable[[], None]":
                     while platform.start_run():
                         platform.run_tasks()
                         platform.finish_run()
-                    del platform  # the next app needs its heap
+                    del platform  # Free this platform's memory before the next app is loaded.
                 else:
                     apps.started("")
                     node.run(apps.running_app)
@@ -169,7 +169,8 @@ def start_node(config: "Config") -> "MainLoop":
     led = new_led(config.led, config.led_low)
     watchdog = supervisor.start_watchdog(config.watchdog_s)
     board = Board(config)
-    # An earlier import would make the heap grow before `Board` has chosen its size.
+    # Import only now. An earlier import would make the heap grow by itself, before `Board` could
+    # choose the size of the new area.
     from raftnow.firmware.assemble import assemble
 
     watchdog.feed()

@@ -28,26 +28,27 @@ if TYPE_CHECKING:
     from raftnow.firmware.apps.runner import Runner
 
 _CTRL_C_DELAY_MS = const(400)  # longest delay until a Ctrl-C is delivered
-# After a violation, the node is restarted if it stays stuck for more than this many checks.
+# A violation may be found while the node's own code runs. If the node has not handled it after this
+# many timer checks, the node is restarted.
 _STUCK_CHECKS_MAX = const(7)
-# An allocation that does not fit into the heap makes MicroPython add an area, which takes almost
-# all that `hardware.grow_heap` has left. So the heap may have grown if ESP-IDF has fewer free bytes
-# than this. Queued frames need 10 KB, and an active gateway needs 13 KB.
+# If ESP-IDF has fewer free bytes than this, the heap may have grown: a new heap area takes almost
+# all the memory that `hardware.grow_heap` has left to Wi-Fi. For comparison, queued frames need 10
+# KB, and an active gateway needs 13 KB.
 _WIFI_NEEDS = const(12_000)
-# Where ESP-IDF has plenty of memory, as with PSRAM, a new area has at least this many bytes.
+# On a board with plenty of memory, such as PSRAM, the heap grows by at least this many bytes.
 _AREA_MIN = const(50_000)
 # `_heap_size` may be off by this many bytes, because measuring allocates.
 _SIZE_ERROR = const(2048)
 # MicroPython's scheduler queues at most this many functions.
 _SCHEDULER_DEPTH = const(8)
-# The heap is checked for growth only after a time slice of at least this length. The heap grows
-# only after a garbage collection, which takes longer.
+# The heap grows only after a garbage collection, and a collection takes longer than this. So a
+# shorter time slice needs no check for growth.
 _COLLECTS_MS = const(2)
-# An app cannot fill the heap in less time than this, because doing so causes a collection.
+# Filling the heap triggers a garbage collection, so it takes an app at least this long.
 _FILLS_MS = const(5)
-# An app that allocates fewer bytes per millisecond than this is stopped in time.
+# The heap is measured often enough to stop an app that allocates up to this many bytes per ms.
 _GROWTH_PER_MS = const(300)
-_RESCUE_BYTES = const(512)  # enough to stop an app that has left no byte free
+_RESCUE_BYTES = const(512)  # memory set aside for stopping an app that has filled the heap
 _FREE_BYTES = const(1)  # the position of the free bytes in a region of idf_heap_info
 
 # This list has an element while the probe of `is_in_handler` waits in the scheduler's queue.
@@ -57,7 +58,8 @@ _probes = []
 def send_ctrl_c() -> None:
     """Interrupt the code that is running. The KeyboardInterrupt may arrive a moment later."""
     supervisor.console.typed = 1
-    # The app may have attached a console of its own, such as WebREPL.
+    # Attach our console just long enough to deliver the Ctrl-C. The app may have attached another
+    # console, such as WebREPL.
     previous = os.dupterm(supervisor.console)
     os.dupterm_notify(supervisor.console)
     os.dupterm(previous)
@@ -70,7 +72,7 @@ def is_ctrl_c(error: BaseException) -> bool:
     """
     try:
         send_ctrl_c()
-        # The interpreter raises the KeyboardInterrupt at the next jump at the latest.
+        # The interpreter checks for a pending Ctrl-C at each branch or loop, so it arrives in here.
         for _ in range(_CTRL_C_DELAY_MS // 10):
             time.sleep_ms(10)
     except KeyboardInterrupt as ctrl_c:
@@ -86,16 +88,16 @@ class Stopper:
     """
 
     def __init__(self, runner: "Runner", feed: "Callable[[], object]") -> None:
-        self._violation = None  # a violation, until the end of that time slice
-        # After a violation in an earlier time slice, the app is already being stopped.
+        self._violation = None  # the violation found in the current time slice
+        # The violation of an earlier time slice. If there is one, the app is already being stopped.
         self._earlier_violation = None
         self._interrupts = 0  # interrupts sent in this time slice
         self.is_interrupting = False  # an interrupt was sent, and may not have arrived yet
-        self._stuck_checks = 0  # checks since a violation at which the app was not running
+        self._stuck_checks = 0  # timer checks outside a time slice since `_violation` was set
         self._runner = runner
         self._began_ms = 0
-        # `is_heap_full` notes when it was last called in this slice, and when it must measure
-        # again.
+        # When `is_heap_full` was last called in this time slice, and when its next measurement is
+        # due.
         self._called_ticks = time.ticks_ms()
         self._measure_ticks = self._called_ticks
         # This memory is freed when the app must stop.
@@ -133,7 +135,8 @@ class Stopper:
 
         The stopper keeps watching, because the app's `finally` blocks may block too.
         """
-        # Between the steps of a sleep, no slice has begun, so the app has taken no time.
+        # During an app's sleep, this method is called repeatedly without `begin_slice`. Count that
+        # as a slice of length 0.
         if not self.is_running:
             self._began_ms = time.ticks_ms()
             self._called_ticks = self._began_ms
@@ -143,12 +146,13 @@ class Stopper:
             # Check the memory now, because the node is about to send, and sending needs memory.
             self._check_memory()
             if self._violation is None and took_ms >= SLOW_MS:
-                # The warning names no line: finding it takes an exception, which would end the app.
+                # Pass no traceback. Getting one would require raising an exception in the app.
                 self._runner.note_blocking(supervisor.clock.now_ms() - took_ms, took_ms, [])
 
         if self.is_interrupting:
             try:
-                time.sleep_ms(_CTRL_C_DELAY_MS)  # a pending Ctrl-C must not interrupt the node
+                # Wait for the pending Ctrl-C here, so that it cannot interrupt the node.
+                time.sleep_ms(_CTRL_C_DELAY_MS)
             except KeyboardInterrupt:
                 pass
             self.is_interrupting = False
@@ -166,17 +170,20 @@ class Stopper:
         return violation
 
     def is_heap_full(self) -> bool:
-        """Return True if the app has filled the heap. Measure only if it has had time to do so.
+        """Return True if the app has filled the heap.
 
-        Call this before the node allocates: its objects would spill into a new area, which could
-        then never be returned to Wi-Fi. Garbage alone never counts as full: it leaves free the
-        reserve or the collection threshold (`garbage_max`), whichever is less.
+        Call this before the node allocates. With a full heap, the node's objects would land in a
+        new heap area, which could then never be returned to Wi-Fi.
+
+        The heap is measured only if the app has had enough time to fill it.
         """
         now = time.ticks_ms()
         may_have_filled = time.ticks_diff(now, self._called_ticks) >= _FILLS_MS
         self._called_ticks = now
         if not may_have_filled and time.ticks_diff(now, self._measure_ticks) < 0:
             return False
+        # `unused_heap` counts garbage as used. But automatic collection (see `garbage_max`) keeps
+        # the smaller of these two amounts free, so garbage alone never makes the heap look full.
         spare_bytes = unused_heap() - min(RESERVE_BYTES, gc.threshold())
         # Measure again when an app that grows quickly could have used up the spare bytes.
         self._measure_ticks = time.ticks_add(now, spare_bytes // _GROWTH_PER_MS)
@@ -189,7 +196,8 @@ class Stopper:
         if self._violation is None:
             self._check_memory()
         if not self.is_running:
-            # `end_slice` will stop the app, unless the node stays stuck for too long.
+            # The node's code is running, and must not be interrupted. The next `end_slice` will
+            # report the violation. If that takes too long, restart the node.
             if self._violation is not None:
                 self._stuck_checks += 1
                 if self._stuck_checks > _STUCK_CHECKS_MAX:
@@ -208,8 +216,8 @@ class Stopper:
             if self._violation is None:
                 self._violation = LOCK_OVERDUE
         else:
-            # An app that is only out of memory is left to `end_slice`, because an interrupt inside
-            # a lock would force a restart of the node.
+            # The app is not blocking, so do not interrupt it: inside a lock, an interrupt forces a
+            # restart of the node. If the app is out of memory, `end_slice` will report that.
             return
 
         # Interrupt the app, or restart the node if the app keeps catching the interrupts.
@@ -240,8 +248,8 @@ def is_in_handler() -> bool:
     """
     # At most one probe is queued, or a handler that sleeps often would fill the scheduler's queue.
     if not _probes:
-        # Binding the method allocates. That is done before the append, so that a MemoryError leaves
-        # `_probes` empty.
+        # Creating the bound method may raise MemoryError. Do it before the append, or `_probes`
+        # would list a probe that was never scheduled.
         remove = _probes.remove
         _probes.append(None)
         try:
@@ -249,20 +257,23 @@ def is_in_handler() -> bool:
         except RuntimeError:  # the queue is full
             _probes.clear()
             return True
-    for _ in range(_SCHEDULER_DEPTH):  # one scheduled function runs at each jump
+    # MicroPython runs one scheduled function at each branch or loop, so this many rounds empty its
+    # queue.
+    for _ in range(_SCHEDULER_DEPTH):
         if not _probes:
             return False
     return True
 
 
 def has_heap_grown() -> bool:
-    """Return True if MicroPython's heap has taken more of ESP-IDF's memory since the first app.
+    """Return True if MicroPython's heap has grown since the first app started.
 
-    ESP-NOW may then stop receiving without an error (micropython #18224). With PSRAM, collecting
-    the larger heap would cause elections instead.
+    The heap grows into ESP-IDF's memory, and ESP-NOW may then silently stop receiving (micropython
+    #18224). A board with PSRAM has enough memory, but garbage collections of the larger heap would
+    take long enough to cause elections.
     """
     try:
-        # This cheap check usually spares the 4 ms of `_heap_size`.
+        # Try a cheap check first, because `_heap_size` takes 4 ms.
         if _idf_free() >= _IDF_LOW:
             return False
         # ESP-IDF's memory may also be low because of queued packets, so measure the heap itself.

@@ -14,15 +14,14 @@ if TYPE_CHECKING:
 
 _READ_BYTES = const(512)
 
-# While an app runs, the import finds a stand-in (firmware.board.app_socket), so take the chip's own
-# module from it.
+# While an app runs, `import socket` returns firmware.board.app_socket. Use the original module.
 socket = getattr(socket, "original", socket)
 
 
 class Stream:
     """A non-blocking connection to the IP address `host`. Methods raise OSError if it fails."""
 
-    _group: "Any" = None  # the address, if it is that of a multicast group
+    _group: "Any" = None  # the destination address if it is a multicast group, else None
 
     def __init__(self, host: str, port: int, is_udp: bool = False) -> None:
         kind = socket.SOCK_DGRAM if is_udp else socket.SOCK_STREAM
@@ -30,8 +29,8 @@ class Stream:
         self._socket.setblocking(False)
         try:
             address = socket.getaddrinfo(host, port)[0][-1]
-            # The socket is not connected to a multicast group, because it would then drop the
-            # responses, which come from the members' own addresses.
+            # Do not connect to a multicast group. Responses come from the members' own addresses,
+            # and a connected socket would drop them.
             if host.startswith("224."):
                 self._group = address
             else:

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 # This pause slows down a crash loop, whose log entries would wear out the flash.
 _RESTART_AFTER_MS = 1000
-# The pause is longer if crashes cannot be counted, because the loop then never ends.
+# If crashes cannot be counted, safe mode never ends a crash loop. The pause is then longer.
 _UNCOUNTED_AFTER_MS = 60000
 _DAY_MS = 86_400_000
 _REPR_MAX = 200
@@ -116,9 +116,10 @@ def log_error(error: BaseException) -> None:
 
 
 def log_app_error(error: BaseException, prefix: str) -> "Iterator[None]":
-    """Print an exception of the app that `prefix` names, and return the steps that log it.
+    """Print an exception of the app, and return the steps that log it with `prefix` in front.
 
-    They run later, so they must neither call the app's code nor keep its memory alive.
+    The exception is formatted now, because those steps run later. They must neither call the app's
+    code nor keep its memory alive.
     """
     stream = io.StringIO()
     sys.print_exception(error, stream)  # type: ignore[unknown to the stubs]
@@ -198,6 +199,7 @@ def log(text: str, write_details: "Callable[[Any], object] | None" = None) -> No
 
 
 def _log_in_steps(text: str, write_details: "Callable[[Any], object] | None") -> "Iterator[None]":
+    """Write a crash log entry that begins with the boot count, the uptime and the reset cause."""
     cause = machine.reset_cause()
     if not 0 <= cause < len(crashes.CAUSES):
         cause = 0

@@ -24,6 +24,7 @@ class SSLContext:
         setattr(self._context, name, value)
 
     def wrap_socket(self, sock: "Any", **options: object) -> "Any":
+        """Wrap `sock` in TLS. A `waiting_socket` is replaced by the chip's socket inside it."""
         if hasattr(sock, "hand_over"):
             sock = sock.hand_over()
         return self._context.wrap_socket(sock, **options)

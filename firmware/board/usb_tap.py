@@ -36,7 +36,7 @@ KNOCK = const(b"\x16")
 GOODBYE = const(b"\x18")
 END = const(b"\x1c")  # ends a record
 
-# Each line that the node writes begins with CHUNK. A digit or one of the two notices follows.
+# Each line that the node writes begins with CHUNK. A digit, CLOSED or NO_MEMORY follows.
 CHUNK = const(b"\x1d")
 CLOSED = const(b"closed")
 NO_MEMORY = const(b"no memory")
@@ -51,9 +51,10 @@ STATE_FORMAT = const("<bHBBBH")
 TAP_BYTES = const(2560)  # the most heap that an open tap takes; `make ram` checks it
 NEEDS_BYTES = const(4096)  # The tap opens only if this much of the app's heap is free.
 CONSOLE_BYTES = const(259)  # the capacity of MicroPython's input buffer
-RECORD_MAX = const(512)  # a frame in which every byte is escaped
+RECORD_MAX = const(512)  # enough for a frame in which every byte is escaped
 
-# Ctrl-C would stop the firmware, and Ctrl-D or a line ending would make a REPL run something.
+# These bytes are escaped in a record. Unescaped, a Ctrl-C would stop the firmware, and a Ctrl-D or
+# a line ending would make a REPL run its input.
 _ESCAPES = const(
     (
         (b"}", b"}]"),
@@ -73,15 +74,17 @@ _CRC_BYTES = const(4)
 _WRITE_MAX = const(120)
 _BYTES_PER_MS = const(11)  # the line's speed at 115200 baud
 _FRAMING_BYTES = const(3)  # CHUNK, the digit and the newline
-_CHUNK_MIN = const(64)  # Each write has a fixed cost, so the tap waits for this much room.
+# Each write has a fixed cost, so the tap waits until the FIFO has room for this many bytes.
+_CHUNK_MIN = const(64)
 # Once the tap has written this many bytes, it waits for the next KNOCK. A host's serial driver can
 # buffer more, so the output cannot overflow there.
 _CREDIT_BYTES = const(2048)
-# The backlog has space for the four pages of a reply behind the overheard frames.
+# The most bytes that wait to be written. That is enough for the overheard frames plus a reply of
+# four frames.
 _BACKLOG_MAX = const(1500)
 # While the backlog has more bytes than this, only urgent frames are added to it.
 _OVERHEARD_MAX = const(320)
-_SENDER_BITS = const(30)  # the bits of a small integer
+_SENDER_BITS = const(30)  # the width of the mask `_senders`, which must stay a small integer
 _KNOCKS_MAX = const(9)  # A line acknowledges KNOCKs with a single digit.
 
 _STATE_MS = const(250)
@@ -109,7 +112,7 @@ def decode(data: bytes) -> bytes:
 def open_tap(
     driver: "Driver", radio: "Radio", stdin: "Any", measure_heap: "Callable[[], int]"
 ) -> "Tap | None":
-    """Consume the console's input, and return a Tap if a host asks for one and it fits.
+    """Consume the console's input. Return a Tap if a host asks for one and the heap has room.
 
     Args:
         driver: The node's driver.
@@ -139,13 +142,13 @@ class Tap:
         self._stdin = stdin
         self._partial = b""  # the beginning of the host's next record
         self._backlog = bytearray(_BACKLOG_MAX)  # the encoded records that are not written yet
-        # The backlog shrinks to one byte but keeps its memory, so it never has to grow.
+        # Start with just an END. The bytearray keeps its capacity, so it never has to grow.
         self._backlog[:] = END
         self._knocks = 0  # KNOCKs that are not acknowledged yet
         self._credit = _CREDIT_BYTES
         self._dropped = 0
-        # The first frame of each sender after a STATE is urgent. This mask has a bit for each
-        # sender that has had such a frame.
+        # A bit mask of the senders from which `_is_urgent` has seen a frame since the last STATE
+        # record. Each sender's first frame counts as urgent.
         self._senders = 0
         now_ms = driver.replica.now_ms()
         self._knocked_ms = now_ms
@@ -190,15 +193,15 @@ class Tap:
                 self._queue(pack("b", rssi) + frame[:length])
             else:
                 self._dropped += 1
-            # Write now, without waiting for `serve`. A busy node's step takes as long as sending
-            # several chunks, and the serial line would be idle for that time.
+            # Write now, without waiting for `serve`. On a busy node, the next `serve` is a long way
+            # off, and the serial line would be idle until then.
             if len(self._backlog) >= _CHUNK_MIN:
                 self._flush()
         except Exception:
             self._dropped += 1
 
     def _handle_input(self, data: bytes, now_ms: int) -> None:
-        """Handle input from the host."""
+        """Count the host's KNOCKs. Pass each of its frames to this node, and broadcast it too."""
         if KNOCK in data:
             self._knocks += data.count(KNOCK)
             self._knocked_ms = now_ms
@@ -249,6 +252,7 @@ class Tap:
         """Write as much of the backlog as the FIFO has room for, and acknowledge the KNOCKs."""
         now_ms = self._driver.replica.now_ms()
         busy_ms = max(0, self._empty_ms - now_ms)
+        # Estimate the FIFO's free space from the time that it still needs to drain.
         room = _WRITE_MAX - _FRAMING_BYTES - busy_ms * _BYTES_PER_MS
         if room < min(len(self._backlog), _CHUNK_MIN) or self._credit <= 0:
             return

@@ -32,7 +32,8 @@ _READABLE = const(1)
 _WRITABLE = const(4)
 _FAILED = const(16)
 
-_AI_NUMERICHOST = const(4)  # with this flag, lwIP does not ask DNS even about "10.0.0.256"
+# With this flag, lwIP never asks DNS, even for an invalid address like "10.0.0.256".
+_AI_NUMERICHOST = const(4)
 _EAI_FAIL = const(-202)  # what an ESP32 raises for a name that it cannot resolve
 _ALL = const((1 << 30) - 1)  # As a size, the largest small integer means "no limit".
 
@@ -44,7 +45,7 @@ backend: "Any" = None
 def getaddrinfo(
     host: "Any", port: int, family: int = 0, kind: int = 0, protocol: int = 0, flags: int = 0
 ) -> list:
-    """Replace socket.getaddrinfo. The chip's function gets only addresses, so it never waits."""
+    """Replace socket.getaddrinfo. Resolve names here, because the chip's lookup would block."""
     if not isinstance(host, str):
         host = str(host, "utf8")
     if host == "localhost":
@@ -56,6 +57,7 @@ def getaddrinfo(
 
 
 def _look_up(name: str) -> str:
+    """Return the IP address of the host `name`. The node keeps running during the lookup."""
     from raftnow.firmware.apps.trial_and_rollback import AppManager
     from raftnow.firmware.wifi.dns import resolve
 
@@ -63,7 +65,9 @@ def _look_up(name: str) -> str:
     station = replica.find(AppManager).station
     if station is not None:
         router = station.router
-    else:  # the app may have Ethernet, and all interfaces share their DNS server
+    else:
+        # The app may use Ethernet. All interfaces share one DNS server, so the Wi-Fi interface
+        # knows its address.
         from raftnow.firmware.board.wifi import Router
 
         router = Router(app_network.original.WLAN(0))
@@ -100,6 +104,7 @@ class socket(io.IOBase):
         return getattr(self._raw, name)  # the other methods never wait
 
     def ioctl(self, request: int, events: int) -> int:
+        """Handle the poll and close requests of MicroPython's stream protocol."""
         if request == _POLL:
             self._poller.register(self._raw, events)
             for _, ready in self._poller.ipoll(0):
@@ -180,6 +185,7 @@ class socket(io.IOBase):
         if self._timeout_s == 0:
             return self._raw.readinto(buffer, size)
         called_ms = clock.now_ms()
+        # `size` is in bytes, but `buffer` may be an array of larger items.
         item_bytes = len(bytes(memoryview(buffer)[:1]))
         size = min(size, item_bytes * len(buffer))
         count = self._wait(called_ms, _READABLE, self._raw.readinto, buffer, size)
@@ -219,7 +225,7 @@ class socket(io.IOBase):
     def _wait(
         self, called_ms: int | None, events: int, attempt: "Callable", *arguments: object
     ) -> "Any":
-        """Return `attempt(*arguments)` as soon as that neither is None nor raises EAGAIN.
+        """Retry `attempt(*arguments)` while it returns None or raises EAGAIN. Return its result.
 
         The first attempt comes before any poll, because lwIP signals the end of a stream only once.
 

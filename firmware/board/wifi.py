@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.interfaces import Network, Stream
 
-_STAT_IDLE = const(1000)  # the statuses from this one on are not failures
+_STAT_IDLE = const(1000)  # Only a WLAN status below this value is a failure.
 
 
 class Router:
@@ -60,7 +60,8 @@ class Router:
             self.wlan.disconnect()
             self.wlan.config(channel=channel)
         except (OSError, RuntimeError):
-            return False  # firmware.services.channels tunes again when it has lost the leader
+            # Firmware.services.channels tunes again once the node loses contact with the leader.
+            return False
         return was_away
 
     def make_room(self) -> None:

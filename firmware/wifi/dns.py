@@ -15,13 +15,13 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
 
 TRY_MS = const(1000)  # After this long, a request is sent again or given up.
-DNS_TRIES = const(7)  # an ESP32's own resolver waits as long
+DNS_TRIES = const(7)  # This gives the same total timeout as an ESP32's own resolver.
 _MDNS_TRIES = const(5)
 _DNS_PORT = const(53)
 _MDNS_PORT = const(5353)
 _HEADER_BYTES = const(12)
 _LABEL_MAX = const(63)
-_POINTER = const(0xC0)  # A length byte from this value on begins a pointer to another name.
+_POINTER = const(0xC0)  # A length byte of at least this value begins a pointer to another name.
 
 # These are the offsets of the low bytes of two counts in the header.
 _QUESTIONS_AT = const(5)
@@ -50,13 +50,14 @@ def resolve(
 
     if name.endswith(".local"):
         try:
-            # A one-shot query gets an ordinary DNS response (RFC 6762 §5.1 and §6.7).
+            # Ask by multicast DNS first. A one-shot query gets an ordinary DNS response (RFC 6762
+            # §5.1 and §6.7).
             stream = router.connect("224.0.0.251", _MDNS_PORT, is_udp=True)
             one_shot = nonce + b"\0" + query[3:]  # the same query without recursion
             reply = yield from exchange(replica, stream, one_shot, nonce, 0, _MDNS_TRIES)
             return _address_in(reply)
         except OSError:
-            pass  # some routers serve such names themselves
+            pass  # Fall back to DNS, because some routers resolve .local names too.
     stream = router.connect(router.dns_server(), _DNS_PORT, is_udp=True)
     reply = yield from exchange(replica, stream, query, nonce, 0, DNS_TRIES)
     return _address_in(reply)

@@ -63,22 +63,23 @@ if TYPE_CHECKING:
         def write(self, command: bytes) -> None: ...
 
 
-_GONE_S = const(10)  # without a gateway for this long, the broker says "offline" and drops commands
-# A command is not retried after this long, as a late effect would surprise.
+# After this long without a gateway, the broker publishes "offline" and drops queued commands.
+_GONE_S = const(10)
+# A command is not retried after this long, because a late effect would surprise the user.
 _LATE_MS = const(10_000)
 _RETRY_MS = const(100)
 _POLL_MS = const(1000)
 _ECHOED_MAX = const(40)  # characters of the requested value that are echoed in "result"
 _STATE_MAX = const(255)  # Home Assistant's limit for the characters of a state
-# The command queue holds one message more than a broker may leave unacknowledged, so that a ping
-# response can still be read.
+# Reading from the broker stops while the command queue is full. The broker should send at most
+# RECEIVE_MAXIMUM unacknowledged commands, so one extra slot keeps ping responses readable.
 _QUEUE_MAX = RECEIVE_MAXIMUM + 1
 _MESSAGES_PER_POLL = const(4)  # bounds how long MQTT messages can delay the cluster's frames
 _LEVEL_MAX = 3 * KEY_MAX_BYTES  # characters of a key in a topic, if each byte is escaped
 _STALE_MAX = const(64)  # retained topics queued for correction; a resync finds any others
-_RESHAPED_MAX = const(32)  # keys whose entity is yet to be changed; more cause a resync
-# Each call of `_publish_next` is a turn. In each round of this many turns, two are reserved for
-# other work than changed values.
+_RESHAPED_MAX = const(32)  # the most keys in `_reshaped`; one more causes a resync
+# Each call of `_publish_next` is a turn, and this many turns form a round. Changed values have
+# priority, except in the first two turns of a round.
 _TURNS = const(16)
 _BUSY_TURNS = const(4)  # While a write is in progress, a resync gets only every fourth turn.
 # A counter that jumps by more than this was probably set, not incremented, and causes no events.
@@ -119,23 +120,23 @@ class BrokerConnection:
         self._base = "raftnow/%s/" % level(settings.cluster_name)
         self._id = "raftnow_" + identifier(settings.cluster_name)
         self.is_online = False  # the broker has accepted the connection
-        # The store's changes up to this revision are published, or noted in the attributes below.
-        # The revision is 0 until the first resync.
+        # The store revision up to which all changes have been published or queued. It is 0 until
+        # the first resync.
         self._revision = 0
         self._dirty = []  # keys whose value may differ from what is published
         # A key is "reshaped" if its entity must change. This dict maps each such key to its old
         # section (_STORE or _EPHEMERAL), or to None if the key is new.
         self._reshaped = {}
         self._cursor = None  # during a pass over the whole store: the last key that it visited
-        self._is_resync = False  # that pass also creates the entities
+        self._is_resync = False  # True if the current pass publishes entities as well as values
         self._needs_pass = False  # changes were missed, so another pass must follow
-        self._counts = {}  # {key of an event entity: its count, as far as events were published}
+        self._counts = {}  # {key of an event entity: the count in its last event}
         for key, entry in self._entities.items():
             if entry.get("component") == "event":
                 self._counts[key] = replica.state_machine.get(key)
         self._turn = 0  # see `_publish_next`
-        # These retained topics must be corrected: (section, key or node id, marker's
-        # component).
+        # Retained topics that are out of date. An item is (section, key, None) for a value,
+        # (section, key, component) for a marker, or ("node", id, None) for a node.
         self._stale = []
         self._needs_resync = True
         self._resync_ms = 0  # no resync before this time
@@ -162,8 +163,8 @@ class BrokerConnection:
         """
         client = self._client
         for _ in range(_MESSAGES_PER_POLL):
-            # Stop receiving while the command queue is full. The Receive Maximum alone is not
-            # enough, because Mosquitto 2.0 exceeds it after a reconnect.
+            # Stop receiving while the command queue is full. MQTT's Receive Maximum should prevent
+            # an overflow, but Mosquitto 2.0 exceeds that limit after a reconnect.
             message = client.poll(now_ms, len(self._commands) < _QUEUE_MAX)
             if message is None:
                 break
@@ -178,8 +179,8 @@ class BrokerConnection:
             client.subscribe({self._base + "store/+/set": COMMAND_OPTIONS, _BIRTH: STATE_OPTIONS})
         elif self._needs_resync and now_ms >= self._resync_ms and self._is_background_idle():
             self._needs_resync = False
-            # The first resync does not delay the second, because Home Assistant may start just
-            # after the gateway has connected.
+            # Resyncs are normally _RESYNC_MS apart. The second may follow the first at once,
+            # because Home Assistant may start just after the gateway has connected.
             self._resync_ms = now_ms + _RESYNC_MS if self._revision else 0
             self._publish_everything()
         elif now_ms >= self._poll_ms:
@@ -188,7 +189,7 @@ class BrokerConnection:
         else:
             self._publish_next()
 
-    # What the store and the settings mean.
+    # Mapping keys to entities.
 
     def _components(self, key: str) -> set:
         """Return the components that the settings allow for `key`. An excluded key has none."""
@@ -200,8 +201,8 @@ class BrokerConnection:
     def _entity(self, key: str) -> tuple:
         """Return (section, component or "", value) of `key`. All are None if it is not shown.
 
-        A key that the settings name has an entity before it exists. If that entity is a sensor, it
-        is unavailable, like that of an ephemeral key that is gone.
+        If the settings list a key with a component, the key has an entity even while it is missing
+        from the store. A sensor is then shown as unavailable, as for an ephemeral key that is gone.
         """
         store = self._replica.state_machine
         entry = entry_of(key, self._entities)
@@ -219,8 +220,9 @@ class BrokerConnection:
                 value = False  # A missing boolean key is shown as off.
             return section, component, value
 
-        # A key with an owner is ephemeral. A key that expires counts as ephemeral too, unless the
-        # settings give it an entity that can set it again.
+        # A key with an owner is ephemeral. So is a key with a TTL, unless the settings make it a
+        # control, such as a switch. A control must stay available, so that the user can set the key
+        # again.
         lease = store.lease(OWNER_OF + key.encode())
         if not lease and store.deadlines and ("sensor" in entry or not is_named):
             lease = store.lease(TTL_OF + key.encode())
@@ -255,12 +257,14 @@ class BrokerConnection:
         self._resync_ms = 0
 
     def _key_of_record(self, encoded_key: bytes) -> str | None:
-        """Return the key that a record concerns, or None for a lock or an excluded key.
+        """Return the key that a store record belongs to, or None for a lock or an excluded key.
 
-        A key's lease or timer counts, because a key can become ephemeral and keep its value.
+        The record of a key's lease or timer also belongs to that key. Such a record can make the
+        key ephemeral without changing its value.
         """
         if encoded_key >= RESERVED and encoded_key[0] != LOCK[0]:
-            # A lease or a timer is stored under its key, after one reserved byte.
+            # The record of a lease or a timer is named by one reserved byte plus the key. Strip
+            # that byte.
             encoded_key = encoded_key[1:]
         if encoded_key >= RESERVED:
             return None
@@ -300,7 +304,7 @@ class BrokerConnection:
         return self._cursor is None and not self._stale
 
     def _publish_next(self) -> None:
-        """Publish one key. Values come first, but starve neither entities nor background work."""
+        """Publish one pending update: a changed value, a changed entity, or background work."""
         if not self._dirty:
             self._collect_changes()
         if self._needs_pass and self._cursor is None:
@@ -308,9 +312,9 @@ class BrokerConnection:
             self._is_resync = False
             self._needs_pass = False
 
-        # Changed values get all turns of a round but the first two. Of the turns that they leave,
-        # reshaped keys get the odd ones, and background work the even ones. Either kind of key also
-        # takes a turn that no other work needs.
+        # Three kinds of work share the turns. Changed values come first, except in turns 0 and 1 of
+        # a round. Next come reshaped keys in odd turns, and background work in even turns. If
+        # nothing else is pending, a changed value or a reshaped key may use any turn.
         turn = (self._turn + 1) % _TURNS
         self._turn = turn
         is_idle = self._is_background_idle()
@@ -319,23 +323,25 @@ class BrokerConnection:
         elif self._reshaped and (turn % 2 or is_idle):
             self._publish_key(next(iter(self._reshaped)), must_announce=True)
         elif turn % _BUSY_TURNS and self._replica.is_replicating():
-            return  # the rest is bulk work, which comes after writes
+            return  # Slow the background work down while the cluster is replicating a write.
         elif self._stale:
             self._correct_stale(*self._stale.pop())
         elif self._cursor is not None:
-            # The pass also visits the keys that the settings name, as they may be missing.
+            # Advance the pass to the next key. Include the keys that are listed in the settings,
+            # because they can have an entity without being in the store.
             keys = [name for name in self._entities if name > self._cursor]
             keys.append(self._replica.state_machine.next_key(self._cursor))
             self._cursor = min(filter(None, keys), default=None)
             if self._cursor is not None:
                 self._publish_key(self._cursor, self._is_resync)
             elif self._is_resync:
-                # The markers are requested later than the values, because nothing is published
-                # while the broker resends.
+                # The pass is complete, so ask the broker for the retained markers. Asking earlier
+                # would have delayed the values, because we publish nothing while the broker
+                # resends.
                 self._client.subscribe({self._base + "entity/+/+": STATE_OPTIONS})
 
     def _collect_changes(self) -> None:
-        """Find the keys to publish next. Each gets a turn, so a busy key starves no other."""
+        """Queue the changed keys in `_dirty`, each once, so that a busy key starves no other."""
         store = self._replica.state_machine
         if store.revision == self._revision:
             return
@@ -352,12 +358,12 @@ class BrokerConnection:
                 self._turn = -1
 
     def _publish_key(self, key: str, must_announce: bool) -> None:
-        """Publish the value of `key`, and its entity if that has changed or `must_announce`."""
+        """Publish the value of `key`. Publish its entity too if reshaped, or if `must_announce`."""
         section, component, value = self._entity(key)
         must_announce = must_announce or key in self._reshaped
 
-        # Clear the key's old topic, and its entities of other components. An ephemeral key that is
-        # gone keeps its entity.
+        # If the key has left its section, clear its old topic. Also remove any entity that it had
+        # as another component. A deleted ephemeral key keeps its entity.
         old_section = self._reshaped.pop(key, None)
         if old_section is not None and old_section != section:
             self._publish_value(old_section, key, None)
@@ -414,13 +420,14 @@ class BrokerConnection:
         if component == "number":
             config.update({"min": -(2**31), "max": 2**31 - 1, "mode": "box"})
             config["step"] = 1 if isinstance(value, int) else 0.01
-            config["val_tpl"] = "{{value or None}}"  # a deleted key is unknown
+            config["val_tpl"] = "{{value or None}}"  # Show a deleted key as "unknown".
         elif component == "text":
             config["max"] = _STATE_MAX if isinstance(value, bytes) else VALUE_MAX_BYTES
 
         words = key.split("/")
         node = min([node for node in self._members() if self._node_name(node) in words], default=0)
-        if node:  # Home Assistant puts the device's name before that of the entity
+        # Home Assistant puts the device's name before the entity's name, so do not repeat it.
+        if node:
             words.remove(self._node_name(node))
         if is_decimal(key):
             config["name"] = "key " + key
@@ -467,7 +474,8 @@ class BrokerConnection:
                     "binary_sensor", "node_%d" % node, state_topic, config, node, {}
                 )
 
-        # Withdraw the nodes that have left the cluster. The entry 0 is the leader's topic.
+        # Withdraw the nodes that have left the cluster. Skip key 0, which stands for the topic
+        # "leader".
         for node in list(self._health):
             if node and node not in nodes and self._client.has_space():
                 del self._health[node]
@@ -485,7 +493,7 @@ class BrokerConnection:
         self._client.publish("%snode/%d" % (self._base, node), "")
 
     def _node_name(self, node: int) -> str:
-        """Return the node's name from the settings, which also know a node that is off."""
+        """Return the node's name. It comes from the settings, so the node need not be online."""
         return self._settings.names.get(str(node)) or "node%d" % node
 
     def _publish_state(self, key: int, topic: str, text: str) -> None:
@@ -518,7 +526,8 @@ class BrokerConnection:
 
         for option in entry.get("omit", "").split():
             config.pop(option, None)
-        # The options that the host has prepared replace the closing brace.
+        # Cut off the JSON's closing brace, so that the user's options can be appended. The host has
+        # prepared them as JSON text that ends with the brace.
         text = json.dumps(config, separators=(",", ":"))[:-1]
         self._publish_discovery(component, name, text, entry.get("options", "}"))
 
@@ -567,9 +576,10 @@ class BrokerConnection:
                 self._resync_ms = now_ms + _RESYNC_MS
 
     def _stale_topic(self, levels: list, text: str) -> tuple | None:
-        """Check the retained `text` of a node, value or marker, perhaps from an earlier gateway.
+        """Check whether a retained message, perhaps from an earlier gateway, is out of date.
 
-        Return an item for `_stale`, or None if the text is current or cannot be from a gateway.
+        `levels` is its topic, and `text` is its payload. Return an item for `_stale`, or None if
+        the message is current or cannot have come from a gateway.
         """
         try:
             key = key_of(levels[-1])
@@ -602,8 +612,8 @@ class BrokerConnection:
             is_ahead = self._cursor is not None and key > self._cursor
             is_current = section == current_section and (is_ahead or text == _payload(value))
 
-        # The topic of a reshaped key counts as stale even if it is current. The key may change back
-        # before it is published, and would then leave the topic behind.
+        # Always queue the topic of a reshaped key, even if it is correct now. The key may change
+        # back before it is published, and nothing else would then clear this topic.
         if section not in (_STORE, _EPHEMERAL) or (is_current and key not in self._reshaped):
             return None
         return section, key, component
@@ -615,9 +625,10 @@ class BrokerConnection:
         if result is None:
             return
         if not self._is_proposed:
-            # The next gateway re-executes every command whose ack the broker has not received. To
-            # limit that to the last command, wait for the broker, unless the queue is too full to
-            # read its response.
+            # If this gateway fails, the next one repeats every command whose ack has not reached
+            # the broker. So wait until the broker has all earlier acks: then at most one command is
+            # repeated. Do not wait if the queue is full, because the broker's response is then not
+            # read.
             is_acknowledged = self._client.is_flushed() or len(self._commands) == _QUEUE_MAX
             if is_acknowledged and now_ms >= self._retry_ms:
                 name, text, _, _ = self._commands[0]
@@ -636,7 +647,8 @@ class BrokerConnection:
                 raise ValueError(template % (KEY_MAX_BYTES, VALUE_MAX_BYTES))
             key = key_of(name)
             entry = entry_of(key, self._entities)
-            # The text is parsed like the key's current value, or else like the settings' example.
+            # Parse the text as the type of the key's current value. For a missing key, use the type
+            # of the example value "like" in the settings.
             current = self._replica.state_machine.get(key)
             if current is None:
                 current = entry.get("like")

@@ -32,12 +32,13 @@ if TYPE_CHECKING:
 _SOCKET_MS = const(10)
 _REPORT_MS = const(1000)
 _ACTIVE_MAX_S = const((1 << 22) - 1)  # a report has 30 bits, 8 of them for its kind
-# The gateway resigns once its store has not been current for this long. An election takes less.
+# The gateway resigns once its store has not been known to be current for this long. A normal
+# election is shorter, so the gateway stays through it.
 _CUT_OFF_MS = const(1500)
 _CONNECT_MS = const(3000)
 # After an unexpected error, the gateway tries again this much later, if it is still appointed.
 _RETRY_MS = const(60_000)
-# The console shows these texts, by kind of report. A user without a collector sees nothing else.
+# The text that the console shows for each kind of report.
 _STATES = (
     "is active",
     "waits for the Wi-Fi",
@@ -120,17 +121,21 @@ class Gateway(Appointer):
             self.wakes_on = 0
             return self._review_ms
         self.wakes_on = APPLIED
-        # The pause counts from the end of this tick, so that a resync cannot take all the time.
+        # Count the pause from the end of this tick, so that even a long tick leaves time for other
+        # work.
         return self.replica.now_ms() + _SOCKET_MS
 
     def _review(self, now_ms: int) -> None:
-        """Appoint a gateway as leader, ask for the router, act as the appointee, and report."""
+        """Do the periodic work: appointing, requesting Wi-Fi, starting the task, and reporting.
+
+        Only the leader appoints a gateway. Only the appointed node runs the task and reports.
+        """
         raft = self.replica.raft
         if self.replica.is_current():
             self._current_ms = now_ms
         self._review_ms = super().tick(now_ms)
 
-        # The gateway needs the router. While there is no gateway, so does every candidate.
+        # Join the Wi-Fi if this node is the gateway, or if there is none and it might be chosen.
         station = self._station
         is_recent = now_ms - self._current_ms < _CUT_OFF_MS
         wants_router = is_recent and self.appointed_id() in (codes.NOBODY, raft.id)
@@ -155,6 +160,7 @@ class Gateway(Appointer):
         return is_recent and self.appointed_id() == self.replica.raft.id
 
     def _send_report(self, report: int, now_ms: int) -> None:
+        """Send `report` to the leader. An ACTIVE report also says for how many seconds."""
         if report == ACTIVE:
             active_s = (self.replica.now_ms() - self._since_ms) // 1000
             report = ACTIVE + min(active_s, _ACTIVE_MAX_S) * NUMBER
@@ -181,7 +187,7 @@ class Gateway(Appointer):
             task.close()
         except StopIteration:
             self.own_report = None
-        except Exception as error:  # the broker may send anything, and must not stop the node
+        except Exception as error:  # Bad data from the broker must not crash the node.
             print("raftnow: MQTT gateway:", repr(error))
             self.set_report(FAILED)
             self.retry_at_ms = now_ms + _RETRY_MS
@@ -208,12 +214,12 @@ class Gateway(Appointer):
                 self._sntp = None
 
     def _catch_up(self) -> "Iterator[None]":
-        """While appointed, wait until all that was committed before this call is applied."""
+        """Wait until all entries committed so far are applied, or this node's appointment ends."""
         answers = []
         while answers != [codes.COMMITTED] and self.is_appointed():
             answers.clear()
             self.replica.read(answers.append)
-            yield  # yield even if the answer came at once, as it may be BUSY
+            yield  # Yield at least once, or immediate BUSY answers would make this loop spin.
             while not answers:
                 yield
 
@@ -229,8 +235,8 @@ class Gateway(Appointer):
     def _start_sntp(self) -> None:
         server = self._settings.ntp_server
         if server:
-            # Make room first, because the imported module stays loaded, and must not end up in the
-            # middle of the free heap.
+            # The imported module stays loaded. Collect garbage first, so that the module does not
+            # fragment the free heap.
             self._station.router.make_room()
             from raftnow.firmware.wifi.sntp import synchronise
 
@@ -238,8 +244,8 @@ class Gateway(Appointer):
 
     def run_connection(self) -> "Iterator[None]":
         """Connect to the broker, and serve the connection until it ends."""
-        # Make room first, because the imported modules stay loaded, and must not end up in the
-        # middle of the free heap.
+        # The imported modules stay loaded. Collect garbage first, so that they do not fragment the
+        # free heap.
         self._station.router.make_room()
         from raftnow.firmware.wifi.entities import BrokerConnection
         from raftnow.firmware.wifi.mqtt import BrokerRejected
@@ -254,8 +260,9 @@ class Gateway(Appointer):
             if not (yield from self._wait(stream.is_open, _CONNECT_MS)):
                 raise OSError("no answer")
             connection = BrokerConnection(replica, self._settings, stream, self.writer)
-            # The appointment is checked before each poll, so `connection` never sees that a command
-            # was FENCED. That command stays unacknowledged, and the next gateway receives it.
+            # A new appointment makes a pending command fail as FENCED. This loop ends before
+            # `connection` can see that result. So the command stays unacknowledged, and the broker
+            # delivers it to the next gateway.
             while self.appointment() == appointment and self.is_appointed():
                 connection.poll(replica.now_ms())
                 if connection.is_online and self.own_report != ACTIVE:
@@ -272,5 +279,6 @@ class Gateway(Appointer):
             if stream is not None:
                 stream.close()
         if self.is_appointed():
-            # Another node may have taken over the session: wait for news of its appointment.
+            # The broker may have dropped us because a new gateway has connected. Before
+            # reconnecting, wait a moment to learn of a new appointment.
             yield from self._wait(lambda: not self.is_appointed(), _REPORT_MS)

@@ -38,14 +38,14 @@ if TYPE_CHECKING:
 # The reason codes with which an MQTT 3 broker and a later one reject the protocol version.
 NO_MQTT_5 = (0x01, 0x84)
 
-# The kinds of report. Each carries one number, as described here.
-ACTIVE = const(0)  # seconds since it became active, capped at 48 days
-NO_ROUTER = const(1)  # the failure of a station (firmware.wifi.wifi_reports)
+# The kinds of report. ACTIVE, NO_ROUTER and REJECTED also carry a number.
+ACTIVE = const(0)  # number: seconds since the gateway became active, capped at 48 days
+NO_ROUTER = const(1)  # number: the Wi-Fi failure code (firmware.wifi.wifi_reports)
 NO_BROKER = const(2)
-REJECTED = const(3)  # rejected by the broker: the MQTT reason code
+REJECTED = const(3)  # number: the MQTT reason code with which the broker rejected the gateway
 FAILED = const(4)  # an unexpected error
 CONNECTING = const(5)  # no gateway is active yet
-NO_NODE = const(6)  # no node that may be the gateway is reachable
+NO_NODE = const(6)  # none of the candidates for gateway is reachable
 
 _STATUS = "<BBI"
 # Reports and appointments each pack two fields into an integer, as `low + high * NUMBER`. In a
@@ -58,11 +58,12 @@ _REVIEW_MS = const(100)
 SILENT_MS = const(1000)  # replace a gateway that is unreachable for this long
 # A gateway that is reachable is replaced if it has not reported for this long.
 _NO_REPORT_MS = const(4000)
-# An unexpected error ends an appointment only once the appointment is this old.
+# A gateway that reports FAILED is replaced, but no sooner than this long after its appointment.
 _FAILED_MS = const(10_000)
 # Before a failed gateway is appointed again, other nodes get this long to join the Wi-Fi.
 _OTHERS_FIRST_MS = const(15_000)
-# A leader that has joined the Wi-Fi waits this long for a follower to join.
+# A leader that has joined the Wi-Fi waits this long for a follower to join, before it appoints
+# itself.
 _FOLLOWERS_FIRST_MS = const(2500)
 _BROKER_MS = const(60_000)  # replace a gateway that cannot connect to the broker for this long
 
@@ -93,11 +94,11 @@ class Appointer:
         self._nodes = nodes
         self.appointee = None  # id of the appointed node, or NOBODY; None if we are not the leader
         self._appointed_ms = 0
-        self._contact_ms = 0  # when that node was last reachable
+        self._contact_ms = 0  # when the appointee was last reachable
         self._reported_ms = 0  # when the appointee last reported
         self._active_ms = 0  # when the appointee was last active, or was appointed
         self._report = CONNECTING  # the appointee's last report, or why there is no appointee
-        # This is the last appointee, if it has failed although it had Wi-Fi.
+        # The last appointee, if it was dismissed although it was reachable and had Wi-Fi.
         self._failed_node = codes.NOBODY
         self._unjoined_ms = 0  # when this node was last seen outside the Wi-Fi
         replica.on_poll(admin.GATEWAY_STATUS, self.status)
@@ -132,6 +133,7 @@ class Appointer:
             self._reported_ms = now_ms
             self._active_ms = now_ms
         if appointee == raft.id:
+            # One node has too little heap to be both the leader and the gateway.
             self.replica.yield_leadership("gateway")
 
         candidates = []
@@ -142,7 +144,8 @@ class Appointer:
         if appointee in candidates:
             self._contact_ms = now_ms
 
-        # An unhealthy gateway is only dismissed here. A later call chooses its successor.
+        # Replacing a gateway takes two calls: one dismisses it, and a later one chooses its
+        # successor.
         if appointee:
             if candidates == [appointee] or self.is_appointee_healthy(now_ms):
                 return
@@ -153,6 +156,8 @@ class Appointer:
             chosen = self._choose(candidates, now_ms)
 
         if chosen != appointee:
+            # An appointment combines the node's id with a serial number, which tells two
+            # appointments of the same node apart.
             number = (self.appointment() // NUMBER + 1) % _APPOINTMENTS
             try:
                 self.replica.set_metadata({GATEWAY: chosen + number * NUMBER})
@@ -175,8 +180,8 @@ class Appointer:
             if state == JOINED:
                 joined.append(node_id)
             elif node_failure and failure in (0, LOST, NOT_FOUND):
-                # Only LOST and NOT_FOUND are overwritten. Any other failure comes from a node that
-                # has reached the router, and so tells the user more.
+                # Prefer any other failure to LOST and NOT_FOUND. It comes from a node that has
+                # reached the router, and so tells the user more.
                 failure = node_failure
 
         if not candidates:
@@ -186,11 +191,11 @@ class Appointer:
         else:
             self._report = CONNECTING
 
-        # Pass over the gateway that has just failed.
+        # For a while, do not choose the gateway that has just failed.
         if self._failed_node in joined and now_ms - self._appointed_ms < _OTHERS_FIRST_MS:
             joined.remove(self._failed_node)
 
-        # Pass over the leader itself if a follower has joined, or may still join in time.
+        # Do not choose the leader itself if a follower has joined the Wi-Fi, or may soon join it.
         if raft.id not in joined:
             self._unjoined_ms = now_ms
         elif len(candidates) > 1:

@@ -89,7 +89,7 @@ class MqttClient:
         self._out = []  # packets to send; joining them would need a large contiguous allocation
         self._out_size = 0  # their total size in bytes
         self._is_connected = False  # the broker has accepted the connection
-        self._unanswered = 1  # unanswered pings; initially the CONNECT
+        self._unanswered = 1  # unanswered pings; the CONNECT counts as one
         self._waits_since_ms = now_ms  # when `_unanswered` was last 0
         self._pinged_ms = now_ms
         self._received_ms = now_ms
@@ -109,7 +109,8 @@ class MqttClient:
         body += pack(">BI", _PACKET_MAX_ID, _PACKET_MAX)
         body += pack(">BH", _RECEIVE_MAXIMUM_ID, RECEIVE_MAXIMUM)
         body += _encode_string(name)
-        # The will is delayed, so that another node can connect first.
+        # The broker publishes the will when the connection is lost. Delay that, so that another
+        # node has time to take over.
         body += pack(">BBI", _WILL_PROPERTIES_SIZE, _WILL_DELAY_ID, gone_s)
         body += _encode_string(will_topic) + _encode_string(will_text)
         if user_name:
@@ -121,6 +122,7 @@ class MqttClient:
         total = len(body) + len(rest)
         head = bytearray([kind])
         size = total
+        # Encode the length with 7 bits per byte, lowest bits first.
         while size > _DIGIT_MASK:
             head.append((size & _DIGIT_MASK) | _MORE_FOLLOWS)
             size >>= 7
@@ -141,7 +143,7 @@ class MqttClient:
             (_PUBLISH | _RETAIN) if retain else _PUBLISH,
             _encode_string(topic)
             + b"\0"
-            + text.encode(),  # The zero means that there are no properties.
+            + text.encode(),  # The zero byte above means "no properties".
             rest.encode(),
         )
         self._is_growing = True
@@ -154,7 +156,7 @@ class MqttClient:
         for topic in options:
             body += _encode_string(topic) + bytes([options[topic]])
         self._enqueue(_SUBSCRIBE, body)
-        # The batch counts as full, so nothing follows until the broker has the subscription.
+        # Mark the batch as full, so that publishing pauses until the broker has the subscription.
         self._batch_size += _BATCH_BYTES
 
     def acknowledge(self, packet_id: int) -> None:
@@ -188,7 +190,8 @@ class MqttClient:
         self._is_growing = False
         self._write()
         message = None
-        # Messages cause responses, so stop receiving while the broker is not reading them.
+        # Each received message may add a response to `_out`. So stop receiving while `_out` is
+        # backed up.
         if can_receive and self._out_size < _BATCH_BYTES:
             try:
                 message = self._receive(now_ms)
@@ -204,7 +207,7 @@ class MqttClient:
         return message
 
     def _write(self) -> None:
-        """Pass as much of the queue to the socket as it takes."""
+        """Write queued packets until the socket accepts no more."""
         while self._out:
             size = self._stream.write(self._out[0])
             self._out_size -= size
@@ -220,8 +223,8 @@ class MqttClient:
         client's packets (MQTT 5, 3.1.2.10).
         """
         idle_ms = now_ms - self._pinged_ms
-        # A batch that is still growing ends only when it is full, or each message would take a
-        # round trip. Any other batch ends as soon as it is not empty.
+        # Ending a batch costs a round trip. So while messages are still being published or written,
+        # wait for a full batch. Otherwise end the batch if it has any content.
         closing_size = _BATCH_BYTES if self._is_growing or self._out else 1
         if self._unanswered:
             if idle_ms < _KEEP_ALIVE_MS:
@@ -333,8 +336,8 @@ def _parse_publish(kind: int, body: bytes) -> tuple[str, bytes, int]:
 def level(text: str) -> str:
     """Encode `text` as one topic level, percent-encoding what a level must not contain.
 
-    A broker may disconnect a client that sends control characters or Unicode noncharacters (MQTT 5,
-    1.5.4). Home Assistant would replace a final "~".
+    That includes control characters and Unicode noncharacters, for which a broker may disconnect a
+    client (MQTT 5, 1.5.4). It also includes "~", which Home Assistant expands to the base topic.
     """
     parts = []
     for character in text:

@@ -48,7 +48,7 @@ def synchronise(
             yield from _ask_time(replica, router, address, random_bytes(8), time_of_day)
             wait_ms = _EVERY_MS
             retry_ms = _RETRY_MS
-        except Exception as error:  # a server may send anything, and must not stop the node
+        except Exception as error:  # Bad data from a server must not crash the node.
             print("raftnow: no time from %s: %s" % (server, error))
             wait_ms = retry_ms
             retry_ms = min(2 * retry_ms, _EVERY_MS)
@@ -66,8 +66,8 @@ def _ask_time(
     stream = router.connect(address, _NTP_PORT, is_udp=True)
     reply = yield from exchange(replica, stream, request, nonce, _ORIGINATE_AT, tries=1)
     took_ms = replica.now_ms() - sent_ms
-    # A late response is rejected: the node may have stalled, and the time could then be wrong by
-    # half of the stall.
+    # Reject a late response. The node may have been blocked meanwhile, and the time could then be
+    # off by half of that delay.
     if took_ms > TRY_MS:
         raise OSError("no answer in time")
 

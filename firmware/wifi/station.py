@@ -47,7 +47,8 @@ _SLOT_MS = const(400)
 # A probe lasts this long. It must end before 120 ms, when the Wi-Fi driver would move on to the
 # next channel.
 _PROBE_MS = const(80)
-_FIRST_PASSIVE = const(12)  # from this channel on, the driver sends nothing, and awaits a beacon
+# From this channel on, the driver scans passively: it only listens for the router's beacon.
+_FIRST_PASSIVE = const(12)
 _BEACON_MS = const(105)  # A router sends a beacon every 102.4 ms.
 _PROBE_POLL_MS = const(20)
 _POLL_MS = const(100)
@@ -57,10 +58,14 @@ _HOME_PROBES = const(4)
 _SEARCH_PROBES = const(28)  # After this many probes, a follower has tried every channel.
 _PAUSE_MAX_MS = const(5000)  # the longest pause between two probes
 _ADDRESS_MS = const(30_000)  # how long a node waits for an address from DHCP
-_TRANSFER_MS = const(15_000)  # A leader that searches alone yields its leadership after this long.
-# The node stays in the network for this long after `disconnect`, which many apps call to retry.
+# If the leader is the only node that searches for the router, it transfers its leadership after
+# this long.
+_TRANSFER_MS = const(15_000)
+# The node stays connected for this long after an app's `disconnect`, because many apps disconnect
+# only to connect again.
 _STAY_MS = const(60_000)
-# A node without a leader alternates between looking for its cluster and using the router.
+# A node without a leader alternates: it looks for its cluster for _ALONE_MS, and then uses the
+# router for up to _ALONE_JOINED_MS.
 _ALONE_MS = const(10_000)
 _ALONE_JOINED_MS = const(30_000)
 
@@ -107,12 +112,14 @@ class Station:
         self._until_ms = 0  # when the present state ends
         self._channel = 0  # the channel of the last probe
         self._home = 0  # the cluster's channel at that time
-        # The next probe away from the cluster uses this channel. Each node begins at another one.
+        # The next channel to probe besides the cluster's. The factor 5 spreads the nodes over the
+        # channels.
         self._other_channel = 5 * replica.raft.id % CHANNELS + 1
         self._misses = 0  # probes in a row without an answer
         # This is when the leader last said that another node has found the router.
         self._found_ms = -FRESH_MS
-        # This pause between two probes grows once another node has found the router.
+        # The extra pause between probes. It grows while other nodes reach the router and this node
+        # does not.
         self._pause_ms = 0
         self._alone_ms = replica.now_ms()  # since when this node has looked for its cluster
         self._transfer_ms = 0  # when a leader that searches alone transfers its leadership
@@ -122,9 +129,10 @@ class Station:
         replica.on_admin(admin.ADMIN_WIFI_FOUND, self._on_found)
 
     def want(self, network: "Network | None") -> None:
-        """Keep trying to be in `network` for the app from now on. None withdraws the wish."""
+        """Join `network` for the app, and keep retrying. None means that the app needs no Wi-Fi."""
         self.wanted = network
-        # A different network starts the search over, unless the gateway's settings fix the network.
+        # Restart the search if the network has changed. If the gateway's settings name a network,
+        # the node always uses that one instead.
         if network and network != self._network and not self.gateway_network:
             self._network = network
             self.leave()
@@ -133,11 +141,11 @@ class Station:
         self.replica.schedule(self)
 
     def is_connected(self) -> bool:
-        """Return True if the app wants a network, and has it."""
+        """Return True if the app has asked for Wi-Fi, and the node has joined it."""
         return self.wanted is not None and self.state == JOINED
 
     def leave(self) -> None:
-        """End any probe or connection, and give the radio back until the next slot."""
+        """End any probe or connection, and return the radio to the cluster until the next probe."""
         if self.state < PROBING:
             return
         replica = self.replica
@@ -146,8 +154,8 @@ class Station:
         self.state = SEARCHING
         if self.router.leave(self.channels.home):
             replica.postpone_election(replica.now_ms())
-            # Resend the pending reads at once. A lock's renewal may have been lost while the radio
-            # was away, and cannot wait for a timeout.
+            # The radio was on another channel, so a read that renews a lock may have been lost.
+            # Resend the pending reads now, because a renewal cannot wait for their timeout.
             replica.reads.resend()
         self.channels.return_radio()
         self._schedule_probe(0)
@@ -208,7 +216,8 @@ class Station:
             self._home = channel
             self._misses = 0
 
-        # Every other slot may go to the next channel in turn, skipping the cluster's.
+        # In odd slots, probe another channel if that is allowed. These probes cycle through all
+        # channels except the cluster's.
         slot = (replica.cluster_clock.at(now_ms) + _SLOT_MS // 2) // _SLOT_MS
         if self._may_leave_channel(now_ms) and slot % 2:
             if self._other_channel == channel:
@@ -247,16 +256,17 @@ class Station:
         return raft.leader == codes.NOBODY or silence_ms < raft.settings.response_ms
 
     def _check_probe(self, now_ms: int) -> None:
-        """Join a router that has answered, report one on another channel, or end a silent probe.
+        """Check the running probe: join the router, report its channel, or time out.
 
-        A node that has had no leader for _ALONE_MS joins the router on any channel.
+        A router on the cluster's channel is joined. A router on another channel is reported to the
+        leader. But a node that has had no leader for _ALONE_MS joins on any channel.
         """
         replica = self.replica
         home = self.channels.home
         channel = self.router.answering_channel()
         if channel or self._channel != home:
-            # The node may have missed heartbeats: it is on another channel, or the driver may have
-            # blocked it to derive the network's key.
+            # The node may have missed heartbeats. Either it is on another channel, or a router has
+            # answered and the driver may have blocked the CPU to derive the Wi-Fi key.
             replica.postpone_election(replica.now_ms())
         if channel and self.failure in (LOST, NOT_FOUND):
             self.failure = 0
@@ -301,14 +311,14 @@ class Station:
                 router.stay_awake()
                 self.state = JOINED
                 self.failure = 0
-                # Without a leader, the node leaves the network at this time to look for its
-                # cluster. The time is random, so that two lone nodes eventually look at the same
-                # moment.
+                # If the node has no leader, it leaves the Wi-Fi at this time to look for its
+                # cluster. The time is random, so that the searches of two isolated nodes eventually
+                # overlap.
                 self._until_ms = now_ms + _ALONE_JOINED_MS - raft.random_below(_ALONE_MS)
             elif now_ms >= self._until_ms:
                 self._fail(NO_ADDRESS)
         elif has_leader:
-            # A JOINED node stays for as long as it has a leader, and for a while afterwards.
+            # Stay in the Wi-Fi until the node has had no leader for _ALONE_JOINED_MS.
             self._until_ms = now_ms + _ALONE_JOINED_MS
         elif now_ms >= self._until_ms:
             self.leave()

@@ -23,7 +23,8 @@ SEARCHING = const(1)
 PROBING = const(2)
 JOINING = const(3)
 JOINED = const(4)
-# This state occurs only in a report, which then has the router's channel instead of a failure.
+# A pseudo-state for reports: the router has answered on another channel than the cluster's. The
+# report then carries that channel in place of a failure code.
 ELSEWHERE = const(5)
 STATES = const(8)
 
@@ -34,9 +35,9 @@ NOT_FOUND = const(201)
 NO_ADDRESS = const(1001)
 WRONG_PASSWORD = (15, 202, 204)
 
-FRESH_MS = const(5000)  # a report, and the answer to it, hold for this long
-# While the router is off, all nodes search. To spare the leader of a large cluster,
-# SEARCHING is repeated this many times less often, and holds that much longer.
+FRESH_MS = const(5000)  # how long a report, or the leader's answer to it, stays valid
+# While the router is off, all nodes search, and their reports could overload the leader. So a
+# SEARCHING report's interval and lifetime are multiplied by this factor.
 SEARCH_FACTOR = const(5)
 
 
