@@ -20,9 +20,10 @@ import sys
 
 
 def unload(module: str) -> None:
-    """Forget a module of this package, whose heap is then freed with the last object that uses it.
+    """Remove `raftnow.firmware.<module>` from the imported modules, to free its memory.
 
-    This does nothing on CPython, where all simulated nodes share their modules.
+    The memory is freed once no object uses the module. This does nothing on CPython, where all
+    simulated nodes share their modules.
     """
     if sys.implementation.name == "micropython":
         module = "raftnow.firmware." + module

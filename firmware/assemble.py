@@ -82,7 +82,7 @@ def assemble(
     if config.faults:
         from raftnow.firmware.services.fault_injection import FaultyRadio
 
-        # An injected pause must not trip the watchdog, so it is limited to half of that timeout.
+        # An injected pause must not trip the watchdog, so it may last only half of `watchdog_s`.
         radio = FaultyRadio(replica, hardware, pause_max_ms=config.watchdog_s * 1000 // 2)
         inject = radio.inject
     channels = Channels(replica, codec, hardware.radio, identity.keep_channel)
@@ -136,9 +136,10 @@ def assemble(
 def _new_wifi(
     config: "Config", hardware: "Hardware", replica: Replica, channels: Channels
 ) -> "tuple[Station | None, Appointer | None]":
-    """Create the services for the router and for the gateway, or None for one that is not needed.
+    """Return (the Wi-Fi station, the gateway service), with None for one that is not needed.
 
-    A node that cannot be the gateway gets only the leader's side of that service.
+    A node that cannot be the gateway must still appoint one when it leads. So it gets an Appointer
+    instead of a Gateway.
     """
     gateway = config.gateway
     nodes = config.gateway_nodes

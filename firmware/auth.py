@@ -36,8 +36,8 @@ _INNER_PAD = const(0x36)  # "ipad" in RFC 2104
 _OUTER_PAD = const(0x5C)  # "opad" in RFC 2104
 _CMAC_POLYNOMIAL = const(0x87)  # "const_Rb" in RFC 4493
 _ZEROS = bytes(_BLOCK)
-# Each secret has a second seal, for Discover and Announce frames. Its key in `seals` is the
-# secret's number plus this offset.
+# Each secret has a second _Seal, for Discover and Announce frames. The `seals` dict holds it under
+# the secret's number plus this offset.
 _DISCOVERY = const(16)
 
 
@@ -141,7 +141,11 @@ class _Seal:
         self._cipher(frame[:_BLOCK]).encrypt(body, body)
 
     def open(self, sealed: memoryview, tag: memoryview, plain: memoryview) -> memoryview | None:
-        """Decrypt `sealed` into the equally long `plain` and return it; None if `tag` is wrong."""
+        """Decrypt `sealed` into `plain`, and return `plain`. Return None if `tag` is wrong.
+
+        Both buffers have the same length. `plain` first serves as scratch space for checking the
+        tag.
+        """
         if not _is_same_tag(tag, self.tag(sealed, plain)):
             return None
         header = sealed[:_BLOCK]
@@ -155,7 +159,10 @@ class _Seal:
         return aes(self._aes_key, _CBC, self._iv)
 
     def tag(self, sealed: memoryview, scratch: memoryview) -> memoryview:
-        """Return the tag of `sealed`, as a part of `scratch`, which has the same size."""
+        """Compute the tag of `sealed` in `scratch`, a buffer of the same size, and return it.
+
+        The tag is the first half of the CMAC. It is valid until `scratch` is reused.
+        """
         scratch[:] = sealed
         self._cmac.digest_in_place(scratch)
         return scratch[-_BLOCK:-TAG_SIZE]
@@ -210,6 +217,7 @@ class SecretRing:
         is_discovery = kind in (DISCOVER, ANNOUNCE)
         slot = secret_number + _DISCOVERY if is_discovery else secret_number
         if slot not in self.seals:
+            # With `only_discovery`, the ring's secret is already the discovery key.
             if is_discovery and not self._only_discovery:
                 secret = self.discovery_key(secret_number)
             else:

@@ -161,7 +161,8 @@ class Service(Protocol):
     def tick(self, now_ms: int, /) -> int:
         """Do what is due, without blocking, and return when to be called again (ms).
 
-        The call may come earlier, and up to 10 ms later. A flash erase or an app can delay it more.
+        The next call may come earlier than requested, or up to 10 ms later. A flash erase or an app
+        can delay it further.
         """
         ...
 
@@ -198,10 +199,10 @@ class JournalStorage(Protocol):
 
     @property
     def spool(self) -> Spool:
-        """Temporary storage on the same medium. The journal takes precedence over it."""
+        """Temporary storage on the journal's medium. The journal has priority for space."""
         ...
 
-    # Reading, once after boot.
+    # The following methods read the journal, which happens once after boot.
 
     def find(self) -> None:
         """Locate the journal, and begin to read it. Raises JournalDamaged."""
@@ -224,18 +225,21 @@ class JournalStorage(Protocol):
         ...
 
     def is_torn(self, at: int, is_short: bool, /) -> bool:
-        """Return True if a power cut explains the invalid record at offset `at`."""
+        """Return True if a power cut explains the invalid record at offset `at`.
+
+        `is_short` means that the current part ends within the record.
+        """
         ...
 
     def mark(self, at: int, /) -> None:
-        """Set the mark of the complete record at offset `at`."""
+        """Write the missing mark byte, which declares the record at offset `at` complete."""
         ...
 
     def cut(self, at: int, /) -> None:
         """Discard the torn record at offset `at`."""
         ...
 
-    # Writing.
+    # The following methods write the journal.
 
     def append(self, record: Buffer, sequence: int, /) -> None:
         """Append `record` with number `sequence`. It is durable when `sync` returns."""
@@ -407,7 +411,10 @@ class Router(Protocol):
         ...
 
     def leave(self, channel: int, /) -> bool:
-        """End the probe or connection, and tune to `channel`. Return True if that is a change."""
+        """End the probe or connection, and tune to `channel`.
+
+        Return True if the radio was on another channel.
+        """
         ...
 
     def make_room(self) -> None:
@@ -460,7 +467,7 @@ class Hardware(Protocol):
     def random_bytes(self, n: int, /) -> bytes: ...
 
     def free_heap(self) -> tuple[int, int] | None:
-        """Return the bytes that are free for the app, and their lowest value. None: unknown."""
+        """Return the app's free heap in bytes, as (current, lowest), or None if it is unknown."""
         ...
 
     def read_log(self, query: bytes, size: int, /) -> bytes:

@@ -32,7 +32,7 @@ if sys.implementation.name == "micropython":
     _sleeper: "Any" = asyncio.sleep_ms(0)  # all sleeps share this object
     _require(_sleeper, "state")
     _sleeper.state = None
-    # The originals of what `replace_functions` replaces.
+    # Keep asyncio's original functions, because `replace_functions` overwrites them.
     create_task = _core.create_task
     run_until_complete = _core.run_until_complete
 
@@ -42,13 +42,14 @@ def awaits(task: "Any", target: "asyncio.Task | None") -> bool:
     while isinstance(task, asyncio.Task):
         if task is target:
             return True
-        # CPython's tasks, which have `uncancel`, keep what they await under another name.
+        # Move on to what this task awaits. MicroPython stores that in `data`, and CPython in
+        # `_fut_waiter`. Only CPython's tasks have `uncancel`.
         task = getattr(task, "_fut_waiter" if hasattr(task, "uncancel") else "data")
     return False
 
 
 def cancel(task: "Any", kind: type[asyncio.CancelledError]) -> None:
-    """Cancel `task`, so that a cancellation from outside at the same time is not hidden.
+    """Cancel `task` without hiding a simultaneous cancellation by other code.
 
     CPython counts cancellations, but MicroPython keeps only the last one. So on MicroPython, the
     task gets an exception of class `kind`, and only if it has not been cancelled already.
@@ -62,7 +63,10 @@ def cancel(task: "Any", kind: type[asyncio.CancelledError]) -> None:
 
 
 def throw(task: "asyncio.Task", error: BaseException) -> None:
-    """Raise `error` at once where `task` waits. This raises whatever ends its coroutine."""
+    """Raise `error` at once at the point where `task` waits.
+
+    If that ends the waiting coroutine, its exception or StopIteration propagates to the caller.
+    """
     _innermost(task).coro.throw(error)
 
 
@@ -99,9 +103,13 @@ def requeue_current_task() -> None:
     task = _core.cur_task
     if task is None or task.done():
         return
+    # `data` is what the task waits for, such as an event's queue or another task. A waiting task
+    # will be woken from there, so it must not be queued here.
     data = task.data
     is_in_other_queue = hasattr(data, "remove") or isinstance(data, asyncio.Task)
     if not is_in_other_queue:
+        # The task may still be queued, so remove it first. `push` clears `data`, so restore that
+        # afterwards.
         _core._task_queue.remove(task)
         _core._task_queue.push(task, task.ph_key)
         task.data = data

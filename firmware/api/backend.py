@@ -27,7 +27,11 @@ class _Call(asyncio.Event):
     pending = None  # the raft.proposals.PendingCommand of a write
 
     def begin(self, replica: "Replica", command: bytes | None, deadline_ms: int) -> bool:
-        """Pass `command`, or None for a read, to the replica. Return False if a retry is needed."""
+        """Ask the replica to write `command`, or to read if `command` is None.
+
+        Return False if the replica is busy and `deadline_ms` has not passed. The caller must then
+        try again later.
+        """
         if command is None:
             replica.read(self)
         else:
@@ -38,6 +42,7 @@ class _Call(asyncio.Event):
         return True
 
     def __call__(self, code: int, index: int = 0, term: int = 0, output: int = 0) -> None:
+        """Receive the result from the replica, and wake the task that waits for it."""
         self.result = code, output
         self.set()
 
@@ -68,8 +73,8 @@ class Backend:
         # The calls that wait for their turn, oldest first: (call, command, deadline in ms).
         self._backlog: list[tuple[_Call, bytes | None, int]] = []
         self._changed = asyncio.Event()
-        # A watcher waits until the store's revision differs from this one. The value is 0 if no
-        # watcher waits.
+        # The store's revision when the watchers began to wait, or 0 if none is waiting. They are
+        # woken when the revision changes.
         self._watched_revision = 0
 
     # The following methods serve the app's calls.
@@ -91,8 +96,8 @@ class Backend:
                 # Even a call that is answered at once lets the other tasks run.
                 await asyncio.sleep(0)
             while not call.result:
-                # An attempt that was answered with BUSY has set the event without a result, so
-                # clear the event before waiting.
+                # If the replica answered BUSY, the call will be retried, but its event is already
+                # set. Clear the event, or the wait would end at once.
                 call.clear()
                 await call.wait()
         except asyncio.CancelledError:
@@ -139,7 +144,7 @@ class Backend:
         return bool(self.locks or self._backlog or self.leases)
 
     def wake_tasks(self) -> None:
-        """Wake the app's tasks that wait for a change or their turn, or have lost a lock.
+        """Check the locks, wake the watchers if the store has changed, and retry queued calls.
 
         Call it before each time slice of the app, and at least every 50 ms while `needs_polling`.
         """
@@ -164,13 +169,14 @@ class Backend:
         return None
 
     def lost_locks(self, now_ms: int) -> "list[LockState]":
-        """Return the locks that are lost, and whose bodies have yet to leave."""
+        """Return the locks that are lost while their tasks are still inside `async with`."""
         return [lock for lock in self.locks if lock.is_lost(now_ms)]
 
     def begin_stopping(self) -> bool:
-        """Let no task enter a lock any more. Return True if the caller must now cancel all tasks.
+        """Mark the app as stopping, so that no task can enter a lock, and return True.
 
-        It returns False, and does nothing, while the cancelled body of a lost lock is leaving.
+        The caller must then cancel all tasks. But if a task that has lost its lock is still
+        cleaning up, do nothing and return False: a second cancellation could interrupt that task.
         """
         for lock in self.locks:
             if lock.task is not None and lock.is_cancelled:

@@ -25,8 +25,8 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.store.kvstore import KeyValueStore
 
-# If the cluster's clock steps back by this much or more, the step is taken as a new time base
-# rather than as a synchronisation error.
+# Synchronisation can set the cluster clock back a little. A step back of at least this size means
+# instead that the cluster has a new time base.
 _JUMP_MS = const(1000)
 
 
@@ -278,8 +278,8 @@ class Cluster(StoreApi):
             return
         if ttl is not None:
             raise ValueError("a key cannot be ephemeral and have a ttl: leave out one of them")
-        # A lease names the node's identity, which exists only once the node has joined. A read
-        # waits until then.
+        # A lease contains the node's identity, which is not known until the node has joined. A
+        # linearizable read completes only after the join, so use a read to wait for it.
         if not codes.incarnation_of(self._raft.identity):
             await self._read(None, "", False)
         command = self._backend.load_leases().as_ephemeral(command)
@@ -331,6 +331,7 @@ class Cluster(StoreApi):
     def _write(
         self, command: bytes, ttl: float | None = None
     ) -> "Coroutine[Any, Any, tuple[int, int]]":
+        """Add a header for a TTL or an ephemeral key if needed. Return the write to await."""
         # This method is not a coroutine itself, which saves 64 bytes for each task that waits.
         self._backend.before_call()
         if ttl is not None:
@@ -342,6 +343,7 @@ class Cluster(StoreApi):
         return self._backend.call(command)
 
     async def _read(self, key: str | None, prefix: str, stale: bool) -> "KeyValueStore":
+        """Return the entire local store. Unless `stale`, first wait until it is up to date."""
         if stale:
             await asyncio.sleep(0)
         else:

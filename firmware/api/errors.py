@@ -39,8 +39,8 @@ def raise_unless_committed(code: int) -> None:
     """Raise the exception for the result `code` of a read or a write, unless it is COMMITTED."""
     if code == codes.COMMITTED:
         return
-    # The codes below REJECTED leave the outcome open. So does NO_SESSION, because a copy of the
-    # write may have been applied before the session expired.
+    # With a code below REJECTED, the write may or may not be committed. The same is true of
+    # NO_SESSION: an earlier attempt may have been applied before the session expired.
     if code < codes.REJECTED or code == codes.NO_SESSION:
         kind = Indeterminate
         code = codes.INDETERMINATE

@@ -28,8 +28,8 @@ if TYPE_CHECKING:
 
     from raftnow.raft.settings import Settings
 
-# Once a lock is lost, its task has this long to leave the `async with` block. The rest of MARGIN_MS
-# is for ending the task by force.
+# After a lock is lost, no other node enters it for MARGIN_MS. The task gets the first half of that
+# time to leave its `async with` block. The second half is for ending the task by force.
 LEAVE_MS = MARGIN_MS // 2
 
 
@@ -46,10 +46,10 @@ def lock_key(name: str) -> bytes:
 
 
 def holder_of(leases: "Leases", key: bytes, ignored: "LockClaim | None" = None) -> int:
-    """Return the id of the node that holds the lock with the encoded `key`, or 0. A stale read.
+    """Return the id of the node that holds the lock `key` according to the local store, or 0.
 
-    If this node owns the lock's lease but has no claim for it, the lock counts as free, because the
-    node is about to release that lease. The claim `ignored` is treated as absent.
+    `key` is encoded. If this node owns the lock's lease but has no claim for it, the lock counts as
+    free, because the node is about to release that lease. The claim `ignored` is treated as absent.
     """
     lease = leases.replica.state_machine.lease(key)
     if not lease:
@@ -142,13 +142,18 @@ class LockState:
         return lock
 
     def leave(self, kind: type | None) -> None:
-        """Release the lock, whose body has ended with an exception of `kind`, or with None."""
+        """Release the lock at the end of its `async with` block. Raise LockLost if it was lost.
+
+        `kind` is the class of the exception that has ended the block, or None. An unrelated
+        exception takes precedence over LockLost.
+        """
         task = self.task
-        # Only the lock's own cancellation becomes LockLost. One from outside must propagate.
+        # A lost lock cancels its task with _Lost, which is turned into LockLost below. A
+        # cancellation by other code must propagate unchanged.
         is_own_cancellation = kind is _Lost
         self._release()
-        # On CPython, the task's count of cancellations shows whether there was also one from
-        # outside. asyncio.timeout uses the same method.
+        # CPython counts a task's cancellations. Subtract ours, as asyncio.timeout does. If the
+        # count is still higher than on entry, other code has cancelled the task too.
         if self.is_cancelled and hasattr(task, "uncancel"):
             task.uncancel()
             is_own_cancellation = is_own_cancellation or kind is asyncio.CancelledError
@@ -172,18 +177,23 @@ class LockState:
         if waited_ms < 1000 * self._timeout:
             return False
 
-        # The timeout is over. But so that a short timeout can succeed at all, the wait for a free
-        # lock continues for as long as any call may take.
+        # The timeout has passed. But even a free lock takes time to acquire, so a short timeout
+        # would always fail. While the lock is free, the wait may therefore last up to
+        # `proposal_ms`.
         if waited_ms >= replica.raft.settings.proposal_ms:
             return True
         if not replica.is_current():
-            # This node cannot tell whether the lock is free. Only a timeout of 0, which means "try
-            # once", keeps waiting for a quorum.
+            # This node's store may be out of date, so it cannot tell whether the lock is free. Give
+            # up, unless the timeout is 0. That means "try once", and the try needs a quorum.
             return self._timeout > 0
         return holder_of(self._leases, self._key, self._claim) != 0
 
     def is_lost(self, now_ms: int) -> bool:
-        """Return True if the body is inside and must leave. A timer callback may call this."""
+        """Return True if a task is inside the lock, but the lease was not renewed in time.
+
+        The first call that finds the lock lost sets the task's deadline for leaving. A timer
+        callback may call this method.
+        """
         if self.task is None:
             return False
         if self._leave_ms is None:
@@ -191,17 +201,17 @@ class LockState:
             lost_ms = self._leases.valid_until_ms(self._claim)
             if now_ms < lost_ms:
                 return False
-            # Even if the node was paused beyond the deadline, the task gets one turn to leave its
-            # `async with` block, because that is faster than a forced restart.
+            # The node may have been paused until after the time to leave. Even then, give the task
+            # CHECK_MS to leave its `async with` block, which is faster than a forced restart.
             self._leave_ms = max(lost_ms + LEAVE_MS, now_ms) + CHECK_MS
         return True
 
     def is_overdue(self, now_ms: int) -> bool:
-        """Return True if the lock is lost, and its body's time to leave has run out."""
+        """Return True if the lock is lost, and its task has missed the deadline for leaving."""
         return self.is_lost(now_ms) and now_ms >= (self._leave_ms or 0)
 
     def check(self) -> None:
-        """End a wait that has timed out, or cancel the body if the lock is lost."""
+        """End a wait that has timed out, or cancel the holding task if the lock is lost."""
         if self._has_timed_out():
             self._acquired.set()
         # The task is cancelled only once, because a second cancellation could cut its `finally`
@@ -212,12 +222,12 @@ class LockState:
             cancel(self.task, _Lost)
 
     def cancel_in_sleep(self) -> BaseException:
-        """Cancel a body that is inside time.sleep. The caller must raise the result there."""
+        """Cancel a holder that is blocked in time.sleep: return the exception to raise there."""
         self.is_cancelled = True
         return _Lost()
 
     def guard(self, command: bytes) -> bytes:
-        """Return an update that is rejected unless the lock is still held when it is applied."""
+        """Wrap `command`, so that the store applies it only if this lock is still held."""
         if self._claim is None or not self._claim.token:
             raise_unless_committed(NOT_HELD)
         assert self._claim is not None

@@ -193,16 +193,23 @@ class StoreApi:
         raise_unless_committed(code)
         return True
 
-    # The transport, which a subclass provides. Each of these methods must yield to the event loop.
+    # A subclass implements the following methods to reach the cluster. Each must yield to the event
+    # loop.
 
     async def _write(self, command: bytes, ttl: float | None = None) -> tuple[int, int]:
         """Propose `command`, whose keys expire after `ttl`, and return (result code, output)."""
         raise NotImplementedError
 
     async def _read(self, key: str | None, prefix: str, stale: bool) -> kvstore.KeyValueStore:
-        """Return a store that is up to date for `key`, or if that is None for `prefix`."""
+        """Return a store that covers `key`, or all keys with `prefix` if `key` is None.
+
+        Unless `stale` is set, their values are up to date.
+        """
         raise NotImplementedError
 
     async def _follow(self, revision: int) -> kvstore.KeyValueStore:
-        """Return the local copy, always the same object, once its revision is not `revision`."""
+        """Wait until the local store's revision differs from `revision`, and return that store.
+
+        Every call returns the same object.
+        """
         raise NotImplementedError

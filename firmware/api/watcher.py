@@ -34,13 +34,13 @@ class Watcher:
         self._follow = follow
         self._key = key
         self._prefix = prefix
-        # Each key that changed up to this revision has been examined, or waits in `_keys`.
+        # The store's revision when the latest search for changed keys began.
         self._revision = 0
-        self._keys: Iterator[str] | None = None  # still to be examined
-        # This buffer records what was yielded. Each entry is _KEY, the key, _VALUE, and the value
-        # as a line of Base64. The buffer can be searched like a dict, but needs no object per key.
-        # A single watched key starts with an empty line, which matches no value, so that key is
-        # yielded at first even if it is absent.
+        self._keys: Iterator[str] | None = None  # the keys that this search has yet to examine
+        # The last value yielded for each key. Unlike a dict, one buffer needs no object per key.
+        # Each entry is _KEY, the key, _VALUE, the value in Base64, and a newline. A watcher of a
+        # single key must first yield that key even if it is absent, so it starts with a dummy entry
+        # that matches no value.
         self._yielded = bytearray(b"" if key is None else _KEY + key.encode() + _VALUE + b"\n")
 
     def __aiter__(self) -> "Watcher":
@@ -48,8 +48,9 @@ class Watcher:
 
     async def __anext__(self) -> "tuple[str, Any]":
         while True:
-            # Each turn of the event loop examines one key. `_follow` waits while the store has the
-            # given revision. While keys are left, we pass 0, which no store has.
+            # Examine one key per turn of the event loop. If no keys are left, wait for the store's
+            # revision to change. Otherwise pass 0: no store has that revision, so `_follow` only
+            # yields.
             store = await self._follow(self._revision if self._keys is None else 0)
             if self._keys is None:
                 self._keys = self._candidates(store, self._revision)
@@ -74,9 +75,9 @@ class Watcher:
                 if key.startswith(self._prefix):
                     yield key
             return
-        # The store cannot list its changes, so examine all keys. The keys that were yielded before
-        # come first, as any of them may have been deleted. Go through them backwards, because
-        # `_remember` moves the later entries.
+        # The store cannot list its changes, so examine all keys. Begin with the keys in `_yielded`,
+        # which may have been deleted from the store. Walk that buffer backwards, because a change
+        # to one entry shifts the entries after it.
         yielded = self._yielded
         at = len(yielded)
         while at:
@@ -92,6 +93,8 @@ class Watcher:
         yielded = self._yielded
         head = _KEY + key.encode() + _VALUE
         entry = b"" if value is None else head + b2a_base64(encode_value(value))
+        # Find the key's old entry, `yielded[at:end]`. If it has none, use the empty range at the
+        # end.
         at = yielded.find(head)
         if at < 0:
             at = len(yielded)

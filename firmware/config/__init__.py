@@ -83,6 +83,7 @@ class Config:
 
         self.role = pop_choice(values, "role", ROLES)
         self.channel = pop_int(values, "channel", 1, CHANNELS, 1)
+        # The setting `button` is only validated here.
         pop_int(values, "button", -1, _PIN_MAX, -1)
         self.led = pop_int(values, "led", -1, _PIN_MAX, -1)
         self.led_low = pop_choice(values, "led_low", (False, True))
@@ -173,7 +174,8 @@ def load(path: str = "raftnow-config.json") -> Config:
             values = json.load(file)
     except OSError:
         raise ConfigError("there is no %s: set up the board with 'raftnow flash'" % path)
-    except (ValueError, RuntimeError, MemoryError):  # deep nesting raises the last two
+    # Deeply nested JSON raises RuntimeError or MemoryError.
+    except (ValueError, RuntimeError, MemoryError):
         raise ConfigError("%s is not JSON: set up the board again with 'raftnow flash'" % path)
     return Config(values)
 
@@ -193,6 +195,7 @@ def _initial_configuration(voters: list, node_id: int) -> Configuration:
         raise ConfigError("voters must be a list of at most %d ids" % VOTERS_MAX)
     members = []
     for voter in voters:
+        # Give the fields names, so that `pop_int` can validate them and name them in its errors.
         names = "id in voters", "incarnation in voters", "chip in voters"
         fields = voter if isinstance(voter, list) else [voter]
         named_fields = dict(zip(names, fields))  # noqa: B905  MicroPython's zip has no `strict`

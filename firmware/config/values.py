@@ -67,10 +67,12 @@ def check_node_name(name: object, node_id: int) -> str:
     problem = None
     if not isinstance(name, str) or not 1 <= len(data) <= NAME_MAX_BYTES:
         problem = "it must be a string of 1 to %d bytes" % NAME_MAX_BYTES
+    # Characters above U+00A0 count as letters, because MicroPython's `isalpha` knows only ASCII.
     elif not all([c.isalpha() or c.isdigit() or c in "-_ " or c > "\xa0" for c in name]):
         problem = "use only letters, digits, spaces, - and _"
     elif name != name.strip(" "):
         problem = "remove the spaces around it"
+    # Reject names such as "3" and "node3", except for this node's own default name.
     elif name != "node%d" % node_id and is_decimal(name[4:] if name[:4] == "node" else name):
         problem = "it looks like a node's id, so choose a word"
     else:

@@ -6,7 +6,7 @@ handles them, and `host_ui.client.admin_names` describes them.
 
 from raftnow.raft.message import const
 
-# The parts of a node's state that a POLL can request.
+# The parts of a node's state that a POLL can request. The modules named here define the replies.
 STORE = const(0)  # a range of keys (firmware.store.pages)
 MEMBERS = const(1)
 NEIGHBOURS = const(3)  # firmware.node.neighbours

@@ -8,13 +8,14 @@ from raftnow.raft.message import const
 
 _TIMES = {FAST: (30, 6000), FAR: (192, 1000), FARTHEST: (768, 250)}  # (preamble in us, kbit/s)
 _FRAMING_BYTES = const(43)  # overhead per frame
-# The depth of the bucket: one burst may use the airtime that is earned in this period.
+# Unused airtime is saved up for at most this long, which limits the size of a burst.
 _DEPTH_MS = const(1000)
 
 
 def airtime_us(length: int, rate: str) -> int:
     """Return the airtime in microseconds of a frame of `length` bytes at `rate` (see RATES)."""
     preamble_us, kbits = _TIMES[rate]
+    # 8000 is 8 bits per byte times 1000 us per ms. One kbit/s is one bit per ms.
     return preamble_us + 8000 * (length + _FRAMING_BYTES) // kbits
 
 
@@ -47,6 +48,8 @@ class Airtime:
 
     def wait_ms(self, now_ms: int) -> int:
         """Return how long to delay non-urgent frames, in ms. `now_ms` must not decrease."""
+        # Add the airtime earned since the last call. Twice _DEPTH_MS is enough to go from the
+        # largest debt to a full bucket.
         passed_ms = min(now_ms - self._refilled_ms, 2 * _DEPTH_MS)
         self._refilled_ms = now_ms
         credit_us = self._credit_us + passed_ms * self._us_per_ms

@@ -55,8 +55,8 @@ class ClusterClock:
         """
         delay_ms = difference(self.at(now_ms), leader_ms)
         if not self.base_term:
-            # We would have learnt an older time base from the leader's HELLO. So the leader must
-            # have begun its time base in this term.
+            # This node has no time base yet. If the leader had one before this term, its HELLO
+            # would have given it to us. So the leader's time base began in this term.
             self.base_term = term
             self._set_back(delay_ms)
         elif -_JUMP_MS < delay_ms < _JUMP_MS:
@@ -84,7 +84,8 @@ class ClusterClock:
         ):
             self.base_term = base_term
             delay_ms = difference(self.at(now_ms), time_ms)
-            # A small difference is left to the heartbeats, which are more exact.
+            # Set the clock only if it is unset or far off. Heartbeats correct a small error more
+            # exactly.
             if has_no_base or not -_JUMP_MS < delay_ms < _JUMP_MS:
                 self._set_back(delay_ms)
 

@@ -25,11 +25,11 @@ if TYPE_CHECKING:
     from raftnow.raft.core import Raft
     from raftnow.raft.message import Message
 
-# The number of entries between two checkpoints. It is large enough that each node acks once in
-# between, even at peak throughput.
+# The number of entries between two checkpoints. Acks carry the checkpoints to the leader, so this
+# must be large enough for each node to ack every checkpoint, even at peak throughput.
 CHECK_ENTRIES = const(32)
 _PAUSE_MS = const(250)  # writes have paused if nothing is applied for this long
-# The interval between the checkpoints of an idle node, whose store can be damaged too.
+# A store can be damaged even without writes, so an idle node takes a checkpoint this often.
 _IDLE_MS = const(1000)
 
 
@@ -65,11 +65,13 @@ class CorruptionCheck:
         self._raft = raft
         self._numbers = numbers
         self._restart = restart
-        self._digests: dict[int, int] = {}  # leader: identity -> its digest at `index`
-        self._notified: list[int] = []  # leader: the identities told that they have diverged
+        # Only the leader uses these two. `_digests` maps an identity to its digest at `index`.
+        self._digests: dict[int, int] = {}
+        self._notified: list[int] = []  # the identities that were told that they have diverged
         replica.on_poll(admin.CORRUPTION, lambda: b"\1" if replica.is_diverged else b"\0")
         replica.on_admin(admin.ADMIN_DIVERGED, lambda sender, index: self.mark_diverged())
         replica.on_admin(admin.ADMIN_REPAIR, lambda sender, argument: self.repair())
+        # A store that had diverged before the restart is still diverged.
         diverged_incarnation = numbers.get(nvs.DIVERGED)
         if diverged_incarnation > 0 and diverged_incarnation == codes.incarnation_of(raft.identity):
             self.mark_diverged()
@@ -110,7 +112,7 @@ class CorruptionCheck:
         raft = self._raft
         digests = self._digests
         witnesses = list(raft.configuration.voters)
-        # Fewer than three voters cannot tell which of them is wrong, so learners help.
+        # Fewer than three voters cannot outvote a wrong digest, so learners count as witnesses too.
         if len(witnesses) < 3:
             for peer in raft.configuration.learners:
                 # A sleeping learner sends no digest, so it is no witness.
@@ -121,7 +123,8 @@ class CorruptionCheck:
             differing = [witness for witness in witnesses if digests.get(witness, digest) != digest]
             if len(differing) <= len(witnesses) // 2 or peer in self._notified:
                 continue
-            # Notify each node once per checkpoint. A lost frame is repeated at the next checkpoint.
+            # Notify each node once per checkpoint. If the frame is lost, the next checkpoint finds
+            # the difference again.
             self._notified.append(peer)
             self._replica.send_admin(codes.id_of(peer), admin.ADMIN_DIVERGED, self.index)
 
@@ -138,9 +141,12 @@ class CorruptionCheck:
         """Restart as a new member, which gets its data from the leader, as soon as that is safe."""
         raft = self._raft
         if not codes.incarnation_of(raft.identity):
-            return  # this node is joining already, and the mark on its old data must stay
+            # This node is already joining. Do not overwrite nvs.DIVERGED, which may mark its old
+            # journal as unusable.
+            return
         self.mark_diverged()
-        # Wait until a leader that was about to promote this node has done so, or has given up.
+        # The leader may be about to promote this node to a voter. Delay the repair until such a
+        # promotion has completed or failed.
         self._repair_ms = raft.now_ms + raft.settings.quorum_ms
         self._replica.schedule(self, self._repair_ms)
 
@@ -148,7 +154,7 @@ class CorruptionCheck:
         """Restart for the repair, unless other voters might need this node for their majority."""
         raft = self._raft
         if raft.identity not in raft.configuration.voters:
-            # The negative number makes the next boot give up the journal (firmware.node.restore).
+            # A negated incarnation makes the next boot discard the journal (firmware.node.restore).
             self._numbers.set(nvs.DIVERGED, -codes.incarnation_of(raft.identity))
         elif raft.configuration.majority == 1:
             # The store of a sole voter is the cluster's store, so it counts as correct.

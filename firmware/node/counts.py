@@ -7,7 +7,8 @@ if TYPE_CHECKING:
     from raftnow.firmware.interfaces import JournalStorage
 
 # Reasons for dropping an authentic frame. "late" counts proposals that were skipped because frames
-# arrived faster than the node could read them, and "settings" the HELLOs of nodes that disagree.
+# arrived faster than the node could read them. "settings" counts HELLOs from nodes whose settings
+# conflict with ours.
 TRANSPORT_DROP_REASONS = (
     "replay",
     "unverified",
@@ -53,5 +54,6 @@ def encode_wear(storage: "JournalStorage", uptime_s: int) -> bytes:
     )
     data = bytearray(4 * len(numbers))
     for i, number in enumerate(numbers):
+        # Keep 30 bits, so that the value is a MicroPython small integer.
         pack_into("<I", data, 4 * i, number & 0x3FFFFFFF)
     return bytes(data)

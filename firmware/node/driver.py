@@ -27,9 +27,11 @@ if TYPE_CHECKING:
 _ROUNDS_PER_STEP = const(8)
 # `adjust_voters` takes milliseconds, so it runs only once in this many heartbeats.
 _ADJUST_BEATS = const(4)
-_AWAKE_MS = const(3)  # a chip may wake late, so it wakes this long before the core's deadline
+# A chip may wake late, so its sleep is set to end this long before the core's deadline.
+_AWAKE_MS = const(3)
 _SLEEP_MAX_MS = const(5)  # the longest sleep within a step
-# Before a deferred job runs, a leader sends a heartbeat if the last heartbeat is older than this.
+# A deferred job blocks the node, so a leader sends a heartbeat first. It skips that heartbeat if it
+# has sent one within this time.
 _FRESH_MS = const(5)
 _RETRY_MS = const(25)  # pending proposals and reads are ticked at least this often
 
@@ -63,8 +65,8 @@ class Driver:
         """Start the node. From now on, the caller must call `step`."""
         raft = self.raft
         lease_grant_ms = self.persistence.journal.lease_grant_ms
-        # Apply the committed entries first, so that apps do not see values that this node had
-        # already replaced before it restarted.
+        # The store was restored from a snapshot. Apply the committed entries after it now, or the
+        # app could see older values than it saw before the restart.
         raft.apply(self._after_entry)
         now_ms = self._clock_ms()
         self.replica.started_ms = now_ms
@@ -193,6 +195,7 @@ class Driver:
             self.replica.wake()
 
     def _after_entry(self, index: int, entry: "Entry", code: int | None) -> None:
+        """Handle an applied entry: take a checkpoint if one is due, and inform the proposals."""
         if index % CHECK_ENTRIES == 0:
             self._corruption.checkpoint()
         self.replica.proposals.on_applied(index, entry, code)
@@ -226,12 +229,15 @@ class Driver:
             self._keep_alive()
 
     def _await_ack_slot(self) -> bool:
-        """If another step would miss our ack's slot, sleep until that slot and return True."""
+        """Sleep until the time slot of our ack, if that is too close for another step.
+
+        Return True if the slot has come, so that the caller must send the ack now.
+        """
         ack_state = self.raft.ack_state
         if not ack_state.is_requested or ack_state.due_ms is None:
             return False
         now_ms = self._clock_ms()
-        # Assume that the next step takes as long as this one has since it polled the radio.
+        # Estimate the duration of a step as the time since this step polled the radio.
         if ack_state.due_ms - now_ms >= min(now_ms - self.transport.polled_ms, _SLEEP_MAX_MS):
             return False  # there is time for another step before the slot
         self.transport.radio.sleep_us(1000 * max(0, ack_state.due_ms - now_ms))
@@ -250,7 +256,7 @@ class Driver:
         else:
             self._retry_ms = 0
 
-    # Between two steps.
+    # The following methods are called between steps.
 
     def idle_ms(self) -> int:
         """Return the ms until `step` has work, unless a frame arrives. 0 or less means now."""

@@ -77,6 +77,7 @@ class Joining:
     ) -> None:
         settings = raft.settings
         bytes_max = persistence.journal.bytes_max
+        # All nodes must agree on these settings (see `has_other_settings`).
         self._settings = bytes_max, settings.election_min_ms, settings.drift_percent
         self._replica = replica
         self._names = replica.names
@@ -103,7 +104,8 @@ class Joining:
         """Schedule the first HELLO, and bootstrap at once if this node is the only voter."""
         self._hello_at_ms = now_ms
         if self.state == frame_types.LOST:
-            # Only a leader can admit a lost node, so allow time to hear one before sending a HELLO.
+            # Only a leader can admit a lost node, so delay the first HELLO. `on_leader` ends the
+            # delay when a leader is heard.
             self._hello_at_ms += _HELLO_MAX_MS
         elif self.state == frame_types.JOINED:
             self._peers.schedule_hello(now_ms)
@@ -119,8 +121,9 @@ class Joining:
     def must_verify(self, message: "Message") -> bool:
         """Return True if this node needs to verify the sender of `message`.
 
-        If all nodes of a large cluster verified each other, their HELLOs would overload it. So only
-        the voters do, which then need no handshake for an election.
+        If all nodes of a large cluster verified each other, their HELLOs would overload it. So a
+        follower verifies the sender of a HELLO only in a few cases. Voters always verify each
+        other, so that an election needs no handshake.
         """
         if self.state == frame_types.LOST:
             return message.type == codes.APPEND  # a lost node needs only the leader
@@ -140,6 +143,7 @@ class Joining:
     def has_other_settings(self, hello: "Message") -> bool:
         """Return True if it is not safe to form a cluster with the sender (settings rule)."""
         theirs = hello.bytes_max, hello.election_min_ms, hello.drift_percent
+        # A sender skips this check by setting `bytes_max` to 0.
         return hello.bytes_max != 0 and theirs != self._settings
 
     def on_unverified(self, message: "Message") -> None:
@@ -197,9 +201,10 @@ class Joining:
         self._replica.schedule(self)
 
     def on_duplicate_id(self, message: "Message") -> None:
-        """Handle a HELLO with our own id, which is a replay or comes from a duplicate id.
+        """Handle a HELLO that carries our own id: a replay, or another chip with the same id.
 
-        Only a leader can decide which node keeps the id. Until there is one, neither may vote.
+        Only a leader can decide which chip keeps the id. So a NEW node becomes LOST, and does not
+        vote until a leader admits it.
         """
         if message.chip != self.chip and self.state == frame_types.NEW:
             self.state = frame_types.LOST
@@ -210,8 +215,9 @@ class Joining:
         if raft.role == codes.LEADER:
             self._clock.on_elected(raft.term)
         if raft.unknown_peer != codes.NOBODY and now_ms >= self._ask_at_ms:
-            # Ask the peer for a HELLO. There are three possible reasons: the peer has responded
-            # without being a member, its name is unknown, or it leads with another cluster time.
+            # Ask the peer for a HELLO. A peer is noted as unknown if it has responded without being
+            # a member, if we lack its name, or if it is the leader and its cluster time is far from
+            # ours.
             self._ask_at_ms = now_ms + _ASK_MS
             self._peers.ask(raft.unknown_peer, now_ms)
             raft.note_unknown_peer(codes.NOBODY)
@@ -238,6 +244,7 @@ class Joining:
         self._hello_at_ms = now_ms + wait_ms + random_below(_JITTER_MS)
 
     def _deadline_ms(self, now_ms: int) -> int:
+        """Return the earliest time at which `tick` has work."""
         due_ms = now_ms + IDLE_MS if self._peers.due_ms is None else self._peers.due_ms
         if self.raft.unknown_peer != codes.NOBODY:
             due_ms = min(due_ms, self._ask_at_ms)
@@ -273,8 +280,8 @@ class Joining:
             self._peers.schedule_hello(now_ms)
             self._bootstrap_until_ms = now_ms + raft.settings.bootstrap_ms
             self._adopt(codes.incarnation_of(raft.identity))
-            # Vote, but wait for the other nodes before campaigning: a node that starts after the
-            # first election becomes LOST.
+            # A node that starts after the first election becomes LOST. So give the other nodes time
+            # to start before campaigning. This node may still vote meanwhile.
             raft.postpone_election(self._bootstrap_until_ms)
         if self.state != frame_types.READY:
             return
@@ -296,6 +303,8 @@ class Joining:
         member = message.src
         incarnation, role, chip = raft.configuration.find(member)
         has_joined = message.state == frame_types.JOINED
+        # The sender's identity is outdated if its id has a newer incarnation, or if the
+        # configuration may have dropped its record of that id.
         may_be_dropped = raft.configuration.may_have_dropped(member)
         is_outdated = message.incarnation < incarnation or may_be_dropped
         try:
@@ -305,25 +314,29 @@ class Joining:
             elif has_joined and message.incarnation == incarnation and role == codes.REMOVED:
                 change(raft, member, incarnation, codes.LEARNER, chip)
         except (ChangePending, ValueError):
-            # The node will repeat its HELLO. `raftnow status` tells the user why it has to wait.
+            # The configuration cannot be changed now. The node's next HELLO causes another attempt,
+            # and `raftnow status` tells the user why the node is waiting.
             pass
 
     def _give_identity(self, message: "Message", incarnation: int, chip: int) -> None:
-        """Admit the sender under the next incarnation, which is valid only for its current boot.
+        """Add the sender as a learner with a new incarnation. A later HELLO gets the WELCOME.
 
-        `incarnation` and `chip` are what the configuration now records for the sender's id.
+        If the sender restarts before the WELCOME, it gets yet another incarnation. `incarnation`
+        and `chip` are what the configuration now records for the sender's id.
         """
         raft = self.raft
         member = message.src
-        # If we have already admitted this boot of the node, it only needs its WELCOME. That holds
-        # only within one term: an identity from an earlier term may now belong to another node.
+        # If we have admitted the node since its last boot, only the WELCOME is left to send. The
+        # term must match too, because another leader may have given the same identity to another
+        # node.
         if self._admitted.get(member) == (incarnation, message.epoch, raft.term):
             self._welcome(message, incarnation)
             return
         id_holder = codes.identity(member, incarnation)
         if id_holder in raft.followers and message.chip != chip:
-            # Another chip has this id, and loses it only after being silent for a timeout. The
-            # timeout is shorter if that chip is unknown (0), because it was absent at bootstrap.
+            # Another chip has this id. Give the id away only after that chip has been silent for a
+            # timeout. If `chip` is 0, the id's holder was absent at bootstrap, and the timeout is
+            # shorter.
             timeout_ms = (
                 raft.settings.replace_ms
                 if chip
@@ -345,11 +358,13 @@ class Joining:
         answer.chip = message.chip
 
     def _send_hello(self, now_ms: int) -> None:
+        """Queue a HELLO with this node's state, settings, cluster time, echoes and name."""
         raft = self.raft
         message = raft.outbox.add(frame_types.HELLO, codes.EVERYONE, raft.term)
         message.state = self.state
         if self.state == frame_types.JOINED and raft.term == 0 and raft.log.last_index == 0:
-            # No election has begun, so NEW nodes can still bootstrap. JOINED would make them LOST.
+            # No election has begun, so NEW nodes may still bootstrap. Announce READY, because a NEW
+            # node that hears JOINED becomes LOST.
             message.state = frame_types.READY
         message.chip = self.chip
         message.bytes_max, message.election_min_ms, message.drift_percent = self._settings
@@ -357,4 +372,5 @@ class Joining:
         message.base_term = self._clock.base_term
         self._peers.fill(message, now_ms)
         if self._names[raft.id]:
+            # The byte 255 separates the echoes from the name.
             message.data += b"\xff" + self._names[raft.id].encode()

@@ -14,7 +14,7 @@ SETTINGS = const(4)  # identifies the pushed settings of all nodes (firmware.app
 PREVIOUS_SETTINGS = const(5)  # identifies the previous settings; may carry the flag ON_TRIAL
 TURN = const(6)  # the node that may restart to change its settings: node id | serial number << 8
 
-# This flag is set until a push has passed its trial. Only until then can nodes cause a rollback.
+# This flag is set while a push is on trial. Nodes can roll the push back only during that time.
 ON_TRIAL = const(1 << 29)
 
 # GATEWAY and TURN have a node id in their low byte. TURN has a serial number above that id.

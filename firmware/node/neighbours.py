@@ -19,7 +19,7 @@ _SENDERS_MAX = const(24)  # as many senders as fit in one Status frame
 _COUNTER_MAX = const(0xFFFF)  # the largest value of a 16-bit counter
 _RSSI_FRAMES = const(8)  # the RSSI is averaged over about this many frames
 
-# The fields of a sender's statistics, which are a list because that is smaller than an object.
+# Indexes into a sender's statistics. They are kept in a list, which is smaller than an object.
 _EPOCH = const(0)
 _COUNT = const(1)  # the `count` of the sender's last frame
 _RSSI_SUM = const(2)  # the average RSSI, times _RSSI_FRAMES
@@ -48,6 +48,7 @@ class Neighbours:
             stats = [-1, 0, 0, 0, 0]  # no frame has the epoch -1
             self._senders[message.src] = stats
 
+        # `count` numbers the sender's frames modulo 256, so `gap` is the number of frames missed.
         gap = (message.count - stats[_COUNT] - 1) & 0xFF
         if message.epoch != stats[_EPOCH]:
             stats[_EPOCH] = message.epoch
@@ -70,7 +71,7 @@ class Neighbours:
             stats[_MISSED] >>= 1
 
     def encode(self) -> bytes:
-        """Return the answer to a POLL for NEIGHBOURS, and count from now on."""
+        """Return the answer to a POLL for NEIGHBOURS. The first call starts the statistics."""
         self.is_listening = True
         data = bytearray(_LINK_SIZE * len(self._senders))
         for position, src in enumerate(sorted(self._senders)):

@@ -16,12 +16,13 @@ if TYPE_CHECKING:
     from raftnow.raft.core import Raft
 
 _PERIOD_MS = const(250)
-_VALID_MS = const(750)  # the leader's demand for a gap between requests is valid this long
+# A follower keeps the gap between its requests for this long after the leader's ADMIN_PACE.
+_VALID_MS = const(750)
 # This many late requests in one period mean overload. Fewer only show that the leader was briefly
 # busy with other work.
 _LATE_MAX = const(3)
 _GAP_MIN_MS = const(50)
-# The longest gap leaves time for a write and a read to be retried before they time out.
+# The gap is limited so that a write or a read can still be retried before it times out.
 _GAP_MAX_MS = const(300)
 
 
@@ -50,14 +51,19 @@ class Pacing:
     def note_late_request(self, now_ms: int, is_dropped: bool) -> None:
         """Record that a request has waited too long in the leader's receive buffer.
 
-        If the request `is_dropped` for that reason, it alone counts as overload.
+        `is_dropped` means that the request was dropped for that reason. A single such request
+        counts as overload.
         """
         self._late_requests += _LATE_MAX if is_dropped else 1
         is_first_overload = self._late_requests >= _LATE_MAX and not self._demanded_ms
         self._replica.schedule(self, now_ms if is_first_overload else now_ms + _PERIOD_MS)
 
     def tick(self, now_ms: int) -> int:
-        """As the leader, adjust the gap and announce it, until the overload has passed."""
+        """As leader, adjust and announce the gap that followers must leave between requests.
+
+        The gap grows by half after a period with overload, and otherwise shrinks by an eighth.
+        Pacing ends when the gap falls below _GAP_MIN_MS.
+        """
         gap_ms = self._demanded_ms * 7 // 8
         if self._late_requests >= _LATE_MAX:
             gap_ms = min(max(_GAP_MIN_MS, self._demanded_ms * 3 // 2), _GAP_MAX_MS)
@@ -72,6 +78,7 @@ class Pacing:
         return now_ms + _PERIOD_MS
 
     def _on_pace(self, sender: int, gap_ms: int) -> None:
+        """As follower, adopt the gap between requests that the leader demands."""
         raft = self._raft
         if id_of(sender) == raft.leader:
             self._gap_ms = min(gap_ms, _GAP_MAX_MS)
@@ -82,7 +89,8 @@ class Pacing:
         if now_ms < self._until_ms:
             # The jitter keeps the followers from sending together.
             gap_ms = self._gap_ms // 2 + self._raft.random_below(self._gap_ms + 1)
-            # The gaps of requests that are sent together add up, within a limit.
+            # If the previous request's gap has not ended, this gap begins after it, but at most
+            # _GAP_MAX_MS from now.
             gap_start_ms = min(max(self.next_ms, now_ms), now_ms + _GAP_MAX_MS)
             self.next_ms = gap_start_ms + gap_ms
 

@@ -50,7 +50,8 @@ _ECHOES_MAX = const(20)  # as many as fit in a HELLO, beside the longest name
 _CAPACITY = NODES_MAX + 8  # all nodes, and some clients
 # A client's frame may arrive this late, because the network between it and a node may be slow.
 _CLIENT_AGE_MAX_MS = const(2000)
-# A verification expires after this time, in which clocks that differ by 100 ppm drift 60 ms apart.
+# Clocks drift apart, so a peer's verification expires after this time. At 100 ppm, the drift is
+# then 60 ms.
 VERIFIED_MS = const(600_000)
 _JITTER_MS = const(30)
 _PAUSE_MS = const(50)  # minimum interval between HELLOs
@@ -59,7 +60,7 @@ _INTERVAL_MS = const(400)
 _BURST = const(7)
 _TRIES = const(3)  # at most this many HELLOs of a burst are spent on unanswered challenges
 
-# Fields of a verified peer, which is a list because that uses less memory than an object.
+# Indexes into the record of a verified peer. The record is a list, which is smaller than an object.
 _EPOCH = const(0)
 _NEWEST_SEQ = const(1)  # highest seq accepted so far
 _AHEAD_MS = const(2)  # upper bound on how far the peer's clock is ahead of ours
@@ -76,6 +77,7 @@ def echo(message: "Message", asks: bool = False) -> bytes:
 
 
 def _pack(src: int, epoch: int, asks: int, seq: int) -> bytes:
+    """Encode one echo. `struct` has no u24, so the epoch is split into a u16 and a u8."""
     return pack(_ECHO, src, epoch & 0xFFFF, epoch >> 16, asks, seq)
 
 
@@ -83,7 +85,9 @@ def _unpack(data: bytes) -> "Iterator[tuple[int, int, int, int]]":
     """Yield (id, epoch, asks, seq) for each echo in the payload of a HELLO."""
     for at in range(0, len(data) - _ECHO_SIZE + 1, _ECHO_SIZE):
         src, low, high, asks, seq = unpack_from(_ECHO, data, at)
-        if src == codes.EVERYONE:  # no sender has this id: the name follows
+        # No sender has the id EVERYONE, so that byte marks the end of the echoes and the start of
+        # the name.
+        if src == codes.EVERYONE:
             return
         yield src, low | high << 16, asks, seq
 
@@ -91,6 +95,7 @@ def _unpack(data: bytes) -> "Iterator[tuple[int, int, int, int]]":
 def name_in(hello: "Message") -> str:
     """Return the name of the sender of `hello`, or "" if it has no valid one."""
     data = hello.data
+    # Skip the echoes. The byte EVERYONE in place of an echo's id marks the start of the name.
     for at in range(0, len(data), _ECHO_SIZE):
         if data[at] == codes.EVERYONE:
             try:
@@ -108,6 +113,7 @@ def find_echo(hello: "Message", codec: "Codec") -> tuple[int, int] | None:
     """
     own_echo = None
     for src, epoch, asks, seq in _unpack(hello.data):
+        # A pure challenge, with epoch and `seq` 0, matches any epoch.
         if src == codec.src and (epoch == codec.epoch or epoch == seq == 0):
             if own_echo is not None:  # merge this echo with the earlier one
                 seq = max(seq, own_echo[_SEQ])
@@ -117,12 +123,12 @@ def find_echo(hello: "Message", codec: "Codec") -> tuple[int, int] | None:
 
 
 def _newest_sent_ms(peer: list) -> int:
-    """Return the earliest time on our clock when the newest frame of `peer` can have been sent."""
+    """Return when `peer` sent its newest frame, on our clock. This is a lower bound."""
     return peer[_NEWEST_SEQ] - peer[_AHEAD_MS]
 
 
 def _is_recently_verified(peer: "list | None", clock_ms: int) -> bool:
-    """Return False if `peer` is None, or is due to be verified again."""
+    """Return True if `peer` is verified, and less than half of VERIFIED_MS has passed since."""
     return peer is not None and clock_ms - peer[_VERIFIED_AT_MS] < VERIFIED_MS // 2
 
 
@@ -145,12 +151,14 @@ class Peers:
         self._age_max_ms = age_max_ms
         self._random_below = random_below
         self._epoch = codec.epoch
-        self._verified = {}  # sender -> peer, at most _CAPACITY; only `_verify` adds
-        # Echoes of our frames up to this `seq` verify no new peer, because they may be replays from
-        # a peer that we have forgotten.
+        # {identity: record of the peer}. `_verify` limits it to _CAPACITY entries.
+        self._verified = {}
+        # To be verified, an unknown peer must echo a `seq` of ours above this one. An older echo
+        # may be a replay from a peer that we have forgotten.
         self._forgotten_seq = -1
-        self._echoes = {}  # (id, epoch) -> echo, at most _ECHOES_MAX; only `_add_echo` adds
-        self._offered = 0  # echoes offered for our next HELLO, for reservoir sampling
+        # {(id, epoch): echo} for our next HELLO. `_add_echo` limits it to _ECHOES_MAX entries.
+        self._echoes = {}
+        self._offered = 0  # how many echoes were offered for that HELLO, including dropped ones
         self.due_ms = None
         self._is_hello_forced = False  # send the next HELLO even if it has no echo
         # The next HELLO is exempt from the rate limit if no replay can have triggered it.
@@ -195,7 +203,7 @@ class Peers:
         return [clock_ms - peer[_VERIFIED_AT_MS] for peer in self._verified.values()]
 
     def is_duplicate(self, frame: "Buffer") -> bool:
-        """Return True if the header shows that `frame` would be dropped, as ours or as a replay."""
+        """Return True if the header shows that `frame` is our own, or is a replay."""
         peer = self._verified.get(sender_of(frame))
         epoch, seq = epoch_and_seq_of(frame)
         if peer is None or peer[_EPOCH] != epoch:
@@ -203,7 +211,7 @@ class Peers:
         return seq <= peer[_NEWEST_SEQ]
 
     def _peer_of(self, message: "Message") -> "list | None":
-        """Return the record of the sender of `message`, or None unless its epoch is verified."""
+        """Return the sender's record if it is verified in the epoch of `message`, else None."""
         peer = self._verified.get(message.sender)
         return peer if peer is not None and peer[_EPOCH] == message.epoch else None
 
@@ -214,14 +222,17 @@ class Peers:
         return self._age_max_ms
 
     def _accept_handshake(self, message: "Message", now_ms: int) -> "list | None":
-        """Process the echoes of the new frame `message`. Return its peer if it is accepted."""
+        """Process the echoes in a HELLO or an ANNOUNCE, which may verify its sender.
+
+        Return the sender's record if the frame is accepted, otherwise None.
+        """
         echoed_seq, is_asked = find_echo(message, self.codec) or (0, 0)
         if echoed_seq:
             self._verify(message, echoed_seq, self.codec.clock(now_ms))
         peer = self._peer_of(message)
         is_fresh = self._accept(message, peer, now_ms)
-        # If the peer echoes a frame from before our last HELLO, that HELLO may still be on its way
-        # to the peer, so we do not answer again.
+        # If the peer echoes a frame from before our last HELLO, it had not received that HELLO when
+        # it asked. The HELLO may still arrive, so do not answer again.
         is_answer_in_flight = 0 < echoed_seq < self._sent_seq
         if is_asked and not is_answer_in_flight:
             self._echo(message, now_ms, asks=False, is_exempt=is_fresh)
@@ -232,6 +243,7 @@ class Peers:
         if peer is None:
             return False
         clock_ms = self.codec.clock(now_ms)
+        # `seq` is the sending time on the peer's clock. _AHEAD_MS converts it to our clock.
         age_ms = clock_ms - message.seq + peer[_AHEAD_MS]
         age_max_ms = self._age_limit_ms(message)
         if age_ms > age_max_ms or clock_ms - peer[_VERIFIED_AT_MS] >= VERIFIED_MS:
@@ -239,15 +251,18 @@ class Peers:
         if age_ms < -age_max_ms:  # one of the clocks has jumped
             self._forget(message.sender, clock_ms)
             return False
-        if age_ms < 0:  # no frame arrives before it is sent: the peer's clock has gained on ours
+        # A frame cannot arrive before it is sent. So a negative age means that the peer's clock is
+        # further ahead than we had recorded.
+        if age_ms < 0:
             peer[_AHEAD_MS] -= age_ms
         peer[_NEWEST_SEQ] = message.seq
         return True
 
     def _forget(self, sender: int, clock_ms: int) -> None:
         """Forget a peer, ensuring that a replay of its accepted HELLOs cannot verify it again."""
-        # Find the highest `seq` of ours that an accepted HELLO of this peer can have echoed. Our
-        # `seq` may be ahead of our clock, after a burst of frames or while the clock is stopped.
+        # Find the highest `seq` of ours that this peer may have echoed in an accepted HELLO. `seq`
+        # normally follows our clock, but runs ahead of it after a burst of frames or while the
+        # clock is stopped.
         last_seq = max(clock_ms, self.codec.seq)
         echoed_seq = min(last_seq, _newest_sent_ms(self._verified.pop(sender)) + _CLIENT_AGE_MAX_MS)
         self._forgotten_seq = max(self._forgotten_seq, echoed_seq)
@@ -276,19 +291,21 @@ class Peers:
             # A higher epoch proves a later boot, unless the sender has no identity: such a node
             # draws its epoch at random.
             is_later_boot = message.epoch > peer[_EPOCH] and message.incarnation > 0
-            # Any other epoch counts only if the echo is clearly newer than the peer's last frame.
+            # Without that proof, accept the new epoch only if we sent the echoed frame well after
+            # the peer's last frame of the known epoch.
             if not is_later_boot and echoed_ms <= _newest_sent_ms(peer) + age_max_ms:
                 return  # the frame may be from an earlier boot
 
         peer = self._peer_of(message)
-        # Keep the known bound on the peer's clock (_AHEAD_MS) if it is recent, is at least as tight
-        # as the new bound, and agrees with this frame.
+        # `ahead_ms` is a new bound on how far the peer's clock is ahead of ours. Keep the old bound
+        # instead if it is recent, is no higher, and does not give this frame a negative age.
         is_known_tighter = (
             peer is not None and message.seq - clock_ms <= peer[_AHEAD_MS] <= ahead_ms
         )
         if not (is_known_tighter and _is_recently_verified(peer, clock_ms)):
+            # Record `seq - 1` as the newest, because this frame has yet to be accepted.
             verified[message.sender] = [message.epoch, message.seq - 1, ahead_ms, echoed_ms]
-            # This handshake was needed, so it does not count against the rate limit.
+            # This handshake was useful, so refund one HELLO to the rate limit.
             self._refilled_ms -= _INTERVAL_MS
 
         # The peer is verified, so cancel the challenges that are queued for it.
@@ -328,8 +345,9 @@ class Peers:
     def _add_echo(self, src: int, epoch: int, seq: int, asks: bool, is_exempt: bool) -> None:
         """Queue an echo for our next HELLO.
 
-        If more are offered than fit, a random sample is kept (reservoir sampling), so that the
-        timing of replays does not matter. An exempt echo is always admitted.
+        If more echoes are offered than fit, a random sample is kept (reservoir sampling). So an
+        attacker gains nothing by replaying frames first or last. With `is_exempt`, the echo is
+        always queued.
         """
         echoes = self._echoes
         echoed = echoes.get((src, epoch))
@@ -357,6 +375,8 @@ class Peers:
         if is_exempt:
             self._is_exempt = True
         else:
+            # The rate limit regains one HELLO every _INTERVAL_MS. Wait until it allows at least
+            # one.
             at_ms = max(at_ms, self._refilled_ms - (_BURST - 1) * _INTERVAL_MS)
         if self.due_ms is None or at_ms + jitter_ms < self.due_ms:
             if jitter_ms:
@@ -372,8 +392,9 @@ class Peers:
         echoes = self._echoes
         self._echoes = {}
         if echoes and not self._is_exempt:
-            # Charge this HELLO to the rate limit. The total is capped at one burst, because a
-            # caller that sends before `due_ms` must not delay later HELLOs without limit.
+            # Charge this HELLO to the rate limit. A caller may send before `due_ms`, so cap the
+            # total charge at one burst. Otherwise the delay of later HELLOs could grow without
+            # limit.
             spent_ms = max(0, self._refilled_ms - now_ms) + _INTERVAL_MS
             self._refilled_ms = now_ms + min(spent_ms, _BURST * _INTERVAL_MS)
         # A successful handshake refunds its charge, so a high charge means unanswered challenges.
@@ -383,7 +404,8 @@ class Peers:
             [_pack(src, epoch, asks, seq) for (src, epoch), (seq, asks) in echoes.items()]
         )
         if len(echoes) == 1 and not self._is_hello_forced:  # a forced HELLO is for all nodes
-            # Address a handshake with a client to its one peer, so that other nodes can skip it.
+            # The HELLO concerns only one peer. If either side is a client, address the HELLO to
+            # that peer, so that other nodes can skip it.
             only_src = hello.data[0]
             if only_src >= codes.FIRST_CLIENT_ID or self.codec.src >= codes.FIRST_CLIENT_ID:
                 hello.dst = only_src
@@ -398,7 +420,9 @@ class Peers:
         self._ask_ms = now_ms + _ANSWER_MS
 
         for (src, epoch), (_, asks) in echoes.items():
-            if asks and not is_unanswered:  # repeat the challenge, unless the peer responds first
+            # Queue each challenge again, in case it is lost. `_verify` cancels the repeat if the
+            # peer responds in time.
+            if asks and not is_unanswered:
                 self._add_echo(src, epoch, seq=0, asks=True, is_exempt=False)
                 self._schedule(self._ask_ms, is_exempt=False)
         return [sender for sender in echoes if echoes[sender][_SEQ]]

@@ -12,9 +12,9 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
     from raftnow.raft.core import Raft
 
-# The applied index is written to the journal after this long, unless a record of new entries has
-# included it meanwhile. Apps are promised that it is durable within 5 s. The remaining 2 s allow
-# for a slow flash or a blocking app.
+# Apps are promised that the applied index is durable within 5 s. It is written after 3 s, which
+# leaves 2 s for a slow flash or a blocking app. That write is skipped if a new log entry is saved
+# first, because an entry's record includes the applied index.
 _APPLIED_DELAY_MS = const(3000)
 
 
@@ -63,10 +63,11 @@ class Persistence:
         self._note_save(began_ms)
 
     def compact(self, keep_alive: "Callable[[], None]") -> None:
-        """Save a new snapshot of our own, or rewrite the journal if that is due.
+        """Rewrite the journal if it needs compaction. Otherwise save the core's new snapshot.
 
-        Both take longer than a heartbeat interval if the store is full. But they only restate what
-        is already durable, so nothing has to wait for them, and `keep_alive` may send heartbeats.
+        With a full store, either takes longer than a heartbeat period. But the data is already
+        durable in another form, so the journal can safely call `keep_alive` to send heartbeats
+        meanwhile.
         """
         raft = self._raft
         journal = self.journal
@@ -85,7 +86,8 @@ class Persistence:
     def _note_save(self, began_ms: int) -> None:
         now_ms = self._replica.now_ms()
         self.journal.storage.note_save(now_ms - began_ms)
-        self._raft.set_time(now_ms)  # a lease may have expired during the write
+        # Update the core's clock, because a lease may have expired during the write.
+        self._raft.set_time(now_ms)
 
     def note_applied(self) -> None:
         """Persist the applied index soon, because it has advanced."""

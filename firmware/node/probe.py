@@ -28,6 +28,7 @@ class Probe:
     """
 
     def __init__(self, codec: "Codec", radio: "NodeRadio", chip: int) -> None:
+        # This codec has incarnation 0, which means no identity. `on_frame` sets its cluster hash.
         self._codec = Codec(0, codec.secrets, codec.src, 0, codec.epoch)
         self._radio = radio
         self._out = memoryview(bytearray(FRAME_MAX))
@@ -58,8 +59,9 @@ class Probe:
             self._send_hello(now_ms)
 
         if not self._has_withheld_votes:
-            # Neither vote nor campaign until the response is due, or the old generation could elect
-            # a leader. Do this only once, because the frame may be a replay.
+            # The old generation should not elect a leader while we await the response, so neither
+            # vote nor campaign for a while. Do this only once, or replayed frames could block
+            # elections forever.
             self._has_withheld_votes = True
             if raft.role != codes.LEADER:
                 raft.set_time(now_ms)
@@ -78,7 +80,7 @@ class Probe:
         hello.term = 0
         hello.state = frame_types.NEW
         hello.chip = self._chip
-        hello.bytes_max = 0  # we need an answer, whatever our settings are
+        hello.bytes_max = 0  # 0 makes the receiver skip the comparison of settings
         self._peers.fill(hello, now_ms)
         codec.now_ms = now_ms
         self._radio.send(self._out[: codec.encode(hello, self._out)])

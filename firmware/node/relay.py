@@ -91,10 +91,10 @@ class Relay:
         self._review_ms = 0
 
     def inspect(self, length: int, now_ms: int) -> bool:
-        """Examine the header of the frame in the radio's buffer, and clear its bit COPY.
+        """Set `is_copy` and `is_needed` from the frame's header, and clear its COPY bit.
 
-        Anybody can forge a header. That only makes this node verify a tag, or delays its request
-        for a relay.
+        The header is not authenticated yet. At worst, a forged header makes this node verify a tag
+        needlessly, or delays its request for a relay.
 
         Returns:
             False if the frame is a copy of one that this node has already sent or accepted.
@@ -117,7 +117,8 @@ class Relay:
         elif now_ms < self.census.until_ms:
             self.is_needed = self.census.uncounted_bit(sender_of(frame)) > 0
 
-        # Ask every role whether it needs the frame. The last two also update their timers.
+        # Ask each role whether it needs the frame. Do not stop at the first that does, because
+        # `wants` and `wants_request` also update timers.
         if self._raft.id in self.repeater.relays:
             self.is_needed = True
         if self.uplink.wants(frame, self.is_copy, now_ms):
@@ -135,7 +136,8 @@ class Relay:
         elif kind in _VOTES:
             self._election.on_vote_frame(message, self.is_copy, now_ms)
 
-        # A relay node repeats every frame, but votes only if the election is stuck.
+        # A relay node repeats every frame. The exceptions are RequestVote and Vote frames, which it
+        # repeats only while the election is stuck.
         if self._raft.id in self.repeater.relays:
             if kind not in _VOTES or self._election.is_stuck(now_ms):
                 self.repeater.send_copy(length)
@@ -164,6 +166,8 @@ class Relay:
         self.census.review(now_ms)
         if has_leader:
             self._election.review(now_ms)
+        # If the link to the leader works and no census is running, frames need no inspection until
+        # the next review.
         if is_served and now_ms >= self.census.until_ms:
             self.alert_ms = self._review_ms
         else:
@@ -190,6 +194,8 @@ class Repeater:
     def on_request(self, via: int, now_ms: int) -> None:
         """Record that node `via`, which may be this one, has been asked to relay."""
         raft = self._raft
+        # Always record a request to another node. Accept a request to this node only if it can
+        # relay.
         can_help = self.is_enabled and raft.role == codes.FOLLOWER and raft.leader != codes.NOBODY
         if via != raft.id or can_help:
             self.relays[via] = now_ms + HOLD_BEATS * raft.settings.heartbeat_ms
@@ -211,7 +217,8 @@ class Repeater:
         # Wait a random time, or two relay nodes that cannot sense each other would send together.
         radio.sleep_us(self._raft.random_below(1000 * self._raft.settings.slot_ms))
         frame[TYPE_AT] += COPY
-        # On a board, the buffer has the frame's length, which saves an allocation.
+        # A slice allocates memory, so avoid it if the buffer is exactly as long as the frame. On a
+        # board, it is.
         radio.send(frame if len(frame) == length else memoryview(frame)[:length])
         frame[TYPE_AT] -= COPY
 
@@ -229,7 +236,8 @@ class StuckElection:
         self._repeater = repeater
         self._stuck_ms = 0  # when the election counts as stuck; 0 while there is a leader
         self._turn_ms = 0  # when to decide again whether to relay
-        # Until this time, a leader that was elected with relayed votes waits for its first commit.
+        # If this node wins with relayed votes, it postpones stepping down for lack of acks until
+        # this time (see `review`).
         self._grace_until_ms = 0
 
     def is_stuck(self, now_ms: int) -> bool:
@@ -281,10 +289,10 @@ class StuckElection:
     def on_leaders_frame(self, now_ms: int) -> None:
         """Stop relaying unasked, because a leader has been elected."""
         raft = self._raft
-        # From now on, far nodes ask for the relay nodes that they need, and unasked copies would
-        # mislead their choice. Only a node without an identity goes on relaying. It sends no acks,
-        # so nobody would ask it, yet the leader needs the far voters in order to admit it.
-        has_identity = raft.identity != raft.id  # both are equal with incarnation 0
+        # From now on, far nodes ask for relay nodes, and unasked copies would mislead their choice.
+        # But a node without an identity keeps relaying, because the leader needs the far voters to
+        # admit it. Nobody would ask such a node to relay, as it sends no acks.
+        has_identity = raft.identity != raft.id  # with incarnation 0, `identity` equals `id`
         if self.is_stuck(now_ms) and has_identity:
             self._repeater.relays.pop(raft.id, None)
         self._stuck_ms = 0
@@ -311,7 +319,7 @@ class Census:
         self.until_ms = 0
         self.ack_flags = 0
         self._raft = raft
-        self._in_range = 0  # bit mask of the voters whose originals have arrived in this round
+        self._in_range = 0  # bit mask of the voters that were heard directly in this round
         self._round_end_ms = 0
 
     def extend(self, beats: int, now_ms: int, needs_relay: bool = False) -> None:
@@ -326,7 +334,10 @@ class Census:
             self.ack_flags = codes.OUT_OF_RANGE
 
     def uncounted_bit(self, sender: int) -> int:
-        """Return the bit of the identity `sender`, or 0 if it is counted or is not a voter."""
+        """Return the bit that stands for the identity `sender` in `_in_range`.
+
+        Return 0 if that bit is already set, or if the sender is not a voter.
+        """
         voters = self._raft.configuration.voters
         if sender not in voters:
             return 0
@@ -339,7 +350,8 @@ class Census:
         if message.type == frame_types.RELAY_REQUEST:
             self.extend(HOLD_BEATS, now_ms)
         elif is_copy and message.type == codes.APPEND and now_ms >= self.until_ms:
-            # No request has been heard, yet the leader reaches this node only through a relay node.
+            # This AppendEntries arrived only through a relay node. So start the census, although no
+            # RELAY_REQUEST was heard.
             self.extend(HOLD_BEATS, now_ms, needs_relay=True)
 
     def review(self, now_ms: int) -> None:

@@ -35,16 +35,16 @@ FROM_CLIENTS = const(2)
 
 # The events that can wake a service: the bits of `Service.wakes_on`.
 APPLIED = const(1)  # entries or a snapshot were applied
-METADATA = const(2)  # the metadata have changed, or are current again in a new term
+METADATA = const(2)  # the metadata have changed, or entries were applied after an election
 LEADER_CHANGE = const(4)  # the term or the known leader has changed
 UNKNOWN_PEER = const(8)  # `raft.unknown_peer` has been set
 
 IDLE_MS = const(60_000)  # a service without work returns `now_ms + IDLE_MS`
-# The pause after the first attempt to yield the leadership. A failed attempt can cost an election.
+# A failed leadership transfer can cost an election, so `yield_leadership` pauses between attempts.
+# This is the first pause.
 _YIELD_PAUSE_MS = const(6000)
 _YIELD_DOUBLINGS_MAX = const(9)  # the pause grows to 51 minutes
-# The back-off starts over if the next attempt to yield comes more than this long after the end of
-# the pause.
+# If a pause ends and no attempt follows within this time, the next pause is _YIELD_PAUSE_MS again.
 _YIELD_FORGOTTEN_MS = const(60_000)
 # The time of an event that never happened. The clock starts at 0, so 0 would look recent at boot.
 _NEVER_MS = const(-1_000_000)
@@ -80,9 +80,10 @@ class Replica:
     is_diverged = False
     in_sync_until_ms = 0
     logs_polled_ms = 0
-    # These fields measure how stale the store may be. This node has committed everything that its
-    # leader had appended by `_committed_ms`. At `_awaited_ms`, the leader's log ended at
-    # `_awaited_index`. Once that index is committed, `_committed_ms` advances to `_awaited_ms`.
+    # These fields measure how stale the store may be. Every entry that the leader had at the time
+    # `_committed_ms` is committed on this node. At the later time `_awaited_ms`, the leader's log
+    # ended at `_awaited_index`. When this node commits that index, `_committed_ms` advances to
+    # `_awaited_ms`.
     _committed_ms = _NEVER_MS
     _awaited_ms = _NEVER_MS
     _awaited_index = 0
@@ -111,7 +112,7 @@ class Replica:
         self.hello_handlers: list[Callable[[int], object]] = []
         self.on_demand = list(on_demand)
 
-        # The rest is for firmware.node.
+        # The following attributes are meant for firmware.node.
         self.proposals = Proposals(raft, nonce)
         self.reads = ReadQueue(raft)
         self.node_routes: dict[int, Callable[[Message], object]] = {}
@@ -119,14 +120,14 @@ class Replica:
         self.status_encoders: dict[int, Callable[[], bytes]] = {}
         self.operations: dict[int, Callable[[int, int], object]] = {}
         self.jobs: list[Iterator[object]] = []
-        self.is_dirty = True  # something has changed that the core's timers must see
+        self.is_dirty = True  # True if the next step must run the core's timers
         self.due_ms = 0  # when the first service is due
         self._core = raft
         self._services: list[Service] = []
         self._awaited_events = 0  # the events that any service wakes on
         self._yields: dict[str, tuple[int, int]] = {}  # reason -> (end of the pause, attempts)
 
-        # What `notice_events` has last seen.
+        # The core's state at the last call of `notice_events`, which detects changes by comparison.
         self._metadata = raft.sessions.metadata
         self._applied_index = 0
         self._applied_term = 0
@@ -162,16 +163,17 @@ class Replica:
     def schedule(self, service: "Service", at_ms: int | None = None) -> None:
         """Tick `service` no later than `at_ms`; by default, as soon as possible."""
         if at_ms is None:
-            # Use the current time, not 0: to the watchdog, a deadline that never moves is a hang.
+            # Use the current time, not 0. If the deadline never changed, the watchdog would
+            # conclude that the node hangs.
             at_ms = self._core.now_ms
         service.due_ms = min(service.due_ms, at_ms)
         self.due_ms = min(self.due_ms, at_ms)
 
     def defer(self, job: "Iterator[object]") -> None:
-        """Run the generator `job`, whose steps block, after those that were deferred earlier.
+        """Queue the generator `job`, which does blocking work in steps. Jobs run in order.
 
-        A step should erase at most one flash sector. It runs between two heartbeats, and a
-        heartbeat period passes before the next, whatever the load.
+        A step should erase at most one flash sector. The driver runs each step between two
+        heartbeats, even under load, and then waits a heartbeat period before the next step.
         """
         self.jobs.append(job)
 
@@ -254,8 +256,9 @@ class Replica:
         return self._for_update().outbox.add(kind, dst, self.raft.term)
 
     def send_admin(self, dst: int, operation: int, argument: int) -> None:
-        """Make an admin request of node `dst`, which may be this one, or NOBODY.
+        """Send an admin request to node `dst`.
 
+        If `dst` is this node, the request is executed directly. If it is NOBODY, nothing happens.
         There is no reply, and the request may be lost or rejected: repeat it until it has worked.
         """
         if dst == self.raft.id:
@@ -291,8 +294,8 @@ class Replica:
     def is_current(self) -> bool:
         """Return True if this node is in contact with a majority, and its store is up to date.
 
-        Whatever relies on the local store without a linearizable read must ask this. While it is
-        True, the store lacks no write that was committed over 4 s ago (freshness rule).
+        Code that relies on the local store without a linearizable read must check this first. While
+        it is True, the store has every write that was committed over 4 s ago (freshness rule).
         """
         raft = self._core
         now_ms = self.now_ms()
@@ -315,10 +318,11 @@ class Replica:
         )
 
     def note_leaders_index(self, last_index: int, now_ms: int) -> None:
-        """Update `_committed_ms`, given that the leader's log ends at `last_index` now.
+        """Note that the leader's log now ends at `last_index`, to measure the store's staleness.
 
-        This node has committed everything that the leader had appended by `_committed_ms`. The
-        transport calls this method for each AppendEntries.
+        If this node has committed that index, `_committed_ms` becomes `now_ms`. Otherwise it
+        advances in a later call, once the awaited index is committed. The transport calls this
+        method for each AppendEntries.
         """
         commit_index = self._core.commit_index
         if commit_index >= last_index:
@@ -340,7 +344,8 @@ class Replica:
         """Return a node's name, or "" if it has none. If it is still unknown, ask the node."""
         if node_id not in self.names and self.is_online(node_id):
             self._for_update().note_unknown_peer(node_id)  # `Joining` will ask for a HELLO
-            # Raise the event UNKNOWN_PEER even if the last one was for the same node.
+            # `notice_events` reports only changes. Reset its record, so that it reports
+            # UNKNOWN_PEER even for the same node as last time.
             self._unknown_peer = NOBODY
         return self.names.get(node_id, "")
 
@@ -349,7 +354,7 @@ class Replica:
     def propose(
         self, command: bytes, answer: "Answer", fence: bytes = b""
     ) -> "PendingCommand | None":
-        """Propose `command` for the log, and return what `Proposals.propose` does.
+        """Propose `command` for the log, and return the result of `Proposals.propose`.
 
         Args:
             command: The encoded state machine command.
@@ -397,11 +402,11 @@ class Replica:
         self._for_update().propose_metadata(tuple(fields))
 
     def yield_leadership(self, reason: str) -> None:
-        """As leader, hand the leadership on. Call this again for as long as `reason` holds.
+        """As leader, try to transfer the leadership. Call this repeatedly while `reason` holds.
 
         The successor is the reachable, electable voter with the longest log, if there is one. A
-        transfer interrupts writes, and may fail, or the leadership may come back. So each attempt
-        doubles the pause before the next one for the same reason (yielding rule).
+        transfer interrupts writes. It may also fail, or the leadership may come back. So attempts
+        with the same `reason` are separated by a pause, which doubles each time (yielding rule).
         """
         raft = self._core
         now_ms = self.now_ms()

@@ -49,11 +49,13 @@ class Requests:
         self._storage = storage
         self._read_log = read_log
         self._inject = inject
-        # The Requester of the last accepted admin request, by which a retransmission is detected.
+        # Identifies the last admin request that was accepted, so that a retransmission is not
+        # executed again.
         self._accepted = None
 
         replica.route(codes.FORWARD, FROM_NODES | FROM_CLIENTS, self._on_forward)
-        on_read = self._on_read  # share one bound method: each would take 16 bytes of heap
+        # Create the bound method only once, because each one takes 16 bytes of heap.
+        on_read = self._on_read
         replica.route(codes.READ, FROM_NODES, on_read)
         replica.route(codes.RENEW, FROM_NODES, on_read)
         replica.route(codes.READ_INDEX, FROM_NODES, replica.reads.on_read_index)
@@ -67,8 +69,10 @@ class Requests:
             self._replica.proposals.on_forward(message)
 
     def _on_read(self, message: "Message") -> None:
-        # Drop a Read of another term; the follower will ask again. To renew a key lease, it must
-        # apply an entry of the leader's term, so it has to know that term (key lease rule).
+        """Handle a follower's Read or Renew frame, which asks for a read index."""
+        # A follower's key lease is renewed only once the follower has applied an entry of the
+        # leader's term (key lease rule). So both must agree on the term. Drop a request from
+        # another term; the follower will ask again.
         if message.term == self._raft.term:
             admits_read = self._replica.admits_read
             if admits_read is None or admits_read(message.sender):
@@ -120,6 +124,7 @@ class Requests:
     def _on_poll(self, message: "Message") -> None:
         """Answer a POLL as soon as the state machine is recent enough for its read level."""
         replica = self._replica
+        # Copy the fields, because `message` may be reused for another frame before `done` runs.
         dst = message.src
         request = message.request
         offset = message.offset
@@ -156,7 +161,7 @@ class Requests:
             self._status.send(dst, request, part, self._encode(part, query), offset, now_ms)
 
     def _encode(self, part: int, query: bytes) -> bytes:
-        """Return a status part. It is empty if this node does not have it."""
+        """Return the encoded `part` of this node's status, or b"" if the node has no such part."""
         if part == admin.LOGS:
             self._replica.logs_polled_ms = self._raft.now_ms
             return self._read_log(query, STATUS_DATA_MAX)

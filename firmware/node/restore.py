@@ -56,7 +56,8 @@ def restore(
         _, incarnation, _ = stored.identity
         identity.mark_joined()
 
-    # Use an epoch that no peer has seen before, even if the entire flash was erased.
+    # The epoch must be new to all peers. If none is stored, the flash may have been erased, so
+    # start from a random epoch.
     last_epoch = stored.epoch if stored.epoch else _draw_epoch(hardware)
     epoch = last_epoch + 1
     journal.epoch(epoch)
@@ -71,8 +72,8 @@ def restore(
         raise JournalDamaged("the snapshot belongs to another state machine: %s" % error)
     raft.commit(stored.applied_index)
     if predates_recovery:
-        # The cluster has been recovered, and this node was chosen to continue it. Any other node
-        # with such an old journal is lost, and has returned above.
+        # The cluster has been recovered, and this node was chosen to continue it. For a node that
+        # was not chosen, `_why_lost` would have returned a reason.
         become_only_member(raft, journal, identity.chip)
     join_state = frame_types.NEW if stored.identity is None else frame_types.JOINED
     return raft, join_state, None
@@ -104,7 +105,7 @@ def _why_lost(
     node_id, incarnation, chip = stored.identity
     if node_id != config.id or chip != identity.chip:
         return "the journal belongs to another node"
-    # DIVERGED holds the incarnation whose store has diverged, negated once its repair has begun.
+    # When a repair begins, the node writes its negated incarnation to nvs.DIVERGED.
     if incarnation > 0 and incarnation == -identity.numbers.get(nvs.DIVERGED):
         return "its store is being repaired"
     if predates_recovery:
@@ -121,14 +122,15 @@ def _predates_recovery(config: "Config", stored: "Recovered", generation: int) -
     if stored.identity is None:
         return False
     _, incarnation, _ = stored.identity
-    # A node that has heard a later generation's leader resets its journal with incarnation 0.
+    # Incarnation 0 means that the node reset its journal when it heard the leader of a later
+    # generation.
     return not incarnation or generation < config.generation
 
 
 def _keep_settings(
     config: "Config", journal: "Journal", store: "KeyValueStore", is_member: bool
 ) -> None:
-    """Keep the journal's settings where a changed config would be unsafe.
+    """Copy the config's settings to the journal, except where a change would be unsafe.
 
     The recorded lease grant never shrinks, and a member keeps the capacity of its store.
     """
@@ -136,8 +138,9 @@ def _keep_settings(
     if not is_member or not journal.bytes_max:
         journal.bytes_max = config.bytes_max
     elif journal.bytes_max != config.bytes_max:
-        # Keep the journal's capacity and ignore the config's. With another capacity, the same
-        # entries would give another store (settings rule).
+        # Keep the store's capacity as the journal records it, and ignore the config. With a
+        # different capacity, applying the same entries could give different contents (settings
+        # rule).
         store.reserve(journal.bytes_max)
 
 

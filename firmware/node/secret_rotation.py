@@ -16,7 +16,8 @@ if TYPE_CHECKING:
     from raftnow.raft.interfaces import Buffer
 
 _SECRET_NUMBERS = 16
-# The name of the persistent integer that records the switch, as a checksum of the next secret.
+# The name of a persistent integer. When the node switches to the next secret, it saves that
+# secret's checksum there.
 _SWITCHED = "key"
 
 
@@ -35,6 +36,7 @@ class RotatingSecretRing(SecretRing):
         assert config.next_secret is not None
         self._checksum = crc32(config.next_secret) & 0x3FFFFFFF
         self.add(self._next_number, config.next_secret)
+        # The node may have switched to the next secret before this boot.
         if numbers.get(_SWITCHED) == self._checksum:
             self._switch()
 

@@ -24,7 +24,7 @@ class Status:
         self._digest_index = 0
 
     def heap_field(self) -> int:
-        """Return the field `heap` of a frame (raft.message)."""
+        """Return a frame's `heap` field: the free heap now (low byte), and at its lowest."""
         free = self._free_heap()
         if free is None:
             return 0

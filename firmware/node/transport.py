@@ -48,12 +48,12 @@ HANDLED = const(2)
 
 _FRAMES_PER_STEP = const(32)  # this bounds how long incoming frames can delay a journal write
 _TRANSFER_MS = const(60_000)  # at the end of an epoch, a leader waits this long for a successor
-# {frame type: the lag from which an overloaded node drops such frames unread}. Their senders repeat
-# them. The lag is the time since the receive queue was last empty, in half heartbeat periods
+# A node's lag is the time since its receive queue was last empty, in half heartbeat periods. When
+# the lag reaches a frame type's limit, the node drops such frames unread, and their senders retry
 # (docs/design/protocol.md, "Priorities").
 _LAG_MAX = {codes.VOTE_REQUEST: 1, frame_types.HELLO: 3, codes.FORWARD: 4, codes.READ: 4}
 _PACED = (codes.FORWARD, codes.READ)
-_LAG_PACED = const(2)  # from this lag on, a leader counts a paced request as late
+_LAG_PACED = const(2)  # a leader with at least this lag counts a Forward or Read as late
 _DISCOVERY = (frame_types.DISCOVER, frame_types.ANNOUNCE)
 _FOR_THE_CORE = (
     codes.APPEND,
@@ -66,8 +66,8 @@ _FOR_THE_CORE = (
     codes.CATCH_UP,
     codes.MEMBER_TIMERS,
 )
-# These frame types are routed to an empty handler, so that they count towards airtime. The relay
-# has already seen a RELAY_REQUEST by then.
+# Only frames that have a handler count towards airtime, so these types get an empty handler.
+# `_dispatch` itself passes a RELAY_REQUEST to the relay.
 _UNHANDLED = (codes.RESULT, frame_types.RELAY_REQUEST)
 
 
@@ -124,21 +124,24 @@ class Transport:
         self._later_generations = later_generations
         self._message = codes.Message()
         self._out = memoryview(bytearray(FRAME_MAX))
-        self._frame = self._out  # reused while consecutive frames have the same length
+        # The slice of `_out` that was last sent. It is reused if the next frame has the same
+        # length.
+        self._frame = self._out
         self._leader_rssi = 0
         self._is_behind = False  # whether our commit index is below the leader's
         self._caught_up_ms = 0  # when the receive queue was last empty
         self._stall_ms = raft.settings.heartbeat_ms // 2  # a longer gap between polls is a stall
 
-        to_core = self._to_core  # share one bound method: each would take 16 bytes of heap
+        # Create the bound method only once, because each one takes 16 bytes of heap.
+        to_core = self._to_core
         for kind in _FOR_THE_CORE:
             replica.route(kind, FROM_NODES, to_core)
         for kind in _UNHANDLED:
             replica.route(kind, FROM_NODES, _ignore)
 
-    # Receiving. These methods have few variables, because MicroPython allocates a function's stack
-    # frame on the heap if it needs over 11 words. One such call for each received frame doubled an
-    # idle leader's garbage collections.
+    # Receiving. Keep the local variables of these methods few: if a function's stack frame needs
+    # over 11 words, MicroPython allocates it on the heap. One such allocation per received frame
+    # doubled an idle leader's garbage collections.
 
     def read_frames(self) -> int:
         """Handle the frames that have arrived.
@@ -153,8 +156,9 @@ class Transport:
         outcome = NO_FRAME
         for _ in range(_FRAMES_PER_STEP):
             length = self.radio.receive()
-            # Read the clock after the radio: during a stall, a frame may arrive and a lease may
-            # expire (leader lease rule).
+            # Read the clock after receiving. In the other order, a stall between the two calls
+            # would give a new frame an old time, at which an expired lease could still look valid
+            # (leader lease rule).
             now_ms = self._replica.now_ms()
             if not length:
                 self._caught_up_ms = now_ms
@@ -192,8 +196,9 @@ class Transport:
             return kind == codes.VOTE and raft.role == codes.LEADER  # a leader needs no more votes
         if kind != codes.ACK or frame[DST_AT] != raft.leader:
             return True
-        # The frame is another node's ack to our leader. It matters only if it is from a voter, and
-        # may commit an entry or make our own pending ack unnecessary.
+        # The frame is another node's ack to our leader. Such an ack can commit an entry, or make
+        # our own pending ack unnecessary. Skip it if neither is possible, or if its sender is not a
+        # voter.
         if raft.commit_index == raft.log.last_index and raft.ack_state.due_ms is None:
             return True
         return sender_of(frame) not in raft.configuration.voters
@@ -201,8 +206,8 @@ class Transport:
     def _must_shed(self, kind: int, now_ms: int) -> bool:
         """Return True if this node is so overloaded that it must drop a frame of type `kind`.
 
-        `kind` is a key of _LAG_MAX. Frames arrive faster than an overloaded node reads them. If it
-        fell further behind, all frames would be too old to be accepted. On a leader, this method
+        An overloaded node reads frames more slowly than they arrive. Unless it drops some, all
+        frames become too old to be accepted. `kind` is a key of _LAG_MAX. On a leader, this method
         also reports late requests to flow control (firmware.node.pacing).
         """
         lag = (now_ms - self._caught_up_ms) // self._stall_ms
@@ -217,8 +222,8 @@ class Transport:
     def _can_skip_hello(self, sender: int, now_ms: int) -> bool:
         """Return True if replication works without a handshake with identity `sender`.
 
-        For a leader, that is a follower whose acks are arriving. For a follower that is in contact
-        with its leader, it is any sender but that leader.
+        A leader needs no handshake with a follower whose acks are arriving. A follower that is in
+        contact with its leader needs a handshake only with that leader.
         """
         raft = self._raft
         if raft.role == codes.LEADER:
@@ -230,14 +235,15 @@ class Transport:
     def _receive(self, length: int, now_ms: int) -> bool:
         """Decode, check and dispatch the radio's frame. Return True if a handler was called."""
         message = self._message
-        # The relay inspects every frame while it is alert, and otherwise only copies.
+        # The relay always inspects relayed copies. From `alert_ms` on, it inspects every frame.
         if now_ms >= self.relay.alert_ms or (
             length > TYPE_AT and self.radio.frame[TYPE_AT] >= COPY
         ):
             if not self.relay.inspect(length, now_ms):
                 return False
         if length > TYPE_AT and self.radio.frame[TYPE_AT] == codes.FORWARD:
-            # An entry will follow, so stay awake. If the header is forged, that costs only power.
+            # The leader will soon broadcast the forwarded command as an entry, so stay awake. The
+            # header is not authenticated yet, but a forged one only wastes power.
             self.awake_until_ms = now_ms + self._stall_ms
         if self.can_skip(length, now_ms):
             return False
@@ -259,8 +265,9 @@ class Transport:
         if handler is None:
             reason = "no node"
         elif message.type in _DISCOVERY:
-            # The sender may hold only the discovery key, so this frame must not verify it as a
-            # peer. The handler has its own replay protection.
+            # These frames prove only that the sender has the discovery key. So they bypass `peers`,
+            # which would verify the sender for all frame types. Their handler has its own replay
+            # protection.
             handler(message)
             return True
         else:
@@ -292,7 +299,10 @@ class Transport:
         return reason
 
     def _dispatch(self, handler: "Callable[[Message], object]", length: int, now_ms: int) -> bool:
-        """Account for an authentic, fresh message. If it is for us, handle it and return True."""
+        """Handle the authentic, fresh message if this node needs it, and return True if so.
+
+        Every such message also counts for relaying, airtime and link statistics.
+        """
         message = self._message
         if self.on_accepted is not None:
             self.on_accepted(message)
@@ -335,7 +345,8 @@ class Transport:
         if kind == codes.ACK:
             return self._replica.reads.has_pending()  # the ack may confirm a read
         if kind == codes.APPEND:
-            # The frame may release the next batch of commands, or come from a new leader.
+            # A follower holds back new commands until its log grows or the term changes. This frame
+            # may have caused either, so pending requests may now be due.
             return self._replica.has_pending()
         if kind == codes.VOTE:
             return self._raft.role == codes.LEADER  # the vote may have won the election
@@ -364,15 +375,15 @@ class Transport:
             if not self._is_behind:
                 self._replica.in_sync_until_ms = raft.now_ms + raft.settings.absent_ms
             if self.relay.is_copy:
-                # Wait longer before campaigning. All far nodes miss what their relay node misses,
-                # so together they would otherwise elect a new leader after a few losses on one
-                # link.
+                # When a relay node misses a few heartbeats, all its far nodes miss them too, and
+                # together they could elect a new leader. So a far node waits longer before it
+                # campaigns.
                 raft.postpone_election(raft.now_ms + raft.settings.election_min_ms)
 
     # Sending.
 
     def send(self, message: "Message") -> None:
-        """Add the fields that the core does not know to `message`, encode it and send it."""
+        """Fill in the firmware's fields of `message`, then encode and send it."""
         kind = message.type
         now_ms = self._replica.now_ms()
         self.codec.now_ms = now_ms
@@ -403,9 +414,10 @@ class Transport:
         self.radio.send(self._frame)
 
     def tick(self, now_ms: int) -> int:
-        """Begin a new epoch if that is due. Sequence numbers then restart.
+        """Begin a new epoch after EPOCH_MS, and return the next deadline (ms).
 
-        Encryption needs a unique number for each frame. A leader transfers leadership first.
+        Encryption needs a unique (epoch, sequence number) for each frame, so the epoch must change
+        before the sequence numbers run out. A leader first tries to transfer its leadership.
         """
         raft = self._raft
         codec = self.codec
@@ -416,7 +428,9 @@ class Transport:
             if codec.clock(now_ms) < EPOCH_MS + _TRANSFER_MS:
                 self._replica.yield_leadership("epoch")
                 return now_ms + raft.settings.heartbeat_ms
-            raft.withhold_votes(now_ms)  # no successor has taken over in time, so step down
+            # No successor has taken over in time. `withhold_votes` makes a leader step down, which
+            # is the purpose of this call.
+            raft.withhold_votes(now_ms)
 
         self._persistence.save_epoch(codec.epoch + 1)
         codec.begin_epoch(now_ms)

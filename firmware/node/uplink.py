@@ -31,7 +31,8 @@ if TYPE_CHECKING:
     from raftnow.raft.interfaces import Buffer
     from raftnow.raft.message import Message
 
-    # These describe what an uplink uses of two classes in relay.py, which imports this module.
+    # relay.py imports this module. To avoid an import cycle, these protocols stand in for its
+    # classes Repeater and Census.
 
     class _Repeater(Protocol):
         relays: dict[int, int]
@@ -53,11 +54,11 @@ HOLD_BEATS = const(60)  # a request holds this long, so five in a row may be los
 # sends three reports (raft.member_timers), which show whether the relay node is still needed.
 NEED_BEATS = const(100)
 _ASK_BEATS = const(10)  # the interval between two requests
-# A possible relay node is chosen this much later for each step of its rank (`Uplink._rank`). An
-# idle voter acks every fourth heartbeat, so a better one has time to be overheard.
+# The choice of a relay node is delayed by this long for each step of its rank (`Uplink._rank`). An
+# idle voter acks every fourth heartbeat, so this is enough time to overhear a better relay node.
 _RANK_BEATS = const(5)
-# While many nodes are in handshakes, a node that hears the leader does without a relay node for at
-# most this long (`Uplink._is_crowded`).
+# A node asks for no relay while the leader seems busy with handshakes (`Uplink._is_crowded`). After
+# this long, it asks anyway.
 _PATIENCE_BEATS = const(200)
 
 # The leader must report this node as silent this many times in a row before the node asks for a
@@ -69,8 +70,8 @@ _WORST_RANK = const(3)
 # by 1 for each original. So it stays high while over a quarter of the originals are lost.
 _COPY_SCORE = const(3)
 _SCORE_MAX = const(15)
-# From this value of `_hellos` on, many nodes are in handshakes. It corresponds to about 40 HELLOs
-# per second, which is more than a few far nodes cause.
+# If `_hellos` reaches this value, many nodes are in handshakes. That takes about 40 HELLOs per
+# second, which is more than a few far nodes would send.
 _HELLOS_MAX = const(28)
 
 
@@ -99,7 +100,7 @@ class Uplink:
 
         # Choosing a relay node.
         self._choose_ms = 0  # when the search has lasted long enough to choose a relay node
-        self._is_leader_near = False  # True once hearing the leader has postponed `_choose_ms`
+        self._is_leader_near = False  # True once the leader was heard directly during this search
         self._tries = 0  # relay nodes chosen in a row that did not help
         self._tried: tuple[int, ...] = ()  # the ids tried in this pass over the candidates
         self._retry_ms = 0  # earliest time of the next choice
@@ -111,22 +112,26 @@ class Uplink:
 
         # Whether the leader hears us.
         self._report_ms = 0  # when the last report that we have examined arrived
-        self._unheard = 0  # consecutive reports in which the leader misses our acks
+        self._unheard = 0  # consecutive reports that the leader does not receive our acks
         self._term = 0  # the term of the leader from which we expect an identity
         self._admit_by_ms = 0  # when that leader should have assigned the identity
 
-        # Whether the leader is only busy.
+        # Whether the leader is in range, but too busy with handshakes to hear us.
         self._hellos = 0  # HELLOs received directly, in about the last eight reviews
-        self._last_direct_ms = 0  # when the last original of an AppendEntries arrived
+        self._last_direct_ms = 0  # when an AppendEntries last arrived directly from the leader
         self._calm_ms = 0  # when the leader last did not seem busy with handshakes
 
     def wants(self, frame: "Buffer", is_copy: bool, now_ms: int) -> bool:
-        """Note the unverified header of `frame`, and return True if the frame must be verified."""
+        """Update the search for a relay node from the unauthenticated header of `frame`.
+
+        Return True if the frame must be verified, because it is an ack whose sender may now be
+        chosen.
+        """
         kind = frame[TYPE_AT]
         if kind == codes.ACK and frame[DST_AT] != self._raft.id and self._repeater.is_enabled:
             if self._state != _SEARCHING:
-                # Start the search at the first overheard ack, which shows that there is a leader.
-                # The silence of a slow election must not make this node ask for a relay.
+                # Start the search only at an overheard ack, which shows that there is a leader.
+                # Missing heartbeats alone could be due to a slow election.
                 self._state = _SEARCHING
                 self._choose_ms = now_ms + self._raft.settings.election_max_ms
                 self._is_leader_near = False
@@ -135,8 +140,9 @@ class Uplink:
             self._hellos += 1
         elif kind == codes.APPEND and not is_copy:
             self._last_direct_ms = now_ms
-            # The leader is in range, and our handshake with it is probably under way. Allow extra
-            # time for that once per search, unless the leader reports that it does not hear us.
+            # The leader is in range, and our handshake with it is probably under way. So postpone
+            # the choice of a relay node, once per search. Do not postpone it if the leader reports
+            # that it does not hear us.
             if not self._is_leader_near and self._unheard < _UNHEARD_LIMIT:
                 self._choose_ms += self._raft.settings.quorum_ms
             self._is_leader_near = True
@@ -144,7 +150,8 @@ class Uplink:
 
     def on_append(self, append: "Message", is_copy: bool, now_ms: int) -> None:
         """Handle an AppendEntries: end the search, and note whether a relay node was needed."""
-        has_identity = self._raft.identity != self._raft.id  # both are equal with incarnation 0
+        # Without an identity, the incarnation is 0, so `identity` equals `id`.
+        has_identity = self._raft.identity != self._raft.id
         # The search ends unless there is a sign that the leader does not hear us.
         if self._unheard < _UNHEARD_LIMIT:
             if has_identity or not self._is_ignored(append, now_ms):
@@ -188,10 +195,10 @@ class Uplink:
         self._ask(now_ms)
 
     def on_hello(self, hello: "Message", codec: "Codec") -> None:
-        """Ask for no relay if the leader echoes one of our frames, which shows that it hears us.
+        """Reset `_unheard` if the leader echoes one of our frames, which shows that it hears us.
 
         An overloaded leader may read our acks too late, and then reports us as silent. But it also
-        echoes those acks in a HELLO, which tells this case apart from being out of range.
+        echoes those acks in a HELLO. We are then in range, and need no relay node.
         """
         if hello.src == self._raft.leader:
             own_echo = find_echo(hello, codec)
@@ -202,7 +209,11 @@ class Uplink:
                 self._unheard = 0
 
     def review(self, has_leader: bool, now_ms: int) -> bool:
-        """Run the timers, and return True if this node is served, or is the leader."""
+        """Run the timers. Return True if this node is the leader, or is served by it.
+
+        A node is served if it receives the leader's frames (`has_leader`), and the leader does not
+        keep reporting it as silent.
+        """
         raft = self._raft
         is_leader = raft.role == codes.LEADER
         if raft.timer_report.at_ms != self._report_ms:
@@ -210,7 +221,8 @@ class Uplink:
         if is_leader or now_ms - self._report_ms > 2 * raft.settings.quorum_ms:
             self._unheard = 0
 
-        # Give up the relay node if it does harm or is not needed. Otherwise repeat the request.
+        # Give up the relay node if the leader is busy with handshakes, or relaying is no longer
+        # needed. Otherwise repeat the request when it is due.
         if self._is_crowded(now_ms):
             self.via = codes.NOBODY
             self._retry_ms = max(self._retry_ms, now_ms + raft.settings.quorum_ms)
@@ -238,7 +250,8 @@ class Uplink:
         if other_relays and ack.src not in other_relays:
             rank += 1  # one more relay node would cost airtime
         if ack.rssi == 0:
-            rank += 1  # the sender is out of the leader's range too
+            # An RSSI of 0 means that the sender does not hear the leader directly either.
+            rank += 1
         return rank
 
     def _ask(self, now_ms: int) -> None:
@@ -249,7 +262,7 @@ class Uplink:
         self._census.extend(HOLD_BEATS, now_ms)
 
     def _read_report(self, now_ms: int) -> None:
-        """Learn from the leader's report whether it receives our acks, and how."""
+        """Learn from the leader's report if our acks arrive directly, relayed, or not at all."""
         raft = self._raft
         self._report_ms = raft.timer_report.at_ms
         unheard = 0
@@ -282,7 +295,9 @@ class Uplink:
     def _is_crowded(self, now_ms: int) -> bool:
         """Return True while we hear the leader ourselves, and many nodes are in handshakes.
 
-        The leader is then probably too busy to hear us, and copies would make that worse.
+        The leader is then probably too busy to hear us, and relayed copies would make that worse.
+        If this lasts for _PATIENCE_BEATS, the result becomes False, so that a relay node is tried
+        after all.
         """
         settings = self._raft.settings
         self._hellos = self._hellos * 7 // 8  # the count decays with each review

@@ -36,7 +36,7 @@ def add_expiry(replica: "Replica") -> "Expiry | None":
 
 
 def check_seconds(name: str, seconds: object) -> None:
-    """Raise TypeError unless `seconds`, an app's argument `name`, is an int or a float."""
+    """Raise TypeError unless `seconds` is an int or a float. `name` is for the error message."""
     if type(seconds) is not int and type(seconds) is not float:
         raise TypeError("%s must be a number of seconds, not %s" % (name, type(seconds).__name__))
 

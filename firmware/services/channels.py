@@ -38,12 +38,12 @@ if TYPE_CHECKING:
     from raftnow.raft.message import Message
 
 _MOVE_MS = const(500)  # delay before switching, so that all nodes learn the new channel first
-# Under load, nodes may learn the new channel, and switch to it, this far apart.
+# Under load, one node may switch to the new channel this much later than another.
 _SKEW_MS = const(400)
 _LOST_MS = const(2000)  # start scanning after this long without a leader
 # A visit to another channel lasts this long, which is enough for a busy node to reply.
 _VISIT_MS = const(40)
-# A long visit also leaves time for a node that lets others reply first.
+# A node may delay its reply so that others can reply first. An extended visit allows for that.
 _VISIT_LONG_MS = const(100)
 _VISITS = const(3)  # consecutive visits in one scan
 _SCAN_MS = const(10_000)  # interval between a follower's visits
@@ -52,15 +52,18 @@ _SCAN_OFTEN_MS = const(500)  # interval between visits while a collector is miss
 _MISSED_MS = const(3000)
 FORGOTTEN_MS = const(600_000)  # stop looking for a missing collector after this long
 _REPORT_EVERY_MS = const(200)
-_REPORT_MS = const(5000)  # stop repeating a move request: the leader may have changed by then
+# A node repeats its request to change the cluster's channel for at most this long.
+_REPORT_MS = const(5000)
 # Moves are at least this far apart, because two collectors could pull the cluster back and forth.
 _MOVE_GAP_MS = const(10_000)
-_ANSWER_MS = const(20)  # followers reply within this time, unless another node has replied
+# A follower delays its reply to a DISCOVER by a random time, which varies by this much.
+_ANSWER_MS = const(20)
 # Replies are at least this far apart, which limits the airtime that a replayed DISCOVER can cost.
 _ANSWER_GAP_MS = const(40)
 # Replay protection drops another node's ANNOUNCE if it is delayed by more than this.
 _LATE_MS = const(300)
-_LENT_MS = const(150)  # a visit is put off by this long while the radio is lent, and afterwards
+# No visit begins while the radio is lent to Wi-Fi, or for this long after its return.
+_LENT_MS = const(150)
 
 
 class Channels:
@@ -104,11 +107,13 @@ class Channels:
         else:
             self._scan_visits = CHANNELS - 1
             first_ms = min(_LOST_MS, 2 * raft.settings.election_max_ms)
-        self._leader_seen_ms = now_ms + first_ms - _LOST_MS  # when a leader was last known
+        # When a leader was last known. The initial value makes the first scan begin after
+        # `first_ms`.
+        self._leader_seen_ms = now_ms + first_ms - _LOST_MS
         self._has_leader = False  # whether a leader was known at the last tick
         self._visits_left = 0  # remaining visits, including this one; 0 on the home channel
-        # Each node starts at a different channel. The epoch grows with each boot, so a node that
-        # keeps restarting still visits all channels.
+        # The first channel to visit depends on the id, so that nodes spread out. It also depends on
+        # the epoch, so that a node that keeps restarting still visits all channels.
         self._scan_position = _VISITS * (raft.id + raft.epoch % CHANNELS)
         self._extended_position = 0  # `_scan_position` of the last visit that was extended
         self._visit_ms = now_ms + first_ms  # when the next visit begins, or this one ends
@@ -126,18 +131,21 @@ class Channels:
     def tick(self, now_ms: int) -> int:
         """Run the timers and return the next deadline (ms)."""
         raft = self._raft
+        # Losing the leader causes a tick. So a leader that was known at the last tick was known
+        # until now.
         if self._has_leader or raft.leader != codes.NOBODY:
             self._leader_seen_ms = now_ms
         self._has_leader = raft.leader != codes.NOBODY
         if self._has_leader:
             self._read_home_channel(raft, now_ms)
         elif now_ms < self._leader_seen_ms + _LOST_MS < self._visit_ms:
-            # The leader is lost, so bring the next visit forward to when a scan must begin.
+            # There is no leader. A scan must begin _LOST_MS after one was last known, so bring the
+            # next visit forward to that time.
             self._visit_ms = self._leader_seen_ms + _LOST_MS
 
         if self._next_home and now_ms >= self._move_ms - _SKEW_MS:
-            # Nodes switch at slightly different times, which must not cause an election. Each
-            # heartbeat resets the election timer, so the postponement is repeated.
+            # Nodes switch at slightly different times, and miss heartbeats meanwhile, so postpone
+            # the election. Do so on every tick, because each heartbeat resets the election timer.
             self._replica.postpone_election(self._move_ms + _SKEW_MS)
         if self._next_home and now_ms >= self._move_ms:
             self._change_home(self._next_home, now_ms)
@@ -159,7 +167,7 @@ class Channels:
         return due_ms
 
     def _read_home_channel(self, raft: "RaftView", now_ms: int) -> None:
-        """Read the channel from the metadata, unless this node's copy may still be outdated."""
+        """Schedule a move if the metadata name a new channel, unless they may be out of date."""
         if not raft.is_current():
             return
         self._home_index = raft.applied_index
@@ -198,7 +206,7 @@ class Channels:
         return True
 
     def return_radio(self) -> None:
-        """Take the radio back, and delay the next visit so that two absences do not add up."""
+        """Take the radio back, and stay on the home channel for a while before the next visit."""
         self._recall = None
         self._visit_ms = max(self._visit_ms, self._replica.now_ms() + _LENT_MS)
 
@@ -217,9 +225,10 @@ class Channels:
             self._visits_left -= 1
             if not self._visits_left:
                 self._radio.tune(self.home)
-                # Resend the pending reads at once. A lock's renewal may have been lost during the
-                # scan, and cannot wait for a timeout.
+                # A lock is renewed by a read, which may have been lost during the scan. The lock
+                # could expire before the normal retry, so resend the pending reads now.
                 self._replica.reads.resend()
+                # Without a leader, stay at home long enough for an election.
                 wait_ms = 2 * settings.election_max_ms + raft.random_below(settings.election_max_ms)
                 if raft.leader != codes.NOBODY:
                     wait_ms = self._visit_interval_ms(now_ms)
@@ -256,9 +265,10 @@ class Channels:
             self._visit_ms = now_ms
 
     def _can_leave(self, raft: "RaftView", now_ms: int) -> bool:
-        """Return True if this node can miss one heartbeat, and no ack or result is pending.
+        """Return True if this follower can leave the home channel for one visit.
 
-        Under load, everything that it missed would have to be retransmitted.
+        Its election timer must not expire meanwhile, and no move may be pending. Replication must
+        be idle, or the frames that the node misses would have to be retransmitted.
         """
         if self._next_home or self._replica.is_replicating():
             return False
@@ -272,9 +282,11 @@ class Channels:
         return pause_ms + self._raft.random_below(pause_ms // 4)
 
     def _discover(self, now_ms: int) -> None:
+        """Broadcast a DISCOVER, which carries the queued echoes and challenges."""
         self._peers.fill(self._send(frame_types.DISCOVER, b""), now_ms)
 
     def _send(self, kind: int, data: bytes) -> "Message":
+        """Queue and return a broadcast that names our home channel, or the upcoming one."""
         message = self._replica.send(kind, codes.EVERYONE)
         message.channel = self._next_home or self.home
         message.index = self._home_index
@@ -288,7 +300,7 @@ class Channels:
         now_ms = self._replica.now_ms()
         self._replica.schedule(self)
         if self._has_leader:
-            # The frame is compared with `_home_index`, which must be up to date.
+            # Update `_home_index` first, because the frame's index is compared with it below.
             self._read_home_channel(self._raft, now_ms)
         if message.type == frame_types.DISCOVER:
             self._on_discover(message, now_ms)
@@ -314,13 +326,17 @@ class Channels:
     def postpone_scan(self, now_ms: int) -> None:
         """Postpone scanning, because other nodes of the cluster respond on this channel.
 
-        A node without an identity has no leader, but would miss those responses if it scanned.
+        A node that is joining knows no leader, so it would otherwise scan and miss those responses.
         """
         if not self._visits_left:
             self._leader_seen_ms = now_ms
 
     def extend_visit(self, now_ms: int) -> None:
-        """Extend this visit once, to await a later generation (firmware.node.recovery)."""
+        """Stay longer on the visited channel, at most once per visit.
+
+        This gives a later generation of the cluster time to answer our challenge
+        (firmware.node.recovery).
+        """
         if self._visits_left and self._extended_position != self._scan_position:
             self._extended_position = self._scan_position
             self._visit_ms = now_ms + _VISIT_LONG_MS
@@ -358,6 +374,7 @@ class Channels:
                     self._visits_left = 1
                     self._visit_ms = now_ms
             return
+        # The higher log index wins. With equal indexes, the higher channel wins.
         if (message.index, channel) > (self._home_index, self.home):
             self._home_index = message.index
             if channel != self.home:

@@ -26,21 +26,24 @@ if TYPE_CHECKING:
 
 _STAMP_SIZE = const(8)
 _TTL_MAX_S = const(30 * 24 * 3600)
-# Times without a suffix are in quarters of a second, which are small integers for eight years.
+# A time whose name has no unit is in quarters of a second. In that unit, eight years of uptime fit
+# in a MicroPython small integer, which needs no heap.
 UNITS_PER_S = const(4)
 _UNIT_MS = const(1000 // UNITS_PER_S)
 _CHECKPOINT = const(300 * UNITS_PER_S)  # the longest time between two checkpoints of a timer
-# A timer that starts this soon after a boot or a snapshot has probably been restarted.
+# A boot or an installed snapshot restarts all timers. A timer that starts within this time after
+# either is assumed to be a restarted timer, not a new one.
 _RESTART_MS = const(10_000)
-# After a restart, the first checkpoint waits this long, so that there is some time to subtract.
+# A checkpoint subtracts the elapsed time from a timer. So after the timers restart, the leader lets
+# this much time elapse before it visits them.
 _FIRST_VISIT_MS = const(3000)
-# A tick starts at most this many timers, because a snapshot restarts all of them at once.
+# A snapshot restarts all timers at once. To keep each tick short, a tick starts at most this many.
 _STARTS_MAX = const(8)
 _RETRY_MS = const(20)
 
 
 def with_ttl(command: bytes, ttl: float, stamp: bytes) -> bytes:
-    """Return `command` with the header that makes the keys that it sets expire after `ttl` seconds.
+    """Return `command` with a header that makes its keys expire after `ttl` seconds.
 
     Raises:
         TypeError, ValueError: `ttl` is invalid, or the command has become too long.
@@ -85,9 +88,10 @@ class Expiry:
         return with_ttl(command, ttl, pack(">IBI", raft.epoch, raft.id, self._serial)[1:])
 
     def tick(self, now_ms: int) -> int:
-        """Do what is due, and return the next deadline (ms)."""
+        """Start new timers and, as leader, expire keys. Return the next deadline (ms)."""
         store = self._replica.state_machine
         raft = self._replica.raft
+        # A different list means that a snapshot was installed, which restarts all timers.
         if store.deadlines is not self._deadlines:
             self._deadlines = store.deadlines
             self._restarted_ms = now_ms
@@ -113,8 +117,8 @@ class Expiry:
     def _duration(self, timer: bytes) -> int:
         """Return the time from the start of `timer` to its deadline, with a margin for drift."""
         duration = min(ttl_of(timer), _CHECKPOINT)
-        # `drift_percent` is the difference between a fast clock and a slow one, so a fast clock
-        # gains half of it. The division rounds up.
+        # `drift_percent` is the difference between the fastest and the slowest clock. So a clock
+        # runs fast by at most half of that percentage, hence 200. Adding 199 rounds up.
         return duration + (duration * self._replica.raft.settings.drift_percent + 199) // 200
 
     def _tick_leader(self, now_ms: int) -> int:
@@ -133,8 +137,8 @@ class Expiry:
         if now_ms >= earliest * _UNIT_MS:
             self._count_down(deadlines.index(earliest), now_ms)
         elif self._unvisited and now_ms >= self._restarted_ms + _FIRST_VISIT_MS:
-            # Once per term, each timer is visited in case it was restarted. Each term begins at a
-            # different timer, so that all timers are visited even if every term is short.
+            # Once per term, visit each timer, and write a checkpoint if it was restarted. `term *
+            # term` varies the first timer, so that all are visited even if every term is short.
             self._unvisited -= 1
             self._count_down((self._unvisited + term * term) % len(deadlines), now_ms)
         elif not self._unvisited:
@@ -142,10 +146,10 @@ class Expiry:
         return now_ms + _RETRY_MS
 
     def _count_down(self, position: int, now_ms: int) -> None:
-        """Subtract the elapsed time from a timer, if it is due or has been restarted.
+        """If a timer is due or was restarted, propose to subtract the elapsed time from its TTL.
 
-        Without the second case, a key would never expire if all leaders boot or install a snapshot
-        within its TTL.
+        A boot or a snapshot restarts a timer. If that kept happening before the timer was due, its
+        key would never expire. So a restarted timer is shortened early.
         """
         replica = self._replica
         deadline = self._deadlines[position]
@@ -159,8 +163,9 @@ class Expiry:
             # A timer with no time left is deleted, and its key with it.
             left = ttl_of(timer) - elapsed
             shorter = timer[:_STAMP_SIZE] + pack(">I", left) if left > 0 else None
-            # Use `propose` rather than `append`, because an appended entry would delay the renewals
-            # of locks. The timer's stamp makes a delayed proposal harmless.
+            # Use `propose`, because `append` would delay the renewals of locks. A proposal may be
+            # committed late, but that is harmless: a newer write of the key has another stamp, so
+            # the compare-and-set fails.
             self._is_proposing = True
             replica.propose(kvstore.swap_command(key, timer, shorter), self._on_result)
 

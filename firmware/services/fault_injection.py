@@ -66,7 +66,7 @@ class FaultyRadio:
         self.rate = radio.rate
         self.tune = radio.tune
         self._mute = (0, 0)  # (percent, until ms)
-        self._deaf = {}  # {id (NOBODY: all): (percent, until ms)}
+        self._deaf = {}  # {sender's id, or NOBODY for all senders: (percent, until ms)}
         self._deferred_action = None  # a pause or restart, deferred until the reply has been sent
         self._answered = False  # the reply has been sent
 
@@ -115,6 +115,7 @@ class FaultyRadio:
 
     def receive(self) -> int:
         """Receive like `Radio.receive`, but skip the frames that a fault drops."""
+        # The reply to the client has been sent, so the requested pause or restart can happen now.
         if self._answered:
             self._answered = False
             action = self._deferred_action
@@ -130,6 +131,7 @@ class FaultyRadio:
         """Return False if a DEAFEN fault drops the frame that has just arrived."""
         kind = self.frame[TYPE_AT]
         src = self.frame[SRC_AT]
+        # Never drop the frames that a client needs to heal this node.
         if src >= codes.FIRST_CLIENT_ID and kind in (frame_types.FAULT, frame_types.HELLO):
             return True
         for member in (src, codes.NOBODY):
@@ -142,6 +144,7 @@ class FaultyRadio:
         kind = frame[TYPE_AT]
         dst = frame[DST_AT]
         is_for_client = codes.FIRST_CLIENT_ID <= dst < codes.EVERYONE
+        # Never drop the replies that a client needs to heal this node.
         if is_for_client and kind in (frame_types.HELLO, codes.RESULT):
             self._answered = self._deferred_action is not None and kind == codes.RESULT
         elif self._is_lost(self._mute):

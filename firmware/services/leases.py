@@ -35,7 +35,8 @@ _TTL_UNIT_MS = const(100)
 # Each waiter delays its attempt by a random time of up to this long, so that the fastest node does
 # not always get the lock.
 _SPREAD_MS = const(50)
-# At most this many expiries are in flight, because all renewals wait until they are applied.
+# Every renewal must wait until the pending expiries are applied. So the leader appends at most this
+# many expiries at a time.
 _EXPIRIES_MAX = const(4)
 _RETRY_MS = const(20)  # interval between ticks while something is overdue
 
@@ -93,7 +94,7 @@ class Leases:
         self._store: kvstore.KeyValueStore = replica.state_machine
         self._revision = 0
         self._records = b""  # the store's encoding of `held`
-        self._next_ms = 0  # the deadline of the leases and claims, unless the store changes
+        self._next_ms = 0  # when a lease or claim next needs attention, unless the store changes
 
         # The node's state as an owner of leases.
         self.claims: list[LockClaim] = []
@@ -101,24 +102,26 @@ class Leases:
         self._serial = 0
         self._acquiring: LockClaim | None = None  # the claim that the pending proposal is for
         self._is_proposing = False
-        self._is_renewing = False  # a renewal has begun, and has neither failed nor been counted
-        self._read_code = 0  # the last renewal's result; 0 while pending, and once counted
+        # True from the start of a renewal until it fails, or `_count_renewal` accepts it.
+        self._is_renewing = False
+        self._read_code = 0  # the result code of a renewal that has not been accepted, or 0
         self._read_ms = 0  # when the last renewal began
         self._renewed_ms = 0  # when the last successful renewal began
 
         # The node's state as the leader.
         self._leader_term = 0  # the term of `_contact_ms` and `_expiry_index`; 0 on a follower
-        self._contact_ms: dict[bytes, int] = {}  # lease -> when its TTL last began
+        self._contact_ms: dict[bytes, int] = {}  # lease -> when it was last renewed, or first seen
         self._expiry_index = 0  # index of the last entry that expires a lease
         self._expiries_left = 0  # how many more leases this tick may expire
         replica.admits_read = self.on_read
 
     def tick(self, now_ms: int) -> int:
-        """Do what is due, and return the next deadline (ms)."""
+        """Acquire, renew, release and expire leases as needed. Return the next deadline (ms)."""
         raft = self._raft
         term = raft.term if raft.role == codes.LEADER else 0
         if term != self._leader_term:
-            # A new leader does not know which reads the old one has granted: all TTLs restart.
+            # A new leader does not know when the old leader last renewed each lease. So every lease
+            # gets a full TTL from now.
             self._leader_term = term
             self._expiry_index = 0
             self._next_ms = 0
@@ -129,10 +132,11 @@ class Leases:
             if self._read_code:
                 self._count_renewal()
             due_ms = now_ms + IDLE_MS
-            # No lease is expired while an earlier expiry is still unapplied. That expiry's lease is
-            # still in `held`, and would be expired twice.
+            # An expired lease stays in `held` until its expiry is applied. To avoid expiring it
+            # twice, expire nothing until then.
             self._expiries_left = _EXPIRIES_MAX if raft.applied_index >= self._expiry_index else 0
-            for key in sorted(self.held):  # The keys of locks sort first.
+            # Locks sort before ephemeral keys, so they are handled first.
+            for key in sorted(self.held):
                 due_ms = min(due_ms, self._maintain(key, self.held[key], now_ms))
             for claim in self.claims:
                 due_ms = min(due_ms, self._acquire(claim, now_ms))
@@ -175,8 +179,9 @@ class Leases:
     def _is_ours(self, key: bytes, lease: bytes) -> bool:
         """Return True if this node must renew or release `lease`.
 
-        That includes the ephemeral keys (OWNER_OF) of this node's earlier incarnations, but not
-        their locks. Such a lock must expire, because another board may still be inside.
+        That includes the leases of ephemeral keys (prefix OWNER_OF) from this node's earlier
+        incarnations. But an earlier incarnation's lock must be left to expire, because that
+        incarnation may be another board that still holds it.
         """
         owner = owner_of(lease)
         raft = self._raft
@@ -184,7 +189,7 @@ class Leases:
             return owner <= raft.identity
         return owner == raft.identity
 
-    # The owner.
+    # The following methods are the owner's side of a lease.
 
     def claim(
         self, key: bytes, ttl_ms: int, wake: "Callable[[], object]" = lambda: None
@@ -204,13 +209,13 @@ class Leases:
         """
         if not self.is_valid(claim):
             return False
-        # A recovery may shorten the log, so the index alone could decrease. But each recovery
-        # begins a new generation, which keeps the tokens increasing.
+        # Tokens must increase, but a recovery of the cluster may lower the log index. Each recovery
+        # increases the generation, so the generation forms the high part of the token.
         claim.token = (self.replica.generation - 1) * codes.COUNTER_LIMIT + claim.index
         return True
 
     def is_valid(self, claim: LockClaim) -> bool:
-        """Return True if no other node can enter for CHECK_MS + MARGIN_MS."""
+        """Return True if no other node can enter the lock within the next CHECK_MS + MARGIN_MS."""
         return self.replica.now_ms() < self.valid_until_ms(claim)
 
     def valid_until_ms(self, claim: LockClaim) -> int:
@@ -219,8 +224,8 @@ class Leases:
             return 0
         until_ms = claim.renewed_ms
         if claim.index:
-            # Compute the least time that passes on this node's clock while the TTL passes on the
-            # leader's clock. Both clocks have a resolution of 1 ms, so subtract 1 ms for rounding.
+            # The leader measures the TTL, and its clock may be faster than ours. So shorten the TTL
+            # by the maximum drift, and by 1 ms for the clocks' resolution.
             drift_percent = self._raft.settings.drift_percent
             until_ms += (ttl_ms_of(claim.lease) - 1) * (100 - drift_percent) // 100
         return until_ms - MARGIN_MS - CHECK_MS
@@ -255,6 +260,7 @@ class Leases:
         return command
 
     def _wake(self) -> None:
+        """Examine all leases and claims again as soon as possible."""
         self._next_ms = 0
         self.replica.schedule(self)
 
@@ -267,7 +273,8 @@ class Leases:
 
     def _acquire(self, claim: LockClaim, now_ms: int) -> int:
         """Try to acquire the lock if it is free and a try is due. Return the next deadline (ms)."""
-        # A node that has applied nothing may not yet have the identity that its lease must name.
+        # A lease contains this node's identity. Until the node has applied an entry, it may not
+        # have an identity, so wait.
         if not self._raft.applied_index:
             return now_ms + MARGIN_MS
         if claim.token or claim.is_full or claim.key in self.held:
@@ -289,6 +296,7 @@ class Leases:
             self.replica.propose(command, self._on_result)
 
     def _on_result(self, code: int, index: int, term: int, output: int) -> None:
+        """End the pending proposal. If the store had no space for a lock, tell its claim."""
         self._is_proposing = False
         if code == FULL and self._acquiring is not None:
             self._acquiring.is_full = True
@@ -297,7 +305,8 @@ class Leases:
     def _renew(self, now_ms: int) -> None:
         """Begin a read, which renews all leases of this node."""
         if not self._is_renewing:
-            # A lease counts from the beginning of the read: the response may be late.
+            # The response may be delayed, so the new TTL is measured from now, when the read
+            # begins.
             self._is_renewing = True
             self._read_code = 0
             self._read_ms = now_ms
@@ -305,17 +314,17 @@ class Leases:
 
     def on_renewed(self, code: int) -> None:
         """Handle the result `code` of the read that renews this node's leases."""
-        # A successful renewal stays in progress until `_count_renewal` has counted it.
+        # After a success, `_is_renewing` stays True until `_count_renewal` accepts the renewal.
         self._is_renewing = code == codes.COMMITTED
         self._read_code = code
         self._count_renewal()
 
     def _count_renewal(self) -> None:
-        """Extend the claims whose leases the last renewal has found, once its result is safe."""
+        """Accept a successful renewal: extend each claim whose lease is still in the store."""
         raft = self._raft
-        # A renewal counts only once an entry of the current term is applied. Before such an entry
-        # is committed, an expiry from a deposed leader can still be committed (Raft paper, Figure
-        # 8).
+        # A deposed leader may have appended the expiry of our lease. That entry can still be
+        # committed until an entry of the current term is (Raft paper, Figure 8). So accept the
+        # renewal only after an entry of the current term is applied.
         is_current = raft.log.term_at(raft.applied_index) == raft.term
         if self._read_code == codes.COMMITTED and is_current:
             self._is_renewing = False
@@ -329,7 +338,7 @@ class Leases:
                     if not claim.token:
                         claim.wake()
 
-    # The leader.
+    # The following methods are the leader's side of a lease.
 
     def on_read(self, sender: int) -> bool:
         """Renew the leases of the node with the identity `sender`, which requests a read index.

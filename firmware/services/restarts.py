@@ -39,16 +39,20 @@ class Restarts:
         replica.on_poll(admin.RESTARTS, self._report)
 
     def _report(self) -> bytes:
+        """Encode the number of recent unrequested restarts as one byte."""
         return bytes([min(self._numbers.get(nvs.RESTARTS), 255)])
 
     def _on_request(self, sender: int, epoch: int) -> None:
-        """Restart soon if `epoch` is the current one, so that a repeated request has no effect."""
+        """Restart soon, if the request names the current `epoch`.
+
+        The restart changes the epoch, so a repeated request cannot restart the node again.
+        """
         if epoch == self._replica.raft.epoch:
             self._restart_ms = self._replica.now_ms() + _ANSWER_MS
             self._replica.schedule(self, self._restart_ms)
 
     def tick(self, now_ms: int) -> int:
-        """Restart if that is due."""
+        """Restart if that is due. After STABLE_MS of uptime, reset the count of restarts."""
         if now_ms - self._replica.started_ms >= STABLE_MS:
             self._numbers.set(nvs.RESTARTS, 0)
         if 0 < self._restart_ms <= now_ms:

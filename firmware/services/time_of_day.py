@@ -37,7 +37,8 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.status import Status
     from raftnow.raft.message import Message
 
-# The valid Unix times. Until 2055, they differ from all values of MicroPython's time.time().
+# The range of valid Unix times. A board's time.time() counts from 2000, so until 2055 it is below
+# this range, and cannot be mistaken for a Unix time.
 FIRST_S = const(1_735_689_600)  # 2025-01-01
 END_S = const(2_808_604_800)  # 2059-01-01; an admin request has 30 bits for seconds since FIRST_S
 BOARD_EPOCH_S = const(946_684_800)  # 2000-01-01, from which MicroPython counts on an ESP32
@@ -53,8 +54,8 @@ QUARTER_S = const(900)
 _PERIOD_SIZE = const(3)
 _SIZE = const(21)
 _SERIAL_MAX = const(0x3FFFFFFF)
-_FALLBACK = b"\0\0\0\0"  # the serial number 0, with which a fallback begins
-# A node passes news on within this time, which also limits the rate of its frames.
+_FALLBACK = b"\0\0\0\0"  # the first bytes of a fallback setting: the serial number 0
+# When another node may need our setting, we send it after this delay, which limits the frame rate.
 _SOON_MS = const(100)
 _LEADER_MS = const(2000)  # interval between the leader's broadcasts
 # A follower sends its setting if it has not heard that setting for this long.
@@ -121,7 +122,8 @@ class TimeOfDay:
                 break
 
         days, seconds = divmod(seconds + QUARTER_S * offset, _DAY_S)
-        # Count the days from 2024-01-01, which is a Monday and begins a leap year.
+        # `days` counts from 2025-01-01. Count from 2024-01-01 instead, which is a Monday and begins
+        # a leap year.
         days += 366
         year = 2024 + 4 * days // _FOUR_YEARS_DAYS
         yearday = (4 * days % _FOUR_YEARS_DAYS) // 4 + 1
@@ -149,7 +151,8 @@ class TimeOfDay:
         else:
             # A first setting from this node's own app is a fallback, with the serial number 0.
             serial = 0 if source == self._replica.raft.id else 1
-        # Send the setting at once if the rate allows: the app may put the node to sleep next.
+        # The app may put the node to sleep next, so send the setting at once. But wait until the
+        # previous setting is _SOON_MS old.
         self._send_ms = min(self._send_ms, max(now_ms, self._set_at_ms + _SOON_MS))
         self._adopt(pack(SETTING, serial, source, seconds), now_ms - ago_ms)
         self._replica.schedule(self, self._send_ms)
@@ -174,6 +177,7 @@ class TimeOfDay:
         return self._send_ms
 
     def _encode(self) -> bytes:
+        """Return the status part TIME: our setting and its age, or b"" if the time is unknown."""
         now_ms = self._replica.now_ms()
         age = pack(AGE, now_ms - self._set_at_ms, self._codec.clock(now_ms))
         return self._setting + age if self._setting else b""
@@ -188,13 +192,14 @@ class TimeOfDay:
         if message.seq < encoded_ms or not 0 <= age_ms < 1000 * END_S:
             return  # the sender has begun a new epoch meanwhile, or is faulty
 
-        # `latest_ms` is the latest time, on this node's clock, at which the setting can have been
-        # made. It allows for the frame's time in the sender's queue (`seq - encoded_ms`), but not
-        # for its time in transit, which is at most `late_ms`.
+        # Work out when the setting was made, on this node's clock: subtract its age, and the
+        # frame's time in the sender's queue (`seq - encoded_ms`). The time in transit is unknown,
+        # so the true time may be up to `late_ms` before `latest_ms`.
         latest_ms = raft.now_ms - age_ms - (message.seq - encoded_ms)
         late_ms = raft.settings.election_max_ms
         if setting == self._setting:
-            # Correct only what the frame's delay cannot explain, so that delays do not add up.
+            # Keep our `_set_at_ms` if it lies within the possible range, and otherwise move it to
+            # the nearer end. Always adopting `latest_ms` would let the transit times add up.
             at_ms = min(max(self._set_at_ms, latest_ms - late_ms), latest_ms)
             if at_ms != self._set_at_ms and raft.leader in (message.src, codes.NOBODY):
                 self._adopt(setting, at_ms)
@@ -203,16 +208,16 @@ class TimeOfDay:
             if not self._setting or abs(latest_ms - self._set_at_ms) < 3 * late_ms:
                 wins = setting > self._setting
             elif setting.startswith(_FALLBACK):
-                # A fallback beats only a fallback that was made later.
+                # A fallback loses to every regular setting. Of two fallbacks, the earlier wins.
                 wins = self._setting.startswith(_FALLBACK) and latest_ms < self._set_at_ms
             else:
-                # A regular setting beats any fallback, and a setting that was made earlier.
+                # A regular setting beats every fallback. Of two regular settings, the later wins.
                 wins = self._setting.startswith(_FALLBACK) or latest_ms > self._set_at_ms
             if wins:
                 self._adopt(setting, latest_ms)
 
-        # A leader answers soon, and so does a follower that must correct its leader. Any other node
-        # that hears its own setting postpones sending it.
+        # Send our setting soon if we are the leader, or if the leader's setting has lost to ours.
+        # Otherwise, if the sender has the same setting, our own frame can wait.
         if raft.role == codes.LEADER or (setting != self._setting and message.src == raft.leader):
             self._send_ms = min(self._send_ms, raft.now_ms + _SOON_MS)
         elif setting == self._setting:
