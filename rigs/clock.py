@@ -37,12 +37,12 @@ NEVER = math.inf
 # A poll that finds nothing takes this long, so that a loop of polls cannot stop time.
 _POLL_US = 10
 _JOIN_S = 0.005
-# The real-time clock asks its tasks at least this often what they wait for.
+# The real-time clock never sleeps longer than this, so that it notices new deadlines and files.
 _IDLE_US = 10_000
 # If the real-time clock falls behind the host's clock, it catches up by at most this much.
 _LAG_US = 50_000
-# A clock starts at a random time between day 13 and day 51. A 30-bit count of ms wraps every 12.4
-# days, so it may start with any value.
+# A clock starts at a random time between day 13 and day 51. This range covers every value of a
+# 30-bit millisecond counter, which wraps every 12.4 days.
 _STARTS_US = range(1 << 40, 1 << 42)
 # At simulated time 0, `time.time_ns` returns the start of the year 2026.
 _UNIX_NS = 1_767_225_600 * 10**9
@@ -139,7 +139,7 @@ class Clock:
         self._thread_id = threading.get_ident()
 
     def _find_due(self) -> None:
-        """Queue the participants that can run, after advancing the time if none can."""
+        """Advance the time if every participant is blocked. Then queue those that can run."""
         waits = [(task, *task.waits_for()) for task in self._waiting]
         next_us = min((due_us for _, due_us, _ in waits), default=NEVER)
         readers = [file for _, _, files in waits for file in files]
@@ -242,7 +242,7 @@ _open_blocks = 0
 
 @contextlib.contextmanager
 def simulated_time(clock: Clock | None = None) -> Iterator[Clock]:
-    """Put the calling thread on simulated time. Blocks that overlap share one clock."""
+    """Put the calling thread on simulated time. Overlapping `with` blocks share one clock."""
     global _shared, _open_blocks
     install()
     if _shared is None:
@@ -274,7 +274,9 @@ def real_time() -> Iterator[Clock]:
 
 @functools.cache
 def install() -> None:
-    """Replace each way to tell the time or to wait. Outside simulated time, they work as before.
+    """Patch the functions that read the time or wait, so that they can use simulated time.
+
+    Outside `simulated_time`, the patched functions behave like the originals.
 
     Call this early, before any module runs `from time import monotonic` and keeps the original.
     """
@@ -299,7 +301,7 @@ def install() -> None:
 
 
 def _my_clock() -> Clock | None:
-    """Return the clock in which the calling thread takes part, if any."""
+    """Return the calling thread's simulated clock, or None if the thread runs in real time."""
     clock = _shared
     return clock if clock and clock.is_my_turn() else None
 
@@ -399,7 +401,7 @@ class Thread(threading.Thread):
 
 
 def _thread_on_my_clock(**options: Any) -> threading.Thread:
-    """Return a thread that keeps the same time as the calling one."""
+    """Return a new thread, which uses simulated time if the calling thread does."""
     return Thread(**options) if _my_clock() else threading.Thread(**options)
 
 

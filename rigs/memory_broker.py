@@ -128,7 +128,10 @@ class MemoryBroker(MemoryNetwork):
         return _Datagrams(self, host, port) if is_udp else _Stream(self)
 
     def set_router(self, channel: int) -> None:
-        """Restart the router on `channel`, or switch it off if 0. Both end the connection."""
+        """Restart the router on `channel`, or switch it off if `channel` is 0.
+
+        Either way, the client loses its connection.
+        """
         super().set_router(channel)
         if self.connection is not None:
             self.disconnect(_SHUTTING_DOWN)
@@ -213,7 +216,10 @@ class MemoryBroker(MemoryNetwork):
             self._subscribe(stream, body)
 
     def _publish(self, body: bytes, is_retained: bool) -> None:
-        """Handle a PUBLISH: the topic's length, the topic, a 0 for no properties, the payload."""
+        """Handle a PUBLISH from the client.
+
+        Its `body` holds the topic's length, the topic, a zero byte (no properties) and the payload.
+        """
         topic_end = 2 + unpack_from(">H", body)[0]
         topic = str(body[2:topic_end], "utf-8")
         text = str(body[topic_end + 1 :], "utf-8")
@@ -229,7 +235,10 @@ class MemoryBroker(MemoryNetwork):
             self.retained.pop(topic, None)
 
     def _subscribe(self, stream: "_Stream", body: bytes) -> None:
-        """Answer a SUBSCRIBE without properties, and resend the retained messages that match."""
+        """Answer a SUBSCRIBE, and resend the retained messages that match its filters.
+
+        The SUBSCRIBE is assumed to have no properties.
+        """
         filters = {}
         # The filters follow the packet id and the properties' length. Each filter has a length of
         # two bytes, its text, and one byte of options.

@@ -199,6 +199,7 @@ class JournalUser:
         elif action == "transfer":
             self._transfer()
         else:
+            # This branch also handles "truncate" if there is nothing to truncate.
             self._journal.storage.background_erase()
             return
 
@@ -239,7 +240,8 @@ class JournalUser:
     def _take_snapshot(self) -> None:
         """Replace the oldest entries, if there are any, with a snapshot, and save the result.
 
-        A new snapshot is usually appended to the journal. Otherwise the whole journal is rewritten.
+        The snapshot is usually appended to the journal. One time in three, and whenever there are
+        no entries, the whole journal is rewritten instead.
         """
         state = self.state
         rng = self._rng
@@ -318,7 +320,9 @@ def use_journal(
     states: list[str],
     actions: int,
 ) -> None:
-    """Boot a node and perform `actions` operations, with restarts at random and after errors.
+    """Boot a node, and perform `actions` operations on its journal.
+
+    The node restarts after each flash error, and also at random.
 
     `states` holds the summaries of the states that the first boot may recover.
     """
@@ -333,6 +337,7 @@ def use_journal(
                 if rng.one_in(12):
                     break
         except OSError:
+            # A failure also counts as an action, so that the loop ends even if every boot fails.
             actions -= 1
         # The next boot may recover the last synced state, or any state written after it.
         states = report.states

@@ -64,7 +64,7 @@ class Rng:
     def damaged(self, data: "builtins.bytes | bytearray") -> "builtins.bytes":
         """Return `data` with one to four random mutations.
 
-        Each changes a bit or a byte, or removes, repeats or replaces a range of bytes.
+        Each mutation changes a bit or a byte, or removes, repeats or replaces a range of bytes.
         """
         data = bytearray(data)
         for _ in range(1 + self.below(4)):

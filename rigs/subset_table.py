@@ -144,7 +144,7 @@ class _Tables:
         return self._image.find(word.to_bytes(4, "little"))
 
     def _type_name(self, word: int) -> str:
-        """Return the name of the type of an object in flash, or "" for any other word."""
+        """If `word` points to an object in flash, return its type's name. Otherwise return ""."""
         if not self._is_pointer(word):
             return ""
         # The first word of each object points to its type.
@@ -170,8 +170,8 @@ class _Tables:
     def _methods(self, word: int) -> dict[str, int]:
         """Return {name: word} for the attributes of the class at the address `word`.
 
-        Return {} if `word` is no class, or if the class computes or inherits attributes, so that
-        its dictionary is incomplete.
+        Return {} if `word` is not a class. Also return {} for a class that computes or inherits
+        attributes, because its dictionary is incomplete.
         """
         if self._type_name(word) != "type":
             return {}
@@ -185,7 +185,10 @@ class _Tables:
         return self._read_dictionary(dictionary)
 
     def _names(self, entries: dict[str, int]) -> set[str]:
-        """Return the names in `entries`. Functions without keywords get the POSITIONAL mark."""
+        """Return the names in `entries`.
+
+        The POSITIONAL mark is appended to the name of a function that takes no keyword arguments.
+        """
         return {
             name + subset.POSITIONAL if self._is_positional(value) else name
             for name, value in entries.items()
@@ -225,7 +228,7 @@ def text() -> str:
     frozen -= aliases
     aliases |= {"u" + name for name in built_in if _can_import(emulator, "u" + name)}
 
-    # Add the names of C modules and classes that only running code shows.
+    # Some attributes of C modules and classes are not in the tables. Find them by running `dir`.
     for name in built_in:
         if name not in _STAND_INS:
             owners[subset.MODULE, name] |= _dir_of_module(emulator, name)
@@ -277,6 +280,9 @@ def _dir_of_module(emulator: Emulator, name: str, setup: str = "") -> set[str]:
 
 
 def _public_names(names: set[str]) -> list[str]:
-    """Return the public names, sorted. A name with the POSITIONAL mark replaces the plain name."""
+    """Return the public names, sorted.
+
+    If a name occurs both with and without the POSITIONAL mark, only the marked form is kept.
+    """
     public = {name for name in names if not name.startswith("__") or name == "__getattr__"}
     return sorted(name for name in public if name + subset.POSITIONAL not in public)

@@ -26,7 +26,7 @@ class Wifi(Observer[SimulatedNode]):
         self._nodes: dict[int, SimulatedNode] = {}
 
     def added(self, node: SimulatedNode) -> None:
-        """Remember a new node, and make the broker the network of its world."""
+        """Remember a new node, and install the broker as the world's network."""
         self._world = node.world
         self._nodes[node.id] = node
         node.world.network = self.broker
@@ -57,7 +57,7 @@ class _OwnLock(Keeper):
 
 
 def keep_own_lock(world: World, node_id: int, ttl_ms: int) -> Holder:
-    """Run an app on the node that takes a lock of its own, and never leaves it."""
+    """Start an app on the node. The app takes a lock that only this node uses, and keeps it."""
     holder = _OwnLock(world, world.nodes[node_id], ttl_ms)
     world.holders.append(holder)
     return holder

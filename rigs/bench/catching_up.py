@@ -30,10 +30,12 @@ def _mass_return(seed: int) -> dict:
     writer = cluster.followers()[0]
     returning = cluster.followers()[-10:]
     cluster.write(writer)
+    # Switch ten nodes off, and let them fall behind.
     for node_id in returning:
         world.crash(node_id)
     _write_until_compacted(cluster)
 
+    # Switch them on, and write at a steady rate while they catch up.
     for node_id in returning:
         world.restart(node_id)
     began_ms = world.now_ms
@@ -91,7 +93,7 @@ def _loaded_catch_up(seed: int, tasks: int) -> dict:
 
 
 def _write_until_compacted(cluster: BenchCluster) -> None:
-    """Fill the store, and write until the leader has compacted all its present log entries.
+    """Fill the store, and keep writing until the entries now in the leader's log are compacted.
 
     The nodes that are switched off then need a snapshot to catch up.
     """

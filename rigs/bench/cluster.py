@@ -112,7 +112,7 @@ class BenchCluster:
         self.lengths[kind] = max(self.lengths.get(kind, 0), len(frame))
 
     def record_heartbeats(self) -> list[int]:
-        """Return a list to which the time in us of each later heartbeat is appended."""
+        """Start to record the time of each heartbeat, in µs. Return the growing list."""
         beats_us = []
 
         def record(frame: bytes) -> None:
@@ -160,7 +160,7 @@ class BenchCluster:
         return [node_id for node_id in self.world.nodes if node_id != self.world.leader()]
 
     def load(self, node_id: int, time_ms: float) -> float:
-        """Run for `time_ms`, and return the share of it that the node's processor worked."""
+        """Run for `time_ms`, and return the node's processor load in that time, from 0 to 1."""
         processor = self.world.nodes[node_id].processor
         assert processor is not None
         before_us = processor.busy_us
@@ -177,7 +177,7 @@ class BenchCluster:
         return sum(channel["busy_us"] for channel in self.world.air.stats()["channels"].values())
 
     def warm_up(self) -> None:
-        """Write once from each node, so that later measurements exclude opening a session."""
+        """Write once from each node, so that every session is open before any measurement."""
         for node_id in self.world.nodes:
             self.write(node_id)
 
@@ -207,7 +207,8 @@ class BenchCluster:
         seconds: float,
         until: Callable[[], bool] = lambda: False,
     ) -> list[int]:
-        """Keep `tasks` writes pending on each of these nodes, by replacing each that returns.
+        """Run `tasks` writers on each of these nodes. A writer begins its next write as soon as its
+        last write has returned.
 
         This ends after `seconds`, or as soon as `until()` is true.
 
@@ -232,23 +233,21 @@ class BenchCluster:
         return list(commits.values())
 
     def propose(self, node_id: int, command: bytes | None = None) -> Proposal:
-        """Propose `command` (by default any write) at a node, and return the Proposal at once."""
+        """Propose `command` at a node, and return the Proposal without waiting for the result."""
         self._written += 1
-        # The default write gives one of five keys a value that no other write uses.
+        # Without a `command`, write a unique value to one of five keys.
         key = _KEY % (self._written % 5)
         default_command = set_command(key, _VALUE + self._written)
         return self.world.propose(node_id, command or default_command)
 
     def write(self, node_id: int, command: bytes | None = None) -> Proposal:
-        """Propose `command` (by default any write) at a node until it is committed, and return the
-        Proposal.
-        """
+        """Repeat `try_write` until the command is committed. Return the successful Proposal."""
         while (proposal := self.try_write(node_id, command)).code != COMMITTED:
             self.wait(self.world.leader)
         return proposal
 
     def try_write(self, node_id: int, command: bytes | None = None) -> Proposal:
-        """Propose `command` at a node once, and return the Proposal when the call has returned."""
+        """Propose `command` at a node once, wait for the result, and return the Proposal."""
         return self.try_writes(node_id, [command])[0]
 
     def try_writes(self, node_id: int, commands: list) -> list[Proposal]:

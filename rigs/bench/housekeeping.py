@@ -64,6 +64,7 @@ class _Pusher:
         if push.problem:
             raise RuntimeError(push.problem)
 
+        # Ask the leader to start the app, and repeat the request until every node runs the app.
         request = None
         while any(node.apps.running_app != app.number for node in world.alive()):
             is_request_pending = request is not None and not request.finished

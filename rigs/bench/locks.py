@@ -31,7 +31,7 @@ class Contest(BenchCluster):
         return next((each.node.id for each in self.world.holders if each.token), None)
 
     def locks_lost(self) -> int:
-        """Return how often a running holder has lost the lock."""
+        """Return how often a node has lost the lock without having crashed."""
         return self.world.checks.counts["locks lost"]
 
     def arrange_holder_role(self, holder_leads: bool) -> None:

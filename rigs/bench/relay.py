@@ -7,9 +7,9 @@ from typing import NamedTuple
 from raftnow.raft.message import COMMITTED
 from rigs.bench.cluster import BenchCluster
 
-# When this time has passed since power-up, every node must be able to write.
+# Every node must be able to write within this time after power-up.
 _START_MS = 5000
-# After each power-up, this many writes of each follower are timed.
+# After each power-up, the benchmark measures this many writes per follower.
 _WRITES = 3
 _WEAK_LOSS = 0.5
 
@@ -68,6 +68,7 @@ class RowCluster(BenchCluster):
         """Return the number of relay nodes between a node and the leader."""
         relays = self.world.relays()
         count = 0
+        # `relays` maps each relayed node to its relay node. Follow that chain towards the leader.
         while node_id in relays:
             node_id = relays.pop(node_id)
             count += 1
@@ -86,7 +87,10 @@ class RowCluster(BenchCluster):
             times_ms[hops].append(took_ms)
 
     def kill_relay(self) -> float:
-        """Cut a relay node's power. Return the ms until each node that it served has written."""
+        """Cut a relay node's power, and return the recovery time in ms.
+
+        Recovery is complete when every node that used this relay has committed a write.
+        """
         relays = self.world.relays()
         dead_relay = min(relays.values())
         self.world.crash(dead_relay)

@@ -18,7 +18,7 @@ from rigs.wifi import GATEWAY_SETTINGS, ROUTER_OFF, Wifi, keep_own_lock
 
 LAYOUTS = ("three", "two of three", "three in a row", "nine")
 _TTL_MS = default_ttl_ms(Settings())
-# This long after the router has been switched off, all nodes are searching for it.
+# Once the router is off, all nodes notice the loss and begin to search within this time.
 _NOTICED_MS = LOSS_MS + 4000
 _SETTLE_MS = 6000
 
@@ -103,6 +103,7 @@ def _measure_outage(layout: str, minutes: float, seed: int) -> dict:
         "log_entries": log.last_index - last_index,
     }
 
+    # End the outage on the old channel. Then repeat it, and end it on other channels.
     row["same_channel_s"] = home.measure_gateway_return_s(channel=1)
     times_s = []
     for channel in 6, 11, 13:
@@ -160,6 +161,7 @@ def _fail_over(home: Home) -> float:
     home.wait(lambda: standby.token)
     took_ms = world.now_ms - began_ms
 
+    # Stop both apps and reset the victim, to prepare for the next measurement.
     holder.keeps_running = False
     standby.keeps_running = False
     world.reset(victim.id)

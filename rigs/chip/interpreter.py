@@ -220,14 +220,17 @@ class OfficialInterpreter:
         self._cpu.hook_add(unicorn.UC_HOOK_MEM_WRITE, on_write, begin=at, end=at)
 
     def spare_stack_bytes(self) -> int:
-        """Return how much of the stack has never been used, down to MicroPython's limit."""
+        """Return how many bytes the stack, at its deepest, stayed short of MicroPython's limit."""
         stack = bytes(self._cpu.mem_read(_STACK - _STACK_SIZE, _STACK_SIZE))
         # The stack starts as zeros and grows downwards, so its leading zeros were never used.
         unused_bytes = len(stack) - len(stack.lstrip(b"\0"))
         return unused_bytes - _STACK_RESERVE
 
     def _heap_map(self) -> str:
-        """Return "." for each free block of the heap, and "#" for a used one or an area's end."""
+        """Return the heap as text, with "." for each free block and "#" for each used block.
+
+        An extra "#" follows each area, so that a run of free blocks never spans two areas.
+        """
         blocks = ""
         area = functions.FIRST_AREA
         while area:
@@ -344,7 +347,7 @@ class OfficialInterpreter:
         registers = range(riscv.UC_RISCV_REG_A0, riscv.UC_RISCV_REG_A0 + arguments.size // 4)
 
         def on_call(cpu: Uc, *_: object) -> None:
-            """Call `function` with the arguments in the registers, and put its result there."""
+            """Read the arguments from the registers, call `function`, and write back its result."""
             words = struct.pack(f"<{len(registers)}I", *map(cpu.reg_read, registers))
             result = function(*arguments.unpack(words))
             result_words = struct.iter_unpack("<I", bytes(TYPES[result_type](result)))

@@ -200,7 +200,7 @@ class MeasuredChip(OfficialInterpreter):
             self.put(_WAITING, bytes([len(self._frames)]))
 
     def policy(self) -> dict:
-        """Return how often the main loop typically waits between a write's answer and its return.
+        """Return how many times the main loop typically waits before a result reaches the app.
 
         The result is the "policy" part of the cost table; see tools.sim.timing.model.Costs.
         """
@@ -209,7 +209,10 @@ class MeasuredChip(OfficialInterpreter):
     # Time
 
     def _account(self, is_mark: bool = False) -> None:
-        """Add what was executed since the last call to the innermost work, and to the clock."""
+        """Account for the code that has run since the last call.
+
+        Its cost is added to the innermost unfinished work, and its duration is added to the clock.
+        """
         counter = self._counter
         blocks = int.from_bytes(self._cpu.mem_read(functions.ALLOCATED_BLOCKS, 4), "little")
         total_allocated = _BLOCK_BYTES * (counter.collected_blocks + blocks)
@@ -269,14 +272,17 @@ class MeasuredChip(OfficialInterpreter):
         return self._now_us()
 
     def _poll(self, argument: int) -> None:
-        """Wait as `ipoll` does, which notices a frame or its timeout only after a tick."""
+        """Wait for a frame or a timeout. Like the real `ipoll`, check only once per tick."""
         self._begin_wait()
         end_us = self._now_us() + 1000 * _size(argument)
         while not self._frames and self._clock_us < end_us:
             self._wait(1)
 
     def _watch(self, _: int) -> None:
-        """Count a poll of the radio between two steps as a wait, and let the peers advance."""
+        """Handle a poll of the radio between two steps.
+
+        The poll counts as a wait, and lets the peers catch up.
+        """
         self._begin_wait()
         self._now_us()
 

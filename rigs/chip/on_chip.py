@@ -125,7 +125,10 @@ def ipoll(ms: int) -> None:
 
 
 def mark(move: int, kind: str | None, frame_type: int, size: int) -> None:
-    """Tell measured.py that a kind of work begins or ends. The bits are listed at the top."""
+    """Tell measured.py that a kind of work begins or ends.
+
+    The layout of the bits is described at the top of this file.
+    """
     is_leader = raft.role == _LEADER
     trap(TRAP | move << 25 | kinds[kind] | frame_type << 15 | is_leader << 14 | size)
 
@@ -147,7 +150,10 @@ async def main(cluster: object) -> None:
 
 
 async def hold(cluster: object) -> None:
-    """Hold a lock until the host clears locking[0]. Meanwhile, locking[1] tells the host so."""
+    """Hold a lock until the host clears locking[0].
+
+    The host can see from locking[1] whether the lock is held.
+    """
     async with cluster.lock("pump"):
         locking[1] = 1
         while locking[0]:

@@ -68,7 +68,7 @@ class StubPoller:
     """The base of a fake select.poll. For the console, it uses the real one."""
 
     def register(self, stream: object, events: int) -> None:
-        """Use a real poller for stdin. Any other stream is only remembered."""
+        """Register stdin with a real poller. Any other stream is stored, but never polled."""
         if stream is sys.stdin:
             poller = select.poll()
             poller.register(stream, events)
@@ -96,6 +96,7 @@ def put_modules(
         return poller
 
     partitions = [journal]
+    # A region is (total size, free bytes, largest free block, lowest number of free bytes).
     heap_info = [(0, idf_bytes or 100_000, idf_bytes, 0)]
     wlan = Fake(PM_NONE=0, active=nothing, disconnect=nothing, isconnected=nothing)
     wlan.config = lambda *names, **values: mac if names else None

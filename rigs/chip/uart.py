@@ -62,9 +62,10 @@ class Uart:
         self.writes.append((data, backlog_bytes))
 
     def exchange(self, data: bytes) -> bytes:
-        """Send the host's `data`, deliver what is due, and return what has reached the host."""
+        """Start to send `data` to the chip, and return the bytes that have reached the host."""
         now_us = self._now_us()
         self._to_chip.send(data, now_us)
+        # Move the bytes that have reached the chip into MicroPython's ring buffer for stdin.
         ring = self._chip.get(functions.STDIN_RING, _RING.size)
         address, size, get_at, put_at = _RING.unpack(ring)
         for byte in self._to_chip.take_arrived(now_us):

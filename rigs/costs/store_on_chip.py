@@ -29,7 +29,7 @@ _LARGE = 1 << 20
 
 
 def timed(name: str, function: "Any", *arguments: object) -> "Any":
-    """Call `function` between two marks, which the host times, and print `name` as the label."""
+    """Call `function`, and print `name` as a label. The host times the call."""
     mark(0)
     result = function(*arguments)
     mark(1)
@@ -79,5 +79,5 @@ def measure(key_of: "Any") -> None:
 
 
 measure(lambda number: "sensor %03d" % number)
-# With keys this short, the store has as many keys as it can have.
+# Very short keys maximize the number of keys in a full store.
 measure(lambda number: "%03d" % number)

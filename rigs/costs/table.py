@@ -14,9 +14,10 @@ def generate(mhz: int = model.MHZ, on_progress: Callable[[str], object] = print)
     """Measure the firmware on a chip at `mhz`, and write the cost table.
 
     Returns:
-        The JSON report: what the emulated node showed as a whole, and the policies that it
-        followed. If a kind of work never occurred, `ok` is False, `missing` names it, and the table
-        is not written: tools.sim.timing.probes must then be adapted to the firmware.
+        The JSON report: overall figures of the emulated node, such as its idle load, and the
+        policies that it followed. If a kind of work never occurred, `ok` is False, `missing` names
+        it, and the table is not written: tools.sim.timing.probes must then be adapted to the
+        firmware.
     """
     workload = Everyday(mhz, on_progress)
     samples = workload.chip.samples

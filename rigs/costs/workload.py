@@ -163,7 +163,8 @@ class Everyday(Workload):
         yield from self._peer_writes(5, batch=1)
         yield from self._pause(1000)
 
-        # Cut the node off until a peer leads, so that it also follows in the large cluster.
+        # The chip must also be measured as a follower in the large cluster. So disconnect it until
+        # a peer has become the leader.
         self._is_connected = False
         yield self._has_peer_as_leader
         yield from self._pause(500)
@@ -217,7 +218,7 @@ class Snapshots(Workload):
         yield from self._pause(500)
 
     def _entries_until_compaction(self) -> int:
-        """Return after how many new entries the present ones are compacted out of the log."""
+        """Return how many entries must be appended before compaction removes the current ones."""
         settings = self._peer().config.settings
         return settings.snapshot_entries + settings.keep_entries + 1
 

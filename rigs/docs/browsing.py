@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 CHROMIUM = os.environ.get("CHROMIUM") or shutil.which("chromium") or shutil.which("google-chrome")
 _DISABLED_FEATURES = ("quic", "background-networking", "component-update", "sync", "gpu")
 APP = ROOT / "examples" / "lamp.py"
-# A browser keeps real time, so this limit is long enough that only a failure reaches it.
+# A browser runs in real time. This timeout is generous, so that a slow host does not trigger it.
 WAIT_MS = 120_000
 # {file name: (width, height, part of the web UI)}
 SHOTS = {
@@ -51,7 +51,9 @@ def chromium(log: pathlib.Path | None = None) -> Iterator["Browser"]:
 
 @contextlib.contextmanager
 def strict_page(browser: "Browser") -> Iterator["Page"]:
-    """Open a page that closes at an uncaught error or a crash, which ends any wait on it.
+    """Open a page, and watch it for uncaught errors and crashes.
+
+    Such a failure closes the page, so that a call that is waiting for the page fails at once.
 
     Raises:
         AssertionError: The page had such an error.

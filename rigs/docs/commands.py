@@ -39,7 +39,10 @@ def parts() -> dict[str, str]:
 
 
 def _runnable_commands(commands: dict[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
-    """Yield (name, command) for `commands` and their subcommands, but not for mere groups."""
+    """Yield (name, command) for `commands` and their subcommands.
+
+    A group that cannot run without a subcommand is left out.
+    """
     for name, command in commands.items():
         # Only a group has this attribute, which says whether it runs without a subcommand.
         if getattr(command, "invoke_without_command", True):

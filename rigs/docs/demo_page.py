@@ -89,7 +89,7 @@ def pack(archive: Path) -> None:
 
 
 def bundle(script: Path, modules: Path) -> None:
-    """Replace `script` by a minified bundle of it and the npm packages that it imports."""
+    """Bundle `script` with the npm packages that it imports, and overwrite it with the result."""
     # package.json lists an esbuild for each supported platform, but npm installs only the host's,
     # so exactly one file matches.
     [esbuild] = modules.glob("@esbuild/*/**/esbuild*")

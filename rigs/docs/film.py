@@ -61,7 +61,7 @@ def shoot(path: pathlib.Path) -> None:
 
 
 def _palette(frames: list[Image.Image]) -> Image.Image:
-    """Return an image whose palette suits all `frames`, including their small marks."""
+    """Return an image with one palette for all `frames`, which keeps even the rare colours."""
     width, height = frames[0].size
     sheet = Image.new("RGB", (width, height * len(frames)))
     for number, frame in enumerate(frames):

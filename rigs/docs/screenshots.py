@@ -113,7 +113,7 @@ def _open_window(
         window.activateWindow()
         wait(lambda: window.model.leader() is not None, "a leader")
         wait(lambda: len(window.model.node_ids()) == len(demo.cluster.nodes), "all nodes")
-        # Only the example is sure to write keys, so the wait ends at once with another `app`.
+        # A caller's `app` may never write a key, so wait for keys only if the example runs.
         wait(lambda: app or window.model.keys(), "the first values")
         yield demo, window
         window.close()
@@ -124,7 +124,7 @@ def photograph(window: Window, path: pathlib.Path) -> None:
     # The labels appear only after a few more frames.
     frames_before = window.topology.painted
     wait(lambda: window.topology.painted > frames_before + 15, "the newest state")
-    # The marks of the last write need this long to arrive.
+    # Let the animation of the last write finish.
     pause(4 * HOP_MS)
     save(window, path)
 

@@ -95,6 +95,7 @@ def _record_checks(validate: Callable[[], object]) -> _Checks:
         checks[name] = allowed, default
         return config_values.pop_choice(values, name, choices)
 
+    # While `validate` runs, the three spies above replace the firmware's functions.
     with contextlib.ExitStack() as patches:
         for module in config, collector_config, gateway:
             for spy in pop_int, pop_string, pop_choice:

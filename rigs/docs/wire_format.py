@@ -121,7 +121,10 @@ def _example_parts() -> dict[str, str]:
 
 
 def _example_table(plaintext: bytes, entry: bytes, command: bytes) -> str:
-    """Return a table of the fields in `plaintext`, a frame whose one `entry` holds `command`."""
+    """Return a table of the fields in the decrypted frame `plaintext`.
+
+    The frame carries a single `entry`, and that entry holds `command`.
+    """
     rows = []
     at = 0
     for name, code, _ in (*wire.HEADER_FIELDS, *wire.FIELDS[APPEND]):

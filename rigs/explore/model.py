@@ -44,7 +44,7 @@ from raftnow.tools.sim.hardware.memory_storage import MemorySpool
 NODES = (1, 2, 3)
 # At most this many frames are in flight at once. Beyond that, the oldest are lost.
 FRAMES_MAX = 4
-# A step repeats its saving, sending and applying at most this often.
+# One step has at most this many rounds of saving, sending and applying.
 _ROUNDS = 4
 # A leader must bring a follower up to date within this many round trips.
 _EXCHANGES = 6
@@ -283,7 +283,7 @@ class StateSpace:
         self._seq = 1
 
     def _deliver_all(self, sender: Raft, receiver: Raft) -> None:
-        """Finish the step of `sender`, and deliver its frames for `receiver`. Drop all others."""
+        """Finish the step of `sender`, and deliver only the frames addressed to `receiver`."""
         self._sent = []
         self._finish_step(sender)
         for dst, frame in self._sent:
@@ -431,7 +431,7 @@ def _set_attributes(owner: object, names: Sequence[str], values: tuple) -> None:
 
 
 def unpack(core: Raft, packed: Packed, durable: Durable) -> None:
-    """Restore `core` from the result of `pack` and its durable state.
+    """Restore `core` from its volatile state `packed` (see `pack`) and its `durable` state.
 
     The core's time is reset to 0, and its timers are set so that none is due.
     """
@@ -504,7 +504,7 @@ class _StepChecker(SafetyChecks):
         leaders: tuple,
         committed: tuple,
     ) -> tuple[tuple, tuple]:
-        """Check one of `nodes` after a step, or after a restart (then `before` is None).
+        """Check the node `node_id` after a step or a restart. After a restart, `before` is None.
 
         Returns:
             The updated `leaders` and `committed`.

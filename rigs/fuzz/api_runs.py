@@ -63,12 +63,13 @@ from raftnow.tools.sim.workloads.liveness import LIVENESS_MS, demand, settle
 from raftnow.tools.sim.world import World
 from rigs.fuzz.time_runs import TimeChecker
 
-# An app's event loop gets one turn this often, so the store can change at each await.
+# The time between two turns of an app's event loop. The node runs between the turns, so the store
+# can change at each await.
 _TURN_US = 5000
 _SAMPLE_US = 5 * _TURN_US  # the time between two readings of a clock
 # An entry must survive a power cut if the node applied it at least this long before the cut.
 _FRESH_US = 5_000_000
-# The apps make calls in quick succession for this time, divided by the number of nodes.
+# After the faults, the apps make a burst of calls. It lasts _CONTENTION_MS / (number of nodes).
 _CONTENTION_MS = 6000
 # A correction of the cluster clock by at least this much counts as a jump.
 _JUMP_MS = 1000
@@ -81,9 +82,9 @@ _EPHEMERAL_S = 2
 _QUORUM_MS = 2000
 _ONLINE_MS = 4000
 _ELECTION_MS = 3000
-# A new time of day must reach all nodes within this limit. A follower waits before it sends the
-# time, and so does the leader before it passes the time on. The limit allows for two attempts,
-# because frames can collide.
+# A new time of day must reach all nodes within this limit. It travels from a follower to the
+# leader, and from there to the others, with a delay before each hop. The limit allows for two
+# attempts, because frames can collide.
 _SPREAD_MS = 15_000
 
 _LOCK = "pump"
@@ -173,17 +174,19 @@ class _ApiApp:
         self._loop.close()
 
     async def _call_at_random(self) -> None:
-        """Keep making random calls. A quarter get a short timeout, which may cancel them."""
+        """Keep making random calls. One call in four has a short timeout, which may cancel it."""
         random = self._random
         while self._run.are_apps_calling:
             timeout_s = random.choice((None, None, None, random.uniform(0.01, 0.3)))
+            # Calls may fail under faults. The history check judges their effects later.
             with contextlib.suppress(Unavailable, Indeterminate, Rejected, TimeoutError):
                 await asyncio.wait_for(self._make_random_call(), timeout_s)
             await asyncio.sleep(random.expovariate(1 / self._run.pause_s))
 
     async def _set_time_at_random(self) -> None:
-        """Set the time of day now and then. All apps together do so once per _SET_TIME_S on
-        average.
+        """Set the time of day now and then.
+
+        In the cluster as a whole, the mean interval is `_SET_TIME_S`.
         """
         world = self._world
         run = self._run
@@ -261,7 +264,7 @@ class _ApiApp:
         return result
 
     async def _read(self, key: str | None) -> dict:
-        """Read `key`, or else all keys of the apps, at a random consistency level."""
+        """Read `key` at a random consistency level. If `key` is None, read all keys of the apps."""
         called_us = self._world.now_us
         stale = self._random.random() < 0.4
         if key is None:
@@ -354,7 +357,7 @@ class _ApiHolder:
         self._random = Random(f"{node.world.seed}/api holder {node.id}")
 
     async def run(self, cluster: Cluster) -> None:
-        """Keep starting a task that takes the lock, and cancel that task after a random time."""
+        """In a loop, start a task that takes the lock, and cancel it after a random time."""
         self.is_running = True
         while self.keeps_running:
             # The key is unique to this boot, so that no later boot keeps it alive.
@@ -374,7 +377,7 @@ class _ApiHolder:
         self.is_running = False
 
     async def hold(self, cluster: Cluster, ttl_ms: int) -> None:
-        """Enter the lock, and stay until it is lost or the task is cancelled."""
+        """Take the lock, and hold it until it is lost or the task is cancelled."""
         async with cluster.lock(_LOCK, ttl=ttl_ms / 1000) as lock:
             self._check_entry(lock.token)
             self.token = lock.token
@@ -385,7 +388,7 @@ class _ApiHolder:
                 self.token = 0
 
     async def _write_while_held(self, cluster: Cluster, lock: Any) -> None:
-        """Keep writing the lock's token with fencing, until a write raises LockLost.
+        """Keep making fenced writes of the lock's token, until a write raises LockLost.
 
         This task goes on after its holder has left the lock. A write that begins then must raise
         LockLost.
@@ -397,13 +400,17 @@ class _ApiHolder:
             except LockLost:
                 return
             except Error:
+                # Other errors, such as Unavailable, are normal while the lock is held.
                 pass
             if not began_inside:
                 raise self._world.violation("api fence", "an update after the lock is not LockLost")
             await asyncio.sleep(self._random.uniform(0.1, 0.3))
 
     def _check_entry(self, token: int) -> None:
-        """Check that `token` is the highest so far, and that no other running app is inside."""
+        """Check that `token` is the highest so far, and that no other app is inside the lock.
+
+        An app on a paused node is exempt, because it has had no chance to leave.
+        """
         world = self._world
         checks = self._world.checks
         checks.counts["locks"] += 1
@@ -523,7 +530,11 @@ class ApiNode(SimulatedNode):
             raise self.world.violation("api nodes", f"node {self.id} names {leader!r} leader")
 
     def cluster_ms(self) -> int:
-        """Return the app's `clock_ms()`. Check that it has not run back or wrongly jumped."""
+        """Return the app's `clock_ms()`.
+
+        This also checks that the clock has not run backwards, and has jumped only if `_may_jump`
+        allows it.
+        """
         now_ms = self.cluster.clock_ms()
         base_term = self.running.replica.cluster_clock.base_term
         before = self._sample
@@ -724,6 +735,7 @@ class ApiRun(Observer[ApiNode]):
                     "api ephemeral", "the key has expired, or is not protected"
                 )
 
+        # Cut the node off. It must lose its quorum, and its key must expire.
         isolate(self.world, alone.id)
         # The node's frames are also held back. Otherwise a frame that is replayed at once could
         # cross the partition.
@@ -741,6 +753,7 @@ class ApiRun(Observer[ApiNode]):
         ):
             raise self.world.violation("api ephemeral", "the key of an unreachable node stays")
 
+        # Reconnect the node. Its key must stay deleted.
         self.world.links.heal()
         self.world.links.give_back(alone.id)
         demand(self.world, lambda: alone.cluster.has_quorum, f"a quorum for node {alone.id}")
@@ -757,8 +770,9 @@ class ApiRun(Observer[ApiNode]):
     def _await_correct_views(self, alone: list[ApiNode], limit_ms: int) -> None:
         """Run until every app has the right `has_quorum`, `leader` and `online`.
 
-        The nodes in `alone` are cut off, and must see only themselves. Followers may exceed
-        `limit_ms` by LIVENESS_MS, because the leader's reports can collide.
+        The nodes in `alone` are cut off, and must see only themselves. The time limit is
+        `limit_ms`. Followers get LIVENESS_MS more, because the leader's reports can be lost in
+        collisions.
         """
         connected = {node.id for node in self.world.nodes.values() if node not in alone}
         end_ms = self.world.now_ms + limit_ms
@@ -824,10 +838,10 @@ class ApiRun(Observer[ApiNode]):
 
 
 def new_faults(world: World, seconds: float, only: str) -> RandomFaults:
-    """Schedule the usual faults, with the apps as lock holders."""
+    """Schedule the usual random faults. If the run uses a lock, the apps compete for it."""
     return RandomFaults(world, seconds, only, start_holder=world.find(ApiRun).start_holder)
 
 
 def last_phase(world: World, faults_s: float) -> AbstractContextManager[ApiRun]:
-    """Return the run's last phase, which the world's ApiRun plays itself."""
+    """Return the world's ApiRun, whose `play` method is the last phase of the run."""
     return nullcontext(world.find(ApiRun))

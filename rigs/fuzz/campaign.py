@@ -123,7 +123,9 @@ def fuzz(
     first_seed: int = 1,
     profile: str = "",
 ) -> dict:
-    """Run `runs` seeds from `first_seed` on, on all cores, and stop at the first violation.
+    """Play `runs` runs in parallel, and stop at the first violation.
+
+    The seeds count up from `first_seed`.
 
     The other arguments are those of `plan_run`. Progress and errors go to standard error.
 
@@ -131,8 +133,8 @@ def fuzz(
         A JSON-serializable report with totals over all runs. `present` is the share of runs with
         each kind of event, `expired` the number of runs in which each timer expired, and `actions`
         how often each action of a household's owner succeeded. `ok` is False if there was a
-        `violation`, or if some of these were too `rare` to count as tested. Events and timers are
-        checked only in a campaign with all profiles.
+        `violation`, or if an event, a timer or an action occurred too rarely to count as tested.
+        `rare` then names it. Events and timers are checked only in a campaign with all profiles.
 
     Raises:
         ValueError: There is no such profile.

@@ -81,7 +81,8 @@ class Endurance:
         self._voters = set(self._configuration().voters)
 
         end_ms = world.now_ms + 1000 * self._seconds
-        # Each round makes one write. On average, _FAULTS of all rounds also have a fault.
+        # Each round makes one write. Some rounds also have a fault, so that the whole phase has
+        # about _FAULTS faults.
         pause_ms = min(1000 * self._seconds / _FAULTS, _PAUSE_MAX_MS)
         fault_probability = _FAULTS * pause_ms / (1000 * self._seconds)
         recovery_ms = _RELAYED_RECOVERY_MS if self._cut_link else _RECOVERY_MS
@@ -97,7 +98,7 @@ class Endurance:
         settle(world)
 
     def _restart_all(self) -> None:
-        """Restart all nodes, some with an epoch that ends early in this phase."""
+        """Restart all nodes. Age some of them, so that their epoch runs out during this phase."""
         world = self.world
         for node_id, node in world.nodes.items():
             node.epoch_left_ms = None
@@ -158,9 +159,11 @@ class Endurance:
         return self._wait_for_leader().raft.configuration
 
     def _begin_lasting_fault(self) -> None:
-        """Crash a voter and add a spare node, or cut the link from a voter to the leader.
+        """Begin one of two faults that last for the whole phase.
 
-        This needs three voters, so that the others still form a majority.
+        Either a spare node joins and a voter crashes, or a voter's link to the leader is cut.
+
+        With fewer than three voters, the fault is skipped, because no majority would remain.
         """
         should_crash = self._random.random() < 0.5
         if should_crash and len(self.world.nodes) < NODES_MAX:
@@ -184,7 +187,7 @@ class Endurance:
         self.world.run(_RECOVERY_MS)
 
     def _flood(self) -> None:
-        """Replay old frames for a while, and check that the nodes answer with few Hellos."""
+        """Replay old frames for a while, and check that they do not trigger too many Hellos."""
         world = self.world
         before = world.checks.counts["hellos"]
         flood(world, self._random, _FLOOD_MS, self._random.choice((10, 100)))
@@ -234,7 +237,7 @@ class Endurance:
                 )
 
     def _note_timers(self) -> None:
-        """Add to `expired` each of TIMERS whose expiry shows in the nodes' present state."""
+        """Infer from the nodes' state which of the TIMERS have expired, and update `expired`."""
         nodes = self.world.alive()
         ages_ms = [
             age_ms
@@ -257,5 +260,5 @@ class Endurance:
 
 
 def last_phase(seconds: float, world: World, faults_s: float) -> AbstractContextManager[Endurance]:
-    """Return the last phase of a profile whose endurance phase lasts `seconds`."""
+    """Return an endurance phase that lasts `seconds`, to be played at the end of a run."""
     return nullcontext(Endurance(world, seconds))

@@ -99,6 +99,7 @@ class ExpiryRun(ApiRun):
     async def _check_for_early_expiry(self, cluster: Cluster) -> None:
         """Keep reading, and check that no key disappears before its TTL has passed."""
         while self.are_apps_calling:
+            # Take a copy, because the read is only sure to see writes that ended before it began.
             written = dict(self._written)
             with contextlib.suppress(Error):
                 # The names of all keys with a TTL begin with "t".
@@ -125,6 +126,7 @@ class ExpiryRun(ApiRun):
                 if node.clock_ms() - began_ms < 1000 * timeout:
                     raise self.world.violation("api timeout", "a wait ends early") from None
             except LockLost:
+                # Under faults, losing the lock is normal. Only the wait for it is checked here.
                 pass
 
         while self.are_apps_calling:
@@ -145,7 +147,7 @@ class ExpiryRun(ApiRun):
             await asyncio.sleep(self._random.uniform(0, len(self.world.nodes)))
 
     async def _count_events(self, cluster: Cluster) -> None:
-        """Keep counting events with the guide's recipe, and check that each counts once."""
+        """Keep calling the guide's `count_event`, and check that each call adds exactly 1."""
         retry = self._recipe["retry"]
         count_event = self._recipe["count_event"]
         key = f"n{cluster.node.id}"
@@ -201,6 +203,7 @@ class ExpiryRun(ApiRun):
                     inside.set()
                     await asyncio.Event().wait()
 
+        # One task takes the free lock and keeps it. A second attempt must then fail.
         inside = asyncio.Event()
         node = self._any_node()
         task = node.start_task(hold(node.cluster))

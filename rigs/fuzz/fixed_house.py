@@ -24,7 +24,7 @@ RANGE = "range"
 # failed attempt.
 _SERVED_MS = 120_000
 _ROUNDS = 3  # All nodes must write in this many consecutive rounds.
-# A round lasts as long as a far node's request for relaying stays valid.
+# The length of a round equals the lifetime of a request for relaying.
 _ROUND_MS = 3000
 _CHANGE_MS = 100  # A membership change is committed within this time.
 _FIRST_VALUE = 1 << 26  # Values from here up are unused by the other phases.
@@ -35,7 +35,8 @@ Links = set[tuple[int, int]]  # (sender, receiver)
 def random_links(random: Random, nodes: Collection[int], voters: Collection[int]) -> Links:
     """Return the (sender, receiver) pairs that are in range of each other in a random house.
 
-    Houses are drawn until one is within the documented limits. Then some one-way links are added.
+    Layouts are generated until one is within the documented limits. Then some one-way links are
+    added.
     """
     while True:
         length = random.uniform(1.5, 4)  # in units of the radio's range
@@ -85,7 +86,9 @@ class FixedHouse:
         self._random = Random(f"{world.seed}/house")
 
     def play(self) -> None:
-        """Move the running nodes into a house, cut its power once, and heal the links again.
+        """Limit the radio links to those of a random house, and check that all nodes can write.
+
+        The check is repeated after a power cut. Finally, all links are restored.
 
         Raises:
             Violation: A property is violated.
@@ -106,7 +109,7 @@ class FixedHouse:
         settle(world)
 
     def _demote_some(self) -> None:
-        """In half of the runs with at least five nodes, make two random nodes learners."""
+        """In half of the runs with at least five nodes, demote two random nodes to learners."""
         world = self._world
         if len(world.nodes) >= 5 and self._random.random() < 0.5:
             for node_id in self._random.sample(list(world.nodes), 2):
@@ -135,7 +138,10 @@ class FixedHouse:
                 )
 
     def _write_on_all_nodes(self) -> list[int]:
-        """Return the ids of the nodes whose write is not committed within a round."""
+        """Write once on each node.
+
+        Return the ids of the nodes whose write did not commit in time.
+        """
         world = self._world
         proposals = [
             world.propose(

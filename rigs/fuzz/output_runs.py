@@ -81,13 +81,13 @@ class OutputRun(Observer[AppNode]):
         raise self.world.violation(ONE_OUTPUT, facts)
 
     def disturb_for(self, seconds: float) -> None:
-        """Push random apps, and trouble the holder, during the next `seconds`."""
+        """Over the next `seconds`, push random apps and inject faults at the lock's holder."""
         for action, mean_s in ((self._push_random_app, _APP_S), (self._trouble_holder, _TROUBLE_S)):
             for _ in range(int(seconds / mean_s)):
                 self.world.after(int(1e6 * self._random.uniform(0, seconds)), action)
 
     def play(self) -> None:
-        """Disturb a few more holders, then push the careful app and require an output to go on.
+        """Disturb a few more holders. Then push the app "careful", which must switch an output on.
 
         There are no other faults now, so the next holder enters as early as the lock allows. Raises
         Violation.
@@ -118,7 +118,10 @@ class OutputRun(Observer[AppNode]):
         self._push(self._random_app())
 
     def _trouble_holder(self) -> None:
-        """Isolate the node whose output is on, reset it (maybe by a crash), or do both."""
+        """Inject a fault at the node whose output is on.
+
+        The node is isolated, or reset, or both. A reset is either an orderly restart or a crash.
+        """
         for holder in self.nodes_with_output_on():
             fault = self._random.choice(("isolation", "isolation", "restart", "crash"))
             if fault == "isolation" or self._random.random() < 0.5:

@@ -33,7 +33,7 @@ _TASKS_MAX = 8
 _EXCESS_TASKS_MAX = 40
 _LONG_KEYS = 30  # This many keys with the longest values nearly fill the store.
 _LOAD_S = (2, 10)  # the range of the time between two changes of the load
-# This is the range of an outage's length, and of the pause after its nodes have caught up.
+# The (shortest, longest) duration of an outage. The pause between outages has the same range.
 _OUTAGE_S = (1, 6)
 _CONTENDERS = 3
 _POLL_MS = 50

@@ -163,10 +163,10 @@ def profile_of(seed: int) -> str:
 def plan_run(
     seed: int, nodes: int = 0, seconds: float = FAULTS_S, only: str = "", profile: str = ""
 ) -> Plan:
-    """Return the Plan of a run. The seed chooses what the other arguments leave open.
+    """Return the Plan of a run. Whatever the arguments do not specify is derived from the seed.
 
-    A run that is shortened or has `only` is meant to test something specific. By default, such a
-    run has the profile "protocol" and the first trait of each group.
+    If `only` is given, or `seconds` is below its default, the run is meant to test something
+    specific. By default, such a run has the profile "protocol" and the first trait of each group.
 
     Args:
         seed: Determines the run.

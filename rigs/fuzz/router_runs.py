@@ -108,7 +108,10 @@ class RouterFaults(HealthyRun, Observer):
         return [keep_own_lock(world, each, self._random.choice(ttls_ms)) for each in world.nodes]
 
     def _change_router(self) -> None:
-        """Switch the router off (channel 0), restart it, or move it. Schedule the next change."""
+        """Switch the router off (channel 0), restart it, or change its channel.
+
+        Then schedule the next such change.
+        """
         broker = self._wifi.broker
         random = self._random
         channels = (0, 0, broker.channel, random.randint(1, CHANNELS))
@@ -168,7 +171,10 @@ class RouterFaults(HealthyRun, Observer):
         return derived_ms is not None and self._world.now_ms - derived_ms < _ELECTION_MS
 
     def play(self) -> None:
-        """Move the router while every node holds a lock, and require a gateway."""
+        """Put the router on a random channel, and require that a gateway becomes active.
+
+        Meanwhile, every node holds a lock.
+        """
         world = self._world
         holders = self._lock_all()
         demand(world, lambda: all(holder.token for holder in holders), "a lock on every node")

@@ -68,7 +68,10 @@ class Plan:
     replay: str
 
     def drift_ppm(self) -> int:
-        """Return the clock drift of this run: a crystal's, or the most that the protocol allows."""
+        """Return the clock drift of this run.
+
+        It is either the drift of a normal crystal, or the largest drift that the protocol allows.
+        """
         if self.nodes > self.setup.drifting_nodes_max:
             return _CRYSTAL_PPM
         return Random(f"{self.seed}/drift").choice((_CRYSTAL_PPM, DRIFT_MAX_PPM))
@@ -97,7 +100,7 @@ class Run(Protocol):
         """Play the whole run. Raises Violation."""
 
     def report(self) -> dict:
-        """Return what this kind of run adds to the report of `campaign.run`."""
+        """Return this run's extra fields for the report of `campaign.run`."""
         ...
 
 

@@ -155,7 +155,7 @@ def shrink(
     The search stops after `limit_s` seconds.
 
     Raises:
-        NotShrunk: The run violates no invariant, or does not when it is played as a scenario.
+        NotShrunk: The run violates no invariant, or a scenario cannot reproduce the violation.
         ValueError: There is no such profile.
     """
     until_s = time.monotonic() + limit_s
@@ -178,7 +178,10 @@ def shrink(
 def _shrink_household(
     seed: int, nodes: int, seconds: float, until_s: float, on_progress: Progress
 ) -> str:
-    """Return the diary of a run with fewer steps and features, and the command that plays it."""
+    """Remove steps and features from a failing household run, for as long as it still fails.
+
+    Return the diary of the smallest run, and the command that repeats that run.
+    """
 
     def play(only: str = "") -> dict:
         return campaign.run(seed, nodes, seconds, only=only, profile="household")
@@ -245,7 +248,7 @@ def _smaller_candidates(scenario: _Failure) -> Iterator[dict[str, Any]]:
         others = [(at_us, line) for at_us, line in scenario.actions if line.split()[0] != command]
         yield {"actions": others}
 
-    # Next, leave out runs of `size` actions. Halve the size when a whole pass removes nothing.
+    # Next, leave out blocks of `size` actions. Halve the size when a whole pass removes nothing.
     size = len(scenario.actions)
     while size:
         length_before = len(scenario.actions)

@@ -37,7 +37,7 @@ class _Setting(NamedTuple):
     is_fallback: bool
 
     def rank(self, bonus_s: float = 0) -> tuple[bool, float]:
-        """Return a sort key by which the setting that all nodes must adopt is the greatest.
+        """Return a sort key. All nodes must adopt the setting with the greatest key.
 
         A regular setting beats any fallback. `bonus_s` shifts the comparison of ages in this
         setting's favor.
@@ -119,7 +119,10 @@ class TimeChecker:
         self._kept = max(filter(None, kept), key=_Setting.rank, default=None)
 
     def has_spread(self, clusters: list[Cluster]) -> bool:
-        """Return True if all nodes follow the kept setting, or one made at nearly the same time."""
+        """Return True if all nodes have adopted the setting that `note_kept` has remembered.
+
+        A setting that ranks higher, or was made at nearly the same time, is accepted too.
+        """
         if self._kept is None:
             return True
         times = [time for cluster in clusters if (time := cluster.time()) is not None]

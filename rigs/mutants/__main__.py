@@ -14,7 +14,7 @@ import sys
 from raftnow.tools.sim.faults.mutants import MutatedSources
 from rigs.mutants.killers import Killer
 
-# A mutant that needs more than this many bytes is detected by its MemoryError.
+# The memory limit in bytes. A mutant that exceeds it gets a MemoryError, and so counts as detected.
 _MEMORY = 2 << 30
 
 # Not every operating system can limit the memory of a process.

@@ -99,7 +99,7 @@ def mutants(only: str = "", on_progress: Callable[[str], object] = print) -> dic
 
 
 def _run_trial(mutant: Mutant | None, killers: Sequence[str]) -> Trial:
-    """Run `killers` in a subprocess, on `mutant` or, for None, on the unmodified firmware."""
+    """Run `killers` on `mutant` in a subprocess. If `mutant` is None, the firmware is unchanged."""
     trial = Trial(mutant)
     texts = json.dumps(mutant.texts() if mutant else {}).encode()
     # The limit grows with the number of killers, because the trial of the unmodified firmware runs

@@ -95,7 +95,10 @@ class Killer:
             return is_detected, f"{type(error).__name__}: {text[:160]}"
 
     def _run_test(self, test: Callable[[], None]) -> tuple[bool, str]:
-        """Run `test`, and return the result for a pass. `run` catches the error of a failure."""
+        """Run `test`. If it passes, report that no bug was detected.
+
+        If it fails, its exception propagates to `run`, which judges it.
+        """
         test()
         return False, "passes"
 

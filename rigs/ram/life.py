@@ -55,7 +55,7 @@ _PEER_PAUSE_MS = 1000
 _LED_PEER_PAUSE_MS = 4000
 _KEY = "sensor %03d"
 _LARGE_VALUE = 1 << 20
-# The store cannot hold this many keys.
+# This number of keys is deliberately more than the store can hold.
 _KEYS = 300
 ORDINARY_KEYS = 20
 # In an ordinary cluster, a peer pauses this long between single writes.
@@ -153,7 +153,10 @@ class IdleLife(Workload):
         return chip
 
     def _boot_and_play(self) -> Script:
-        """Measure the idle board's garbage as follower and as leader, and then its free heap."""
+        """Measure how much an idle board allocates, first as a follower and then as the leader.
+
+        Finally, record how much heap is free after a garbage collection.
+        """
         yield self._has_peer_as_leader
         self._world.admin.push(packing.load(IDLE_APP).bundle)
         yield lambda: "waits" in self.chip.output()
@@ -269,7 +272,7 @@ class _Life(Workload):
         self._run_peers_until(lambda: len(self._peer().raft.sessions.ids()) == SESSIONS_MAX)
 
     def _fill_store(self) -> None:
-        """Give each peer a lock, and fill the store except for the space of _SPARE_KEYS keys."""
+        """Give each peer a lock, and fill the store until only _SPARE_KEYS more keys would fit."""
         for node in self._world.alive():
             node.leases.claim(LOCK + b"pump %d" % node.id, _LOCK_MS)
         self._run_peers_until(lambda: len(self._store.leases()) == len(self._world.alive()))
@@ -292,7 +295,10 @@ class _Life(Workload):
         return self._peer().running.state_machine
 
     def _advance(self, now_us: int) -> None:
-        """Let the peers catch up with the chip and make their writes, at most once per _STEP_US."""
+        """Run the peers up to the chip's time, and start their writes that are due.
+
+        To save time, this is done at most once per `_STEP_US`.
+        """
         # The chip's clock starts at 0, but the peers had already run until `_boot_us`.
         now_us += self._boot_us
         if now_us < self._due_us:
@@ -389,7 +395,7 @@ class _Life(Workload):
         yield lambda: self._store.get("writes") > writes + self._case.tasks
 
     def _follow_through_relay(self) -> Script:
-        """Keep the leader's frames from the board for a while, so that it asks for a relay node."""
+        """Put the board out of the leader's range for a while, so that it asks for a relay node."""
         self._on_progress("out of the leader's range")
         self._out_of_range = self._peer().raft.leader
         self._sent_types.clear()
@@ -462,8 +468,9 @@ class BusyLife(_Life):
         super()._from_chip(frame)
 
     def _play(self) -> Script:
-        """Let the app hold its memory through snapshots and relaying, and record the heap's
-        figures.
+        """Measure the heap while the board exchanges snapshots and uses a relay node.
+
+        The app keeps its share of the heap allocated all the while.
         """
         collections = self.chip.collections
         self.largest_block_bytes = median_low(block for _, block in collections[-_SAMPLES:])
@@ -500,10 +507,10 @@ class Overload(_Life):
         super().__init__(case, on_progress)
 
     def _play(self) -> Script:
-        """Make the app exhaust the heap in each way, and record the error that the board prints.
+        """Make the app run out of memory in several ways, and record each error message.
 
-        A way is a (key, value) that controls the app. A value of -n means all the free heap except
-        n bytes.
+        Each item of `_ways` is a (key, value) to write, which tells the app what to allocate. A
+        value of -n means all the free heap except n bytes.
         """
         for key, value in self._ways:
             self._on_progress(f"{key} = {value}")
@@ -533,7 +540,7 @@ class DeepSleeper(_Life):
     def _play(self) -> Script:
         """Let the node do its hardest work while the app sleeps deep in the stack.
 
-        The least stack that was left is recorded in `spare_stack_bytes`.
+        `spare_stack_bytes` records how much of the stack was never used.
         """
         yield from self._send_snapshot()
         yield from self._receive_snapshot()

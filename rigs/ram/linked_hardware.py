@@ -77,7 +77,7 @@ class StubUdpSocket(StubSocket):
         self.unread = b""
 
     def send(self, data: bytes) -> int:
-        """Prepare the answer of the time server or the DNS server to the request `data`."""
+        """Act as the time server or the DNS server, and prepare the reply to the request `data`."""
         # A request of 48 bytes is for the time server, and any other is a DNS query.
         if len(data) == 48:
             # An SNTP reply has a header, the request's timestamp, and the server's two timestamps.

@@ -111,7 +111,7 @@ _LARGE_BLOCK = 8192 + 16  # a bytearray(8192) and its header
 
 
 def measure(on_progress: Callable[[str], None] = print, names: Sequence[str] = NAMES) -> dict:
-    """Run the measurements of these names, and update them in RESULTS.
+    """Run the named measurements, and save their figures in RESULTS.
 
     Returns:
         The JSON report: {name: its figures}, and `missed`, {figure: the distance to its limit, or
@@ -237,7 +237,7 @@ def task_memory() -> dict[str, int]:
 
 
 def socket_memory() -> dict[str, int]:
-    """Return the heap bytes of the modules that an app's first socket and first DNS lookup load."""
+    """Return how much heap the socket code and the DNS resolver take, in bytes."""
     sources = {path.name: path.read_bytes() for path in (_SOCKETS, STUB_HARDWARE)}
     with OfficialInterpreter(with_firmware(sources)) as chip:
         return json.loads(chip.run(_SOCKETS.stem))

@@ -18,7 +18,7 @@ from rigs.costs.workload import CHIP, Script, Workload, world_of_peers
 from rigs.ram.board import EmulatedBoard
 from rigs.ram.life import IDLE_APP
 
-# The free heap is measured after each of this many garbage collections, and the median is used.
+# The figure for the free heap is the median of this many samples, one per garbage collection.
 _SAMPLES = 7
 _SETTLE_MS = 1000
 _WRITE_MS = 200
@@ -46,7 +46,7 @@ class UsbViewer(Viewer):
         self._world.after(50_000, self._uart.exchange, b"")
 
     def _overhear(self, frame: bytes) -> None:
-        """Do nothing: only the board hears the air."""
+        """Do nothing, because this viewer gets its frames only through the board's USB link."""
 
     def _step_collector(self) -> None:
         """Exchange bytes with the board, and pass the frames that it has sent to the collector."""
@@ -144,7 +144,7 @@ class LinkCosts(WatchedLife):
         self._count_elections(term)
 
     def _measure_missed_frames(self, role: str) -> Script:
-        """Record the share of the nodes' frames that the viewer misses, labeled by `role`."""
+        """Record the percentage of frames that the viewer misses. `role` is the board's role."""
         yield from self._pause(_SETTLE_MS)
         term = self._peer().raft.term
         self.frames.clear()

@@ -39,7 +39,7 @@ async def write(cluster: object, start: asyncio.Event) -> None:
 
 
 async def main() -> None:
-    """Print, as JSON, the heap of a task that awaits an event, and of one that awaits `set`."""
+    """Print, as JSON, how much heap a task takes while it awaits an event or awaits `set`."""
     store = KeyValueStore()
     members = Configuration([(node_id, 1, VOTER, node_id) for node_id in (1, 2, 3)])
     raft = Raft(1, 1, members, store, None, Settings(), lambda n: 0)

@@ -38,7 +38,7 @@ Progress = Callable[[str], object]
 
 
 def run(parts: Sequence[str], seed: int, save: bool, progress: Progress) -> dict:
-    """Run some of PARTS or, if there are none, the quick searches and a few traces.
+    """Run the given `parts` (see PARTS). By default, run the quick searches and a few traces.
 
     Args:
         parts: What to run.

@@ -126,7 +126,10 @@ class CoreTracer:
         yield
 
     def _step(self, raft: "Raft", message: "Message", *_: object) -> _Hook:
-        """Keep `message` for the other hooks, and record entries accepted without an append."""
+        """Keep `message` for the other hooks.
+
+        Also record the case that they miss, in which the node accepts entries but appends none.
+        """
         self._message = message
         yield
         matched = raft.ack_state.matched_index
@@ -135,7 +138,10 @@ class CoreTracer:
             self._note_entries(raft, matched, matched)
 
     def _step_down(self, raft: "Raft", *_: object) -> _Hook:
-        """Record UpdateTerm for a new term, or else StepDown if a leader or candidate gave up."""
+        """Record UpdateTerm if the term changes.
+
+        Record StepDown if a leader or a candidate gives up its role within the same term.
+        """
         term = raft.term
         role = raft.role
         yield

@@ -47,7 +47,7 @@ def validate(traces: list[dict]) -> list[str | None]:
 
 
 def _with_voter_set(event: dict) -> dict:
-    """Return `event` with its voters, if any, as a set, which JSON could not express."""
+    """Return `event` with any list of voters converted to a set. JSON has no sets."""
     if "voters" in event:
         return event | {"voters": set(event["voters"])}
     return event

@@ -45,7 +45,7 @@ class VirtualAir:
     def call(self, name: str, *args: object) -> Any:
         """Bring the medium up to date, and call the method `name` with `args`.
 
-        If this class has no such method, that of the simulator's `Air` is called.
+        The method is looked up on this object first, and then on the simulator's `Air`.
         """
         with self._clock.lock:
             self.run()
@@ -83,6 +83,7 @@ class VirtualAir:
 
     def run(self) -> None:
         """Handle the boards' datagrams, and deliver the frames and confirmations that are due."""
+        # Read until the socket is empty, which raises BlockingIOError.
         with contextlib.suppress(BlockingIOError):
             while True:
                 self._handle(*self._socket.recvfrom(65536))

@@ -30,7 +30,7 @@ WAKE = struct.Struct("qQq?")
 _STDIN = 0
 # If a board reads the clock this many times without waiting, its time advances by 1 ms.
 _READS_PER_MS = 200
-# Once a board has gone this long without a sleep, those reads advance its time by 10 ms instead.
+# If a board keeps polling the clock for this long without a sleep, the step grows from 1 to 10 ms.
 _LOOP_MS = 20
 # These two tags belong to the dynamic section of an ELF file.
 _DT_PLTRELSZ = 2
@@ -169,7 +169,10 @@ class BoardClock:
     # --- waiting ---
 
     def _sleep(self, due_us: float, events: dict[int, int] | None = None) -> None:
-        """Wait for `due_us` or for `events`, {file: poll mask}. It may return earlier."""
+        """Wait until `due_us`, or until one of the `events` ({file: poll mask}) occurs.
+
+        The wait may end early, for example because of a timer callback or Ctrl-C.
+        """
         with self._waiting:
             if not self._is_signalled:
                 for file, mask in (events or {}).items():

@@ -281,7 +281,10 @@ class VirtualBoards:
                 self._boards[name].start()
 
     def boot_to_repl(self, name: str, **options: Any) -> str:
-        """Add a board with the `options` of `add`, start it, and return its output at the REPL."""
+        """Add a board with the `options` of `add`, and start it.
+
+        Return what the board has printed up to the first REPL prompt.
+        """
         self.add(name, **options)
         self.start(name)
         return self.wait_for(name, ">>> ")

@@ -25,7 +25,7 @@ LAYOUTS = {"raft": partitions.RAFTNOW, "stock": partitions.STOCK}
 ENVIRONMENT = {
     "MICROPYPATH": f"{HERE}:.frozen",
     "TZ": "UTC0",
-    # Without a home, the REPL cannot save its history.
+    # An unusable home folder keeps the REPL from writing a history file.
     "HOME": os.devnull,
 }
 

@@ -61,7 +61,10 @@ class NorFlash:
             self._file.write(page)
 
     def replace(self, address: int, data: bytes | memoryview) -> None:
-        """Overwrite the bytes at `address` atomically, for data that ESP-IDF makes power-safe."""
+        """Overwrite the bytes at `address` atomically.
+
+        Real flash cannot do that. This stands in for NVS, which ESP-IDF protects from power cuts.
+        """
         self._file.seek(address)
         self._file.write(data)
 

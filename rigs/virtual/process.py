@@ -25,8 +25,8 @@ from rigs.virtual.port import SerialPort
 # machine.reset_cause() for each kind of reset.
 CAUSES = {"power": 1, "hard": 2, "panic": 2, "wdt": 3, "deepsleep": 4, "soft": 5}
 
-# Each time that a board computes for this long without sleeping, simulated time advances
-# (board_clock.py). A step of the firmware takes far less on a host.
+# The length of a time slice. A board that computes without sleeping advances simulated time once
+# per slice (board_clock.py). On a host, a step of the firmware is far shorter than a slice.
 SLICE_US = 20_000
 _REBOOT_US = 200_000  # the minimum time between two boots; a real board takes longer
 # Input and output that could not be delivered are tried again after this time.
@@ -229,11 +229,11 @@ class VirtualBoard:
             self._wakes_at = self._clock.now_us
 
     def stall(self, time_us: int) -> None:
-        """Give the board no turn for this long, as if it waited in a driver."""
+        """Suspend the board for `time_us`, as if it were blocked in a driver."""
         self._stalled_until = self._clock.now_us + time_us
 
     def waits_for(self) -> tuple[float, list]:
-        """Return when `run` is next due, in µs, and the files whose input makes it due earlier."""
+        """Return (time in µs, files). `run` is due at that time, or when a file is readable."""
         if self._clock.now_us < self._stalled_until:
             return self._stalled_until, []
         due_us = min(self._wakes_at, self._watchdog_due, self._reboots_at)

@@ -169,6 +169,8 @@ def mount(esp32: object) -> bool:
         vfs.mount(vfs.VfsLfs2(block_device), "/")
         return True
     except OSError:
+        # There is no valid file system. The first block shows whether the flash is blank or
+        # corrupt.
         pass
 
     first = bytearray(_BLOCK)

@@ -66,6 +66,7 @@ class Ending:
         self._fail_over_locks()
         self._free_store_space()
         self._demand_gateway()
+        # The features must also recover after all nodes have lost power together.
         self._note("all nodes restart")
         for node in self._house.nodes(with_battery=True):
             node.kill(lasts_s=0.5)
@@ -126,7 +127,7 @@ class Ending:
         return True
 
     def _demand_write(self) -> None:
-        """Demand that a write of each node that does not sleep is committed."""
+        """Demand that each node can commit a write. Nodes on a battery are exempt."""
         for node in self._house.nodes():
             self._demand_write_of(node)
 
@@ -163,7 +164,7 @@ class Ending:
         self._world.run(300)
 
     def _demand_time(self) -> None:
-        """Demand that all nodes know the right time of day, unless none of them knows any."""
+        """If any node knows the time of day, demand that all nodes have the right time."""
 
         def has_spread() -> bool:
             nodes = self._house.nodes()
@@ -225,7 +226,7 @@ class Ending:
         self._demand("room in the store", delete_log)
 
     def _demand_keys(self) -> None:
-        """Demand that each node that is always awake has its ephemeral key and its expiring key.
+        """Demand that every mains-powered node has its ephemeral key and its expiring key.
 
         A node on a battery may have such keys too, but a node that is gone must have none.
         """
@@ -262,7 +263,7 @@ class Ending:
         return [each.channel for each in self._house.wifi.broker.in_range_of(node.id)]
 
     def _follow_router_advice(self) -> None:
-        """Do what `status` advises if the router reaches no node, or only the leader."""
+        """If the router reaches no node, or only the leader, do what `status` advises."""
         near = [node for node in self._house.nodes() if self._router_channels(node)]
         if not near:
             self._note("the router is moved nearer")
@@ -277,7 +278,11 @@ class Ending:
                 )
 
     def _demand_wifi(self) -> None:
-        """Demand that the cluster is on an access point's channel, and the apps in range join."""
+        """Demand that the apps get Wi-Fi.
+
+        The cluster must be on the channel of an access point, and every node in range of that
+        access point must be connected.
+        """
         house = self._house
 
         def have_joined() -> bool:
@@ -292,7 +297,7 @@ class Ending:
             self._demand("Wi-Fi for the apps", have_joined, _PATIENT_MS)
 
     def _check_status(self) -> None:
-        """Require that `raftnow status` reports no problem that a healthy house should not have."""
+        """Require that `raftnow status` reports no problems, apart from those that are excused."""
         problems: list[dict] = []
 
         def collect_problems() -> None:

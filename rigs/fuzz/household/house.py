@@ -128,7 +128,10 @@ class HouseNode(AppNode):
             super().power_on()
 
     def boot(self) -> None:
-        """Boot, and act out the harmful settings: one mutes the radio, and one causes a crash."""
+        """Boot, and simulate the effect of a bad setting if the node has one.
+
+        The setting UNHEARD mutes the radio, and the setting CRASHING crashes the firmware.
+        """
         super().boot()
         self.radio.is_mute = lambda: getattr(self.config, UNHEARD.name) == UNHEARD.value
         if getattr(self.config, CRASHING.name) == CRASHING.value:
@@ -225,7 +228,9 @@ class House(Observer[HouseNode]):
         self.close_gaps()
 
     def _set_up_router(self, random: Random) -> None:
-        """Draw the router's channel and its flaws: slow DHCP, missed probes and nodes out of range.
+        """Give the router a random channel and random flaws.
+
+        The possible flaws are slow DHCP, missed probes, and nodes that are out of range.
 
         Sometimes a repeater on another channel is added, with flaws of its own.
         """
@@ -268,18 +273,20 @@ class House(Observer[HouseNode]):
     def has_space(self) -> bool:
         """Return True if another board may be added.
 
-        A house with rooms in a row is limited to five, because six may need minutes to elect a
-        leader.
+        A house with rooms in a row is limited to five boards, because six may need minutes to elect
+        a leader.
         """
         return len(self.boards) < (5 if "row" in self.features else 6)
 
     def nodes(self, with_battery: bool = False) -> list[HouseNode]:
-        """Return the nodes of `boards`, by default only those that do not sleep."""
+        """Return the nodes in the house. Nodes on a battery are left out, unless `with_battery`."""
         boards = [board for board in self.boards if with_battery or not board.is_on_battery]
         return [board.node for board in boards if board.node]
 
     def close_gaps(self) -> None:
-        """Renumber the rooms, so that no room without a mains-powered board splits the house.
+        """Renumber the rooms, so that the mains-powered boards are in consecutive rooms.
+
+        A gap between those rooms would split the cluster.
 
         A board on a battery ends up at most one room beyond the last mains-powered board.
         """

@@ -70,7 +70,10 @@ class _Generation(Checks):
         return (node.id, node.boots) in self.boots
 
     def have_majority(self, nodes: list[HouseNode]) -> bool:
-        """Return True if `nodes` are a majority in the committed and all later configurations."""
+        """Return True if `nodes` include a majority of the voters.
+
+        That must hold for the committed configuration, and for any that is not yet committed.
+        """
         nodes = [node for node in nodes if self.includes(node)]
         intact = {node.durable.identity for node in nodes}
         configurations = [self.configuration]
@@ -149,8 +152,9 @@ class Invariants(Observer[HouseNode]):
         self.world.observers.insert(0, self)
 
     def check_change(self, field: int, before: tuple, number: int) -> None:
-        """Check that a change of the app or settings was requested, or is a rollback during a
-        trial.
+        """Check that a change of the app or of the settings is legitimate.
+
+        The change must either have been requested, or be a rollback during a trial.
 
         `field` is APP or SETTINGS, and `number` is its new value. `before` is the metadata before
         the change.

@@ -150,8 +150,8 @@ class Owner:
     def _guarding_data(self) -> Iterator[None]:
         """Check that the command in this block causes no "data loss".
 
-        It may delete a board's files only after a question that says so, and may never take a
-        board that the owner still has out of the cluster file.
+        The command must ask before it deletes a board's files. And as long as the owner has a
+        board, that board must stay in the cluster file.
         """
         boards = {board.mac: board for board in self._house.boards}
         entries = [entry for entry in ClusterConfig.load(self.file).boards if entry.chip in boards]
@@ -333,7 +333,7 @@ class Owner:
         return self._push_settings(f"(vote = false on node {node.id})")
 
     def _lose(self, nodes: list[HouseNode]) -> None:
-        """Take `nodes` out of the house as broken, and wait until they count as silent."""
+        """Let `nodes` break down for good, and wait until the cluster regards them as silent."""
         node_ids = [node.id for node in nodes]
         self._note(f"nodes {node_ids} break")
         for node in nodes:
@@ -358,7 +358,10 @@ class Owner:
         return remove(node_id)
 
     def _restore_quorum(self) -> bool:
-        """Recover the cluster if it has no majority, or else await a leader. Return success."""
+        """Get the cluster working again, and return whether that has succeeded.
+
+        A cluster that has lost its majority is recovered. Otherwise, this just waits for a leader.
+        """
         if self._lacks_majority():
             return self._recover()
         return bool(self._world.run_until_true(self._world.leader, _ELECTION_MS))
@@ -386,9 +389,7 @@ class Owner:
         return self._follow_recipe(*self._replacement_steps(node))
 
     def do_erase(self) -> bool:
-        """Erase a node's flash, flash it again, and recover the cluster if that has cost its
-        majority.
-        """
+        """Erase a board, and set it up again. If the majority is now lost, recover the cluster."""
         node = self._choose_dispensable_node()
         if node is None:
             return False
@@ -525,7 +526,8 @@ class Owner:
     def do_repair(self) -> bool:
         """Damage one node's store, and either repair it now or leave the repair for later.
 
-        This needs at least three up-to-date nodes, including all voters, to detect the damage.
+        Nothing is done unless the cluster could detect the damage. For that, all voters must be up
+        to date, and at least three nodes in total.
         """
         self._house.await_calm()
         world = self._world
@@ -578,7 +580,7 @@ class Owner:
     # Unfinished recipes
 
     def next_chore(self) -> Callable[[], bool] | None:
-        """Return the next step of a recipe that is unfinished, or None."""
+        """Return the next step of an unfinished recipe, or None if all recipes are finished."""
         cluster = ClusterConfig.load(self.file)
         checks = self._world.checks
         nodes = self._house.nodes(with_battery=True)
@@ -586,6 +588,8 @@ class Owner:
             return self._recover
         if cluster.is_compromised:
             return self._lock_out
+        # Remove the nodes that have left the house: first the members of the cluster, and then
+        # those that only the cluster file still lists.
         for member, _, role, chip in checks.configuration.members:
             is_there = any(node.id == member and chip in (0, node.identity.chip) for node in nodes)
             if role != REMOVED and not is_there:

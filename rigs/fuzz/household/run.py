@@ -138,7 +138,11 @@ class HouseholdRun:
         self.world.run(1000 * random.choice((0, 0, 1, 4)))
 
     def _begin_fault(self, name: str, random: Random) -> None:
-        """Begin a fault soon. Half of the time, the next step does not wait for its end."""
+        """Schedule the fault `name`.
+
+        Half of the time, return at once, so that the fault can overlap with the next step.
+        Otherwise, run until the fault has ended.
+        """
         seconds = random.uniform(1, 8)
         fault = getattr(self._house, "fault_" + name)
 

@@ -13,8 +13,8 @@ import airlink
 import utime
 
 # The heap grows in large steps when a garbage collection frees too little, and takes that memory
-# from ESP-IDF. A pair (a, b) means that while at most a bytes of heap are in use, ESP-IDF has b
-# bytes left. The figures were measured with the official image.
+# from ESP-IDF. Each pair is (the most bytes of heap in use at this step, the bytes that ESP-IDF
+# then has left). The figures were measured with the official image.
 _GROWTH_STEPS = ((51_000, 98_304), (112_000, 41_000))
 _LEFT_AT_LAST = 100
 _TIMERS = 4
@@ -126,7 +126,7 @@ def _on_timer(activation: int) -> None:
 
 
 def memory_left() -> int:
-    """Return the bytes that MicroPython's heap leaves for ESP-IDF, and so for Wi-Fi.
+    """Return how many bytes ESP-IDF has left for Wi-Fi, after MicroPython has taken its heap.
 
     The heap grows in _GROWTH_STEPS. As on a chip, garbage is collected only when the heap would
     have to grow. Collecting at every call would take most of a node's time.

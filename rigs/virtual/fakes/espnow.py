@@ -116,8 +116,9 @@ class _PeersTable(dict):
         return word
 
     def write(self, word: int) -> None:
-        """Set the dict's header word. Changing the length would corrupt a chip's heap, so it
-        panics.
+        """Set the dict's header word.
+
+        On a real chip, changing the length would corrupt the heap, so this fake panics.
         """
         if word >> _LENGTH_SHIFT != len(self):
             _chip.panic()
@@ -372,7 +373,10 @@ class _ESPNow(io.IOBase):
     # --- polling ---
 
     def ioctl(self, request: int, flags: int) -> int:
-        """Implement the stream ioctls for poll(), which waits on the socket. Always writable."""
+        """Implement the stream ioctls that `poll` uses.
+
+        `poll` really waits on the socket that leads to the air. An active radio is always writable.
+        """
         self._is_polled = True
         if request == _GET_FILENO:
             self._stay_readable()
@@ -396,7 +400,7 @@ class _ESPNow(io.IOBase):
     # --- sending ---
 
     def send(self, mac: bytes, message: bytes, sync: bool = True) -> bool:
-        """Broadcast `message`, whichever peer `mac` names. With `sync`, wait until it is sent."""
+        """Broadcast `message`, regardless of `mac`. With `sync`, wait until it is sent."""
         self._check_active()
         message = memoryview(message)
         mac = _check_mac(mac)

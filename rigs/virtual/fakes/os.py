@@ -76,7 +76,10 @@ builtins.print = lambda *values, file=_both, **options: _print(*values, file=fil
 
 
 def dupterm(stream: io.IOBase | None = None, index: int = 0) -> io.IOBase | None:
-    """Set the second console. It gets what `print` writes; dupterm_notify() reads its input."""
+    """Set the second console.
+
+    It gets a copy of all that is printed. Its input is read by `dupterm_notify`.
+    """
     global _second
     previous = _second
     _second = stream

@@ -100,7 +100,10 @@ class Nemesis:
         self._on_progress(f"{at_s:6.1f} s  {fault}")
 
     def _choose_fault(self, kind: str) -> Fault:
-        """Pick a fault of this kind. Half of them target the leader, which does the most harm."""
+        """Pick a fault of this kind.
+
+        Half of the time, the leader is made a victim on purpose, because that does the most harm.
+        """
         random = self._random
         nodes = list(self._nodes)
         if kind == "blackout":

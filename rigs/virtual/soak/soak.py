@@ -27,9 +27,9 @@ HISTORY = DATA / "soak" / "history.txt"
 SETTLE_S = 60
 DRAIN_S = 30  # time for pending requests to finish after the last fault
 STEP_S = 0.01
-# Flash operations take time, so that power cuts can interrupt them. But they are faster than on a
-# real chip. A bug may allow two leaders for only a moment, and writes must finish within that
-# moment to expose it.
+# Flash operations must take some time, or no power cut could interrupt one. But these times are
+# shorter than a real chip's: if a bug allows two leaders for just a moment, only a write that
+# finishes within that moment exposes it.
 FLASH: dict = {"program_us": 200, "erase_us": 4000}
 # This delay is so short that removed and demoted nodes are voters again before the next faults.
 SETTINGS = {"promote_ms": 2000}
