@@ -30,7 +30,7 @@ from raftnow.host_ui.model.watch import POLL_S, Watch
 from raftnow.raft.message import NOBODY
 
 SHOW_S = 0.2
-# These are the headers and widths of the columns that come before the columns of the keys.
+# These are the headers and widths of the table's first columns. One column per key follows them.
 FACTS = ("node", "role", "term", "vote", "last", "flash", "commit", "apply", "KB free/low")
 WIDTHS = (6, 10, 5, 5, 5, 6, 7, 6, 12)
 NARROW = 70  # A terminal with fewer characters per line, such as on a phone, hides DETAILS.
@@ -96,7 +96,8 @@ class Terminal(App):
         self._columns = None  # the table's layout: (node ids, keys, widths, hidden columns)
         self._simulated = SimulationControl(watching.link)
         self._node_actions = NodeActions(watching.live, watching.link.client, self._simulated)
-        self._selected = 1  # the id of the simulated node on which the keys act
+        # Keyboard shortcuts act on the simulated node with this id.
+        self._selected = 1
 
     def compose(self) -> ComposeResult:
         self._state = Label("looking for the nodes …", id="state", markup=False)
@@ -163,7 +164,7 @@ class Terminal(App):
         """Mark the row of the selected node."""
         if self._table.cursor_type != "row":
             self._table.cursor_type = "row"
-            # The nodes have turned out to be simulated, so more keys are available.
+            # The nodes have turned out to be simulated, so more keyboard shortcuts are available.
             self.refresh_bindings()
         if self._table.cursor_row != row:
             self._table.move_cursor(row=row)
@@ -208,7 +209,8 @@ class Terminal(App):
 
     def _selected_parts(self) -> list[dict] | None:
         """Return the parts of the selected node, or None if it is switched off."""
-        # `check_action` offers the calling actions only for simulated nodes.
+        # The nodes are simulated, because `check_action` otherwise disables every action that calls
+        # this method.
         assert self._simulated.state is not None
         return self._simulated.state.nodes.get(self._selected)
 

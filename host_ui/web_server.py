@@ -45,7 +45,8 @@ class PasswordCheck:
         self._password = password
         self._due_s = 0.0  # the earliest time of the next attempt
         self._turn = asyncio.Lock()  # This lock serves its waiters in the order of their arrival.
-        # Each address has a lock of its own, so only one of its attempts waits for `_turn`.
+        # An attempt first takes the lock of its address. So at most one attempt per address waits
+        # for `_turn`.
         self._queues = weakref.WeakValueDictionary[str | None, asyncio.Lock]()
 
     async def accepts(self, address: str | None, candidate: str) -> bool:

@@ -101,6 +101,7 @@ def restart(link: Link, node: int, timeout_s: float) -> None:
     # A node's `boot` changes each time that the node starts.
     old_boot = reading.boot
     _, epoch = old_boot
+    # The request names the current epoch, so a duplicate cannot restart the node a second time.
     request = link.client.admin_request(node, ADMIN_RESTART, epoch, link.now_ms())
     # The reply may be lost, so a change of the node's `boot` also counts as success.
     link.run(lambda: nodes[node].boot != old_boot or request.state == STATE_REJECTED, timeout_s)
@@ -127,8 +128,8 @@ def repair(link: Link, node: int, timeout_s: float) -> None:
     if leader != node and link.is_diverged(leader):
         raise LinkError("the leader's store has diverged: see 'raftnow status' first")
 
-    # Refuse if `node` reports no divergence but another node does: the user probably means that
-    # other node. If no node reports one, go ahead, because a store can be wrong unnoticed.
+    # If only another node reports a diverged store, the user probably means that node, so refuse.
+    # If no node reports one, go ahead, because a store can be wrong without anyone noticing.
     if not link.is_diverged(node):
         for other in sorted(link.current_members().keys() - {node}):
             if link.is_diverged(other):

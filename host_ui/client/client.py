@@ -70,8 +70,8 @@ COLLECTOR_SILENT_MS = 5000
 COMMAND_TIMEOUT_MS = 5000
 # A leader that is in radio range sends at least one frame within this time.
 LEADER_SILENCE_MAX_MS = 250
-# Request numbers count up from a random start. This limit on the start leaves half of their range
-# free for counting.
+# Request numbers count up from a random first number. That number is below this limit, so that at
+# least half of the range remains for counting.
 FIRST_REQUEST_MAX = 1 << 29
 # The secret number is stored in the low 4 bits of a frame's first byte (raft.wire).
 _SECRET_NUMBERS = 16
@@ -336,6 +336,7 @@ class Client:
         last_seen_ms = {node: known.last_seen_ms for node, known in self.nodes.items()}
         if not last_seen_ms:
             raise ValueError("no node is reachable, so the time was not set")
+        # Use the node that was seen last, unless the leader has been seen recently.
         node = max(last_seen_ms, key=lambda node: last_seen_ms[node])
         if self.leader:
             _, leader = self.leader
@@ -450,6 +451,7 @@ class Client:
             if now_ms - command.started_ms < LEADER_SILENCE_MAX_MS:
                 return None
 
+        # Leave out the node of the previous attempt, unless it is the only known node.
         last_seen_ms = {
             node: known.last_seen_ms for node, known in self.nodes.items() if node != command.node
         }
@@ -482,7 +484,7 @@ class Client:
         return length
 
     def _on_handshake(self, node: int, epoch: int, now_ms: int) -> None:
-        """Retransmit the requests that `node` ignored before it had completed the handshake."""
+        """Retransmit the requests to `node`, which ignored them until the handshake was done."""
         self._commands.on_handshake(node, epoch, now_ms)
         self._reads.on_handshake(node, now_ms)
 
@@ -543,7 +545,7 @@ class Client:
             self.other_versions[sender] = version
 
     def _note_leader(self, message: Message, now_ms: int) -> None:
-        """Take the sender of `message` as the leader, unless a newer term has a known leader."""
+        """Record the sender of `message` as the leader, unless a newer term has a known leader."""
         self._leader_alive_ms = now_ms
         if self.leader is not None:
             known_term, _ = self.leader

@@ -28,8 +28,8 @@ TICK_S = 0.01
 RETRY_MS = 100
 # A read that does not advance for this long moves to another node.
 FAILOVER_MS = 1500
-# `watch` uses a local copy of the store. A linearizable read confirms that copy this many times per
-# timeout.
+# `watch` uses a local copy of the store, and regularly confirms it with a linearizable read. The
+# interval between those reads is the timeout divided by this number.
 _CONFIRMATIONS = 5
 _OWN_CLOCK = "use the host's own clock"
 # {an attribute of `cluster` that exists only in an app: advice for a script that uses it}
@@ -46,7 +46,10 @@ APP_ONLY = {
 
 
 async def pause() -> None:
-    """Wait before the next poll. Waiting for the socket instead is not possible on Windows."""
+    """Sleep until the next poll is due.
+
+    The link is polled because waiting for its socket is not possible on Windows.
+    """
     await asyncio.sleep(TICK_S)
 
 
@@ -174,7 +177,10 @@ class Connection(StoreApi):
         await self._wait(lambda: False, 1000 * seconds)
 
     async def reaches_quorum(self) -> bool:
-        """Return whether the node that was read last serves a linearizable read within 1.5 s."""
+        """Try a linearizable read, and return whether it succeeds within 1.5 s.
+
+        The read goes to the node that answered the previous read.
+        """
         assert self._read_node, "there has been no read"
         # The key is arbitrary, because only the success of the read matters.
         reading = await self._read_once(self._read_node, key_range("0"), LINEARIZABLE)
@@ -219,6 +225,7 @@ class Connection(StoreApi):
             await self._wait(lambda: False, RETRY_MS)
 
     async def _write_once(self, command: bytes, end_ms: float) -> Command:
+        """Submit `command`, and wait for its result until `end_ms`. Return the finished write."""
         write = self._client.change(self._node, command, self._link.now_ms())
         write.result_timeout_ms = end_ms - write.started_ms
         try:
@@ -233,7 +240,10 @@ class Connection(StoreApi):
         return store_of(reading.mirror.snapshot())
 
     async def _fetch(self, keys: KeyRange, level: int, part: int = STORE) -> Reading:
-        """Read `keys` or another `part`, and fail over until a node answers. Raises Unavailable."""
+        """Read `keys` from the store, or read another `part`, such as the list of members.
+
+        A failed read is repeated, on another node if possible. Raises Unavailable at the timeout.
+        """
         end_ms = self._link.now_ms() + self._timeout_ms
         failed: dict[int, int] = {}  # {node: when its last read began}
         while self._link.now_ms() < end_ms:
@@ -260,7 +270,7 @@ class Connection(StoreApi):
         )
 
     async def _read_once(self, node: int, keys: KeyRange, level: int, part: int = STORE) -> Reading:
-        """Read from `node` without failover. Give up after FAILOVER_MS without progress."""
+        """Read from `node` only. Give up if the read makes no progress for FAILOVER_MS."""
         now_ms = self._link.now_ms
         reading = self._client.read(node, now_ms(), level, part, keys=keys)
         try:
@@ -316,7 +326,8 @@ class Connection(StoreApi):
             return has_copy and self._copy.revision != revision
 
         def is_quorum_lost() -> bool:
-            # The timeout starts again with each confirmation by a quorum, and with each warning.
+            # The timeout restarts whenever a quorum confirms the copy, and whenever a watcher has
+            # raised Unavailable (`warned_ms`).
             waited_ms = self._link.now_ms() - max(self._confirmed_ms, warned_ms)
             # A single failed read does not prove that the quorum is lost, because the script may
             # have blocked the event loop during that read.

@@ -131,11 +131,11 @@ COMPONENTS = {
         {"position": Role(0, options={"pos": True, "val_tpl": _OR_ZERO})},
     ),
 }
-# A key whose entry names no component gets one of these, depending on its type.
+# If a key's entry has no `component`, the type of its value selects one of these components.
 _DEFAULT_COMPONENTS = ("number", "switch", "text")
-# Abbreviated names save heap on the gateway. Every option for which the gateway or a Role has a
-# default must be listed here. The user's value then gets the same name as the default, and so
-# replaces it.
+# Options are abbreviated to save heap on the gateway. A user's option replaces a default only if
+# both have the same name. So every option for which the gateway or a Role has a default must be
+# listed here.
 ABBREVIATIONS = {
     "command_template": "cmd_tpl",
     "device": "dev",
@@ -163,7 +163,7 @@ _STATE_CLASSES = {
 
 
 def expand(entities: dict[str, Any]) -> dict[str, dict]:
-    """Check the table `entities` of a cluster file, and return it as a gateway needs it.
+    """Check the table `entities` of a cluster file, and convert it to the gateway's format.
 
     Raises:
         EntityError: For the first mistake.
@@ -173,7 +173,8 @@ def expand(entities: dict[str, Any]) -> dict[str, dict]:
     entries = {name: _gateway_entry(name, declared) for name, declared in entities.items()}
 
     for name, declared in entities.items():
-        # Each key that an entity names, such as a light's brightness, needs an entry too.
+        # An option can refer to another key, such as the one that holds a light's brightness. That
+        # key needs an entry too.
         for option, role in _roles(declared).items():
             key = declared[option]
             if key not in entries:
@@ -190,7 +191,7 @@ def expand(entities: dict[str, Any]) -> dict[str, dict]:
 
 
 def decode_entry(entry: dict) -> dict:
-    """Return an entry of `expand`, with its options named as in the cluster file where possible."""
+    """Convert an entry that `expand` made back to the cluster file's names, where possible."""
     names = {short: name for name, short in ABBREVIATIONS.items()}
     # The options are stored as a JSON object with a comma in place of its opening brace.
     options = json.loads("{" + entry.get("options", "}").removeprefix(","))
@@ -262,7 +263,7 @@ def _gateway_entry(name: str, declared: dict[str, Any]) -> dict:
 
 
 def _options_for_named_keys(declared: dict[str, Any]) -> dict[str, Any]:
-    """Return the MQTT topics and templates for the keys that an entity's options name."""
+    """Return the MQTT topics and templates for the other keys to which an entity refers."""
     options: dict[str, Any] = {}
     for option, role in _roles(declared).items():
         key = declared[option]

@@ -122,6 +122,7 @@ class Fault:
         return None
 
     def _groups_error(self) -> str | None:
+        """Return advice if the groups of nodes do not suit this kind of fault, or else None."""
         if self.kind == "cut":
             is_count_valid = len(self.groups) == 2
             advice = "give the direction, like: cut 1 to 3"
@@ -338,7 +339,7 @@ class FaultInjector:
         return [self.client.admin_request(leader, operation, node, now_ms) for node in fault.nodes]
 
     def _restart(self, node: int, now_ms: int) -> Command:
-        """Restart a board as `raftnow restart` does, which needs no permission for faults."""
+        """Restart a board as `raftnow restart` does. This works even if faults are disabled."""
         if node not in self.client.nodes:
             raise FaultError(f"{self.client.label(node)} does not answer: is it on?")
         _, epoch = self.client.nodes[node].boot

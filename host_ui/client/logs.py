@@ -17,12 +17,13 @@ from raftnow.raft.message import STALE
 
 # A node that has nothing more to send is polled at this interval.
 ROUND_MS = 600
-# Polls are this far apart on average. At that rate, their replies fill half of a serial line.
+# Polls are this far apart on average. At that rate, the replies use half the capacity of a serial
+# line.
 POLL_MS = 50
 # A node that has been silent for this long is not polled.
 SILENT_MS = 3000
-# Polls for output come first, because a node soon overwrites its output. A poll for a crash log is
-# therefore ranked as if it were due this much later.
+# A node soon overwrites its output, so polls for output have priority. To rank the polls, this
+# delay is added to the due time of each poll for a crash log.
 _CRASH_WAITS_MS = 500
 # A node is polled more often for this long after its boot.
 _YOUNG_S = 3
@@ -71,9 +72,9 @@ class _Reader:
         self.is_complete = False
 
     def turn_ms(self) -> int:
-        """Return the sort key by which due readers are polled, lowest first.
+        """Return a sort key. Of the readers that are due, the lowest key is polled first.
 
-        A crash log counts as due later than it is, so that printed output has priority.
+        A crash log's key includes an extra delay, so that printed output has priority.
         """
         if self.log == _OUTPUT:
             return self.due_ms
@@ -100,7 +101,10 @@ class _OutputReader(_Reader):
         self._gap_notice = ""
 
     def note_boot(self, boot: tuple, now_ms: int) -> Iterator[Line]:
-        """If the node has restarted, poll it at once, because it may soon sleep again."""
+        """Check whether the node has restarted. If so, yield its last lines and start over.
+
+        The next poll is then due at once, because the node may soon sleep again.
+        """
         incarnation, _ = boot
         # A node gets its incarnation when it joins, which changes `boot`. That change must not look
         # like a restart, so `boot` is not recorded until the node has an incarnation.
@@ -179,8 +183,8 @@ class _OutputReader(_Reader):
             # A node that has just woken may be waiting for a poll before it sleeps again.
             return now_ms + 2 * POLL_MS
         if is_at_end or is_overrun:
-            # Wait for the next round, which all nodes share. A node that prints more than can be
-            # read waits too, or it would be polled without a pause.
+            # Wait for the next round, which all nodes share. This also applies after an overrun: a
+            # node that prints faster than it can be read would otherwise be polled without a pause.
             return now_ms - now_ms % ROUND_MS + ROUND_MS
         return now_ms
 
@@ -288,7 +292,7 @@ class LogFollower:
                 self._readers[node] = output, crash_log
 
     def _take_answers(self, now_ms: int) -> list[Line]:
-        """Return the lines from the polls that have finished, and from restarts."""
+        """Return the lines that finished polls have delivered, and any notices of restarts."""
         lines: list[Line] = []
         for reader in self._all_readers():
             reading = reader.reading
@@ -302,7 +306,7 @@ class LogFollower:
         return lines
 
     def _poll(self, now_ms: int) -> None:
-        """Poll for the reader whose turn it is, at an average of at most one poll per POLL_MS."""
+        """Send the poll of the next due reader. On average, polls are at least POLL_MS apart."""
         if now_ms >= self._poll_ms and (due := self._due_readers(now_ms)):
             # After a late poll, the next may follow sooner, but by no more than one interval.
             self._poll_ms = max(self._poll_ms, now_ms - POLL_MS) + POLL_MS
@@ -311,7 +315,7 @@ class LogFollower:
             reader.reading = self._client.read(reader.node, now_ms, STALE, LOGS, query=query)
 
     def is_complete(self, node: int) -> bool:
-        """Return True once the logs of `node` are read up to where they ended at the first poll."""
+        """Return True once everything that `node` had logged by the first poll has been read."""
         return node in self._readers and all(reader.is_complete for reader in self._readers[node])
 
     def skip_to(self, positions: dict[int, int]) -> None:

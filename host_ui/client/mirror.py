@@ -12,15 +12,16 @@ from raftnow.firmware.store.encoding import (
     value_end,
 )
 
-# A range consists of two encoded keys: its first key, and the first key after it.
+# A range is a pair of encoded keys: (start, end). It includes the start, but not the end.
 KeyRange = tuple[bytes, bytes]
 
 
 def key_range(key: str | None, prefix: str = "") -> KeyRange:
     """Return the range of one `key`, or if `key` is None, of the keys that begin with `prefix`.
 
-    A key followed by a zero byte is the next possible key. The byte RESERVED sorts after every
-    character, so a prefix followed by RESERVED sorts after all keys with that prefix.
+    A range excludes its end. For one key, the end is the next possible key: the same key plus a
+    zero byte. For a prefix, the end is the prefix plus the byte RESERVED, which sorts after every
+    character.
     """
     if key is not None:
         return encode_key(key), encode_key(key) + b"\0"

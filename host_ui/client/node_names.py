@@ -46,6 +46,6 @@ def node_names(nodes: Iterable[int], count: int, names: Mapping[int, str]) -> st
 
 
 def or_one_of(names: Mapping[int, str]) -> str:
-    """Return the end of an error message that offers the names, or "" if there are none."""
+    """Return text like ", or one of attic, shed" for an error message; "" without names."""
     known = ", ".join(printable(name) for _, name in sorted(names.items()) if name)
     return f", or one of {known}" if known else ""

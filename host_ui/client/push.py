@@ -128,7 +128,10 @@ class Push:
         return not self._unsent_offsets
 
     def _check_can_finish(self, node: int, status: AppStatus) -> None:
-        """Set `problem` if `node`, which still lacks chunks, has no room or no rounds are left."""
+        """Set `problem` if `node` cannot get its missing chunks.
+
+        That is the case if its flash is too full, or if this was the last round.
+        """
         label = self._client.label(node)
         needed_kb = len(self._bundle) // 1024 + SPARE_KB
         has_ignored_app = self._rounds > 0 and status.incoming_app != self._number

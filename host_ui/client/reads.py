@@ -164,7 +164,10 @@ class ClientReads:
         self._poll_at_ms = 0
 
     def on_frame(self, message: Message, now_ms: int) -> KnownNode:
-        """Record contact with the sender and return its KnownNode, which is new after a restart."""
+        """Record contact with the sender, and return its KnownNode.
+
+        If the sender has restarted, its old KnownNode is replaced by an empty one.
+        """
         boot = (message.incarnation, message.epoch)
         peer = self.nodes.get(message.src)
         if peer is None or boot > peer.boot:
@@ -276,6 +279,8 @@ class ClientReads:
 
         urgency, _, node = min(candidates)
         peer = self.nodes[node]
+        # Continue a partly finished read, or start a new one. A new read asks for the store, except
+        # that periodic polls cycle through the parts in TURNS.
         part = STORE
         if urgency == _PARTLY_READ:
             assert peer.poll is not None
@@ -298,7 +303,7 @@ class ClientReads:
         return False
 
     def on_handshake(self, node: int, now_ms: int) -> None:
-        """Retransmit the reads from `node`, which ignored them before the handshake."""
+        """Repeat the read requests to `node`, which ignored them before the handshake."""
         for reading in list(self._pending.values()):
             if reading.node == node:
                 self._send_poll(reading, now_ms)
@@ -358,6 +363,7 @@ class ClientReads:
         mirror = reading.mirror
         reply = reading.chunks
         boot = (message.incarnation, message.epoch)
+        # `moment` identifies the state of the store from which the node made this page.
         moment = (message.applied_index, message.digest)
         # After a restart of the node, the mirror's revision is no longer valid.
         if mirror.boot not in (None, boot):

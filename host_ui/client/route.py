@@ -124,7 +124,7 @@ class Route:
         return self.is_usb and now_ms - self._usb_ms >= _USB_OUTAGE_MS
 
     def problem(self) -> str:
-        """Return where the search has found nothing, and what to do."""
+        """Return a message that says where the search has looked in vain, and what to do."""
         texts = []
         if self.usb is not None:
             texts.append(f"no node answers on USB: {self.usb.problem or 'wait a moment'}")

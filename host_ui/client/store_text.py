@@ -89,7 +89,10 @@ def expiring_keys(store: KeyValueStore) -> dict[Key, str]:
 
 
 def _owners(store: KeyValueStore, kind: bytes) -> dict[str, int]:
-    """Return {name: owner's node id} of the leases whose key is the byte `kind` plus a name."""
+    """Return {name: owner's node id} for the leases of one `kind`: locks or ephemeral keys.
+
+    A lease's key consists of the byte `kind`, followed by the name.
+    """
     leases = store.leases().items()
     return {key[1:].decode(): _owner_id(lease) for key, lease in leases if key[:1] == kind}
 
@@ -273,8 +276,10 @@ def read_values(what: str, present: Value, *texts: str, needs_string: bool = Fal
 def _read_operand(what: str, present: Value, name: str, text: str, needs_string: bool) -> Value:
     """Parse one operand for `read_values`. `name` is the operand's name in error messages."""
     if what == "add":
+        # Text that cannot be parsed falls through to the clearer error below.
         with contextlib.suppress(ValueError):
-            # The second argument of `parse_text` is a sample of the wanted type.
+            # Parse the text twice. Without a second argument, `parse_text` guesses the type, which
+            # exposes a word like "true". With the sample value 0, it must produce a number.
             is_boolean = type(parse_text(text)) is bool
             delta = parse_text(text, 0)
             if type(delta) is int and not is_boolean:
@@ -299,7 +304,7 @@ def _read_operand(what: str, present: Value, name: str, text: str, needs_string:
 
 
 def _unquote(text: str) -> str | None:
-    """Return the string that `text` spells in double quotes, or None if it is not of that form."""
+    """Parse `text` as a JSON string in double quotes. Return None if it is not one."""
     with contextlib.suppress(ValueError):
         if text.startswith('"') and text.endswith('"'):
             return json.loads(text)
@@ -307,7 +312,10 @@ def _unquote(text: str) -> str | None:
 
 
 def editable_text(value: Value) -> str:
-    """Format a value for an input field, so that `read_values` gives it back for the same key."""
+    """Format a value for an input field.
+
+    If the text is submitted unchanged for the same key, `read_values` parses it to the same value.
+    """
     assert value is not None
     # A string needs quotes if it is empty, or if it has quotes of its own that would be removed.
     needs_quotes = isinstance(value, str) and (not value or _unquote(value) is not None)

@@ -9,7 +9,7 @@ from raftnow.host_ui.model.recording import FAULT
 
 
 def _fault_of(event: Event) -> Fault | None:
-    """Return the fault whose injection `event` records, or None for any other event."""
+    """If `event` records that a fault was injected, return that fault. Otherwise return None."""
     # A fault's text can be invalid if the recording has been edited.
     with suppress(FaultError):
         if event.kind == NOTE and event.text.startswith(FAULT):

@@ -230,6 +230,7 @@ class Search:
         del self.found[self._most :]
 
     def _add_older(self, has_time: Callable[[], bool]) -> None:
+        """Search further back, until there are enough matches or `has_time()` is false."""
         while len(self.found) < self._most and has_time():
             numbered_item = next(self._unsearched, None)
             if numbered_item is None:

@@ -9,8 +9,8 @@ from raftnow.host_ui.model.events import Mark
 from raftnow.raft.message import RESULT
 
 HOP_MS = 550  # how long a mark travels; a real transmission takes about a millisecond
-# A mark is not shown if it would have to wait longer than this. The limit allows for a write
-# through a follower, whose result waits for four earlier marks, or more with a relay node.
+# A mark is not shown if it would have to wait longer than this. The limit is long enough for a
+# write through a follower: its result waits for four earlier marks, or more with a relay node.
 DELAY_MAX_MS = 5 * HOP_MS
 
 
@@ -25,8 +25,8 @@ class Journeys:
         """Return by how many ms to delay `mark`, or None to leave it out.
 
         Call this once for each mark, in order. To keep the view calm, routine frames such as
-        heartbeats are left out. So is a mark while another of the same type, sender and addressee
-        is still under way.
+        heartbeats are left out. A mark is also left out if another mark with the same type, sender
+        and addressee is still moving.
         """
         if not mark.is_notable:
             return None

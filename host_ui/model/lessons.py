@@ -95,7 +95,7 @@ class Lesson:
 
     @property
     def is_over(self) -> bool:
-        """True from the last step on."""
+        """True once playback has reached the last step, and no question awaits an answer."""
         return self._player.number >= max(self.steps, default=0) and not self.asks
 
     @property
@@ -113,7 +113,7 @@ class Lesson:
         return [number for number in self.steps if number <= self._player.number]
 
     def _previous_step(self) -> int | None:
-        """Return the number of the last step that playback has left, if any."""
+        """Return the item number of the last step before the playback position, if any."""
         reached = self._reached_steps()
         if self.step is not None:
             reached.pop()

@@ -185,7 +185,7 @@ def _clauses(kind: int, data: bytes) -> list[tuple[int, bytes, bytes]]:
 
 
 def _changes(clauses: list[tuple[int, bytes, bytes]]) -> Iterator[str]:
-    """Yield a few words for each change that a user has asked for in a log entry's `clauses`."""
+    """Yield a short description of each change in `clauses`, except for internal changes."""
     for op, key, encoded in clauses:
         is_lock = key[:1] == LOCK
         is_internal = key >= RESERVED and not is_lock

@@ -69,7 +69,10 @@ class ObservedLog:
         return [(start, term) for start, term in self.runs if start <= index]
 
     def with_segment(self, segment: "ObservedLog") -> "ObservedLog":
-        """Return this log updated with the knowledge that it contains a leader's `segment`."""
+        """Merge a leader's `segment` into this log, and return the result.
+
+        Call this once the node's real log is known to contain the segment.
+        """
         runs = list(segment.runs)
         last = segment.last
         first, first_term = runs[0]

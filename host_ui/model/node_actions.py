@@ -83,7 +83,7 @@ class NodeActions:
         return label, "partition " + " / ".join(sides)
 
     def _isolated_nodes(self, now_ms: int) -> set[int]:
-        """Return the nodes that are partitioned off."""
+        """Return the first group of the active partition, which is the side that was split off."""
         for fault in active_faults(self._history.model, now_ms):
             if fault.kind == "partition":
                 return set(fault.groups[0])
@@ -130,10 +130,10 @@ class NodeActions:
                 return
 
     def _has_partition_ended(self, fault: Fault, age_ms: int) -> bool:
-        """Return True if `fault` is a partition, but voters on two of its sides have one leader.
+        """Return True if `fault` is a partition that has evidently ended.
 
-        With real boards, a common leader is the only sign that another host has ended the
-        partition.
+        The evidence is that voters on different sides follow the same leader. With real boards,
+        that is the only sign that another host has ended the partition.
         """
         # Both sides may still name the same leader if the partition lets some frames pass, or if it
         # is new. That would not prove that it has healed.

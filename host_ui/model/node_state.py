@@ -84,7 +84,8 @@ class NodeState:
     lowest_free_kb: int | None = None  # the lowest `free_kb` since the app was first started
     uptime_s: int | None = None
     leader_rssi: int | None = None  # the strength of the leader's frames at this node, in dBm
-    via: int | None = None  # the relay node that this node asks to repeat its frames, if any
+    # This node asks the relay node `via` to repeat its frames. None means that it needs no relay.
+    via: int | None = None
     via_ms: int = 0  # the time of the node's last relay request
     incarnation: int | None = None
     epoch: int | None = None
@@ -109,7 +110,10 @@ class NodeState:
 
     @property
     def reported_state(self) -> str | None:
-        """Why the node has no role, if a simulator has reported that, as in a lesson."""
+        """Why the node has no role: "crashed", "removed" or "joining". Otherwise None.
+
+        Only a simulator reports these states, for example in a lesson.
+        """
         if self.is_off:
             return "crashed" if self.is_member else "removed"
         return None if self.is_member else "joining"
@@ -127,7 +131,11 @@ class NodeState:
 
     @property
     def last_applied(self) -> int | None:
-        """The applied index. A leader applies on commit, and reports only its commit index."""
+        """The applied index.
+
+        A leader reports only its commit index. That index is used instead, because a leader applies
+        entries as soon as it commits them.
+        """
         return self.commit_index if self.role == LEADER else self.applied_index
 
     @property

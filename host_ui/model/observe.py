@@ -454,7 +454,7 @@ def _record_applied(
 
 
 def _record_store(node: NodeState, store: Store, now_ms: int) -> None:
-    """Record that the node has `store`, and when each of its values has changed."""
+    """Record that the node has `store`. Note `now_ms` for each key whose value has changed."""
     if node.store is not None:
         old = node.store.values
         new = store.values
@@ -509,10 +509,10 @@ def _record_members(model: Model, members: Iterable[tuple]) -> None:
 
 
 def _mark_distant_nodes(model: Model, leader: NodeState, table: dict, now_ms: int) -> None:
-    """Set `is_distant` on the nodes that the leader receives, but this host does not.
+    """Set `is_distant` on the nodes whose frames reach the leader, but not this host.
 
-    `table` is the leader's neighbour table, which counts the frames from each node. The leader
-    receives a node if that node's row has changed since the previous table.
+    `table` is the leader's neighbour table, which counts the frames from each node. So if a node's
+    row has changed since the previous table, its frames reach the leader.
     """
     before = model.neighbours
     model.neighbours = NeighbourTable(leader.node_id, leader.epoch, now_ms, table)
@@ -524,6 +524,7 @@ def _mark_distant_nodes(model: Model, leader: NodeState, table: dict, now_ms: in
         return
 
     for node in model.nodes.values():
+        # The node must have been silent for this host ever since the previous table.
         seen_ms = max(node.last_seen_ms, model.unverified_ms.get(node.node_id, node.last_seen_ms))
         was_silent = node.silent and seen_ms + SILENT_MS <= before.at_ms
         reaches_leader = table.get(node.node_id) != before.links.get(node.node_id)

@@ -13,7 +13,7 @@ MERGE_MS = ROUND_MS + 200  # how long a line waits for the same line from other 
 
 
 def with_time(text: str, at_ms: int, now_ms: int) -> str:
-    """Put the local time of `at_ms` before `text`, with the date unless that is today's."""
+    """Prefix `text` with the local time of `at_ms`. Add the date if it is not today."""
     now_s = time.time()
     then = time.localtime(now_s + (at_ms - now_ms) / 1000)
     today = time.localtime(now_s)
@@ -59,9 +59,10 @@ class NodeOutput:
         self._merge(link, now_ms)
 
     def _merge(self, link: Link, now_ms: int) -> None:
-        """Move waiting lines to the output, merging a text that several nodes print into one line.
+        """Move the waiting lines to the output.
 
-        A line waits until all nodes have printed the same text, but no longer than MERGE_MS.
+        If several nodes print the same text, their lines are merged into one. A line therefore
+        waits until all nodes have printed its text, but no longer than MERGE_MS.
         """
         # The nodes in the cluster file count even if this host has not received them yet.
         node_count = len(link.listed_nodes | link.client.nodes.keys())

@@ -118,7 +118,10 @@ class Player:
         self._at_ms = cursor.at_ms
 
     def jump(self, back: bool = False) -> Event | None:
-        """Seek to the next event (the previous one if `back`), pause, and return it, or None."""
+        """Seek to the next event, or the previous one if `back`, and pause there.
+
+        Return that event, or None if there is no such event.
+        """
         event = self.history.next_event(self.at_ms, back)
         if event is not None:
             self.go(event.at_ms)
@@ -140,7 +143,7 @@ class Player:
             self._seek(self.history.last_ms)
 
     def change_speed(self, steps: int) -> None:
-        """Speed up by `steps`, or slow down if negative. Slow motion leaves live mode."""
+        """Speed up by `steps`, or slow down if negative. Choosing slow motion ends live mode."""
         self._speed_index = max(0, min(self._speed_index + steps, len(SPEEDS) - 1))
         if self.live and self.speed > 1:
             self._speed_index = REAL_TIME  # The present cannot be played any faster.

@@ -254,7 +254,10 @@ class SceneBuilder:
         return links
 
     def _can_follow(self, nodes: dict[int, SceneNode], node_id: int, leader: int) -> bool:
-        """Return False if a known fault separates the node from `leader`, or stops either."""
+        """Return False if the node and `leader` are partitioned, or if either of them is gone.
+
+        Also return False if `leader` is no longer shown as a leader.
+        """
         is_apart = any((node_id in group) != (leader in group) for group in self.groups)
         has_leader = leader in nodes and nodes[leader].style == LEADS
         return has_leader and nodes[node_id].style != GONE and not is_apart
@@ -289,7 +292,7 @@ class SceneBuilder:
         return "No leader", "nothing can be committed until one is elected"
 
     def _may_be_out_of_range(self, model: Model, node_id: int) -> bool:
-        """Return True if this host does not receive the node, and does not know it to be off."""
+        """Return True if no frames arrive from the node, although it is not known to be off."""
         if node_id in self._off_since_ms:
             return False
         node = model.nodes.get(node_id)
@@ -336,7 +339,7 @@ class SceneBuilder:
         self.groups = sides
 
     def is_gone(self, node: NodeState) -> bool:
-        """Return True if `node` is powered off, or neither this host nor the leader receives it."""
+        """Return True if `node` is off, or its frames reach neither this host nor the leader."""
         if node.is_off is not None:
             return node.is_off
 
@@ -405,7 +408,7 @@ class SceneBuilder:
         return "switched off" if node_id in self._off_since_ms else "silent"
 
     def _card_lines(self, model: Model, node: NodeState, word: str, term: int | None) -> list[str]:
-        """Return the text of a node's card. `term` is None unless this host receives the node."""
+        """Return the text of a node's card. `term` is None if no frames arrive from the node."""
         return [_with_term(word, term)]
 
     def _timer_fraction(self, node: NodeState) -> float | None:

@@ -26,8 +26,8 @@ class Series:
     def take(self, model: Model, at_ms: int, first_ms: int) -> None:
         """Add a point at `at_ms` for each key whose numeric value has changed in `model`.
 
-        A key that is deleted or not a number has the value None. If that has been so since before
-        `first_ms`, the start of the history, the key is forgotten.
+        If a key is deleted or is no longer a number, its new point has the value None. The key is
+        forgotten once that point is older than `first_ms`, the start of the history.
         """
         newest = model.newest_store()
         if newest is None or newest.values is self._store:

@@ -34,7 +34,10 @@ class Line(NamedTuple):
 
 
 def node_heads(model: Model, is_narrow: bool = False) -> list[str]:
-    """Return a header for each node. With `is_narrow`, a large cluster omits the word "node"."""
+    """Return a column header for each node.
+
+    If `is_narrow` is true and there are many nodes, the headers leave out the word "node".
+    """
     nodes = model.node_ids()
     leader = model.leader()
     if is_narrow and len(nodes) > WORDS_MAX:

@@ -192,7 +192,7 @@ class Live(History):
         return self._writers[-1]
 
     def follow(self, link: Link, now_ms: int) -> None:
-        """Poll `link` and add its frames, and a note if contact is lost or regained."""
+        """Poll `link`, and add its frames. Also add a note if contact is lost or regained."""
         self.take(link.poll())
         self.tick(now_ms)
         self._add_absent_nodes(link, now_ms)
@@ -222,7 +222,7 @@ class Live(History):
             self.note(now_ms, None, self._recovery_note)
 
     def _add_absent_nodes(self, link: Link, now_ms: int) -> None:
-        """Add the nodes that have been asleep or off from the start: no frame reveals them."""
+        """Add the nodes that have been asleep or off from the start, and so have sent no frame."""
         nodes = self.model.nodes
         state = link.client.subscription.state
         simulated = state.nodes if state else {}
@@ -239,7 +239,7 @@ class Live(History):
                 nodes[node_id] = NodeState(node_id, now_ms, silent=True, votes=votes, name=name)
 
     def _ask_about_silent_nodes(self, link: Link, now_ms: int) -> None:
-        """Ask the leader for its neighbour table, to learn if it receives the silent nodes."""
+        """Ask the leader for its neighbour table, to learn whether it hears the silent nodes."""
         leader = self.model.leader()
         is_needed = any(node.silent for node in self.model.nodes.values())
         if is_needed and leader is not None and now_ms >= self._neighbours_ms:

@@ -149,7 +149,10 @@ class TraceChecker:
     # The methods below extract the claims from each type of frame.
 
     def _on_consistent_read(self, message: Message, source: Source) -> None:
-        """Record the highest confirmed index, which the answer to a client's read must include."""
+        """Record the highest index that had been confirmed to a client when this read began.
+
+        The answer to the read must reflect the log at least up to that index.
+        """
         confirmed = self.confirmed if self.confirmed else Fact(0, source)
         # A retransmitted read keeps its request number, so `setdefault` records only what was
         # confirmed at its first transmission.
@@ -200,6 +203,7 @@ class TraceChecker:
             self._record_leader(message.term, source)
         self._check_digest(message, source)
 
+        # A node that has voted in this term must neither change nor forget its vote.
         known = self.votes.get((message.term, source.who))
         if message.vote != NOBODY:
             self._record_vote(message.term, source, message.vote)
@@ -274,7 +278,7 @@ class TraceChecker:
         self._record_vote(term, source, source.who)  # A leader has voted for itself.
 
     def _record_vote(self, term: int, source: Source, candidate: int) -> None:
-        """Record the sender's vote for `candidate`, and check that it is its only one in `term`."""
+        """Record the sender's vote for `candidate`, and check that it votes only once in `term`."""
         key = term, source.who
         known = self.votes.get(key)
         if known is not None:

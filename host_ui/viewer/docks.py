@@ -43,7 +43,11 @@ def is_on_screen(widget: QWidget) -> bool:
 
 
 def column(*widgets: QWidget | None, stretched: QWidget | None = None) -> QWidget:
-    """Stack those `widgets` that are not None. Spare height goes to `stretched`, or below them."""
+    """Stack `widgets` vertically, skipping any that is None.
+
+    The widget `stretched` gets the spare height. Without it, the spare height stays empty at the
+    bottom.
+    """
     stack = QWidget()
     layout = QVBoxLayout(stack)
     layout.setContentsMargins(0, 0, 0, 0)
@@ -170,7 +174,7 @@ class Docks:
         self._preferences.put("geometry", self._window.saveGeometry().data().hex())
 
     def fit(self) -> None:
-        """Resize the panels if they or their numbers of rows have changed. Update the titles."""
+        """Update the panels' titles, and adapt their sizes to the open panels and their rows."""
         visible = [name for name, dock in self.docks.items() if is_on_screen(dock.widget())]
         for name, action in self.actions.items():
             action.setChecked(name in visible)
@@ -181,7 +185,7 @@ class Docks:
         self._fit_heights(visible)
 
     def _size_new_panels(self, visible: list[str]) -> None:
-        """Give their default size to the panels that are on screen for the first time."""
+        """Set each panel to its default size when it is on screen for the first time."""
         resize = self._window.resizeDocks
         for name in set(visible) - self._fitted:
             if name in BELOW:

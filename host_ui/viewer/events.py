@@ -134,7 +134,7 @@ class FilteredList(QWidget):
         self.error_label.setVisible(bool(problem))
 
     def show_rows(self, rows: list) -> None:
-        """Show `rows`, preserving the selection. Follow the end, unless scrolled up."""
+        """Show `rows`, preserving the selection. Scroll to the end, unless the user scrolled up."""
         model = self.model
         view = self.view
         old_rows = self.model.rows

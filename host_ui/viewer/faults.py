@@ -122,7 +122,8 @@ class FaultBanner(Banner):
     def enable_shortcuts(self, actions: dict[str, QAction]) -> None:
         """Enable the actions that `update_labels` has greyed out. Call this when the menu closes.
 
-        A disabled action ignores its shortcut, so the user would not learn why nothing happens.
+        A disabled action would silently ignore its shortcut. An enabled one shows an error that
+        tells the user why the fault is rejected.
         """
         for name in self._offers():
             actions[name].setEnabled(True)

@@ -163,10 +163,10 @@ class Form(QWidget):
         self.refresh()
 
     def _field_named_in(self, error: str) -> QLineEdit:
-        """Return the field whose name begins the message `error`, or else the value field."""
+        """Return the field that the message `error` is about. The default is the value field."""
         fields = {"node": self.node, "key": self.key, "expected": self.expected}
         for name, field in fields.items():
-            # An error begins with the field's name, or with "a" and the name, as in "a key ...".
+            # A message begins with the field's name, possibly after the article "a".
             if error.removeprefix("a ").startswith(name):
                 return field
         return self.value

@@ -140,6 +140,7 @@ def _share_inside(box: QRectF, path: QPointF, radius: float) -> float:
     # Add a margin of one and a half radii on each side.
     width = box.width() + 3 * radius
     height = box.height() + 3 * radius
+    # Measure the path in box widths or box heights, whichever gives the larger number.
     length_in_boxes = max(abs(path.x()) / width, abs(path.y()) / height, 1)
     # The edge is half a box away from the centre.
     return 0.5 / length_in_boxes

@@ -215,8 +215,8 @@ def _full_width(part: dict, metrics: QFontMetricsF) -> float:
 def _rows(parts: list[dict]) -> list[list[dict]]:
     """Split `parts` into rows.
 
-    The controls of the user's own hardware have negative pin numbers. If they do not fit in one
-    row, they are arranged in a square, like a keypad.
+    If the controls of the user's own hardware do not fit in one row, they are arranged in a square,
+    like a keypad. Such controls are recognized by their negative pin numbers.
     """
     own_controls = [part for part in parts if part["pin"] < 0]
     if len(own_controls) <= ROW_MAX:

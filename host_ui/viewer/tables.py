@@ -98,7 +98,7 @@ class Table(QTableWidget):
         return item
 
     def minimumSizeHint(self) -> QSize:
-        """Return Qt's minimum size, but no more than the rows need."""
+        """Return Qt's minimum size, capped at the size that fits all rows."""
         return super().minimumSizeHint().boundedTo(self.sizeHint())
 
     def sizeHint(self) -> QSize:
@@ -208,7 +208,7 @@ class _EntryPainter(QStyledItemDelegate):
         painter.drawRoundedRect(box, 4, 4)
 
     def _paint_texts(self, painter: QPainter, entry: LogCell, box: QRectF, line_px: int) -> None:
-        """Draw the entry's text above its note, or centred if there is only one of the two."""
+        """Draw the entry's text above its note. If only one of the two exists, centre it."""
         shift = 0.45 * line_px if entry.text and entry.note else 0.0
         text = f"{entry.text} {entry.sign}".strip()
         painter.setPen(theme.colour("text"))

@@ -84,7 +84,7 @@ class TimeChart(QWidget):
         interval_min_s = spacing_px / self._plot_width() * (last_ms - first_ms) / 1000
         step_ms = 1000 * next((s for s in TICKS_S if s >= interval_min_s), TICKS_S[-1])
 
-        # The labels lie on round times of day.
+        # Each label marks a time of day that is a multiple of the interval.
         start_ms = math.ceil((first_ms + wall_ms) / step_ms) * step_ms
 
         ticks = []

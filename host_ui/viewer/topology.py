@@ -43,8 +43,10 @@ CARD_GAP = 24  # the space between two cards, and the margin of the view
 SWITCH = QSizeF(40, 18)
 TIMER_HEIGHT = 8
 WIDTH_STEP = 8
-ZOOM_AT_PX = 560  # In a larger view, the cards are magnified.
-STRETCH = 1.4  # The cards are magnified in a view larger than this.
+# The cards are magnified if both sides of the view are longer than this.
+ZOOM_AT_PX = 560
+# This is the largest ratio of width to height for a ring of cards.
+STRETCH = 1.4
 GLIDE_SHARE = 0.25  # fraction of the remaining distance that a node moves in each repaint
 AS_TEXT = "The Nodes and Events panels show the same information as text"
 LEFT = Qt.AlignmentFlag.AlignVCenter
@@ -131,7 +133,11 @@ class TopologyView(QWidget):
 
     @property
     def _mark_radius(self) -> float:
-        """The radius of a mark. Marks are small where heartbeats at full speed crowd the view."""
+        """The radius of a mark.
+
+        Marks are small while heartbeats are shown, because the view is then crowded. Lessons are
+        the exception, as they play slowly.
+        """
         is_crowded = self.moving.beats and not self._is_lesson
         small = REACH * 1.2
         large = REACH * 2 * min(1, self._zoom)
@@ -165,7 +171,7 @@ class TopologyView(QWidget):
         return QSizeF(width + 2 * PAD, height + 2 * PAD)
 
     def _arrange(self) -> None:
-        """Move the cards towards their places, as large as they can be without touching."""
+        """Move the cards towards their places, and zoom as far as possible without overlap."""
         nodes = self.scene.nodes
         line_height = self.fontMetrics().height()
         self._sizes = {node: self._card_size(scene_node) for node, scene_node in nodes.items()}
@@ -184,6 +190,7 @@ class TopologyView(QWidget):
         zoom = self._largest_zoom(card_width, card_height, ring_width, ring_height)
         self._zoom = zoom
 
+        # Place each card. Its `x` and `y` run from 0 to 1 across the ring of its group.
         boxes = {}
         for node, scene_node in nodes.items():
             group, x, y = scene_node.place
@@ -280,7 +287,7 @@ class TopologyView(QWidget):
             self._paint_node(painter, scene_node, QRectF(QPointF(), self._sizes[node]))
             painter.restore()
 
-        # While the view shows the past, it has a warning frame and a notice.
+        # While the view shows the past, draw a border in the warning colour, and a notice.
         if self.past:
             painter.setPen(QPen(colour("warn"), 4))
             painter.setBrush(Qt.BrushStyle.NoBrush)
@@ -296,7 +303,7 @@ class TopologyView(QWidget):
         return font
 
     def _paint_marks(self, painter: QPainter) -> None:
-        """Draw the marks. Without a legend, each gets a caption if there is space for it."""
+        """Draw the marks. If no legend is shown, add a caption to each mark where one fits."""
         radius = self._mark_radius
         flights = list(self.marks_in_flight())
         occupied = list(self.boxes.values())
@@ -385,7 +392,7 @@ class TopologyView(QWidget):
         self._parts.paint(painter, scene_node, QPointF(card.center().x(), row.bottom() + 8))
 
     def _paint_card(self, painter: QPainter, scene_node: SceneNode, card: QRectF) -> None:
-        """Draw the card's background and outline, and a frame around the selected card."""
+        """Draw the card's background and outline. The selected card also gets a dotted border."""
         is_gone = scene_node.style == GONE
         is_plain = scene_node.style == FOLLOWS and not scene_node.warning
         outline = colour("line" if is_plain else scene_node.colour)

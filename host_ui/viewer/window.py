@@ -61,7 +61,8 @@ READ_S = 0.008  # time budget for loading a recording in each repaint
 SIZE = 1366, 820  # the window's size in px, if the screen is large enough
 FRAME = 4, 48  # px allowed for borders and title bar, whose real size is only known later
 FOLDER = "recordings"
-# While a widget of such a type has the focus, these keys go to the widget and not to a shortcut.
+# Each pair is (widget class, keys). While such a widget has the focus, it receives those keys, and
+# they trigger no shortcut.
 OWN_KEYS = (
     (QAbstractButton | QComboBox, {Qt.Key.Key_Space}),
     (QAbstractItemView, {Qt.Key.Key_Left, Qt.Key.Key_Right, Qt.Key.Key_Home, Qt.Key.Key_End}),
@@ -125,7 +126,8 @@ class Window(QMainWindow):
         self.setWindowTitle(self.lesson.lesson.title if self.lesson else title)
         self.setAcceptDrops(self._drop is not None)
         for field in self.findChildren(QLineEdit):
-            # Text fields must leave drops to the window, or they would paste the app's path.
+            # A dropped app must reach the window. A text field would take the drop, and paste the
+            # path.
             field.setAcceptDrops(False)
 
         self._show_texts()

@@ -81,7 +81,7 @@ class Presenter:
     # View states.
 
     def view_state(self) -> dict:
-        """Return the view state. Events, marks and output are those since the previous call."""
+        """Return the view state. It includes only new events, marks and output."""
         now_ms = self._link.now_ms()
         self._actions.tick(now_ms)
         player = self._player
@@ -131,7 +131,8 @@ class Presenter:
     def _switch_to(self, model: Model) -> bool:
         """Make `model` the one that the page shows, and return whether the page must start over.
 
-        It must if `model` is another model, or has fewer events than the page has been sent.
+        The page starts over if it has been showing a different model, or if it has been sent more
+        events than `model` has.
         """
         if model is self._model and model.event_count >= self._sent_events:
             return False
@@ -248,7 +249,8 @@ class Presenter:
     def _frames_in_flight(self) -> list[list]:
         """Return [sign, sender, addressee, progress from 0 to 1] for each frame in flight.
 
-        Only a lesson needs this: it pauses, so the page cannot animate frames by its own clock.
+        Normally the page animates frames by its own clock. It needs this list only in a lesson,
+        where the frames must stop whenever playback pauses.
         """
         model = self._player.model
         at_ms = self._player.at_ms

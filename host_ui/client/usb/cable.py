@@ -58,7 +58,7 @@ class Cable:
         return node if node and node.cluster in cluster.hashes else None
 
     def refusal_text(self, cluster: ClusterConfig) -> str:
-        """Return why no node of `cluster` will answer at this port, or "" if one still may."""
+        """Return why this port cannot lead to `cluster`, or "" if a node may still answer here."""
         if self.is_broken:
             return f"the board at {self.port} is gone: plug it in again"
         if self.line.notice == Notice.NO_MEMORY:

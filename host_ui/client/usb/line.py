@@ -7,7 +7,8 @@ from typing import NamedTuple
 
 from raftnow.firmware.board import usb_tap
 
-# A tap counts as silent after this long. A working tap sends its state three times in this period.
+# The tap is the part of the firmware that forwards frames over USB. It counts as silent after this
+# long. A working tap sends its state three times in this period.
 SILENT_MS = 800
 # A KNOCK is a byte that the tap acknowledges, for flow control. An idle host sends a KNOCK at this
 # interval.
@@ -77,7 +78,7 @@ class Line:
         return True
 
     def outgoing(self, now_ms: int) -> bytes:
-        """Return the bytes to write now, which are no more than the node's console can hold."""
+        """Return the bytes to write now. Their number is limited to fit the node's input buffer."""
         data = b""
         if now_ms - self.heard_ms >= SILENT_MS and not self._has_probed:
             # The node has gone silent. If the board is at the REPL, it will echo this probe.

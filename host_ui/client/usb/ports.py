@@ -105,7 +105,8 @@ class Port:
     @contextlib.contextmanager
     def opened(self, read_s: float, write_s: float) -> Iterator[SerialTransport]:
         """Wait for the port if it is away, claim it, and open it. See `open_port`."""
-        # A port that has just returned can be busy, or lack its permissions, for a moment.
+        # A port that has just reappeared can be busy, or lack its permissions, for a moment. So the
+        # loop below ignores errors and retries until `end_s`.
         end_s = time.monotonic() + (_RETURN_S if self._is_on_usb() else 0)
         with contextlib.ExitStack() as stack:
             while True:
@@ -181,7 +182,8 @@ def _adapters() -> list[ListPortInfo]:
 def identity_of(name: str) -> str:
     """Return the string by which `locate` finds the port `name` again, or "" if it is gone.
 
-    The names of USB ports change, so the string has the adapter's serial number or else its socket.
+    The name of a USB port can change. So the string contains the adapter's serial number or,
+    failing that, the USB socket into which the adapter is plugged.
     """
     if adapter := _adapter_at(name):
         return _identity(adapter)
@@ -210,12 +212,15 @@ def try_claim(name: str) -> BinaryIO | None:
 
 
 def _try_want(name: str) -> BinaryIO | None:
-    """Take the lock that signals a wait for the port `name`. Return None if it is taken."""
+    """Take the lock that tells other processes that this one is waiting for the port `name`.
+
+    Return None if the lock is already held.
+    """
     return try_lock(shared_file(_canonical_name(name), "wanted"))
 
 
 def is_wanted(name: str) -> bool:
-    """Return True if a command waits for the claim on the port `name`."""
+    """Return True if a command is waiting to claim the port `name`."""
     # A waiting command holds this lock, so the attempt to take it fails.
     lock = _try_want(name)
     if lock is not None:
@@ -225,9 +230,10 @@ def is_wanted(name: str) -> bool:
 
 @contextlib.contextmanager
 def claimed(name: str) -> Iterator[None]:
-    """Take the port `name` from the USB link, and keep the link off it until the block ends.
+    """Claim the port `name` for a `with` block. The USB link gives up the port meanwhile.
 
-    On a host that cannot create lock files, no link runs, and the block runs without a claim.
+    If this host cannot create lock files, the OSError is ignored and the block runs without a
+    claim. The USB link cannot run on such a host either.
 
     Raises:
         BoardError: Another command keeps the port.
@@ -288,8 +294,8 @@ def _configure_or_close(
 def _release_lines(port: serial.SerialBase) -> None:
     """Switch DTR and RTS off, because they hold an ESP32-CAM in reset (micropython#17532).
 
-    Both change at once if possible: RTS alone resets most boards, and DTR alone starts the CAM's
-    bootloader.
+    If possible, both lines are switched in one step. With only RTS on, most boards would reset.
+    With only DTR on, the ESP32-CAM would start its bootloader.
     """
     with contextlib.suppress(OSError):  # Not every port has these lines.
         if sys.platform != "win32":

@@ -19,7 +19,8 @@ _CLAIMS_MS = 100  # the interval between checks whether another command wants a 
 # A running node answers within this time. Without an answer, the search opens the next port.
 _SEARCH_MS = 400
 _BOOT_MS = 3000  # the time to wait for a board that has restarted when its port was opened
-_RETRY_MS = 2000  # A port whose board has refused is opened again after this time.
+# If a port was opened but its board could not serve as the link, it is tried again after this time.
+_RETRY_MS = 2000
 # These times apply while one node serves as the link, and a better node is sought.
 _BETTER_SEARCH_MS = 1000  # This is longer than an election takes.
 _BETTER_SILENT_MS = 3000
@@ -137,7 +138,7 @@ class UsbRadio:
         )
 
     def problem(self) -> str:
-        """Return what was found on USB and what to do, while no node is in use."""
+        """Explain why no node is in use: what was found on USB, and what the user can do."""
         texts = {port: failure.text for port, failure in self._failures.items()}
         texts |= {
             cable.port: cable.silence_text() for cable in self._open_cables if cable.silence_text()
@@ -186,7 +187,7 @@ class UsbRadio:
         self._failures = {port: failure for port, failure in self._failures.items() if failure.text}
 
     def _close_the_others(self, now_ms: int) -> None:
-        """Close the cables at which no better node can be expected."""
+        """Close the unused cables, except those at which a better node may still answer."""
         others = [cable for cable in self._open_cables if cable is not self.cable]
         for cable in others:
             # The cable is not needed if its node has answered but was not chosen. Nor is it needed
@@ -241,7 +242,11 @@ class UsbRadio:
         return now_ms - failure.at_ms >= retry_ms
 
     def _open_port(self, port: str) -> None:
-        """Claim and open `port`. Raises BoardError, also if another command has or wants it."""
+        """Claim and open `port`.
+
+        Raises BoardError if the port cannot be opened, or if another command is using it or waiting
+        for it.
+        """
         claim = None if ports.is_wanted(port) else ports.try_claim(port)
         if claim is None:
             raise ports.BoardError(ports.in_use_text(port))

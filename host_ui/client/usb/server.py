@@ -63,7 +63,7 @@ class UsbServer:
         self._thread.start()
 
     def close(self) -> None:
-        """Close the ports, and leave the link to another command."""
+        """Close the ports, so that another raftnow command can take over the link."""
         self._is_closed = True
         self._thread.join()
 
@@ -82,7 +82,10 @@ class UsbServer:
             self.report = UsbReport(problem=f"this host cannot run the link: {error}")
 
     def _lock_name(self) -> str:
-        """Return the string that selects the lock file. Commands with the same one share a link."""
+        """Return the string that selects the lock file.
+
+        All raftnow commands that use the same lock file share one USB link.
+        """
         return f"{self.cluster.name} {self.cluster.secret.hex()}"
 
     def _stand_by(self, report_file: Path) -> None:
