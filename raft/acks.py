@@ -160,8 +160,8 @@ def _is_requested(raft: "Raft", message: "Message") -> bool:
     """Return True if the AppendEntries `message` requests an ack from this node."""
     slot = raft.configuration.slot(raft.identity)
     if slot is None:
-        # Our newest configuration does not list us, so we know of no bit for us in the ack mask.
-        # Reply to every eighth frame, so that the leader notices us.
+        # Our newest configuration does not list us, so we do not know which bit of the ack mask is
+        # ours. Reply to every eighth frame, so that the leader notices us.
         return message.count % 8 == raft.id % 8
     return (message.ack_mask & (1 << slot)) != 0
 

@@ -132,7 +132,7 @@ class Configuration:
     def next_incarnation(self, member: int) -> int:
         """Return an incarnation that the id `member` has never had."""
         if self.may_have_dropped(member):
-            # The id's last incarnation is unknown, so exceed the incarnations of all members.
+            # The id's last incarnation is unknown, so choose one that is higher than any member's.
             return 1 + max([m[_INCARNATION] for m in self.members])
         incarnation, _, _ = self.find(member)
         return incarnation + 1

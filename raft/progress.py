@@ -132,8 +132,8 @@ class AckSchedule:
         self.next_slot = 0  # where the round-robin choice of voters continues
         self.members: list[tuple[int, Progress]] = []  # each follower's (mask bit, progress)
         self.voter_mask = 0  # the ack mask that selects the voters among `members`
-        # To confirm our leadership for pending reads, a majority must ack an AppendEntries with a
-        # higher `seq` than this.
+        # Pending reads need a confirmation of our leadership. For that, a majority must ack an
+        # AppendEntries whose `seq` is higher than this value.
         self.confirm_seq = 0
         # The extra time that acks may spend in the receive buffer of an overloaded leader. The
         # leader waits that much longer before it asks again, so as not to add to its own load.

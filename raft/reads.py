@@ -32,8 +32,8 @@ if TYPE_CHECKING:
 
 CAPACITY = const(8)
 RESEND_MS = const(100)
-# The nodes space out their renewal retries, so that the leader receives about one in this time.
-# Faster retries could pile up in its queue, until all its answers came too late.
+# The nodes space out their retries of renewals, so that the retries reach the leader about this far
+# apart. Faster retries could pile up in the leader's queue, until all its answers came too late.
 _RENEWAL_GAP_MS = const(25)
 _REQUESTER_ID = const(0)  # the position of the id in a Requester
 _BY_LEASE = (codes.LEASE, codes.RENEWAL)
@@ -226,8 +226,8 @@ class ReadQueue:
             if read.level in _BY_LEASE and raft.has_lease():
                 read.index = read.unconfirmed_index
                 return
-            # Request acks now. A throttled leader does so only for a renewal: other reads wait for
-            # the acks of its regular heartbeats.
+            # Request acks now. If the leader is throttled, it requests them only for a renewal. Any
+            # other read then waits for the acks of the regular heartbeats.
             if raft.now_ms >= raft.throttled_until_ms or read.level == codes.RENEWAL:
                 progress.request_confirmation(raft)
         if progress.is_confirmed(raft, read.after_seq):

@@ -258,7 +258,8 @@ class Sessions:
         """
         session = self._open.get(session_id)
         if session is None:
-            # Eviction takes the least recently used session, so every open session was used later.
+            # The session has been evicted, so it was the least recently used. Its last use
+            # therefore came before the last use of every session that is still open.
             return NO_SESSION, 0, min(map(_last_used, self._open.values()), default=0)
         return _cached_result(session, _result_offset(session, sequence))
 

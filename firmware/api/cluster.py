@@ -25,8 +25,8 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.store.kvstore import KeyValueStore
 
-# Synchronisation can set the cluster clock back a little. A step back of at least this size means
-# instead that the cluster has a new time base.
+# Synchronisation can set the cluster clock back, but only a little. If the clock goes back by this
+# much or more, the cluster has a new time base.
 _JUMP_MS = const(1000)
 
 
@@ -114,9 +114,9 @@ class Cluster(StoreApi):
         """True while this node is in contact with a majority, and its copy of the store keeps up.
 
         While it is True, stale reads and watches reflect every write that was committed over 4 s
-        ago. It becomes False within 2 s if this node loses the leader or the majority. Two failures
-        take up to 4 s to notice: the others no longer hear this node, or the leader cannot commit a
-        write. If the setting `rate` is `farthest`, all these times are four times as long.
+        ago. It becomes False within 2 s if this node loses the leader or the majority. It takes up
+        to 4 s to become False if the others no longer hear this node, or if the leader cannot
+        commit a write. If the setting `rate` is `farthest`, all these times are four times as long.
         """
         return self._replica.is_current()
 

@@ -183,8 +183,9 @@ class LockState:
         if waited_ms >= replica.raft.settings.proposal_ms:
             return True
         if not replica.is_current():
-            # This node's store may be out of date, so it cannot tell whether the lock is free. Give
-            # up, unless the timeout is 0. That means "try once", and the try needs a quorum.
+            # This node's store may be out of date, so it cannot tell whether the lock is free. A
+            # positive timeout ends the wait now. A timeout of 0 means "try once", so that wait goes
+            # on: the one attempt needs a quorum.
             return self._timeout > 0
         return holder_of(self._leases, self._key, self._claim) != 0
 
@@ -201,8 +202,9 @@ class LockState:
             lost_ms = self._leases.valid_until_ms(self._claim)
             if now_ms < lost_ms:
                 return False
-            # The node may have been paused until after the time to leave. Even then, give the task
-            # CHECK_MS to leave its `async with` block, which is faster than a forced restart.
+            # If the node was paused, the deadline for leaving the lock may have passed already. The
+            # task still gets CHECK_MS to leave its `async with` block, which is faster than a
+            # forced restart.
             self._leave_ms = max(lost_ms + LEAVE_MS, now_ms) + CHECK_MS
         return True
 

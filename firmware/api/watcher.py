@@ -48,9 +48,9 @@ class Watcher:
 
     async def __anext__(self) -> "tuple[str, Any]":
         while True:
-            # Examine one key per turn of the event loop. If no keys are left, wait for the store's
-            # revision to change. Otherwise pass 0: no store has that revision, so `_follow` only
-            # yields.
+            # Examine one key per turn of the event loop. `_follow` waits until the store's revision
+            # differs from its argument. While keys remain to be examined, the argument is 0. No
+            # store has that revision, so `_follow` then only lets the other tasks run.
             store = await self._follow(self._revision if self._keys is None else 0)
             if self._keys is None:
                 self._keys = self._candidates(store, self._revision)

@@ -38,8 +38,8 @@ if TYPE_CHECKING:
 APP_CHUNKS_MAX = const(254)
 READ_ERRORS = OSError, ValueError, IndexError  # raised when reading a damaged file
 FLASHED = "raftnow-app.bundle"  # the file of the app flashed over USB, which has number 0
-# The package of app code that is frozen into the image. Its DIGESTS lists the digests of that code,
-# and each digest has a folder in the package.
+# This package holds the app code that is frozen into the image. It has one folder per digest of
+# that code, and its DIGESTS lists those digests.
 FROZEN = "raftnow_app"
 # The path of an app is this prefix, followed by the app's number.
 PREFIX = APP_FOLDER + "/"

@@ -26,9 +26,9 @@ if TYPE_CHECKING:
 # If an app has changed an unpacked file, the file is kept. The record of unpacked files then has
 # this mark after the file's stamp.
 _CHANGED = "+"
-# A file is first written under this temporary name, in its destination folder. A move between
-# folders is avoided, because after a power cut during such a move, littlefs cannot find other files
-# until its next write.
+# A file is first written under this temporary name. The temporary file is already in the
+# destination folder, because a move between folders is unsafe: if the power fails during the move,
+# littlefs cannot find other files until its next write.
 _TEMPORARY = "raftnow-new"
 # The size of a flash block. Whenever a file grows into a new block, that block must be erased.
 _BLOCK = const(4096)

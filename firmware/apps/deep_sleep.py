@@ -33,8 +33,9 @@ class DeepSleep:
         self._replica = replica
         self._apps = apps
         self._read_ms: int | None = None  # when the linearizable read, started below, ended
-        # The most chunks that a download has saved so far. Only a new maximum keeps the node awake,
-        # or a download that keeps starting over would drain the battery.
+        # This is the highest number of chunks that a download has saved. Only a new maximum counts
+        # as progress and keeps the node awake. Otherwise a download that keeps starting over would
+        # drain the battery.
         self._most_chunks = 0
         self._advanced_ms = 0  # when `_most_chunks` last grew
         replica.read(self._on_read)
@@ -52,8 +53,9 @@ class DeepSleep:
             return False
 
         if self._read_ms is None:
-            # The read is still pending, so sleep only if no leader has been found in time. That
-            # time counts from the boot, because the app may already have waited for a leader.
+            # The read is still pending. Give up and sleep if there is no leader after
+            # `proposal_ms`. That time counts from the boot, because the app may already have waited
+            # for a leader.
             raft = self._replica.raft
             has_waited = now_ms - self._replica.started_ms >= raft.settings.proposal_ms
             return has_waited and raft.leader == NOBODY

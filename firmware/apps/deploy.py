@@ -116,7 +116,7 @@ class Deployment:
         and while a peer may request another chunk.
         """
         # A new Deployment must first list the apps in flash, so it misses a peer's first request.
-        # Keep it long enough to answer the peer's next request.
+        # The Deployment is therefore kept long enough to answer the peer's next request.
         is_used = now_ms - max(self._pushed_ms, self._asked_ms) < 2 * _RARELY_MS
         return self._wanted in (0, self._running()) and not (is_used or self._insufficient_kb)
 

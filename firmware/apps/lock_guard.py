@@ -23,7 +23,7 @@ LOCK_OVERDUE = (
     "did not leave the lock %r in time:"
     " look for a blocking call, a bare `except:` or a slow `finally`"
 )
-# `watch` is called at this interval. Two intervals fit into half of a lock's margin.
+# `watch` is called at this interval. It thus runs at least twice in half of a lock's MARGIN_MS.
 WATCH_MS = const(100)
 # While one task waits on a socket, no other task can switch an output off. So while the app holds a
 # lock, a socket without a timeout waits at most this long.

@@ -46,7 +46,8 @@ _CALL_BYTES = const(512)  # the most heap that one new task or one pending call 
 _CANCEL_BYTES = const(224)
 _COVERED_TASKS = const(10)
 _STOPPING_MS = const(800)  # the longest time slice of an app that is being stopped
-# On average, an app may block its node for this many ms for each ms that the node gets to run.
+# This limits the ratio of the time for which an app blocks its node to the time in which the node
+# gets to run.
 _BLOCKED_RATIO = const(3)
 # Once the app's time slice has lasted this long, the node runs even during a short sleep.
 _OVERDUE_MS = const(30)
@@ -111,7 +112,8 @@ class Run:
         self._deadline_ms: int | None = None  # end of the grace period; None: not cancelled yet
         self._forced_turns = 0
         self._was_interrupted = False
-        # When the node will have made up for the time that the app has blocked it. See `charge`.
+        # An app that blocks the node owes it running time. That debt is repaid at this time. See
+        # `charge`.
         self._repaid_ms = 0
 
     async def main(self, module: str) -> None:
@@ -169,7 +171,8 @@ class Run:
             return
         free_bytes = self.platform.free_memory()
         if free_bytes >= 0 and len(self._tasks) > _COVERED_TASKS:
-            # Set aside the memory for cancelling the tasks that the node's reserve does not cover.
+            # Cancelling a task takes memory, and the node's reserve is enough for only
+            # _COVERED_TASKS tasks. Set aside memory for the other tasks.
             self._prune()
             free_bytes -= _CANCEL_BYTES * max(0, len(self._tasks) - _COVERED_TASKS)
         # Measure again once new tasks and calls could have used up the free memory.
@@ -285,8 +288,9 @@ class Run:
             cancellations = [lock.cancel_in_sleep() for lock in own_locks]
             raise cancellations[0]
         if not must_stop:
-            # Another task has lost a lock, but cannot run to leave the lock until this sleep ends.
-            # The sleep can end early only by raising, so the whole app fails.
+            # Another task has lost a lock and must leave its `async with` block, but it cannot run
+            # until this sleep ends. Only an exception can end the sleep early, so the whole app
+            # fails.
             self.fail(LockLost("the lock %r was lost during time.sleep" % lost_locks[0].name))
         self._stop_in_sleep(now_ms, sleeper)
 
@@ -294,8 +298,8 @@ class Run:
         """Cancel the whole app from inside a time.sleep of its task `sleeper`."""
         self.wind_down(now_ms, sleeper)
         if isinstance(self.error, (SleepRequest, ResetRequest)):
-            # The app's own request to sleep or reset is already ending it. This sleep may be in one
-            # of its `finally` blocks, so do not interrupt it.
+            # The app is already ending, because it has requested a deep sleep or a reset. This
+            # time.sleep may be in one of its `finally` blocks, so do not interrupt it.
             return
         if self.interrupt is not None and self.violation == OUT_OF_MEMORY:
             # Raising the error here puts the app's own line into the traceback.

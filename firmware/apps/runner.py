@@ -61,7 +61,7 @@ if TYPE_CHECKING:
     from raftnow.firmware.apps.trial_and_rollback import AppManager
     from raftnow.firmware.node.replica import Replica
 
-# An app that catches more interrupts than this in one time slice forces a restart of the node.
+# If an app catches more interrupts than this in one time slice, the node is restarted.
 INTERRUPTS_MAX = const(2)
 # While no task of the app is due, the app is supervised at this interval.
 IDLE_APP_MS = const(250)
@@ -337,7 +337,8 @@ class Runner:
             if not self.is_replaced():
                 self._policy.report("%s has ended" % self._policy.file)
         elif isinstance(error, SleepRequest):
-            # Import only now: the app's memory has just been freed, so the module is sure to fit.
+            # The module is imported this late because the app's memory has just been freed, so it
+            # is sure to fit.
             from raftnow.firmware.apps.deep_sleep import DeepSleep
 
             unload("apps.deep_sleep")

@@ -71,8 +71,8 @@ class SettingsManager:
         """Begin or continue a change of the settings, and return the next deadline (ms)."""
         replica = self._replica
         if self._rollout is None:
-            # Nodes take turns to restart with new settings. A node may never release its turn, so
-            # the leader watches for a timeout.
+            # Nodes take turns to restart with new settings. A node might fail before it releases
+            # its turn, so the leader watches for a timeout.
             must_watch = replica.metadata()[TURN] & ID_MASK and replica.raft.role == LEADER
             if not (must_watch or self.is_outdated()):
                 return now_ms + IDLE_MS

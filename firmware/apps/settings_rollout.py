@@ -45,8 +45,8 @@ TRIAL_BOOTS_MAX = const(3)
 TURN_MS = const(60_000)
 _STEP_MS = const(100)
 _REPEAT_MS = const(300)  # interval between requests to the leader
-# The leader waits this long to let the other nodes take their turns first, so that leadership
-# changes only once.
+# The leader waits this long before it asks for its turn. The other nodes thus restart first, and
+# leadership changes only once.
 _LEADER_DELAY_MS = const(1500)
 _TRANSFER_MS = const(1000)
 
@@ -163,7 +163,8 @@ class Rollout:
         elif is_settled and holder == raft.id:
             self._pass_turn(metadata, NOBODY)
         elif is_settled:
-            # A leader is not done while a node has the turn, as it may have to take the turn away.
+            # This node needs no change, so it is done. The exception is a leader while another node
+            # has the turn, because the leader may have to take that turn away.
             return not (is_leader and holder)
         elif not (self._is_known(wanted) or self._apps.deployment().holds(wanted)):
             # Download the bundle with the settings. A node downloads one bundle at a time, so a

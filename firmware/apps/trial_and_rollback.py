@@ -56,8 +56,8 @@ _APP_TRIAL_MS = const(60_000)
 # If the app is not stable on the leader, its trial ends after this long. This gives a faulty app
 # time to fail twice, which makes a node vote for a rollback.
 _APP_TRIAL_MAX_MS = const(125_000)
-# A trial of settings ends once no node has taken the turn for this long. By then, each node that is
-# awake has had its turn.
+# Nodes take turns to try new settings. If no node has taken a turn for this long, every node that
+# is awake has tried them, so the trial ends.
 _SETTINGS_TRIAL_MS = const(5000)
 # A node does not offer to lead for a minute after its app has blocked it. If the app blocks again
 # within that time, the node does not offer to lead for a day.
@@ -109,8 +109,8 @@ class AppManager:
         self._error = b""  # the running app's last error
         self.rollback_error = b""  # the error of the newer app that was rolled back
         self._report_ms: int | None = None  # when to report next that the app fails; None: never
-        # The number of the previous app, once this node has that app or has given up downloading
-        # it. While the cluster's previous app has another number, a voter prefetches it.
+        # A voter prefetches the cluster's previous app. It records that app's number here once it
+        # has the app, or has given up downloading it.
         self._previous_app = replica.metadata()[PREVIOUS_APP] % ON_TRIAL
         if not (self._previous_app and self._is_voter() and self._is_intact(self._previous_app)):
             self._previous_app = 0

@@ -50,8 +50,8 @@ _FIRMWARE_MODULES = ("asyncio", "raftnow")  # These stay loaded when an app is u
 # The originals of the functions that are replaced while an app runs.
 _power_functions: dict = {name: getattr(machine, name, None) for name in POWER_FUNCTIONS}
 
-# An app imports these modules as `espnow`, `socket` and `tls`. Their entries under their real names
-# are not needed, and would only make `sys.modules` grow.
+# An app imports these modules as `espnow`, `socket` and `tls`. So `sys.modules` need not also list
+# them under their real names, which would only take heap.
 unload("board.app_espnow")
 unload("board.app_socket")
 unload("board.app_tls")
@@ -117,8 +117,8 @@ class BoardPlatform:
 
     def run_tasks(self) -> None:
         """Run the app until it terminates. If the firmware ends first, stop the app."""
-        # The run is not an argument, because a reference in the caller would keep the app's memory
-        # alive. `_return_memory_to_wifi` could then not free it.
+        # The run is fetched here instead of being passed in. A reference in the caller would keep
+        # the app's memory alive, and `_return_memory_to_wifi` could not free it.
         run = self._runner.run
         assert run is not None
         watch = stopper.Stopper(self._runner, self._node.watchdog.feed)
@@ -304,8 +304,9 @@ class BoardPlatform:
         """
         if not stopper.has_heap_grown():
             return
-        # The event loop and the record of the free heap were made while the heap was full, so they
-        # may be in the new area. Discard both.
+        # The heap has grown by a new area, which can be given back only if it is empty. The event
+        # loop and the record of the lowest free heap may have been allocated there, so discard
+        # both.
         asyncio.new_event_loop()
         self._node.garbage.forget_lowest()
         self._node.driver.replica.drop_cancelled()
@@ -325,8 +326,8 @@ class BoardPlatform:
     # The Platform interface.
 
     def load(self, number: int) -> tuple[list[str], bool]:
-        # If no app was pushed and the user has put an /app.py on the board, that file is the app:
-        # one module, and no other files.
+        # If no app was pushed and the user has put an /app.py on the board, that file is the app.
+        # This default result describes it: the one module "app", and no files to unpack.
         loaded = ["app"], False
         if number or "app.py" not in os.listdir("/"):
             from raftnow.firmware.board.app_mount import mount

@@ -19,8 +19,9 @@ class MonotonicClock:
         self._total_ms = 0
 
     def now_ms(self) -> int:
-        # A timer callback may call this method too, and must not interrupt it. MicroPython runs
-        # callbacks only at branches and loops, so do not add any here.
+        # A timer callback may call this method too, so no callback must run in the middle of it.
+        # MicroPython runs callbacks only at branches and loops, so this method must contain
+        # neither.
         ticks = time.ticks_ms()
         self._total_ms += time.ticks_diff(ticks, self._last)
         self._last = ticks

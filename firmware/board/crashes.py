@@ -153,7 +153,8 @@ def write(
         _ignore_os_error(files.rename, LOG, OLD_LOG)
         yield
 
-    # Try up to three times. Each failure frees space by deleting a log, the older one first.
+    # Try up to three times. After a failure, delete a log to free space, beginning with the older
+    # log.
     for path in (OLD_LOG, LOG):
         try:
             yield from _append(files, head, write_details)

@@ -33,8 +33,9 @@ _ROUTER_BYTES = const(40_500)
 # The most bytes that `grow_heap` adds. With PSRAM, the heap could otherwise have megabytes, and a
 # garbage collection would take long enough to disturb elections.
 _AREA_MAX = const(256_000)
-# An object of this size keeps the new heap area in use. It spans more than one block, because
-# MicroPython 1.27 frees an area in which only the first block is in use.
+# MicroPython frees a heap area that is empty, so an object of this size is kept in the new area.
+# The object spans more than one block, because MicroPython 1.27 also frees an area in which only
+# the first block is in use.
 _ANCHOR_BYTES = const(32)
 
 # These are positions in a region of esp32.idf_heap_info.

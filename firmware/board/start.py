@@ -169,8 +169,8 @@ def start_node(config: "Config") -> "MainLoop":
     led = new_led(config.led, config.led_low)
     watchdog = supervisor.start_watchdog(config.watchdog_s)
     board = Board(config)
-    # Import only now. An earlier import would make the heap grow by itself, before `Board` could
-    # choose the size of the new area.
+    # This import must follow the creation of `Board`, which adds a heap area of a chosen size. An
+    # earlier import would make MicroPython grow the heap by itself.
     from raftnow.firmware.assemble import assemble
 
     watchdog.feed()

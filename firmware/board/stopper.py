@@ -44,7 +44,7 @@ _SCHEDULER_DEPTH = const(8)
 # The heap grows only after a garbage collection, and a collection takes longer than this. So a
 # shorter time slice needs no check for growth.
 _COLLECTS_MS = const(2)
-# Filling the heap triggers a garbage collection, so it takes an app at least this long.
+# An app needs at least this long to fill the heap, because that triggers a garbage collection.
 _FILLS_MS = const(5)
 # The heap is measured often enough to stop an app that allocates up to this many bytes per ms.
 _GROWTH_PER_MS = const(300)
@@ -182,8 +182,9 @@ class Stopper:
         self._called_ticks = now
         if not may_have_filled and time.ticks_diff(now, self._measure_ticks) < 0:
             return False
-        # `unused_heap` counts garbage as used. But automatic collection (see `garbage_max`) keeps
-        # the smaller of these two amounts free, so garbage alone never makes the heap look full.
+        # `unused_heap` counts garbage as used, but garbage alone cannot make `spare_bytes`
+        # negative. Automatic collection keeps at least the subtracted amount free (see
+        # `garbage_max`).
         spare_bytes = unused_heap() - min(RESERVE_BYTES, gc.threshold())
         # Measure again when an app that grows quickly could have used up the spare bytes.
         self._measure_ticks = time.ticks_add(now, spare_bytes // _GROWTH_PER_MS)

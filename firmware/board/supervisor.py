@@ -28,7 +28,8 @@ if TYPE_CHECKING:
 
 # This pause slows down a crash loop, whose log entries would wear out the flash.
 _RESTART_AFTER_MS = 1000
-# If crashes cannot be counted, safe mode never ends a crash loop. The pause is then longer.
+# If the crash count cannot be saved, the board never enters safe mode, so a crash loop goes on for
+# ever. This longer pause then applies.
 _UNCOUNTED_AFTER_MS = 60000
 _DAY_MS = 86_400_000
 _REPR_MAX = 200

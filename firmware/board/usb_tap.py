@@ -79,8 +79,8 @@ _CHUNK_MIN = const(64)
 # Once the tap has written this many bytes, it waits for the next KNOCK. A host's serial driver can
 # buffer more, so the output cannot overflow there.
 _CREDIT_BYTES = const(2048)
-# The most bytes that wait to be written. That is enough for the overheard frames plus a reply of
-# four frames.
+# At most this many bytes can be queued for writing. That is enough for the overheard frames plus a
+# reply of four frames.
 _BACKLOG_MAX = const(1500)
 # While the backlog has more bytes than this, only urgent frames are added to it.
 _OVERHEARD_MAX = const(320)
@@ -147,8 +147,8 @@ class Tap:
         self._knocks = 0  # KNOCKs that are not acknowledged yet
         self._credit = _CREDIT_BYTES
         self._dropped = 0
-        # A bit mask of the senders from which `_is_urgent` has seen a frame since the last STATE
-        # record. Each sender's first frame counts as urgent.
+        # The first frame from each sender after a STATE record counts as urgent. This bit mask
+        # tells `_is_urgent` which senders have had that frame.
         self._senders = 0
         now_ms = driver.replica.now_ms()
         self._knocked_ms = now_ms

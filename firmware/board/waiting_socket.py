@@ -66,8 +66,8 @@ def _look_up(name: str) -> str:
     if station is not None:
         router = station.router
     else:
-        # The app may use Ethernet. All interfaces share one DNS server, so the Wi-Fi interface
-        # knows its address.
+        # The app may be using Ethernet. The Wi-Fi interface still knows the DNS server's address,
+        # because all interfaces share one server.
         from raftnow.firmware.board.wifi import Router
 
         router = Router(app_network.original.WLAN(0))

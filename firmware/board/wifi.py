@@ -60,7 +60,7 @@ class Router:
             self.wlan.disconnect()
             self.wlan.config(channel=channel)
         except (OSError, RuntimeError):
-            # Firmware.services.channels tunes again once the node loses contact with the leader.
+            # The channel service tunes the radio again once the node loses contact with the leader.
             return False
         return was_away
 

@@ -88,8 +88,8 @@ class Recovery:
         recovered = Recovered()
         storage = self.storage
         storage.find()
-        # The storage is read in parts, such as sectors. Each part knows the sequence number of the
-        # record before it, which reveals lost records.
+        # The storage is read in parts, such as sectors. Each part stores the sequence number of the
+        # last record before that part. A mismatch shows that records were lost.
         while True:
             torn_at = self._read_part(recovered)
             previous_sequence = storage.next_part()

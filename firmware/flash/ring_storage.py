@@ -65,9 +65,9 @@ _RESERVE = const(3)  # erased sectors to keep ready: enough for one compaction
 # chain.
 _GROWTH_MAX = const(6)
 _RUN_MAX = const(512)  # bytes of records that are programmed together
-# A sector that is unreadable at boot may have the highest serial number. To stay above it, new
-# sectors skip this many numbers. Incomplete chains cannot have used up so many numbers since the
-# newest readable sector was opened.
+# A sector that is unreadable at boot may have the highest serial number. So new sectors skip this
+# many numbers. The gap is larger than all the numbers that can have been used since the newest
+# readable sector was opened, even by incomplete chains.
 _NUMBER_SKIP = const(1000)
 _ENOSPC = const(28)
 _EIO = const(5)

@@ -55,14 +55,15 @@ class ClusterClock:
         """
         delay_ms = difference(self.at(now_ms), leader_ms)
         if not self.base_term:
-            # This node has no time base yet. If the leader had one before this term, its HELLO
-            # would have given it to us. So the leader's time base began in this term.
+            # This node has no time base yet. The leader's time base must have begun in this term,
+            # because this node would have learned an older one from the leader's HELLO.
             self.base_term = term
             self._set_back(delay_ms)
         elif -_JUMP_MS < delay_ms < _JUMP_MS:
             self._least_delay_ms = min(self._least_delay_ms, delay_ms) if self._beats else delay_ms
             self._beats += 1
-            # No heartbeat arrives early. If one seems to, our clock is behind: correct it at once.
+            # A heartbeat cannot arrive before it was sent. If it seems to, our clock is behind and
+            # is corrected at once. Otherwise the clock is corrected after _BEATS heartbeats.
             if delay_ms <= 0 or self._beats == _BEATS:
                 self._set_back(self._least_delay_ms)
         else:

@@ -25,8 +25,9 @@ if TYPE_CHECKING:
     from raftnow.raft.core import Raft
     from raftnow.raft.message import Message
 
-# The number of entries between two checkpoints. Acks carry the checkpoints to the leader, so this
-# must be large enough for each node to ack every checkpoint, even at peak throughput.
+# A checkpoint is taken once per this many entries. Each node reports its checkpoints to the leader
+# in its acks. So the number must be large enough that every node sends an ack between two
+# checkpoints, even at peak throughput.
 CHECK_ENTRIES = const(32)
 _PAUSE_MS = const(250)  # writes have paused if nothing is applied for this long
 # A store can be damaged even without writes, so an idle node takes a checkpoint this often.

@@ -140,8 +140,8 @@ class Driver:
             if replica.has_pending():
                 self._retry_ms = now_ms + _RETRY_MS
                 replica.proposals.tick()
-            # Add no local variable here: MicroPython would then allocate this method's stack frame
-            # on the heap, which adds 2 % to a leader's work.
+            # Do not add a local variable to this method. MicroPython would then allocate its stack
+            # frame on the heap, which adds 2 % to a leader's work.
             if raft.role == codes.LEADER and raft.now_ms >= raft.heartbeat_at_ms:
                 if raft.ack_schedule.beat % _ADJUST_BEATS == 0:
                     adjust_voters(raft)
@@ -237,7 +237,7 @@ class Driver:
         if not ack_state.is_requested or ack_state.due_ms is None:
             return False
         now_ms = self._clock_ms()
-        # Estimate the duration of a step as the time since this step polled the radio.
+        # The time since this step polled the radio serves as an estimate of how long a step takes.
         if ack_state.due_ms - now_ms >= min(now_ms - self.transport.polled_ms, _SLEEP_MAX_MS):
             return False  # there is time for another step before the slot
         self.transport.radio.sleep_us(1000 * max(0, ack_state.due_ms - now_ms))

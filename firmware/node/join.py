@@ -215,9 +215,8 @@ class Joining:
         if raft.role == codes.LEADER:
             self._clock.on_elected(raft.term)
         if raft.unknown_peer != codes.NOBODY and now_ms >= self._ask_at_ms:
-            # Ask the peer for a HELLO. A peer is noted as unknown if it has responded without being
-            # a member, if we lack its name, or if it is the leader and its cluster time is far from
-            # ours.
+            # Ask `unknown_peer` for a HELLO. That field is set in three cases: a non-member has
+            # responded, we lack a peer's name, or the leader's cluster time is far from ours.
             self._ask_at_ms = now_ms + _ASK_MS
             self._peers.ask(raft.unknown_peer, now_ms)
             raft.note_unknown_peer(codes.NOBODY)
@@ -280,8 +279,8 @@ class Joining:
             self._peers.schedule_hello(now_ms)
             self._bootstrap_until_ms = now_ms + raft.settings.bootstrap_ms
             self._adopt(codes.incarnation_of(raft.identity))
-            # A node that starts after the first election becomes LOST. So give the other nodes time
-            # to start before campaigning. This node may still vote meanwhile.
+            # If another node starts only after the first election, it becomes LOST. So this node
+            # delays its campaign, to give the others time to start. It may still vote meanwhile.
             raft.postpone_election(self._bootstrap_until_ms)
         if self.state != frame_types.READY:
             return
@@ -326,9 +325,9 @@ class Joining:
         """
         raft = self.raft
         member = message.src
-        # If we have admitted the node since its last boot, only the WELCOME is left to send. The
-        # term must match too, because another leader may have given the same identity to another
-        # node.
+        # If we have already admitted the node since its last boot, just send the WELCOME. The
+        # admission must be from the current term, because another leader may have given the same
+        # identity to another node since.
         if self._admitted.get(member) == (incarnation, message.epoch, raft.term):
             self._welcome(message, incarnation)
             return

@@ -16,10 +16,11 @@ if TYPE_CHECKING:
     from raftnow.raft.core import Raft
 
 _PERIOD_MS = const(250)
-# A follower keeps the gap between its requests for this long after the leader's ADMIN_PACE.
+# An ADMIN_PACE from the leader tells followers to leave a gap between their requests. The demand is
+# valid for this long.
 _VALID_MS = const(750)
-# This many late requests in one period mean overload. Fewer only show that the leader was briefly
-# busy with other work.
+# The leader is overloaded if this many requests are late in one period. A smaller number only shows
+# that it was briefly busy with other work.
 _LATE_MAX = const(3)
 _GAP_MIN_MS = const(50)
 # The gap is limited so that a write or a read can still be retried before it times out.

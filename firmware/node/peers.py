@@ -260,8 +260,8 @@ class Peers:
 
     def _forget(self, sender: int, clock_ms: int) -> None:
         """Forget a peer, ensuring that a replay of its accepted HELLOs cannot verify it again."""
-        # Find the highest `seq` of ours that this peer may have echoed in an accepted HELLO. `seq`
-        # normally follows our clock, but runs ahead of it after a burst of frames or while the
+        # Find the highest `seq` of ours that this peer may have echoed in an accepted HELLO. Our
+        # `seq` normally equals our clock. It can be higher after a burst of frames, or while the
         # clock is stopped.
         last_seq = max(clock_ms, self.codec.seq)
         echoed_seq = min(last_seq, _newest_sent_ms(self._verified.pop(sender)) + _CLIENT_AGE_MAX_MS)

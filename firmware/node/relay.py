@@ -117,7 +117,7 @@ class Relay:
         elif now_ms < self.census.until_ms:
             self.is_needed = self.census.uncounted_bit(sender_of(frame)) > 0
 
-        # Ask each role whether it needs the frame. Do not stop at the first that does, because
+        # Ask every role whether it needs the frame, even after one has said yes. The calls to
         # `wants` and `wants_request` also update timers.
         if self._raft.id in self.repeater.relays:
             self.is_needed = True
@@ -194,8 +194,8 @@ class Repeater:
     def on_request(self, via: int, now_ms: int) -> None:
         """Record that node `via`, which may be this one, has been asked to relay."""
         raft = self._raft
-        # Always record a request to another node. Accept a request to this node only if it can
-        # relay.
+        # If another node was asked, always record that. If this node was asked, accept only if it
+        # can relay.
         can_help = self.is_enabled and raft.role == codes.FOLLOWER and raft.leader != codes.NOBODY
         if via != raft.id or can_help:
             self.relays[via] = now_ms + HOLD_BEATS * raft.settings.heartbeat_ms
@@ -217,8 +217,8 @@ class Repeater:
         # Wait a random time, or two relay nodes that cannot sense each other would send together.
         radio.sleep_us(self._raft.random_below(1000 * self._raft.settings.slot_ms))
         frame[TYPE_AT] += COPY
-        # A slice allocates memory, so avoid it if the buffer is exactly as long as the frame. On a
-        # board, it is.
+        # A slice allocates memory. No slice is needed if the buffer is exactly as long as the
+        # frame, which is always the case on a board.
         radio.send(frame if len(frame) == length else memoryview(frame)[:length])
         frame[TYPE_AT] -= COPY
 
@@ -289,9 +289,10 @@ class StuckElection:
     def on_leaders_frame(self, now_ms: int) -> None:
         """Stop relaying unasked, because a leader has been elected."""
         raft = self._raft
-        # From now on, far nodes ask for relay nodes, and unasked copies would mislead their choice.
-        # But a node without an identity keeps relaying, because the leader needs the far voters to
-        # admit it. Nobody would ask such a node to relay, as it sends no acks.
+        # From now on, each far node chooses a relay node and asks it. Copies that nobody has asked
+        # for would mislead that choice, so this node stops relaying. The exception is a node
+        # without an identity: the leader cannot admit it without the far voters. Such a node must
+        # keep relaying unasked, because it sends no acks and so is never chosen.
         has_identity = raft.identity != raft.id  # with incarnation 0, `identity` equals `id`
         if self.is_stuck(now_ms) and has_identity:
             self._repeater.relays.pop(raft.id, None)

@@ -44,7 +44,7 @@ IDLE_MS = const(60_000)  # a service without work returns `now_ms + IDLE_MS`
 # This is the first pause.
 _YIELD_PAUSE_MS = const(6000)
 _YIELD_DOUBLINGS_MAX = const(9)  # the pause grows to 51 minutes
-# If a pause ends and no attempt follows within this time, the next pause is _YIELD_PAUSE_MS again.
+# The pause is reset to _YIELD_PAUSE_MS if no attempt is made for this long after a pause has ended.
 _YIELD_FORGOTTEN_MS = const(60_000)
 # The time of an event that never happened. The clock starts at 0, so 0 would look recent at boot.
 _NEVER_MS = const(-1_000_000)
@@ -305,8 +305,8 @@ class Replica:
         # Until it has applied an entry of this term, a node does not know what is committed (§8).
         if raft.log.term_at(raft.applied_index) != raft.term:
             return False
-        # Require recent commits, not only contact with the leader: a weak link may pass heartbeats
-        # and acks, but no entries.
+        # Require recent commits, not only contact with the leader. A weak link may deliver
+        # heartbeats and acks, yet lose the frames with entries.
         if now_ms - self._committed_ms > 2 * settings.quorum_ms:
             return False
         if raft.role == LEADER:

@@ -156,9 +156,9 @@ class Transport:
         outcome = NO_FRAME
         for _ in range(_FRAMES_PER_STEP):
             length = self.radio.receive()
-            # Read the clock after receiving. In the other order, a stall between the two calls
-            # would give a new frame an old time, at which an expired lease could still look valid
-            # (leader lease rule).
+            # Read the clock after receiving the frame. If the clock were read first, a stall
+            # between the two calls would give a new frame an old time. An expired lease could then
+            # still look valid (leader lease rule).
             now_ms = self._replica.now_ms()
             if not length:
                 self._caught_up_ms = now_ms

@@ -54,8 +54,9 @@ HOLD_BEATS = const(60)  # a request holds this long, so five in a row may be los
 # sends three reports (raft.member_timers), which show whether the relay node is still needed.
 NEED_BEATS = const(100)
 _ASK_BEATS = const(10)  # the interval between two requests
-# The choice of a relay node is delayed by this long for each step of its rank (`Uplink._rank`). An
-# idle voter acks every fourth heartbeat, so this is enough time to overhear a better relay node.
+# Each possible relay node has a rank (`Uplink._rank`), and each step of rank delays its choice by
+# this long. An idle voter acks every fourth heartbeat, so the delay is enough to overhear a better
+# relay node.
 _RANK_BEATS = const(5)
 # A node asks for no relay while the leader seems busy with handshakes (`Uplink._is_crowded`). After
 # this long, it asks anyway.
@@ -272,8 +273,8 @@ class Uplink:
                 if peer == raft.identity:
                     self._need_until_ms = now_ms + NEED_BEATS * raft.settings.heartbeat_ms
                     if self.via == codes.NOBODY:
-                        # Our acks are relayed only at another node's request, which may end. So
-                        # search for a relay node of our own.
+                        # Our acks are being relayed only because another node has asked for a
+                        # relay. That node may stop asking, so search for a relay node of our own.
                         unheard = _UNHEARD_LIMIT
             elif peer == raft.identity and kind != member_timers.CAUGHT_UP:
                 unheard = self._unheard + 1

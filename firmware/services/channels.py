@@ -43,7 +43,8 @@ _SKEW_MS = const(400)
 _LOST_MS = const(2000)  # start scanning after this long without a leader
 # A visit to another channel lasts this long, which is enough for a busy node to reply.
 _VISIT_MS = const(40)
-# A node may delay its reply so that others can reply first. An extended visit allows for that.
+# The node that answers may delay its reply, so that others can reply first. To allow for that, a
+# visit can be extended to this length.
 _VISIT_LONG_MS = const(100)
 _VISITS = const(3)  # consecutive visits in one scan
 _SCAN_MS = const(10_000)  # interval between a follower's visits
@@ -131,8 +132,8 @@ class Channels:
     def tick(self, now_ms: int) -> int:
         """Run the timers and return the next deadline (ms)."""
         raft = self._raft
-        # Losing the leader causes a tick. So a leader that was known at the last tick was known
-        # until now.
+        # This service is ticked as soon as the leader is lost. So if there was a leader at the last
+        # tick, there has been one until now.
         if self._has_leader or raft.leader != codes.NOBODY:
             self._leader_seen_ms = now_ms
         self._has_leader = raft.leader != codes.NOBODY

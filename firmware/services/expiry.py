@@ -26,18 +26,19 @@ if TYPE_CHECKING:
 
 _STAMP_SIZE = const(8)
 _TTL_MAX_S = const(30 * 24 * 3600)
-# A time whose name has no unit is in quarters of a second. In that unit, eight years of uptime fit
-# in a MicroPython small integer, which needs no heap.
+# In this module, times are in quarters of a second unless their name ends in a unit. Eight years of
+# uptime then fit in a MicroPython small integer, which needs no heap.
 UNITS_PER_S = const(4)
 _UNIT_MS = const(1000 // UNITS_PER_S)
 _CHECKPOINT = const(300 * UNITS_PER_S)  # the longest time between two checkpoints of a timer
-# A boot or an installed snapshot restarts all timers. A timer that starts within this time after
-# either is assumed to be a restarted timer, not a new one.
+# All timers restart when the node boots or installs a snapshot. If a timer starts within this time
+# after such an event, it is assumed to be a restarted timer, not a new one.
 _RESTART_MS = const(10_000)
 # A checkpoint subtracts the elapsed time from a timer. So after the timers restart, the leader lets
 # this much time elapse before it visits them.
 _FIRST_VISIT_MS = const(3000)
-# A snapshot restarts all timers at once. To keep each tick short, a tick starts at most this many.
+# Installing a snapshot restarts all timers. One tick starts at most this many of them, so that it
+# stays short.
 _STARTS_MAX = const(8)
 _RETRY_MS = const(20)
 
@@ -137,8 +138,9 @@ class Expiry:
         if now_ms >= earliest * _UNIT_MS:
             self._count_down(deadlines.index(earliest), now_ms)
         elif self._unvisited and now_ms >= self._restarted_ms + _FIRST_VISIT_MS:
-            # Once per term, visit each timer, and write a checkpoint if it was restarted. `term *
-            # term` varies the first timer, so that all are visited even if every term is short.
+            # Once per term, visit each timer, and write a checkpoint if that timer was restarted.
+            # Adding the square of the term makes the visits begin at varying timers, so that all
+            # are visited even if every term is short.
             self._unvisited -= 1
             self._count_down((self._unvisited + term * term) % len(deadlines), now_ms)
         elif not self._unvisited:

@@ -322,9 +322,9 @@ class Leases:
     def _count_renewal(self) -> None:
         """Accept a successful renewal: extend each claim whose lease is still in the store."""
         raft = self._raft
-        # A deposed leader may have appended the expiry of our lease. That entry can still be
-        # committed until an entry of the current term is (Raft paper, Figure 8). So accept the
-        # renewal only after an entry of the current term is applied.
+        # A deposed leader may have appended an entry that expires our lease. That entry might still
+        # be committed, as long as no entry of the current term has been committed (Raft paper,
+        # Figure 8). So accept the renewal only after an entry of the current term is applied.
         is_current = raft.log.term_at(raft.applied_index) == raft.term
         if self._read_code == codes.COMMITTED and is_current:
             self._is_renewing = False

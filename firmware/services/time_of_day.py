@@ -58,7 +58,8 @@ _FALLBACK = b"\0\0\0\0"  # the first bytes of a fallback setting: the serial num
 # When another node may need our setting, we send it after this delay, which limits the frame rate.
 _SOON_MS = const(100)
 _LEADER_MS = const(2000)  # interval between the leader's broadcasts
-# A follower sends its setting if it has not heard that setting for this long.
+# A follower sends its setting if it has not received the same setting from another node for this
+# long.
 _SILENCE_MS = const(5000)
 # Followers add a random delay of up to this long, so that the first to send suppresses the others.
 _STAGGER_MS = const(500)
@@ -151,8 +152,8 @@ class TimeOfDay:
         else:
             # A first setting from this node's own app is a fallback, with the serial number 0.
             serial = 0 if source == self._replica.raft.id else 1
-        # The app may put the node to sleep next, so send the setting at once. But wait until the
-        # previous setting is _SOON_MS old.
+        # Send the setting as soon as possible, because the app may put the node to sleep next. The
+        # earliest allowed time is _SOON_MS after the previous setting was made.
         self._send_ms = min(self._send_ms, max(now_ms, self._set_at_ms + _SOON_MS))
         self._adopt(pack(SETTING, serial, source, seconds), now_ms - ago_ms)
         self._replica.schedule(self, self._send_ms)

@@ -84,8 +84,7 @@ WITH_TTL = const(6)
 OWNER_ID_AT = const(2)  # a lease begins with the incarnation (u16) and the id of its node
 
 BYTES_MAX = const(4500)  # enough for 281 keys of ten letters, each with any integer
-# The most keys in a store is its capacity divided by this number. That limits the size of the
-# index.
+# A store may hold one key for this many bytes of its capacity. That limits the size of the index.
 BYTES_PER_KEY = const(9)
 # Locks may exceed the store's capacity by this many bytes, enough for five locks with the longest
 # names. Otherwise a write could fill the space of an expired lock, and nobody could acquire that
@@ -419,9 +418,9 @@ class KeyValueStore:
             if not self._add_lease_clauses(command, clauses):
                 return NOT_OWNER
 
-        # Check all clauses and plan the writes, without changing the store. The clause that checks
-        # a lock comes last. Go backwards, so that a lost lock (NOT_HELD) is reported before a wrong
-        # value (MISMATCH).
+        # Check all clauses and plan the writes, without changing the store. A lost lock (NOT_HELD)
+        # must be reported in preference to a wrong value (MISMATCH). A lock's clause is the last in
+        # the list, so the list is checked in reverse.
         clauses.reverse()
         writes = []
         size = len(self.buffer)

@@ -18,8 +18,9 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from raftnow.firmware.store.kvstore import KeyValueStore
 
-# The most pages in one reply. Changed keys are sent first. With fewer pages, three long values that
-# change often would fill every reply, and the client's copy would never be completed.
+# A reply has at most this many pages. Changed keys are sent first. So with a lower limit, three
+# long values that change often would fill every reply, and the client's copy would never be
+# completed.
 PAGES_MAX = const(4)
 PAGE_HEAD = "<IB"  # revision, flags
 PAGE_HEAD_SIZE = const(5)

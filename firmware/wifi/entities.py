@@ -71,8 +71,9 @@ _RETRY_MS = const(100)
 _POLL_MS = const(1000)
 _ECHOED_MAX = const(40)  # characters of the requested value that are echoed in "result"
 _STATE_MAX = const(255)  # Home Assistant's limit for the characters of a state
-# Reading from the broker stops while the command queue is full. The broker should send at most
-# RECEIVE_MAXIMUM unacknowledged commands, so one extra slot keeps ping responses readable.
+# While the command queue is full, nothing is read from the broker, not even ping responses. The
+# broker should send at most RECEIVE_MAXIMUM unacknowledged commands, so one extra slot keeps the
+# queue from filling up.
 _QUEUE_MAX = RECEIVE_MAXIMUM + 1
 _MESSAGES_PER_POLL = const(4)  # bounds how long MQTT messages can delay the cluster's frames
 _LEVEL_MAX = 3 * KEY_MAX_BYTES  # characters of a key in a topic, if each byte is escaped
@@ -179,7 +180,7 @@ class BrokerConnection:
             client.subscribe({self._base + "store/+/set": COMMAND_OPTIONS, _BIRTH: STATE_OPTIONS})
         elif self._needs_resync and now_ms >= self._resync_ms and self._is_background_idle():
             self._needs_resync = False
-            # Resyncs are normally _RESYNC_MS apart. The second may follow the first at once,
+            # Resyncs are normally _RESYNC_MS apart. But no pause follows the very first resync,
             # because Home Assistant may start just after the gateway has connected.
             self._resync_ms = now_ms + _RESYNC_MS if self._revision else 0
             self._publish_everything()
@@ -312,9 +313,10 @@ class BrokerConnection:
             self._is_resync = False
             self._needs_pass = False
 
-        # Three kinds of work share the turns. Changed values come first, except in turns 0 and 1 of
-        # a round. Next come reshaped keys in odd turns, and background work in even turns. If
-        # nothing else is pending, a changed value or a reshaped key may use any turn.
+        # Three kinds of work share the turns. Changed values have priority, except in turns 0 and 1
+        # of a round. Of the turns that they leave, reshaped keys get the odd ones, and background
+        # work gets the even ones. If nothing else is pending, a changed value or a reshaped key may
+        # use any turn.
         turn = (self._turn + 1) % _TURNS
         self._turn = turn
         is_idle = self._is_background_idle()
@@ -362,8 +364,8 @@ class BrokerConnection:
         section, component, value = self._entity(key)
         must_announce = must_announce or key in self._reshaped
 
-        # If the key has left its section, clear its old topic. Also remove any entity that it had
-        # as another component. A deleted ephemeral key keeps its entity.
+        # If the key has left its section, clear its old topic. If its component has changed, also
+        # remove its old entity. A deleted ephemeral key keeps its entity.
         old_section = self._reshaped.pop(key, None)
         if old_section is not None and old_section != section:
             self._publish_value(old_section, key, None)

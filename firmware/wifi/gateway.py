@@ -32,8 +32,8 @@ if TYPE_CHECKING:
 _SOCKET_MS = const(10)
 _REPORT_MS = const(1000)
 _ACTIVE_MAX_S = const((1 << 22) - 1)  # a report has 30 bits, 8 of them for its kind
-# The gateway resigns once its store has not been known to be current for this long. A normal
-# election is shorter, so the gateway stays through it.
+# The gateway resigns if, for this long, it cannot confirm that its store is current. A normal
+# election takes less time, so it does not make the gateway resign.
 _CUT_OFF_MS = const(1500)
 _CONNECT_MS = const(3000)
 # After an unexpected error, the gateway tries again this much later, if it is still appointed.

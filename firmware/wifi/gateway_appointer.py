@@ -35,7 +35,8 @@ if TYPE_CHECKING:
     from raftnow.firmware.services.channels import Channels
     from raftnow.firmware.wifi.wifi_reports import WifiReports
 
-# The reason codes with which an MQTT 3 broker and a later one reject the protocol version.
+# A broker rejects MQTT 5 with one of these codes: the first is from MQTT 3, the second from later
+# versions.
 NO_MQTT_5 = (0x01, 0x84)
 
 # The kinds of report. ACTIVE, NO_ROUTER and REJECTED also carry a number.
@@ -180,8 +181,8 @@ class Appointer:
             if state == JOINED:
                 joined.append(node_id)
             elif node_failure and failure in (0, LOST, NOT_FOUND):
-                # Prefer any other failure to LOST and NOT_FOUND. It comes from a node that has
-                # reached the router, and so tells the user more.
+                # LOST and NOT_FOUND tell the user least, so any other failure replaces them. Other
+                # failures come from nodes that have reached the router.
                 failure = node_failure
 
         if not candidates:

@@ -21,7 +21,7 @@ _IDLE_MS = const(1000)  # ping interval, regardless of incoming traffic
 _KEEP_ALIVE_MS = const(2500)  # ping interval while a ping is unanswered
 _GONE_MS = const(5000)  # timeout while a ping is unanswered and no packet arrives
 _BACKLOG_MS = const(60_000)  # how long a ping response may be queued behind other packets
-# The broker disconnects after 1.5 times this interval without a packet.
+# The broker disconnects if it receives no packet for 1.5 times this interval.
 _KEEP_ALIVE_S = const(5)
 
 _CONNECT = const(0x10)
@@ -198,8 +198,8 @@ class MqttClient:
             except (IndexError, ValueError):
                 raise OSError("malformed packet")
 
-        # Give up on an unanswered ping: soon if the broker is silent, and much later if other
-        # packets keep arriving.
+        # Give up if a ping stays unanswered. The timeout is short if the broker is silent, and much
+        # longer if other packets keep arriving.
         if self._unanswered:
             waited_ms = now_ms - self._waits_since_ms
             if min(waited_ms, now_ms - self._received_ms) >= _GONE_MS or waited_ms >= _BACKLOG_MS:

@@ -44,16 +44,17 @@ if TYPE_CHECKING:
     from raftnow.firmware.wifi.wifi_reports import WifiReports
 
 _SLOT_MS = const(400)
-# A probe lasts this long. It must end before 120 ms, when the Wi-Fi driver would move on to the
-# next channel.
+# A probe lasts this long. It must be shorter than 120 ms, because the Wi-Fi driver then moves on to
+# the next channel.
 _PROBE_MS = const(80)
 # From this channel on, the driver scans passively: it only listens for the router's beacon.
 _FIRST_PASSIVE = const(12)
 _BEACON_MS = const(105)  # A router sends a beacon every 102.4 ms.
 _PROBE_POLL_MS = const(20)
 _POLL_MS = const(100)
-_REPORT_MS = const(1000)  # a report is repeated after one to two times this long
-# A search begins with this many probes on the cluster's channel, as a router may miss a probe.
+# A report is repeated at a random interval between this time and twice this time.
+_REPORT_MS = const(1000)
+# A router may miss a probe, so a search begins with this many probes on the cluster's channel.
 _HOME_PROBES = const(4)
 _SEARCH_PROBES = const(28)  # After this many probes, a follower has tried every channel.
 _PAUSE_MAX_MS = const(5000)  # the longest pause between two probes
