@@ -293,6 +293,7 @@ def test_corrupted_journal_is_reported_or_recovers_a_prefix(written, data):
     try:
         state = recover_from(storage.image)
     except JournalDamaged:
+        # Reporting the damage is a valid outcome, and leaves nothing more to check.
         return
     assert state in [recover_from(image[:end]) for end in ends]
 

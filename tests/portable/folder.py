@@ -20,6 +20,7 @@ class TemporaryFolder:
             try:
                 os.mkdir(name)
             except OSError:
+                # The folder exists already.
                 pass
             os.chdir(name)
         _delete_contents(".")

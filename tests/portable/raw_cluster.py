@@ -200,6 +200,7 @@ class RandomRun(Cluster):
             else:
                 node.change_member(target_id, role)
         except (NotLeader, ChangePending, ValueError):
+            # A random request is often refused. Only accepted requests count as events.
             return
 
         events = {LEARNER: "learner", VOTER: "voter", REMOVED: "removal", None: "transfer"}

@@ -49,6 +49,7 @@ def test_time_survives_the_restart_of_all_nodes_but_one(survivor, seed):
 def test_survivor_that_was_cut_off_brings_the_time_back():
     world, has_kept_time = start_world(seed=1, nodes=4, voters=3)
 
+    # All voters restart and lose the time, while learner 4 is cut off and keeps it.
     world.links.partition([[1, 2, 3], [4]])
     for node_id in 1, 2, 3:
         world.reset(node_id)
@@ -56,6 +57,7 @@ def test_survivor_that_was_cut_off_brings_the_time_back():
     assert world.leader()
     assert not has_kept_time(1)
 
+    # Node 4 must never adopt the voters' time. Instead, they must adopt the time of node 4.
     world.links.heal()
     for _ in range(150):
         world.run(20)

@@ -55,6 +55,7 @@ def test_only_the_diverged_node_stops_until_it_is_repaired(seed):
     world.nodes[victim].running.state_machine.apply(set_command("damage", True))
     assert world.run_until_true(lambda: diverged_nodes(world), WAIT_MS) == [victim]
 
+    # The victim must not run the pump, and its store stays damaged until a repair.
     world.run(600)
     assert victim not in pumping_nodes(world)
 
@@ -65,6 +66,7 @@ def test_only_the_diverged_node_stops_until_it_is_repaired(seed):
     assert store.get("damage")
     assert store.leases()[LOCK + b"pump"]
 
+    # The repair restarts the victim, which then gets a correct store from the others.
     world.nodes[victim].service(CorruptionCheck).repair()
     assert world.run_until_true(lambda: not world.nodes[victim].alive, WAIT_MS)
 

@@ -152,6 +152,7 @@ def test_node_on_a_one_way_link_is_served_without_interruption(link, nodes):
         assert list(world.relays()) == [3]
         assert can_write(world, 3)
         world.run(1000)
+    # Once the link works in both directions, the relaying stops.
     world.links.heal()
     world.run(11_000)
 
@@ -188,6 +189,7 @@ def test_new_node_that_the_leader_does_not_hear_joins():
 def test_new_nodes_that_have_long_waited_for_a_leader_ask_for_no_relay():
     world = led_by(leader=1, nodes=3)
 
+    # Eight new nodes try to join while all three voters are down.
     for node_id in (1, 2, 3):
         world.crash(node_id)
     for node_id in range(4, 12):
@@ -276,6 +278,7 @@ def test_leader_that_needed_relayed_votes_keeps_the_leadership():
 
     The other voter could not win that election, so the row was leaderless again and again.
     """
+    # With the middle node as a learner, the two voters reach each other only through it.
     world = world_in_a_row(leader=2, nodes=3)
     world.admin.change(LEARNER, 2)
     world.run(5000)
@@ -285,6 +288,7 @@ def test_leader_that_needed_relayed_votes_keeps_the_leadership():
     leader = world.run_until_true(world.leader, 10_000)
 
     assert world.run_until_true(world.nodes[leader].raft.is_current, 5000)
+    # Keep asking the leader to hand over, as a gateway does.
     for _ in range(60):
         world.admin.touch(leader, lambda raft: raft.transfer_to_successor())
         world.run(50)
@@ -300,6 +304,7 @@ def voters_of(world):
 def test_far_learner_replaces_a_dead_voter_unless_a_near_one_is_ready(far, successor):
     settings = {"promote_ms": 1000, "replace_ms": 2000, "planned_voters": 3}
     world = led_by(leader=1, nodes=5, voters=3, settings=settings)
+    # The learners in `far` are out of range of leader 1 and of voter 3.
     for node_id in far:
         world.links.cut_link(1, node_id)
         world.links.cut_link(3, node_id)
@@ -424,6 +429,7 @@ def test_relay_node_does_not_repeat_vote_frames_while_there_is_a_leader():
     world = world_in_a_row(leader=3, nodes=5)
     world.sent.clear()
 
+    # Make node 1, at the end of the row, campaign at once.
     world.admin.touch(1, lambda raft: raft.set_election_timer(0))
     world.run(100)
 
@@ -458,6 +464,7 @@ def test_far_node_joins_and_receives_a_snapshot():
         assert can_write(world, 1)
 
     world.join(4)
+    # The two groups overlap, so node 4 hears only node 3.
     world.links.partition([[1, 2, 3], [3, 4]])
     assert world.run_until_true(world.checks.all_equal, 8000)
     assert world.checks.counts["installed"] == 1

@@ -30,12 +30,14 @@ def test_lone_node_restarts_only_if_its_radio_fails():
     node = world.nodes[world.leader() % 3 + 1]
     node.time_of_day.set(SNTP, 0)
 
+    # Hearing no other node is no reason to restart.
     for node_id in world.nodes.keys() - {node.id}:
         world.crash(node_id)
     world.run(70_000)
     assert node.boots == 1
     assert node.time_of_day.unix_ms(), "the node must still know the time of day"
 
+    # Now the node's own radio fails.
     node.radio.is_silent = True
     world.run(1000)
     assert node.boots == 2

@@ -145,6 +145,7 @@ def test_leader_is_elected_within_two_timeouts_after_a_power_cycle(seed):
     order = list(world.nodes)
     world.random.shuffle(order)
 
+    # Restart three of the five nodes, at random intervals.
     for node_id in order[:3]:
         world.run(world.random.randrange(1000))
         world.restart(node_id)

@@ -78,11 +78,13 @@ def test_key_that_the_test_sets_with_a_ttl_expires_after_its_last_write(app):
 
 def test_partition_holds_back_writes_until_it_heals(app):
     with Simulation(app("pass"), ["a", "b", "c"]) as sim:
+        # Nodes b and c commit the write, but node a does not see it.
         sim.partition(["a"])
         sim.set("x", 1)
         with pytest.raises(SimulationFailure, match="still false after 1 s"):
             sim.run_until(lambda: sim.node("a").get("x"), timeout=1)
 
+        # Now no two nodes are connected, so nothing can be committed.
         sim.cut("b", "c")
         with pytest.raises(SimulationFailure, match="quorum"):
             sim.delete("y", timeout=1)
@@ -198,6 +200,7 @@ def test_app_that_would_wear_out_the_flash_gets_a_warning(
 
     with Simulation(app_file(source)) as sim:
         sim.run(5)
+        # These writes come from the test, not from the app.
         for value in range(own_writes):
             sim.set("goal", value)
 
@@ -210,11 +213,13 @@ def test_pytest_shows_the_failing_line_of_an_app_in_a_folder(tmp_path):
     (tmp_path / "app.py").write_text(
         "import heater\nasync def main(cluster):\n    heater.start()\n"
     )
+    # The file changes between the two runs, so a cached copy of its source would be noticed.
     for line in ("watts = 1 // 0", "volts = 2 // 0"):
         (tmp_path / "heater.py").write_text(f"def start():\n    {line}\n")
         with pytest.raises(SimulationFailure) as failure, Simulation(tmp_path) as sim:
             sim.run(2)
 
         report = str(failure.getrepr(style="short"))
+        # pytest prints "???" where it cannot find the source.
         assert "???" not in report
         assert f"    {line}\n" in report

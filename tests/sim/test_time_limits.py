@@ -47,6 +47,7 @@ def test_new_leader_within_one_second_and_online_within_four(cluster):
     world.crash(dead)
     died_ms = world.now_ms
     assert is_true_within(cluster, 1000, world.leader)
+    # Within 4 s of the crash, every node must show exactly the survivors as online.
     left_ms = died_ms + 4000 - world.now_ms
     survivors = set(world.nodes) - {dead}
     assert is_true_within(cluster, left_ms, lambda: all_see_online(cluster, survivors))

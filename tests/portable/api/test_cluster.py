@@ -53,10 +53,12 @@ def test_concurrent_adds_return_their_own_sums():
 
 def test_cas_and_update_return_whether_their_expectations_held():
     nodes = Nodes()
+    # Three nodes race to create the same key.
     tries = [nodes[node_id].cas("winner", None, node_id) for node_id in (1, 2, 3)]
     won = nodes.do(together(*tries))
     assert sorted(won) == [False, False, True]
 
+    # An update applies all of its changes, or none if an expectation fails.
     winner = won.index(True) + 1
     changes = {"a/2": 2, "a/1": 1.5, "winner": None}
     assert nodes.do(nodes[1].update(changes, expect={"winner": 9})) is False
@@ -132,6 +134,7 @@ def test_cancelled_writes_that_were_not_sent_are_never_committed():
     nodes.run(500)
 
     async def cancel_adds_then_add_once():
+        # The node is isolated, so it cannot send these writes before they are cancelled.
         tasks = [asyncio.create_task(nodes[node_id].add("n")) for _ in range(CAPACITY + 2)]
         await nodes.sleep(50)
         for task in tasks:
@@ -140,6 +143,7 @@ def test_cancelled_writes_that_were_not_sent_are_never_committed():
         await nodes.sleep(500)
         return await nodes[node_id].add("n")
 
+    # A total of 1 means that only the last `add` took effect.
     assert nodes.do(cancel_adds_then_add_once(), ms=2000) == 1
 
 
@@ -192,6 +196,7 @@ def test_watch_yields_the_current_values_and_then_only_changes():
                 (cluster.watch(), of_store),
             )
         ]
+        # The write to "u" and the second {5: 1} change nothing, so no watcher may report them.
         for changes in ({"u": 3}, {5: 1}, {5: 1}, {5: True}, {"t/a": None}, {5: None}):
             await nodes[3].update(changes)
             await nodes.sleep(100)
@@ -277,6 +282,7 @@ def test_nodes_are_the_current_members():
     assert follower.leader != follower.node
     assert follower.leader.id == cluster.node.id
 
+    # A demoted node is still a member. Its existing Node object shows the new role.
     node = follower.node
     nodes.testbed.at_leader(membership.change_role, node.id, LEARNER)
     assert not node.voter
@@ -310,10 +316,12 @@ def test_follower_of_a_leader_without_quorum_detects_the_loss_within_the_bound()
     leader = nodes.leader()
     gone = nodes.follower()
     other = nodes.testbed.follower_except(gone)
+    # With one follower isolated, the leader and the other follower are still a majority.
     nodes.isolate(gone)
     nodes.run(500)
     assert nodes[other].has_quorum
 
+    # Now the leader hears nobody, although the other follower still hears the leader.
     nodes.testbed.cut.add((other, leader))
     nodes.run(QUORUM_BOUND_MS)
     assert not nodes[other].has_quorum
@@ -405,6 +413,7 @@ def test_restarted_node_has_no_quorum_until_it_has_caught_up():
         nodes.do(nodes[leader].set(number, 100 * "x"))
 
     nodes.restart(late)
+    # Stop at the first millisecond in which the node reports a quorum.
     for _ in range(QUORUM_BOUND_MS):
         if not nodes[late].has_quorum:
             nodes.run(1)

@@ -33,6 +33,7 @@ def test_odd_values_in_any_argument_do_not_reach_the_node():
             result = finish(nodes, use(nodes[node_id], name, valid))
             assert not isinstance(result, Exception), name
 
+            # An odd value may be accepted or rejected, but the cluster must keep working.
             for arguments in with_one_odd_value(valid):
                 result = finish(nodes, use(nodes[node_id], name, arguments))
                 if isinstance(result, Exception):

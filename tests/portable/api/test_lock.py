@@ -123,6 +123,7 @@ def test_cancellation_from_outside_stays_a_cancellation_when_the_lock_is_lost_to
     def wait_forever():
         return asyncio.Event().wait()
 
+    # The body of the lock waits directly, or through other tasks.
     for body in (
         wait_forever,
         lambda: asyncio.create_task(wait_forever()),
@@ -168,6 +169,7 @@ def test_an_app_that_keeps_the_read_queue_full_does_not_lose_its_lock():
         async with cluster.lock("pump", ttl=1):
             await together(*[read(nodes.testbed.now_ms + 800) for _ in range(20)])
 
+    # A lost lock would make this call raise LockLost.
     nodes.do(main(), ms=2000)
 
 
@@ -239,6 +241,7 @@ def test_ephemeral_key_of_an_unreachable_node_is_deleted_until_it_is_set_again()
     nodes.run(800)
     assert nodes.do(leader.get("a")) == 1
 
+    # The key expires, and does not come back when its node does.
     nodes.run(300)
     nodes.testbed.heal()
     nodes.run(300)
@@ -265,13 +268,16 @@ def test_timeout_limits_the_wait_but_not_the_body():
     nodes = Nodes()
 
     async def main():
+        # Node 1 holds the lock for 1 s, which is far longer than its own timeout.
         holder = asyncio.create_task(try_to_lock(nodes, 1, timeout=0.2, body_ms=1000))
         await nodes.sleep(200)
+        # Meanwhile, attempts with a short timeout give up on time.
         for node_id, timeout in ((1, 0), (2, 0), (2, 0.3)):
             has_entered, waited_ms = await try_to_lock(nodes, node_id, timeout)
             assert not has_entered
             overrun_ms = waited_ms - 1000 * timeout
             assert 0 <= overrun_ms <= 10
+        # An attempt with a long timeout outlasts the holder.
         waiter_has_entered, _ = await try_to_lock(nodes, 3, timeout=5)
         holder_has_entered, _ = await holder
         assert waiter_has_entered
@@ -284,10 +290,12 @@ def test_timeout_of_zero_acquires_a_free_lock_even_before_its_last_release_is_co
     nodes = Nodes()
 
     async def main():
+        # Node 2 takes the lock again right after each release.
         for timeout in (0, 0, 0.001):
             has_entered, _ = await try_to_lock(nodes, 2, timeout)
             assert has_entered
         await nodes.sleep(50)
+        # When three nodes try at the same time, only one of them enters.
         attempts = [try_to_lock(nodes, node_id, timeout=0, body_ms=200) for node_id in (1, 2, 3)]
         results = await together(*attempts)
         assert sorted([has_entered for has_entered, _ in results]) == [False, False, True]

@@ -139,10 +139,12 @@ def test_an_incomplete_or_damaged_app_is_deleted():
     with AppFolder("apps"):
         download = Download(FILES, number, len(bundle))
 
+        # A download stops after its first chunk.
         download.take(0, bundle[:APP_CHUNK_MAX])
         download.close()
         assert not app_files.is_intact(FILES, number)
 
+        # A download completes, but one byte of the file changes afterwards.
         download_app(bundle, Rng(3))
         with open("raftnow-pushed/%d" % number, "r+b") as file:
             file.seek(250)
@@ -170,9 +172,11 @@ def test_invalid_chunk_is_ignored():
         ):
             assert not download.take(offset, data)
 
+        # The download still wants its first chunk.
         assert download.wanted() == 0
 
         download.close()
+        # An app that is too large is refused before any chunk arrives.
         too_many_bytes = 0xFFFF
         raises(OSError, Download, FILES, 1, too_many_bytes)
 
@@ -184,13 +188,16 @@ def test_app_that_does_not_fit_leaves_no_file():
         with AppFolder("apps") as folder:
             # A board creates this folder before it starts any app.
             os.mkdir("raftnow-pushed")
+            # Only MicroPython has a simulated flash that can be filled.
             if folder.disk:
                 fill(free)
             download = Download(FILES, number_of(bundle), len(bundle))
+            # Download more bytes than are free, but not the whole app.
             try:
                 for offset in range(0, free + _BLOCK, APP_CHUNK_MAX):
                     download.take(offset, bundle[offset : offset + APP_CHUNK_MAX])
             except OSError:
+                # The flash is full. With or without this error, `close` must delete the file.
                 pass
 
             download.close()
@@ -283,6 +290,7 @@ def test_power_cut_at_any_flash_operation_leaves_the_old_files_or_the_new_ones()
                 break
             except FlashPowerCut:
                 after = folder.disk.image
+            # Starting from the flash as the cut left it, either app must unpack correctly.
             for number, files in apps:
                 folder.mount(after)
                 assert unpack_and_read(number, files) == files, operation
@@ -316,6 +324,7 @@ def test_file_that_does_not_fit_changes_nothing():
         new = store_app(OLD | {"goal": bytes(3 * _BLOCK)})
         unpack_and_read(old, OLD)
 
+        # Only MicroPython has a simulated flash that can be filled.
         if folder.disk:
             use_all_space(folder)
             raises(OSError, list, unpack(FILES, new))
@@ -345,4 +354,5 @@ def fill(free):
             for _ in range(free_blocks - free // block_size):
                 file.write(bytes(block_size))
         except OSError:
+            # The flash has filled up sooner than `statvfs` predicted.
             pass

@@ -90,6 +90,7 @@ def test_power_cuts_and_crashes_count_as_restarts_until_the_node_sleeps():
 def test_a_crash_that_the_firmware_could_not_log_is_counted():
     nvs = MemoryIntegers()
 
+    # Nothing is logged between these boots. Only the cause of the reset reveals each crash.
     boot(nvs, POWER_ON)
     crash, stops = boot(nvs, WATCHDOG)
     assert "watchdog" in crash
@@ -99,6 +100,7 @@ def test_a_crash_that_the_firmware_could_not_log_is_counted():
     assert "panicked" in crash
     assert not stops
 
+    # The third crash in a row stops the node.
     _, stops = boot(nvs, WATCHDOG)
     assert stops
     assert boot(nvs, WATCHDOG) == STARTS, "the node was at the REPL"
@@ -140,6 +142,7 @@ def test_the_log_keeps_the_last_entries_and_stays_small():
         write_entry("second", lambda stream: stream.write(b"why"))
         assert read_log() == "first\n\nsecond\nwhy\n"
 
+        # Write far more than the two log files can hold.
         for n in range(100):
             write_entry("entry %d" % n, lambda stream: stream.write(b"x" * 300))
             for path in (LOG, OLD_LOG):
@@ -179,9 +182,11 @@ def test_on_a_full_flash_older_entries_are_deleted():
                 file.write(b"old")
         try:
             crashes._append = failing_append
+            # Two attempts fail, and each failure deletes one log file. The third attempt succeeds.
             write_entry("new")
             assert read_log() == "new\n\n"
             assert os.listdir(crashes.FOLDER) == ["crash.log"]
+            # If the third attempt fails too, the caller gets the error.
             failures_left = 3
             raises(OSError, write_entry, "newer")
         finally:

@@ -30,6 +30,7 @@ def test_watchdog_is_not_fed_while_work_is_overdue():
     watchdog.check(due_ms, now_ms=20)
     assert hardware.feeds == 2, "nothing is due yet"
 
+    # Time passes, but the deadline never moves, as if the node were stuck.
     for now_ms in range(due_ms, 100_000, 10):
         watchdog.check(due_ms, now_ms)
     assert hardware.feeds == 2
@@ -53,6 +54,7 @@ def test_crash_count_is_reset_once_after_a_healthy_minute():
     start_ms = 7
     watchdog = Watchdog(hardware.feed, hardware.forget_crashes, start_ms)
 
+    # The deadline is always 1 ms ahead, so the node counts as healthy.
     for now_ms in range(start_ms, HEALTHY_MS, 100):
         watchdog.check(now_ms + 1, now_ms)
     assert hardware.forgets == 0
@@ -144,12 +146,14 @@ def test_node_that_is_never_quiet_still_measures_its_heap():
 def test_free_heap_is_measured_rarely_and_only_after_a_collection():
     heap = Heap(120_000)
     idle_gc = IdleGc(heap.collect, heap.free)
+    # From now on, a collection leaves only 90,000 bytes free.
     heap.size = 90_000
 
     for frames in range(1000):
         heap.left -= 1200
         idle_gc.collect_if_quiet(frames, lambda: True)
         free, _ = idle_gc.free()
+        # Any other value would have been measured while the heap held garbage.
         assert free in (120_000, 90_000)
 
     assert idle_gc.free() == (90_000, 90_000)

@@ -64,10 +64,12 @@ def test_the_led_is_switched_only_when_it_changes():
     led = Led(switched.append)
     follower = FakeRaft()
 
+    # A follower's LED blinks once per period.
     for ms in range(2 * _PERIOD_MS):
         led.show(follower, is_participating=True, now_ms=ms)
     assert switched == [True, False, True, False]
 
+    # A leader's LED stays on.
     leader = FakeRaft(LEADER, leader=1)
     for ms in range(_PERIOD_MS):
         led.show(leader, is_participating=True, now_ms=ms)

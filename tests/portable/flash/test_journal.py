@@ -75,6 +75,7 @@ def test_a_rewritten_journal_replaces_the_old_one():
         journal = journal_with_identity(backend)
         for term in range(1, 40):
             journal.hard_state(term, vote=1)
+        # The new journal holds a snapshot up to index 7, and one entry after it.
         log = Log()
         log.restart(7, 3)
         log.append((3, COMMAND, b"eight"))
@@ -98,6 +99,7 @@ def test_an_empty_log_is_rewritten_without_a_snapshot():
         log = Log()
         log.append((1, NOOP, b""))
 
+        # Snapshot(0, 0) covers no entries, so the rewrite must leave it out.
         journal.rewrite(1, 2, Snapshot(0, 0), log)
 
         state = recover(backend)
@@ -147,6 +149,7 @@ def test_a_missing_record_is_damage():
 
 
 def test_records_that_the_firmware_never_writes_are_damage():
+    # The first record is entry 2 without an entry 1. The second is a snapshot at index 0.
     for write, reason in (
         (lambda journal: journal.entry(2, (1, NOOP, b"")), "gap"),
         (lambda journal: journal.snapshot(Snapshot(0, 3, [b"x"])), "replaces no entries"),
@@ -243,6 +246,7 @@ def test_applied_index_beyond_the_log_is_damage():
         journal = Journal(backend.open())
         assert journal.recover().applied_index == 1
 
+        # The log has no entry 2.
         journal.applied(2)
         journal.sync()
         assert "an applied entry is missing" in str(raises(JournalDamaged, recover, backend))

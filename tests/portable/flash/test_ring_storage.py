@@ -132,6 +132,7 @@ def test_a_missing_sector_is_damage_not_an_older_state():
     chain = list(journal.storage._chain)
     assert len(chain) == 2
 
+    # Wipe each of the journal's two sectors in turn.
     for filler in (b"\xff", b"\0", b"\x55"):
         for sector in chain:
             chip.image[:] = image
@@ -202,6 +203,7 @@ def test_storage_requests_background_erase_before_a_write_would_block():
     chip, journal = journal_with_identity()
     blocked_writes = 0
 
+    # No background erase ever runs here, so some writes are forced to erase a sector first.
     for term in range(1, 2000):
         needed_erase = journal.storage.needs_erase()
         forced_before = journal.storage.forced
@@ -251,6 +253,7 @@ def test_a_full_storage_raises_an_error_and_loses_nothing():
     chip, journal = blank_journal()
     term = 0
 
+    # Write without compacting until the storage is full. `term` is the last term that was saved.
     try:
         while term < 10_000:
             write_terms(journal, [term + 1])
@@ -323,6 +326,7 @@ def test_journal_recovers_after_a_write_to_a_stuck_bit():
             saved_term = 4
         except OSError:
             saved_term = 3
+        # In both cases, the journal must keep working over three restarts.
         for term in range(saved_term, saved_term + 3):
             journal, state = open_journal(chip)
             assert state.term == term, (chip.at - at, state.term, term)
@@ -438,6 +442,7 @@ def test_incomplete_rewrite_is_erased_newest_sector_first():
     for seed in range(40):
         chip = MemoryFlash(8, Rng(seed), IMAGE)
         chip.image[:] = before
+        # Opening the journal starts the cleanup. Cut the power at one of its first five operations.
         chip.cut_at = 1 + seed % 5
         try:
             open_journal(chip)
@@ -510,6 +515,7 @@ def test_spool_survives_a_compaction_and_leaves_nothing_behind():
     spool = journal.storage.spool
     data = bytes(range(250)) * 20
 
+    # Fill the spool out of order, then compact the journal several times.
     spool.reset(len(data))
     for offset in (4000, 0, 3000, 2000, 1000):
         spool.write(offset, data[offset : offset + 1000])
@@ -517,6 +523,7 @@ def test_spool_survives_a_compaction_and_leaves_nothing_behind():
     assert spool.read(0, 9999) == data
     assert spool.read(4060, 8) == data[4060:4068]
 
+    # A restart keeps the journal, but discards the spool.
     journal, state = open_journal(chip)
     assert state.term == 19
     assert not journal.storage.spool.size

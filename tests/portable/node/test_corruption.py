@@ -112,6 +112,7 @@ def test_repair_waits_until_the_others_can_do_without_the_node():
     assert testbed.members()[number] == (1, VOTER)
 
     testbed.write(8)
+    # Once the dead voter is back, the repair goes ahead.
     testbed.boot(dead)
     testbed.run(2000)
     assert testbed.interruptions == [(number, "to repair its store")]

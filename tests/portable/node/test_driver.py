@@ -97,6 +97,7 @@ def test_poll_is_answered_with_state_and_store_but_its_replays_are_not():
     assert status.commit_index > 1
     assert status.digest == testbed[2].driver.state_machine.digest()
 
+    # Replay the same poll 100 times.
     testbed[2].radio.inbox += 100 * [recorded]
     before = testbed[2].driver.transport.drops["replay"]
     testbed.run(200)
@@ -158,6 +159,7 @@ def test_if_the_journal_fails_nothing_is_sent():
     follower = testbed[testbed.follower()]
     follower.storage.failing = True
 
+    # Step only the leader, so that the new entry waits in the follower's inbox.
     leader.propose(set_command(0, 1))
     testbed.now_ms += 1
     leader.driver.step()
@@ -191,6 +193,7 @@ def test_random_frames_do_no_harm_and_are_counted():
     testbed.run(50)
     assert sum(node.driver.transport.codec.drops.values()) == 300
 
+    # The node still answers a client.
     testbed.introduce(node_id)
     assert testbed.poll(node_id, request=3)
 
@@ -477,6 +480,7 @@ def test_busy_leader_erases_right_after_a_heartbeat_and_stays_leader():
     leader.storage.needs_erase = lambda: True
     leader.storage.background_erase = erase
     testbed.run(30)
+    # Keep the leader busy by waking it every millisecond.
     for _ in range(500):
         leader.driver.replica.wake()
         testbed.run(1)
@@ -572,6 +576,7 @@ def test_node_deletes_the_old_secret_on_a_frame_with_the_next_secret():
     for node_id, node in testbed.nodes.items():
         assert node.values["0"] == 34
 
+        # Every node now rejects the thief's poll, and does not answer it.
         rejected = node.driver.transport.codec.drops["secret"]
         testbed.client_codec = thief
         testbed.client_sends(POLL, node_id)
@@ -584,6 +589,7 @@ def test_a_change_between_two_steps_is_sent_by_the_next_step():
     testbed = Testbed().start_all(ms=2000)
     driver = testbed.leader().driver
 
+    # Each of these calls gives the leader one frame to send.
     for change in (
         lambda: driver.replica.send(TIMEOUT_NOW, 9),
         lambda: driver.replica.find(AppManager).failed("an error"),

@@ -40,6 +40,7 @@ def test_a_lost_node_only_sends_hello_until_it_has_an_identity():
     node = testbed[number]
     identities_on_flash = []
     testbed.frames = []
+    # While every Welcome is dropped, the node cannot learn its new identity.
     testbed.drop = lambda message, to: message.type == WELCOME
 
     testbed.lose_flash(number, ms=1500)
@@ -56,6 +57,7 @@ def test_a_lost_node_only_sends_hello_until_it_has_an_identity():
             identities_on_flash.append(node.durable_state().identity)
         return False
 
+    # Now let the Welcome through.
     testbed.drop = record_saved_identity
     testbed.run(500)
     assert node.state == JOINED
@@ -89,6 +91,7 @@ def test_node_is_lost_if_its_journal_is_foreign_empty_or_damaged():
     _, reason = boot_from(with_flipped_bit)
     assert "damaged" in reason
 
+    # A node with no record of having joined is not lost, whether it has a journal or not.
     assert boot_from(b"", has_joined=False) == (NEW, None)
     assert node.identity.joined is False
     assert boot_from(whole, has_joined=False) == (JOINED, None)
@@ -114,6 +117,7 @@ def test_a_node_that_lost_its_flash_gets_the_next_incarnation():
         assert testbed.members()[number] == (incarnation, VOTER)
         assert node.values["0"] == 7
 
+    # An ordinary restart keeps the incarnation, and only starts a new epoch.
     testbed.boot(number)
 
     assert node.state == JOINED
@@ -129,6 +133,7 @@ def test_replayed_hello_admits_no_node():
     recorded = testbed.recorded(HELLO, 4)
     assert LOST in [hello.state for hello in testbed.messages(HELLO, 4)]
 
+    # Restart all voters, so that the recorded Hellos date from an earlier boot.
     testbed[4].off()
     testbed.boot(1, 2, 3)
     testbed.run(1000)
@@ -178,6 +183,7 @@ def test_clone_gets_no_identity_while_the_original_is_reachable():
     search_for_a_leader = {RELAY_REQUEST, DISCOVER, ANNOUNCE}
     assert testbed.kinds(9) - search_for_a_leader == {HELLO}
 
+    # The original node still takes part.
     testbed.write(9)
     assert testbed[number].values["0"] == 9
 
@@ -274,11 +280,13 @@ def test_uncommitted_identity_is_not_assigned_again():
     def hello_from_first_node():
         joining.on_hello(make_message(HELLO, src=4, state=LOST, chip=77))
 
+    # Leader 1 is isolated, so its entry for chip 77 stays uncommitted.
     network.isolate(1)
 
     hello_from_first_node()
     assert network[1].configuration.find(4) == (1, LEARNER, 77)
 
+    # Leader 2 commits the same identity for chip 88. Then node 1 leads again.
     network.elect(2)
     change(network[2], member=4, incarnation=1, role=LEARNER, chip=88)
     network.replicate(2)

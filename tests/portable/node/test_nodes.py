@@ -77,6 +77,7 @@ def test_name_whose_hello_was_lost_is_requested():
     testbed.boot(5)
     testbed.run(6000)
     testbed.drop = None
+    # Node 5 has missed the real name, so it shows the default.
     assert name_at(testbed[5], member_id=4) == "node4"
 
     testbed.run(2000)
@@ -114,6 +115,7 @@ def test_node_with_vote_false_never_becomes_a_voter():
 
         for _ in range(25):
             leader = testbed.leader()
+            # Either restart the leader, or toggle the power of node 4.
             if random.below(2) and leader is not None:
                 leader.boot()
             elif testbed[4].driver:
@@ -130,6 +132,7 @@ def test_node_with_vote_false_never_becomes_a_voter():
                 except membership.MayNotVote:
                     rejections += 1
                 except membership.ChangePending:
+                    # The leader cannot change the membership yet. This is not counted.
                     pass
                 for powered in testbed.powered_nodes():
                     _, role, _ = powered.raft.configuration.find(4)

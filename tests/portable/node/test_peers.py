@@ -270,6 +270,7 @@ def test_well_timed_replays_do_not_crowd_a_peer_out_of_our_hellos():
     for peer_at in (0, 99):
         pair = Pair(random_below=Rng(1).below)
         echoed = 0
+        # In each round, check whether our next Hello echoes the real peer's frame.
         for now_ms in range(1000, 41_000, 400):
             for number in range(100):
                 pair.peers.drop_reason(client_message(number), now_ms)
@@ -285,6 +286,7 @@ def test_well_timed_replays_do_not_crowd_a_peer_out_of_our_hellos():
 
 def test_replayed_hellos_evict_no_verified_peer():
     pair = Pair()
+    # This Hello verifies the peer.
     pair.peers.drop_reason(pair.hello(at_ms=100, received_ms=100), now_ms=100)
 
     for number in range(100):
@@ -292,6 +294,7 @@ def test_replayed_hellos_evict_no_verified_peer():
             pair.peers.drop_reason(client_hello(number, 200 + number), now_ms=10_000)
             == "unverified"
         )
+    # The peer's frames are still accepted.
     assert pair.peers.drop_reason(pair.message_at(10_000), now_ms=10_000) is None
 
 

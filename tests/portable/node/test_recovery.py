@@ -86,6 +86,7 @@ def test_a_power_cut_during_the_recovery_does_no_harm():
     # The journal is intact: it still has node 4's id, incarnation and chip.
     assert testbed[4].durable_state().identity == (4, 1, 1004)
 
+    # The next boot completes the recovery.
     testbed.boot(4)
     testbed.run(1500)
     assert testbed.leader().number == 4

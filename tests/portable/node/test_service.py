@@ -138,6 +138,7 @@ def test_watchdog_is_fed_while_a_slow_follower_keeps_waking_a_service():
             leader.propose(set_command(0, testbed.now_ms))
 
     testbed.write(0)
+    # Each flash write stalls the follower while more entries arrive, so it is never idle.
     stall_in_syncs(testbed, follower, ms=30, meanwhile=write_every_10_ms)
     leader.propose(set_command(0, 1))
     leader.driver.step()
@@ -198,6 +199,7 @@ def test_name_that_a_service_keeps_asking_for_arrives_soon_after_an_outage():
 
     service.tick = ask_for_name
     testbed.run(3000)
+    # The requester forgets the name. Names travel in Hellos, which it cannot receive for 1.5 s.
     del replica.names[named]
     testbed.drop = lambda message, to: message.type == frame_types.HELLO and to == requester
 

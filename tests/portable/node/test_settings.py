@@ -30,6 +30,7 @@ def cluster_with_full_store():
 
 
 def test_store_keeps_the_capacity_with_which_it_was_created():
+    # Restarting with a smaller limit must drop no key, and a larger limit must add no space.
     for bytes_max in (100, 6000):
         testbed = cluster_with_full_store()
         for number in (1, 2, 3):

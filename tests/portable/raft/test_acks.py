@@ -272,6 +272,7 @@ def test_voters_answer_before_learners():
 def test_unrequested_follower_acks_if_too_few_acks_are_overheard():
     network, raft = with_follower(ack_mask=mask_of(2, 3))
 
+    # Nodes 2 and 3 were asked to ack, but the follower overhears only node 2.
     receive(network, ack(2, index=1))
     pass_ms(network, 5 * SLOT_MS)
     assert take_sent(network) == [], "the requested nodes may still ack"
@@ -400,11 +401,13 @@ def gap_report(leader, node_id, index, acked_seq=None):
 
 def test_one_retransmission_serves_all_followers_with_the_same_gap():
     network = idle_network()
+    # Nodes 4 and 5 miss the same entry.
     network.cut = {(1, 4), (1, 5)}
     network[1].propose(set_command(0, 1))
     run_heartbeat(network)
     network.cut = {(1, 4), (1, 5), (4, 1), (5, 1)}
 
+    # Both gap reports reach the leader before it sends its next frame.
     for node_id in (4, 5):
         network[1].step(gap_report(network[1], node_id, index=1), network.now_ms)
     network.heal()

@@ -42,6 +42,7 @@ def test_frame_without_entries_allocates_only_for_cryptography_and_one_tuple():
         message.index = (1 << 30) - 1
         length = sender.encode(message, buf)
         end = length - TAG_SIZE
+        # Measure the unavoidable allocations on their own, for comparison with the codec's.
         crypto_bytes = bytes_allocated(receiver.secrets.open, buf, end, 0)
         tuple_bytes = (
             0 if kind == VOTE else bytes_allocated(unpack_from, "B" * len(FIELDS[kind]), buf)

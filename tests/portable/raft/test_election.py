@@ -105,6 +105,7 @@ def test_votes_are_not_sent_before_they_are_durable():
     network = Network()
 
     network[1].become_candidate()
+    # The new candidate has not saved its term and vote, so sending this request must fail.
     request = network[1].outbox.add(VOTE_REQUEST, 2, 1)
 
     assert request is not None

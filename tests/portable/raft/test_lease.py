@@ -182,6 +182,7 @@ def test_response_to_a_stale_term_grants_no_lease():
     network = with_expired_lease()
     frames = send_heartbeat(network)
 
+    # Node 2 moves to a later term before the heartbeat arrives.
     network[2].become_follower(term=network[1].term + 1, leader=NOBODY)
     acks = collect_acks(network, frames, 2)
 
@@ -239,6 +240,7 @@ def test_configuration_change_revokes_lease_until_later_heartbeats_are_acked():
     deliver(network, collect_acks(network, old_heartbeat, 2, 3))
     assert network[1].has_lease()
 
+    # Node 4 acks before the change, but its ack arrives after it.
     late_acks = collect_acks(network, old_heartbeat, 4)
     change_role(network[1], 4, REMOVED)
     assert not network[1].has_lease()

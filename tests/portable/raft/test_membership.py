@@ -119,12 +119,14 @@ def test_configuration_is_reverted_when_its_entry_is_truncated():
     network = with_leader(5)
     network.isolate(1, 2)
 
+    # The removal reaches only node 2, so it takes effect there but is not committed.
     change_role(network[1], 5, REMOVED)
     network.flush(1)
     network.run(0, only=[1])
     assert roles_seen_by(network, 2)[5] == REMOVED
     assert network[2].configuration.majority == 3
 
+    # The other three nodes elect a leader, whose log overwrites the removal.
     network.elect(3)
     network.heal()
     network.run_heartbeats(3)
@@ -351,11 +353,13 @@ def test_removed_leader_transfers_leadership_once_removal_is_committed():
 
 def test_removed_leader_retries_timeout_now():
     """A TimeoutNow may be lost. If the transfer times out, the leader steps down anyway."""
+    # In the first case, two TimeoutNow frames are lost. In the second, all are.
     for losses_left, takes_over in ((2, True), (99, False)):
         network = with_leader(3)
 
         change_role(network[1], 1, REMOVED)
         for _ in range(20):
+            # Only the leader is ticked, so no follower campaigns because of its own timeout.
             network.tick(20, only=[1])
             for node_id in (2, 3):
                 network[node_id].now_ms = network.now_ms
@@ -457,6 +461,7 @@ def test_two_incarnations_of_one_id_do_not_share_a_vote():
     network.members[3].save()
     network.answer(3)
     answers = drain(network[3], "dst", "dst_incarnation", "flags")
+    # Both incarnations now ask for the vote in the same term.
     for incarnation in (2, 1):
         network[3].step(vote_request(src=1, incarnation=incarnation, term=1), network.now_ms)
         network.answer(3)
@@ -689,6 +694,7 @@ def test_a_learner_that_has_not_answered_the_new_leader_is_not_promoted():
 
 def test_timers_that_the_leader_no_longer_reports_are_not_inherited():
     network = with_leader(3, SLOW)
+    # Node 3 is silent for long enough to be replaced, and then returns.
     network.isolate(3)
     network.run_heartbeats(1, rounds=2 * SLOW.replace_ms // 50)
     network.heal()
@@ -698,6 +704,7 @@ def test_timers_that_the_leader_no_longer_reports_are_not_inherited():
     network[1].timer_report.data = b""
     network.run_heartbeats(1, rounds=400)
 
+    # Node 3 goes silent again. The new leader must not count the earlier silence.
     network.isolate(3)
     network[1].transfer(2)
     network.run_heartbeats(1, rounds=1)

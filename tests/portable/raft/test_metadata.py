@@ -57,11 +57,13 @@ def test_lagging_node_does_not_treat_old_metadata_as_current():
     propose_and_replicate(network, 1, FIRST)
     network.isolate(3)
 
+    # Node 3 misses both a change of the metadata and an election.
     propose_and_replicate(network, 1, SECOND)
     network.crash(1)
     network.elect(2)
     assert network[3].is_current(), "node 3 does not know of the new term yet"
 
+    # Node 3 learns of the new term, but has none of that term's entries yet.
     network[3].become_follower(network[2].term, leader=2)
     assert not network[3].is_current()
 

@@ -208,10 +208,12 @@ def test_command_is_forwarded_again_only_while_it_is_not_in_the_log():
 
 def test_malformed_entry_in_the_log_does_not_stop_a_command_from_being_forwarded_again():
     network = with_sessions(5)
+    # The malformed entry reaches only node 2, and stays uncommitted in its log.
     network.cut = {(1, 3), (1, 4), (1, 5)}
     network[1].propose(b"short", SESSION_COMMAND)
     network.replicate(1)
 
+    # The first Forward is lost, so node 2 has to send it again.
     propose(network, 2, add_command(0, 1))
     network.frames.clear()
     network.tick(100, only=[2])
@@ -267,6 +269,7 @@ def test_cancelled_command_that_was_not_sent_is_never_applied():
     network = Network()
     answers = []
     proposals = network.members[2].proposals
+    # There is no leader yet, so neither command can be sent.
     pending = proposals.propose(set_command("cancelled", 1), lambda code, *_: answers.append(code))
     kept = propose(network, 2, set_command("kept", 1))
 
@@ -361,6 +364,7 @@ def test_command_of_an_evicted_session_is_rejected_and_never_applied():
     evict_session(network, session)
     last = network[1].log.last_index
 
+    # Both the leader (1) and a follower (2) reject the command. 77 is the request's number.
     for node_id in (1, 2):
         network.members[node_id].proposals.on_forward(
             forward(77, commands_entry(session, 1, 0, add_command(0, 1)))
@@ -391,6 +395,7 @@ def test_two_copies_in_the_log_are_applied_once():
 def test_commands_are_batched_while_a_forward_is_in_flight():
     network = with_sessions()
     first = propose(network, 2, set_command(0, 1))
+    # Hold back the first Forward, so that it stays in flight.
     held = network.take()
     assert [frame[TYPE_AT] for _, _, frame in held].count(FORWARD) == 1
 

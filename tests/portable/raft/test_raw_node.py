@@ -39,6 +39,7 @@ def test_sole_voter_keeps_its_state_in_the_records_since_its_last_snapshot():
         cluster.run(20)
     assert cluster.records[7][0].snapshot is not None
 
+    # Restart the node from these records.
     cluster.start(7)
     cluster.run(500)
     assert cluster.histories[7].commands == [b"%d" % number for number in range(100)]
@@ -80,6 +81,7 @@ def test_node_without_its_records_is_not_given_the_results_of_its_earlier_comman
     cluster.run(500)
     node_id = cluster.follower_id()
     cluster.write(cluster.nodes[node_id], b"yesterday")
+    # The node restarts with empty storage.
     cluster.records[node_id] = []
     cluster.start(node_id)
     cluster.run(1000)

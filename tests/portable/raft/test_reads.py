@@ -62,6 +62,7 @@ def test_throttled_leader_read_waits_for_the_next_heartbeat():
     answers = network.start_read(1)
     seq_before = network[1].append_seq
 
+    # Stop 1 ms before the next heartbeat.
     network.tick(network[1].settings.heartbeat_ms - 1, only=[1])
     assert network[1].append_seq == seq_before
     assert answers == []
@@ -142,6 +143,7 @@ def test_renewal_succeeds_on_a_throttled_node_with_a_full_read_queue():
     network.run_heartbeats(1)
     answers = []
 
+    # Fill the read queue on the leader (1) and on a follower (3), then add a renewal.
     for node_id in (1, 3):
         network[node_id].throttle(network.now_ms + 1000)
         for _ in range(CAPACITY):
@@ -264,6 +266,7 @@ def test_read_waits_for_the_sent_index_not_the_commit_index():
     assert network[1].commit_index == 2
     assert network[4].log.last_index == 3
 
+    # Now the leader reaches only 2 and 3. One round trip confirms its leadership.
     network.cut = {(1, 4), (1, 5), (4, 1), (5, 1)}
     answers = network.start_read(1)
     network.tick(50, only=[1])
@@ -272,6 +275,7 @@ def test_read_waits_for_the_sent_index_not_the_commit_index():
     assert network[1].commit_index == 2
     assert answers == []
 
+    # The read is answered only after the entry is committed.
     network.settle()
     network.replicate(1)
     assert answers == [(COMMITTED, 7)]
@@ -282,6 +286,7 @@ def test_read_does_not_wait_for_an_overwritten_index_of_an_older_term():
     network = with_committed_write()
     answers = network.start_read(3)
     network.frames.clear()
+    # The old leader answers with a read index that lies beyond every surviving log.
     index = network[1].log.last_index + 9
     message = make_message(READ_INDEX, src=1, term=1, dst_epoch=1, dst=3, request=1, index=index)
 

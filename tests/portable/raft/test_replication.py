@@ -98,6 +98,7 @@ def test_an_entry_of_an_older_term_is_not_committed_by_counting():
 def test_conflicting_uncommitted_suffix_is_replaced_entirely():
     """§5.3, Figure 7; mofa #1150: a shorter batch over a longer old tail."""
     network = with_leader(5)
+    # The isolated leader appends six writes to key 0 that reach nobody.
     network.isolate(1)
     for i in range(6):
         network[1].propose(set_command(0, 100 + i))
@@ -112,12 +113,14 @@ def test_conflicting_uncommitted_suffix_is_replaced_entirely():
     network.run_heartbeats(2, rounds=5)
     assert network.entries(1) == network.entries(2)
     assert network[1].role == FOLLOWER
+    # Only the new leader's write to key 1 was applied.
     assert values(network, 1) == [None, 5, None, None, None]
 
 
 def test_log_backtracking_skips_one_term_per_round_trip():
     """§5.3, last paragraph; databend #3914."""
     network = with_leader()
+    # Leader 1 appends 60 entries that reach nobody. Then node 2 takes over.
     network.cut = {(1, 2), (1, 3)}
     for i in range(60):
         network[1].propose(set_command(0, i))
@@ -125,6 +128,7 @@ def test_log_backtracking_skips_one_term_per_round_trip():
     network.frames.clear()
     network.elect(2)
     network.write(2, set_command(1, 5))
+    # Reconnect node 1 to the new leader, and count the frames that the leader sends to it.
     network.cut = {(1, 3), (3, 1)}
     frames = 0
 
@@ -246,6 +250,7 @@ def test_node_with_exhausted_term_or_index_does_not_campaign():
     network.tick(LONG_MS)
     assert (raft.role, raft.term) == (FOLLOWER, COUNTER_LIMIT - 1)
 
+    # Now the term is small, but the log index is at its limit.
     raft.term = 5
     skip_to(raft, COUNTER_LIMIT - 1, term=5)
     network.tick(LONG_MS)

@@ -117,6 +117,7 @@ def test_restarted_node_catches_up_under_sustained_large_writes():
         text = "%0123d" % written
         node.driver.replica.propose(set_command(written % 20, text), lambda *_: keep_writing(node))
 
+    # Each node keeps eight writes pending at all times.
     for node in testbed.powered_nodes():
         for _ in range(8):
             keep_writing(node)
@@ -187,6 +188,7 @@ def test_one_transfer_serves_all_followers_that_need_it():
     chunks = (size + SNAPSHOT_DATA_MAX - 1) // SNAPSHOT_DATA_MAX
 
     assert chunks > BURST
+    # Each chunk is sent once, although three followers need it.
     assert count_chunks(network, rounds=40) == chunks
     assert_converged(network)
     assert all(network[node_id].snapshot.index > 20 for node_id in (5, 6, 7))
@@ -425,11 +427,13 @@ def test_transfer_continues_unchanged_while_the_store_changes():
     index = network[1].outgoing.index
     delayed = network.take()
 
+    # While the transfer's frames are held back, the leader takes a newer snapshot.
     network.isolate(3)
     for i in range(9):
         network.write(1, set_command(0, 1000 + i))
     assert network[1].snapshot.index > index
 
+    # The transfer resumes with the snapshot that it began with.
     network.heal()
     network.frames = delayed
     network.settle()
@@ -473,6 +477,7 @@ def test_follower_that_never_catches_up_pauses_the_leader_for_at_most_a_quarter_
     network = with_paused_leader()
     is_busy = []
 
+    # Try one write per heartbeat. A paused leader rejects the write with Busy.
     for _ in range(240):
         network.run_heartbeats(1, rounds=1)
         try:

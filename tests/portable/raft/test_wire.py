@@ -218,6 +218,7 @@ def test_a_frame_never_exceeds_250_bytes():
     message.entries.append(entry)
     raises(wire.WireError, encode_frame, message)
 
+    # The same limit applies to a Forward.
     forward = sample_message(FORWARD)
     forward.data = bytes(wire.COMMAND_MAX)
     assert len(encode_frame(forward)) <= wire.FRAME_MAX

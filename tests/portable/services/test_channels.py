@@ -106,6 +106,7 @@ def test_only_an_answer_to_the_latest_discover_switches_the_channel():
     node.run(400)
     latest_echo = node.visit()
 
+    # These answers have no echo, an outdated echo, and a made-up echo.
     node.announce(6, b"", index=9)
     node.announce(6, old_echo, index=9)
     node.announce(6, bytes(8), index=9)

@@ -79,6 +79,7 @@ def test_expiry_is_void_after_any_later_write_even_if_the_key_was_deleted_in_bet
         for command in later_commands:
             assert store.apply(command) == codes.COMMITTED
 
+        # This expiry still names the timer of the first write.
         expiry = swap_command(key, timer, None)
         assert store.apply(expiry) == MISMATCH
         assert store.get("k") == 1
@@ -144,6 +145,7 @@ def test_key_expires_although_each_node_restarts_more_often_than_its_ttl():
     write(testbed, set_command("k", 1), ttl=8)
     began_ms = testbed.now_ms
 
+    # The nodes take turns, so each restarts every 6 s. The TTL is 8 s.
     for turn in range(20):
         testbed.boot(1 + turn % 3)
         testbed.run(2000)
@@ -198,6 +200,7 @@ def test_store_full_of_expiring_keys_accepts_their_renewal_and_empties_itself():
     assert count > 20
     assert write(testbed, set_command(0, 1), ttl=3, stamp=b"87654321") == codes.COMMITTED
 
+    # All keys expire, even after a restart.
     testbed.boot(1)
     testbed.until(lambda: not testbed[1].driver.state_machine.snapshot(), ms=6000)
 

@@ -65,6 +65,7 @@ def test_a_client_can_heal_a_mute_and_deaf_node():
     assert testbed.inject(node_id, HEAL) == ACCEPTED
     assert testbed.poll(node_id, request=5)
 
+    # `amount` is a percentage, so a node can also be muted in part.
     usual = count_frames(testbed, node_id, ms=1000)
     assert testbed.inject(node_id, MUTE, amount=30, lasts_s=600) == ACCEPTED
     assert 0 < count_frames(testbed, node_id, ms=1000) < usual, "some of its frames are dropped"
@@ -75,11 +76,13 @@ def test_a_node_can_be_deaf_to_some_nodes_only():
     testbed = FaultyTestbed()
     leader = testbed.leader().number
     deaf, other = [node_id for node_id in testbed.nodes if node_id != leader]
+    # Not hearing the other follower changes nothing.
     assert testbed.inject(deaf, DEAFEN, amount=100, lasts_s=600, members=(other,)) == ACCEPTED
 
     testbed.run(1000)
     assert testbed.leader().number == leader
 
+    # A node that cannot hear the leader gives it up, but disturbs nobody else.
     term_before = testbed[deaf].raft.term
     assert testbed.inject(deaf, DEAFEN, amount=100, lasts_s=600, members=(leader,)) == ACCEPTED
 
@@ -103,6 +106,7 @@ def test_step_down_fault_causes_a_leader_change():
     testbed = FaultyTestbed()
     old_leader = testbed.leader().number
     follower = testbed.follower()
+    # Only the leader accepts this fault.
     assert testbed.inject(follower, STEP_DOWN) == NO_LEADER
     assert testbed.inject(old_leader, STEP_DOWN) == ACCEPTED
 
@@ -117,6 +121,7 @@ def test_step_down_fault_causes_a_leader_change():
 def test_a_node_answers_before_it_pauses_or_restarts():
     testbed = FaultyTestbed()
     node_id = testbed.leader().number
+    # ACCEPTED is the node's answer. The testbed records the pause or restart that follows.
     assert testbed.inject(node_id, PAUSE, amount=300) == ACCEPTED
 
     testbed.run(2)
@@ -140,6 +145,7 @@ def test_replayed_fault_is_ignored():
     recorded = testbed.client_sends(
         FAULT, node_id, request=1, data=one_second_of_silence, operation=MUTE
     )
+    # Let the fault run out. If the replay were accepted, the node would go silent again.
     testbed.run(1500)
 
     testbed[node_id].radio.inbox.append(recorded)

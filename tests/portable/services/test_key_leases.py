@@ -175,6 +175,7 @@ def test_a_deposed_leader_does_not_forward_its_expiry():
     assert old.raft.log.last_index > index, "the isolated leader has appended an expiry"
     assert testbed.leader() is not old
 
+    # If the old leader forwarded its expiry now, the holder would lose a valid lock.
     testbed.heal()
     testbed.run(600)
     assert held.is_stored()
@@ -183,6 +184,7 @@ def test_a_deposed_leader_does_not_forward_its_expiry():
 
 def test_a_late_release_does_not_end_the_next_lease_of_the_same_node():
     held = HeldLock()
+    # Keep a copy of the first lease's release, to commit it during the second lease.
     late_release = swap_command(KEY, held.claim.lease, None)
     held.leases.release(held.claim)
     held.claim = held.leases.claim(KEY, 2000)
@@ -247,6 +249,7 @@ def test_a_removed_node_cannot_keep_its_lock():
 
 
 def test_tokens_of_a_recovered_cluster_exceed_every_log_index():
+    # For comparison, this is a token of a cluster that was never recovered.
     held = HeldLock()
     assert 0 < held.claim.token < codes.COUNTER_LIMIT
 
@@ -279,6 +282,7 @@ def test_only_its_lease_or_a_newer_one_of_its_node_changes_an_ephemeral_key():
     before = store.snapshot()
     of_other_nodes = [lease_of(node_id=1, serial=5), lease_of(node_id=3, serial=5)]
     older = lease_of(node_id=2, serial=4)
+    # A command is refused without a lease, with another node's lease, and with an older lease.
     for command in (set_command(key, 1), delete_command(key), update_command({"a": 1, key: 1})):
         assert store.apply(command) == NOT_OWNER
         for lease in of_other_nodes + [older]:

@@ -83,6 +83,7 @@ def test_time_survives_on_one_node_without_a_quorum_but_not_a_power_cut_of_all()
     nodes.set_time(nodes.leader(), NOON)
     nodes.run(500)
 
+    # Two nodes lose power. When they return, they get the time from the survivor.
     for node_id in {1, 2, 3} - {survivor}:
         nodes.testbed[node_id].off()
     nodes.run(3000)
@@ -91,6 +92,7 @@ def test_time_survives_on_one_node_without_a_quorum_but_not_a_power_cut_of_all()
     nodes.run(7000)
     assert nodes.times() == [NOON + 10] * 3
 
+    # All nodes restart at once, so none remembers the time.
     for node_id in 1, 2, 3:
         nodes.restart(node_id)
     nodes.run(6000)

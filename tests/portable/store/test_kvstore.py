@@ -217,6 +217,7 @@ def test_random_commands_agree_with_a_dict():
 
         assert store.snapshot() == store_with(model, KeyValueStore(bytes_max)).snapshot()
 
+    # The random runs must have reached every result, and both ways for a reader to catch up.
     assert codes == {COMMITTED, MISMATCH, NOT_AN_INTEGER, OVERFLOW, FULL}
     assert change_log_sufficed == {True, False}
 
@@ -237,11 +238,13 @@ def test_add_counts_from_0_and_never_leaves_32_bits():
     assert store.apply(add_command("n", -8)) == COMMITTED
     assert store.get("n") == -3
 
+    # Only an integer can be added to.
     assert store.apply(add_command("text", 1)) == NOT_AN_INTEGER
     assert store.get("text") == "7"
     for value in (True, 1.0, b"1"):
         assert store_with([value]).apply(add_command(0, 1)) == NOT_AN_INTEGER
 
+    # A sum may reach either end of the 32-bit range, but not pass it.
     for edge, step in ((HIGHEST, 1), (LOWEST, -1)):
         store = store_with([edge - step])
         assert store.apply(add_command(0, step)) == COMMITTED

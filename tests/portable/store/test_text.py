@@ -65,8 +65,10 @@ def test_random_text_gives_a_storable_value_or_a_value_error():
     for _ in range(1000):
         text = "".join([rng.pick(parts) for _ in range(rng.below(5))])
         assert parse_text(text) is not None
+        # The key's current value decides which type the text is parsed as.
         for current in (True, 3, 0.5, b"a"):
             try:
                 encode_value(parse_text(text, current))
             except ValueError:
+                # The text may be rejected. Any other exception fails the test.
                 pass

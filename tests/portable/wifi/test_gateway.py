@@ -60,6 +60,7 @@ def test_only_the_named_nodes_become_the_gateway():
     testbed.kill(first)
     testbed.until(lambda: testbed.is_online() and testbed.gateway_id() == second)
 
+    # Three nodes are still running, but none of them may be the gateway.
     testbed.kill(second)
     testbed.until(lambda: testbed.status().state == NO_NODE)
 
@@ -100,6 +101,7 @@ def test_entity_of_an_ephemeral_key_is_unavailable_while_the_key_is_gone():
     assert config["stat_t"] == "~/ephemeral/temp"
     assert config["avty_mode"] == "all"
 
+    # The key disappears with its owner, and is set again after the owner's restart.
     testbed.kill(owner)
     testbed.until(lambda: testbed.retained("ephemeral/temp") is None)
     testbed.start(owner)
@@ -121,6 +123,7 @@ def test_key_can_become_ephemeral_and_ordinary_again_without_losing_its_entity()
     assert testbed.retained("store/temp") is None
     assert "ephemeral" in testbed.broker.retained[TEMP_CONFIG]
 
+    # Releasing the lease deletes the key. An MQTT write then recreates it as an ordinary key.
     testbed[owner].leases.release_all()
     testbed.until(lambda: testbed.retained("ephemeral/temp") is None)
     testbed.request_write("temp", "21")
@@ -140,6 +143,7 @@ def test_follower_becomes_the_active_gateway():
     assert testbed.retained("store/lamp") == "OFF", "a switch whose key was never set"
     assert "homeassistant/switch/raftnow_demo/store_lamp/config" in testbed.broker.retained
 
+    # The gateway publishes writes from both sides: first one by MQTT, then one from a node.
     testbed.request_write("lamp", "1")
     testbed.until(lambda: testbed.retained("store/lamp") == "ON")
     testbed.write(7)
@@ -185,6 +189,7 @@ def test_election_does_not_disturb_the_active_gateway():
     testbed.run(6000)
     term = testbed.leader().raft.term
 
+    # Force a second election by handing the leadership to the gateway.
     testbed.at_leader(lambda raft: raft.transfer(gateway))
     testbed.run(1000)
 
@@ -244,10 +249,12 @@ def test_gateway_that_hears_but_is_not_heard_resigns():
     testbed.write(7)
     testbed.run(100)
 
+    # From now on, the gateway receives frames again, but all that it sends are lost.
     testbed.cut = {(first, other) for other in testbed.nodes}
     testbed.until(lambda: not testbed.routers[first].has_address(), ms=6000)
     assert testbed[first].driver.state_machine.get(0) is None
 
+    # A successor publishes the write, and the old gateway never takes the connection back.
     testbed.until(lambda: testbed.retained("store/0") == "7")
     connection = testbed.broker.connection
     testbed.run(5000)
@@ -438,6 +445,7 @@ def test_gateway_looks_at_few_keys_per_poll_and_catches_up_after_a_burst():
     most_keys_per_poll = max([looked_ms.count(ms) for ms in looked_ms])
     assert most_keys_per_poll <= 5
 
+    # Once the gateway has caught up, count the lookups for a single write.
     testbed.run(2000)
     looked_ms.clear()
     testbed.write(7)
@@ -590,6 +598,7 @@ def test_each_type_is_written_and_discovered_without_configuration():
     testbed = GatewayTestbed()
     longest = "hex:" + "ff" * 128
 
+    # `text` is sent by MQTT, `value` is stored, and `payload` is published in return.
     for key, text, value, payload, component in (
         ("goal", "21.5", 21.5, "21.5", "number"),
         ("goal", "21", 21.0, "21.0", "number"),
@@ -608,6 +617,7 @@ def test_each_type_is_written_and_discovered_without_configuration():
 
 def test_key_that_changes_its_type_changes_its_entity():
     testbed = GatewayTestbed()
+    # Each row gives a value, its Home Assistant component, and one option to check in its config.
     for key, value, component, option, expected in (
         ("k", 21, "number", "step", 1),
         ("k", 21.0, "number", "step", 0.01),

@@ -34,6 +34,7 @@ def test_configured_sensor_stays_while_its_ephemeral_key_is_gone():
     home.set("temp", 21, AS_EPHEMERAL)
     home.run(500)
 
+    # The entity must survive the key's deletion, a restart of Home Assistant and a reconnection.
     home.set("temp", None)
     home.run(500)
     home.restart_home_assistant()
@@ -70,6 +71,7 @@ def test_most_specific_entry_applies_to_a_key():
 
     components = {key: component for key, [(component, _)] in home.entities().items()}
     assert components == {"temp/attic": "sensor", "temp/lamp": "light", "temp/lamp2": "sensor"}
+    # An excluded key is neither published nor writable by MQTT.
     assert not [topic for topic, _ in home.broker.published if "job" in topic]
     assert "excluded" in home.command("job", "2")
     assert home.store.get("job") == 1
@@ -98,9 +100,11 @@ def test_changes_are_published_during_a_resync_which_ends_although_keys_come_and
         home.set("sensor%d" % number, 1)
     home.run(10_000)
     home.broker.published.clear()
+    # Home Assistant's restart begins the resync.
     home.restart_home_assistant()
     published = 0
 
+    # Every 100 ms, one key is created, one is deleted and one changes.
     for number in range(200):
         home.set("job%d" % number, 1)
         home.set("job%d" % (number - 5), None)
@@ -307,6 +311,7 @@ def test_expired_sensor_is_unavailable_and_keeps_its_entity():
         home.set("temp", 21)
         home.run(500)
 
+        # With a TTL, the key moves from the topic "store/temp" to "ephemeral/temp".
         home.write(with_ttl(set_command("temp", 21), 60, bytes(8)))
         home.run(500)
         assert home.broker.retained[BASE + "ephemeral/temp"] == "21"

@@ -150,10 +150,12 @@ def run_with_random_faults(seed: int) -> int:
     failovers = 0
     gateway = testbed.gateway_id()
     for _ in range(12):
+        # Each round replaces the previous radio fault with a new one.
         testbed.heal()
         testbed.drop = None
         inject_radio_fault(testbed, rng, gateway)
 
+        # Meanwhile, the broker sends writes, and sometimes stalls or closes the connection.
         for _ in range(1 + rng.below(16)):
             if broker.unacknowledged() < RECEIVE_MAXIMUM and rng.below(2):
                 sent += 1
@@ -167,6 +169,7 @@ def run_with_random_faults(seed: int) -> int:
             gateway = testbed.gateway_id()
             failovers += 1
 
+    # End the faults. One last write must then reach every node.
     testbed.heal()
     testbed.drop = None
     testbed.write_until_published(1, str(sent + 1), ms=90_000)
@@ -191,6 +194,7 @@ def test_random_faults_never_let_an_older_change_overwrite_a_newer_one():
 
 def test_bare_majority_keeps_its_leader_while_there_is_no_router():
     testbed = GatewayTestbed(5)
+    # Three of the five nodes remain, so the quorum needs each of them while they seek the router.
     testbed.kill(testbed.gateway_id())
     testbed.kill(testbed.follower_except(testbed.gateway_id()))
     testbed.broker.has_router = False
@@ -437,6 +441,7 @@ def test_next_gateway_reports_that_the_broker_has_dropped_commands():
     testbed = GatewayTestbed()
     testbed.broker.published.clear()
 
+    # After a brief disconnection, there is nothing to report.
     testbed.broker.disconnect(SERVER_SHUTTING_DOWN)
     testbed.until(lambda: testbed.broker.connection)
     testbed.run(500)

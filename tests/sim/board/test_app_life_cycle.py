@@ -107,11 +107,13 @@ def test_app_that_does_not_catch_unavailable_restarts_without_backoff_or_rollbac
     )
 
     pushed = app_statuses(world)[0].running_app
+    # With every node isolated, `add` raises Unavailable again and again.
     world.links.partition([[1], [2], [3]])
     world.run(13_000)
     assert {text for text in texts(output) if "restarts" in text} == {"counts.py restarts in 1 s"}
     assert any("line 3: Unavailable: no leader" in text for text in texts(output))
 
+    # After the partition, the same app resumes counting, and no error remains.
     world.links.heal()
     before = world.stores()[1]["n"]
     world.run(3000)
@@ -214,6 +216,7 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
     ],
 )
 def test_app_that_computes_and_catches_interrupts_is_stopped(handler, report, starts, slow_chip):
+    # `handler` is the body of the app's `except`, and `starts` is the expected number of boots.
     source = f"""\
 import asyncio, time
 async def main(cluster):
@@ -252,9 +255,11 @@ def test_any_exception_is_reported_and_the_node_stays_up(statement):
 @pytest.mark.parametrize("source", [CRASHES_THE_NODE, CRASHES_THE_RUNNER])
 def test_nodes_in_a_crash_loop_come_up_without_the_app_and_accept_the_next(source):
     world, output = world_running(source, nodes=3, for_ms=5000)
+    # Each node disables the app at its third boot.
     assert boots(world) == [3, 3, 3]
     assert ["app.py is disabled" in report.error for report in app_statuses(world)] == 3 * [True]
 
+    # A working app then starts without another boot.
     push(world, "idle", IDLE)
     world.run(5000)
     assert texts(output).count("idle") == 3
@@ -324,6 +329,7 @@ def test_after_a_rollback_to_a_faulty_app_both_errors_are_reported():
         "async def main(cluster):\n    raise ValueError('old' * 99)\n", nodes=3
     )
 
+    # Both messages are long, so they have to share the space in a node's report.
     push(world, "new", "async def main(cluster):\n    raise ValueError('new' * 99)\n")
     world.run(10_000)
     reported = [report for report in app_statuses(world) if report.failed]

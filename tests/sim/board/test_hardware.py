@@ -386,6 +386,7 @@ def test_demo_shows_a_sleeping_learner_and_its_controls():
         world.run(300)
         assert door() == world.nodes[2].parts()[0]["value"] == is_open
 
+    # Finally, wait for the app's report of a full minute of sleep.
     def last_line():
         _node_id, text = output.lines[-1]
         return text

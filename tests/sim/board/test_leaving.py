@@ -186,6 +186,7 @@ async def main(cluster):
 """
     pumps = Pumps(source % OUTPUT)
 
+    # At each start, the app prints the level that it finds on the pin.
     pumps.world.reset(1)
     assert pumps.active_nodes() == [1]
     pumps.world.run(1000)

@@ -63,6 +63,7 @@ def test_far_battery_node_stays_awake_only_while_its_download_advances(has_space
     world.run(4000)
     world.links.lose(0.1)
 
+    # With enough space, the sleeper gets the app. Without, it must give up and sleep again.
     sleeper.start()
     world.run(25_000)
     assert world.run_until_true(lambda: sleeper.is_asleep, 120_000 if has_space else 20_000)

@@ -89,6 +89,7 @@ def test_sleep_in_a_nested_import_is_too_deep(tmp_path):
     with Simulation(write(tmp_path, files), nodes=1) as sim:
         sim.run(1)
 
+    # The sleep in b.py is allowed. Only the sleep in c.py, one import deeper, is reported.
     assert sim.nodes[0].output == [f"c.py line 2 {TOO_DEEP}"]
 
 

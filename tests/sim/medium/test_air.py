@@ -251,6 +251,7 @@ def test_signals_get_weaker_with_distance_and_each_rate_has_its_range():
     air.submit(0, A, length=9)
 
     _, _, deliveries, _ = run_air(air)[0]
+    # Each delivery is (receiver, signal in dBm). B is 10 m away, and C is 100 m away.
     assert deliveries == [(B, -50), (C, -80)]
 
     now_us = 0
@@ -259,6 +260,7 @@ def test_signals_get_weaker_with_distance_and_each_rate_has_its_range():
             air.station(mac, rate=rate)
         # The signal starts at 20 dBm. It loses 40 dB in the first metre, then 30 dB per decade.
         metres = 10 ** ((20 - 40 - row.dbm) / 30)
+        # Place B just inside this rate's range, then just outside it.
         for share, receives in ((0.9, True), (1.1, False)):
             air.place(B, (metres * share, 0))
             now_us += 1_000_000
@@ -340,18 +342,21 @@ def test_frames_may_arrive_twice(air):
 def test_jamming_destroys_frames_and_defers_senders(profile):
     air = new_air(profile)
 
+    # The jam begins in the middle of this frame, so both receivers lose it.
     air.submit(0, A, length=250)
     run_air(air, until_us=1000)
     air.jam(now_us=1000, until_us=50_000)
     assert receivers(air, until_us=5000) == [[]]
     assert air.lost["jammed"] == 2
 
+    # A frame that is submitted during the jam waits for its end.
     air.submit(10_000, A, length=50)
     _, frame, _, _ = run_air(air)[0]
     assert frame.begin_us >= 50_000
 
 
 def test_calm_ends_all_faults_except_cuts():
+    # Set up many faults, including stations that are out of range. The jam holds back A's frame.
     air = new_air("radio", positions={A: (0, 0), B: (5000, 0), C: (9000, 0)})
     air.set_loss(0.5, A, B)
     air.set_delay(5, 9)

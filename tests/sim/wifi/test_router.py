@@ -33,6 +33,7 @@ def world_with_gateway(nodes: int = 3, **settings) -> tuple[World, Wifi]:
 
 def test_router_on_the_last_channel_is_found_although_every_node_holds_a_short_lock():
     world, wifi = world_with_gateway(ephemeral_s=1)
+    # Each node holds a lock and an ephemeral key. Both expire after 1 s without a renewal.
     holders = [keep_own_lock(world, node_id, ttl_ms=1000) for node_id in world.nodes]
     for node in world.nodes.values():
         command = node.leases.as_ephemeral(set_command(node.id, 1))
@@ -41,11 +42,13 @@ def test_router_on_the_last_channel_is_found_although_every_node_holds_a_short_l
     tokens = [holder.token for holder in holders]
     leader = world.leader()
 
+    # The router disappears for 15 s, and returns on channel 13.
     wifi.set_router(NO_ROUTER)
     world.run(15_000)
     wifi.set_router(13)
 
     assert world.run_until_true(wifi.has_gateway, 30_000)
+    # Unchanged tokens mean that no lock was lost during the search.
     assert all(tokens)
     assert [holder.token for holder in holders] == tokens
     assert len(world.stores()[leader]) == 3, "no ephemeral key may have expired"
@@ -141,6 +144,7 @@ def test_gateway_follows_its_cluster_to_another_channel_at_once():
 
     assert wifi.has_gateway()
     assert world.nodes[gateway_id(world)].radio.channel == 6
+    # An unchanged token means that the gateway kept its 1 s lock throughout the move.
     assert holder.token == token
     assert token > 0
 
@@ -156,6 +160,7 @@ def test_lock_fails_over_in_time_if_the_gateway_dies_with_it():
 
     world.crash(gateway)
 
+    # The waiter must get the lock at most 200 ms after the TTL of 2 s.
     assert world.run_until_true(lambda: waiter.token, 2200)
 
 
@@ -220,6 +225,7 @@ def test_apps_router_collector_recorder_and_faults_work_in_one_world():
     radio = CollectorRadio(world)
     recorder = Recorder(world)
 
+    # Creating this object schedules the faults.
     AssumedFaults(world, seconds=2, number=0)
     world.run(2000)
     settle(world)

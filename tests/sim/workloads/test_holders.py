@@ -74,6 +74,7 @@ def test_a_lock_that_is_lost_to_a_fault_is_excused(fault):
         else:
             world.crash(other)
 
+    # The world's checks would raise here if they did not excuse the loss.
     world.run(4000)
 
     assert world.checks.counts["locks lost"]
