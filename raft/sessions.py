@@ -28,9 +28,9 @@ The session table is part of the replicated state, and of snapshots. When the ta
 session evicts the least recently used one.
 
 The client of an evicted session may repeat a command in a new session only if that command was
-never applied. The order of eviction can prove this. For example, suppose that a session is still
-open although it was last used at index 50. The evicted session was the least recently used, so its
-last use was before index 50. If the evicted client first sent a command after index 50, that
+never applied. The order of eviction can prove this. For example, suppose that another session is
+still open although it was last used at index 50. The evicted session was the least recently used,
+so its last use was before index 50. If the evicted client first sent a command after index 50, that
 command was therefore never applied.
 
 Both the table and the cluster metadata are determined by the log alone. The core does not interpret

@@ -67,7 +67,7 @@ class SimulationNode:
     Attributes:
         id: The node id, from 1.
         name: The node's name, by default `node1`, `node2` and so on.
-        output: The lines that the node has printed, oldest first, also before its restarts.
+        output: The lines that the node has printed, oldest first. A restart does not clear them.
         board: Its hardware, to which a test can add more.
     """
 
@@ -94,7 +94,7 @@ class SimulationNode:
 
     @property
     def awake_seconds(self) -> float:
-        """The total time with power and out of deep sleep, with 0.7 s for each wake-up's boot."""
+        """The total time that the node has been awake. Each wake-up adds 0.7 s for booting."""
         return self._node.awake_us() / 1_000_000
 
     @property
@@ -137,7 +137,10 @@ class SimulationNode:
         return any(_contains(rows[top : top + _FONT_HEIGHT], wanted) for top in tops)
 
     def get(self, key: str | int, default: Any = None) -> Any:
-        """Return this node's copy of a value, or `default` if it has none or is off."""
+        """Return this node's copy of a value, or `default` if the key does not exist there.
+
+        A node that is off always returns `default`.
+        """
         value = self._node.running.state_machine.get(key) if self.alive else None
         return default if value is None else value
 
@@ -306,10 +309,11 @@ class Simulation:
     Args:
         app: The path of the app: a Python file, or a folder, which may have a `lib`.
         nodes: The number of nodes, or their names.
-        learners: The number or the names of further nodes that never vote, and so may sleep, as
-            after `raftnow flash --no-vote`.
+        learners: The number of additional nodes, or their names. These nodes never vote, so they
+            may sleep, like boards flashed with `raftnow flash --no-vote`.
         seed: Determines every random choice, also those of the app's `random` module.
-        allow: The exceptions that the app may raise. It is then restarted, as on a board.
+        allow: The exceptions that the app may raise. After such an exception, the app is restarted,
+            as on a board.
         timezone: The cluster's time zone, as an IANA name like `"Europe/Berlin"`.
         hardware: Your function `attach(board)`, or the path of a file that defines it. It is
             called with the `Board` of each node, before any app starts.
@@ -496,7 +500,7 @@ class Simulation:
     # Time
 
     def set_time(self, when: str | datetime | int) -> None:
-        """Set the time of day of all running nodes. Until then, it is unknown.
+        """Set the time of day of all running nodes. Before the first call, the time is unknown.
 
         Only `cluster.time()` and the boards' real-time clocks jump. `Simulation.now` and the apps'
         sleeps are not affected. If the simulation has only just been created, this method first
@@ -504,8 +508,8 @@ class Simulation:
 
         Args:
             when: A local time like `"2026-06-01 05:59"` or `"05:59"`, a `datetime`, or Unix
-                seconds. A time without a date takes the date of the previous call, or 2026-01-01 in
-                the first call.
+                seconds. If you leave out the date, the date that you last set is used. At first,
+                that is 2026-01-01.
 
         Raises:
             ValueError: `when` is malformed, or not in the years 2025 to 2058.
@@ -557,10 +561,10 @@ class Simulation:
     def chaos(self, seconds: float) -> None:
         """Run for `seconds` under random faults, then heal all links and restart all dead nodes.
 
-        The seed chooses among power cuts, partitions, cut links, leader changes, pauses, slow flash
-        writes, and lost, late, duplicated and corrupted frames. Every stall of a node is shorter
-        than 0.5 s, and no node's flash is wiped. A node in deep sleep stays asleep, unless a power
-        cut hits it.
+        The faults depend on the seed. They are power cuts, partitions, cut links, leader changes,
+        pauses, slow flash writes, and lost, late, duplicated and corrupted frames. Every stall of a
+        node is shorter than 0.5 s, and no node's flash is wiped. A node in deep sleep stays asleep,
+        unless a power cut hits it.
         """
         self._chaos_calls += 1
         # Creating this object schedules the faults.
@@ -598,7 +602,10 @@ class Simulation:
         self._world.links.cut_link(self.node(one).id, self.node(other).id)
 
     def row(self, reach: int = 1) -> None:
-        """Place the nodes in a row, in which each reaches only the next `reach` on either side."""
+        """Place the nodes in a row, so that a node can hear only its neighbours.
+
+        `reach` is the number of neighbours that a node hears on each side.
+        """
         self._world.links.row(reach)
 
     def router_off(self) -> None:
@@ -616,7 +623,7 @@ class Simulation:
         self._world.set_router(channel)
 
     def internet_off(self) -> None:
-        """Cut the router off from the Internet, so that DNS and public addresses are silent.
+        """Cut the router off from the Internet, so DNS and public addresses do not answer.
 
         Looking up a name then raises OSError after 7 s, as on a board.
         """
@@ -625,12 +632,13 @@ class Simulation:
     def internet_on(self) -> None:
         """Undo `internet_off`, so that DNS and `ntptime` work again.
 
-        Connecting to a server then fails at once, because simulated servers refuse all connections.
+        An app still cannot connect to a server, because simulated servers refuse all connections.
+        But the attempt now fails at once, instead of timing out.
         """
         self._world.network.has_internet = True
 
     def server_off(self, host: str) -> None:
-        """Make a server silent, as if it had no power. Connecting to it lasts until the timeout.
+        """Make a server silent, as if it had no power. Attempts to connect to it time out.
 
         Args:
             host: Its name or IP address, as the app spells it.

@@ -49,8 +49,8 @@ class Node:
     def name(self) -> str:
         """The node's name, as in `raftnow flash --name shed`; by default "node3" for id 3.
 
-        This node's own name is always known. Another node has its default name until the two have
-        been in contact since this node booted.
+        This node's own name is always known. After a boot, this node uses the default name for each
+        other node until it has been in contact with that node.
         """
         return self._replica.name_of(self._id) or "node%d" % self._id
 
@@ -61,13 +61,14 @@ class Node:
 
     @property
     def online(self) -> bool:
-        """True if the node answers the leader, as far as this node knows. Always True for itself.
+        """True if the node answers the leader, as far as this node knows.
 
-        The leader regards a node as offline after 1.5 s without an answer, and tells the other
-        nodes every 1.5 s. So the value can be out of date for up to 4 s, or longer if those reports
-        are lost. It can be out of date for just as long after an election, or after this node
-        boots. A node that has had no leader for 1.5 s regards all others as offline. If the setting
-        `rate` is `farthest`, all these times are four times as long.
+        A node always sees itself as online. The leader regards a node as offline after 1.5 s
+        without an answer, and tells the other nodes every 1.5 s. So the value can be out of date
+        for up to 4 s, or longer if those reports are lost. It can be out of date for just as long
+        after an election, or after this node boots. A node that has had no leader for 1.5 s regards
+        all others as offline. If the setting `rate` is `farthest`, all these times are four times
+        as long.
         """
         return self._replica.is_online(self._id)
 
@@ -124,10 +125,12 @@ class Cluster(StoreApi):
         """Return the cluster time in ms, for doing things in step on all nodes.
 
         Nodes that are in contact with the leader share its time, give or take the delay of a frame.
-        It is not the time of day, and like `time.ticks_ms()` it wraps after 2**30 ms (12.4 days).
+        The cluster time is not the time of day, and like `time.ticks_ms()` it wraps after 2**30 ms
+        (12.4 days).
 
-        The cluster time keeps running for as long as one node does. If a node is less than a second
-        ahead of the leader, its time stands still until the leader's has caught up.
+        The cluster time keeps running as long as at least one node is running. If a node's time is
+        ahead of the leader's by less than a second, it stands still until the leader's has caught
+        up.
 
         Measure durations with `time.ticks_ms()`, because the cluster time can jump forwards or
         backwards in three cases:
@@ -146,7 +149,7 @@ class Cluster(StoreApi):
         """Return the time of day in Unix seconds, or None while this node does not know it.
 
         The time comes from the gateway, from `set_time` or from `raftnow time set`, and lasts as
-        long as one node that knows it stays awake. It needs no quorum. It can step forwards and
+        long as one node that knows it stays awake. It needs no quorum. It can jump forwards and
         backwards, so measure durations with `time.ticks_ms()`. docs/how-to/time-of-day.md says how
         exact it is.
         """
@@ -179,9 +182,8 @@ class Cluster(StoreApi):
         This node has the new time at once, and passes it on to the others, even without a quorum.
         The new time replaces the one that was set before, whatever its source.
 
-        There is one exception. If this node does not know the time yet, it may just be out of range
-        of a node that does. The new time is then only a fallback: if another node already has a
-        time, that time wins.
+        There is one exception. If this node does not know the time yet, the new time is only a
+        fallback. Another node may be out of range and already have a time, and that time then wins.
 
         Args:
             seconds: The Unix time. On a board, that is `time.mktime(utc) + 946_684_800`.
@@ -196,7 +198,7 @@ class Cluster(StoreApi):
         await asyncio.sleep(0)
 
     def lock(self, name: str, *, ttl: float | None = None, timeout: float | None = None) -> "Lock":
-        """Return a lock for `async with`, which waits until no other task of any node holds it.
+        """Return a cluster-wide lock. Enter it with `async with`, which waits until it is free.
 
             async with cluster.lock("pump"):
                 try:
@@ -235,9 +237,9 @@ class Cluster(StoreApi):
     async def holder(self, name: str, *, stale: bool = False) -> Node | None:
         """Return the node that holds the lock `name`, or None. See `get` for `stale`.
 
-        Use the answer only for display, because it can be out of date. A node that has just left
-        the lock is still reported as the holder until its release is committed. A node that has
-        died is reported until the lock's `ttl` has passed.
+        Use the answer only for display, because it can be out of date. A node that has just
+        released the lock is still reported as the holder until the release is committed. A node
+        that has died is reported until the lock's `ttl` has passed.
 
         Raises:
             Unavailable: There is no quorum.
@@ -300,8 +302,8 @@ class Cluster(StoreApi):
             expect: The value that each of these keys must have, as for `cas`.
             ttl: The seconds after which the new values expire, or None for never. The keys are then
                 deleted one by one, not atomically.
-            lock: A lock that this app holds. However late the write arrives, it cannot take effect
-                after a later holder has acquired the lock.
+            lock: A lock that this app holds. The write then cannot take effect once the lock has
+                passed to another holder, even if the write is delayed.
 
         Returns:
             True if the keys were changed, False if an expectation did not hold.

@@ -31,7 +31,7 @@ class StoreFull(Rejected):
 class LockLost(Error):
     """The lock could not be renewed in time, so the body of `async with` was cancelled.
 
-    `update(..., lock=lock)` also raises it, and has then changed nothing.
+    `update(..., lock=lock)` also raises this error. In that case, nothing was changed.
     """
 
 

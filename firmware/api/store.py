@@ -35,20 +35,20 @@ class StoreApi:
     resending the write, but the write may still be committed, at most once.
 
     A write with a `ttl`, from 1 second to 30 days, makes its keys expire: they are deleted no
-    sooner than `ttl` seconds later, unless they are written again. The last write decides, so a
-    write without a `ttl` makes a key permanent. docs/how-to/expiring-keys.md says how late a key
-    can be deleted.
+    sooner than `ttl` seconds later, unless they are written again. Writing a key again without a
+    `ttl` makes it permanent. docs/how-to/expiring-keys.md says how late a key can be deleted.
     """
 
     async def get(self, key: "Key", default: "Any" = None, *, stale: bool = False) -> "Any":
-        """Read the value of a key. It reflects every write that was committed before this call.
+        """Read a key. The result reflects every write that was committed before this call.
 
         Args:
             key: The key to read.
             default: What to return if the key does not exist.
-            stale: Read the local copy instead. That needs no quorum, but may be out of date. On a
-                node, it is at most 4 s old while `has_quorum` is True. After a power cut, the local
-                copy may at first lack the writes of the last 5 s before the cut.
+            stale: Read the local copy instead. This needs no quorum, but the value may be out of
+                date. On a node, the value is at most 4 s old while `has_quorum` is True. After a
+                power cut, the local copy may at first lack the writes of the last 5 s before the
+                cut.
 
         Raises:
             Unavailable: There is no quorum. A stale read on a node never raises this.

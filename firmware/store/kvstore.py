@@ -10,22 +10,22 @@ operation as u8, and a record:
     3  EXPECT  reject the command unless the key has the value
 
 Clauses are in ascending key order, and each key occurs only once, except in a compare-and-set. A
-compare-and-set is an EXPECT followed by a SET of the same key. That SET does not repeat the key,
-but has a key of length 0.
+compare-and-set is an EXPECT followed by a SET of the same key. Instead of repeating the key, that
+SET gives a key length of 0.
 
 Two kinds of values are stored under reserved keys. A lease names the owner of a lock or of an
-ephemeral key, and a timer says when a key expires. A command that changes a reserved key directly
+ephemeral key, and a timer says when a key expires. To change a reserved key directly, a command
 must be a single compare-and-set. A key is always deleted together with its lease or timer.
 
-Only the owner may change an ephemeral key. So a command that changes one begins with a header: one
-of the operations below followed by the writer's lease. That lease must be the key's current lease,
-or a newer lease of the same node id:
+Only the owner may change an ephemeral key. So a command that changes such a key begins with a
+header. The header is one of the operations below, followed by the writer's lease. That lease must
+be the key's current lease, or a newer lease of the same node id:
 
     4  AS_OWNER      the command may change the ephemeral keys of this lease
     5  AS_EPHEMERAL  likewise, and the keys that it sets become ephemeral, with this lease
 
-A command normally makes the keys that it changes permanent, by removing their timers. To make the
-keys expire instead, it begins with this operation, followed by a timer:
+Changing a key normally removes its timer, so the key becomes permanent. To make its keys expire
+instead, a command begins with this operation, followed by a timer:
 
     6  WITH_TTL      the keys that it sets get this timer
 """

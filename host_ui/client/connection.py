@@ -132,7 +132,7 @@ class Connection(StoreApi):
     async def holder(self, name: str, *, stale: bool = False) -> Member | None:
         """Return the node that holds the lock `name`, or None. See `get` for `stale`.
 
-        A holder that has died still holds the lock until its `ttl` has passed.
+        A holder that has died is still reported until the lock's `ttl` has passed.
 
         Raises:
             Unavailable: There is no quorum.

@@ -57,9 +57,9 @@ def _mass_return(seed: int) -> dict:
 def loaded_catch_up(repeats: int = 5, tasks: int = 8) -> list[dict]:
     """In a busy cluster of five nodes, one follower returns and needs a snapshot of a full store.
 
-    The app of each other node has eight tasks that write without a pause. `seconds` is the time
-    from power-on until the follower has caught up. `failed` counts the writes in that time that
-    were not committed, and `write_p99` is the 99th percentile of the write latency in ms.
+    On the other four nodes, the app has eight tasks that write without a pause. `seconds` is the
+    time from power-on until the follower has caught up. `failed` counts the writes in that time
+    that were not committed, and `write_p99` is the 99th percentile of the write latency in ms.
     """
     return [_loaded_catch_up(seed, tasks) for seed in range(1, repeats + 1)]
 

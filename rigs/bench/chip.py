@@ -22,8 +22,8 @@ def latency(
     """The time in ms from an app's call of `set` until the call returns.
 
     The leader and the followers make 500 writes each, with random pauses. The `idle` columns give
-    the processor load in percent without writes. In a cluster of up to seven nodes, all nodes vote.
-    Larger clusters have five voters, as they do by default.
+    the processor load, in percent, while no node writes. In a cluster of up to seven nodes, all
+    nodes vote. Larger clusters have five voters, as they do by default.
     """
     rows = []
     for count in nodes:
@@ -137,8 +137,8 @@ def power_up(
     and then after a power cut. `starts` is the number of runs, and the times are the longest seen.
 
     `first_leader` is the time in ms until all voters follow one leader. `gathered` is the time in
-    seconds until all nodes have joined and are up to date. `regathered` is the same time after the
-    power cut.
+    seconds until all nodes have joined and are up to date. `regathered` is measured like
+    `gathered`, but after the power cut.
 
     `deposed` counts the leaders that were replaced before all voters followed them. That can happen
     when two nodes campaign at once, and the loser campaigns again before it hears from the winner.

@@ -77,12 +77,14 @@ class _Pusher:
 
 
 def file_writes(times: int = 64, nodes: int = 5) -> list[dict]:
-    """The longest time in ms between two heartbeats, while an app of 8 KB is pushed and while the
-    leader logs an exception of its app. The store is full, and three apps write without a pause.
+    """The longest time in ms between two heartbeats during each of two events: an app of 8 KB is
+    pushed, or the leader logs an exception of its app. The store is full, and three apps write
+    without a pause.
 
     Both events write files. Now and then a file operation is slow, because the file system
-    (littlefs) compacts a folder. Each event is therefore repeated, until a compaction has hit each
-    of its file operations. `times` is the number of repetitions.
+    (littlefs) compacts a folder. To find the worst case, the benchmark repeats an event until each
+    of the event's file operations has coincided with a compaction. `times` is the number of
+    repetitions.
 
     `longest_gap` is the gap between heartbeats in the worst repetition, and `median_gap` is the gap
     in a typical one. The time to import the app is not included.

@@ -110,7 +110,8 @@ def relaying(starts: int = 20, topologies: Sequence[str] = tuple(TOPOLOGIES)) ->
     - `unrelayed`: the same, but with relaying switched off.
     - `relayed`: some node needed a neighbour, its relay node, to repeat its frames.
 
-    The other columns are median times in ms, from the power-ups that needed a relay node:
+    The other columns are median times in ms. They cover only the power-ups that needed a relay
+    node:
 
     - `direct`, `one_relay`, `two_relays`: a follower's write through zero, one or two relay nodes.
     - `relay_dies`: from the death of a relay node until the nodes that it served have written

@@ -61,14 +61,14 @@ class _QuorumWatch(Observer[SimulatedNode]):
 def router_outage(
     minutes: float = 10.0, layouts: Sequence[str] = LAYOUTS, seed: int = 1
 ) -> list[dict]:
-    """What a router outage costs a cluster with an MQTT gateway, in which every node holds a lock
+    """The effect of a router outage on a cluster with an MQTT gateway. Every node holds a lock
     with the default TTL.
 
     - `layout` gives the number of nodes. In "two of three", one node is off. In "three in a row",
       one node reaches the leader only through a relay node.
     - `no_quorum` counts how often `has_quorum` is false after a step of a node's main loop.
-    - `log_entries` counts the entries written during the outage. One entry is expected, with which
-      the leader dismisses the gateway.
+    - `log_entries` counts the entries written during the outage. One entry is expected, because the
+      leader dismisses the gateway.
 
     The last two columns give the seconds from the router's return until a gateway is active again.
     For `same_channel_s`, the router returns on its old channel. For `other_channel_s`, it returns

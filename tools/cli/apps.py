@@ -113,7 +113,7 @@ def deploy(link: Link, app: PackedApp, members: dict[int, int]) -> list[int]:
 
 @commands.command()
 def rollback(cluster: ClusterFile = "") -> None:
-    """Roll back to the previous app. Run it again to undo the rollback."""
+    """Roll back to the previous app. A second rollback undoes the first."""
     with connect(cluster) as link:
         members = link.current_members()
         reports = read_app_statuses(link, list(members))

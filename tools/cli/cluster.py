@@ -117,7 +117,7 @@ def repair(node: Node, yes: Yes = False, cluster: ClusterFile = "") -> None:
     """Replace the data of a node whose copy differs from the others.
 
     The node gives up its vote, restarts, and gets a copy from the leader. If
-    it is the only voter, it keeps its data, which are then the cluster's.
+    it is the only voter, its copy is kept and counts as the correct one.
     """
     with connect(cluster) as link:
         (node_id,) = node_ids(link, [node])
@@ -231,7 +231,7 @@ def destroy(
     yes: Yes = False,
     cluster: ClusterFile = "",
 ) -> None:
-    """Delete a cluster: its data on the boards on USB, and its file."""
+    """Delete the cluster file, and the data of the boards on USB."""
     flashing = import_extra("raftnow.tools.boards.flash")
     from raftnow.tools.boards import ports
 

@@ -49,7 +49,9 @@ class Board:
         return self._now_us
 
     def set_chip(self, name: str) -> None:
-        """Give the board the pins, timers and wake-up sources of a chip other than the `"ESP32"`.
+        """Give the board the pins, timers and wake-up sources of the chip `name`.
+
+        Without this call, the board is an `"ESP32"`.
 
         Raises:
             ValueError: `name` is not one of the supported chips, such as `"ESP32-S3"`.
@@ -72,8 +74,9 @@ class Board:
     def drive(self, pin: int, value: Callable[[], float | None]) -> None:
         """Connect the input at `pin` to your function `value()`.
 
-        `value` is called when the app reads the pin, after every change of an output or a control,
-        and every 10 ms. A change of its result triggers the pin's interrupt, or wakes the chip.
+        The function `value` is called every 10 ms, whenever the app reads the pin, and whenever an
+        output or a control changes. A change of its result triggers the pin's interrupt, or wakes
+        the chip.
 
         Args:
             pin: The pin's number.
@@ -91,14 +94,15 @@ class Board:
         self._node.poll_inputs()
 
     def button(self, name: str, latching: bool = False) -> Callable[[], float]:
-        """Add a button, and return a function that returns 1 while it is pressed, and else 0.
+        """Add a button, and return a function that reads it: 1 for pressed, 0 for released.
 
         The demo shows the button below the node. To operate it in a test, pass `name` to the node's
         `press`, `release` or `click`.
 
         Args:
             name: Its caption, which no other control of this board may have.
-            latching: In the demo, one click presses it and the next releases it, as for a door.
+            latching: In the demo, the button stays pressed until the next click. That suits a door
+                contact.
         """
         return self._add_control(name, 0, kind="button", latching=latching)
 
