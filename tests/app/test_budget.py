@@ -43,11 +43,13 @@ def test_heap_estimate_depends_on_the_chip_and_the_frozen_modules_of_each_node(t
     assert flashed_line.startswith("nodes 1, 2: the code of lamp.py takes about 0.3 KB of heap")
     assert unflashed_line.startswith("node 3: ")
 
+    # Node 3 has no frozen modules, so it must load the large font.py into its heap.
     ordinary_kb, worst_kb = ESP32.app_kb()
     assert f"hold {ordinary_kb} KB ({worst_kb} KB in the worst case) on" in unflashed_line
     assert re.match(r"node 3: warning: .* because of font.py \(\d+\.\d KB\), lamp.py", warning)
     assert "'raftnow flash --app' reduces that to 0.2 KB" in warning
 
+    # The other chip and the gateway each have a budget of their own.
     ordinary_kb, worst_kb = chips.MODELS["ESP32-C6"].app_kb()
     assert f"hold {ordinary_kb} KB ({worst_kb} KB in the worst case) on an ESP32-C6" in c6_line
     assert f"{GATEWAY_BUDGET_KB} on an ESP32 that may be the gateway" in gateway_line
@@ -105,6 +107,7 @@ def test_use_of_tls_gets_a_warning_on_a_chip_with_too_little_memory(
     footprint = Footprint(write(tmp_path, {"lamp.py": main + MAIN, "lib/web.py": library}))
     _, *warnings = footprint.describe(Target("ESP32-C3"))
     expected = f"{location}: an ESP32-C3 has too little memory for TLS: use an ESP32-S3"
+    # `location` is where the app uses TLS. A case without a location expects no warning.
     if location:
         (warning,) = warnings
         assert expected in warning

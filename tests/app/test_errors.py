@@ -117,6 +117,7 @@ def test_a_name_that_boards_could_not_import_is_rejected(app_file, name):
 
 
 def test_folder_is_bundled_as_one_app_whose_modules_import_each_other(tmp_path):
+    # Boards lack numpy, but the import is allowed because the app catches the ImportError.
     (tmp_path / "rooms.py").write_text("try:\n    import numpy\nexcept ImportError:\n    pass\n")
     (tmp_path / "house.py").write_text("import rooms\nfrom raftnow import Cluster\n" + MAIN)
     app = load(tmp_path)
@@ -124,6 +125,7 @@ def test_folder_is_bundled_as_one_app_whose_modules_import_each_other(tmp_path):
     assert app.bundle.startswith(b"house ")
     assert app == load(tmp_path), "bundling is deterministic"
 
+    # Only one module may define `main`.
     (tmp_path / "other.py").write_text(MAIN)
     with pytest.raises(UserError, match="more than one"):
         load(tmp_path)

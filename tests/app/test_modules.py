@@ -106,6 +106,7 @@ def test_header_of_an_mpy_file_is_checked(tmp_path, header, why):
     write(tmp_path, {"a.py": "import driver\n" + MAIN})
     (tmp_path / "driver.mpy").write_bytes(header)
 
+    # `why` is the expected error, or None for a valid header.
     if why is None:
         assert load(tmp_path).bundle.endswith(header)
     else:

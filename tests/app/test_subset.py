@@ -183,6 +183,7 @@ def test_push_rejects_a_missing_module_or_name_and_warns_of_a_suspected_one(
         assert "a.py, line 3: boards have no module enum" in str(push("import enum").exception)
         assert "a.py, line 3: MicroPython has no `format`" in str(push("format(1)").exception)
 
+        # The type of `text` is unknown, so a missing method gets only a warning.
         done = push("lambda text: text.zfill(2)")
         assert done.exit_code == 0
         assert "line 3: `.zfill()` will probably fail" in done.output
@@ -326,6 +327,7 @@ def test_error_about_an_unsimulated_api_says_how_to_supply_a_fake(tmp_path, line
     text = f'boards have `{path}`, but it is not simulated: supply `board.modules["{supplied}"]`'
     assert text in str(raised.value)
 
+    # Following that advice makes the app run.
     with Simulation(app, nodes=1) as sim:
         sim.nodes[0].board.modules[supplied] = mock.Mock()
         sim.run(seconds=1)

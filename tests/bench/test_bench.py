@@ -68,11 +68,13 @@ def test_sleeping_node_commits_within_2_s_of_waking_even_after_a_channel_change(
 def test_node_fetches_an_app_while_all_others_write_without_a_pause():
     cluster = BenchCluster(5)
     world = cluster.world
+    # One follower is down during the push, so it misses the app.
     absent = cluster.followers()[0]
     world.crash(absent)
     world.admin.push(b"app 8000\n" + bytes(8000))
     world.run(1000)
 
+    # That follower returns, and must download the app while the other nodes keep the radio busy.
     world.restart(absent)
     apps = world.nodes[absent].apps
     writers = list(set(world.nodes) - {absent})
@@ -245,6 +247,7 @@ def test_results_reach_the_page_the_readme_and_reproducible_plots(tmp_path):
     assert "<!--" not in drawn
     assert "<script" not in drawn
 
+    # The documents are not updated if the results of any benchmark are missing.
     (tmp_path / "jam.json").unlink()
     with pytest.raises(UserError, match='not updated: first run .make bench NAME="jam"'):
         report.write_documents(tmp_path, page, readme)

@@ -153,6 +153,7 @@ class Bench(contextlib.ExitStack):
             done = run_cli(*words, *[f"--port={self.port(name)}" for name in names])
         except HostKilled:
             assert code == KILLED
+            # Close the ports, as the operating system does for a killed process.
             for port in list(self.bus.open_ports):
                 port.close()
             return "\n".join(self._command_output)
@@ -160,6 +161,7 @@ class Bench(contextlib.ExitStack):
             self.bus.on_use = lambda board: None
             self._steps_left = 0
 
+        # Any other exception is a bug in the command, so the test shows its traceback.
         if not isinstance(done.exception, UserError | SystemExit | None):
             raise done.exception
         output = done.output + str(done.exception or "")

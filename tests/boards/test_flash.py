@@ -136,6 +136,7 @@ def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_upda
     assert cluster.nodes == [1, 2, 3]
     assert os.stat(file).st_mode & 0o777 == 0o600
 
+    # The secret appears neither in the command's output nor on a console.
     logs = [boards.log(name).read_text(errors="replace") for name in voters]
     assert not [text for text in (output, *logs) if cluster.secret.hex() in text]
 
@@ -187,6 +188,7 @@ def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_upda
     assert frozen[4] == ""
 
     for name in voters:
+        # At each start, the app prints the folder that it was imported from.
         import_folders = re.findall(
             r"a lamp /(\.frozen|raftnow)", boards.log(name).read_text("latin1")
         )
@@ -199,6 +201,7 @@ def test_board_with_other_firmware_is_backed_up_and_erased(bench, file, tmp_path
     bench.add(used=b"what it ran", files=files, layout="stock")
     words = ("flash", "--all", "--cluster", file)
 
+    # Without --yes, the command refuses to erase the board.
     rejected = bench.run(*words, code=1)
     # This run is killed while it writes the chip. The next run needs no new confirmation.
     killed = bench.run(*words, "--yes", kill_at=15, code=KILLED)
@@ -207,6 +210,7 @@ def test_board_with_other_firmware_is_backed_up_and_erased(bench, file, tmp_path
     assert "There is no terminal to ask on" in rejected
     assert "writing MicroPython" in killed
 
+    # The old files are now on the host, and no longer on the board.
     saved = Path(re.search(r"saved its 3 files in (.*)", killed)[1])
     assert (saved / "main.py").read_text() == "print('a lamp')"
     assert (saved / "lib" / "lamp.py").read_text() == "x"
@@ -394,6 +398,7 @@ def test_an_adapter_that_fails_at_high_speed_is_used_at_115200_baud(
         esp._port.baudrate = baud
 
     def send(esp, op=None, data=b"", *args, **kwargs):
+        # Above 115200 baud, the adapter loses either every packet or only the long packets.
         is_lost_at_high_speed = failure == "loses all" or len(data) > 256
         if esp._port.baudrate > 115200 and is_lost_at_high_speed:
             raise FatalError("No serial data received.")
@@ -552,10 +557,12 @@ def test_port_selection_rejects_no_boards_and_ambiguity(monkeypatch):
 def test_used_board_is_erased_only_after_confirmation(plug_in_chip, small_image, monkeypatch):
     monkeypatch.setattr(writer, "firmware_image", lambda official, modules: official)
     port = plug_in_chip("esp32")
+    # Make the board look used by writing other firmware to it.
     blank_chip = Chip(port)
     blank_chip._write(0x1000, b"something else that ran here" * 4)
     blank_chip.close()
 
+    # The board's files were not saved, and the user declines to erase them.
     declining_reporter = FakeReporter(agrees=False)
     image_writer = ImageWriter(NO_FILE, declining_reporter, small_image)
     used_chip = Chip(port)
@@ -564,6 +571,7 @@ def test_used_board_is_erased_only_after_confirmation(plug_in_chip, small_image,
         image_writer.write(port, used_chip, is_saved=False)
     assert "could not be read: there is no copy of them. Erase all" in declining_reporter.lines[-1]
 
+    # The files were saved this time, and the user agrees.
     ImageWriter(NO_FILE, FakeReporter(), small_image).write(port, used_chip, is_saved=True)
     assert used_chip.holds(*images.get(ESP32, small_image).table)
     used_chip.close()
@@ -636,6 +644,7 @@ def test_flash_erases_a_file_system_only_if_it_cannot_be_mounted(
 def test_chip_that_is_too_small_for_the_firmware_gets_a_warning(
     file, port, reporter, monkeypatch, has_psram
 ):
+    # Make the board appear to be an ESP32-S2 that already has the current firmware.
     identify = provision.identify
     s2 = images.KINDS["ESP32-S2"].number
     monkeypatch.setattr(
@@ -764,6 +773,7 @@ def test_flash_asks_before_it_replaces_the_frozen_libraries_of_a_pushed_app(
         board.write(f"/{APP_FOLDER}/{pushed.number}", app_files.file_data(pushed.bundle))
         board.run(f"import esp32; esp32.NVS('raftnow').set_i32({nvs.APP!r}, {pushed.number})")
 
+    # Flashing another app would remove those frozen modules. The user is asked, and declines.
     (tmp_path / "new.py").write_text("async def main(cluster): pass")
     reporter = FakeReporter(agrees=False)
 
@@ -831,6 +841,8 @@ def test_board_swapped_at_a_port_is_not_provisioned_as_the_original(boards, file
     register = flasher._register_boards
 
     def swap_and_register(identities, ports):
+        # The first board has been identified by now. From here on, its port leads to the other
+        # board.
         port.name = other.name
         return register(identities)
 

@@ -24,6 +24,7 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
     with VirtualCluster("measure", nodes=2, erase_us=ERASE_US) as demo:
         boards = [demo.board(node) for node in demo.cluster.nodes]
         with Link.to(demo.cluster) as link:
+            # Store a value before the measurement, and read it back afterwards.
             command = link.set(link.wait_leader(WAIT_S), key=2, value=34, timeout_s=WAIT_S)
             assert command.state == "committed"
             words = [word for name in boards for word in ("--port", demo.boards.port(name))]
@@ -31,12 +32,14 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
             reading = link.read(link.wait_leader(WAIT_S), WAIT_S)
             assert reading.values["2"] == 34, "the journal is unchanged"
 
+    # The saved report reveals no secret, and no measurement in it has failed.
     (file,) = (tmp_path / measure.SAVED).glob("measured-*.json")
     text = file.read_text()
     assert demo.cluster.secret.hex() not in text
     assert demo.cluster.password not in text
     assert "failed" not in text
 
+    # The report has one section for each board, and one for the radio.
     first, second, radio = json.loads(text).values()
     for board_report in (first, second):
         # A virtual board has no image whose header would give the frequency.

@@ -97,6 +97,7 @@ def test_spare_board_becomes_the_collector_and_is_preferred_to_usb(desk):
         assert timed_write(link, 1) < 3
         assert linked_node(link)
 
+        # The collector returns and the nodes leave USB, so the link goes back to the collector.
         desk.plug(collector)
         desk.unplug(1, 2, 3, keeps_power=True)
         timed_write(link, 2)

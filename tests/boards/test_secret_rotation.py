@@ -81,6 +81,8 @@ def test_secret_is_rotated_without_downtime():
                     assert command.state == "committed"
             assert "all boards use the new secret" in rotate_secret(demo, "collector")
 
+            # The background writer keeps committing, but a client with only the old secret is
+            # refused.
             rotated_s = time.monotonic()
             wait_until(lambda: writer.commit_times_s[-1] > rotated_s + 1)
         with Link(old.host, old.port, old.network_name, old.secret) as link:

@@ -125,6 +125,7 @@ def test_truncated_response_is_reported(boards, monkeypatch):
 
 
 def test_unplugged_cable_is_reported(boards):
+    # The second `run` fails. A new connection to the board works again.
     with pytest.raises(BoardError, match="is gone: plug it in again"):
         with SerialBoard(boards.port("board")) as board:
             board.run("1 + 1")

@@ -135,6 +135,7 @@ def test_port_may_vanish_at_any_moment(bench, flash, file, app_file):
 
 def test_board_that_is_swapped_on_the_way_to_the_bootloader_is_not_written(bench, flash):
     first = bench.add(UsbBoard, used=b"MicroPython", layout="stock")
+    # The second board is blank, and will be plugged into the USB socket of the first.
     second = bench.add()
     second.unplug()
     second.location = first.location
@@ -159,6 +160,7 @@ def test_watching_neither_restarts_nor_blocks_a_board(bench, flash, file):
     boots = [board.virtual.boots for board in bench.usb.values()]
     stalls = [board.stalls for board in native]
 
+    # Reach the cluster through the USB port of each board in turn.
     for node in 1, 2, 3:
         bench.run("use-port", bench.port(f"board{node}"), "--cluster", file)
         bench.run("set", "key", node, "--cluster", file)

@@ -65,6 +65,7 @@ class Bus:
         real_serial = serial.serial_for_url
         real_ioctl = fcntl.ioctl
 
+        # Both replacements call the real function for any port that is not on this bus.
         def serial_for_url(name, do_not_open=False, **options):
             if not name.startswith(_PREFIX):
                 return real_serial(name, do_not_open=do_not_open, **options)

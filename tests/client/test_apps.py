@@ -63,6 +63,7 @@ class DeployTestbed(Testbed):
                 if self.now_ms >= self.erase_end_ms.get(node.number, 0):
                     node.driver.step()
 
+            # Act as the collector: pass the client's frames on to the nodes, with random loss.
             self.client.tick(self.now_ms)
             for datagram in self.client.outgoing():
                 if self.has_collector and protocol.kind_of(datagram) == protocol.SEND:
@@ -187,6 +188,7 @@ def test_20_kb_app_reaches_five_nodes_in_seconds_during_writes(make_testbed):
     progress = [AppStatus.read(status.data).received_fraction(SIZE) for status in statuses]
     assert progress[-1] is None
     assert any(share and 0.3 < share < 0.8 for share in progress)
+    # All nodes now hold the app. They run it within 10 s of the start of the push.
     assert sorted(push.holds) == [1, 2, 3, 4, 5]
     assert not push.problem
     assert testbed.run(2000, testbed.activate(bundle).__next__)
@@ -241,18 +243,21 @@ def test_nodes_converge_on_one_app_after_any_power_loss(make_testbed):
     was_activated = []
 
     for moment in range(20):
+        # Start to push a new app. Each round lets the push run 30 ms longer than the last.
         bundle = bundle_of(bytes([ord("A") + moment]), 2000)
         pushing = testbed.push_and_activate(bundle)
         testbed.run(30 * moment, pushing.__next__)
         leader = testbed.leader().number
         follower = leader % 3 + 1
 
+        # The rounds take turns in what loses power.
         victim = ("follower", "leader", "all nodes", "client", "collector")[moment % 5]
         nodes_by_victim = {"follower": [follower], "leader": [leader], "all nodes": [1, 2, 3]}
         powered_off = nodes_by_victim.get(victim, [])
         has_client = victim != "client"
         testbed.has_collector = victim != "collector"
 
+        # Cut the power for 0 to 600 ms. The nodes and the collector return, but a client does not.
         for number in powered_off:
             testbed[number].off()
         outage_ms = 100 * moment % 700
@@ -260,6 +265,7 @@ def test_nodes_converge_on_one_app_after_any_power_loss(make_testbed):
         testbed.boot(*powered_off)
         testbed.has_collector = True
 
+        # A client that survived must finish its push. The nodes must converge even without it.
         if has_client:
             assert testbed.run(30_000, pushing.__next__), moment
         assert testbed.run(20_000, testbed.has_converged), moment
@@ -287,6 +293,7 @@ def test_node_that_was_off_fetches_the_app_from_its_peers(make_testbed):
     assert sorted(push.silent) == [1, 2]
     assert testbed.run(2000, testbed.activate(bundle).__next__)
 
+    # The client has finished, so the two returning nodes can get the app only from their peers.
     testbed.frames.clear()
     testbed.boot(1, 2)
     assert testbed.run(20_000, lambda: testbed.apps() == {number_of(bundle)})
@@ -301,6 +308,7 @@ def test_push_resumes_after_all_nodes_were_unreachable(make_testbed):
     push = testbed.push(bundle_of(b"a"))
     assert not testbed.run(2000, lambda: push.step(testbed.now_ms))
 
+    # In the middle of the push, the collector is gone for 9 s.
     testbed.has_collector = False
     assert not testbed.run(9000, lambda: push.step(testbed.now_ms))
 
@@ -341,6 +349,7 @@ def test_replayed_admin_requests_do_not_bring_back_an_earlier_app(testbed):
     recorded = [frame for frame in testbed.from_client if frame[TYPE_AT] == ADMIN_REQUEST]
     assert len(recorded) >= 2
 
+    # Replay every request except the last, which activated NEW.
     for node in testbed.powered_nodes():
         node.radio.inbox.extend(recorded[:-1])
     testbed.run(2000)
@@ -370,9 +379,11 @@ def test_app_that_fails_on_a_majority_is_rolled_back_once(testbed):
     testbed.run(5000)
     assert testbed.apps() == {number_of(NEW)}, "it fails on only one of three nodes"
 
+    # A second failure makes a majority, so all nodes go back to the old app.
     testbed[2].apps.give_up()
     assert testbed.run(3000, lambda: testbed.apps() == {number_of(OLD)})
 
+    # Now the old app fails too.
     for number in testbed.nodes:
         testbed[number].apps.give_up()
     testbed.run(5000)
@@ -387,6 +398,7 @@ def test_rollback_reason_is_reported_until_the_next_push(testbed):
         return reading.values.app_error
 
     testbed.deploy(OLD, NEW)
+    # The new app fails on a majority, which causes the rollback.
     for number in (1, 2):
         testbed[number].apps.failed("t.py line 8: NameError: x")
         testbed[number].apps.give_up()
@@ -471,10 +483,12 @@ def test_download_that_always_fails_its_check_is_repeated_with_a_backoff(testbed
     testbed.boot(1)
     testbed.run(10_000)
 
+    # Each download ends in one check. The node has tried again, but only a few times in 10 s.
     assert 1 < len(checks) < 5
 
 
 def test_node_with_full_flash_writes_nothing_and_backs_off(testbed):
+    # Node 1 misses the push, and returns with no space for the app.
     testbed[1].off()
     bundle = bundle_of(b"a", 2000)
     testbed.deploy(bundle)

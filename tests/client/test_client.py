@@ -164,6 +164,7 @@ def test_an_unanswered_command_is_indeterminate(client, node):
     assert command.state == requests.STATE_INDETERMINATE
     assert "may still be committed" in command.text
 
+    # An answer after the timeout no longer changes the outcome.
     late = result(node, client, command, COMMITTED, index=9, term=4)
     client.datagram(late, now_ms=5100)
     assert command.state == requests.STATE_INDETERMINATE
@@ -175,12 +176,14 @@ def test_retried_indeterminate_command_keeps_its_sequence_number():
     nodes = {3: FakeNode(3), 4: FakeNode(4)}
     open_session(client, nodes[3])
 
+    # Node 3 never answers, so the command times out with an unknown outcome.
     command = client.set(node=3, key=0, value=1, now_ms=0)
     (first,) = sent(client)
     client.tick(now_ms=5000)
     client.finished()
     sent(client)
 
+    # The retry sends the same bytes to node 4, which rejects them.
     client.retry(command, node=4, now_ms=6000)
     (again,) = sent(client)
     assert (again.dst, again.data) == (4, first.data)
@@ -188,6 +191,7 @@ def test_retried_indeterminate_command_keeps_its_sequence_number():
     client.datagram(result(nodes[4], client, command, BAD_COMMAND), now_ms=6010)
     assert command.state == requests.STATE_INDETERMINATE, "the first node may have applied it"
 
+    # A second retry commits. After that, the command cannot be retried again.
     client.retry(command, node=4, now_ms=7000)
     client.datagram(result(nodes[4], client, command, COMMITTED, index=9, term=4), now_ms=7010)
     assert command.state == requests.DONE
@@ -235,6 +239,8 @@ def test_write_accepted_by_the_leader_does_not_fail_over():
     open_session(client, nodes[3])
 
     command = client.set(node=None, key=0, value=1, now_ms=0)
+    # For a second, the leader (node 3) answers ACCEPTED but never commits. Node 4 is reachable too,
+    # but the client must keep sending to the leader.
     for now_ms in range(0, 1000, 250):
         client.datagram(result(nodes[3], client, command, ACCEPTED, index=9, term=1), now_ms + 10)
         client.datagram(nodes[4].says(ACK, 3, term=1), now_ms + 20)
@@ -299,6 +305,7 @@ def test_expired_session_is_reopened_and_the_command_resent(client, node):
     open_session(client, node)
     command = client.set(node=3, key=0, value=7, now_ms=0)
     sent(client)
+    # The node no longer knows the session, so the client asks for a new session.
     client.datagram(result(node, client, command, NO_SESSION), now_ms=10)
     (opening,) = sent(client)
     assert opening.kind == OPEN_SESSION

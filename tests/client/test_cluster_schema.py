@@ -115,6 +115,8 @@ def load(tmp_path_factory):
     file = tmp_path_factory.mktemp("schema") / "cluster.toml"
 
     def load(changes):
+        # Apply `changes` to a valid file. Each `path` is the sequence of keys that leads to a
+        # value.
         values = copy.deepcopy(VALID)
         for path, value in changes.items():
             table = values
@@ -125,9 +127,11 @@ def load(tmp_path_factory):
                 del table[path[-1]]
         file.write_text(tomlkit.dumps(values))
 
+        # Return the error message, or "" if the file is accepted.
         try:
             cluster = ClusterConfig.load(file)
         except ClusterError as error:
+            # The message is one line, and shows neither the secret nor a Python error.
             text = str(error).removeprefix(str(file))
             assert "\n" not in text
             assert SECRET[:8] not in text

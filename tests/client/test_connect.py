@@ -173,6 +173,7 @@ def test_calls_use_only_the_chosen_node(demo):
         assert cluster.last_write.node == 3
 
     run(script, node=3)
+    # Every answer that was sent to a client came from node 3.
     to_clients = [
         message for message in results + statuses if FIRST_CLIENT_ID <= message.dst < EVERYONE
     ]
@@ -234,6 +235,7 @@ def test_csv_logger_example_logs_each_change(demo, capsys):
     async def script(cluster):
         await cluster.set("temp/bed", 21.5)
         task = asyncio.create_task(logger["main"]("temp/"))
+        # "lamp" is outside the logged prefix. The value None deletes a key.
         for changes in ({"lamp": 1}, {"temp/bed": "off, dry"}, {"temp/bed": None}):
             await cluster.sleep(1)
             await cluster.update(changes)

@@ -92,10 +92,12 @@ def test_keys_lose_their_default_entities_while_a_configured_entity_uses_them():
     defaults = discovery_messages(home).keys()
     assert defaults == {"number/goal", "text/mode", "number/temp_2f_hall"}
 
+    # One climate entity uses all three keys, and replaces their default entities.
     home.connect(entries(HEATING))
     assert discovery_messages(home).keys() == {"climate/heating"}
     assert home.broker.retained[BASE + "store/mode"] == "off"
 
+    # As a switch, the entity uses none of those keys, so their default entities return.
     home.connect(entries('heating.component = "switch"'))
     assert discovery_messages(home).keys() == defaults | {"switch/heating"}
 

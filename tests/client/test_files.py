@@ -66,6 +66,7 @@ def test_saving_preserves_comments(file, text):
     cluster.settings["led"] = 8
     cluster.save(file)
     original = comments_of(text)
+    # Any comments that saving has added are ignored. The original comments keep their order.
     preserved = [comment for comment in comments_of(file.read_text()) if comment in original]
     assert preserved == original
 
@@ -146,6 +147,7 @@ def test_settings_of_a_board_override_the_cluster_wide_settings(file):
     ClusterConfig.load(file).save(file)
     assert board_section in file.read_text()
 
+    # Node 2 and the collector "c6" have sections of their own. Other boards use the shared values.
     cluster = ClusterConfig.load(file)
     names = "txpower", "led", "led_low", "button"
     assert [cluster.node_config(1).get(name) for name in names] == [19, 2, True, None]
@@ -153,6 +155,7 @@ def test_settings_of_a_board_override_the_cluster_wide_settings(file):
     assert Config(cluster.node_config(1)).txpower == 19
     assert [Config(cluster.collector_config(chip)).txpower for chip in ("c6", "other")] == [11, 19]
 
+    # The values in a board's section are validated too.
     file.write_text(file.read_text().replace("txpower = 11", "txpower = 21"))
     with pytest.raises(ClusterError, match="txpower must be an integer from 2 to 20"):
         ClusterConfig.load(file)

@@ -73,12 +73,15 @@ def test_watch_raises_within_its_timeout_only_if_it_is_behind(demo, situation):
                 async for _, value in watcher:
                     seen.append(value)
 
+            # Watch for longer than the 5 s timeout. A client that is still current gets the new
+            # value and goes on watching.
             following = asyncio.create_task(follow())
             await cluster.sleep(5.1 if situation in BEHIND else 8)
             if situation in CURRENT:
                 assert seen == [1]
                 assert not following.done()
                 return
+            # A client that is behind gets an error instead.
             assert following.done()
             assert isinstance(following.exception(), raftnow.Unavailable)
 
@@ -95,6 +98,7 @@ def test_script_that_blocks_is_not_told_that_its_watch_is_behind(demo):
         async with raftnow.connect(demo.cluster.path, timeout=5) as cluster:
             watcher = cluster.watch(0)
             await anext(watcher)
+            # The network stays healthy, but the script blocks for longer than its 5 s timeout.
             cut_and_write(demo, "healthy")
             demo.sleep(8)
 
@@ -148,6 +152,7 @@ def test_viewers_warn_within_five_seconds_only_if_they_are_behind(demo, situatio
 
         assert warnings_after(2) == [False, False]
 
+        # If the cut leaves the client behind, both viewers warn, and one event reports it.
         cut_and_write(demo, situation)
         is_behind = situation in BEHIND
         assert warnings_after(5.1 if is_behind else 8) == [is_behind, is_behind]

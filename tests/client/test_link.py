@@ -131,6 +131,7 @@ def test_write_whose_response_is_lost_is_reported_as_indeterminate(cluster, link
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 300)
 
     def go_down_after_a_forward(datagram):
+        # This hook returns None, so the write itself gets through. Its response does not.
         cluster.network.is_down = is_forward(datagram)
 
     assert link.set(node=None, key=0, value=1, timeout_s=5).state == requests.DONE

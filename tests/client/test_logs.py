@@ -142,6 +142,7 @@ def test_gaps_are_marked_and_no_line_is_repeated_or_out_of_order(seed):
     world.own_app = {"app": (COUNTING_APP % pause).encode()}
     world.links.duplicate(0.1)
 
+    # Six times, change the quality of the links, let the apps print, and briefly kill a node.
     for _ in range(6):
         world.links.lose(random.choice((0, 0.1, 0.4)))
         world.links.delay(random.choice((0, 50)))
@@ -155,6 +156,7 @@ def test_gaps_are_marked_and_no_line_is_repeated_or_out_of_order(seed):
         times = [line.at_ms for line in reader.lines if line.node == node]
         assert times == sorted(times)
 
+    # The faults must have caused both kinds of marker, or the checks above would prove little.
     assert {logs.GAP, logs.RESTARTED} <= {line.text for line in reader.lines}
 
 
@@ -173,6 +175,7 @@ def test_app_that_prints_without_a_pause_costs_no_election_no_lock_and_no_flash_
     def flash_state() -> list:
         return [(node.durable.writes, dict(node.files.contents)) for node in world.alive()]
 
+    # Observe five seconds of flooding, with 5% of the frames lost.
     before = flash_state()
     terms = len(world.checks.leaders)
     replies = []
@@ -263,6 +266,7 @@ def test_line_has_the_time_at_which_it_was_printed_and_needs_no_newline():
     world.nodes[1].print("früh")
     world.run(10_000)
     world.nodes[1].console.write(b"...")
+    # The reader starts 10 s after the first line was printed.
     reader = LogReader(world)
     world.run(2000)
 

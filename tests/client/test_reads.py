@@ -124,10 +124,12 @@ def test_read_ends_although_three_keys_change_before_each_reply(value):
 def test_background_polls_transfer_only_the_changes():
     client = make_client()
     node = StoreNode()
+    # The first read transfers the whole store. Its bytes are not counted.
     client.read(3, 0)
     serve(client, node)
     node.bytes_sent = 0
 
+    # Two keys change. The node's ACK shows the client that its copy is old, so the client polls.
     node.apply(set_command("room/00007", 2000))
     node.apply(delete_command("room/00200"))
     client.datagram(node.says(ACK, 1, **node.applied_state), now_ms=10)
@@ -191,11 +193,13 @@ def test_every_read_is_a_consistent_snapshot_despite_writes_loss_and_restarts(se
     completed_reads = 0
 
     for now_ms in range(0, 20_000, 50):
+        # One read is always in progress.
         if reading is None:
             prefix = rng.choice(("", "room/000", "room/000", "room/0001", "none"))
             reading = client.read(3, now_ms, keys=key_range(None, prefix))
             index_at_start = len(node.states) - 1
 
+        # Meanwhile, the store changes, and the node sometimes restarts.
         is_burst = rng.random() <= 0.01
         writes = 60 if is_burst else rng.choice((0, 1, 3))
         for _ in range(writes):
@@ -221,6 +225,7 @@ def test_every_read_is_a_consistent_snapshot_despite_writes_loss_and_restarts(se
             elif rng.random() > 0.1:
                 client.datagram(datagram, now_ms)
 
+        # A completed read must match the store at one log index, no older than the read's start.
         if reading.state == DONE:
             store_at_read = KeyValueStore()
             store_at_read.restore([node.states[reading.applied_index]])

@@ -80,6 +80,7 @@ def test_backup_is_read_back_is_private_and_is_never_overwritten(demo, tmp_path)
 def test_damaged_backup_is_rejected(demo, tmp_path):
     path = save_backup(demo, tmp_path / "x", {"0": 1, "1": 2, "2": 3})
     whole = path.read_text()
+    # The file is cut short, has the wrong structure, or holds an invalid key or value.
     for broken in (
         whole[: len(whole) // 2],
         "[]",
@@ -110,11 +111,13 @@ def test_interrupted_restore_resumes(demo):
         progress()
         demo.network.is_down = progress.call_count == 5
 
+    # The network fails after five of the changes.
     with demo.link() as link, pytest.raises(LinkError):
         backup.restore(link, wanted, go_down_after_five)
     assert progress.call_count == 5
     assert demo.world.stores()[1] != wanted
 
+    # The second restore makes only the changes that are still missing.
     demo.network.is_down = False
     with demo.link() as link:
         backup.restore(link, wanted, progress)
@@ -325,6 +328,7 @@ def test_a_recording_is_not_mistaken_for_nodes(demo, monkeypatch):
     """Replayed frames authenticate, but only a live node can answer a request."""
     monkeypatch.setattr(status, "READ_S", 0.3)
     monkeypatch.setattr(status, "PART_S", 0.2)
+    # Record the frames of a live cluster, and then kill all its nodes.
     sent = []
     demo.network.on_sent = sent.append
     assert status.collect(demo.cluster)["voters_reachable"] == 3
@@ -341,6 +345,7 @@ def test_a_recording_is_not_mistaken_for_nodes(demo, monkeypatch):
             demo.inject(datagrams.pop(0))
         demo.world.at(demo.world.now_us + 10_000, play, datagrams)
 
+    # The replay must not make the dead cluster look alive.
     unplayed = list(recording)
     play(unplayed)
     summary = status.collect(demo.cluster, 0.5)
@@ -377,6 +382,7 @@ def test_radio_report_gives_advice():
     assert len(interference_advice) == 1
     assert "move to channel 1 or 11" in interference_advice[0]
 
+    # The printed report shows the links, the advice and the radio rate that would work.
     report = {
         "channel": 6,
         "airtime": 0.1,
@@ -428,6 +434,7 @@ def write_and_read(demo):
 def test_backup_of_one_cluster_is_restored_on_another(tmp_path):
     """The same virtual boards also test `status`, `update`, `logs` and `radio`."""
     saved = tmp_path / "saved.json"
+    # Fill the first cluster with values, and back them up.
     with VirtualCluster("operations", 3) as demo:
         with Link.to(demo.cluster) as link:
             link.wait_leader(WAIT_S)
@@ -438,6 +445,7 @@ def test_backup_of_one_cluster_is_restored_on_another(tmp_path):
             assert backup.read(link)[1] == VALUES
         assert json.loads(output_of("status", "--json", on=demo))["voters_reachable"] == 3
 
+        # Try `update` and `logs` over the serial port of node 2.
         port = demo.boards.directory / "node2" / "port"
         done = run_cli("update", "--port", port, on=demo)
         assert done.exit_code == 0, done.stderr
@@ -450,8 +458,10 @@ def test_backup_of_one_cluster_is_restored_on_another(tmp_path):
     with VirtualCluster("operations", 3) as demo:
         with Link.to(demo.cluster) as link:
             link.wait_leader(WAIT_S)
+            # This second cluster is new. Restoring the backup on it needs confirmation.
             assert "pass --yes" in output_of("restore", saved, on=demo, code=1)
 
+            # Restore twice. The second run finds nothing to change.
             for output in ("has the values of the backup", "has these values already"):
                 done = run_cli("restore", saved, "--yes", on=demo)
                 assert done.exit_code == 0, done.stderr
@@ -490,12 +500,14 @@ def test_cluster_recovers_from_the_loss_of_its_majority():
     """Three of five nodes fail, the other two recover the cluster, and the three rejoin."""
     with VirtualCluster("recovery", 5) as demo:
         path = demo.boards.directory / "cluster.toml"
+        # Recovery is refused while the cluster is healthy.
         with Link.to(demo.cluster) as link:
             link.wait_leader(WAIT_S)
             with pytest.raises(BoardError, match="nothing to recover"):
                 recovery.examine(demo.cluster)
             backup.restore(link, VALUES, lambda: None)
 
+        # The majority fails.
         for node in (1, 2, 3):
             demo.boards.kill(demo.board(node))
         time.sleep(1.5)
@@ -503,12 +515,15 @@ def test_cluster_recovers_from_the_loss_of_its_majority():
         assert survivors.missing == [1, 2, 3]
         assert len(list(recovery.warnings(survivors, {}))) == 4
 
+        # Recovery starts a new generation of the cluster from one survivor, the seed node.
         seed_node = survivors.seed[0]
         port = demo.boards.port(demo.board(seed_node))
         done = run_cli("cluster", "recover", "--yes", "--port", port, on=demo)
         assert done.exit_code == 0, done.stderr
         assert "leads generation 2" in done.stderr, done.stderr
 
+        # Write a new value, and restart the failed nodes, which must catch up. A second link keeps
+        # the old configuration, to overhear what the old generation sends.
         cluster = ClusterConfig.load(path)
         overheard = []
         old_generation = Link.to(demo.cluster, overheard.append)
@@ -572,6 +587,7 @@ def test_status_says_why_a_21st_node_cannot_join():
 
 @pytest.mark.costly
 def test_status_says_why_a_new_board_cannot_take_the_id_of_a_dead_one(demo):
+    # With empty flash and another chip id, node 3 looks like a new board.
     demo.world.wipe(3)
     demo.nodes[3].identity.chip += 1
     demo.world.restart(3)
@@ -601,6 +617,7 @@ def test_status_says_that_the_capacity_in_the_cluster_file_is_not_in_effect(demo
 
 def test_status_names_a_diverged_node_and_the_command_that_repairs_it():
     with DemoCluster(3, names=["hall", "shed"]) as demo:
+        # Change the store of node 2, "shed", without going through the log.
         store = demo.nodes[2].running.state_machine
         store.apply(set_command("damage", True))
         demo.sleep(3)
@@ -609,6 +626,7 @@ def test_status_names_a_diverged_node_and_the_command_that_repairs_it():
         assert "'raftnow cluster repair 2'" in problem["do"]
         assert store.get("damage")
 
+        # The command refuses to repair a healthy node.
         wrong = run_cli("cluster", "repair", "hall", "--yes", on=demo)
         assert "shed does, so nothing was changed" in str(wrong.exception)
 

@@ -110,6 +110,7 @@ def test_topology_view_shows_each_hop():
     hops = [(mark.src, mark.dst) for mark in route_marks(marks, model)]
     assert hops == [(1, 2), (2, 3), (3, 2), (2, 1)]
 
+    # Once node 3 has a direct link again, the marks are no longer split into hops.
     world.links.heal()
     world.run(9000)
     assert list(route_marks(marks, model)) == marks

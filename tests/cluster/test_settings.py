@@ -90,6 +90,7 @@ def test_differences_are_shown_and_applied_only_after_confirmation(garden, monke
 
 def test_setting_that_needs_usb_stops_the_whole_push(garden):
     def change(cluster):
+        # `rate` needs USB. `led` alone could be pushed.
         cluster.rate = "far"
         cluster.settings["led"] = 2
 
@@ -115,9 +116,11 @@ def test_owner_is_warned_of_fewer_voters_and_of_less_memory_for_the_app(garden):
     assert "writes pause" not in output
     assert f"warning: an app may then hold only {chips.WIFI_APP_KB} on" in output
 
+    # Only two nodes would vote, so they have no majority while one of them is down.
     garden.kill(3)
     assert "writes pause" in garden.preview()
 
+    # Settings without any voter are refused, and cause no restart.
     def take_all_votes(cluster):
         for board in cluster.boards:
             board.vote = False
@@ -133,6 +136,7 @@ def test_edit_made_during_the_confirmation_prompt_is_not_overwritten(garden, mon
         garden.edit(lambda cluster: cluster.settings.update(led=2))
 
     monkeypatch.setattr(ConsoleReporter, "confirm", confirm)
+    # The user pushes led = 4, and changes the file to led = 2 while the prompt is open.
     garden.edit(lambda cluster: cluster.settings.update(led=4))
     garden.push()
     assert garden.values_of("led") == [4, 4, 4]
@@ -189,11 +193,13 @@ def test_push_that_fails_after_its_trial_names_the_node_and_can_be_withdrawn(gar
         return values
 
     monkeypatch.setattr(settings_files, "_merged", merged_with_invalid_txpower)
+    # When the user confirms the push, node 3 goes off for 25 s.
     monkeypatch.setattr(ConsoleReporter, "confirm", lambda *_: world.nodes[3].kill(25))
     garden.edit(lambda cluster: setattr(cluster.boards[2], "led", 4))
     assert "failed on node 3, so only the others have them" in garden.push(code=1)
     assert world.now_ms < 60_000, "the failure is reported within a minute"
 
+    # Undoing the edit and pushing again withdraws the failed settings.
     garden.edit(lambda cluster: setattr(cluster.boards[2], "led", None))
     assert "withdraw the last push  (node 3)" in garden.push()
     assert len(set(garden.values_of("pushed"))) == 1, "all nodes have the same push"

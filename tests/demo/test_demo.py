@@ -77,6 +77,7 @@ def test_cli_controls_power_even_if_all_nodes_are_off(demo):
         assert link.run(lambda: simulated.state.nodes[first] is None, WAIT_S)
         assert link.wait_leader(WAIT_S, other_than=first) != first
 
+        # Switch the other two nodes off as well. The command line can still start a node.
         for node in {1, 2, 3} - {first}:
             output_of("fault", "kill", str(node), on=demo)
         assert "powered on" in output_of("fault", "start", str(first), on=demo)
@@ -111,11 +112,13 @@ def test_heal_ends_the_faults_of_other_clients_and_their_views_show_that(demo):
             wait_until(holds_after_a_refresh)
 
         wait(lambda: len(model.followers()) == 3)
+        # Cause two faults: cut node 1 off, and have this viewer mute node 2.
         SimulationControl(link).part([[1], [2, 3]])
         presenter.execute(["fault", "mute 2 1%"])
         wait(lambda: model.followers() == [2, 3] and active_faults(model, link.now_ms()))
         # Ask for the faults at this fixed time, so that the mute cannot vanish by merely expiring.
         began_ms = link.now_ms()
+        # The command line is another client. Its `heal` must end both faults in this viewer too.
         output_of("fault", "heal", on=demo)
         wait(lambda: len(model.followers()) == 3 and not active_faults(model, began_ms))
 
@@ -154,6 +157,7 @@ def test_identical_output_is_merged(demo, alive_count, prefix):
         watching.poll()
         wait_until(lambda: len(watching.link.client.nodes) == alive_count, step=poll)
 
+        # Every live node prints the same five lines: a greeting, and four lines about a NameError.
         demo.world.own_app = {"app": b"print('hello')\nx = nix"}
         wait_until(lambda: watching.live.output.count >= 5, step=poll)
         shown = [event.text for event in watching.live.model.events if event.kind == "note"]
@@ -195,6 +199,7 @@ def test_client_waits_while_simulated_time_is_stopped(demo):
         simulated.run_at(0)
         assert link.run(lambda: simulated.state.speed == 0, WAIT_S)
 
+        # Three real seconds pass. The client's clock stands still, so nothing times out.
         link.poll()
         since_ms = link.now_ms()
         command = client.set(None, 0, 7, since_ms)
@@ -206,6 +211,7 @@ def test_client_waits_while_simulated_time_is_stopped(demo):
         assert not command.finished
         assert link.leader() == leader
 
+        # The simulation resumes in slow motion, and the waiting command commits.
         simulated.run_at(0.2)
         assert link.run(lambda: command.finished, 2)
         assert command.state == "committed"
@@ -225,6 +231,7 @@ def test_app_is_deployed_by_radio_and_a_faulty_one_is_rolled_back(demo, tmp_path
         assert link.run(lambda: link.client.subscription.state, WAIT_S)
         lit = [{"kind": "lamp", "pin": 4, "name": "", "level": 1}]
         assert link.client.subscription.state.nodes == {1: lit, 2: lit, 3: lit}
+    # The faulty app fails, so the nodes go back to lamp.py.
     assert "bad.py line 2: NameError" in output_of("app", "push", bad, on=demo, code=1)
     assert "node 3  lamp.py" in output_of("app", on=demo)
 

@@ -62,16 +62,19 @@ def test_float_and_switch_flow_both_ways_without_configuration(broker, tmp_path)
             store = link.read(link.wait_leader(REAL_WAIT_S), REAL_WAIT_S).values_as(dict)
             return store is not None and is_same(store.get(key), value)
 
+        # Values that are written to the store appear on MQTT.
         person.until(lambda: try_to_set("goal", 21.5) and try_to_set("pump", True))
         person.until(lambda: person.last("store/goal") == "21.5")
         person.until(lambda: person.last("store/pump") == "ON")
 
+        # Each key is announced to Home Assistant as an entity that suits its type.
         number = "homeassistant/number/raftnow_demo/store_goal/config"
         switch = "homeassistant/switch/raftnow_demo/store_pump/config"
         person.until(lambda: person.last(number) and person.last(switch))
         # The entity of a float allows fractions.
         assert json.loads(person.payloads[number][-1])["step"] < 1
 
+        # In the other direction, writes over MQTT reach the store with the right type.
         for key, text, value in (
             ("goal", "19", 19.0),
             ("goal", "21.5", 21.5),

@@ -30,6 +30,7 @@ def test_demo_resumes_after_a_suspension(monkeypatch, suspended_ms, monotonic_st
             demo.step()
 
     run(2000)
+    # The computer sleeps: time passes, but the demo takes no step.
     clock.client_ms += suspended_ms
     if not monotonic_stops:
         clock.monotonic_ms += suspended_ms
@@ -38,6 +39,7 @@ def test_demo_resumes_after_a_suspension(monkeypatch, suspended_ms, monotonic_st
     first_leader = demo._link.leader()
     assert first_leader is not None
 
+    # After waking, the demo runs at normal speed, replaces a killed leader and commits a write.
     demo.execute(json.dumps(["fault", f"kill {first_leader}"]))
     command = demo._link.client.set(None, "lamp", 1, before_ms)
     run(2000)
@@ -58,9 +60,11 @@ def test_slow_device_shows_no_error_and_sees_the_first_write(monkeypatch, step_m
 
     demo.execute(json.dumps(["run", "lamp", ""]))
     while demo.world.now_ms < 2000:
+        # `step_ms` is how long the slow device takes for each step of the demo.
         clock.ms += step_ms
         state = json.loads(demo.step())
         assert not state["error"]
+        # Keep the first events that the page receives.
         if not events:
             events = state["events"]
 

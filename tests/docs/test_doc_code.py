@@ -29,10 +29,12 @@ EXPECTED_KEYS = "lamp", "visitors", "presses", "online/node1"
 def test_every_python_block_runs(page, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     files = python_files(page)
+    # Write all blocks to files before any of them runs, because a block may use another.
     for name, source in files.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(source)
 
+    # Run each block as a test, as a host script or as an app.
     test_sources = "".join(source for name, source in files.items() if name.startswith("test_"))
     for name, source in files.items():
         app_name = name.split("/")[0]

@@ -60,11 +60,13 @@ def test_every_documented_make_target_exists():
 def test_new_cluster_file_accepts_every_documented_setting(tmp_path):
     """A reader either edits an existing line, or adds one below [settings]."""
     file = tmp_path / "cluster.toml"
+    # Collect every `name = value` that the documents quote.
     documented = set()
     for document in (ROOT / "docs").rglob("*.md"):
         documented |= set(re.findall(r"`([a-z_]+) = ([^`]+)`", document.read_text()))
     assert {"led", "txpower", "button", "faults"} <= {name for name, _ in documented}
 
+    # Put each setting into a new cluster file, and check that it takes effect.
     for name, value in documented:
         ClusterConfig.create("garden", [1], boards=[BoardEntry("ab", "node", 1)]).save(file)
         line = f"{name} = {value}"
@@ -101,6 +103,7 @@ def test_links_in_documents_work():
         headings = re.findall(r"^#+ (.*)$", path.read_text(), re.M)
         return {re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-") for heading in headings}
 
+    # This matches `](file#anchor)`, but not a URL. Either the file or the anchor may be empty.
     local_link = re.compile(r"\]\((?!\w+://)([^)#]*)#?([^)]*)\)")
     links = []
     for document in DOCUMENTS:

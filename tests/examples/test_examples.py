@@ -47,6 +47,7 @@ def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
 @pytest.mark.costly
 def test_wall_switch_works_alone_and_the_others_follow_when_the_quorum_is_back():
     with start_example("wall_switch") as sim:
+        # Node 1 is cut off. Each click switches its own lamp at once, and the lamp stays that way.
         sim.partition([1])
         for expected in (1, 0, 1):
             sim.node(1).click(BUTTON, 0.05)
@@ -63,6 +64,7 @@ def test_wall_switch_works_alone_and_the_others_follow_when_the_quorum_is_back()
 @pytest.mark.costly(fast_cases=1)
 def test_only_one_quiz_buzzer_sounds_when_all_are_pressed_at_once(seed):
     with start_example("buzzer", seed=seed) as sim:
+        # Play two rounds. Deleting the winner starts the next round.
         for _ in range(2):
             for node in sim.nodes:
                 node.press(BUTTON)
@@ -204,6 +206,7 @@ def test_standby_takes_over_and_the_count_never_goes_down():
 
         sim.always(count_has_not_fallen)
         sim.chaos(5)
+        # Kill each node in turn. Whichever node is down, the count must go on rising.
         for node in sim.nodes:
             sim.kill(node)
             before = sim.get("measurements", 0)
@@ -306,6 +309,7 @@ def test_all_nodes_blink_in_sync_including_a_restarted_one():
     with start_example("blink") as sim:
         sim.restart(next(node for node in sim.nodes if node != sim.leader))
         sim.run(2.2)
+        # Whenever the first lamp changes, all lamps must agree within 0.1 s.
         for level in (0, 1, 0):
             sim.run_until(lambda level=level: levels(sim)[0] == level, timeout=1)
             sim.run(0.1)

@@ -40,6 +40,7 @@ def test_irrigation_is_at_six_on_each_day_around_a_change_of_daylight_saving_tim
     with Simulation(app, timezone="Europe/Berlin") as sim:
         sim.always(lambda: open_valves(sim) <= 1)
         for days_passed, six_in_utc in enumerate(utc_hours):
+            # Jump to 05:00, 06:00 and 07:00 in Berlin. Only 06:00 adds a watering.
             for hour in range(six_in_utc - 1, six_in_utc + 2):
                 sim.set_time(datetime(2026, month, day + days_passed, hour, tzinfo=UTC))
                 sim.run(2.2)
@@ -111,6 +112,7 @@ def test_leader_death_at_six_skips_irrigation_only_if_the_leader_had_claimed_the
             sim.restart(dead)
             sim.run(2)
 
+            # Some node has claimed the day. If that was the killed leader, it may not have watered.
             date, winner = sim.get("watered").split()
             assert date == today
             allowed_counts = (0, 1) if winner == dead.name else (1,)
@@ -137,6 +139,7 @@ def test_irrigation_happens_although_the_result_of_its_claim_was_lost(app):
 
 def test_irrigation_waits_for_the_time_after_a_power_cut_of_all_nodes_and_says_why():
     with Simulation(APP) as sim:
+        # All nodes restart a second before the watering is due, and so forget the time.
         sim.set_time("05:59:58")
         sim.run(1)
         for node in sim.nodes:
@@ -150,6 +153,7 @@ def test_irrigation_waits_for_the_time_after_a_power_cut_of_all_nodes_and_says_w
             assert "the time is unknown" in line
             assert "raftnow time set" in line
 
+        # Once the time is set again, the missed watering starts.
         sim.set_time("06:20")
         sim.run_until(lambda: open_valves(sim) == 1, timeout=CHECK_S + 1)
 

@@ -37,6 +37,7 @@ def test_node_with_a_display_shows_the_readings_of_the_node_with_a_sensor(tmp_pa
         assert roof.display() == []
         assert sim.get("temperature/hall") is None
 
+        # The restart makes the app read the sensor again without waiting for its next interval.
         roof.set_sensor("celsius", 20)
         sim.restart(roof)
         sim.run_until(lambda: sim.get("temperature/roof") == 20)
@@ -44,6 +45,7 @@ def test_node_with_a_display_shows_the_readings_of_the_node_with_a_sensor(tmp_pa
 
 @pytest.mark.needs("libraries")
 def test_readings_reach_home_assistant_with_the_documented_settings(tmp_path):
+    # Take the entity settings from the TOML block in the how-to guide.
     page = (ROOT / "docs" / "how-to" / "home-assistant.md").read_text("utf-8")
     block = page.split("## A weather station")[1].split("```toml\n")[1].split("```")[0]
     wifi = Wifi()

@@ -83,6 +83,7 @@ def test_a_leak_fails_the_test_that_caused_it(tmp_path):
 def test_frames_are_the_same_alone_and_after_other_tests(tmp_path):
     test = "tests/cli/test_commands.py::test_interrupted_write_says_that_its_result_is_unknown"
     digests = []
+    # Run `test` alone, and then after other tests. Either way, its digest is the file's last line.
     for number, tests in enumerate([[test], ["tests/cli/test_node_names.py", test]]):
         file = tmp_path / str(number)
         run_pytest("-p", "tests.harness.frame_digests", f"--frame-digests={file}", *tests)

@@ -60,6 +60,8 @@ def test_constant_keeps_its_name_only_if_it_is_looked_up_at_run_time(root):
 
     built = build.inlined_sources(root, scripts=[b"print(a.SCRIPTED)"])
 
+    # An import inside a function, an attribute access and a script each need the name at run time.
+    # Only INLINED loses its definition.
     assert built["/raftnow/raft/a.py"] == b"IMPORTED = 1\nATTRIBUTE = 2\nSCRIPTED = 3\n\n"
 
 

@@ -55,6 +55,7 @@ def check_freezing(release, modules=None):
     old = Application(release.application[1])
     new = Application(image.application[1])
 
+    # Count the 32-bit words of the original application that freezing has changed.
     changed_words = 0
     for address, data in old.segments.items():
         word_format = f"<{len(data) // 4}I"
@@ -73,6 +74,7 @@ def check_freezing(release, modules=None):
     pool_capacity_and_length = new.read(interpreter.pool + 8, "<2I")
     assert pool_capacity_and_length == (0, 0), "MicroPython would write strings into flash"
 
+    # The memory map must now reserve the pages that were added to the application.
     (old_region_start,) = old.read(interpreter.region, "<I")
     (new_region_start,) = new.read(interpreter.region, "<I")
     reserved_bytes = new_region_start - old_region_start

@@ -49,6 +49,7 @@ def test_each_frame_and_note_has_a_line(tmp_path, items):
         assert row["dropped"] == (item.reason or "no")
         assert row["way"] == ("sent" if item.ours else "received")
 
+        # A frame that was not decoded is exported as hex. A decoded frame has a column per field.
         if item.message is None:
             assert row["data"] == item.frame.hex()
             continue

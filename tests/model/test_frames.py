@@ -77,6 +77,7 @@ def test_every_frame_has_a_line_and_all_its_fields(history):
         assert frames.format_frame(received)
         assert set(frames.fields(received)) <= set(frames.NAMES)
         names = [name for name, value, meaning in frames.explain_fields(received) if meaning]
+        # For a frame that was not decoded, only the reason for dropping it is explained.
         if received.message is None:
             assert names == ["dropped"]
             continue

@@ -17,6 +17,7 @@ def test_bug_in_one_node_is_detected_live_and_in_the_recording(name, tmp_path):
     record = str(tmp_path / "x.raftlog")
     with bugs.BrokenDemo(name, file=tmp_path / "cluster.toml") as demo:
         with Watch(demo.cluster, record) as watching:
+            # Watch and record until the bug raises an alarm.
             end = time.monotonic() + 60
             while not watching.live.model.alarms and time.monotonic() < end:
                 watching.poll()
@@ -28,6 +29,7 @@ def test_bug_in_one_node_is_detected_live_and_in_the_recording(name, tmp_path):
     assert alarms[0].property == bugs.BUGS[name].property
     assert load_history(record).model.checker.alarms == alarms
 
+    # `raftnow check` finds the same violation in the recording.
     result = run_cli("check", record)
     assert result.exit_code == 1
     assert "✘ " + bugs.BUGS[name].property in result.stdout

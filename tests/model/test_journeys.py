@@ -27,10 +27,12 @@ def test_busy_cluster_neither_crowds_a_link_nor_lets_the_view_fall_behind():
         follower = random.randint(2, 5)
         hop = random.choice([(FORWARD, follower, 1), (APPEND, 1, None), (ACK, follower, 1)])
         delay_ms = journeys.schedule(Mark(at_ms, *hop, seq=0, term=1, is_notable=True))
+        # A delay of None means that the frame is not shown.
         if delay_ms is not None:
             assert 0 <= delay_ms <= DELAY_MAX_MS
             departures.setdefault(hop, []).append(at_ms + delay_ms)
 
     assert len(departures) == 9, "the APPEND, and a FORWARD and an ACK from each of four followers"
+    # Frames of the same type on the same link depart at least HOP_MS apart.
     for times in departures.values():
         assert min(later - earlier for earlier, later in pairwise(times)) >= HOP_MS

@@ -102,10 +102,12 @@ def test_an_impossible_log_is_rejected():
 def test_logs_of_figure_6_are_inferred_from_frames():
     """Followers hold what they ack. An old leader has an entry that no other node has."""
     source = FrameSource()
+    # An entry is (term, kind, data). Node 1 leads term 1, and nobody acknowledges its fourth entry.
     source.append(1, term=1, entries=[(1, 0, b""), (1, 1, b"a"), (1, 1, b"b")])
     source.says(2, ACK, term=1, flags=SUCCESS, index=3)
     source.says(3, ACK, term=1, flags=SUCCESS, index=2)
     source.append(1, term=1, prev=3, prev_term=1, entries=[(1, 1, b"lost")])
+    # Node 2 leads term 2, and puts another entry at index 4.
     source.append(2, term=2, prev=3, prev_term=1, entries=[(2, 0, b"")], commit=3)
     source.says(3, ACK, term=2, flags=SUCCESS, index=4)
     nodes = source.model.nodes
@@ -116,12 +118,14 @@ def test_logs_of_figure_6_are_inferred_from_frames():
     assert source.model.entry(4, 2) == (0, b"")
     assert source.model.entry(4, 1) == (1, b"lost")
 
+    # The new entry 4 is committed, which overrules the old entry 4.
     source.append(2, term=2, prev=4, prev_term=2, commit=4)
     assert source.model.is_committed(4, 2)
     assert not source.model.is_committed(4, 1)
     assert source.model.is_overruled(4, 1)
     assert not source.model.is_overruled(5, 1)
 
+    # The old leader's ACK shows that it has replaced its own entry 4.
     source.says(1, ACK, term=2, flags=SUCCESS, index=4)
     assert terms(nodes[1].log) == [1, 1, 1, 2]
 

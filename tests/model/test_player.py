@@ -36,6 +36,7 @@ def test_live_player_shows_the_newest_state(player, live, items):
 
 def test_playback_resumes_where_it_was_paused(player, live, items):
     player.advance(0)
+    # Pause. Neither new frames nor the passing time may change what the player shows.
     player.toggle()
     paused_ms = player.at_ms
     before = state(player.model)
@@ -68,12 +69,14 @@ def test_slow_motion_leaves_live_mode_and_fast_forward_returns_to_it(player, liv
     assert player.speed == 0.1
     assert player.speed_text == "10× slower"
 
+    # In one real second, the player advances only 100 ms, and falls behind the live cluster.
     begin_ms = player.at_ms
     player.advance(0)
     live.tick(live.last_ms + 2000)
     player.advance(1000)
     assert player.at_ms == begin_ms + 100
 
+    # At the highest speed, the player catches up and is live again.
     player.change_speed(+100)
     assert player.speed == SPEEDS[-1]
     assert player.speed_text == "50× faster"
@@ -114,6 +117,7 @@ def test_stepping_and_jumping_to_an_event_pause_playback(player, live, items):
     assert before.at_ms < event.at_ms
     assert player.jump() is not None
 
+    # Jumping forward again and again ends at the last event.
     while player.jump():
         pass
     assert player.at_ms == live.events[-1].at_ms

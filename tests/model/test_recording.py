@@ -59,6 +59,7 @@ def test_state_does_not_depend_on_tick_frequency(items):
     ticked_model = Model()
     now_ms = items[0].at_ms
 
+    # Both models get the same items. Only `ticked_model` is also ticked every 70 ms between them.
     for item in items:
         for at_ms in range(now_ms, item.at_ms, 70):
             ticked_model.tick(at_ms)
@@ -89,6 +90,7 @@ def test_recording_round_trips(file, items):
             for name, *_ in (*HEADER_FIELDS[3:], *FIELDS[original.message.type]):
                 assert getattr(original.message, name) == getattr(loaded.message, name), name
             assert original.message.entries == loaded.message.entries
+    # Replaying the file builds the same model as the original items do.
     assert state(load_history(file).model) == state(model_after(items))
 
 
@@ -156,6 +158,7 @@ def test_arbitrary_line_content_does_not_crash(valid_line, name, value):
 )
 def test_a_file_that_is_not_a_recording_is_rejected(tmp_path, content, words):
     path = tmp_path / "odd.raftlog"
+    # With a `content` of None, the file does not exist.
     if content is not None:
         path.write_bytes(content)
 
@@ -207,11 +210,13 @@ def test_watch_can_record(tmp_path, capsys):
     for node in history.model.nodes.values():
         assert node.store.values == dict.fromkeys("01234", 0)
 
+    # The recording holds the same events that `watch` printed.
     printed = [line.split(maxsplit=3)[-1] for line in capsys.readouterr().out.splitlines()]
     assert len(printed) > 5
     assert len(printed) == len(history.events)
     for text, event in zip(printed, history.events, strict=True):
         assert text.endswith(event.text)
+    # An existing recording is never overwritten.
     with pytest.raises(RecordingError, match="exists already"):
         watch(cluster.cluster, 1, plain=True, record=path)
 

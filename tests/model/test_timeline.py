@@ -47,6 +47,7 @@ def model_at(items, at_ms):
 @pytest.mark.parametrize("kind", ["live", "replay"])
 @pytest.mark.costly(fast_cases=1)
 def test_cursor_rebuilds_the_state_at_any_time(request, items, kind):
+    # `kind` is the name of the fixture that provides the history.
     history = request.getfixturevalue(kind)
     rng = random.Random(1)
     cursor = Cursor(history)
@@ -117,6 +118,7 @@ def test_cursor_skips_evicted_items(items):
     live = live_after(items[:200], keep_ms=5_000)
     cursor = Cursor(live)
     cursor.go(0)
+    # The history keeps only 5 s, so the new items evict the item at the cursor.
     play(live, items[200:])
     assert live.first_ms > cursor.at_ms
 
@@ -158,6 +160,7 @@ def test_events_are_found_in_both_directions(live):
     assert forward == times
     assert len(forward) > 30
 
+    # The walk back starts at the last event, so it finds only the earlier events.
     backward = []
     while event := live.next_event(at_ms, back=True):
         backward.append(event.at_ms)

@@ -51,6 +51,7 @@ def runtime_imports(source: str) -> set[str]:
         elif isinstance(node, ast.ImportFrom):
             names |= {node.module, *(f"{node.module}.{alias.name}" for alias in node.names)}
         elif isinstance(node, ast.If) and ast.unparse(node.test) == "TYPE_CHECKING":
+            # The body of `if TYPE_CHECKING:` never runs, so only its `else` branch counts.
             pending += node.orelse
         else:
             pending += ast.iter_child_nodes(node)

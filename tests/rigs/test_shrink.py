@@ -75,6 +75,7 @@ def test_the_command_line_shrinks_and_plays(votes_for_any_log, tmp_path):
     done = CliRunner().invoke(rigs.group, [str(word) for word in ("shrink", seed, *options)])
     assert done.exit_code == 0, done.output
 
+    # `shrink` has printed a scenario. Playing that scenario must fail too.
     path.write_text(done.stdout)
     broken = run_cli("play", path)
     assert broken.exit_code == 1

@@ -24,6 +24,7 @@ def test_published_results_are_for_the_current_bounds_and_controls():
         """Return {search: (its bounds, the guard that it switches off or None)}, as saved."""
         return {name: (row["bounds"], row.get("without")) for name, row in saved[part].items()}
 
+    # Each search has a control: the same bounds, with one guard switched off.
     controls = {}
 
     for part, group in campaign.SEARCHES.items():

@@ -226,6 +226,7 @@ async def test_silent_node_is_shown_and_filter_and_pause_work(pilot, app, cluste
     cluster.kill(4)
     await until(pilot, lambda: any("✕ 4" in row and "silent" in row for row in screen_lines(app)))
 
+    # The slash key opens the filter.
     await pilot.press("slash")
     app._filter_input.value = "node:4"
     await pilot.press("enter")
@@ -261,6 +262,7 @@ def demo(tmp_path):
 @pytest.mark.parametrize("key", [b"q", b"\x03"], ids=["q", "ctrl+c"])
 @pytest.mark.slow
 def test_watch_shows_the_terminal_ui_until_a_quit_key(demo, key):
+    # Run `raftnow watch` on a pseudo-terminal of 24 rows and 80 columns.
     controller, child_tty = pty.openpty()
     fcntl.ioctl(child_tty, termios.TIOCSWINSZ, struct.pack("HHHH", 24, 80, 0, 0))
     environment = {**os.environ, "TERM": "xterm-256color"}
@@ -270,6 +272,7 @@ def test_watch_shows_the_terminal_ui_until_a_quit_key(demo, key):
     )
     os.close(child_tty)
 
+    # Read the output until it shows a leader.
     shown = b""
     end = time.monotonic() + REAL_WAIT_S
     while b"leads term" not in shown and time.monotonic() < end:

@@ -30,6 +30,7 @@ def test_dropped_app_runs_until_an_example_is_chosen(open_window, qtbot, tmp_pat
         qtbot.waitUntil(lambda: len(window.model.nodes) == 3 and bool(window.model.leader()))
         assert not window.panels.form.value.acceptDrops(), "it would paste the path"
 
+        # An app with a syntax error is reported, and does not run.
         app.write_text("x = = 1\n")
         drop(window, app)
         assert "count.py, line 1: SyntaxError" in message_boxes(window)[0]
@@ -49,6 +50,8 @@ def test_dropped_app_runs_until_an_example_is_chosen(open_window, qtbot, tmp_pat
         texts = [event.text for event in window.model.events]
         assert "sending count.py to 3 nodes" in texts
 
+        # No example is checked in the menu while the dropped app runs. Choosing one replaces the
+        # app.
         choices = window.demo.choices
         qtbot.waitUntil(lambda: not any(action.isChecked() for action in choices.values()))
 
@@ -103,6 +106,7 @@ def test_dropped_app_is_deployed_although_the_learners_fall_asleep(tmp_path):
 
         run(seconds=5)
 
+        # Both learners go silent just after the transfer begins, as they would in deep sleep.
         app_drop.take(str(app), watching.live.model)
         cluster.kill(2, 3)
         run(seconds=20)

@@ -106,6 +106,7 @@ def test_write_makes_one_event_and_escape_leaves_the_form(window, qtbot):
     qtbot.keyClicks(window.focusWidget(), "false\r")
     qtbot.waitUntil(lambda: window.panels.form.command.finished)
 
+    # Give a duplicate event time to appear.
     qtbot.wait(500)
     write_events = [event for event in window.panels.events.model.rows if "false" in event.text]
     assert len(write_events) == 1

@@ -194,12 +194,14 @@ def listed_faults(box):
 
 
 def test_fault_dialog_lists_all_faults_and_injects_the_selected_one(window, qtbot):
+    # Select node 4, so that the dialog offers faults for that node.
     press(qtbot, window, "4")
     box = open_fault_dialog(window)
     words = listed_faults(box)
     assert [text.split()[0] for text in words] == list(KINDS)
     assert {"mute 4", "cut 4 to 1", "partition 4 / 1 2 3 5", "heal", "kill 4"} <= set(words)
 
+    # Choose the second fault in the list.
     qtbot.keyClick(box.list, Qt.Key.Key_Down)
     qtbot.keyClick(box.list, Qt.Key.Key_Return)
     qtbot.waitUntil(lambda: injected_faults(window) == ["deafen 4"])

@@ -36,6 +36,7 @@ def test_each_alarm_shows_both_conflicting_claims_until_dismissed(window):
             digest_ack(9, 90, 9, 2),
         ],
     )
+    # The first alarm is about the two leaders.
     invariants = window.invariants
     show, close = invariants.buttons.values()
     text = invariants.label.text()
@@ -44,10 +45,12 @@ def test_each_alarm_shows_both_conflicting_claims_until_dismissed(window):
     assert "node 6</b>" in text
     assert "node 7</b>" in text
 
+    # The button that shows the alarm leaves live mode and pauses the player.
     show.click()
     assert not window.player.live
     assert not window.player.playing
 
+    # Dismissing the first alarm reveals the second.
     window.player.go_live()
     close.click()
     assert "node 8 has store" in invariants.label.text()
@@ -56,6 +59,7 @@ def test_each_alarm_shows_both_conflicting_claims_until_dismissed(window):
     assert invariants.isHidden()
     assert "violated: election safety" in invariants.summary.text()
 
+    # Both alarms are dismissed, but a click on the summary still shows the details.
     invariants.summary.click()
     assert "node 7 leads term 90" in message_boxes(window)[0]
     assert "a confirmed change is never lost" in message_boxes(window)[0]

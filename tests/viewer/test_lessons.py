@@ -64,6 +64,7 @@ def test_viewer_shows_what_each_step_says(name, open_window, qtbot):
     heights = set()
     texts = []
     _, yes, _, resume, next_lesson = banner.buttons.values()
+    # At each step, compare the text with the picture, then click the focused button to go on.
     for number in range(1, len(banner.lesson.steps) + 1):
         wait_for_step(window, qtbot)
         title, _, text = banner.label.text().partition("<br>")
@@ -118,6 +119,7 @@ def test_back_shows_each_earlier_step_as_it_was_and_asks_again(open_window, qtbo
         wait_for_step(window, qtbot)
         return window.lesson.label.text(), window.lesson.lesson.asks, picture(window)
 
+    # Click through the whole lesson, and record what each step shows.
     steps = [current_step()]
     while not window.lesson.lesson.is_over:
         window.focusWidget().click()
@@ -152,6 +154,7 @@ def test_lessons_open_from_the_menu_and_link_to_the_next_one(open_window, cluste
     qtbot.waitUntil(first.isVisible)
     assert first.windowTitle() == "One write: set 1 to 34"
 
+    # Skip ahead to the lesson's question.
     first.player.go_live()
     qtbot.waitUntil(lambda: first.focusWidget() is first.lesson.buttons["&Yes"])
 
@@ -164,12 +167,14 @@ def test_lessons_open_from_the_menu_and_link_to_the_next_one(open_window, cluste
     assert first.lesson.lesson.guessed == "No"
     assert first.player.playing
 
+    # The next lesson opens in a new window, which replaces the first.
     first.lesson.buttons["Ne&xt lesson"].click()
     second = Window.others[-1]
     assert second is not first
     assert not first.isVisible()
     assert second.isVisible()
 
+    # Closing the main window also closes the lesson.
     live.close()
     assert not second.isVisible()
 

@@ -90,6 +90,7 @@ def test_new_key_is_a_string_if_its_entity_needs_one(demo, tmp_path):
     live = Live(demo.cluster.name, 0)
     cluster.save(tmp_path / "cluster.toml")
     with Link.to(cluster, lambda received: live.take((received,))) as link:
+        # Write "off" to new keys: three times from the command line, and once from the web UI.
         for words in ["mode/a"], ["mode/b", "--if", "nothing"], ["plain"]:
             assert run_cli("set", *words, "off", "--cluster", cluster.path).exit_code == 0
         Presenter(link, live).do_set("mode/c", "off")

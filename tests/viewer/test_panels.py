@@ -50,6 +50,7 @@ def test_the_window_remembers_its_layout_and_settings(
     for name in ("theme", "bigger", "details"):
         window.commands.by_name[name].trigger()
     window.close()
+    # A new window starts with all the changes made above.
     reopened = open_window(cluster, look=None, preferences=load_preferences())
     assert open_panels(reopened) == {"store", "nodes", "events"}
     assert reopened.docks.docks["events"].isFloating()
@@ -57,6 +58,7 @@ def test_the_window_remembers_its_layout_and_settings(
     assert reopened.appearance.percent == 110
     assert reopened.header.buttons["Details"].isChecked()
 
+    # The command "layout" restores the default panels.
     reopened.commands.by_name["layout"].trigger()
     assert open_panels(reopened) == DEFAULT_PANELS
 
@@ -148,6 +150,7 @@ def test_node_health_is_shown_and_recorded(window, qtbot, cluster, tmp_path):
     assert node_fact(window, 3, "lost, %") == "0"
     assert node_fact(window, 3, "free heap, KB") == "·", "a simulated node cannot tell"
 
+    # Make the node report 9,000 free bytes now, and 2,100 at the lowest.
     cluster.nodes[3].driver.transport._status._free_heap = lambda: (9000, 2100)
     qtbot.waitUntil(lambda: node_fact(window, 3, "lowest, KB") == "⚠ 2")
     assert node_fact(window, 3, "free heap, KB") == "8"
@@ -329,6 +332,7 @@ def test_theme_toggles_and_follows_the_system_unless_overridden(
         seen.append(theme.look.name)
     assert seen == ["light", "dark", "light"]
 
+    # Toggling twice returned to the system's theme, so the window follows the system again.
     set_system_scheme(Qt.ColorScheme.Dark)
     window.appearance.follow_system()
     assert theme.look == theme.DARK, "the theme of the system is not saved as a choice"

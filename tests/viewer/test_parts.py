@@ -50,10 +50,12 @@ def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot):
     def lamp_level():
         return part_field(window, 2, "lamp", 2, "level")
 
+    # A plain click presses the button of node 2, and releases it again.
     click(window, qtbot, 2, "button", 0)
     qtbot.waitUntil(lamp_level)
     qtbot.waitUntil(lambda: not lamp_level())
 
+    # With Shift, the button stays pressed until the next click.
     click(window, qtbot, 2, "button", 0, modifier=SHIFT)
     qtbot.waitUntil(lamp_level)
 
@@ -64,6 +66,7 @@ def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot):
     click(window, qtbot, 2, "button", 0)
     qtbot.waitUntil(lambda: not lamp_level())
 
+    # The command "press" presses the button of the selected node.
     window.navigation.select(3)
     window.commands.by_name["press"].trigger()
     qtbot.waitUntil(lambda: part_field(window, 3, "lamp", 2, "level"))
@@ -95,6 +98,7 @@ def test_killed_node_shows_no_peripherals_and_time_can_be_stopped_or_slowed(wind
     window.faults.inject("kill 1")
     qtbot.waitUntil(lambda: len(areas(window)) == 2 * PARTS_PER_NODE)
 
+    # The command "still" stops the simulated time. Triggering it again lets the time run.
     window.commands.by_name["still"].trigger()
     qtbot.waitUntil(lambda: "time is stopped" in window.header.label.text())
 

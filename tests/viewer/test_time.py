@@ -32,6 +32,7 @@ def test_space_pauses_and_end_returns_to_live(recorded, qtbot, cluster):
     assert recorded.panels.timeline.isVisible()
     assert recorded.commands.by_name["pause"].text() == "&Play"
 
+    # The leader changes during the pause. The history records that, but the view stays as it was.
     cluster.kill(1)
     qtbot.waitUntil(lambda: recorded.history.model.leader() == 2)
     assert recorded.player.at_ms == at_ms
@@ -49,6 +50,7 @@ def test_space_pauses_and_end_returns_to_live(recorded, qtbot, cluster):
 
 @pytest.mark.costly
 def test_timeline_shows_leaders_and_click_seeks(recorded, qtbot, cluster):
+    # Make a history in which node 1 leads, falls silent, and returns as a follower of node 2.
     cluster.kill(1)
     qtbot.waitUntil(lambda: recorded.model.nodes[1].silent)
 
@@ -62,6 +64,7 @@ def test_timeline_shows_leaders_and_click_seeks(recorded, qtbot, cluster):
 
     recorded.player.toggle()
     qtbot.keyClick(lanes, Key.Key_Up)
+    # Each node's lane has one segment for each role that the node had.
     segments = list(lanes.segments(1))
     roles = [(role, term) for _, _, role, term in segments]
     assert (LEADER, 1) in roles
@@ -104,6 +107,7 @@ def test_saved_recording_replays_the_same_state(
     assert len(message_boxes(recorded)) == 1
     assert "exists already" in message_boxes(recorded)[0]
 
+    # Key 2 has its value at the end of the replay, and is absent at the beginning.
     replay_window = open_window(replay=load_history(tmp_path / "one.raftlog"))
     qtbot.keyClick(replay_window, Key.Key_End)
     qtbot.waitUntil(lambda: column(replay_window, 0).get("2") == "34")
@@ -114,6 +118,7 @@ def test_saved_recording_replays_the_same_state(
     # These shortcuts need a live cluster, and must do no harm in a replay.
     for key in (Key.Key_W, Key.Key_K, Key.Key_B, Key.Key_1):
         qtbot.keyClick(replay_window, key)
+    # At the highest speed, the replay soon reaches its end, and stops there.
     replay_window.player.playing = True
     replay_window.player.change_speed(100)
     qtbot.waitUntil(lambda: not replay_window.player.playing)
@@ -140,10 +145,12 @@ def test_a_recording_is_opened_from_the_menu(recorded, qtbot, tmp_path, monkeypa
     assert replay_window.windowTitle() == "one.raftlog"
     qtbot.waitUntil(lambda: replay_window._is_loaded)
 
+    # In a recording, the command "live" jumps to the end.
     replay_window.commands.by_name["live"].trigger()
     qtbot.waitUntil(lambda: column(replay_window, 0).get("2") == "34")
     assert recorded.player.live
 
+    # Closing the main window also closes the recording.
     recorded.close()
     assert not replay_window.isVisible()
 

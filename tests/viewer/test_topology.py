@@ -75,6 +75,7 @@ def test_cards_do_not_touch_and_no_frame_crosses_one(qtbot, nodes, size):
     assert not any(one.intersects(other) for one, other in combinations(boxes, 2))
     assert all(map(QRectF(topology.rect()).contains, boxes))
 
+    # Send frames from nodes 1 and 2 to every node, and sample their positions every 30 ms.
     marks = [
         Mark(0, ACK, src=one, dst=other, seq=7, term=1, is_notable=True)
         for one in (1, 2)

@@ -35,6 +35,7 @@ def test_write_from_the_form_appears_on_all_five_nodes(window, qtbot):
         qtbot.waitUntil(lambda node=node: list(column(window, node).values()) == values)
     qtbot.waitUntil(lambda: "applied by 5 of 5" in window.panels.form.result.text())
 
+    # A write also appears in the list of events.
     submit(window, qtbot, "set", 2, 35)
     expected = "set key 2 to 35 (entry"
     qtbot.waitUntil(
@@ -84,10 +85,12 @@ def test_form_handles_named_keys_strings_and_a_full_store(open_window, qtbot):
         expected = {"0": "0", "1": "0", "2": "0", "3": "0", "4": "0", "guests": "2", "lamp": "true"}
         for node in range(5):
             qtbot.waitUntil(lambda node=node: column(window, node) == expected)
+        # The cluster rejects the next two writes, and the form shows why.
         assert "does not hold an integer" in submit(window, qtbot, "add", "lamp", 1)
         assert "the store is full" in submit(window, qtbot, "set", "third", "x" * 90)
         assert "committed" in submit(window, qtbot, "delete", "lamp")
 
+        # The form itself rejects invalid input, and marks the field that is wrong.
         form = window.panels.form
         form.what.setCurrentText("set")
         for key, value, field, words in (
@@ -125,6 +128,7 @@ def test_dead_node_is_shown_as_silent_with_stale_values(window, qtbot, cluster):
     assert node_fact(window, 2, "role") == "♛ leader"
     assert node_fact(window, 3, "term") == "2"
 
+    # The dead node misses this write. Its column, the first, marks the value as old.
     submit(window, qtbot, "set", 0, 9)
     qtbot.waitUntil(lambda: column(window, 0)["0"] == "0 (old)")
 

@@ -20,6 +20,7 @@ def test_folder_is_flashed_and_then_replaced_by_radio(tmp_path):
         files = provision.compiled_app(write(tmp_path, FILES | PAGE, compiled="lib/drivers"))
         site.boards.wait_for(name, ", up")
 
+        # Install the first version of the app over the serial port.
         with SerialBoard(str(site.boards.directory / name / "port")) as board:
             provision.provision(board, files, provision.config_of(board))
             board.restart()

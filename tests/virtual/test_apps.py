@@ -214,6 +214,7 @@ def test_an_app_that_blocks_for_long_is_stopped():
             assert clock_ms() - began_ms < BLOCKED_MS + 1200
             assert link.set(leader, 1, 5, WAIT_S).state == "committed"
 
+        # The status reports the blocked app, and the board has not restarted.
         problems = [problem["what"] for problem in collect(running.cluster)["problems"]]
         assert problems == [f"node {leader}: {BLOCKED_ERROR}"]
         assert running.boots()[leader - 1] == 1
@@ -385,6 +386,7 @@ async def main(cluster):
 
 
 def test_slow_step_of_the_node_is_not_blamed_on_an_app_that_has_just_started():
+    # The app patches the firmware so that the node's next step, and only that one, takes 1.5 s.
     source = """
 import asyncio, time
 from raftnow.firmware.board.loop import MainLoop

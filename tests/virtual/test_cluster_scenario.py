@@ -61,11 +61,13 @@ def test_node_that_was_down_for_long_receives_a_snapshot(demo, link):
         if received.message is not None and received.message.type == SNAPSHOT:
             snapshot_receivers.append(received.message.dst)
 
+    # The node returns, and must catch up through a snapshot.
     link._on_frame = record_snapshot
     demo.boards.start(demo.board(absent))
     wait_until_all_stores_hold(link, demo, values)
     assert absent in snapshot_receivers
 
+    # The node can also boot again after it has installed the snapshot.
     demo.boards.restart(demo.board(absent))
     assert demo.boards.state(demo.board(absent)) == "on"
     wait_until_all_stores_hold(link, demo, values)
@@ -105,6 +107,7 @@ def test_node_with_a_damaged_journal_rejoins_as_learner(demo, link):
     # Each member is described by (incarnation, role).
     assert members(link, victim)[victim] == (1, VOTER)
 
+    # The node finds the damage at its next boot, and rejoins with a new incarnation.
     demo.boards.kill(board)
     flip_a_bit_of_the_journal(demo.boards.image(board))
     log_offset = demo.boards.log(board).stat().st_size
@@ -112,6 +115,7 @@ def test_node_with_a_damaged_journal_rejoins_as_learner(demo, link):
     demo.boards.wait_for(board, "damaged", WAIT_S, log_offset)
     assert link.run(lambda: members(link, leader)[victim] == (2, LEARNER), WAIT_S)
 
+    # As a learner, the node still receives writes.
     commit(link, leader, 0, 30)
     wait_until_all_stores_hold(link, demo, values | {"0": 30})
 

@@ -162,6 +162,7 @@ def test_raft_and_vfs_partitions_have_the_address_and_size_of_a_real_board(board
 
 
 def test_ticks_wrap_at_2_to_the_30(boards):
+    # The board boots 400 ms before its tick counter wraps.
     start(boards, "A", ticks_offset_ms=2**30 - 400)
 
     boards.ask("A", "at_boot = 2**30 - 400; time.sleep_ms(600); later = time.ticks_ms()")
@@ -201,6 +202,7 @@ def test_board_code_cannot_access_the_host(boards, tmp_path):
     )
     assert answer(boards, "A", "hasattr(os, 'system')") == "False"
     assert answer(boards, "A", "import _chip").startswith("ImportError")
+    # This file exists on the host, but the board cannot open it.
     settings = tmp_path / "A" / "settings.json"
     assert settings.exists()
     assert answer(boards, "A", f"open({str(settings)!r})") == "OSError: [Errno 2] ENOENT"

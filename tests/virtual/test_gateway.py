@@ -25,6 +25,7 @@ def test_writes_flow_both_ways_and_survive_gateway_and_broker_failures(broker):
         user.until(lambda: user.last("store/lamp") == "OFF")
         assert user.last("online") == "online"
 
+        # Write once over MQTT and once directly to the cluster. Both values are published.
         user.request_write("lamp", "ON")
         user.until(lambda: user.last("store/lamp") == "ON")
         assert link.set(None, 2, 34, REAL_WAIT_S).state == "committed"
@@ -43,6 +44,7 @@ def test_writes_flow_both_ways_and_survive_gateway_and_broker_failures(broker):
         assert summary["gateway"]["since_s"] < REAL_WAIT_S
         assert "is the gateway to 127.0.0.1" in "\n".join(status.lines(summary))
 
+        # The status reports a dead broker as a problem.
         broker.kill()
         until(lambda: "does not answer" in str(status.collect(running.cluster)["problems"]))
 

@@ -86,11 +86,13 @@ class Pumps(VirtualCluster):
 
 def test_never_two_outputs_on_when_the_holder_is_killed_cut_off_blocked_or_replaced(tmp_path):
     with Pumps() as pumps:
+        # Kill the first holder, and wait for a successor.
         killed = pumps.await_holder()
         pumps.kill(killed)
         cut_off = pumps.await_holder(other_than=killed)
         pumps.start(killed)
 
+        # Cut that successor off from all other boards.
         pumps.boards.air.partition([[n for n in pumps.boards.names if n != pumps.board(cut_off)]])
         pumps.await_holder(other_than=cut_off)
         pumps.boards.air.heal()
@@ -102,6 +104,7 @@ def test_never_two_outputs_on_when_the_holder_is_killed_cut_off_blocked_or_repla
         output_of("set", "block", "0", on=pumps)
         pumps.await_holder()
 
+        # Replace the app while a node holds the lock.
         (tmp_path / "second.py").write_text(APP.format(version="second", output=OUTPUT))
         output_of("app", "push", tmp_path / "second.py", on=pumps)
         pumps.await_holder(version="second")

@@ -139,6 +139,7 @@ def test_an_app_that_fills_the_flash_and_nvs_can_be_replaced(site):
     why = r"node 1: example\.py line \d+: OSError: the flash is full, so delete old files"
     assert re.search(why, output), output
 
+    # Although the flash is full, an app of over 8,000 bytes reaches all three nodes.
     output = site.push(f"TEXT = {'long' * 2000!r}\n" + GOOD_APP)
     assert len(re.findall(r"node \d  example\.py  for", output)) == 3
     wait_until(lambda: all("BEGINS" in console for console in site.consoles()))
@@ -153,11 +154,14 @@ def test_new_app_is_not_blamed_if_the_old_one_blocks_on_shutdown(site):
 def test_no_app_disables_a_node_permanently(site):
     """Covers an app that resets the board twice in a minute, and a damaged bundle."""
     site.push(GOOD_APP)
+    # Push two apps that reset the board. ATTEMPT only makes the two apps differ.
     for attempt in (1, 2):
         source = f"import machine\nmachine.reset()\nATTEMPT = {attempt}\n" + GOOD_APP
         assert "has called machine.reset" in site.push(source, code=1)
 
     with Link.to(site.cluster) as link:
+        # Send and activate a bundle whose code is only zero bytes. Every node must return to the
+        # good app, example.py.
         bundle = b"my lamp 12\n" + bytes(12)
         bad = PackedApp("my lamp.py", bundle, number_of(sha256(bundle).digest()))
         members = link.current_members()

@@ -103,6 +103,7 @@ BROKEN = {
 
 @pytest.mark.parametrize("what", BROKEN)
 def test_broken_firmware_restarts_three_times_and_then_stays_at_the_prompt(boards, what):
+    # `planted` breaks the firmware, and `why` is the error text that it causes.
     planted, why = BROKEN[what]
     start_board(boards, planted)
     console = wait_for_prompt(boards)
@@ -111,6 +112,7 @@ def test_broken_firmware_restarts_three_times_and_then_stays_at_the_prompt(board
     assert f"safe mode: {CRASHES_MAX} crashes in a row" in console
     assert "raftnow logs" in console
 
+    # The crash log records each crash, with the number and the cause of that boot.
     entries = stop_and_read_crash_log(boards)
     assert entries.count(why) >= CRASHES_MAX
     boot_causes = ["power on"] + ["reset"] * (CRASHES_MAX - 1)
@@ -153,6 +155,7 @@ def test_restarts_are_delayed_and_a_reset_leaves_safe_mode(boards):
     log_offset = len(wait_for_prompt(boards))
     assert time.monotonic() - began > CRASHES_MAX * 1.0, "each restart waits for a second"
 
+    # After a reset, the board tries the broken firmware again, until it is back in safe mode.
     boards.type("board", "import machine; machine.reset()\n")
     console = wait_for_prompt(boards, log_offset + len(PROMPT))
     assert console.count("ZeroDivisionError") == CRASHES_MAX
@@ -197,6 +200,7 @@ def test_a_board_without_its_supervisor_stays_at_the_prompt(boards, broken, why)
 def test_a_broken_config_stays_at_the_prompt(boards, config, message):
     add_board(boards)
     good = boards.read_file("board", "raftnow-config.json")
+    # `config` is either a dict of changes to the good config, or the whole content of the file.
     if isinstance(config, dict):
         config = json.dumps(json.loads(good) | config)
     boards.write_files("board", {"/raftnow-config.json": config})
@@ -268,7 +272,9 @@ def test_a_board_without_a_button_runs(boards, pin):
 
 def test_ctrl_c_and_power_cuts_are_not_crashes(boards):
     add_board(boards)
+    # Repeat often enough to reach safe mode, if either kind of stop counted as a crash.
     for _ in range(CRASHES_MAX + 1):
+        # `log_offset` makes each wait ignore the console output from before.
         log_offset = boards.log("board").stat().st_size if boards.boots("board") else 0
         boards.start("board")
         boards.wait_for("board", "node 1, up", WAIT_S, log_offset)
@@ -277,10 +283,12 @@ def test_ctrl_c_and_power_cuts_are_not_crashes(boards):
         assert "stopped from the keyboard" in wait_for_prompt(boards, log_offset)
 
         log_offset = boards.log("board").stat().st_size
+        # Start the firmware again, and this time cut the power.
         boards.type("board", "import machine; machine.reset()\n")
         boards.wait_for("board", "node 1, up", WAIT_S, log_offset)
         boards.kill("board")
 
+    # No crash log was ever created.
     with pytest.raises(VirtualBoardError, match="ENOENT"):
         boards.read_file("board", LOG)
 
@@ -312,6 +320,7 @@ def test_the_watchdog_is_fed_and_does_not_disturb_the_prompt(boards):
     start_board(boards, watchdog_s=2)
     boards.wait_for("board", "node 1, up")
 
+    # Wait for longer than the watchdog's 2 s: first while the node runs, and then at the prompt.
     time.sleep(2.5)
     boards.type("board", "\x03")
     wait_for_prompt(boards)
@@ -321,6 +330,7 @@ def test_the_watchdog_is_fed_and_does_not_disturb_the_prompt(boards):
 
 
 def test_a_collector_has_a_watchdog_too(boards):
+    # Plant an endless loop in the collector's code.
     source = built_source("collector/bridge.py")
     anchor = "        self._poll_radio(now_ms)\n"
     hung = {"collector/bridge.py": source.replace(anchor, "        while True: pass\n")}
@@ -332,6 +342,7 @@ def test_a_collector_has_a_watchdog_too(boards):
     boards.start("board")
     boards.wait_for("board", "watchdog got triggered")
 
+    # Flash the firmware without that loop.
     boards.kill("board")
     log_offset = boards.log("board").stat().st_size
     boards.flash("board", modules())
@@ -405,6 +416,7 @@ async def main(cluster):
 
 
 def test_node_runs_its_app_and_says_so_if_the_file_system_fails(boards):
+    # Make every `open` in files.py fail with an I/O error.
     source = built_source("firmware/board/files.py")
     failing = source + "\ndef open(*arguments):\n    raise OSError(5)\n"
     app = b"async def main(cluster):\n    await cluster.set('k', 1)\n    print('written')\n"

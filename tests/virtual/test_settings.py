@@ -55,11 +55,14 @@ def test_new_wifi_password_and_unit_take_effect(broker):
             with closing(user):
                 user.until(lambda: unit in units())
 
+        # The router has a new password, so the gateway cannot connect until that password is
+        # pushed.
         until(lambda: "rejects the password" in str(status.collect(running.cluster)["problems"]))
 
         output = push(running, gateway["wifi_password"], router["key"])
         assert "is the gateway to 127.0.0.1" in output
 
+        # A second push changes the unit, and the gateway announces the new unit.
         await_unit("°C")
         assert 't.unit_of_measurement: "°C" -> "°F"  (all nodes)' in push(running, "°C", "°F")
         await_unit("°F")
@@ -77,11 +80,13 @@ def test_pushed_name_takes_effect_and_a_push_with_an_invalid_led_pin_is_rolled_b
         push(running, 'name = ""', 'name = "shed"')
         named = {"node/1": "shed", "node/2": "node2"}
         wait_until(lambda: names() == named)
+        # This push has a valid name but an invalid pin. The rollback must undo the name too.
         assert "failed on barn" in push(running, 'name = "shed"', 'name = "barn"\nled = 48', code=1)
 
         link.run(lambda: False, 2)
         assert names() == named
 
+        # The node's crash log says why the settings failed.
         running.kill(1)
         log = running.boards.read_file(running.board(1), "raftnow-logs/crash.log")
         assert b"the new settings cannot be used: led is 48" in log

@@ -20,6 +20,7 @@ def test_sleeping_apps_cause_no_election_and_keep_their_locks():
     with VirtualCluster("sleeping", nodes=3, app=sleeping.APP % 750) as running:
         boards = running.boards
         names = [running.board(node) for node in running.cluster.nodes]
+        # Each app prints "enters" once it holds its lock.
         for name in names:
             boards.wait_for(name, "enters")
 
@@ -30,6 +31,8 @@ def test_sleeping_apps_cause_no_election_and_keep_their_locks():
 
             assert link.client.leader == term_and_leader
 
+        # Each sleep took about the requested 750 ms, and no app lost its lock or was reported as
+        # blocked.
         console = "".join(boards.log(name).read_text() for name in names)
         slept_ms = [int(ms) for ms in re.findall(r"slept (\d+)\s", console)]
         assert min(slept_ms) >= 750
@@ -45,6 +48,8 @@ def test_watcher_wakes_right_after_a_sleep_in_which_the_store_has_changed():
 
 
 def test_sleep_keeps_the_working_directory_and_survives_deep_recursion():
+    # The app sleeps at ever greater depths until its stack overflows, and then prints its working
+    # directory.
     source = """
 import os, time
 def nested(depth):
@@ -70,6 +75,7 @@ def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(bo
         pumps.boards.air.partition([[name for name in pumps.boards.names if name != holder]])
         wait_until(lambda: holder not in pumps.active_boards())
 
+        # The holder has left the lock. Measure the time until another node enters.
         left_ms = clock_ms()
         wait_until(pumps.active_boards)
         assert clock_ms() - left_ms >= 300
@@ -134,6 +140,7 @@ def test_holders_that_never_await_are_replaced_by_a_push(work, tmp_path):
 
 
 def test_error_of_the_node_during_a_sleep_is_not_raised_in_the_app():
+    # The app breaks `tick`, so the node crashes when it takes a step during the app's sleep.
     source = """
 import time
 async def main(cluster):

@@ -20,6 +20,7 @@ def test_acknowledged_writes_survive_failover_and_a_power_cut():
             write(link, range(WRITES // 2))
             leader = link.wait_leader(WAIT_S)
 
+            # Kill the leader halfway through the writes.
             running.kill(leader)
             link.wait_leader(WAIT_S, other_than=leader)
             write(link, range(WRITES // 2, WRITES))
@@ -27,6 +28,7 @@ def test_acknowledged_writes_survive_failover_and_a_power_cut():
 
             assert [count_lost_writes(link, node) for node in nodes] == [0] * len(nodes)
 
+        # Cut the power of all nodes, so that the writes survive only in flash.
         for node in nodes:
             running.kill(node)
         with Link.to(running.cluster) as link:

@@ -91,6 +91,7 @@ def test_history_records_boots_and_result_codes():
         (1, 1, 6),
     ]
 
+    # The final state of each write is translated into a result code.
     command = Command(1, 2, 0, "")
     for state, code in (
         (DONE, 0),

@@ -153,6 +153,7 @@ def network():
 def test_holder_keeps_its_lock_through_a_minute_of_silence_and_leaves_if_cut_off(
     network, calls, errors
 ):
+    # While it holds the lock, the app repeats `calls`, which fail with `errors`.
     network.start(body_that_repeats(*calls), nodes=3)
     holder = network.await_holder()
     time.sleep(60)
@@ -254,9 +255,12 @@ def test_wrapped_socket_supports_the_stream_api(network):
 
     time.sleep(1)
     client = network.connect(network.free_port)
+    # Send ten bytes in pieces that do not line up with the app's reads of 4, 3, 2 and 1 bytes.
     for piece in b"123", b"45", b"6789!":
         client.send(piece)
         time.sleep(0.3)
+    # The app prints the result of each call. Its last loop times out, because the client is not
+    # reading.
     console = network.console()
     assert "4 b'1234' b'567' b'89'" in console
     assert "True b'!' []" in console

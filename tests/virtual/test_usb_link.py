@@ -89,6 +89,7 @@ def start_app(desk, board, source):
 
 
 def test_commands_work_through_one_cable_beside_an_app_that_prints(desk, app_file):
+    # Only node 1 stays on USB. The other two keep running, and are reached by radio.
     desk.unplug(2, 3, keeps_power=True)
 
     desk.run("app", "push", app_file(CHATTY))
@@ -135,6 +136,7 @@ def test_link_moves_away_from_a_node_that_becomes_the_leader(desk):
     with desk.link() as link:
         idle(link, 3)
         for _ in range(3):
+            # Transfer the leadership to whichever node the link uses now.
             leader = linked_node(link)
             desk.run("transfer", leader)
             idle(link, 3)
@@ -187,6 +189,7 @@ def test_garbage_on_the_line_loses_no_data(desk, monkeypatch, random):
         garbage = random.randbytes(random.choice([0, 1, 5, 600])).replace(b"\x03", b"")
         return data[:at] + garbage + data[at + random.randrange(3) :]
 
+    # Damage the serial data in both directions.
     read = serial.Serial.read
     write = serial.Serial.write
     monkeypatch.setattr(serial.Serial, "read", lambda port, size: damage(read(port, size)))
@@ -197,6 +200,8 @@ def test_garbage_on_the_line_loses_no_data(desk, monkeypatch, random):
         states = {link.change(None, add_command("count", 1), WAIT_S).state for _ in range(100)}
         reading = link.read(link.wait_leader(WAIT_S), WAIT_S)
 
+    # Each addition applied exactly once. The garbage was not mistaken for a wrong secret, and
+    # crashed no board.
     assert states == {DONE}
     assert reading.values == {"count": 100}
     assert link.client.wrong_secret_frames == 0
@@ -222,10 +227,12 @@ def test_link_yields_its_memory_to_the_app_and_moves_to_another_node(desk, rando
     desk.unplug(2, 3, keeps_power=True)
 
     with desk.link() as link:
+        # This write makes the app on node 1 take more and more memory.
         link.set(None, "grow", 1, WAIT_S)
         assert link.run(lambda: "too little memory for the link" in link.diagnosis(), 2 * WAIT_S)
         assert "ran out of memory" not in desk.console(1)
 
+        # Node 2 is plugged in, which gives the link another node to use.
         desk.plug(2)
         timed_write(link, 1)
         assert linked_node(link) == 2
@@ -279,6 +286,7 @@ def test_app_that_reads_the_console_keeps_its_input(desk):
 
 
 def test_unknown_port_is_opened_only_after_use_port(desk, monkeypatch):
+    # Only node 2 stays on USB, and it moves to a socket that the host does not know.
     desk.unplug(1, 2, 3, keeps_power=True)
     desk.plug(2, socket="3-7")
     boots = desk.boots()

@@ -258,6 +258,7 @@ elif cause == 5:
 @pytest.mark.parametrize("ending", [signal.SIGKILL, None])
 def test_boards_exit_with_their_parent_process(tmp_path, ending):
     """The parent is ended by the signal `ending`, or exits by itself if that is None."""
+    # The parent starts a busy board and an idle board, and prints their process ids.
     program = """
 import signal, time
 from rigs.virtual.boards import VirtualBoards
@@ -287,6 +288,7 @@ if %r:
         wait_until(lambda: not any(is_running(pid) for pid in pids), REAL_WAIT_S)
     finally:
         parent.stdout.close()
+        # If the test has failed, do not leave the boards running.
         for pid in filter(is_running, pids):
             os.kill(pid, signal.SIGKILL)
 

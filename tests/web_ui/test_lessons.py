@@ -33,6 +33,8 @@ def printed_steps(name: str) -> Iterator[tuple[str, Picture]]:
             nodes[int(node_id)] = Node(role, int(term), None if vote == "-" else int(vote), log)
 
         explanation = " ".join(comment.replace("#", "").split())
+        # The steps "guess" and "answer" show the question and the moral. Other steps show their
+        # comment.
         yield texts.get(command) or explanation, Picture(nodes)
 
 
@@ -46,9 +48,11 @@ def web_steps(name: str) -> Iterator[tuple[str, Picture]]:
         time.sleep(2 * REFRESH_S)
         state = json.loads(demo.step())
         lesson = state["lesson"]
+        # The lesson pauses at each step. Until it does, there is nothing to yield.
         if state["time"]["playing"]:
             continue
 
+        # Convert the page's state into a Picture.
         nodes = {}
         for node, (_, cells) in zip(state["nodes"], state["logs"]["rows"], strict=True):
             log = [Entry(cell["term"], cell["is_committed"], cell["tip"]) for cell in cells if cell]
@@ -85,11 +89,13 @@ def test_web_ui_shows_what_each_step_says_and_agrees_with_the_simulator(name, si
             rows.append((node.role, node.term, vote, log))
         return rows
 
+    # `text` and `shown` come from the web UI. `printed` and `actual` come from the simulator.
     for (text, shown), (printed, actual) in zip(web_steps(name), printed_steps(name), strict=True):
         assert text.endswith(printed), text
         assert disagreements(text, shown) == [], text
         assert facts(shown) == facts(actual), text
 
+        # If several nodes believe that they lead, the headline names the one with the highest term.
         leaders = actual.with_role("leader")
         newest = max(leaders, key=lambda node_id: actual.nodes[node_id].term, default=None)
         if newest is None:

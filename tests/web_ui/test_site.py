@@ -65,15 +65,18 @@ def test_lamps_stay_on_when_the_leader_dies(page, address, folder):
     page.get_by_text("then switch a node off").wait_for()
     assert page.locator("figcaption:not(:empty)").count() == 2 * 5, "a lamp and a button per node"
 
+    # Switch the leader off. The lamps of the other four nodes stay on.
     page.get_by_role("switch", name=f"Power of node {first}").click()
     wait_for_leader(page, other_than=first)
     assert lit.count() == 4
 
     page.get_by_role("switch", name=f"Power of node {first}").click()
     lit.nth(4).wait_for()
+    # With all five nodes back, the button of one node switches every lamp off.
     page.get_by_role("button", name="Button of node 3, pin 0").evaluate(PRESS)
     page.get_by_role("button", name="lamp off").nth(4).wait_for()
 
+    # The other examples run too, and the lamps disappear when an example has none.
     choose(page, "Pump")
     page.get_by_role("rowheader", name="lock pump").wait_for()
 
@@ -81,6 +84,7 @@ def test_lamps_stay_on_when_the_leader_dies(page, address, folder):
     page.get_by_role("button", name="4: 0. Change it").wait_for()
     page.locator(".lamp").first.wait_for(state="detached")
 
+    # The page has loaded nothing from any other site.
     own_prefixes = address, "blob:" + address
     foreign_urls = [url for url in requested_urls if not url.startswith(own_prefixes)]
     assert foreign_urls == []
@@ -126,12 +130,14 @@ def test_list_stays_scrolled_to_its_end_unless_the_user_scrolls_up(page, address
 
 
 def test_app_from_a_link_runs_only_after_a_click(page, address):
+    # Write an app, and copy the link that shares it.
     open_editor(page, address)
     page.context.grant_permissions(["clipboard-read", "clipboard-write"])
     page.fill(EDITOR, "async def main(cluster):\n    print('täglich', cluster.node.id)\n")
     page.click("#share")
     page.get_by_text("Copied").wait_for()
 
+    # Open that link. The editor shows the app, with a warning.
     link = page.evaluate("navigator.clipboard.readText()")
     page.goto("about:blank")
     page.goto(link)
@@ -156,6 +162,7 @@ def test_lesson_waits_for_a_guess_and_history_can_be_replayed(page, address):
         verdicts = 1 if number == 4 else 0
         assert page.get_by_text("✓ Right.").count() == verdicts
         page.click("#" + button)
+    # The last step shows the write in the store and the log of all five nodes.
     page.get_by_role("button", name="Next lesson").wait_for()
     assert page.locator("#keys tr").nth(2).inner_text().split() == ["1", *["34"] * 5]
     assert page.locator("#log-table .committed", has_text="[1] = 34").count() == 5
