@@ -38,8 +38,8 @@ _FORGET_NAMES = "locals().clear()"
 # `raftnow measure` runs this script on a board that has been flashed before.
 _MEASURE_SCRIPT = pathlib.Path(__file__).parent / "boards" / "measure_on_board.py"
 # If a module must keep at least this many constants by name, they are looked up by the
-# `__getattr__` in _TABLE. Fewer constants stay global variables, which then take less heap than
-# that function.
+# `__getattr__` in _TABLE. If there are fewer, they stay global variables, because a few variables
+# take less heap than that function.
 _TABLE_MIN = 4
 _TABLE = """
 def __getattr__(name):
@@ -174,7 +174,11 @@ def _runtime_lookups(tree: ast.Module, constants: dict) -> Iterator[str]:
 
 
 def _docstrings(path: str, tree: ast.Module) -> Iterator[ast.stmt]:
-    """Yield the docstrings of the classes, and of the module unless it is a package or a script."""
+    """Yield the docstrings that `_inline` replaces.
+
+    These are the docstrings of all classes, and that of the module. An `__init__.py` or a boot file
+    keeps its module docstring.
+    """
     is_plain = path not in start_files() and not path.endswith("/__init__.py")
     for node in ast.walk(tree):
         if isinstance(node, ast.ClassDef) or (isinstance(node, ast.Module) and is_plain):
@@ -267,7 +271,8 @@ def _inline(path: str, source: bytes, tree: ast.Module, constants: dict, kept: s
             for child in ast.iter_child_nodes(node):
                 visit(child)
 
-    # Remove the definitions of the constants, except for the kept ones, which `public` collects.
+    # Collect the definitions of the kept constants in `public`. Remove the definitions of all other
+    # constants.
     public = {}
     for node in tree.body:
         name = _defined_constant(node)

@@ -26,7 +26,7 @@ _TLS = ("ssl", "ussl", "tls")
 _HTTP = ("requests", "urequests", "aiohttp")
 # This pattern matches a Wi-Fi scan, but not the scan of a bus such as I2C.
 _WLAN_SCAN = r"(?i)[\w.()]*(wlan|wifi|sta|net|nic)[\w.()]*\.scan\(\)"
-# A warning names this many of the largest modules.
+# If the app is too large, the warning lists its largest modules. It lists this many.
 _LARGEST = 3
 
 
@@ -112,7 +112,7 @@ class Footprint:
 
     @property
     def pushed_bytes(self) -> int:
-        """The heap that the code takes on a board on which none of it is frozen."""
+        """The heap that the code takes if none of its modules is frozen."""
         sizes = self.module_bytes(frozen=())
         return sum(sizes.values())
 
@@ -208,7 +208,7 @@ def _with_location(where: tuple[Path, int], text: str) -> str:
 def _first_https(app_modules: list[modules.AppModule]) -> tuple[Path, int] | None:
     """Return (file, line) of the app's first https URL, or None.
 
-    URLs count only if the app imports an HTTP client, and never in a library.
+    URLs in libraries are ignored. If the app imports no HTTP client, all URLs are ignored.
     """
     if not modules.first_import(app_modules, _HTTP):
         return None

@@ -12,8 +12,8 @@ class Heap(NamedTuple):
     """The heap that an app may hold, in KB.
 
     Attributes:
-        ordinary: In a cluster of three with few keys, beside one task that writes.
-        worst: In a busy cluster of five with a full store, beside eight tasks that write.
+        ordinary: The limit in a cluster of three nodes with few keys, while one task writes.
+        worst: The limit in a busy cluster of five nodes with a full store, while eight tasks write.
     """
 
     ordinary: int
@@ -23,7 +23,7 @@ class Heap(NamedTuple):
         return f"{self.ordinary} KB ({self.worst} KB in the worst case)"
 
 
-# These figures hold for a plain ESP32.
+# These figures are for a plain ESP32.
 APP_KB = Heap(24, 12)
 WIFI_APP_KB = Heap(17, 6)  # with the setting `app_wifi`
 GATEWAY_APP_KB = Heap(9, 2)  # on a node that may be the MQTT gateway
@@ -71,9 +71,8 @@ MODELS = {
     "ESP32-C5": Model(152),
     "ESP32-C6": Model(222, has_tls=True),
 }
-# On an emulated S3, PSRAM gave an app at least 133 KB more heap, and this model adds only that
-# much. PSRAM has megabytes, but a garbage collection of so large a heap is slow enough to disturb
-# elections.
+# PSRAM has megabytes, but a garbage collection of so large a heap is slow enough to disturb
+# elections. This model adds only 133 KB. On an emulated S3, an app gained at least that much.
 PSRAM = Model(MODELS["ESP32-S3"].heap_kb + 133, has_tls=True)
 
 

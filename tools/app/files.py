@@ -26,7 +26,8 @@ class AppFiles(NamedTuple):
     Attributes:
         sent: {path: contents}.
         left_out: The other files of the folder, except for code and hidden files.
-        missed: If the app is a single file, the files beside it that its strings name.
+        missed: Files that the app's code mentions, but that are not sent because the app is a
+            single file.
     """
 
     sent: dict[str, bytes]
@@ -50,8 +51,8 @@ def find(path: Path, app_modules: list[modules.AppModule]) -> AppFiles:
     """Return the files of the app in the file or folder `path`, whose modules are `app_modules`."""
     named_paths = {_path_in(text) for _, _, text in modules.strings(app_modules)} - {"", _LIB}
     if not path.is_dir():
-        # If the app is a single file, no other file is sent. Report the files that its code names,
-        # because they will be missing on the board.
+        # If the app is a single file, no other file is sent. If its code mentions other files,
+        # report them, because they will be missing on the board.
         names = [name.removesuffix("/") for name in named_paths]
         missed = [name for name in names if _may_send(name) and os.path.isfile(path.parent / name)]
         return AppFiles(sent={}, left_out=[], missed=sorted(missed))
@@ -96,7 +97,10 @@ def _may_enter(folder: Path) -> bool:
 
 
 def _walk(folder: Path, named_paths: Collection[str]) -> Iterator[str]:
-    """Yield the file paths in `folder`. Skip code, and hidden files that are not `named_paths`."""
+    """Yield the relative paths of the files in `folder` and its subfolders.
+
+    Code files are skipped. So are hidden files, unless they are in `named_paths`.
+    """
     for root, folders, names in os.walk(folder, followlinks=True):
         prefix = "".join(name + "/" for name in Path(root).relative_to(folder).parts)
         if "pyvenv.cfg" in names:

@@ -129,7 +129,10 @@ def _follow_imports(
 
 
 def _why_missing(name: str, folder: Path | None) -> str | None:
-    """Return why importing `name` fails on a board, or None if it works. The app has no `name`."""
+    """Return why importing `name` fails on a board, or None if it works.
+
+    The caller has already found that the app itself has no such module.
+    """
     package = name.partition(".")[0]
     if not _is_on_board(name):
         advice = _ADD_MODULE
@@ -185,7 +188,7 @@ def _check_names(
 def first_import(app_modules: list[AppModule], names: Collection[str]) -> tuple[Path, int] | None:
     """Return (file, line) of the first import of one of `names`, or None.
 
-    A library's optional imports, such as those in a `try` block, do not count.
+    An import is ignored if it is in a library and is optional, for example inside a `try` block.
     """
     for module in app_modules:
         if module.is_compiled:
@@ -240,6 +243,7 @@ def _find_mains(path: Path) -> dict[Path, ast.AsyncFunctionDef]:
             if isinstance(node, ast.AsyncFunctionDef) and node.name == "main":
                 mains[file] = node
 
+    # If no `main` was found, it may be in a file that could not be parsed.
     if errors and not mains:
         raise errors[0]
     # Prefer a `main` that takes a parameter, as an app's does. A `main` without parameters may
@@ -282,6 +286,7 @@ def _starts_event_loop(call: ast.Call) -> bool:
 
 
 def _reject_board_name(name: str, file: Path) -> None:
+    """Raise UserError if boards already have a module called `name`."""
     if _is_on_board(name):
         raise UserError(f"{file}: boards already have a module of this name: rename yours")
 

@@ -69,7 +69,11 @@ class Module:
         self.code = self._read_code()
 
     def _read_string(self) -> int | str:
-        """Read an entry of the qstr table: the number of a static qstr, or the text of another."""
+        """Read an entry of the table of qstrs, which are MicroPython's interned strings.
+
+        Return a number for a static qstr, which is built into MicroPython. Otherwise return the
+        text.
+        """
         # The lowest bit says whether the rest is the number of a static qstr, or a length.
         number, is_static = divmod(read_number(self._file), 2)
         if is_static:

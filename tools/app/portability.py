@@ -1,7 +1,8 @@
 """Finds the names that an app uses and MicroPython lacks, without running it.
 
-Using such a name in the app's own code is an error. The use is only a warning if it depends on the
-type of a value, or if the app may never reach it. Code that tests for its platform is not reported.
+Using such a name in the app's own code is normally an error. It is only a warning if it depends on
+the type of a value, or if the app may never reach it. Code that tests for its platform is not
+reported.
 """
 
 import ast
@@ -108,7 +109,7 @@ def _walk(node: ast.AST, reach: Reach, function_reach: Reach) -> Iterator[tuple[
             if isinstance(child, ast.AST):
                 yield from _walk(child, child_reach, function_reach)
             # If this statement may leave the block, as by `return`, the statements after it run
-            # only conditionally. So their Reach is limited like that of its body.
+            # only conditionally. So they get at most the same Reach as the body of this statement.
             if isinstance(child, ast.If | ast.Try) and _may_leave(child):
                 child_reach = min(child_reach, _max_reach(child, "body", function_reach))
 
@@ -305,5 +306,5 @@ def _bindings(node: ast.AST) -> Iterator[tuple[str, str | None]]:
 
 
 def _imported_from(node: ast.ImportFrom) -> str | None:
-    """Return the board's module from which `node` imports, or None if it is not a board's."""
+    """Return the module from which `node` imports, or None unless boards provide that module."""
     return None if node.level else subset.module_named(node.module or "")

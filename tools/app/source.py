@@ -148,6 +148,7 @@ def _call_mistake(call: ast.Call, method: str, function: ast.AST, parents: dict)
     name = ast.unparse(call.func)
     use = parents[call]
     if method == "watch":
+        # It is a mistake to discard the watch, to await it, or to iterate with a plain `for`.
         if isinstance(use, ast.Expr | ast.Await | ast.For):
             return f"`{name}(...)` needs `async for key, value in`"
     elif method == "lock":
@@ -207,7 +208,10 @@ def _is_cluster(node: ast.expr, functions: list) -> bool:
 
 
 def _is_never_awaited(call: ast.Call, function: ast.AST, parents: dict) -> bool:
-    """Return True if `call`, or the local variable that gets it, is only used as a plain value."""
+    """Return True if the result of `call` is only used as a plain value, and never awaited.
+
+    If the result is assigned to a local variable, every use of that variable is checked.
+    """
     uses: list[ast.expr] = [call]
     match parents[call]:
         case ast.Assign(targets=[ast.Name(id=variable)]):

@@ -11,7 +11,10 @@ _PLAIN_DECORATORS = {"staticmethod", "classmethod", "property"}
 
 
 def lines(trees: Mapping[Path, ast.Module], used: Collection[str]) -> set[tuple[Path, int]]:
-    """Return (file, line) of the bodies of unused functions. The names in `used` count as used."""
+    """Return (file, line) for every line in the body of an unused function.
+
+    A function is used if reachable code mentions its name, or if its name is in `used`.
+    """
     mentioned = {"main", *used}
     unused: dict[str, list[tuple[Path, _Function]]] = defaultdict(list)
     pending: list[tuple[Path, ast.AST]] = list(trees.items())

@@ -28,8 +28,8 @@ from raftnow.tools.image.partitions import TABLE_ADDRESS
 loader.HexFormatter.__str__ = lambda self: ""
 
 # The attempts to enter the bootloader alternate between these pairs of (esptool's connect mode,
-# number of tries). "no-reset" finds a chip that is in its bootloader already, because native USB
-# has reconnected or the user has pressed BOOT.
+# number of tries). "no-reset" finds a chip that is in its bootloader already. That happens after
+# native USB has reconnected or the user has pressed BOOT.
 _ATTEMPTS = (("default-reset", 4), ("no-reset", 1))
 # After this many attempts, the user is asked to press the buttons.
 _AUTOMATIC_ATTEMPTS = 4
@@ -44,8 +44,8 @@ _LITTLEFS_MAGIC_OFFSET = 8  # littlefs SPEC.md, "LFS_TYPE_SUPERBLOCK"
 # half-written board from booting. After an interruption, the next run finds the mark, and does not
 # ask the user again before it overwrites the flash.
 _IN_PROGRESS_MARK = b"raftnow writes this board, run it again "
-# Only this many bytes are erased at the start of each data partition. MicroPython and raftnow look
-# no further to decide that a partition is blank.
+# Only this many bytes are erased at the start of each data partition. That is enough for
+# MicroPython and raftnow to treat the partition as blank.
 _BLANKED_BYTES = 0x40000
 _PRESS_BOOT = (
     "does not enter its bootloader: hold the board's BOOT button, press RESET, and release BOOT,"
@@ -147,6 +147,7 @@ class Chip:
         esptool.attach_flash(self._esp)
 
     def _speed_up(self) -> None:
+        """Switch to _FAST_BAUD. If that fails, reconnect at 115200 baud."""
         try:
             self._esp.change_baud(_FAST_BAUD)
             self._is_fast = True
@@ -154,7 +155,10 @@ class Chip:
             self._slow_down()
 
     def _slow_down(self) -> None:
-        """Reconnect at 115200 baud. The chip has switched its baud rate, so it needs a reset."""
+        """Reconnect at 115200 baud.
+
+        The chip is already set to the fast baud rate, and only a reset switches it back.
+        """
         self._is_fast = False
         self._connect()
 
@@ -189,9 +193,9 @@ class Chip:
     def _reset(self) -> None:
         """Leave the bootloader.
 
-        A reset by native USB does not sample the BOOT pin again, but a watchdog reset does
-        (esptool's manual, "Leaving Download Mode in USB-Serial/JTAG Mode"). esptool has no
-        watchdog reset for an ESP32-C6.
+        A reset by native USB does not sample the BOOT pin again, so a chip on native USB is reset
+        by its watchdog instead (esptool's manual, "Leaving Download Mode in USB-Serial/JTAG Mode").
+        esptool has no watchdog reset for an ESP32-C6.
         """
         esp: Any = self._esp  # Only the classes of some chips have the register below.
         if not (esp.uses_usb_jtag_serial() or esp.uses_usb_otg()):
@@ -242,8 +246,8 @@ class Chip:
     def can_mount(self) -> bool:
         """Return whether MicroPython can mount the file system under the raftnow partition table.
 
-        Mounting works if the area is blank, and so gets formatted, or if one of the first two
-        sectors has a littlefs superblock.
+        Mounting works if one of the first two sectors has a littlefs superblock. It also works if
+        the area is blank, because MicroPython then formats it.
         """
         start = partitions.JOURNAL.end
         if self.holds(start, b"\xff" * _SECTOR):
@@ -305,5 +309,8 @@ class Chip:
 
 
 def _refuse_to_reopen() -> NoReturn:
-    """Keep esptool from opening a vanished port by its old name, which another board may have."""
+    """Raise OSError, so that esptool cannot reopen a port that has vanished.
+
+    By now, the name of that port may belong to another board.
+    """
     raise OSError("the port has vanished")

@@ -94,7 +94,10 @@ def _exclude_stolen(cluster: ClusterConfig, stolen: list[BoardEntry]) -> Cluster
 
 
 def _undo_what_a_thief_has_committed(cluster: ClusterConfig) -> None:
-    """Return to the flashed app and settings, and remove the members that the file lacks."""
+    """Switch the cluster back to the flashed app and settings.
+
+    Also remove each member that the cluster file does not list.
+    """
     try:
         with Link.to(cluster) as link:
             for operation in (ADMIN_RUN, ADMIN_CONFIGURE):

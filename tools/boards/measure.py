@@ -22,8 +22,8 @@ from raftnow.tools.sim.timing import model, probes
 
 CODE = pathlib.Path(__file__).with_name("measure_on_board.py")
 # This script sets up the board's own node as a boot does, but does not run it. Memory is measured
-# in this state. The benchmarks would distort the figures, because they make the heap grow into
-# memory that Wi-Fi could use.
+# in this state. Measuring it after the benchmarks would distort the figures, because the benchmarks
+# make the heap grow into memory that Wi-Fi could use.
 _START_NODE = """
 import esp32, gc, machine
 from raftnow.firmware.board import start
@@ -66,7 +66,7 @@ def measure_board(port: Port) -> dict:
 
 
 def flash_mhz(header: bytes) -> int | None:
-    """Return the flash clock in the `header` of an application, or None if it names none."""
+    """Return the flash clock in MHz from the `header` of an application, or None if unknown."""
     if header[0] != images.MAGIC:
         return None
     kind = images.BY_NUMBER.get(header[_CHIP_ID_AT])
@@ -83,9 +83,10 @@ def flash_mhz(header: bytes) -> int | None:
 
 
 def _compare_work(board: SerialBoard) -> dict:
-    """Return {kind of work: its processor time on the board and in the timing model}.
+    """Time each kind of work on the board, and compare it with the timing model.
 
-    The result also has the board's processor clock and flash clock.
+    Return {kind of work: a text with both times}. The result also has the clock speeds of the
+    processor and the flash.
     """
     board.run(pathlib.Path(probes.__file__).read_text("utf-8"))
     answer = _evaluate(board, "mhz(), image_header(), work_us(attach)")

@@ -46,7 +46,7 @@ _RX_DROPPED = 4  # the index of rx_dropped_packets in `espnow.stats()`
 
 
 class _NoSpool:
-    """The two nodes stay in step, so neither needs a snapshot."""
+    """A snapshot spool that fails if it is used. The two nodes stay in step, and need none."""
 
     def read(self, offset: int, size: int) -> bytes:
         raise OSError("a measured node needs a snapshot")
@@ -127,7 +127,7 @@ class _Loopback:
 
 
 class _Stopwatch:
-    """Times the work between the marks of tools.sim.timing.probes, without its own time.
+    """Times the work that tools.sim.timing.probes reports. Its own overhead is not counted.
 
     Attributes:
         samples: {(kind, frame type, is_leader, size): its latest times in us}.
@@ -188,13 +188,14 @@ def _new_driver(node_id: int, radio: _Loopback, clock_ms: "Callable[[], int]") -
 
 
 def work_us(attach: "Callable[[Driver, Callable], object]") -> dict:
-    """Run a leader and a follower in turns, with writes, and time each kind of their work.
+    """Measure how long each kind of work takes on a leader and a follower.
 
-    Whole nodes are run because a single function, called in a loop, would stay in the flash cache
-    and so seem too fast. `attach` installs the probes that report each piece of work.
+    The two nodes take turns on this board, and the leader proposes writes. Timing a single function
+    in a loop would not do: it would stay in the flash cache, and so seem too fast. `attach`
+    installs the probes that report each piece of work.
 
-    Returns:
-        {(kind, frame type, is_leader, size): its median time in us} for all frequent work.
+    Return {(kind, frame type, is_leader, size): its median time in us}. Work that occurs fewer than
+    _SAMPLES times is left out.
     """
     gc.threshold(GARBAGE_MAX)
     now_ms = 0
@@ -273,7 +274,10 @@ def start_radio() -> None:
 
 
 def send(name: str, count: int, size: int) -> int:
-    """Send `count` frames of `size` bytes at the `espnow` rate `name`. Return the time in ms."""
+    """Send `count` frames of `size` bytes, and return the time that this took, in ms.
+
+    `name` is the name of a rate constant in the `espnow` module.
+    """
     import espnow
 
     radio.espnow.config(rate=getattr(espnow, name))

@@ -160,7 +160,10 @@ def is_running_image(board: SerialBoard, application: bytes) -> bool:
 
 
 def config_of(board: SerialBoard) -> dict:
-    """Return the board's config, or {} if missing or invalid. Raise BoardError if unreadable."""
+    """Return the board's config, or {} if the file is missing or invalid.
+
+    Raise BoardError if reading from the board fails.
+    """
     return _read_json_object(board, CONFIG) if CONFIG in board.files() else {}
 
 
@@ -208,7 +211,7 @@ def erase_integers(board: SerialBoard, *names: str) -> None:
 
 
 def compiled_app(path: Path) -> Files:
-    """Compile the app in the file or folder `path`: a board lacks the memory to do so.
+    """Compile the app in the file or folder `path`. A board has too little memory to compile.
 
     Returns:
         {path on the board: data}. The whole app is one file, so that it is replaced atomically.

@@ -42,7 +42,10 @@ class ConsoleReporter:
             self._bars.console.print(printable(f"{port}: {text}"), markup=False)
 
     def progress(self, port: str, done: int, of: int) -> None:
-        """Show `done` steps as complete, where `of` is the total. The last step hides the bar."""
+        """Update the progress bar of `port`, and hide it when it is complete.
+
+        `done` is the number of finished steps, and `of` is the total number.
+        """
         with self._lock:
             self._bars.start()
             if port not in self._tasks:
@@ -67,7 +70,10 @@ class ConsoleReporter:
                 return list(ports)[number - 1]
 
     def ask(self, question: str) -> bool:
-        """Ask a question that --yes must not answer. Return False with --yes or no terminal."""
+        """Ask a yes-or-no question that only the user may answer.
+
+        If --yes was given, or if there is no terminal, return False without asking.
+        """
         if self._yes or not sys.stdin.isatty():
             return False
         return typer.confirm(printable(question), err=True)

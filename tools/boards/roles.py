@@ -21,7 +21,7 @@ _VOTERS_MIN = 3
 def port_for_collector(
     ports: Sequence[Port], path: Path, choose: Callable[[str, dict[str, str]], str]
 ) -> Port:
-    """Return the only port whose board is not a node yet, or else let the user choose.
+    """Return the port of the board that becomes the collector. If in doubt, ask the user.
 
     Args:
         ports: The boards on USB. Only the ports in the cluster file are opened.

@@ -17,7 +17,7 @@ def report(cluster: ClusterConfig, chips: Collection[str], say: Callable[[str], 
     """Describe the cluster after the boards with the MAC addresses `chips` were flashed.
 
     Returns:
-        True, unless there is no leader even though this run has flashed every node.
+        False if this run has flashed every node, but no leader was elected. Otherwise True.
     """
     flashed = [board for board in cluster.boards if board.chip in chips]
     flashed_nodes = {board.id for board in flashed if board.role == NODE}
@@ -65,7 +65,7 @@ def report(cluster: ClusterConfig, chips: Collection[str], say: Callable[[str], 
 
 
 def _wait_until_joined(link: Link, nodes: set[int]) -> None:
-    """Give the cluster the time to elect a leader, and `nodes` the time to join."""
+    """Wait at most _FORM_S until there is a leader and all `nodes` have joined."""
 
     def has_formed() -> bool:
         joined = {node for node, seen in link.client.nodes.items() if seen.reported}

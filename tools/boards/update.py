@@ -77,6 +77,8 @@ def update_one_by_one(
         if may_be_leader and successors:
             _transfer_leadership(link, leader, successors, on_progress)
 
+        # Record the state before the restart, to tell later when the node is back and has caught
+        # up.
         boots_before = {node: seen.boot for node, seen in link.client.nodes.items()}
         committed = link.read(link.wait_leader(LEADER_S), READ_S).applied_index
         node = board.install()
@@ -110,7 +112,11 @@ def _transfer_leadership(
 
 
 def _require_all_voters(link: Link, voters: list[int]) -> None:
-    """Raise BoardError unless all voters are reachable, since each restart takes one down."""
+    """Raise BoardError unless all voters are reachable.
+
+    The update restarts one voter at a time. If another is already down, the cluster could lose its
+    majority.
+    """
 
     def is_silent(node: int) -> bool:
         seen = link.client.nodes.get(node)

@@ -89,7 +89,10 @@ class ImageWriter:
         return file.as_posix()
 
     def _file_for(self, chip: str) -> pathlib.Path | None:
-        """Return the image file for the board with the MAC `chip`, or None for the official one."""
+        """Return the image file for a board, or None if it gets the official image.
+
+        `chip` is the board's MAC address.
+        """
         if self._file:
             return self._file
         if not self._path.exists():
@@ -110,7 +113,10 @@ class ImageWriter:
     def image(
         self, kind: images.Kind, app: Files, file: pathlib.Path | None = None
     ) -> images.Image:
-        """Return `file` or the official image for `kind`, with the firmware and `app` frozen in."""
+        """Return an image for the chip model `kind`, with the firmware and `app` frozen in.
+
+        The image is built from `file` if one is given, and otherwise from the official image.
+        """
         key = kind, file, *app.values()
         with self._lock:
             if key not in self._images:
@@ -173,7 +179,11 @@ class ImageWriter:
 
     @contextlib.contextmanager
     def restore_official_on_failure(self, port: Port) -> Iterator[None]:
-        """Restore the official image if a board is seen to crash with the one just written."""
+        """Guard a `with` block that waits for a newly flashed board to start.
+
+        If the board does not start and its console shows a crash, write the official MicroPython
+        image back, and raise BoardError.
+        """
         try:
             yield
         except NotRunning as error:

@@ -38,7 +38,7 @@ DEPLOY_TRIES = 3
 # Most errors in a new app appear within this time.
 ERROR_WAIT_S = 4
 # After a switch of apps, the nodes are polled up to this many times, with a wait of ERROR_WAIT_S
-# before each poll. The total time lets a crashed node restart.
+# before each poll. Together, the waits are long enough for a crashed node to restart.
 POLLS = 3
 
 
@@ -157,7 +157,8 @@ def await_switch(link: Link, members: dict[int, int], holders: list[int], number
     """Wait until all nodes run app `number`, show the result, and exit.
 
     Args:
-        members: {id: role}, from before the switch: the new app may keep the nodes from answering.
+        members: {id: role}. The caller reads this before the switch, because the new app may keep
+            the nodes from answering.
         holders: The members that are up and have the app. A voter among them that goes silent
             counts as a failure. A silent learner does not, because it may be asleep.
     """
@@ -201,7 +202,10 @@ def _runs_another_app(link: Link, reports: dict[int, AppStatus | None], number: 
 def _fail_as_replaced(
     reports: dict[int, AppStatus | None], number: int, names: dict[int, str]
 ) -> None:
-    """Print the errors of app `number`, but not those of the app that replaced it, and exit."""
+    """Print the errors of the app `number`, which the cluster no longer runs, and exit.
+
+    Errors of the app that runs in its place are not printed.
+    """
     errors: dict[int, str | None] = {}
     for node, report in reports.items():
         if report is None:

@@ -21,9 +21,9 @@ from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
 def find_cluster(named: str) -> str:
     """Return the path of the cluster file to use: `named`, the running demo's, or the nearest.
 
-    The demo comes before the nearest file, so that experiments do not change real boards. If both
-    exist and there is no terminal, the command fails instead: a script must not change its target
-    because somebody has opened the demo.
+    A running demo takes precedence over the nearest file, so that experiments do not change real
+    boards. If both exist and there is no terminal, the command fails instead: a script must not
+    change its target because somebody has opened the demo.
     """
     if named:
         return named

@@ -12,7 +12,8 @@ from raftnow.tools.cli.common import ClusterFile, connect, fail
 
 group = typer.Typer()
 WAIT_S = 10
-DISCOVER_S = 0.3  # The other nodes get this long to answer, once the first one has.
+# After the first node has answered, the command waits this long for the others.
+DISCOVER_S = 0.3
 
 
 @group.command(context_settings={"ignore_unknown_options": True})

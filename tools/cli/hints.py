@@ -8,7 +8,7 @@ from typing import Any
 from raftnow.host_ui.client.faults import KINDS
 from raftnow.host_ui.model.examples import EXAMPLES
 
-# Other tools have these names for our commands.
+# Users may know these command names from other tools. Each maps to our own command.
 SYNONYMS = {
     **dict.fromkeys(("list", "ls", "read"), "get"),
     **dict.fromkeys(("put", "write"), "set"),
@@ -42,7 +42,10 @@ def for_unknown(words: list[str], commands: Mapping[str, Any]) -> list[str] | No
 
 
 def for_arguments(words: list[str], command: Any) -> list[str] | None:
-    """Return `words` corrected, if they give `command` too many or too few arguments, or None."""
+    """Suggest a corrected command line if `words` has too many or too few arguments.
+
+    Return None if the number of arguments suits `command`, or if there is no suggestion.
+    """
     context = command.context_class(command, resilient_parsing=True, **command.context_settings)
     context.help_option_names = ["--help", "-h"]
     parsed, extra, _ = command.make_parser(context).parse_args(words[1:])

@@ -88,7 +88,10 @@ def _expected_and_heard(link: Link, expected: Collection[int]) -> list[int]:
 def _read_stored_lines(
     link: Link, follower: LogFollower, expected: Collection[int], discover_others: bool
 ) -> list[Line]:
-    """Return the stored lines of the `expected` nodes and, with `discover_others`, of all."""
+    """Return the log lines that the `expected` nodes have stored.
+
+    With `discover_others`, also wait for the lines of any other node that is heard.
+    """
     lines: list[Line] = []
     began_ms = link.now_ms()
 

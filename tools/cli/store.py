@@ -191,7 +191,7 @@ def delete(key: Key, node: Through = None, cluster: ClusterFile = "") -> None:
 
 
 def change(cluster: str, node: str | None, write: Callable[[Connection], Awaitable]) -> None:
-    """Perform `write`, and print its result, which names its entry in the log."""
+    """Perform `write`, and print the result, including the position of the write in the log."""
 
     async def write_and_describe(store: Connection) -> str:
         await write(store)
@@ -205,9 +205,13 @@ def change(cluster: str, node: str | None, write: Callable[[Connection], Awaitab
 
 
 def print_changes(cluster: str, key: str | None, seconds: float, as_json: bool) -> None:
-    """Print `key` (None: all keys) and then each change, for `seconds` or, if 0, forever."""
+    """Print the value of `key`, and then each change. If `key` is None, do so for all keys.
+
+    Stop after `seconds`. If `seconds` is 0, never stop.
+    """
 
     async def follow(store: Connection) -> None:
+        """Print each change. While the cluster is unavailable, say so and wait."""
         watcher = store.watch(key)
         while True:
             try:
@@ -227,6 +231,7 @@ def print_changes(cluster: str, key: str | None, seconds: float, as_json: bool) 
                 return await store.get(key or "0")
 
     async def follow_for_a_time(store: Connection) -> None:
+        """Run `follow` until it fails, or until the time is up."""
         following = asyncio.create_task(follow(store))
         timer = asyncio.create_task(store.sleep(seconds or math.inf))
         done, pending = await asyncio.wait([following, timer], return_when=asyncio.FIRST_COMPLETED)

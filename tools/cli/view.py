@@ -55,9 +55,10 @@ def _parse_nodes(nodes: str, learners: str) -> tuple[list[str], list[str]]:
 
 
 def _parse_names(option: str, text: str, earlier: list[str]) -> list[str]:
-    """Return the names of the nodes that one option adds to the `earlier` nodes, or exit.
+    """Return the node names that `text`, the value of `option`, stands for. Exit if it is invalid.
 
-    `text` is a number of unnamed nodes, whose names are "", or a comma-separated list of names.
+    `text` is either a comma-separated list of names, or a number of nodes. A number gives that many
+    empty names. `earlier` has the names from the previous option.
     """
     try:
         if re.fullmatch(r"-?[0-9]{1,9}", text):
@@ -335,7 +336,10 @@ def _missing_library_text(which: str) -> str:
 
 
 def _viewer_if_possible() -> ModuleType | None:
-    """Return the viewer's module, or None if it cannot run. If there is a screen, print why."""
+    """Return the viewer's module, or None if the viewer cannot run.
+
+    Print the reason, except on a machine without a screen, where nobody expects a window.
+    """
     try:
         return import_viewer()
     except NoWindow as cause:
@@ -345,7 +349,10 @@ def _viewer_if_possible() -> ModuleType | None:
 
 
 def _viewer_or_exit(instead: str) -> ModuleType:
-    """Import host_ui.viewer.app, or exit and suggest the command `instead`."""
+    """Return the viewer's module. If the viewer cannot run, exit with an error.
+
+    The error suggests a command that works without a window. `instead` is that command.
+    """
     try:
         return import_viewer()
     except NoWindow as cause:

@@ -24,7 +24,8 @@ LOUD_DBM = -70
 # A link's RSSI should exceed the rate's minimum by this margin, because the signal varies as people
 # and doors move.
 SPARE_DB = 10
-# This share of the airtime is reported as high. A cluster's budget is 30 % (raft.settings).
+# The report warns if the cluster uses more than this share of the airtime. A cluster's budget is 30
+# % (raft.settings).
 AIRTIME_HIGH = 0.25
 SEPARATE_CHANNELS = (1, 6, 11)  # These Wi-Fi channels do not overlap.
 
@@ -61,6 +62,8 @@ def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
 
     with Link.to(cluster, on_frame) as link:
         nodes = list(link.current_members())
+        # Read each node's frame counters before and after listening. The differences give the loss
+        # rates.
         tables_before = {node: _read_neighbours(link, node) for node in nodes}
         used_us = 0
         since_ms = link.now_ms()

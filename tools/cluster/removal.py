@@ -17,7 +17,7 @@ _REMOVE_S = 10
 
 
 def remove_node(path: str | PathLike, node: str, confirm: Callable[[str], None]) -> str:
-    """Remove a node from the running cluster and from the cluster file. Either may lack it.
+    """Remove a node from the running cluster and the cluster file. It need not be in both.
 
     Args:
         path: The cluster file.

@@ -77,9 +77,9 @@ class Outcome(NamedTuple):
 
 
 def labels(cluster: ClusterConfig, nodes: Iterable[int], count: int = 0) -> str:
-    """Return the names of `nodes` for a message, or "all nodes".
+    """Return the names of `nodes` for a message.
 
-    `count` is the total number of nodes. With the default of 0, the nodes are always listed.
+    If `count`, the size of the cluster, is given and no node is left out, return "all nodes".
     """
     return node_names(nodes, count, cluster.names)
 
@@ -273,8 +273,8 @@ def push(
         raise UserError(f"the settings have over {packing.SIZE_MAX // 1024} KB: remove entities")
 
     # Save the new revision in the cluster file before sending. A board that is flashed later gets
-    # this revision, and so does not take this push for newer settings. Reload the file first,
-    # because the user may have edited it during the confirmation prompt.
+    # this revision, and so does not mistake this push for something newer than its own settings.
+    # Reload the file first, because the user may have edited it during the confirmation prompt.
     assert cluster.path is not None
     latest = ClusterConfig.load(cluster.path)
     latest.revision = max(latest.revision, cluster.revision)
@@ -306,9 +306,10 @@ def _activate(link: Link, packed: packing.PackedApp, push_plan: Plan) -> None:
 
 
 def _is_committed(link: Link, number: int, push_plan: Plan) -> bool:
-    """Return True if the switch to the settings `number` is seen to be committed in a few polls.
+    """Poll the nodes a few times, and return True once the switch to new settings is committed.
 
-    The proof is a node that reports these settings as desired, or that has tried them.
+    `number` identifies these settings. The switch must be committed if any node reports them as its
+    desired settings, or has tried them.
     """
     for _ in range(TRIES):
         reports = read_reports(link, push_plan.reports, POLL_S).values()
@@ -368,7 +369,11 @@ def _follow_rollout(
 
 
 def _have_settled(answers: dict[int, SettingsStatus], voters: set[int], desired: int) -> bool:
-    """Return True if all `voters` answer, and each answering node runs `desired` or has failed."""
+    """Return True if the rollout of the settings `desired` has come to an end.
+
+    All `voters` must have answered. Each node that has answered must either run these settings or
+    have failed with them.
+    """
     are_voters_back = voters <= answers.keys()
     not_failed = [node for node, answer in answers.items() if not _has_failed(answer, desired)]
     return are_voters_back and not _pending_nodes(not_failed, answers, desired)
@@ -390,7 +395,10 @@ def _has_failed(report: SettingsStatus, number: int) -> bool:
 def _pending_nodes(
     nodes: Iterable[int], reports: dict[int, SettingsStatus], desired: int
 ) -> list[int]:
-    """Return the `nodes` that do not answer, lack the settings `desired`, or still test them."""
+    """Return the `nodes` that have not finished switching to the settings `desired`.
+
+    Such a node has not answered, or runs other settings, or is still testing the new ones.
+    """
     # `trial` is positive while the node is still testing its settings.
     done = [
         node for node, report in reports.items() if report.running == desired and report.trial <= 0

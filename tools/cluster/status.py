@@ -65,7 +65,7 @@ Problem = tuple[str, str]  # what is wrong, and what to do
 
 
 class _Voters(NamedTuple):
-    """The voters of a cluster, as results of `_node_status`. Each list includes the next."""
+    """The `_node_status` of the voters, in three lists. Each is a subset of the list before."""
 
     all: list[dict]
     reachable: list[dict]
@@ -95,6 +95,7 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
     model = Model()
     hellos: dict[tuple[int, int], int] = {}  # {(node id, chip id): its latest join state}
 
+    # The callback feeds each frame to the model, and notes the join state in each HELLO.
     def on_frame(received: ReceivedFrame) -> None:
         observe.apply_frame(model, received)
         if received.message is not None and received.message.type == HELLO:
@@ -186,8 +187,8 @@ def _general_facts(
 
 def _missing_members(members: dict[int, int], reachable: list[int], facts: dict) -> list[int]:
     """Return the members that are silent without a known reason."""
-    # A node that may sleep never counts as missing. If it did, and had woken just long enough for
-    # the leader to hear it, it would be reported as out of the host's range.
+    # A node that may sleep never counts as missing. The leader may have heard it during a brief
+    # wake-up, and the node would then wrongly be reported as out of the host's range.
     explained = {*reachable, *facts.get("switched_off", ()), *facts["may_sleep"]}
     present = {node_id for node_id, role in members.items() if role != REMOVED}
     return sorted(present - explained)
@@ -230,7 +231,7 @@ def time_line(node_time: dict, names: dict[int, str]) -> str:
 
 
 def _leader(link: Link, model: Model) -> int | None:
-    """Return the last known leader, unless it is silent or has been seen in another role since."""
+    """Return the last known leader, or None if it is now silent or has another role."""
     leader = link.leader()
     if leader and model.nodes[leader].role in (LEADER, None):
         return leader
@@ -405,7 +406,11 @@ def _is_refused(node: dict, agreed: dict | None) -> bool:
 
 
 def _explain_silence(nodes: list[dict], facts: dict) -> None:
-    """Correct the role of each node that is only out of this host's range, or asleep."""
+    """Correct the entries of `nodes` that are silent for a harmless reason.
+
+    A node beyond this host's range is shown as a follower. A silent learner that may sleep is shown
+    as asleep.
+    """
     for node in nodes:
         if node["id"] in facts.get("distant", ()):
             node["silent"] = False
@@ -515,7 +520,11 @@ def _store_and_app_problems(nodes: list[dict], facts: dict) -> Iterator[Problem]
 
 
 def _quorum_problems(nodes: list[dict], voters: _Voters, leader: int) -> Iterator[Problem]:
-    """Yield a problem if only one of several nodes votes, or only a bare majority follows."""
+    """Yield a problem if one more failure would stop the cluster.
+
+    There are two cases: the cluster has several nodes but only one voter, or just a bare majority
+    of the voters follows the leader.
+    """
     count = len(voters.all)
     if count == 1 and len(nodes) > 1:
         what = f"only {_label(nodes, leader)} can vote, so everything depends on it"

@@ -53,7 +53,10 @@ class Bug:
     settings: dict = field(default_factory=dict)
 
     def node_overrides(self) -> dict[int, tuple[type[DemoNode], dict]]:
-        """Return {NODE: (its class, its settings)}, with which LiveCluster gives it this bug."""
+        """Return the `node_overrides` argument that makes a LiveCluster give NODE this bug.
+
+        It has the form {NODE: (node class, settings)}.
+        """
         return {NODE: (self.node_class(), self.settings)}
 
     def node_class(self) -> type[DemoNode]:
@@ -70,7 +73,7 @@ class Bug:
 def _separate_imports(texts: dict[str, str]) -> Iterator[None]:
     """Within this context, imports create fresh copies of a simulated node's modules.
 
-    `texts` replaces the source code of some of them. The original modules return at the end.
+    `texts` replaces the source code of some of them. The original modules are restored at the end.
     """
     hook = MutatedSources(texts)
     originals = _unload()
@@ -139,7 +142,7 @@ class BugControls:
         self.link.set(node, KEY, value, WAIT_S)
 
     def repair(self) -> None:
-        """Undo the previous attempt's faults: heal partitions and power all nodes on."""
+        """Undo the faults of the previous attempt: heal partitions, and switch all nodes on."""
         self.simulated.heal()
         state = self.simulated.state
         if not state:
@@ -154,14 +157,17 @@ class BugControls:
         self.simulated.start(NODE)
 
     def halves(self, leader: int) -> tuple[list[int], list[int]]:
-        """Split the nodes without the bug into two halves. The first contains `leader`."""
+        """Split all nodes except the buggy one into two halves. The first half has `leader`."""
         others = [node for node in self.nodes if node not in (NODE, leader)]
         half = (len(self.nodes) - 1) // 2
         return [leader] + others[: half - 1], others[half - 1 :]
 
 
 def _kill_leader(controls: BugControls) -> None:
-    """Cut the power of a leader for which the buggy node has voted, to force an election."""
+    """Force an election after the buggy node has voted.
+
+    First elect a leader with the buggy node's vote. Then cut that leader's power for two seconds.
+    """
     leader = controls.elect_with_buggy_vote()
     controls.pause(1)
     controls.simulated.kill(leader)

@@ -49,7 +49,7 @@ def gateway_settings_at(broker: str) -> dict:
 
 
 class HostStream:
-    """A stand-in for firmware.board.stream.Stream, whose `select.poll` Windows lacks."""
+    """Replaces firmware.board.stream.Stream, which needs `select.poll` and so fails on Windows."""
 
     def __init__(self, host: str, port: int) -> None:
         self._socket = socket.socket()
@@ -58,7 +58,10 @@ class HostStream:
         self._socket.connect_ex((host, port))
 
     def is_open(self) -> bool:
-        """Return whether connecting has finished. If it has failed, a read or write raises."""
+        """Return True once the connection attempt has ended, even if it has failed.
+
+        After a failure, the next read or write raises the error.
+        """
         # Windows reports a failed connection attempt as an exceptional condition.
         return any(select.select([], [self._socket], [self._socket], 0))
 

@@ -40,7 +40,7 @@ _STOPS_MS = 100
 
 
 def example_app(name: str) -> dict[str, bytes]:
-    """Return the app of a key of EXAMPLES, as {module name: source}. It is empty for NO_APP."""
+    """Return the example `name` from EXAMPLES as {module name: source}, or {} for NO_APP."""
     if name == NO_APP:
         return {}
     return {name: (ROOT / "examples" / f"{name}.py").read_bytes()}
@@ -82,7 +82,7 @@ class LiveCluster(Observer[DemoNode]):
         seed: With the same seed, the nodes become leader in the same order. None is random.
         node_overrides: Maps a node id to (class, settings) for nodes that differ from the rest.
         observers: Further observers of the world.
-        awaits_client: Whether to hold the first values back until a client can see them written.
+        awaits_client: If True, the initial values are written only once a client is watching.
 
     Attributes:
         radio: The collector's radio.
@@ -199,7 +199,7 @@ class LiveCluster(Observer[DemoNode]):
 
     @property
     def example(self) -> str:
-        """The key of EXAMPLES that the nodes run, or "" if they run another app."""
+        """The name of the running example, as in EXAMPLES, or "" if the nodes run another app."""
         # An app that was pushed by radio takes precedence over the built-in one.
         is_deployed = any(node.apps.running_app for node in self.world.alive())
         name, app = self._example
@@ -210,7 +210,8 @@ class LiveCluster(Observer[DemoNode]):
 
         Args:
             name: A key of EXAMPLES.
-            app: The user's version of its app. Editing the running example keeps the store.
+            app: The user's edited version of the example. If the same example is already running,
+                an edit does not reset the store.
         """
         if name not in EXAMPLES:
             raise KeyError(name)
@@ -241,8 +242,8 @@ class LiveCluster(Observer[DemoNode]):
         """Write the example's initial values, unless one of their keys exists already.
 
         This method schedules itself again until the values are written. `codes` holds the result
-        code of the previous attempt, if any. It keeps the method from writing the values again
-        after a user has deleted them.
+        code of the previous attempt, if any. If that attempt was committed, the method stops, even
+        if a user has deleted the values since.
         """
         values = EXAMPLES[name].values
         leader = self.world.leader()

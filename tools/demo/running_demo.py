@@ -1,7 +1,8 @@
 """Detection of a running demo, and the paths of its files, for commands that connect to it.
 
-A demo locks a file beside its cluster file. The operating system releases that lock however the
-process ends. Unlike a request to the demo, the lock also works if the demo is slow to answer.
+A demo locks a file beside its cluster file. The operating system releases that lock when the
+process ends, even after a crash. Unlike a request to the demo, the lock also works if the demo is
+slow to answer.
 """
 
 import sys

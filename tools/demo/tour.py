@@ -123,9 +123,9 @@ class _Tour:
         self._show_copies()
 
     def _fail_over(self) -> int:
-        """Cut the leader's power, write again, and return how long the failover took.
+        """Cut the leader's power, write again, and return how long the failover took, in ms.
 
-        That is the time in ms from the old leader's last frame to the new leader's first heartbeat.
+        The failover lasts from the old leader's last frame to the new leader's first heartbeat.
         """
         leader = self._link.wait_leader(WAIT_S)
         self._begin_step(f"3. Node {leader}, the leader, loses power. The others carry on.")
@@ -199,7 +199,10 @@ class _Tour:
         return self._link.read(node, WAIT_S, STALE).values_as(dict) or {}
 
     def _wait_for_copies(self, nodes: Collection[int]) -> dict[int, dict]:
-        """Return {node: its copy}, once all have the committed writes or WAIT_S has passed."""
+        """Wait until all `nodes` have the committed writes, but at most WAIT_S.
+
+        Return {node: its copy of the store}, even after a timeout.
+        """
         end_s = self._link.passed_s() + WAIT_S
         while True:
             copies = {node: self._read_copy(node) for node in nodes}

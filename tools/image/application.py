@@ -15,7 +15,7 @@ _FLASH_80_MHZ = 0x0F  # the code for an 80 MHz flash clock in an image header
 class Application:
     """The application from an official MicroPython image.
 
-    The constructor raises ImageError if the data is damaged, and the methods if an address is
+    The constructor raises ImageError if the data is damaged. The methods raise it if an address is
     unmapped.
 
     Attributes:

@@ -56,9 +56,11 @@ def firmware_image(official: Image, modules: dict[str, bytes] | None = None) -> 
 
 
 def with_fast_flash(image: Image) -> Image:
-    """Return `image` with the flash at 80 MHz. Only the plain ESP32's official image has 40 MHz.
+    """Return `image` with its flash clock set to 80 MHz.
 
-    esptool's `--flash-freq` changes only the bootloader's header, which the application overrules.
+    Only the plain ESP32 needs this change: its official image uses 40 MHz. esptool's `--flash-freq`
+    would not help, because it changes only the bootloader's header, and the application's header
+    takes precedence.
     """
     if image.kind != KINDS["ESP32"]:
         return image

@@ -19,7 +19,8 @@ from raftnow.tools.image.application import Application
 
 # Flash is mapped into memory in pages of this many bytes.
 _PAGE = 0x10000
-# The read-only data grows in steps of this many bytes, so that small changes move nothing else.
+# The read-only data grows in steps of this many bytes, so that a small change of its size does not
+# move the rest of the image.
 _STEP = 0x4000
 
 # This is the header of a pool of qstrs (interned strings). Its fields are: previous pool, number of
@@ -81,7 +82,8 @@ def freeze(application: bytes, modules: dict[str, bytes]) -> bytes:
 def _intern_strings(image: Application, pool_at: int, tables: "Tables", texts: set[str]) -> None:
     """Add `texts` to the chain of qstr pools, whose last pool is at the address `pool_at`.
 
-    Every lookup starts at that fixed address, and follows the chain. So the chain becomes:
+    Every lookup starts at that fixed address, and follows the chain. The new strings do not fit
+    there, so the chain becomes:
 
         an empty pool at `pool_at` -> a new pool with `texts` -> a copy of the old last pool
     """
@@ -97,7 +99,10 @@ def _intern_strings(image: Application, pool_at: int, tables: "Tables", texts: s
 def _register_modules(
     image: Application, interpreter: "Interpreter", tables: "Tables", modules: list[Module]
 ) -> None:
-    """Add `modules` to copies of the lists of frozen modules, and point the code to the copies."""
+    """Add `modules` to MicroPython's two lists of frozen modules: their names and addresses.
+
+    The lists cannot grow in place. So write longer copies, and patch the code to use the copies.
+    """
     paths = {module.path for module in modules}
     frozen = {}
     for name, address in interpreter.modules.items():
@@ -317,7 +322,10 @@ class Tables:
         self.data = bytearray()
 
     def add(self, data: bytes, step: int = 4) -> int:
-        """Append `data`, aligned to `step` bytes, unless already present. Return its address."""
+        """Append `data`, aligned to `step` bytes, and return its address.
+
+        If the same data was added before, return the earlier address instead.
+        """
         if (data, step) not in self._addresses:
             padding = bytes(-len(self.data) % step)
             self.data += padding

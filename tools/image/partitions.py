@@ -75,7 +75,10 @@ def unpack(table: bytes) -> list[PartitionEntry]:
 
 
 def with_file_system(partitions: Iterable[PartitionEntry]) -> list[PartitionEntry]:
-    """Append `vfs`, as MicroPython does at boot, sized for the smallest supported flash."""
+    """Return `partitions` plus the partition `vfs`, which MicroPython adds at boot.
+
+    `vfs` takes the rest of the flash. Its size assumes the smallest supported flash.
+    """
     partitions = list(partitions)
     end = max(partition.end for partition in partitions)
     return [*partitions, PartitionEntry(TYPE_DATA, _SUBTYPE_VFS, end, MIN_FLASH_BYTES - end, "vfs")]

@@ -18,7 +18,8 @@ class CollectorRadio(Observer[SimulatedNode]):
     """A radio in `world` with the interface of EspNowRadio. It follows the cluster's channel.
 
     Attributes:
-        unheard: The ids of the nodes that it does not receive. It ignores faults of the links.
+        unheard: The ids of the nodes that it does not receive. It receives all others, even if
+            links are cut or lossy.
     """
 
     def __init__(self, world: World) -> None:

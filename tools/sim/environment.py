@@ -209,7 +209,7 @@ class Environment:
         self._schedule_air(self.air.submit(self.now_us, mac, len(frame), frame))
 
     def calm_air(self) -> None:
-        """End the loss, delays and jamming of the medium."""
+        """Stop losing and delaying frames, and end any jamming."""
         self.air.calm(self.now_us)
         self._schedule_air(self.air.next_us())
 

@@ -52,8 +52,8 @@ from raftnow.tools.sim.timing.model import FlashTime, Processor, Timing, erased_
 from raftnow.tools.sim.timing.timed_files import TimedFiles
 
 _STEP_GAP_US = 100  # the shortest time between two steps of a node
-# The watchdog may go unfed for this many steps. The limit is not a time, because an injected stall
-# would then trigger the watchdog.
+# The watchdog may go unfed for this many steps. The limit counts steps instead of time, so that an
+# injected stall does not trigger the watchdog.
 _UNFED_STEPS_MAX = 100
 S = TypeVar("S")
 
@@ -468,7 +468,10 @@ class SimulatedNode:
         self.console.write((text + "\n").replace("\n", "\r\n").encode(errors="replace"))
 
     def _note_time(self) -> None:
-        """Timestamp the console's latest output once its second is over, as a board does."""
+        """Give the console's latest output a timestamp, as a board does.
+
+        This happens only after the second in which the output was printed has ended.
+        """
         if self.clock_ms() // 1000 > self._printed_s:
             self.console.note_time(self._printed_s)
 
@@ -479,7 +482,11 @@ class SimulatedNode:
     # The rest of firmware.interfaces.Hardware. A stall and a reset wait until the step has ended.
 
     def open_storage(self) -> JournalStorage:
-        """Return the journal's storage: a timed flash partition if `timing` has one, or memory."""
+        """Return the storage for the journal.
+
+        If the node's timing model has a partition, this is a simulated flash partition. Otherwise
+        it is a simple buffer in memory.
+        """
         if self._timing is None or not self._timing.has_partition:
             image = self.storage.image
             self.storage = SimulatedStorage(image, self.flash_faults, self.clock, self.random)

@@ -45,7 +45,7 @@ class Observer(Generic[Node]):
     # Nodes
 
     def added(self, node: Node) -> None:
-        """A node was created, and has not booted yet. This is the time to equip it."""
+        """A node was created, and has not booted yet. An observer may still change its setup."""
 
     def booted(self, node: Node) -> None:
         """A node has recovered its journal, and is about to take its first step."""
@@ -94,7 +94,7 @@ class Observer(Generic[Node]):
         """An app has asked for a read."""
 
     def read_confirmed(self, read: SimulatedRead) -> None:
-        """A read other than a stale one has succeeded."""
+        """A linearizable read or a lease read has succeeded."""
 
     def lock_lost(self, node: Node, claim: LockClaim) -> None:
         """A tools.sim.workloads.holders.Holder has lost its lock."""
@@ -113,7 +113,10 @@ class Observer(Generic[Node]):
         """An app has printed `text`, or its node has reported an error or a restart."""
 
     def output_changed(self, node: Node) -> None:
-        """An app has changed an output. This runs inside the app, which could catch an error."""
+        """An app has changed an output.
+
+        This method is called from the app's code. If it raises an error, the app might catch it.
+        """
 
     def app_failed(self, node: Node, error: BaseException) -> None:
         """An app has raised `error`, has blocked, or is ended by force."""

@@ -161,7 +161,7 @@ class World(Environment, Generic[Node]):
         kind.begin(self, self.nodes)
 
     def add_node(self, node_id: int, **settings: object) -> Node:
-        """Create a node without power, in place of any other with this id."""
+        """Create a node that is still switched off. It replaces any node with the same id."""
         kind = self._own_kinds.get(node_id, self._kind)
         drift_ppm = self.random.randint(-self.drift_ppm, self.drift_ppm)
         node = kind(self, self.config_of(node_id) | settings, self.timing, drift_ppm)
@@ -197,7 +197,7 @@ class World(Environment, Generic[Node]):
         return leader_of(self.nodes)
 
     def relays(self) -> dict[int, int]:
-        """Return {far node's id: id of the node that it asks to relay}, for the running nodes."""
+        """Return {node id: the id of its relay node}, for each running node that needs a relay."""
         uplinks = {node.id: node.running.transport.relay.uplink for node in self.alive()}
         return {node_id: uplink.via for node_id, uplink in uplinks.items() if uplink.via}
 

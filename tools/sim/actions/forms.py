@@ -158,8 +158,8 @@ def find(table: dict[str, Any], line: str, nodes: list[int] | None) -> tuple[Any
         nodes: The existing node ids, or None before the cluster is created.
 
     Returns:
-        The value of the first matching form, and a list of argument tuples, one for each node that
-        `A..` names.
+        (the value of the first matching form, a list of argument tuples). The list usually has one
+        tuple. If the placeholder `A..` matches several nodes, it has one for each node.
 
     Raises:
         CommandError: No form matches, or the line names an unknown node.
@@ -192,7 +192,10 @@ def format_command(forms: tuple[str, ...], arguments: tuple) -> str:
 
 
 def _parse_argument(name: str, text: str, nodes: list[int] | None) -> list:
-    """Parse `text` as argument `name`; return one value, or one per node if it names several."""
+    """Parse `text` as the placeholder `name`, and return a list of values.
+
+    The list has a single value, unless `text` names several nodes.
+    """
     if read := _ARGUMENT_TYPES[name].read:
         return [read(text)]
 

@@ -42,7 +42,8 @@ class AppNode(SimulatedNode):
         circuit: The pins, and the user's hardware.
         platform: Runs the app.
         is_asleep: True in deep sleep.
-        is_restarting: True from a reset or a deep sleep until the next boot: it still has power.
+        is_restarting: True from a reset or a deep sleep until the next boot. The node has power
+            during that time.
         random_range: Restricts the driver's random numbers: (0.2, 0.4) means 20 to 40 % of the
             requested range.
     """
@@ -69,7 +70,10 @@ class AppNode(SimulatedNode):
         self.circuit.rtc_time["offset_us"] = 1000 * ms - self.clock.time_us
 
     def random_below(self, n: int) -> int:
-        """Return a random integer below `n`. `random_range` limits it, as two fractions of `n`."""
+        """Return a random integer below `n`, limited by `random_range`.
+
+        For example, a `random_range` of (0.5, 1.0) gives only numbers from `n` / 2 upwards.
+        """
         low, high = self.random_range
         return int((low + (high - low) * self.random.random()) * n)
 
@@ -84,7 +88,10 @@ class AppNode(SimulatedNode):
                 node.give_app_a_turn()
 
     def give_app_a_turn(self) -> None:
-        """Run a step of the app and then one of the node, unless the node is busy or idle."""
+        """Run a step of the app, and then a step of the node.
+
+        Do nothing if the processor is still busy, or if there is no work.
+        """
         if self.busy_until_us > self.world.now_us or self._is_idle():
             return
         self.clock.begin_work(self.world.now_us)
@@ -122,7 +129,7 @@ class AppNode(SimulatedNode):
             self.world.after(0, poll)
 
     def _check_inputs(self) -> None:
-        """Trigger the interrupts, or the wake-up, that the levels of the pins call for."""
+        """Read the levels of the pins, and trigger any interrupt or wake-up that is due."""
         try:
             self.circuit.settle()
             if self.is_asleep and (reason := self.circuit.pin_wake_reason()):
@@ -150,7 +157,10 @@ class AppNode(SimulatedNode):
         super().power_off()
 
     def kill(self, lasts_s: float = 0) -> None:
-        """Cut the power in any state, for `lasts_s` seconds, or until `start` if that is 0."""
+        """Cut the power, whatever state the node is in.
+
+        The power returns after `lasts_s` seconds. If `lasts_s` is 0, it stays off until `start`.
+        """
         self._restart_at_us = None
         self.is_restarting = False
         self._stop_chip(PWRON_RESET)
@@ -188,7 +198,10 @@ class AppNode(SimulatedNode):
             self._reboot()
 
     def sleep(self, ms: float | None) -> None:
-        """Enter deep sleep until a pin wakes the node, or for `ms` unless that is None."""
+        """Enter deep sleep for `ms`, or without a time limit if `ms` is None.
+
+        A pin may wake the node earlier.
+        """
         self._stop_firmware(DEEPSLEEP_RESET)
         if ms == 0:
             self.end_sleep(TIMER_WAKE)
@@ -227,7 +240,10 @@ class AppNode(SimulatedNode):
         self._reset_cause = PWRON_RESET
 
     def _stop_chip(self, cause: int) -> None:
-        """Add up the time awake, and stop the chip. The next boot reports the reset `cause`."""
+        """Stop the chip, and update its total time awake.
+
+        `cause` is the reset cause that the next boot reports.
+        """
         self._awake_us = self.awake_us()
         self._is_awake = False
         self.is_asleep = cause == DEEPSLEEP_RESET

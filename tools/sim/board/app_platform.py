@@ -39,14 +39,21 @@ class Loop(asyncio.BaseEventLoop):
     """An asyncio loop on the clock `now_s()`. It never blocks: `step` runs whatever is due."""
 
     def __init__(self, now_s: Callable[[], float]) -> None:
-        """Create a loop that reads its time from `now_s`, and is its own selector: see `select`."""
+        """Create a loop that reads its time from `now_s`.
+
+        The loop does no I/O, so it stands in for asyncio's selector itself: see `select`.
+        """
         super().__init__()
         self.time = now_s
         self._selector = self
         self._is_idle = False
 
     def select(self, timeout: float | None) -> tuple[()]:
-        """Act as the selector: instead of waiting for I/O, stop the loop and note if it is idle."""
+        """Stop the loop, where a real selector would wait for I/O.
+
+        asyncio passes a `timeout` of 0 if more callbacks are ready. Any other value means that the
+        loop is idle.
+        """
         self._is_idle = timeout != 0
         self.stop()
         return ()
@@ -127,7 +134,10 @@ class SimulatedPlatform:
         return self.chip
 
     def parts(self) -> list[dict]:
-        """Return the app's peripherals (lamps, buttons, ...) by pin, then the user's controls."""
+        """Return the app's peripherals, such as lamps and buttons, and the user's controls.
+
+        The peripherals come first, sorted by pin number.
+        """
         circuit = self._circuit
         parts = self._wake_buttons if self.chip is None else self.chip.parts
         peripherals = [parts[pin] for pin in sorted(parts)]
@@ -205,9 +215,10 @@ class SimulatedPlatform:
                 self._chip.held_us = 0
 
     def halt(self, crash: Exception | None) -> None:
-        """Stop the app, as in Runner.halt. If that takes force, the node is off afterwards.
+        """Stop the app, as Runner.halt does.
 
-        Only the node's own clock advances meanwhile.
+        If the app has to be ended by force, the node is off when this method returns. While the app
+        stops, only this node's clock advances, and not the world's.
         """
         node = self._node
         runner = self._runner
@@ -314,7 +325,10 @@ class SimulatedPlatform:
         self._loop.step()
 
     def _call_guarded(self, run: Run, call: Callable[[], object]) -> None:
-        """Call `call()`, and fail `run` if it raises. Then restore the host's trace function."""
+        """Call `call()`. If it raises an exception, mark `run` as failed.
+
+        The chip replaces the host's trace function to count lines, so restore it afterwards.
+        """
         host_trace = sys.gettrace()
         try:
             call()
@@ -327,8 +341,8 @@ class SimulatedPlatform:
         """Implement time.sleep_ms as a board does.
 
         During a long sleep, the app's thread pauses so that the node can run. A short sleep blocks
-        the node, as does one that cannot pause, such as a sleep in a handler. `library_calls` is as
-        in `stack.is_too_deep`.
+        the node instead. A long sleep also blocks it if the thread cannot pause, for example in a
+        handler. `library_calls` is as in `stack.is_too_deep`.
         """
         chip = self._chip
         runner = self._runner
@@ -363,7 +377,8 @@ class SimulatedPlatform:
     def _has_stack_for(self, ms: int, library_calls: int) -> bool:
         """Return True if a board would have enough stack left to run the node during a sleep.
 
-        If not, the sleep of `ms` blocks the node. The first long one prints a warning.
+        If not, the sleep of `ms` blocks the node. A warning is printed the first time that such a
+        sleep is long.
         """
         if not stack.is_too_deep(self._modules.names, library_calls):
             return True
@@ -439,7 +454,7 @@ class SimulatedPlatform:
         return list(self._sources), bool(packed)
 
     def _new_loop(self, run: Run) -> Loop:
-        """Return an event loop whose tasks belong to `run`, and whose errors fail `run`."""
+        """Return a new event loop for `run`. An unhandled error in the loop makes the run fail."""
         loop = Loop(lambda: self._chip.ticks_us() / 1_000_000)
 
         def task_factory(
@@ -500,8 +515,8 @@ class SimulatedPlatform:
     def close(self) -> None:
         """End the run of the app: unwind its tasks, and drop its event loop and its chip."""
         # CPython would run the `finally` blocks of leftover tasks at some later garbage collection,
-        # whereas a board never runs them. So unwind the tasks now, and halt the chip first, so that
-        # their code has no effect.
+        # whereas a board never runs them. So first halt the chip, which keeps the app's code from
+        # having any effect. Then unwind the tasks.
         self._chip.halted = GeneratorExit()
         self._chip.begin_step(self._modules.names, 0)
         host_trace = sys.gettrace()

@@ -1,4 +1,4 @@
-"""A call that can pause in the middle, as an app in time.sleep must while the simulation goes on.
+"""A function call that can pause, so that the simulation can go on while an app is in time.sleep.
 
 The call has a thread, but never runs at the same time as its caller, so runs stay deterministic.
 """
@@ -36,7 +36,7 @@ class PausableCall:
         return not self._is_done
 
     def pause(self) -> None:
-        """Wait for the next `resume`. Only the function may call this."""
+        """Wait for the next `resume`. Call this only from the function that the thread runs."""
         self._callers_turn.release()
         self._own_turn.acquire()
 

@@ -30,7 +30,8 @@ class Circuit:
         modules: The user's fakes, by dotted name.
         pads: Maps a pin to (the level that the chip drives or None, the level of its pull).
         wake_sources: Maps "ext0", "ext1" or "gpio" to (pins, the level that wakes the chip).
-        reset_cause: Why the chip has booted, or will next.
+        reset_cause: The cause of the last boot. While the chip is stopped, the cause of the next
+            one.
         wake_reason: What has ended the deep sleep before that boot, or 0.
         woke_us: When the chip last began to boot. At power-on, a boot takes no time.
         outputs: Maps a pin to its last output (FakeChip.tell). As on an ESP32, that outlasts the
@@ -85,14 +86,18 @@ class Circuit:
         return value
 
     def watch(self, pin: int, on_edge: Callable[[int], object]) -> None:
-        """Have `settle` call `on_edge(new level)` for each edge at `pin`."""
+        """Register `on_edge`. When the level of `pin` changes, `settle` calls `on_edge(level)`."""
         self._watchers[pin] = self.level(pin), on_edge
 
     def stop_watching(self) -> None:
         self._watchers.clear()
 
     def settle(self) -> None:
-        """Let the user's hardware see the outputs, and report the edges since the last call."""
+        """Update the inputs, and report each change of a watched pin since the last call.
+
+        Every function that drives a pin is called, so that the user's hardware can react to the
+        chip's outputs.
+        """
         for pin in list(self.drivers):
             self.read_driver(pin)
         for pin, (last_level, on_edge) in self._watchers.items():

@@ -166,7 +166,8 @@ class FakeChip:
     def read_input(self, pin: int, kind: str, default: float) -> float:
         """Return the value of the input at `pin`, or `default` if the user supplies none.
 
-        Unless a function of the user drives the pin, it is also shown as a part of this `kind`.
+        The pin is also registered as a peripheral of this `kind`, such as "button", unless one of
+        the user's functions drives the pin.
         """
         if pin in self.circuit.drivers:
             value = self.circuit.read_driver(pin)
@@ -233,7 +234,7 @@ class FakeChip:
             self._spend(part_us)
 
     def _block_ms(self, ms: int, library_calls: int = 0) -> None:
-        """Implement `sleep_ms` where no node has to run during the sleep."""
+        """Block the node for `ms`. This is the default `sleep_ms`, if the node supplies none."""
         self.sleep_us(1000 * ms)
 
     # The following methods do the job of firmware.board.stopper. They count executed lines,
@@ -276,7 +277,10 @@ class FakeChip:
         return self._on_line if frame.f_code.co_filename in self._app_files else None
 
     def _on_line(self, frame: FrameType, event: str, argument: object) -> Callable:
-        """Charge the time of one line of the app. Beyond _FREE_US, that time blocks the node."""
+        """Count the time that one line of the app takes.
+
+        The first _FREE_US of a step do not delay the node. Any further time does.
+        """
         if self.busy_us >= _FREE_US:
             self.held_us += _LINE_US
         self._spend(_LINE_US)
@@ -298,7 +302,11 @@ class FakeChip:
         return period_us - self.busy_us % period_us
 
     def _spend(self, us: int) -> None:
-        """Let `us` pass in the step, and check the app as often as a board's timer does."""
+        """Add `us` microseconds to the time that this step has taken.
+
+        Every WATCH_MS, check the app as a board's timer would. Interrupt the app if it has blocked
+        for too long, or is late in leaving a lock.
+        """
         is_check_due = us >= self._until_watch_us()
         self.busy_us += us
         if not is_check_due or self.runner is None:
@@ -559,7 +567,10 @@ def _compile_app(source: bytes, file: str) -> CodeType:
 
 
 def _show_in_tracebacks(source: bytes, file: str) -> None:
-    """Let tracebacks and pytest quote `source`, although `file` is only its path on a board."""
+    """Register `source` as the text of `file`, so that tracebacks and pytest can show its lines.
+
+    They could not read `file` themselves, because it is a path on a board.
+    """
     lines = [line.decode(errors="replace") + "\n" for line in source.splitlines()]
     # Without a modification time, the cache does not compare its entry with a file on the host.
     linecache.cache[file] = (len(source), None, lines, file)

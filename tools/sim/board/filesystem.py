@@ -104,7 +104,8 @@ class FileSystem:
     def _save(self, name: str, data: bytes, written: int) -> None:
         """Store a file's `data`, unless the power is off or the file has been removed.
 
-        Block while the flash is erased for `written` new bytes. A small file needs no erase.
+        `written` is the number of new bytes. The node blocks for as long as it would take to erase
+        flash for them. A small file needs no erase.
         """
         if self._has_power() and name in self._files.contents:
             self._files.put(name, data)
@@ -275,6 +276,6 @@ class File:
     def __del__(self) -> None:
         """Save a file that was not closed, as a board does at its next garbage collection."""
         if self._written:
-            # A save blocks the node for longer the more bytes it writes. Pass 0 bytes, so that the
-            # host's garbage collection takes no simulated time.
+            # The time that a save takes depends on the number of bytes written. Pass 0 bytes, so
+            # that the host's garbage collection takes no simulated time.
             self._save(self._name, self._data.getvalue(), 0)

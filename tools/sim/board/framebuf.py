@@ -60,7 +60,7 @@ class _Canvas:
             raise ValueError
 
     def _locate(self, x: int, y: int) -> tuple[int, int]:
-        """Return the offset of a pixel's first byte, and of its lowest bit in that byte."""
+        """Return (the offset of a pixel's first byte, the position of its lowest bit there)."""
         if self.format == MONO_VLSB:
             byte_row, shift = divmod(y, 8)
             return byte_row * self.row_bytes + x, shift
@@ -159,8 +159,9 @@ def _canvas_of(source: Any) -> _Canvas:
 class FrameBuffer:
     """A bitmap in a buffer; see MicroPython's documentation.
 
-    Display drivers subclass it and override its methods, so no method calls another, and the only
-    attribute has a name that they do not use. As on a board, coordinates must be integers.
+    Display drivers subclass it and override its methods. For that reason, no method here calls
+    another. The only attribute has an unusual name, so that it cannot clash with a driver's. As on
+    a board, coordinates must be integers.
     """
 
     def __init__(self, buffer: Any, /, *layout: int) -> None:
@@ -276,7 +277,11 @@ class FrameBuffer:
         palette: "FrameBuffer | Sequence | None" = None,
         /,
     ) -> None:
-        """Draw `fbuf` at (x, y). `palette` maps its colours, and the colour `key` is skipped."""
+        """Draw `fbuf` at (x, y).
+
+        `palette`, if given, translates each colour first. Pixels of the colour `key` are
+        transparent.
+        """
         source = _canvas_of(fbuf)
         x = index(x)
         y = index(y)

@@ -131,7 +131,7 @@ class Networking:
         return type(kind.__name__, (kind,), {"_network": self, "__module__": kind.__module__})
 
     def refuse(self, *arguments: object, **options: object) -> NoReturn:
-        """Raise the error of a refused connection, or of an unreachable host without Wi-Fi."""
+        """Raise OSError: ECONNRESET if Wi-Fi is connected, and EHOSTUNREACH if it is not."""
         raise os_error(errno.ECONNRESET if self.is_connected() else errno.EHOSTUNREACH)
 
     def wait(self, seconds: float | None) -> None:
@@ -178,7 +178,10 @@ class Networking:
             raise os_error(_NO_SUCH_HOST)
 
     def connect(self, host: str, timeout_s: float | None, library_calls: int) -> NoReturn:
-        """Raise OSError, because no server is simulated: a silent host times out, others refuse."""
+        """Fail to connect to `host`, and raise OSError. No server is simulated.
+
+        If the host is silent, the attempt times out. Any other host refuses the connection.
+        """
         self.look_up(host, library_calls)
         if not self.is_silent(host):
             self.refuse()
@@ -197,7 +200,8 @@ class Networking:
     def _getaddrinfo(self, host: str | bytes, port: int, *others: object) -> list[tuple]:
         """Implement `socket.getaddrinfo`, with `host` itself as the address.
 
-        Names raise OSError, except that of a silent server, so that connecting to it can time out.
+        An IP address is accepted, but a host name raises OSError. Only the name of a silent server
+        resolves, so that the app can go on to connect and time out.
         """
         host = _as_str(host) or "0.0.0.0"
         self.look_up(host, _SOCKET_CALLS)

@@ -1,4 +1,4 @@
-"""How deep an app may be in an ESP32's stack for its node to run during a wait.
+"""Estimates whether a waiting app leaves enough of an ESP32's stack for its node to run.
 
 The figures were measured on the official image in an emulated ESP32. At that time, 3,536 bytes of
 stack were in use when the app's `main` began. The firmware now reaches `main` with three calls
@@ -25,11 +25,12 @@ TOO_DEEP = (
 
 
 def is_too_deep(app_files: Collection[str], library_calls: int) -> bool:
-    """Return True if a board could not step its node in the time.sleep_ms that is being called.
+    """Return True if a board would have too little stack left to run its node during this sleep.
 
     Args:
         app_files: The files of the app's code.
-        library_calls: The calls that only a board makes, because a fake replaces them here.
+        library_calls: The number of extra calls on a board's stack. They are inside a library that
+            the simulator replaces with a fake.
     """
     # The loop counts `main`, although MAIN_BYTES already includes it, and it misses `sleep_ms`.
     # These two errors cancel out.

@@ -1,7 +1,8 @@
 """MicroPython's standard library for an app on a simulated node, made from that of CPython.
 
 An app gets only the names that a board has (tools.app.subset). The built-in types cannot be
-changed, so `Checks` adds a test to the few expressions that may use what only CPython's types have.
+changed, so they still have CPython's extra features. `Checks` inserts a test wherever the app might
+use one.
 """
 
 import array
@@ -29,7 +30,7 @@ UNAME = collections.namedtuple("uname", "sysname nodename release version machin
 )
 _FREE_HEAP = 100_000
 _LOG_LEVELS = ("NONE", "ERROR", "WARNING", "INFO", "DEBUG", "VERBOSE")
-# CPython's modules of these names behave as those of a board do.
+# These modules behave the same in CPython as on a board.
 _SAME_AS_CPYTHON = ("array", "binascii", "cmath", "hashlib", "heapq", "io", "json", "math", "re")
 _ASYNCIO_SAME_AS_CPYTHON = (
     "CancelledError",
@@ -79,7 +80,7 @@ def why_absent(owner: str, name: str) -> str | None:
 
 
 class _NotSimulated(type):
-    """The type of a stand-in, each use of which raises. An app may derive a class from it."""
+    """The metaclass of a placeholder. An app may subclass the placeholder, but using it fails."""
 
     _why: str
 
@@ -141,7 +142,7 @@ def explain(error: BaseException | None) -> None:
 
 
 def _classes(value: object) -> tuple[type, ...]:
-    """Return the class of `value` and its base classes. A class counts as its own class."""
+    """Return the class of `value` and its base classes. If `value` is a class, start with it."""
     kind = value if isinstance(value, type) else type(value)
     return kind.__mro__
 
@@ -176,7 +177,7 @@ def builtins_of_app() -> dict[str, Any]:
 def contents(
     name: str, random: Random, schedule: Callable, built_in: Mapping[str, Any]
 ) -> dict[str, Any]:
-    """Return {name: value} of the module `name`, except for what it has in `fakes/`.
+    """Return the contents of a library module as {name: value}. Files in `fakes/` add the rest.
 
     Args:
         name: Its name, without the legacy prefix "u".
@@ -480,9 +481,10 @@ def _wrap_in_check(test: str, value: ast.expr, *details: str) -> ast.Call:
 
 
 def _check_attribute(value: object, name: str, *keywords: str) -> object:
-    """Return `value`, or raise the error with which a board rejects its attribute `name`.
+    """Check that a board has the attribute `name` of `value`, and return `value`.
 
     If the attribute is being called, `keywords` names the keyword arguments, which are checked too.
+    A failed check raises the error that a board would raise.
     """
     kind = _builtin_class_providing(value, name)
     if kind is None:
@@ -514,6 +516,7 @@ def _builtin_class_providing(value: object, name: str) -> type | None:
 
 
 def _check_slice(value: object, step: object) -> object:
+    """Return `value`, or raise an error if MicroPython cannot slice it with this `step`."""
     if type(value) in _WITHOUT_STEPS and step not in (None, 1):
         raise NotImplementedError(
             f"MicroPython cannot slice `{type(value).__name__}` with a "

@@ -13,8 +13,8 @@ from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
 
 _REPEATS_MAX = 40  # identical frames that a node may send per second: twice the heartbeat rate
-# A node must drop a frame that is older than the longest election timeout. The checker allows this
-# much more, because nodes round their times.
+# A node must drop a frame that is older than the longest election timeout. The checker adds this
+# tolerance, because nodes round their times.
 _ROUNDING_US = 2000
 _CLIENT_AGE_US = 2_000_000 + _ROUNDING_US  # the greatest age of an accepted client frame
 _CLOCK_ESTIMATE_US = 600_000_000  # how long a node relies on its estimate of a peer's clock
@@ -38,7 +38,10 @@ _REPEAT_FIELDS = {
 
 
 def _is_election_stuck(node: SimulatedNode) -> bool:
-    """Return True if the election is stuck for `node`, which may then relay votes unasked."""
+    """Return True if `node` has been without a leader for over _STUCK_BEATS heartbeats.
+
+    Such a node may relay votes without being asked to.
+    """
     silence_ms = node.clock_ms() - node.raft.leader_contact_ms
     return silence_ms > _STUCK_BEATS * node.config.settings.heartbeat_ms
 

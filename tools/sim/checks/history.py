@@ -72,7 +72,10 @@ class History:
             observer.answered(proposal)
 
     def forget_results(self) -> None:
-        """Make all writes so far indeterminate, and forget the reads: a recovery loses entries."""
+        """Mark all writes so far as indeterminate, and forget all reads.
+
+        This is needed after a cluster recovery, which may lose committed entries.
+        """
         self.proposals = [
             Proposal(write.node, write.command, write.at_us) for write in self.proposals
         ]

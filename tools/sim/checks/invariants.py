@@ -98,9 +98,8 @@ class _SeenNode(Seen):
     applied_index: int = 0
     snapshot_index: int = 0
     base_index: int = 0
-    recent: deque = field(
-        default_factory=deque
-    )  # (node's ms, applied index) within _RESTART_LOSS_MS
+    # Each item is (the node's time in ms, its applied index then), for the last _RESTART_LOSS_MS.
+    recent: deque = field(default_factory=deque)
     restart_index: int = 0  # the applied index that a restart must preserve
 
 
@@ -116,7 +115,8 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         self._answers: list[Proposal] = []  # results to check after the current event
         self.token = 0  # the highest fencing token so far
         self.clocks_wrong_until_us = -inf  # when the last clock jump ended
-        self.applied: list[Applied] = []  # every command, when it first took effect
+        # A command is added to this list at the moment when it first takes effect.
+        self.applied: list[Applied] = []
         self._seen: dict[int, _SeenNode] = {}
         self._commands = []  # (index, command) that a state machine has applied in this step
         self._fresh_snapshots = []  # (node, Snapshot) that are new in this step
@@ -262,10 +262,14 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             self._check_freshness(node)
 
     def _check_freshness(self, node: SimulatedNode) -> None:
-        """Check that `node` does not consider itself current while it lacks an old commit."""
+        """Check that `node` does not claim to be up to date while it lags far behind.
+
+        It lags too far if it has not applied an entry that was committed more than _FRESH_TIMEOUTS
+        election timeouts ago.
+        """
         index = node.raft.applied_index
-        # Log indexes start at 1, and list indexes at 0. So this is the commit time of entry `index
-        # + 1`, the first that the node has not applied.
+        # Log indexes start at 1, and list indexes at 0. So this is the commit time of the first
+        # entry that the node has not applied, entry `index + 1`.
         committed_us = self._committed_us[index]
         since_us = max(committed_us, self.clocks_wrong_until_us)
         lag_ms = (self.world.now_us - since_us) / 1000
@@ -275,7 +279,11 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             self.fail("freshness", template, node.id, index + 1, lag_ms)
 
     def writing(self, node: SimulatedNode) -> None:
-        """Check new commits before a flash write, which must not yet count towards a majority."""
+        """Check any new commits of `node` just before it writes to its flash.
+
+        After the write, the new entries would count towards the majority, and that could hide a
+        premature commit.
+        """
         if node.raft.commit_index > self._seen[node.id].commit_index:
             self._check(node)
 
@@ -372,7 +380,10 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
                 seen.entries.append(entry)
 
     def _check_compaction(self, node: SimulatedNode, log: Log, seen: _SeenNode) -> None:
-        """Check that a snapshot ends at a committed entry. The store digest checks its contents."""
+        """Check that the snapshot of `node` ends at a committed entry.
+
+        The snapshot's contents are checked elsewhere, by their digest.
+        """
         base = log.base_index
         snapshot = node.raft.snapshot
         # Count a new snapshot, and queue it for `_check_snapshot`.
@@ -432,7 +443,10 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         super().record_leader(term, node_id)
 
     def _check_vote(self, node: SimulatedNode, term: int, voter: int, candidate: int) -> None:
-        """Check that the identity `voter` votes for only one candidate in `term`, and durably."""
+        """Check a vote: it must be the only one of `voter` in `term`, and must be on flash.
+
+        `voter` and `candidate` are identities, not node ids.
+        """
         first_choice = self.votes.setdefault((term, voter), candidate)
         if first_choice != candidate:
             template = "node %d votes for %s and for %s in term %d"
@@ -479,10 +493,11 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             self.counts["changes"] += 1
 
     def continue_from(self, older: "Checks", raft: Raft) -> None:
-        """Begin with the committed entries of `raft`, which a recovery has chosen.
+        """Take over from `older`, the checker that was in use before a cluster recovery.
 
-        `older` is the checker from before the recovery. The last entry of `raft` changes all voters
-        at once, so it is exempt from the membership check.
+        `raft` is the core from which the cluster was recovered. Only its committed entries are
+        kept. Its last entry changes all voters at once, so that entry is exempt from the membership
+        check.
         """
         self.proposal_counts = older.proposal_counts
         self.known_changes = older.known_changes | {(raft.log.last_index, raft.log.last_term)}
@@ -561,7 +576,10 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
                 self._report_false_rejection(proposal, self._committed_at[proposal.command])
 
     def _check_committed(self, proposal: Proposal) -> None:
-        """Check that the entry which the proposer was told of is committed, with its command."""
+        """Check a proposal that was reported as committed.
+
+        The entry at the reported index must really be committed, and must contain the command.
+        """
         entry = None
         if proposal.index <= len(self.committed):
             entry = self.committed[proposal.index - 1]

@@ -225,7 +225,10 @@ def _failed_expectation(store: Values, expect: Values) -> int | None:
 
 
 def _outgrows_capacity(before: Values, after: Values, bytes_max: int) -> bool:
-    """Return True if the store has grown, in keys or in bytes, and now exceeds that limit."""
+    """Return True if a change makes the store exceed its limit on keys or its limit on bytes.
+
+    A store that is already over a limit is accepted, as long as it does not grow further.
+    """
     has_too_many_keys = len(after) > bytes_max // BYTES_PER_KEY and len(after) > len(before)
     size = _size(after)
     has_too_many_bytes = size > bytes_max and size > _size(before)
@@ -233,7 +236,7 @@ def _outgrows_capacity(before: Values, after: Values, bytes_max: int) -> bool:
 
 
 def _may_change(store: Values, command: bytes, changes: Values) -> bool:
-    """Return True unless `command` changes an ephemeral key without being from its owner."""
+    """Return False if `command` changes an ephemeral key, but is not from the key's owner."""
     lease = command[1 : 1 + LEASE_SIZE] if command[0] in (AS_OWNER, AS_EPHEMERAL) else b""
     for key in changes:
         owner_lease = store.get(_OWNER_OF + key)
@@ -275,9 +278,11 @@ def _side_effects(store: Values, command: bytes, key: str, value: Any) -> Values
 
 
 def _match_writes(history: OperationHistory, codes: list[int]) -> list[Write]:
-    """Return the write that caused each of `history.applied`, whose results should be `codes`.
+    """For each command in `history.applied`, find the client's write that caused it.
 
-    No write is returned twice.
+    `codes` has the correct result of each applied command. No write is matched twice. Raise
+    NotLinearizable if a command has no matching write, or if a write that the store has answered
+    was never applied.
     """
     waiting = defaultdict(list)  # command -> the writes that have not been applied yet
     for write in sorted(history.writes, key=attrgetter("called_us")):
@@ -366,5 +371,8 @@ def _check_reads(history: OperationHistory, states: list[Values]) -> None:
 
 
 def _is_same(one: Values, other: Values) -> bool:
-    """Return True if the values and their types are equal. `==` alone has 1 == 1.0 == True."""
+    """Return True if both stores have the same values, with the same types.
+
+    `==` is not enough, because Python treats 1, 1.0 and True as equal.
+    """
     return one == other and all(type(value) is type(other[key]) for key, value in one.items())

@@ -104,8 +104,8 @@ class SafetyChecks:
     def _check_stable_candidate(self, node_id: int, raft: Raft, seen: Seen) -> None:
         """Check that a candidate's log, and so its configuration, is unchanged during its term.
 
-        Such a change breaks election safety only if two voter changes follow, which is rare. This
-        check finds the bug without them.
+        A changed log leads to two leaders only if two voter changes follow, which is rare. So check
+        for the cause, instead of waiting for that effect.
         """
         last_term = 0
         if seen.entries:
@@ -134,9 +134,10 @@ class SafetyChecks:
                 self.fail(name, template, node_id, seen.entries[index - 1], index, log.entry(index))
 
     def _check_log_matching(self, node_id: int, raft: Raft, seen: Seen, durable_term: int) -> None:
-        """Check that index and term determine an entry and the preceding term.
+        """Check log matching for the uncommitted entries. The others were checked earlier.
 
-        By induction they determine the entire prefix. Committed entries were checked earlier.
+        Two entries with the same index and term must be equal, and the entries before them must
+        have the same term. By induction, the two logs are then equal up to that index.
         """
         log = raft.log
         first = max(seen.commit_index, log.base_index) + 1

@@ -179,7 +179,10 @@ def _matches(tree: ast.AST, wanted: str) -> Iterator[ast.expr | ast.stmt]:
 
 
 def _offset(text: str, line: int, column: int) -> int:
-    """Return the index in `text` of a position in a syntax tree, whose columns count bytes."""
+    """Convert the `line` and `column` of an AST node to an index in `text`.
+
+    `column` counts UTF-8 bytes, whereas the index counts characters.
+    """
     *before, last = text.split("\n")[:line]
     line_start = sum(len(earlier_line) + 1 for earlier_line in before)
     characters_before_column = len(last.encode()[:column].decode())

@@ -53,7 +53,7 @@ _SILENT_US = 400_000  # After this time, a leader knows that a node is silent.
 _PROBE_US = 500_000
 _DEPOSED_US = 1_000_000  # how long an unreachable leader may stay in its role
 _ELECTION_US = 600_000  # An election takes less time than this.
-# A lock holder is cut off for up to this long, which can exceed the TTL of its lock.
+# This is the longest time for which a lock holder is cut off. It can exceed the lock's TTL.
 _ISOLATION_US = 3_000_000
 _POLL_US = 2000
 _LEASE_US = 150_000  # approximate duration of a leader lease
@@ -134,7 +134,10 @@ class RandomFaults:
         self.world.links.lose(round(0.02 + 0.4 * strength, 3))
 
     def kind_delay(self, strength: float) -> None:
-        """Delay frames by up to a limit of 5 to 105 ms. Low limits are more common."""
+        """Delay each frame by a random time.
+
+        `strength` sets the longest delay, between 5 and 105 ms. Low values are more common.
+        """
         self.world.links.delay(round(5 + 100 * strength * strength, 3))
 
     def kind_duplicates(self, strength: float) -> None:
@@ -157,7 +160,10 @@ class RandomFaults:
         self._every(5000 - 4500 * strength, self.world.crash, self._pick_victim)
 
     def kind_power_cuts(self, strength: float) -> None:
-        """Cut a node's power in one of its next 3 flash writes. On most nodes, the write tears."""
+        """Cut a node's power during one of its next 3 flash writes.
+
+        On most nodes, the interrupted write is torn: part of its data stays on the flash.
+        """
         for node_id in self._ids:
             if self.random.random() < 0.7:
                 self.world.hardware.tear(node_id)
@@ -205,7 +211,10 @@ class RandomFaults:
         self._every(1000 - 900 * strength, self.world.admin.transfer, self._any_node)
 
     def kind_successions(self, strength: float) -> None:
-        """Change the leader while apps write and while it is unreachable. Part of every run."""
+        """Force changes of leader during writes, and while the leader cannot be heard.
+
+        Every run includes this kind.
+        """
         self._every(5000 - 4000 * strength, self._transfer_leadership)
         self._every(10_000 - 8000 * strength, self._restart_and_silence)
 
@@ -304,7 +313,7 @@ class RandomFaults:
         self._every(15_000 - 10_000 * strength, self._isolate_holder)
 
     def kind_settings(self, strength: float) -> None:
-        """Give one node after another an edited config, or its first config again."""
+        """Restart the nodes one after another, with an edited config or with the original one."""
         self._every(10_000 - 7000 * strength, self._roll_out_settings)
 
     def kind_bare_majorities(self, strength: float) -> None:
@@ -317,7 +326,10 @@ class RandomFaults:
     def _every(
         self, mean_ms: float, action: Callable[..., object], *draws: Callable[[], object]
     ) -> None:
-        """Call `action` at random intervals with mean `mean_ms`; `draws` produce its arguments."""
+        """Call `action` repeatedly until the faults end, on average every `mean_ms`.
+
+        Each of `draws` is a function that produces one argument, anew for every call.
+        """
         due_us = self.world.now_us + int(1000 * self.random.expovariate(1 / mean_ms)) + 1
         if due_us < self._end_us:
             self.world.at(due_us, self._recur, mean_ms, action, draws)
@@ -423,7 +435,10 @@ class RandomFaults:
     def _later_unless_ended(
         self, delay_us: int, function: Callable[..., object], *arguments: object
     ) -> None:
-        """Like `_later`, but drop a call due after the faults end, which would disturb `settle`."""
+        """Schedule a call as `_later` does, but only if it is due before the faults end.
+
+        A later call would disturb `settle`, which waits for the cluster to recover.
+        """
         if self.world.now_us + delay_us < self._end_us:
             self.world.after(delay_us, function, *arguments)
 
@@ -484,7 +499,10 @@ class RandomFaults:
             self._propose(node_id)
 
     def _transfer_leadership(self) -> None:
-        """Transfer leadership amid writes on the leader. Half the time, also silence that node."""
+        """Write on the leader, start a leadership transfer, and write again.
+
+        In half of the cases, also cut the old leader's outgoing links.
+        """
         leader = self.world.leader()
         if leader is None:
             return
@@ -495,7 +513,11 @@ class RandomFaults:
             self._silence(leader)
 
     def _restart_and_silence(self) -> None:
-        """Restart all nodes and write at once; silence the next leader before its first entry."""
+        """Restart all nodes, and propose writes on each one immediately.
+
+        Then cut the outgoing links of the first candidate. If it wins the election, its first entry
+        cannot reach the others.
+        """
         for node_id in self._ids:
             self.world.crash(node_id)
             self.world.restart(node_id)
@@ -531,7 +553,10 @@ class RandomFaults:
             self._read_at(self.random.choice(alive).id)
 
     def _read_at(self, node_id: int) -> None:
-        """Read at a random consistency level, but not with a lease if the clocks may jump."""
+        """Read at a random consistency level.
+
+        A lease read is unsafe if clocks may jump, so such runs use a linearizable read instead.
+        """
         level = self.random.choice((LINEARIZABLE, LEASE, LEASE, STALE))
         is_unsafe = level == LEASE and "clock_jumps" in self.kinds
         self.world.read(node_id, LINEARIZABLE if is_unsafe else level)
@@ -555,7 +580,10 @@ class RandomFaults:
         self._later(_SILENT_US, self._wipe_if_dead, node_id, boots)
 
     def _wipe_if_dead(self, node_id: int, boots: int) -> None:
-        """Erase the node's flash, unless the intact voters could then never form a majority."""
+        """Erase the node's flash, if the node has stayed off since `_wipe`.
+
+        Do nothing if too few voters with intact flash would remain to form a majority.
+        """
         world = self.world
         if world.nodes[node_id].alive or world.nodes[node_id].boots != boots:
             return  # The node has restarted since `_wipe` crashed it.
@@ -575,10 +603,11 @@ class RandomFaults:
             self._probe_old_leader(node_id, round(1000 * ms))
 
     def _probe_old_leader(self, leader: int, duration_us: int) -> None:
-        """Probe `leader` for stale reads during `duration_us`, in case it was deposed unawares.
+        """Try for `duration_us` to get a stale read from `leader`.
 
-        Other nodes write while the old leader is asked for reads. It gets few writes itself: after
-        a write its reads would block (read index rule) and test nothing.
+        That node may have been replaced as leader without knowing it. So write on the other nodes,
+        and read on the old leader. Write only rarely on the old leader itself: after a write, its
+        reads would block (read index rule), and so test nothing.
         """
         self._quiet_until_us = self.world.now_us + duration_us
         if self.random.random() < 0.3:
@@ -598,8 +627,8 @@ class RandomFaults:
 class AssumedFaults(RandomFaults):
     """The faults that an app must tolerate. They write nothing, and none acts after `seconds`.
 
-    A pause and the flash writes around it together stay below a lock's margin of 0.5 s. Each
-    `number` gives other faults.
+    A pause and the flash writes around it together stay below a lock's margin of 0.5 s. `number` is
+    part of the random seed, so a different number gives different faults.
     """
 
     _ALWAYS = ("crashes", "partitions")

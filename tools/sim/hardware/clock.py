@@ -8,8 +8,8 @@ _MILLION = 1_000_000
 class NodeClock:
     """A clock that is `drift_ppm` faster than the time of `world`.
 
-    The world's time stands still during an event, so a node adds up the time of its work here.
-    Times in microseconds are the world's; those in milliseconds are the node's own.
+    The world's time stands still during an event, so this clock keeps track of how long the node's
+    work takes. Times in microseconds are the world's; those in milliseconds are the node's own.
 
     Attributes:
         began_us: When the present work began.

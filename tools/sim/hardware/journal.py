@@ -122,7 +122,10 @@ class DurableView:
         self.terms.append(term)
 
     def install_snapshot(self, index: int, term: int) -> None:
-        """Replace the entries up to `index` with a snapshot, or all entries if the log differs."""
+        """Replace the entries up to `index` with a snapshot.
+
+        Later entries are kept only if the log has the snapshot's last entry.
+        """
         if self.holds(index, term):
             del self.terms[: index - self.base]
         else:

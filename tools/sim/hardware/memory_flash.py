@@ -171,7 +171,8 @@ def _as_integer(data: "Buffer") -> int:
 def _update_weak_bits(weak: "dict[int, int]", at: int, data: "bytes | None") -> None:
     """Forget the weak bits that a complete operation has made stable.
 
-    An erase (`data` is None) does so for its whole sector, and a write for the bits that it clears.
+    An erase (`data` is None) makes its whole sector stable. A write makes only those bits stable
+    that it clears.
     """
     for address in list(weak):
         if data is None:
@@ -225,7 +226,10 @@ def _erase_partly(image: bytearray, at: int, effect: int, rng: "Rng") -> None:
 def _apply_with_weak_bits(
     image: bytearray, operation: "Operation", rng: "Rng", weak: "dict[int, int]"
 ) -> None:
-    """Apply an operation except to a few bytes, in which up to two bits each become `weak`."""
+    """Apply an operation almost completely.
+
+    Up to three bytes are left unfinished. In each of them, up to two bits become `weak`.
+    """
     at, data = operation
     size = SECTOR if data is None else len(data)
     old = bytes(image[at : at + size])

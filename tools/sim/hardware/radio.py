@@ -56,8 +56,8 @@ class SimulatedRadio:
         self._on_send = on_send
         self._rxbuf: deque[tuple[bytes, int]] = deque()
         self._rxbuf_bytes = 0
-        # This count lets a scheduled transmission or channel change detect a power cut since it was
-        # scheduled. It is then dropped.
+        # A scheduled transmission or channel change remembers this count. If the count has changed
+        # by the time it is due, the power was cut in between, and it is dropped.
         self._power_cuts = 0
         world.air.station(mac, on=False)
 
@@ -135,7 +135,10 @@ class SimulatedRadio:
         return length
 
     def send(self, view: Buffer) -> bool:
-        """Transmit a frame once the work so far is done, unless the power is cut first."""
+        """Transmit a frame when the node has finished the work that came before it in this step.
+
+        If the power is cut before then, the frame is lost.
+        """
         if self.is_mute() or self._wifi_has_changed_channel():
             return True  # The frame is lost, and the sender does not notice.
 
@@ -157,7 +160,10 @@ class SimulatedRadio:
         self._clock.elapsed_us += us
 
     def tune(self, channel: int) -> bool:
-        """Change to `channel` unless Wi-Fi is using the radio. Return True if now on `channel`."""
+        """Switch to `channel`, unless Wi-Fi is using the radio.
+
+        Return True if the radio is on `channel` afterwards.
+        """
         if self.router is None:
             self.channel = channel
             self.switch_on()

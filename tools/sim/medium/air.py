@@ -52,7 +52,7 @@ PROFILES = {
     "radio": Profile(difs_us=28, slots=15, blind_us=SLOT_US, frame_us=260),
 }
 
-# Within one microsecond, transmissions end before others begin.
+# If one transmission ends and another begins in the same microsecond, the end is handled first.
 _ENDS, _BEGINS = range(2)
 
 
@@ -138,7 +138,7 @@ class Air(Links):
         Args:
             mac: The station's MAC address.
             channel: The Wi-Fi channel.
-            on: False: the station receives nothing, but frames already queued are still sent.
+            on: If False, the station receives nothing, but frames already queued are still sent.
             rate: Mbit/s, or None to leave it unchanged.
         """
         medium = self._media.setdefault(channel, _Medium(channel))
@@ -274,7 +274,11 @@ class Air(Links):
         self._update_start_time(station)
 
     def _update_start_time(self, station: Station) -> None:
-        """Set when `station` may send: after DIFS and its backoff, and once its radio is ready."""
+        """Calculate when `station` may start to send.
+
+        The channel must first be idle for 802.11's fixed gap (DIFS) and for the station's backoff.
+        The station's radio must also be ready.
+        """
         start_us = station.idle_us + self.profile.difs_us + station.slots * SLOT_US
         station.start_us = max(start_us, station.ready_us)
 

@@ -30,7 +30,10 @@ class Links:
         self._groups = {}  # MAC -> frozenset of group numbers
 
     def set_loss(self, p: float, src: bytes | None = None, dst: bytes | None = None) -> None:
-        """Set the loss probability `p` (0..1) from `src` to `dst`, or by default on every link."""
+        """Set the probability `p` that a frame from `src` to `dst` is lost.
+
+        Without `src` and `dst`, set it for every link.
+        """
         check_probability(p)
         if src is None:
             self._loss_of_all = p
@@ -43,7 +46,7 @@ class Links:
         self._cuts.add((src, dst))
 
     def heal(self, src: bytes | None = None, dst: bytes | None = None) -> None:
-        """Undo this cut; without arguments, undo all cuts and partitions."""
+        """Restore the link from `src` to `dst`. Without arguments, undo all cuts and partitions."""
         if src is None:
             self._cuts.clear()
             self._groups = {}

@@ -22,7 +22,8 @@ CALL_MS = 3  # `connect`, `disconnect` and setting the channel take 2 to 5 ms.
 # When a router first answers, the driver derives the key from the password. That blocks the next
 # call for this long.
 KEY_MS = 235
-# `isconnected()` is true this long after the router's answer, if DHCP takes no time.
+# `isconnected()` becomes true once this time has passed since the router's answer, if DHCP takes no
+# time.
 JOIN_MS = 1100
 LOSS_MS = 8500  # The driver notices a lost router after this time.
 _ANSWER_MS = 17

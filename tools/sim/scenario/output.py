@@ -234,7 +234,7 @@ def _id_text(node_id: int) -> str:
 
 
 def _format_store(values: dict[str, object]) -> str:
-    """Format a store, leaving out each key that equals its position.
+    """Format a store as `key=value` words. If a key equals its position, show only the value.
 
     For example, {"0": 5, "1": 6, "7": 1} becomes `5 6 7=1`.
     """
@@ -258,7 +258,10 @@ def _group_by_text(texts: Iterable[tuple[int, str]]) -> list[str]:
 
 
 def _format_members(node: SimulatedNode) -> str:
-    """Return `voters [learners]` as the node sees them; `x` if it is off, `!` if not joined."""
+    """Format the node's configuration as `voters [learners]`.
+
+    Return `x` instead if the node is off, and `!` if it has not joined the cluster.
+    """
     if not node.alive:
         return "x"
     if node.running.persistence.lost:

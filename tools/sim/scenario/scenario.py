@@ -33,7 +33,7 @@ class ScenarioError(ValueError):
 
 
 def path_of(name: str) -> pathlib.Path:
-    """Return the path of the lesson `name`, or `name` itself as a path if there is none."""
+    """Return the file of the lesson `name`. If there is no such lesson, treat `name` as a path."""
     scenario = LESSONS_FOLDER / (name + ".txt")
     return scenario if scenario.exists() else pathlib.Path(name)
 

@@ -88,8 +88,8 @@ class Costs:
     def counts(self, kind: str, frame_type: int, is_leader: bool, size: int) -> list[float]:
         """Return the [instructions, cache misses, allocated bytes] of some work.
 
-        Sizes between measured ones are interpolated. A frame type that was not measured in either
-        role costs as much as an AppendEntries.
+        If `size` lies between two measured sizes, the result is interpolated. If the frame type was
+        measured neither on a leader nor on a follower, the cost of an AppendEntries is used.
         """
         # The names are in order of preference: this frame type and this role come first.
         names = [
@@ -131,7 +131,7 @@ class Timing:
     Attributes:
         mhz: The processor's frequency.
         has_partition: True: the journal is a real RingStorage, on flash that takes a chip's time.
-            False: it is the storage of an untimed node, whose delays and power cuts are faults.
+            False: it is kept in memory, and has delays only if a fault injects them.
         flash_mhz: The flash clock, which determines the time of a cache miss.
     """
 
@@ -155,7 +155,8 @@ class Processor:
     It adds the time of all work to the node's `clock`.
 
     Attributes:
-        busy_us: The time that the processor has worked, without the flash chip's.
+        busy_us: The time that the processor has worked. Waiting for flash writes and erases is not
+            included.
     """
 
     def __init__(self, clock: NodeClock, driver: Driver, timing: Timing) -> None:
@@ -183,7 +184,11 @@ class Processor:
             self.charge(kind, size, frame_type)
 
     def charge(self, kind: str, size: int = 0, frame_type: int = 0) -> None:
-        """Spend the time of some work, and collect garbage if the heap has no room for more."""
+        """Advance the node's clock by the time that some work takes.
+
+        Also count the bytes that the work allocates. Once they reach GARBAGE_MAX, add the time of a
+        garbage collection.
+        """
         is_leader = self._driver.raft.role == LEADER
         time_us, allocated = _price(self._mhz, self._flash_mhz, kind, frame_type, is_leader, size)
         self._clock.elapsed_us += time_us
@@ -200,8 +205,8 @@ class Processor:
     def resume_app(self, resume: Callable[[], object]) -> None:
         """Schedule `resume()` for the moment at which the app's call would return on a board.
 
-        The driver has just found the call's result, but the main loop waits `return_waits` more
-        times before the app runs.
+        The driver has just found the call's result, but on a board the app would not run at once.
+        The main loop first goes through its wait `return_waits` more times.
         """
         self._results.append((self._waits + self._costs.return_waits, resume))
 
@@ -240,7 +245,7 @@ class Processor:
             resume()
 
     def wait(self, now_us: int, has_input: bool) -> int:
-        """Begin the main loop's wait, and return when it will end if no frame arrives."""
+        """Begin the main loop's wait. Return the time at which it ends if no frame arrives."""
         sleep_ms = 0 if has_input else self._driver.sleep_ms()
         self._poll_us = TICK_US if sleep_ms else _WATCH_US
 
@@ -253,7 +258,7 @@ class Processor:
         return now_us + 1000 * self._driver.idle_ms()
 
     def notices_us(self, at_us: int) -> int:
-        """Return when the waiting loop notices something that happens at `at_us`."""
+        """Return the time at which the waiting loop notices an event that happens at `at_us`."""
         # Round up to the node's next poll. Nodes must not all poll at the same instant, so each has
         # an offset of its id times 3819 us. That number divides a tick in the golden ratio, which
         # spreads the offsets evenly.
@@ -278,6 +283,9 @@ class FlashTime:
         self._clock = clock
 
     def append(self, operation: tuple) -> None:
-        """Advance the clock by the time that a flash write, or an erase (no data), takes."""
+        """Advance the clock by the time that a flash operation takes.
+
+        The operation is (offset, data) for a write, and (offset, None) for an erase.
+        """
         _, data = operation
         self._clock.elapsed_us += ERASE_US if data is None else program_us(len(data))

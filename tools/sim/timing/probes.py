@@ -67,9 +67,10 @@ KINDS = {
 
 
 def attach(driver: "Driver", mark: "Mark") -> None:
-    """Make `driver` call `mark(move, kind, frame_type, size)` at each point.
+    """Wrap the methods of `driver`, so that they report each piece of work to `mark`.
 
-    `kind` is None if the mark names no work, and `frame_type` is 0 unless it is "in" or "out".
+    The wrappers call `mark(move, kind, frame_type, size)`. `kind` names the work, and is None if
+    there is nothing to name. `frame_type` is 0 unless `kind` is "in" or "out".
     """
     _attach_frames(driver, mark)
     _attach_state_machine(driver, mark)

@@ -116,7 +116,10 @@ class _TimedFile:
         return data
 
     def write(self, data: Buffer) -> None:
-        """Write `data`, and charge an erase for each new block and a write for each full cache."""
+        """Write `data`, and advance the clock by the time that littlefs would take.
+
+        Each new block costs an erase. Each time the cache fills up, it costs a flash write.
+        """
         start = self.tell()
         end = self.tell() + len(data)
         self._file.write(data)

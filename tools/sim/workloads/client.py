@@ -21,8 +21,8 @@ from raftnow.tools.sim.observer import Proposal
 from raftnow.tools.sim.workloads.writes import Workload
 from raftnow.tools.sim.world import World
 
-# A written value has a counter in this many low bits and the client's id above them, so that values
-# are unique across clients.
+# Each written value consists of the client's id and a counter, which makes it unique across
+# clients. The counter takes this many low bits.
 _COUNTER_BITS = 12
 _POLL_US = 20_000  # A client does its work this often.
 
@@ -44,12 +44,12 @@ class SimulatedClient:
 
     Args:
         world: The World to run in.
-        node_id: The client's id, 0xE0..0xFE.
+        client_id: The client's id, 0xE0..0xFE.
         random: The client's own random stream.
         result_timeout_ms: How long it waits for a result before it retries on another node.
 
     Attributes:
-        keeps_running: If False, it makes only the writes that `write` is called for.
+        keeps_running: If False, it makes no random writes. `write` still works.
         loss: The share of the nodes' answers that it misses.
     """
 
@@ -155,7 +155,10 @@ class SimulatedClient:
             self._take_finished()
 
     def _take_finished(self) -> None:
-        """Record the results of finished commands, but retry most indeterminate commands."""
+        """Record the result of each finished command.
+
+        If a result is indeterminate, retry the command instead, nine times out of ten.
+        """
         for command in self._commands.finished():
             if command.state == STATE_INDETERMINATE and self.random.random() < 0.9:
                 try:
@@ -169,8 +172,8 @@ class SimulatedClient:
             elif command.state == STATE_INDETERMINATE:
                 code = INDETERMINATE
             else:
-                # The command has definitely failed. Only the codes from REJECTED upwards say so, so
-                # replace any lower code.
+                # The command has definitely failed. The checker recognises a definite failure by a
+                # code of REJECTED or higher, so replace any lower code.
                 code = max(command.code, REJECTED)
             proposal = self._proposal
             self._proposal = None

@@ -26,7 +26,7 @@ KEY = LOCK + b"pump"
 TTLS_MS = (1000, 2000)
 # A holder may stay inside a lock for this long after it last found its lease valid.
 _GRACE_US = 1000 * (CHECK_MS + MARGIN_MS)
-_RECOVERY_US = 1_000_000  # A node may need this long to serve again after a fault.
+_RECOVERY_US = 1_000_000  # After a fault, a node may need this long to recover.
 
 
 @action("lock A..")
@@ -38,12 +38,13 @@ def start_holder(world: World, node_id: int) -> None:
 def require_lock_retention(world: World) -> None:
     """From now on, raise a Violation if a Holder loses its lock although no fault explains it.
 
-    No fault explains a loss if the holder, a majority of the voters and all recent leaders have had
-    power, and lossless links to each other, since shortly before the holder's last renewal.
+    Consider the holder, a majority of the voters, and all recent leaders. The lock must be kept if
+    these nodes have had power and lossless links to each other since shortly before the holder's
+    last renewal.
 
-    A TTL of at least the default outlasts an election, so a leader's power cut alone is no
-    explanation. With a shorter TTL it is one, as are the 235 ms for which a node blocks to derive
-    its Wi-Fi key.
+    The default TTL, or a longer one, outlasts an election. Such a lock must therefore survive a
+    power cut of the leader. A lock with a shorter TTL may be lost in that case. It may also be lost
+    while a node blocks for 235 ms to derive its Wi-Fi key.
 
     Stalls, delays, jamming and clock jumps are not recognised as faults: do not inject them.
     """
@@ -161,7 +162,7 @@ class Holder:
         self._world.at(self.node.clock.time_us, lambda: self._poll(repeats=False))
 
     def _poll(self, repeats: bool) -> None:
-        """Run the app once its node is free. With `repeats`, do so again every CHECK_MS."""
+        """Run the app as soon as its node is free. With `repeats`, do so again every CHECK_MS."""
         world = self._world
         node = self.node
         if node.alive and node.busy_until_us > world.now_us:
@@ -221,7 +222,11 @@ class Holder:
         recording_replica(self._world, self.node).propose(command, lambda *result: None)
 
     def _check_mutual_exclusion(self) -> None:
-        """Check that every other holder has left, or was paused for longer than the margin."""
+        """Check mutual exclusion, now that this holder has entered the lock.
+
+        Its fencing token must be higher than all earlier ones. Another holder may still be inside
+        the lock only if it has not found its lease valid for _GRACE_US, as after a long pause.
+        """
         world = self._world
         checks = self._world.checks
         checks.counts["locks"] += 1

@@ -40,9 +40,10 @@ def settle(world: World) -> None:
 
 
 def _write_poller(world: World) -> Callable[[], bool]:
-    """Return a function to poll, which returns True once all nodes have applied a new write.
+    """Return a predicate that becomes true once all nodes have applied a new write.
 
-    The function itself proposes the write on the leader, and proposes another if that fails.
+    Calling the predicate also drives the write: it proposes the write on the leader, and proposes
+    another if that one fails.
     """
     tries = []
     boots = []  # the proposing node's boot count at each try

@@ -143,7 +143,8 @@ class Pin:
     ) -> None:
         """Call `handler(pin)` on the edges that `trigger` selects.
 
-        With `wake` and a level as the `trigger`, make this pin the ext0 wake-up source instead.
+        If `wake` is given and `trigger` is WAKE_LOW or WAKE_HIGH, make this pin the ext0 wake-up
+        source instead.
         """
         ext0_pins, _ = _chip.wake_sources.get("ext0", ((), False))
         if wake is not None and trigger in (Pin.WAKE_LOW, Pin.WAKE_HIGH):

@@ -16,7 +16,7 @@ def _wake_on(
     level: bool | None,
     valid_pins: tuple[int, ...],
 ) -> None:
-    """Set the `pins` and the `level` of a wake-up source. None leaves either unchanged."""
+    """Set the `pins` and the `level` of a wake-up source. Pass None to keep the current value."""
     numbers, old_level = _chip.wake_sources.get(source, ((), False))
     if pins is not None:
         numbers = tuple([_pin.number_of(machine.Pin(pin)) for pin in pins])
@@ -29,7 +29,10 @@ def _wake_on(
 if _pin.MODEL.ext0:
 
     def wake_on_ext0(pin: object = _UNCHANGED, level: bool | None = None) -> None:
-        """Set the ext0 wake-up source. A `pin` of None disables it, and no `pin` keeps the pin."""
+        """Set the ext0 wake-up source.
+
+        `pin=None` disables the source. If `pin` is omitted, the current pin is kept.
+        """
         if pin is _UNCHANGED:
             pins = None
         elif pin is None:

@@ -124,7 +124,7 @@ class WDT:
 
     def feed(self) -> None:
         # The firmware feeds the watchdog in every loop iteration. To save messages, tell the chip
-        # at most 8 times per timeout.
+        # only if an eighth of the timeout has passed since the last message.
         now = time.ticks_ms()
         if time.ticks_diff(now, WDT._reported_ms) * 8 >= WDT._timeout_ms:
             WDT._reported_ms = now
@@ -258,7 +258,10 @@ class Signal:
 
 
 def time_pulse_us(pin: Pin | int, pulse_level: int, timeout_us: int = 1000000) -> int:
-    """Return the length of the next pulse; -2 if none begins in time, and -1 if it does not end."""
+    """Return the length of the next pulse, in microseconds.
+
+    Return -2 if no pulse begins within the timeout, and -1 if the pulse does not end within it.
+    """
     pin = Pin(pin)
     level = 1 if pulse_level else 0
     if _wait_for_level(pin, level, timeout_us) is None:
