@@ -262,7 +262,7 @@ def home_assistant_parts() -> dict[str, str]:
     size_list = ", ".join(f"`{name}` ({size} bytes)" for name, size in sizes.items())
     costs = (
         f"On an ESP32 that runs the gateway, an app gets {chips.GATEWAY_APP_KB}.\n"
-        f"That is what remains with five entries under `entities`: {size_list}.\n"
+        f"These figures assume five entries under `entities`: {size_list}.\n"
         "Each further entry takes a similar amount of heap from the app.\n"
     )
 

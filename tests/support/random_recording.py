@@ -119,8 +119,9 @@ class RandomRecording:
         prev = self._sent
         prev_term = 0
         if prev:
-            _, _, committed = self._log[prev]
-            self._store.apply(committed)
+            # The store only supplies changing values, so it need not wait for the commit.
+            _, _, sent_command = self._log[prev]
+            self._store.apply(sent_command)
             prev_term, _, _ = self._log[prev - 1]
         self._sent += 1
 

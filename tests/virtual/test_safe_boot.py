@@ -81,7 +81,7 @@ def built_source(path):
 def plant_in_step(text):
     """Return {path: source} of a driver that runs `text` in each step while its node leads."""
     source = built_source("firmware/node/driver.py")
-    anchor = "        frames = self.transport.read_frames()\n"
+    anchor = "        outcome = self.transport.read_frames()\n"
     assert source.count(anchor) == 1
     planted = f"        if self.raft.role == {LEADER}:\n            {text}\n"
     return {"firmware/node/driver.py": source.replace(anchor, planted + anchor)}

@@ -93,7 +93,7 @@ def test_a_rewritten_journal_replaces_the_old_one():
         write_all_kinds(backend)
 
 
-def test_an_empty_log_is_rewritten_without_a_snapshot():
+def test_journal_without_a_snapshot_can_be_rewritten():
     for backend in backends():
         journal = journal_with_identity(backend)
         log = Log()
