@@ -67,7 +67,8 @@ class WifiStation:
         self._settings = settings
         self._wlan = network.WLAN(network.STA_IF)
         self.is_connected = False
-        self._is_away = False  # True between `visit` and `settle`
+        # `_is_away` is True between `visit` and `settle`.
+        self._is_away = False
         self._due_ms = 0
         self._log_ms = 0
         self.settle(radio.channel)

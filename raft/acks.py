@@ -45,10 +45,11 @@ class AckState:
         if self.leader != NOBODY:
             self.last_leader = self.leader
         self.leader = NOBODY
-        self.matched_index = 0  # our log matches the leader's up to this index
+        self.matched_index = 0  # Our log matches the leader's up to this index.
         # Until this time, we report a gap in our log only if the leader requests an ack.
         self.quiet_until_ms = 0
-        self.leader_commit = 0  # the highest commit index that the leader has sent
+        # `leader_commit` is the highest commit index that the leader has sent.
+        self.leader_commit = 0
         # Epoch and sequence number of the newest AppendEntries. Our next ack echoes them.
         self.epoch = 0
         self.seq = 0
@@ -67,7 +68,8 @@ class AckState:
 
     def cancel_reply(self) -> None:
         """Cancel the pending ack or vote."""
-        self.due_ms: int | None = None  # when the reply is sent; None if none is scheduled
+        # The reply is due at this time. None means that no reply is scheduled.
+        self.due_ms: int | None = None
         # How long the reply must wait for its time slot. The wait starts when our write to storage
         # has finished: `due_ms` is then set, and this field becomes None.
         self.wait_ms: int | None = None
@@ -121,7 +123,7 @@ def accept_append(raft: "Raft", message: "Message", index: int, has_new_entries:
         has_new_entries
         and message.ack_mask
         and ack_state.due_ms is None
-        and raft.identity in raft.configuration.voters  # only voters' acks commit entries
+        and raft.identity in raft.configuration.voters  # Only voters' acks commit entries.
     ):
         ack_state.pending_index = ack_state.matched_index
         # The leader did not ask us, but another voter's ack may get lost. So schedule an
@@ -195,11 +197,12 @@ def _slots_before(raft: "Raft", message: "Message") -> int:
     selected = message.ack_mask & everyone
     slot = configuration.slot(raft.identity)
     if slot is None:
+        # We are not in the configuration, so we have no bit in the mask.
         return bit_count(selected) + _GUARD_SLOTS
 
-    # Members reply in the order of their slots, starting at a slot that rotates with the frame's
-    # count. `earlier` is the mask of the slots from that start up to, but excluding, ours. If the
-    # start is above our slot, `% everyone` wraps the mask around.
+    # `slot` is our bit's position in the ack mask. Members reply in the order of their bits,
+    # starting at a bit that rotates with the frame's count. `earlier` has the bits from that start
+    # up to, but excluding, ours. If the start is above our bit, `% everyone` wraps the mask around.
     earlier = ((1 << slot) - (1 << (message.count % len(configuration.members)))) % everyone
     if not selected & (1 << slot):
         # An unsolicited ack waits for all requested acks, and for the earlier unsolicited ones.

@@ -26,8 +26,8 @@ def send_catch_up(raft: "Raft", dst: int, last_index: int, last_term: int) -> No
     Args:
         raft: The sender.
         dst: The candidate's id.
-        last_index: The highest index at which its log may match ours.
-        last_term: The term of its entry at that index.
+        last_index: The highest index at which the candidate's log may match ours.
+        last_term: The term of the candidate's entry at that index.
     """
     if raft.leader != NOBODY or raft.role == LEADER:
         return
@@ -35,7 +35,7 @@ def send_catch_up(raft: "Raft", dst: int, last_index: int, last_term: int) -> No
         return
     hint_index = raft.log.find_conflict_by_term(last_index, last_term)
     if not raft.log.base_index <= hint_index < raft.log.last_index:
-        return  # the missing entries have been compacted, or there are none
+        return  # The missing entries have been compacted, or there are none.
     message = raft.outbox.add(CATCH_UP, dst, raft.term)
     message.last_index = raft.log.last_index
     message.last_term = raft.log.last_term
@@ -67,7 +67,7 @@ def on_catch_up(raft: "Raft", message: "Message") -> None:
     # The consistency check failed. Tell the sender up to which index the logs may match.
     hint_index = log.find_conflict_by_term(message.prev_index, message.prev_term)
     hint_term = log.term_at(hint_index)
-    if hint_term is not None:  # None if the entry has been compacted
+    if hint_term is not None:  # The term is None if the entry has been compacted.
         answer = raft.outbox.add(ACK, message.src, raft.term)
         # These zeros match no AppendEntries. So the receiver cannot count this reply as an ack,
         # even if it has become the leader meanwhile.

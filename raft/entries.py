@@ -44,6 +44,8 @@ def write(entries: "list[Entry]", term: int, buf: bytearray | memoryview, at: in
     for entry_term, kind, data in entries:
         size = len(data)
         start = at + _HEAD_SIZE
+        # An entry carries its term only if that differs from the previous entry's term. The first
+        # entry is compared with the term in the header.
         has_other_term = entry_term != term
         if has_other_term:
             start += _TERM_SIZE

@@ -32,7 +32,9 @@ class Log:
         self._data: list[bytes] = []
         self.base_index = 0
         self.base_term = 0
-        self.last_index = 0  # not a property, for speed: it is read several times per frame
+        # This is read several times per frame, so it is a plain attribute. A property would be
+        # slower.
+        self.last_index = 0
         self.durable_index = 0
         self.size = 0
 

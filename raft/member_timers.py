@@ -26,9 +26,9 @@ if TYPE_CHECKING:
 # The kinds of timers.
 SILENT = const(0)
 CAUGHT_UP = const(1)
-RELAYED = const(2)  # the member's acks arrive only through a relay node
+RELAYED = const(2)  # The member's acks arrive only through a relay node.
 _RECORD_SIZE = const(9)
-_REPORTS_MISSED_MAX = const(8)  # a report is outdated after this many report intervals
+_REPORTS_MISSED_MAX = const(8)  # A report is outdated after this many report intervals.
 
 
 class Report:
@@ -36,8 +36,10 @@ class Report:
 
     def __init__(self) -> None:
         self.data = b""  # the encoded timers
-        self.at_ms = 0  # when the report was sent or received
-        self.due_ms = 0  # leader: when to send the next report
+        # The report was sent or received at this time.
+        self.at_ms = 0
+        # A leader sends its next report at this time.
+        self.due_ms = 0
 
 
 def silence_ms(raft: "Raft", peer: int) -> int:

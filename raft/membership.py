@@ -51,11 +51,14 @@ _ROLE = const(2)
 
 _MEMBER_SIZE = const(8)  # bytes per member in an encoded configuration
 _INCARNATION_MAX = const(0xFFFF)
-NODES_MAX = const(20)  # voters and learners; the largest cluster that the benchmarks cover
+# This limit counts both voters and learners. The benchmarks cover no larger cluster.
+NODES_MAX = const(20)
 # The most members that fit into one configuration entry. Removed nodes count too.
 MEMBERS_MAX = const(22)
-VOTERS_MAX = const(7)  # seven tolerate three failures; each additional voter slows down writes
-_LEARNERS_AT_ONCE = const(3)  # about how many learners may send an extra ack for one frame
+# Seven voters tolerate three failures. Each additional voter slows down writes.
+VOTERS_MAX = const(7)
+# About this many learners may send an extra ack for one frame.
+_LEARNERS_AT_ONCE = const(3)
 
 
 class ChangePending(Exception):
@@ -167,7 +170,7 @@ def bit_count(mask: int) -> int:
     """Return the number of set bits in `mask`."""
     count = 0
     while mask:
-        mask &= mask - 1  # clear the lowest set bit
+        mask &= mask - 1  # Clear the lowest set bit.
         count += 1
     return count
 
@@ -183,7 +186,7 @@ def decode(data: bytes) -> Configuration:
     for at in range(0, len(data) - _MEMBER_SIZE + 1, _MEMBER_SIZE):
         member, role, incarnation, chip = unpack_from("<BBHI", data, at)
         if not previous_id < member < FIRST_CLIENT_ID or role > VOTER or chip >= COUNTER_LIMIT:
-            break  # the member is invalid, so the length check below fails
+            break  # The member is invalid, so the length check below fails.
         members.append((member, incarnation, role, chip))
         previous_id = member
     if len(members) * _MEMBER_SIZE != len(data):
@@ -274,7 +277,7 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
         ValueError: The change exceeds a limit, affects more than one voter, or would leave no
             reachable majority, so that nothing could be committed. The message is suitable for end
             users.
-        MayNotVote: The change would promote a node that is not known to accept a vote.
+        MayNotVote: The change would promote a node that has not confirmed that it may vote.
     """
     assert raft.role == LEADER
     if not NOBODY < member < FIRST_CLIENT_ID:
@@ -365,15 +368,15 @@ def adjust_voters(raft: "Raft") -> None:
     - Demote a voter that may no longer vote (`RaftState.may_vote`).
     - If a learner is ready, demote a voter that has been silent for `replace_ms`. It stays a
       member, so that it is reported as missing until a person removes it.
-    - If the number of voters is even, or the others cannot spare a voter that may no longer vote,
-      promote a ready learner, even beyond `planned_voters`.
+    - If the number of voters is even, or the demotion under the first rule has failed, promote a
+      ready learner, even beyond `planned_voters`.
     - If the number is odd and below `planned_voters`, promote a learner only if two are ready: an
       even number tolerates no more failures than the odd number below it.
 
     Voters behind relay nodes may need seconds for an election. So a learner in the leader's direct
-    range is preferred, and the last rule needs one.
+    range is preferred, and the last rule promotes only such a learner.
 
-    Both timers survive leader changes (`raft.member_timers`).
+    The timers for `promote_ms` and `replace_ms` survive leader changes (`raft.member_timers`).
     """
     configuration = raft.configuration
     needs_successor = False
@@ -440,4 +443,4 @@ def _try_change_role(raft: "Raft", peer: int, role: int) -> None:
     try:
         change_role(raft, id_of(peer), role)
     except (ChangePending, ValueError):
-        pass  # too few voters are reachable; a later heartbeat retries
+        pass  # Too few voters are reachable; a later heartbeat retries.

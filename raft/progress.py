@@ -43,19 +43,29 @@ class Progress:
     _snapshot_pause_ms = 0
 
     def __init__(self, now_ms: int) -> None:
-        self.match_index = 0  # the follower's log is durable and matches ours up to this index
-        self.matched_seq = 0  # `seq` of the newest AppendEntries that the follower has accepted
-        self.acked_seq = 0  # `seq` of the newest AppendEntries that the follower has answered
-        self.last_contact_ms = now_ms  # when the AppendEntries with `acked_seq` was sent
-        self.last_ack_ms = now_ms  # when an ack last arrived
-        self.last_direct_ms = now_ms  # when an ack last arrived without a relay node
-        self.is_electable = True  # False if the follower reports too few voters in its range
-        self.may_vote: bool | None = None  # the follower's `may_vote`; None until its first ack
+        self.match_index = 0  # The follower's log is durable and matches ours up to this index.
+        # This is the `seq` of the newest AppendEntries that the follower has accepted.
+        self.matched_seq = 0
+        # This is the `seq` of the newest AppendEntries that the follower has answered.
+        self.acked_seq = 0
+        # The AppendEntries with `acked_seq` was sent at this time.
+        self.last_contact_ms = now_ms
+        # The last ack arrived at this time.
+        self.last_ack_ms = now_ms
+        # An ack last arrived without the help of a relay node at this time.
+        self.last_direct_ms = now_ms
+        # `is_electable` is False if the follower reports too few voters in its range.
+        self.is_electable = True
+        # This is the follower's own `may_vote`. It is None until the first ack arrives.
+        self.may_vote: bool | None = None
         # How long the follower had already been silent under earlier leaders (raft.member_timers).
         self.inherited_silence_ms = 0
-        self.grants_lease = False  # whether the follower's newest ack granted the lease
-        self.is_ack_pending = True  # an ack was requested, and has not arrived yet
-        self.ack_requested_ms = 0  # when that ack was first requested
+        # This tells whether the follower's newest ack granted the lease.
+        self.grants_lease = False
+        # This is True while a requested ack has not arrived.
+        self.is_ack_pending = True
+        # The pending ack was first requested at this time.
+        self.ack_requested_ms = 0
         # When the follower caught up, or None while it lags. It counts as caught up if it lags by
         # at most a quarter of `settings.window`.
         self.caught_up_ms: int | None = None
@@ -128,10 +138,14 @@ class AckSchedule:
 
     def __init__(self) -> None:
         self.beat = 0  # number of heartbeat periods so far
-        self.beat_at_ms = 0  # when the next period starts
-        self.next_slot = 0  # where the round-robin choice of voters continues
-        self.members: list[tuple[int, Progress]] = []  # each follower's (mask bit, progress)
-        self.voter_mask = 0  # the ack mask that selects the voters among `members`
+        # The next heartbeat period starts at this time.
+        self.beat_at_ms = 0
+        # The round-robin choice of voters continues from this slot.
+        self.next_slot = 0
+        # This lists each follower's bit in the ack mask, together with its progress.
+        self.members: list[tuple[int, Progress]] = []
+        # This ack mask selects the voters among `members`.
+        self.voter_mask = 0
         # Pending reads need a confirmation of our leadership. For that, a majority must ack an
         # AppendEntries whose `seq` is higher than this value.
         self.confirm_seq = 0
@@ -238,7 +252,7 @@ class AckSchedule:
                 mask |= bit
             elif bit & overdue and raft.configuration.is_learners_turn(turn):
                 mask |= bit
-            turn -= 1  # stagger the followers, so that they do not all ack the same heartbeat
+            turn -= 1  # Stagger the followers, so that they do not all ack the same heartbeat.
         return mask
 
     def _complete_majority(self, raft: "Raft", mask: int, overdue: int) -> int:

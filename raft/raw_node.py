@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 # Every member has this incarnation, so a node that has lost its storage needs a new id.
 _INCARNATION = 1
-_RETRY_MS = 10  # pending proposals and reads are ticked at least this often
+_RETRY_MS = 10  # Pending proposals and reads are ticked at least this often.
 # The largest state in bytes. It leaves space for the members and the sessions in a snapshot, which
 # must stay below 2**16 bytes.
 _STATE_MAX = 60_000
@@ -192,14 +192,18 @@ class RawNode:
         self._proposals = Proposals(raft, int.from_bytes(nonce[_EPOCH_BYTES:], "little"))
         self._reads = ReadQueue(raft)
         self._codec = wire.Codec(0, _Checksum(), node_id, _INCARNATION, epoch)
-        self._origin_ms: int | None = None  # the caller's time at which the core's clock is 0
-        self._saved_hard_state = hard_state  # None until the first record is durable
-        self._is_persisting = False  # True from a `Ready` until `advance`
+        # The core's clock is 0 at this time on the caller's clock.
+        self._origin_ms: int | None = None
+        # This is None until the first record is durable.
+        self._saved_hard_state = hard_state
+        # This is True from the moment that a `Ready` is returned until `advance` is called.
+        self._is_persisting = False
         self._needs_tick = True
         # Callbacks are queued until the end of `advance`, where they can safely call this node's
         # methods.
         self._callbacks: list[Callable[[], object]] = []
-        self._frames: list[bytes] = []  # not yet returned by `advance`
+        # `advance` has not returned these frames yet.
+        self._frames: list[bytes] = []
 
         raft.restore(term, vote, entries, snapshot)
         raft.commit(commit_index)
@@ -480,7 +484,7 @@ def _replay(
     first_index = 1
     log = []
     for stored_hard_state, new_snapshot, entries in records:
-        hard_state = tuple(stored_hard_state)  # some formats, such as CBOR, return a list
+        hard_state = tuple(stored_hard_state)  # Some formats, such as CBOR, return a list.
         _, _, commit_index, owner = hard_state
         if owner != node_id:
             raise ValueError("these records belong to node %d, not to node %d" % (owner, node_id))

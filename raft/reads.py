@@ -50,19 +50,21 @@ class _Read:
         deadline_ms: int,
         key: object = None,
     ) -> None:
-        # The follower's (id, incarnation, epoch, request number), or None for a local read.
+        # This is the follower's (id, incarnation, epoch, request number). A local read has None.
         self.requester = requester
         self.level = level
         self.done = done
         self.deadline_ms = deadline_ms
         self.key = key
-        self.index: int | None = None  # the confirmed read index, or None until it is known
-        self.term = 0  # the term in which a leader recorded the index
+        # This is the confirmed read index. It is None until the index is known.
+        self.index: int | None = None
+        # A leader recorded the index in this term.
+        self.term = 0
         # On the leader: `unconfirmed_index` becomes the read index once a majority has acked an
         # AppendEntries newer than `after_seq`.
         self.unconfirmed_index = 0
         self.after_seq = 0
-        # On a follower: the leader that was asked, the request number, and when to retry.
+        # A follower records which leader it has asked, the request number, and when to retry.
         self.leader = codes.NOBODY
         self.request = 0
         self.resend_at_ms = 0
@@ -137,7 +139,7 @@ class ReadQueue:
                 continue
             if read.requester[_REQUESTER_ID] == message.src:
                 if read.requester == requester:
-                    return  # this is a retry of a request that is still pending
+                    return  # This is a retry of a request that is still pending.
                 self._reads.remove(read)
                 break
         deadline_ms = raft.now_ms + raft.settings.absent_ms
@@ -185,7 +187,7 @@ class ReadQueue:
             if raft.role == codes.LEADER:
                 self._confirm(read)
             elif read.requester is not None:
-                return True  # we are no longer the leader; the follower will ask the next one
+                return True  # We are no longer the leader; the follower will ask the next one.
             elif raft.leader != codes.NOBODY:
                 self._ask_leader(read)
 
@@ -196,7 +198,8 @@ class ReadQueue:
                 self._send_read_index(read.requester, read.index)
                 return True
             if raft.applied_index >= read.index:
-                assert read.done is not None  # None only for a follower's request
+                # `done` is None only for a follower's request.
+                assert read.done is not None
                 read.done(codes.COMMITTED)
                 return True
 
@@ -241,7 +244,7 @@ class ReadQueue:
         raft = self.raft
         # Retry a lease read sooner, because the leader answers it in one round trip, not two.
         wait_ms = RESEND_MS // 2 if read.level in _BY_LEASE else RESEND_MS
-        if raft.now_ms < raft.throttled_until_ms:  # the airtime budget is exhausted
+        if raft.now_ms < raft.throttled_until_ms:  # The airtime budget is exhausted.
             if read.level != codes.RENEWAL:
                 return
             wait_ms = 2 * RESEND_MS

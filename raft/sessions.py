@@ -60,7 +60,8 @@ if TYPE_CHECKING:
     from raftnow.raft.interfaces import Buffer, Readable, StateMachine
 
 SESSIONS_MAX = const(24)
-WINDOW = const(16)  # the most commands that one client may have outstanding
+# One client may have at most this many commands outstanding.
+WINDOW = const(16)
 # An entry of commands begins with the fields `session`, `sequence` and `waiting`, of this total
 # size.
 HEAD_SIZE = const(9)
@@ -72,8 +73,11 @@ _NOT_APPLIED = bytes(_RESULT_SIZE)
 _METADATA_SIZE = const(28)
 # Offsets in a session.
 _ID_AT = const(11)
-_OLDEST_AT = const(15)  # the oldest sequence number whose result is still cached
-_USED_AT = const(19)  # the log index of the session's latest entry, for LRU eviction
+# This field holds the oldest sequence number whose result is still cached.
+_OLDEST_AT = const(15)
+# This field holds the log index of the session's latest entry. The session with the lowest index is
+# evicted first.
+_USED_AT = const(19)
 _RESULTS_AT = const(23)
 _PART_BYTES = const(256)
 
@@ -187,16 +191,17 @@ class Sessions:
 
     def __init__(self, state_machine: "StateMachine") -> None:
         self.state_machine = state_machine
-        self._open: dict[int, bytearray] = {}  # {id: session}; at most SESSIONS_MAX
+        # This maps the id of each open session to the session. There are at most SESSIONS_MAX.
+        self._open: dict[int, bytearray] = {}
         self.metadata: tuple[int, ...] = (0,) * 7
 
     def apply(self, index: int, kind: int, data: bytes) -> int | None:
         """Apply the committed entry at `index`.
 
         Returns:
-            The result code of its last command, or of opening the session, or None for other kinds
-            of entry. A duplicate returns the cached result. NO_SESSION means that the session is
-            not open, and this copy was not applied.
+            The result code of the entry's last command, or of opening the session. Other kinds of
+            entry return None. A command that was applied before returns its cached code. NO_SESSION
+            means that the entry's session is not open, so this entry had no effect.
         """
         if kind == COMMAND:
             return self.state_machine.apply(data)
@@ -226,6 +231,7 @@ class Sessions:
             return BAD_COMMAND
 
         pack_into("<I", session, _USED_AT, index)
+        # The client still awaits at most the `waiting` results before `sequence`. Drop older ones.
         _discard_results(session, sequence - waiting)
 
         # Apply each command within the session's window, and cache its result.
@@ -235,7 +241,7 @@ class Sessions:
             at = begin + data[at]
             result_at = _result_offset(session, sequence)
             code, _, _ = _cached_result(session, result_at)
-            if code == 0:  # the command is not a duplicate
+            if code == 0:  # The command is not a duplicate.
                 code = FENCED if is_fenced else self.state_machine.apply(data[begin:at])
                 output = self.state_machine.output if code == COMMITTED else 0
                 _cache_result(session, result_at, code, index, output)
@@ -250,11 +256,11 @@ class Sessions:
             sequence: The command's sequence number.
 
         Returns:
-            (result code, log index, the state machine's output) if the result is cached. Otherwise
-            the index is 0, and the code is 0 if the command has not been applied yet,
-            INDETERMINATE if the client no longer awaits the result and it was discarded, or
-            NO_SESSION if the session is not open. With NO_SESSION, the output is a log index after
-            which the session has applied nothing.
+            (result code, log index, the state machine's output). If no result is cached, the index
+            is 0 and the code gives the reason. The code 0 means that the command has not been
+            applied yet. INDETERMINATE means that the result was discarded, because the client no
+            longer awaits it. NO_SESSION means that the session is not open. In that last case, the
+            third value is a log index after which the session has applied nothing.
         """
         session = self._open.get(session_id)
         if session is None:
@@ -280,7 +286,7 @@ class Sessions:
             return BAD_COMMAND
         session_id = self.session_of(client)
         if session_id:
-            pack_into("<I", self._open[session_id], _USED_AT, index)  # the session is already open
+            pack_into("<I", self._open[session_id], _USED_AT, index)  # The session is already open.
             return COMMITTED
         if len(self._open) == SESSIONS_MAX:
             # Evict the least recently used session.

@@ -81,7 +81,8 @@ class Recovery:
         # Data of a snapshot that is still incomplete.
         self._partial_snapshot: bytearray | None = None
         self._partial_index = 0
-        self._partial_size = 0  # how many bytes of that snapshot were read
+        # This many bytes of the partial snapshot have been read.
+        self._partial_size = 0
 
     def run(self) -> Recovered:
         """Replay all records and return a Recovered. Raises JournalDamaged."""
@@ -126,6 +127,7 @@ class Recovery:
                 rest = storage.read(length + FOOT)
                 is_short = len(rest) < length + FOOT
 
+        # An incomplete or corrupt record is tolerated only if a power cut can have torn it.
         is_complete = len(rest) > 0 and not is_short
         if not is_complete or _crc(head, rest, length) != unpack_from("<I", rest, length)[0]:
             if storage.is_torn(at, is_short):
@@ -207,7 +209,8 @@ class Recovery:
             if partial is None or self._partial_index != index or offset != self._partial_size:
                 raise JournalDamaged("the snapshot at %s has a gap" % self.storage.location(at))
 
-            chunk = payload[size_min:]  # `size_min` is the size of the four fields before the chunk
+            # `size_min` is the size of the four fields before the chunk.
+            chunk = payload[size_min:]
             self._partial_size += len(chunk)
             partial[offset : self._partial_size] = chunk
             if self._partial_size >= total:

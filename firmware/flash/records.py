@@ -10,8 +10,10 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from raftnow.raft.interfaces import Buffer
 
-FULL = const(28)  # the errno of a full flash: ENOSPC, for which MicroPython has no name
-APP_FOLDER = "raftnow-pushed"  # the folder of the apps that were deployed by radio
+# A full flash is reported with the errno ENOSPC. MicroPython has no name for that number.
+FULL = const(28)
+# This folder holds the apps that were deployed by radio.
+APP_FOLDER = "raftnow-pushed"
 # The file that lists which other files were unpacked from the deployed apps.
 UNPACKED_FILES = "raftnow-pushed/files"
 
@@ -19,20 +21,24 @@ UNPACKED_FILES = "raftnow-pushed/files"
 # large: eight of this size fill a sector.
 RECORD_MAX = const(508)
 HEAD = const(9)  # bytes of a record before its payload
-FOOT = const(4)  # bytes after the payload: the CRC-32
+# The payload is followed by a CRC-32 of this many bytes.
+FOOT = const(4)
 # The first byte of a complete record. This byte is programmed last, after the rest of the record.
 MARK = const(0)
 PAYLOAD_MAX = RECORD_MAX - HEAD - FOOT
 
 # The record types, and their payloads.
-HARD_STATE = const(1)  # term u32, vote u32: one record, so that they change atomically
+
+# The payload is term u32 and vote u32. They share a record so that they change atomically.
+HARD_STATE = const(1)
 # The payload is epoch u32, then two settings that the next boot must know: bytes_max u16 and
 # lease_grant_ms u16.
 EPOCH = const(3)
 # One chunk of a snapshot: index u32, term u32, total u16, offset u16, data. The snapshot is valid
 # once all its chunks are written.
 SNAPSHOT = const(4)
-IDENTITY = const(5)  # id u8, incarnation u16, chip u32 of the journal's owner
+# The payload names the journal's owner: id u8, incarnation u16 and chip u32.
+IDENTITY = const(5)
 # The cluster's generation u16 (firmware.node.recovery). It is 1 if there is no such record.
 GENERATION = const(6)
 # The payload is index u32, term u32, kind u8, applied index u32, then length u8 and data for each
@@ -42,11 +48,13 @@ ENTRIES = const(7)
 # index.
 APPLIED = const(8)
 ENTRIES_HEAD = const(13)  # bytes of an ENTRIES payload before its first entry
-CHUNK = PAYLOAD_MAX - 12  # the most snapshot data in one record, after its 12 bytes of fields
+# One record holds at most this many bytes of snapshot data, because its other fields take 12.
+CHUNK = PAYLOAD_MAX - 12
 
-_ENDURANCE = const(100_000)  # erase cycles of a NOR flash sector, according to data sheets
+# According to data sheets, a NOR flash sector survives this many erases.
+_ENDURANCE = const(100_000)
 _YEAR_S = const(31_536_000)
-_ERASES_MIN = const(8)  # the rate of wear is estimated only after this many erases
+_ERASES_MIN = const(8)  # The rate of wear is estimated only after this many erases.
 
 
 class JournalDamaged(Exception):
@@ -65,7 +73,7 @@ def is_marked(byte: int) -> bool:
     """
     ones = 0
     while byte:
-        byte &= byte - 1  # clear the lowest set bit
+        byte &= byte - 1  # Clear the lowest set bit.
         ones += 1
     return ones < 4
 

@@ -44,10 +44,10 @@ _CLOSED = const(29)
 _RECORDS = const(32)
 
 # Sector states.
-_DIRTY = const(0)  # unused, and must be erased
+_DIRTY = const(0)  # The sector is unused, and must be erased.
 _READY = const(1)  # unused and erased
-_TAKEN = const(2)  # part of the current chain, or of the new one that is being written
-_BAD = const(3)  # cannot be erased or read
+_TAKEN = const(2)  # The sector is in the current chain, or in the chain that will replace it.
+_BAD = const(3)  # The sector cannot be erased or read.
 _SPOOLED = const(4)  # lent to the spool
 
 # The fields of an opened sector, as `_scan` returns them.
@@ -59,12 +59,15 @@ _BLOCK_COUNT = const(4)
 _BLOCK_SIZE = const(5)
 _ERASE = const(6)
 
-_AHEAD_AT_BOOT = const(2)  # sectors that are erased in advance at boot
-_RESERVE = const(3)  # erased sectors to keep ready: enough for one compaction
+# At boot, this many sectors are erased in advance.
+_AHEAD_AT_BOOT = const(2)
+# This many erased sectors are kept ready, which is enough for one compaction.
+_RESERVE = const(3)
 # Compaction is due once a chain has grown by this many sectors, because every boot reads the whole
 # chain.
 _GROWTH_MAX = const(6)
-_RUN_MAX = const(512)  # bytes of records that are programmed together
+# Up to this many bytes of records are programmed together.
+_RUN_MAX = const(512)
 # A sector that is unreadable at boot may have the highest serial number. So new sectors skip this
 # many numbers. The gap is larger than all the numbers that can have been used since the newest
 # readable sector was opened, even by incomplete chains.
@@ -73,7 +76,7 @@ _ENOSPC = const(28)
 _EIO = const(5)
 # These zeros are written over a header to invalidate it. They end before the sector's marks.
 _INVALID_HEADER = bytes(_COMPLETE)
-_INVALIDATING_ZEROS = const(8)  # this many zeros after a record's mark invalidate the record
+_INVALIDATING_ZEROS = const(8)  # This many zeros after a record's mark invalidate the record.
 _BLANK = b"\xff" * 128
 _MARK = b"\0"
 
@@ -98,29 +101,37 @@ class RingStorage(WearCounters):
         self._flash = partition
         self._states = bytearray(count)  # each sector's state
         self._erases = array("I", [0] * count)  # each sector's lifetime erase count
-        self._chain = []  # sectors of the current chain, oldest first
+        # `_chain` lists the sectors of the current chain, oldest first.
+        self._chain = []
         # Used only during recovery. For each sector of the chain, this holds the sequence number of
         # the last record before that sector (the header field `before`).
         self._previous_sequences = []
         self._rewriting = False
-        self._replaced = -1  # the newest sector of the chain that is being replaced
+        # `_replaced` is the newest sector of the chain that is being replaced.
+        self._replaced = -1
         self._length_at_rewrite = 1  # length of the chain after the last compaction
-        self._newest = -1  # the sector that is being written
+        # `_newest` is the sector that is being written.
+        self._newest = -1
         self._number = 0  # the serial number in the header of the sector `_newest`
-        self._lent = -1  # the sector that was last lent to the spool
-        self._highest_number = 0  # the highest serial number that any sector has had
+        # `_lent` is the sector that was last lent to the spool.
+        self._lent = -1
+        # `_highest_number` is the highest serial number that any sector has had.
+        self._highest_number = 0
         self._opened = 0  # sectors opened since boot
         self._write_at = SECTOR  # offset of the next record
-        self._run = bytearray(_RUN_MAX)  # buffered records, not yet programmed
+        # Records wait in this buffer until they are programmed.
+        self._run = bytearray(_RUN_MAX)
         self._run_view = memoryview(self._run)
         self._starts = []  # offset of each record in `_run`
         self._run_size = 0  # bytes of all records in `_run`
         self._scratch = bytearray(len(_BLANK))
         self._view = memoryview(self._scratch)
-        self._part = 0  # position in `_chain` of the sector that is being read
+        # The sector that is being read has this position in `_chain`.
+        self._part = 0
         self._buffer = None  # contents of that sector
         self._read_at = 0  # read offset in `_buffer`
-        self._end = 0  # end of the records in `_buffer`; only blank bytes follow
+        # The records in `_buffer` end at this offset. Only blank bytes follow.
+        self._end = 0
 
     def erases_incurred(self) -> int:
         """Return the number of sectors used since boot. Each costs one erase, sooner or later."""
@@ -195,9 +206,10 @@ class RingStorage(WearCounters):
         """Read all sector headers.
 
         Returns:
-            (opened, orphan, torn). `opened` is {number: (sector, previous, before)} for the sectors
-            in use, `orphan` is a sector with records but no valid header or else -1, and `torn`
-            lists the sectors with a torn header.
+            (opened, orphan, torn). `opened` maps the serial number of each opened sector to its
+            position and its header fields `previous` and `before`. `orphan` is the position of a
+            sector that has records but no valid header, or -1 if there is none. `torn` lists the
+            positions of the sectors whose header is torn.
         """
         opened = {}
         orphan = -1
@@ -210,6 +222,8 @@ class RingStorage(WearCounters):
             except OSError:
                 self._set_state(sector, _BAD)
                 continue
+
+            # A sector gets one header after it is erased, and a second one when it is opened.
             was_erased = _has_valid_crc(head, 0, _OPENED) and unpack_from("<I", head)[0] == _MAGIC
             if was_erased:
                 self._erases[sector] = unpack_from("<I", head, 4)[0]
@@ -333,7 +347,7 @@ class RingStorage(WearCounters):
         try:
             self._program(self._newest, begin, bytes(min(_INVALIDATING_ZEROS, SECTOR - begin)))
         except OSError:
-            pass  # if one bit cannot be programmed, the other zeros suffice
+            pass  # If one bit cannot be programmed, the other zeros suffice.
         self._write_at = SECTOR
 
     # Writing.
@@ -348,7 +362,7 @@ class RingStorage(WearCounters):
             self._open(sequence - 1)
         begin = self._run_size
         self._run[begin : begin + size] = record
-        self._run[begin] = 0xFF  # the mark stays blank until `sync` has programmed the record
+        self._run[begin] = 0xFF  # The mark stays blank until `sync` has programmed the record.
         self._starts.append(begin)
         self._run_size += size
         self._write_at += size
@@ -452,7 +466,7 @@ class RingStorage(WearCounters):
         """Return an erased sector. If none is ready, erase one now, which delays the write."""
         while not self.ready:
             if not self.dirty:
-                self.spool.reset(0)  # the journal takes back the spool's sectors
+                self.spool.reset(0)  # The journal takes back the spool's sectors.
             if not self.dirty:
                 raise OSError(_ENOSPC)
             self.forced += 1
@@ -575,12 +589,12 @@ class RingStorage(WearCounters):
         try:
             self._program(sector, 0, _INVALID_HEADER)
         except OSError:
-            pass  # later sectors get higher numbers, so this one is ignored
+            pass  # Later sectors get higher numbers, so this one is ignored.
 
     def _is_blank(self, sector: int, at: int) -> bool:
         """Return True if `sector` is erased from offset `at` to its end."""
         while at < SECTOR:
-            at = min(at, SECTOR - len(_BLANK))  # always read a full chunk, to avoid allocating
+            at = min(at, SECTOR - len(_BLANK))  # Always read a full chunk, to avoid allocating.
             self._flash.readblocks(sector, self._scratch, at)
             if self._scratch != _BLANK:
                 return False

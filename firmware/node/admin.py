@@ -7,15 +7,18 @@ handles them, and `host_ui.client.admin_names` describes them.
 from raftnow.raft.message import const
 
 # The parts of a node's state that a POLL can request. The modules named here define the replies.
-STORE = const(0)  # a range of keys (firmware.store.pages)
+STORE = const(0)  # STORE reads a range of keys (firmware.store.pages).
 MEMBERS = const(1)
 NEIGHBOURS = const(3)  # firmware.node.neighbours
 WEAR = const(4)  # firmware.node.counts
 APP_STATUS = const(5)  # firmware.apps.trial_and_rollback
 GATEWAY_STATUS = const(6)  # firmware.wifi.gateway_appointer
-CORRUPTION = const(7)  # u8: 1 if the store has diverged (firmware.node.corruption), otherwise 0
+# CORRUPTION reads one byte, which is 1 if the store has diverged and 0 otherwise
+# (firmware.node.corruption).
+CORRUPTION = const(7)
 TIME = const(8)  # firmware.services.time_of_day
-LOGS = const(9)  # a piece of the output or of the crash log (firmware.board.console)
+# LOGS reads a piece of the output or of the crash log (firmware.board.console).
+LOGS = const(9)
 SETTINGS_STATUS = const(10)  # firmware.apps.settings
 SETTINGS_VALUES = const(11)  # firmware.apps.settings_files
 RESTARTS = const(12)  # firmware.services.restarts
@@ -32,7 +35,7 @@ ADMIN_GATEWAY_REPORT = const(8)
 ADMIN_CONFIGURE = const(9)
 ADMIN_TURN = const(10)
 ADMIN_WIFI_REPORT = const(11)
-FIRST_FOR_ANY_NODE = const(12)  # from this number on, an operation needs no leader
+FIRST_FOR_ANY_NODE = const(12)  # From this number on, an operation needs no leader.
 ADMIN_RESTART_APP = const(12)
 ADMIN_RESTART = const(13)
 ADMIN_DIVERGED = const(14)
@@ -50,4 +53,5 @@ BAD_CHANGE = const(29)
 NOT_NOW = const(30)
 NO_FAULTS = const(31)
 MAY_NOT_VOTE = const(32)
-DIVERGED = const(33)  # also the answer to a POLL for a linearizable read of the store
+# DIVERGED is also the answer to a POLL for a linearizable read of the store.
+DIVERGED = const(33)

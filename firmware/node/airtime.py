@@ -32,9 +32,11 @@ class Airtime:
 
     def __init__(self, percent: int, rate: str) -> None:
         self._rate = rate
-        self._us_per_ms = 10 * percent  # the airtime that is earned in each millisecond
+        # The node earns this much airtime in each millisecond.
+        self._us_per_ms = 10 * percent
         self._capacity_us = self._us_per_ms * _DEPTH_MS  # the bucket's capacity
-        self._credit_us = self._capacity_us  # the airtime that is left; negative while in debt
+        # This much airtime is left. The value is negative while the node has overspent.
+        self._credit_us = self._capacity_us
         self._refilled_ms = 0
         self.copies = 0
 

@@ -10,12 +10,13 @@ has restarted exchanges HELLOs before it can be elected, so the time lasts as lo
 
 from raftnow.raft.message import const
 
-_MASK = const(0x3FFFFFFF)  # cluster time wraps at 2**30 ms (12.4 days), like time.ticks_ms()
+_MASK = const(0x3FFFFFFF)  # Cluster time wraps at 2**30 ms (12.4 days), like time.ticks_ms().
 _HALF = const(0x20000000)
 # If two cluster times differ by more than this, they have different time bases or a clock is
 # faulty.
 _JUMP_MS = const(1000)
-_BEATS = const(4)  # number of heartbeats from which the least delayed one is chosen
+# The clock follows the least delayed of this many heartbeats.
+_BEATS = const(4)
 
 
 def difference(a: int, b: int) -> int:
@@ -34,8 +35,10 @@ class ClusterClock:
     def __init__(self) -> None:
         self.base_term = 0
         self._offset_ms = 0  # cluster time minus local time
-        self._beats = 0  # heartbeats since the offset was last set
-        self._least_delay_ms = 0  # smallest delay among those heartbeats, by our estimate
+        # This many heartbeats have arrived since the offset was last set.
+        self._beats = 0
+        # This is the smallest delay that we have estimated for any of those heartbeats.
+        self._least_delay_ms = 0
 
     def at(self, now_ms: int) -> int:
         """Return the cluster time at local time `now_ms`, in ms modulo 2**30."""
@@ -77,7 +80,7 @@ class ClusterClock:
         """
         has_no_base = not self.base_term
         if not base_term:
-            return  # the sender knows no cluster time
+            return  # The sender knows no cluster time.
         if (
             has_no_base
             or base_term < self.base_term

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 # in its acks. So the number must be large enough that every node sends an ack between two
 # checkpoints, even at peak throughput.
 CHECK_ENTRIES = const(32)
-_PAUSE_MS = const(250)  # writes have paused if nothing is applied for this long
+_PAUSE_MS = const(250)  # Writes have paused if nothing is applied for this long.
 # A store can be damaged even without writes, so an idle node takes a checkpoint this often.
 _IDLE_MS = const(1000)
 
@@ -53,7 +53,8 @@ class CorruptionCheck:
     index = 0
     digest = 0
     _applied_index = 0  # the applied index at the last tick
-    _repair_ms = 0  # when a requested repair may begin; 0 if none is requested
+    # A requested repair may begin at this time. The value is 0 if no repair is requested.
+    _repair_ms = 0
 
     def __init__(
         self,
@@ -68,7 +69,8 @@ class CorruptionCheck:
         self._restart = restart
         # Only the leader uses these two. `_digests` maps an identity to its digest at `index`.
         self._digests: dict[int, int] = {}
-        self._notified: list[int] = []  # the identities that were told that they have diverged
+        # The nodes with these identities have been told that they have diverged.
+        self._notified: list[int] = []
         replica.on_poll(admin.CORRUPTION, lambda: b"\1" if replica.is_diverged else b"\0")
         replica.on_admin(admin.ADMIN_DIVERGED, lambda sender, index: self.mark_diverged())
         replica.on_admin(admin.ADMIN_REPAIR, lambda sender, argument: self.repair())

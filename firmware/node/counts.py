@@ -19,14 +19,17 @@ TRANSPORT_DROP_REASONS = (
     "settings",
 )
 WEAR = (
-    "years",  # flash lifetime at the current rate; 0 if over 1000 or not yet known
+    # The flash lasts this many years at the current rate of wear. The value is 0 if the estimate is
+    # over 1000 or not yet known.
+    "years",
     "sectors",  # sectors in the journal
     "ready",  # sectors erased in advance
     "dirty",  # sectors awaiting a background erase
-    "bad",  # sectors that cannot be erased or read
+    "bad",  # This many sectors cannot be erased or read.
     "erases",
-    "lifetime erases",  # erases since the flash was new, as far as the node knows
-    "forced",  # erases that a write had to wait for
+    # The node knows of this many erases since the flash was new.
+    "lifetime erases",
+    "forced",  # An erase is forced if a write has to wait for it.
     "records",
     "bytes",
     "saves",  # synchronous writes

@@ -33,7 +33,7 @@ _SLEEP_MAX_MS = const(5)  # the longest sleep within a step
 # A deferred job blocks the node, so a leader sends a heartbeat first. It skips that heartbeat if it
 # has sent one within this time.
 _FRESH_MS = const(5)
-_RETRY_MS = const(25)  # pending proposals and reads are ticked at least this often
+_RETRY_MS = const(25)  # Pending proposals and reads are ticked at least this often.
 
 
 class Driver:
@@ -57,9 +57,13 @@ class Driver:
         self._corruption = corruption
         self._storage = persistence.journal.storage
         self._clock_ms = replica.now_ms
-        self._due_ms = 0  # the deadline of the core's timers; the services use `replica.due_ms`
-        self._retry_ms = 0  # when to tick the pending proposals and reads; 0 if there are none
-        self._job_ms = 0  # when the next step of a deferred job may run
+        # The core's timers are due at this time. The services have their own deadline,
+        # `replica.due_ms`.
+        self._due_ms = 0
+        # The pending proposals and reads are next ticked at this time. It is 0 if none is pending.
+        self._retry_ms = 0
+        # The next step of a deferred job may run at this time.
+        self._job_ms = 0
 
     def start(self) -> None:
         """Start the node. From now on, the caller must call `step`."""
@@ -83,7 +87,7 @@ class Driver:
 
         Returns:
             The deadline for the next call, in ms of `Replica.now_ms`. Call earlier if a frame
-            arrives, or `idle_ms` says so.
+            arrives, or if `idle_ms` returns a shorter wait.
 
         Raises:
             firmware.node.recovery.MustRejoin: The cluster was recovered without this node.
@@ -128,6 +132,7 @@ class Driver:
         """Run the timers of the services, then those of the core. This is a part of `run_core`."""
         raft = self.raft
         replica = self.replica
+        # Throttle the core until both the airtime budget and the pacing allow it to send again.
         airtime_free_ms = now_ms + self.transport.airtime.wait_ms(now_ms)
         raft.throttle(max(airtime_free_ms, self.transport.pacing.next_ms))
         if now_ms >= replica.due_ms:
@@ -239,7 +244,7 @@ class Driver:
         now_ms = self._clock_ms()
         # The time since this step polled the radio serves as an estimate of how long a step takes.
         if ack_state.due_ms - now_ms >= min(now_ms - self.transport.polled_ms, _SLEEP_MAX_MS):
-            return False  # there is time for another step before the slot
+            return False  # There is time for another step before the slot.
         self.transport.radio.sleep_us(1000 * max(0, ack_state.due_ms - now_ms))
         return True
 
@@ -275,7 +280,7 @@ class Driver:
         if idle_ms <= 0 or self.expects_frames():
             return 0
         if self.replica.due_ms < self._due_ms - _AWAKE_MS:
-            return idle_ms  # the next deadline is a service's, so the chip need not wake early
+            return idle_ms  # The next deadline is a service's, so the chip need not wake early.
         return idle_ms - _AWAKE_MS if idle_ms > _AWAKE_MS else 0
 
     def is_quiet(self) -> bool:

@@ -37,14 +37,17 @@ if TYPE_CHECKING:
     from raftnow.raft.core import Raft
     from raftnow.raft.message import Message
 
-_HELLO_MIN_MS = const(100)  # the first interval between the HELLOs of a node that has not joined
+# A node that has not joined starts with this interval between its HELLOs.
+_HELLO_MIN_MS = const(100)
 _HELLO_MAX_MS = const(1600)  # the longest such interval
 _TRIES_PER_DOUBLING = const(8)
 _TRIES_MAX = const(64)
 _RIVALS_MAX = const(12)
-_JITTER_MS = const(30)  # so that nodes that are powered on together do not send at the same time
+# Jitter keeps nodes that are powered on together from sending at the same time.
+_JITTER_MS = const(30)
 _ASK_MS = const(1000)  # the shortest interval between two requests for an unknown peer's HELLO
-_ABSENT_TIMEOUTS = const(4)  # a node that is silent for this many maximum election timeouts is gone
+# A node that is silent for this many maximum election timeouts is gone.
+_ABSENT_TIMEOUTS = const(4)
 
 
 class Joining:
@@ -89,14 +92,19 @@ class Joining:
         self.is_participating = state == frame_types.JOINED
         self.chip = chip
         self.waiting_ids = {raft.id}
-        self._initial_states = {}  # {id: NEW or READY} of the other initial voters
+        # This maps the ids of the other initial voters to their states, NEW or READY.
+        self._initial_states = {}
         self._bootstrap_until_ms = 0
         self._tries = 0
-        self._rivals = 0  # recent HELLOs of other nodes that wait to be admitted
+        # This counts the recent HELLOs of other nodes that are waiting to be admitted.
+        self._rivals = 0
         self._hello_at_ms = 0
-        self._retry_ms = 0  # when to send the next HELLO if a leader is in range
+        # If a leader is in range, the next HELLO is sent at this time.
+        self._retry_ms = 0
         self._ask_at_ms = 0
-        self._admitted = {}  # leader only: {id: (assigned incarnation, node's epoch, our term)}
+        # A leader records here the nodes that it has admitted. Each id maps to the tuple (assigned
+        # incarnation, node's epoch, our term).
+        self._admitted = {}
         replica.route(frame_types.HELLO, FROM_NODES | FROM_CLIENTS, self.on_hello)
         replica.route(frame_types.WELCOME, FROM_NODES, self._on_welcome)
 
@@ -126,18 +134,18 @@ class Joining:
         other, so that an election needs no handshake.
         """
         if self.state == frame_types.LOST:
-            return message.type == codes.APPEND  # a lost node needs only the leader
+            return message.type == codes.APPEND  # A lost node needs only the leader.
         raft = self.raft
         if message.type != frame_types.HELLO or raft.role == codes.LEADER:
             return True
         if message.state == frame_types.LOST:
-            return False  # only the leader can admit the sender
+            return False  # Only the leader can admit the sender.
         voters = raft.configuration.voters
         name = name_in(message)
         return (
             0 < len(raft.configuration.members) <= VOTERS_MAX  # the cluster is small
             or (message.sender in voters and raft.identity in voters)
-            or self._names.get(message.src, name) != name  # the sender has been renamed
+            or self._names.get(message.src, name) != name  # The sender has been renamed.
         )
 
     def has_other_settings(self, hello: "Message") -> bool:
@@ -163,19 +171,19 @@ class Joining:
     def on_hello(self, message: "Message") -> None:
         """Handle a HELLO, in which another node announces its state."""
         if message.src >= codes.FIRST_CLIENT_ID:
-            return  # a client's HELLO only completes its handshake
+            return  # A client's HELLO only completes its handshake.
         now_ms = self.raft.now_ms
         for handler in self._replica.hello_handlers:
             handler(now_ms)
         self._replica.schedule(self)
         is_from_leader = message.src == self.raft.leader
         self._clock.on_hello(message.time_ms, message.base_term, is_from_leader, now_ms)
-        if message.state != frame_types.LOST:  # a lost node's id may belong to another node
+        if message.state != frame_types.LOST:  # A lost node's id may belong to another node.
             self._names[message.src] = name_in(message)
 
         if self.state == frame_types.JOINED:
             if message.state == frame_types.NEW or message.state == frame_types.READY:
-                self._peers.answer(message, now_ms)  # tell the sender that the cluster exists
+                self._peers.answer(message, now_ms)  # Tell the sender that the cluster exists.
             if self.raft.role == codes.LEADER:
                 self._admit(message)
         elif self.state != frame_types.LOST:
@@ -285,13 +293,14 @@ class Joining:
         if self.state != frame_types.READY:
             return
 
+        # The bootstrap ends when an election has begun, its time is up, or all voters are ready.
         others_ready = list(self._initial_states.values()).count(frame_types.READY)
         has_election_begun = raft.term > 0 or raft.log.last_index > 0
         if has_election_begun or now_ms >= self._bootstrap_until_ms:
             self.state = frame_types.JOINED
         elif others_ready + 1 == len(initial.voters):
             self.state = frame_types.JOINED
-            raft.postpone_election(now_ms)  # all voters are ready, so start the election timer now
+            raft.postpone_election(now_ms)  # All voters are ready, so start the election timer now.
             self._peers.schedule_hello(now_ms)
 
     # The leader's side.
@@ -318,7 +327,7 @@ class Joining:
             pass
 
     def _give_identity(self, message: "Message", incarnation: int, chip: int) -> None:
-        """Add the sender as a learner with a new incarnation. A later HELLO gets the WELCOME.
+        """Add the sender as a learner with a new incarnation, or welcome it if that is done.
 
         If the sender restarts before the WELCOME, it gets yet another incarnation. `incarnation`
         and `chip` are what the configuration now records for the sender's id.

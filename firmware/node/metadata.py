@@ -7,12 +7,20 @@ indexes into that tuple. In every field, 0 means none.
 from raftnow.raft.message import const
 
 CHANNEL = const(0)  # the radio channel (firmware.services.channels)
-APP = const(1)  # identifies the app that all nodes run (firmware.apps.trial_and_rollback)
-PREVIOUS_APP = const(2)  # identifies the previous app; may carry the flag ON_TRIAL
-GATEWAY = const(3)  # the active MQTT gateway: node id | appointment number << 8
-SETTINGS = const(4)  # identifies the pushed settings of all nodes (firmware.apps.settings)
-PREVIOUS_SETTINGS = const(5)  # identifies the previous settings; may carry the flag ON_TRIAL
-TURN = const(6)  # the node that may restart to change its settings: node id | serial number << 8
+# APP identifies the app that all nodes run (firmware.apps.trial_and_rollback).
+APP = const(1)
+# PREVIOUS_APP identifies the previous app. Its value may carry the flag ON_TRIAL.
+PREVIOUS_APP = const(2)
+# GATEWAY names the active MQTT gateway. The low byte is the node's id, and the higher bits are the
+# number of the appointment.
+GATEWAY = const(3)
+# SETTINGS identifies the pushed settings of all nodes (firmware.apps.settings).
+SETTINGS = const(4)
+# PREVIOUS_SETTINGS identifies the previous settings. Its value may carry the flag ON_TRIAL.
+PREVIOUS_SETTINGS = const(5)
+# TURN names the node that may restart to change its settings. The low byte is the node's id, and
+# the higher bits are a serial number.
+TURN = const(6)
 
 # This flag is set while a push is on trial. Nodes can roll the push back only during that time.
 ON_TRIAL = const(1 << 29)

@@ -15,14 +15,15 @@ if TYPE_CHECKING:
 
 LINK = "<BbHH"
 _LINK_SIZE = const(6)
-_SENDERS_MAX = const(24)  # as many senders as fit in one Status frame
+# This many senders fit in one Status frame.
+_SENDERS_MAX = const(24)
 _COUNTER_MAX = const(0xFFFF)  # the largest value of a 16-bit counter
-_RSSI_FRAMES = const(8)  # the RSSI is averaged over about this many frames
+_RSSI_FRAMES = const(8)  # The RSSI is averaged over about this many frames.
 
 # Indexes into a sender's statistics. They are kept in a list, which is smaller than an object.
 _EPOCH = const(0)
 _COUNT = const(1)  # the `count` of the sender's last frame
-_RSSI_SUM = const(2)  # the average RSSI, times _RSSI_FRAMES
+_RSSI_SUM = const(2)  # This field holds the average RSSI multiplied by _RSSI_FRAMES.
 _RECEIVED = const(3)
 _MISSED = const(4)
 
@@ -32,12 +33,13 @@ class Neighbours:
 
     def __init__(self) -> None:
         self._senders = {}  # {id: statistics}
-        self.is_listening = False  # while False, the transport skips frames addressed to others
+        # While this is False, the transport skips frames that are addressed to other nodes.
+        self.is_listening = False
 
     def note(self, message: "Message", rssi: int, is_copy: bool = False) -> None:
         """Record an authentic frame that was received at `rssi` dBm, or as a relay node's copy."""
         if message.type == DISCOVER or message.type == ANNOUNCE:
-            return  # these have a separate `count` (raft.wire.Codec)
+            return  # Such frames have a separate `count` (raft.wire.Codec).
         if message.src >= FIRST_CLIENT_ID:
             return
         stats = self._senders.get(message.src)
@@ -45,17 +47,18 @@ class Neighbours:
             if len(self._senders) == _SENDERS_MAX:
                 # No cluster has this many nodes, so some senders no longer exist. Start over.
                 self._senders.clear()
-            stats = [-1, 0, 0, 0, 0]  # no frame has the epoch -1
+            stats = [-1, 0, 0, 0, 0]  # No frame has the epoch -1.
             self._senders[message.src] = stats
 
         # `count` numbers the sender's frames modulo 256, so `gap` is the number of frames missed.
         gap = (message.count - stats[_COUNT] - 1) & 0xFF
         if message.epoch != stats[_EPOCH]:
             stats[_EPOCH] = message.epoch
-            gap = 0  # the sender is new or may have restarted, so its last `count` means nothing
+            gap = 0  # The sender is new or may have restarted, so its last `count` means nothing.
         stats[_COUNT] = message.count
         stats[_MISSED] += gap
 
+        # The statistics describe the direct link, so a relayed copy counts as a missed frame.
         if is_copy:
             stats[_MISSED] += 1
         elif stats[_RECEIVED] == 0:

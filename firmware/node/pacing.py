@@ -42,10 +42,12 @@ class Pacing:
         self._replica = replica
         self._raft = raft
         # The leader's state.
-        self._demanded_ms = 0  # the gap that the leader demands; 0 without overload
-        self._late_requests = 0  # requests that have waited too long in this period
+        # As the leader, we demand this gap. It is 0 unless we are overloaded.
+        self._demanded_ms = 0
+        # This many requests have waited too long in the current period.
+        self._late_requests = 0
         # A follower's state.
-        self._gap_ms = 0  # the gap that the leader has last demanded
+        self._gap_ms = 0  # This is the gap that the leader has last demanded.
         self._until_ms = 0  # when that demand expires
         replica.on_admin(ADMIN_PACE, self._on_pace)
 

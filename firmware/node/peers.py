@@ -46,8 +46,10 @@ if TYPE_CHECKING:
 
 _ECHO = "<BHBBI"
 _ECHO_SIZE = const(9)
-_ECHOES_MAX = const(20)  # as many as fit in a HELLO, beside the longest name
-_CAPACITY = NODES_MAX + 8  # all nodes, and some clients
+# This many echoes fit in a HELLO that carries the longest possible name.
+_ECHOES_MAX = const(20)
+# There is room for all nodes and for some clients.
+_CAPACITY = NODES_MAX + 8
 # A client's frame may arrive this late, because the network between it and a node may be slow.
 _CLIENT_AGE_MAX_MS = const(2000)
 # Clocks drift apart, so a peer's verification expires after this time. At 100 ppm, the drift is
@@ -55,16 +57,16 @@ _CLIENT_AGE_MAX_MS = const(2000)
 VERIFIED_MS = const(600_000)
 _JITTER_MS = const(30)
 _PAUSE_MS = const(50)  # minimum interval between HELLOs
-_ANSWER_MS = const(200)  # a busy peer may take this long to respond to a challenge
+_ANSWER_MS = const(200)  # A busy peer may take this long to respond to a challenge.
 _INTERVAL_MS = const(400)
 _BURST = const(7)
-_TRIES = const(3)  # at most this many HELLOs of a burst are spent on unanswered challenges
+_TRIES = const(3)  # At most this many HELLOs of a burst are spent on unanswered challenges.
 
 # Indexes into the record of a verified peer. The record is a list, which is smaller than an object.
 _EPOCH = const(0)
 _NEWEST_SEQ = const(1)  # highest seq accepted so far
-_AHEAD_MS = const(2)  # upper bound on how far the peer's clock is ahead of ours
-_VERIFIED_AT_MS = const(3)  # our clock when that bound was proven
+_AHEAD_MS = const(2)  # The peer's clock is at most this far ahead of ours.
+_VERIFIED_AT_MS = const(3)  # The bound _AHEAD_MS was proven at this time on our clock.
 
 # Fields of an echo that is queued for our next HELLO.
 _SEQ = const(0)
@@ -115,7 +117,7 @@ def find_echo(hello: "Message", codec: "Codec") -> tuple[int, int] | None:
     for src, epoch, asks, seq in _unpack(hello.data):
         # A pure challenge, with epoch and `seq` 0, matches any epoch.
         if src == codec.src and (epoch == codec.epoch or epoch == seq == 0):
-            if own_echo is not None:  # merge this echo with the earlier one
+            if own_echo is not None:  # Merge this echo with the earlier one.
                 seq = max(seq, own_echo[_SEQ])
                 asks = asks or own_echo[_ASKS]
             own_echo = (seq, asks)
@@ -151,22 +153,28 @@ class Peers:
         self._age_max_ms = age_max_ms
         self._random_below = random_below
         self._epoch = codec.epoch
-        # {identity: record of the peer}. `_verify` limits it to _CAPACITY entries.
+        # This maps each verified peer's identity to its record. `_verify` limits it to _CAPACITY
+        # entries.
         self._verified = {}
         # To be verified, an unknown peer must echo a `seq` of ours above this one. An older echo
         # may be a replay from a peer that we have forgotten.
         self._forgotten_seq = -1
-        # {(id, epoch): echo} for our next HELLO. `_add_echo` limits it to _ECHOES_MAX entries.
+        # These are the echoes for our next HELLO, keyed by (id, epoch). `_add_echo` keeps at most
+        # _ECHOES_MAX of them.
         self._echoes = {}
-        self._offered = 0  # how many echoes were offered for that HELLO, including dropped ones
+        # This many echoes were offered for the next HELLO, including those that were dropped.
+        self._offered = 0
         self.due_ms = None
-        self._is_hello_forced = False  # send the next HELLO even if it has no echo
+        # If this is True, the next HELLO is sent even if it has no echo.
+        self._is_hello_forced = False
         # The next HELLO is exempt from the rate limit if no replay can have triggered it.
         self._is_exempt = False
         self._sent_seq = 0  # the `seq` of our last HELLO
         self._next_ms = 0  # earliest time of our next HELLO
-        self._ask_ms = 0  # earliest time of a HELLO that only challenges
-        self._refilled_ms = 0  # when the rate limit allows a full burst again
+        # A HELLO that only challenges is not sent before this time.
+        self._ask_ms = 0
+        # From this time on, the rate limit allows a full burst again.
+        self._refilled_ms = 0
 
     def drop_reason(self, message: "Message", now_ms: int, asks: bool = True) -> str | None:
         """Check that the authentic frame `message` is fresh, and process its echoes.
@@ -194,7 +202,7 @@ class Peers:
         elif not self._accept(message, peer, now_ms):
             peer = None
         if asks and not _is_recently_verified(peer, self.codec.clock(now_ms)):
-            self._echo(message, now_ms, True, False)  # challenge the sender, within the rate limit
+            self._echo(message, now_ms, True, False)  # Challenge the sender, within the rate limit.
         return "unverified" if peer is None else None
 
     def proof_ages_ms(self, now_ms: int) -> list[int]:
@@ -248,7 +256,7 @@ class Peers:
         age_max_ms = self._age_limit_ms(message)
         if age_ms > age_max_ms or clock_ms - peer[_VERIFIED_AT_MS] >= VERIFIED_MS:
             return False
-        if age_ms < -age_max_ms:  # one of the clocks has jumped
+        if age_ms < -age_max_ms:  # One of the clocks has jumped.
             self._forget(message.sender, clock_ms)
             return False
         # A frame cannot arrive before it is sent. So a negative age means that the peer's clock is
@@ -276,14 +284,14 @@ class Peers:
         """
         age_max_ms = self._age_limit_ms(message)
         if clock_ms - echoed_ms > age_max_ms:
-            return  # the frame may be a replay
+            return  # The frame may be a replay.
 
         verified = self._verified
         peer = verified.get(message.sender)
         ahead_ms = message.seq - echoed_ms
         if peer is None:
             if echoed_ms <= self._forgotten_seq:
-                return  # the frame may be a replay from a peer that we have forgotten
+                return  # The frame may be a replay from a peer that we have forgotten.
             if len(verified) == _CAPACITY:
                 least_recent = min(verified, key=lambda sender: _newest_sent_ms(verified[sender]))
                 self._forget(least_recent, clock_ms)
@@ -294,11 +302,12 @@ class Peers:
             # Without that proof, accept the new epoch only if we sent the echoed frame well after
             # the peer's last frame of the known epoch.
             if not is_later_boot and echoed_ms <= _newest_sent_ms(peer) + age_max_ms:
-                return  # the frame may be from an earlier boot
+                return  # The frame may be from an earlier boot.
 
         peer = self._peer_of(message)
-        # `ahead_ms` is a new bound on how far the peer's clock is ahead of ours. Keep the old bound
-        # instead if it is recent, is no higher, and does not give this frame a negative age.
+        # The peer sent this frame between `echoed_ms` and now. So its clock is ahead of ours by at
+        # least `message.seq - clock_ms`, and by at most `ahead_ms`. If the recorded bound lies in
+        # that range and was proven recently, keep it. Otherwise replace it with `ahead_ms`.
         is_known_tighter = (
             peer is not None and message.seq - clock_ms <= peer[_AHEAD_MS] <= ahead_ms
         )
@@ -323,7 +332,8 @@ class Peers:
 
     def ask(self, member: int, now_ms: int) -> None:
         """Ask the node with id `member` for a HELLO."""
-        self._add_echo(member, 0, 0, True, False)  # a challenge that echoes no frame
+        # Queue a challenge that echoes no frame.
+        self._add_echo(member, 0, 0, True, False)
         self._schedule(max(now_ms, self._ask_ms), is_exempt=False)
 
     def schedule_hello(self, now_ms: int) -> None:
@@ -359,6 +369,7 @@ class Peers:
             return
         self._offered += 1
         if len(echoes) == _ECHOES_MAX:
+            # Draw the echo to replace. If the slot is past the end, the new echo is dropped.
             slot = self._random_below(_ECHOES_MAX if is_exempt else self._offered)
             if slot >= _ECHOES_MAX:
                 return
@@ -387,7 +398,7 @@ class Peers:
         """Move the queued echoes into `hello`, which is about to be sent.
 
         Returns:
-            The (id, epoch) of each peer for which it echoes a frame.
+            The (id, epoch) of each peer whose frame `hello` echoes.
         """
         echoes = self._echoes
         self._echoes = {}
@@ -403,7 +414,7 @@ class Peers:
         hello.data = b"".join(
             [_pack(src, epoch, asks, seq) for (src, epoch), (seq, asks) in echoes.items()]
         )
-        if len(echoes) == 1 and not self._is_hello_forced:  # a forced HELLO is for all nodes
+        if len(echoes) == 1 and not self._is_hello_forced:  # A forced HELLO is for all nodes.
             # The HELLO concerns only one peer. If either side is a client, address the HELLO to
             # that peer, so that other nodes can skip it.
             only_src = hello.data[0]

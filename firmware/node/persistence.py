@@ -43,7 +43,8 @@ class Persistence:
         self._raft = raft
         self._identity = identity
         self._erase_at_ms = 0
-        self._applied_due_ms = None  # when to persist the applied index; None if it is durable
+        # The applied index is to be persisted at this time. None means that it is already durable.
+        self._applied_due_ms = None
 
     def save(self) -> None:
         """Make the core's changes durable (Figure 2)."""

@@ -12,11 +12,12 @@ if TYPE_CHECKING:
     from raftnow.raft.core import Raft
 
 _AGE_MAX_MS = const(300)
-_HOLD_MS = const(1000)  # a probing node withholds its vote this long: enough for ten challenges
+# A probing node withholds its vote for this long, which is enough for ten challenges.
+_HOLD_MS = const(1000)
 
 # What a frame reveals about a later generation.
 NOTHING = const(0)
-ASKED = const(1)  # the frame may be a replay, so we have sent a challenge
+ASKED = const(1)  # The frame may be a replay, so we have sent a challenge.
 HAS_LEADER = const(2)
 
 
@@ -41,7 +42,8 @@ class Probe:
         """Examine the radio's frame, whose header carries the later generation's hash `cluster`.
 
         Returns:
-            NOTHING, ASKED or HAS_LEADER.
+            NOTHING if the frame is ignored, or HAS_LEADER if it proves that the later generation
+            has a leader. Otherwise the result is ASKED, and the proof is still awaited.
         """
         self._codec.cluster = cluster
         message = self._message
@@ -49,7 +51,7 @@ class Probe:
         if reason is not None or message.src >= codes.FIRST_CLIENT_ID:
             return NOTHING
         if message.type == frame_types.HELLO and message.state != frame_types.JOINED:
-            return NOTHING  # the sender may be probing, just as we are
+            return NOTHING  # The sender may be probing, just as we are.
 
         # An ack also shows that there is a leader, which may be out of our range.
         shows_leader = message.type in (codes.APPEND, codes.ACK)
@@ -80,7 +82,7 @@ class Probe:
         hello.term = 0
         hello.state = frame_types.NEW
         hello.chip = self._chip
-        hello.bytes_max = 0  # 0 makes the receiver skip the comparison of settings
+        hello.bytes_max = 0  # 0 makes the receiver skip the comparison of settings.
         self._peers.fill(hello, now_ms)
         codec.now_ms = now_ms
         self._radio.send(self._out[: codec.encode(hello, self._out)])

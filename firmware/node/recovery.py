@@ -22,7 +22,8 @@ if TYPE_CHECKING:
     from raftnow.firmware.interfaces import NodeRadio
     from raftnow.raft.core import Raft
 
-_GENERATIONS = const(9)  # generations that a node recognises, including its own
+# A node recognises this many generations, including its own.
+_GENERATIONS = const(9)
 
 
 class MustRejoin(Exception):
@@ -56,7 +57,8 @@ class LaterGenerations:
         self._hashes = [
             cluster_hash(network_name(name, current + i)) for i in range(1, _GENERATIONS)
         ]
-        self._probe = None  # created on first contact with a later generation, to save memory
+        # To save memory, the probe is only created on first contact with a later generation.
+        self._probe = None
 
     def on_frame(self, length: int, now_ms: int) -> None:
         """Examine a frame that carries another cluster's hash.

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from raftnow.raft.message import Message
 
 _REVIEW_BEATS = const(2)  # heartbeat periods between two runs of the timers
-_SMALL_CLUSTER = const(5)  # in a cluster of up to this many nodes, all may relay at once
+_SMALL_CLUSTER = const(5)  # In a cluster of up to this many nodes, all may relay at once.
 _VOTES = (codes.VOTE_REQUEST, codes.VOTE)
 
 
@@ -109,11 +109,11 @@ class Relay:
         if frame[TYPE_AT] >= COPY:
             frame[TYPE_AT] -= COPY
             self.is_copy = True
-            self.alert_ms = 0  # the next frame must be inspected too, to reset `is_copy`
+            self.alert_ms = 0  # The next frame must be inspected too, to reset `is_copy`.
             if self._peers.is_duplicate(frame):
                 return False
         elif self.alert_ms > now_ms:
-            return True  # the frame is an original, and no role needs to see it
+            return True  # The frame is an original, and no role needs to see it.
         elif now_ms < self.census.until_ms:
             self.is_needed = self.census.uncounted_bit(sender_of(frame)) > 0
 
@@ -202,7 +202,7 @@ class Repeater:
 
     def review(self, now_ms: int) -> None:
         """Forget the requests that have expired. A leader relays nothing."""
-        if self.relays:  # this test saves the allocation of an empty list below
+        if self.relays:  # This test saves the allocation of an empty list below.
             if self._raft.role == codes.LEADER:
                 self.relays.pop(self._raft.id, None)
             for node_id in list(self.relays):
@@ -234,8 +234,10 @@ class StuckElection:
         self._raft = raft
         self._joining = joining
         self._repeater = repeater
-        self._stuck_ms = 0  # when the election counts as stuck; 0 while there is a leader
-        self._turn_ms = 0  # when to decide again whether to relay
+        # From this time on, the election counts as stuck. The value is 0 while there is a leader.
+        self._stuck_ms = 0
+        # At this time, the node decides again whether to relay.
+        self._turn_ms = 0
         # If this node wins with relayed votes, it postpones stepping down for lack of acks until
         # this time (see `review`).
         self._grace_until_ms = 0
@@ -293,7 +295,7 @@ class StuckElection:
         # for would mislead that choice, so this node stops relaying. The exception is a node
         # without an identity: the leader cannot admit it without the far voters. Such a node must
         # keep relaying unasked, because it sends no acks and so is never chosen.
-        has_identity = raft.identity != raft.id  # with incarnation 0, `identity` equals `id`
+        has_identity = raft.identity != raft.id  # With incarnation 0, `identity` equals `id`.
         if self.is_stuck(now_ms) and has_identity:
             self._repeater.relays.pop(raft.id, None)
         self._stuck_ms = 0
@@ -320,7 +322,8 @@ class Census:
         self.until_ms = 0
         self.ack_flags = 0
         self._raft = raft
-        self._in_range = 0  # bit mask of the voters that were heard directly in this round
+        # This mask has a bit for each voter that was heard directly in this round.
+        self._in_range = 0
         self._round_end_ms = 0
 
     def extend(self, beats: int, now_ms: int, needs_relay: bool = False) -> None:

@@ -34,16 +34,16 @@ FROM_NODES = const(1)
 FROM_CLIENTS = const(2)
 
 # The events that can wake a service: the bits of `Service.wakes_on`.
-APPLIED = const(1)  # entries or a snapshot were applied
-METADATA = const(2)  # the metadata have changed, or entries were applied after an election
-LEADER_CHANGE = const(4)  # the term or the known leader has changed
+APPLIED = const(1)  # Entries or a snapshot were applied.
+METADATA = const(2)  # The metadata have changed, or entries were applied after an election.
+LEADER_CHANGE = const(4)  # The term or the known leader has changed.
 UNKNOWN_PEER = const(8)  # `raft.unknown_peer` has been set
 
-IDLE_MS = const(60_000)  # a service without work returns `now_ms + IDLE_MS`
+IDLE_MS = const(60_000)  # A service without work returns `now_ms + IDLE_MS`.
 # A failed leadership transfer can cost an election, so `yield_leadership` pauses between attempts.
 # This is the first pause.
 _YIELD_PAUSE_MS = const(6000)
-_YIELD_DOUBLINGS_MAX = const(9)  # the pause grows to 51 minutes
+_YIELD_DOUBLINGS_MAX = const(9)  # The pause grows to 51 minutes.
 # The pause is reset to _YIELD_PAUSE_MS if no attempt is made for this long after a pause has ended.
 _YIELD_FORGOTTEN_MS = const(60_000)
 # The time of an event that never happened. The clock starts at 0, so 0 would look recent at boot.
@@ -120,12 +120,17 @@ class Replica:
         self.status_encoders: dict[int, Callable[[], bytes]] = {}
         self.operations: dict[int, Callable[[int, int], object]] = {}
         self.jobs: list[Iterator[object]] = []
-        self.is_dirty = True  # True if the next step must run the core's timers
-        self.due_ms = 0  # when the first service is due
+        # `is_dirty` is True if the next step must run the core's timers.
+        self.is_dirty = True
+        # The earliest service is due at this time.
+        self.due_ms = 0
         self._core = raft
         self._services: list[Service] = []
-        self._awaited_events = 0  # the events that any service wakes on
-        self._yields: dict[str, tuple[int, int]] = {}  # reason -> (end of the pause, attempts)
+        # Each of these events wakes at least one service.
+        self._awaited_events = 0
+        # For each reason to give up leadership, this holds the time at which the pause ends and the
+        # number of attempts.
+        self._yields: dict[str, tuple[int, int]] = {}
 
         # The core's state at the last call of `notice_events`, which detects changes by comparison.
         self._metadata = raft.sessions.metadata
@@ -330,7 +335,7 @@ class Replica:
         elif commit_index >= self._awaited_index:
             self._committed_ms = self._awaited_ms
         else:
-            return  # the index that was noted earlier is still uncommitted
+            return  # The index that was noted earlier is still uncommitted.
         self._awaited_index = last_index
         self._awaited_ms = now_ms
 
@@ -343,7 +348,7 @@ class Replica:
     def name_of(self, node_id: int) -> str:
         """Return a node's name, or "" if it has none. If it is still unknown, ask the node."""
         if node_id not in self.names and self.is_online(node_id):
-            self._for_update().note_unknown_peer(node_id)  # `Joining` will ask for a HELLO
+            self._for_update().note_unknown_peer(node_id)  # `Joining` will ask for a HELLO.
             # `notice_events` reports only changes. Reset its record, so that it reports
             # UNKNOWN_PEER even for the same node as last time.
             self._unknown_peer = NOBODY

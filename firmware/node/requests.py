@@ -92,7 +92,7 @@ class Requests:
         else:
             code = self._execute(message.operation, message.sender, message.argument)
         if message.src < codes.FIRST_CLIENT_ID:
-            return  # nodes expect no reply, and repeat their request if necessary
+            return  # Nodes expect no reply, and repeat their request if necessary.
         if code == codes.ACCEPTED:
             self._accepted = requester
         self._replica.proposals.send_result(requester, code)

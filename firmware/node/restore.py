@@ -22,8 +22,8 @@ def restore(
     """Recover `journal` into `store`, and begin a new epoch. No frame may be sent before this.
 
     Returns:
-        The core, the join state (NEW, LOST or JOINED), and the reason if that is LOST. The core of
-        a lost node is empty.
+        (core, join state, reason). The join state is NEW, LOST or JOINED. A lost node has an empty
+        core, and the reason says why it is lost. For any other node, the reason is None.
 
     Raises:
         JournalDamaged: The journal belongs to a different state machine.

@@ -46,14 +46,14 @@ NO_FRAME = const(0)
 IGNORED = const(1)
 HANDLED = const(2)
 
-_FRAMES_PER_STEP = const(32)  # this bounds how long incoming frames can delay a journal write
-_TRANSFER_MS = const(60_000)  # at the end of an epoch, a leader waits this long for a successor
+_FRAMES_PER_STEP = const(32)  # This bounds how long incoming frames can delay a journal write.
+_TRANSFER_MS = const(60_000)  # At the end of an epoch, a leader waits this long for a successor.
 # A node's lag is the time since its receive queue was last empty, in half heartbeat periods. When
 # the lag reaches a frame type's limit, the node drops such frames unread, and their senders retry
 # (docs/design/protocol.md, "Priorities").
 _LAG_MAX = {codes.VOTE_REQUEST: 1, frame_types.HELLO: 3, codes.FORWARD: 4, codes.READ: 4}
 _PACED = (codes.FORWARD, codes.READ)
-_LAG_PACED = const(2)  # a leader with at least this lag counts a Forward or Read as late
+_LAG_PACED = const(2)  # A leader with at least this lag counts a Forward or Read as late.
 _DISCOVERY = (frame_types.DISCOVER, frame_types.ANNOUNCE)
 _FOR_THE_CORE = (
     codes.APPEND,
@@ -128,9 +128,11 @@ class Transport:
         # length.
         self._frame = self._out
         self._leader_rssi = 0
-        self._is_behind = False  # whether our commit index is below the leader's
-        self._caught_up_ms = 0  # when the receive queue was last empty
-        self._stall_ms = raft.settings.heartbeat_ms // 2  # a longer gap between polls is a stall
+        # `_is_behind` is True while our commit index is below the leader's.
+        self._is_behind = False
+        # The receive queue was last empty at this time.
+        self._caught_up_ms = 0
+        self._stall_ms = raft.settings.heartbeat_ms // 2  # A longer gap between polls is a stall.
 
         # Create the bound method only once, because each one takes 16 bytes of heap.
         to_core = self._to_core
@@ -147,7 +149,8 @@ class Transport:
         """Handle the frames that have arrived.
 
         Returns:
-            NO_FRAME, IGNORED if none reached a handler, or HANDLED.
+            NO_FRAME if no frame has arrived, HANDLED if at least one frame reached a handler, and
+            IGNORED otherwise.
 
         Raises:
             firmware.node.recovery.MustRejoin: The node must restart.
@@ -173,7 +176,7 @@ class Transport:
             elif outcome == NO_FRAME:
                 outcome = IGNORED
             if raft.role == codes.LEADER and now_ms - raft.heartbeat_at_ms >= self._stall_ms:
-                break  # the heartbeat is overdue, and the other frames can wait
+                break  # The heartbeat is overdue, and the other frames can wait.
         return outcome
 
     def can_skip(self, length: int, now_ms: int) -> bool:
@@ -187,13 +190,13 @@ class Transport:
             self.drops["late"] += 1
             return True
         if self._neighbours.is_listening or self.relay.is_needed or not self.airtime.has_headroom():
-            return False  # link statistics, relaying and a tight airtime budget need every frame
+            return False  # Link statistics, relaying and a tight airtime budget need every frame.
 
         if kind == codes.SNAPSHOT and frame[DST_AT] != raft.id:
             # A chunk that is not addressed to this node is useful only while the node is behind.
             return not self._is_behind and cluster_of(frame) == self.codec.cluster
         if self.codec.is_relevant(frame):
-            return kind == codes.VOTE and raft.role == codes.LEADER  # a leader needs no more votes
+            return kind == codes.VOTE and raft.role == codes.LEADER  # A leader needs no more votes.
         if kind != codes.ACK or frame[DST_AT] != raft.leader:
             return True
         # The frame is another node's ack to our leader. Such an ack can commit an entry, or make
@@ -289,7 +292,7 @@ class Transport:
     def _drop_reason(self, message: "Message", now_ms: int) -> str | None:
         """Return why an authentic frame is dropped (counts.TRANSPORT_DROP_REASONS), or None."""
         if message.type == frame_types.HELLO and self._joining.has_other_settings(message):
-            return "settings"  # the sender is never verified, so all its frames are dropped
+            return "settings"  # The sender is never verified, so all its frames are dropped.
         due_ms = self.peers.due_ms
         must_verify = self.relay.is_needed or self._joining.must_verify(message)
         reason = self.peers.drop_reason(message, now_ms, must_verify)
@@ -299,9 +302,10 @@ class Transport:
         return reason
 
     def _dispatch(self, handler: "Callable[[Message], object]", length: int, now_ms: int) -> bool:
-        """Handle the authentic, fresh message if this node needs it, and return True if so.
+        """Pass the decoded message to `handler` if this node needs it, and return True if so.
 
-        Every such message also counts for relaying, airtime and link statistics.
+        The message must be authentic and fresh. Even if it is not needed, it counts for relaying,
+        airtime and link statistics.
         """
         message = self._message
         if self.on_accepted is not None:
@@ -343,13 +347,13 @@ class Transport:
         To save time, the most frequent types run the timers only if there may be work to do.
         """
         if kind == codes.ACK:
-            return self._replica.reads.has_pending()  # the ack may confirm a read
+            return self._replica.reads.has_pending()  # The ack may confirm a read.
         if kind == codes.APPEND:
             # A follower holds back new commands until its log grows or the term changes. This frame
             # may have caused either, so pending requests may now be due.
             return self._replica.has_pending()
         if kind == codes.VOTE:
-            return self._raft.role == codes.LEADER  # the vote may have won the election
+            return self._raft.role == codes.LEADER  # The vote may have won the election.
         return True
 
     def _to_core(self, message: "Message") -> None:
@@ -369,7 +373,7 @@ class Transport:
             raft = self._raft
             clock = self._replica.cluster_clock
             if not clock.on_heartbeat(message.time_ms, message.term, raft.now_ms):
-                raft.note_unknown_peer(raft.leader)  # `Joining` will ask for the leader's HELLO
+                raft.note_unknown_peer(raft.leader)  # `Joining` will ask for the leader's HELLO.
             self._replica.note_leaders_index(message.durable_index, raft.now_ms)
             self._is_behind = raft.commit_index < message.commit_index
             if not self._is_behind:
@@ -403,7 +407,7 @@ class Transport:
         elif kind in _PACED:
             self.pacing.note_request(now_ms)
         elif kind == codes.SNAPSHOT and self._replica.is_diverged:
-            return  # our snapshot would spread the damage
+            return  # Our snapshot would spread the damage.
 
         length = self.codec.encode(message, self._out)
         if kind == codes.APPEND:

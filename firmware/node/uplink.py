@@ -49,7 +49,7 @@ _SEARCHING = const(1)
 _RELAYED = const(2)
 
 # Durations, in heartbeat periods.
-HOLD_BEATS = const(60)  # a request holds this long, so five in a row may be lost
+HOLD_BEATS = const(60)  # A request holds this long, so five in a row may be lost.
 # A far node keeps asking for this long after a relay node last helped. In that time, the leader
 # sends three reports (raft.member_timers), which show whether the relay node is still needed.
 NEED_BEATS = const(100)
@@ -65,7 +65,8 @@ _PATIENCE_BEATS = const(200)
 # The leader must report this node as silent this many times in a row before the node asks for a
 # relay. One report is not enough, because it may describe the time before a restart.
 _UNHEARD_LIMIT = const(2)
-_BACKOFF_MAX = const(6)  # doublings of the wait before another relay node is tried
+# The wait before another relay node is tried doubles at most this many times.
+_BACKOFF_MAX = const(6)
 _WORST_RANK = const(3)
 # `_copy_score` rises by _COPY_SCORE for each AppendEntries that arrives only as a copy, and falls
 # by 1 for each original. So it stays high while over a quarter of the originals are lost.
@@ -100,27 +101,40 @@ class Uplink:
         self._census = census
 
         # Choosing a relay node.
-        self._choose_ms = 0  # when the search has lasted long enough to choose a relay node
-        self._is_leader_near = False  # True once the leader was heard directly during this search
-        self._tries = 0  # relay nodes chosen in a row that did not help
-        self._tried: tuple[int, ...] = ()  # the ids tried in this pass over the candidates
+        # At this time, the search has lasted long enough to choose a relay node.
+        self._choose_ms = 0
+        # This becomes True when the leader is heard directly during the current search.
+        self._is_leader_near = False
+        # This many relay nodes in a row were chosen and did not help.
+        self._tries = 0
+        # These ids have been tried in the current pass over the candidates.
+        self._tried: tuple[int, ...] = ()
         self._retry_ms = 0  # earliest time of the next choice
 
         # Keeping the relay node.
-        self._ask_ms = 0  # when to repeat the request
-        self._need_until_ms = 0  # when to stop asking, unless the relay node helps again
-        self._copy_score = 0  # how much we have recently depended on copies (see _COPY_SCORE)
+        self._ask_ms = 0  # The request is repeated at this time.
+        # We stop asking at this time, unless the relay node helps again.
+        self._need_until_ms = 0
+        # This score measures how much we have recently depended on copies (see _COPY_SCORE).
+        self._copy_score = 0
 
         # Whether the leader hears us.
-        self._report_ms = 0  # when the last report that we have examined arrived
-        self._unheard = 0  # consecutive reports that the leader does not receive our acks
-        self._term = 0  # the term of the leader from which we expect an identity
-        self._admit_by_ms = 0  # when that leader should have assigned the identity
+        self._report_ms = 0  # The last report that we have examined arrived at this time.
+        # This many reports in a row have said that the leader does not receive our acks.
+        self._unheard = 0
+        # `_term` is the term of the leader from which we expect an identity.
+        self._term = 0
+        # That leader should have assigned the identity by this time.
+        self._admit_by_ms = 0
 
-        # Whether the leader is in range, but too busy with handshakes to hear us.
-        self._hellos = 0  # HELLOs received directly, in about the last eight reviews
-        self._last_direct_ms = 0  # when an AppendEntries last arrived directly from the leader
-        self._calm_ms = 0  # when the leader last did not seem busy with handshakes
+        # The next fields tell whether the leader is in range, but too busy with handshakes to hear
+        # us. `_hellos` counts the HELLOs that were received directly during about the last eight
+        # reviews.
+        self._hellos = 0
+        # An AppendEntries last arrived directly from the leader at this time.
+        self._last_direct_ms = 0
+        # This is the last time at which the leader did not seem busy with handshakes.
+        self._calm_ms = 0
 
     def wants(self, frame: "Buffer", is_copy: bool, now_ms: int) -> bool:
         """Update the search for a relay node from the unauthenticated header of `frame`.
@@ -186,7 +200,7 @@ class Uplink:
 
         self.via = ack.src
         if self.via in self._tried:
-            self._tried = ()  # no untried candidate was overheard, so begin another pass
+            self._tried = ()  # No untried candidate was overheard, so begin another pass.
         self._tried += (self.via,)
         self._tries = min(self._tries + 1, _BACKOFF_MAX)
         self._retry_ms = now_ms + (settings.election_max_ms << self._tries)
@@ -217,6 +231,7 @@ class Uplink:
         """
         raft = self._raft
         is_leader = raft.role == codes.LEADER
+        # Examine the leader's report if it is new. Old reports stop counting after a while.
         if raft.timer_report.at_ms != self._report_ms:
             self._read_report(now_ms)
         if is_leader or now_ms - self._report_ms > 2 * raft.settings.quorum_ms:
@@ -245,11 +260,11 @@ class Uplink:
     def _rank(self, ack: "Message") -> int:
         """Return how suitable the sender of `ack` is as a relay node: 0 is best."""
         if ack.src == self.via or ack.src in self._tried:
-            return _WORST_RANK  # the sender was tried, and has not helped
+            return _WORST_RANK  # The sender was tried, and has not helped.
         rank = 0
         other_relays = set(self._repeater.relays) - {self.via}
         if other_relays and ack.src not in other_relays:
-            rank += 1  # one more relay node would cost airtime
+            rank += 1  # One more relay node would cost airtime.
         if ack.rssi == 0:
             # An RSSI of 0 means that the sender does not hear the leader directly either.
             rank += 1
@@ -301,7 +316,7 @@ class Uplink:
         after all.
         """
         settings = self._raft.settings
-        self._hellos = self._hellos * 7 // 8  # the count decays with each review
+        self._hellos = self._hellos * 7 // 8  # The count decays with each review.
         if self._hellos < _HELLOS_MAX or now_ms - self._last_direct_ms > settings.election_max_ms:
             self._calm_ms = now_ms
         crowded_ms = now_ms - self._calm_ms

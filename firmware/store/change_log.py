@@ -6,7 +6,7 @@ from raftnow.raft.message import const
 
 _KEYS_MAX = const(40)
 _BYTES_MAX = const(480)
-_SEPARATOR = b"\xff"  # this byte occurs in no key
+_SEPARATOR = b"\xff"  # This byte occurs in no key.
 
 
 class ChangeLog:
@@ -21,8 +21,8 @@ class ChangeLog:
 
     def __init__(self) -> None:
         self.revision = 0
-        self._complete_from = 0  # every key that changed after this revision is listed
-        self._keys = bytearray(_BYTES_MAX)  # each key has a separator on both sides
+        self._complete_from = 0  # Every key that changed after this revision is listed.
+        self._keys = bytearray(_BYTES_MAX)  # Each key has a separator on both sides.
         # For each key in `_keys`, the revision at which it last changed.
         self._revisions = array("I", bytes(4 * _KEYS_MAX))
         self.reset()
@@ -56,8 +56,8 @@ class ChangeLog:
         """List the keys that changed after `revision`.
 
         Returns:
-            (revision of its last change, encoded key) for each, oldest first. None if the log does
-            not reach back that far: any key may have changed.
+            A list with one (revision of the last change, encoded key) per key, oldest first. The
+            result is None if the log does not cover `revision`. Any key may then have changed.
         """
         if not self._complete_from <= revision <= self.revision:
             return None

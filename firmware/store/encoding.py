@@ -174,7 +174,7 @@ def value_end(data: "Bytes", at: int) -> int:
             if at + tag <= size and _is_utf8(data[at : at + tag]):
                 return at + tag
         elif tag <= _ZERO + _SMALL_MAX or _FALSE <= tag <= _TRUE or tag == _ABSENT:
-            return at  # the tag is the whole value
+            return at  # The tag is the whole value.
         elif tag == _BYTES:
             if at < size and data[at] <= VALUE_MAX_BYTES and at + data[at] < size:
                 return at + 1 + data[at]
@@ -215,7 +215,9 @@ def key_at(data: "Bytes", at: int) -> bytes:
 
 
 def record_sizes(parts: "Iterable[Bytes]", size_max: int) -> bytearray | None:
-    """Return the size of each record in the concatenated `parts`; None if they exceed `size_max`.
+    """Return the size of each record in the concatenated `parts`.
+
+    The result is None if the parts have more than `size_max` bytes in total.
 
     Only leases are fully validated. For other records, just the lengths are checked, because
     `key_end` and `value_end` are slow on a board.
@@ -225,7 +227,8 @@ def record_sizes(parts: "Iterable[Bytes]", size_max: int) -> bytearray | None:
     """
     sizes = bytearray()
     append = sizes.append
-    rest = b""  # what follows the last complete record
+    # `rest` holds the bytes that follow the last complete record.
+    rest = b""
     for part in parts:
         size_max -= len(part)
         if size_max < 0:
@@ -234,7 +237,7 @@ def record_sizes(parts: "Iterable[Bytes]", size_max: int) -> bytearray | None:
         at = 0
         size = len(data)
         while at < size:
-            end = at + 2 + data[at]  # skip the key's length, the key, and the value's tag
+            end = at + 2 + data[at]  # Skip the key's length, the key, and the value's tag.
             if end > size:
                 break
 
@@ -246,11 +249,12 @@ def record_sizes(parts: "Iterable[Bytes]", size_max: int) -> bytearray | None:
                 end += 4
             elif tag == _BYTES:
                 if end == size:
-                    break  # the length is in the next part
+                    break  # The length is in the next part.
                 end += 1 + data[end]
             if end > size or end - at > _RECORD_MAX:
                 break
 
+            # The value of a reserved key must be a lease.
             if data[at + 1] >= _RESERVED_BYTE and not is_lease(data[key_end(data, at) : end]):
                 raise ValueError("record %d is not a lease" % len(sizes))
             append(end - at)
@@ -288,7 +292,7 @@ def _encode_float(value: float) -> bytes | None:
     """Encode `value`, or return None if it is not finite once it is rounded to 32 bits."""
     try:
         data = pack("<Bf", _FLOAT, value)
-    except OverflowError:  # CPython raises this, whereas MicroPython rounds to infinity
+    except OverflowError:  # CPython raises this, whereas MicroPython rounds to infinity.
         return None
     return data if _is_finite(data, 1) else None
 

@@ -81,16 +81,17 @@ AS_OWNER = const(4)
 AS_EPHEMERAL = const(5)
 WITH_TTL = const(6)
 
-OWNER_ID_AT = const(2)  # a lease begins with the incarnation (u16) and the id of its node
+OWNER_ID_AT = const(2)  # A lease begins with the incarnation (u16) and the id of its node.
 
-BYTES_MAX = const(4500)  # enough for 281 keys of ten letters, each with any integer
+# This is enough for 281 keys of ten letters whose values are integers.
+BYTES_MAX = const(4500)
 # A store may hold one key for this many bytes of its capacity. That limits the size of the index.
 BYTES_PER_KEY = const(9)
 # Locks may exceed the store's capacity by this many bytes, enough for five locks with the longest
 # names. Otherwise a write could fill the space of an expired lock, and nobody could acquire that
 # lock again.
 LOCK_BYTES = const(240)
-_GROUP = const(8)  # the index stores one offset for each group of this many records
+_GROUP = const(8)  # The index stores one offset for each group of this many records.
 _KEY = 1  # the position of the key in a parsed clause
 _POSITION = const(0)  # the first field in a result of `_find`
 _VALUE_HEAD = const(2)  # the tag and the length before an encoded bytes value
@@ -213,7 +214,7 @@ def parse(command: bytes) -> "list[tuple[int, bytes, bytes]] | None":
             previous_op = op
             op = command[at]
             if previous_op == EXPECT and op == SET and command[at + 1] == 0:
-                value_at = at + 2  # the SET of a compare-and-set omits its key
+                value_at = at + 2  # The SET of a compare-and-set omits its key.
             else:
                 value_at = key_end(command, at + 1)
                 previous_key = key
@@ -302,7 +303,7 @@ class KeyValueStore:
         """
         first = encode_prefix(prefix)
         _, begin = self._find(first)
-        _, end = self._find(first + RESERVED)  # RESERVED sorts after every byte of UTF-8
+        _, end = self._find(first + RESERVED)  # RESERVED sorts after every byte of UTF-8.
         return decode_records(self.buffer[begin:end])
 
     def next_key(self, after: str = "", prefix: str = "") -> str | None:
@@ -411,6 +412,7 @@ class KeyValueStore:
         if clauses is None:
             return BAD_COMMAND
         self.output = 0
+        # A command for a lock may exceed the store's normal capacity by LOCK_BYTES.
         is_for_lock = clauses[0][_KEY][0] == LOCK[0]
         size_max = self.bytes_max + (LOCK_BYTES if is_for_lock else 0)
         # Extra clauses are needed only if ephemeral keys or timers exist, or are being created.
@@ -464,7 +466,7 @@ class KeyValueStore:
         # Do the writes that shrink the store first, so that it never outgrows its memory.
         writes.sort()
         for _, key, position, at, old_size, record in writes:
-            if len(writes) > 1:  # an earlier write may have moved the record
+            if len(writes) > 1:  # An earlier write may have moved the record.
                 position, at = self._find(key)
             if self.on_reshape is not None and self._reshapes(at, old_size, record):
                 self.on_reshape(key)
@@ -497,7 +499,7 @@ class KeyValueStore:
         """Extend `clauses`, so that a key's lease and timer change together with the key.
 
         Returns:
-            False if `command` changes an ephemeral key that is not its own.
+            False if `command` changes an ephemeral key without carrying a lease that permits it.
         """
         header = bytes(command[1 : 1 + LEASE_SIZE])
         lease = header if AS_OWNER <= command[0] <= AS_EPHEMERAL else b""
@@ -583,14 +585,14 @@ class KeyValueStore:
 
         # Correct the offsets of all later groups.
         for group in range(position // _GROUP + 1, len(sizes) // _GROUP + 1):
-            if not record:  # a deletion has moved a record into the previous group
+            if not record:  # A deletion has moved a record into the previous group.
                 starts[group] += growth + sizes[group * _GROUP - 1]
             elif size:
                 starts[group] += growth
-            elif group * _GROUP < len(sizes):  # an insertion has moved a record into this group
+            elif group * _GROUP < len(sizes):  # An insertion has moved a record into this group.
                 starts[group] += growth - sizes[group * _GROUP]
             else:
-                starts[group] = len(self.buffer)  # the group is new, and still empty
+                starts[group] = len(self.buffer)  # The group is new, and still empty.
 
     def snapshot(self) -> bytes:
         """Serialize the store. Equal states give equal bytes."""

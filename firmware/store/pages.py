@@ -32,7 +32,8 @@ COMPLETE = const(2)
 # The key range (first, end) that covers all keys, including the reserved ones.
 ALL_KEYS = (b"", b"\xff")
 
-_QUERY_HEAD = "<IBB"  # revision, length of `first`, length of `end`
+# A query begins with the revision, the length of `first` and the length of `end`.
+_QUERY_HEAD = "<IBB"
 _QUERY_HEAD_SIZE = const(6)
 _KEY = 1  # the position of the key in a change from `ChangeLog.since`
 

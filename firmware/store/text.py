@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from raftnow.firmware.interfaces import Value
 
 HEX = "hex:"
-_TRUE = ("true", "on", "press")  # Home Assistant's buttons send PRESS
+_TRUE = ("true", "on", "press")  # Home Assistant's buttons send PRESS.
 _FALSE = ("false", "off")
 
 
