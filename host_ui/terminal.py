@@ -39,7 +39,8 @@ DETAILS = range(2, 7)  # the indices of the columns from "term" to "commit"
 # node reports its memory, as in the demo.
 MEMORY = 8
 VALUE_WIDTH = 5
-LETTERS_MAX = 12  # maximum displayed length of a key or value
+# At most this many characters of a key or a value are shown.
+LETTERS_MAX = 12
 COLOURS = {
     "alarm": "bold red",
     "silent": "red",
@@ -50,7 +51,8 @@ COLOURS = {
     "commit": "green",
     "back": "green",
 }
-SIMULATED_ONLY = ("move", "select", "press", "switch")  # actions that real boards do not offer
+# Real boards do not offer these actions.
+SIMULATED_ONLY = ("move", "select", "press", "switch")
 
 
 class Terminal(App):
@@ -90,10 +92,12 @@ class Terminal(App):
         self._seconds = seconds
         for hint in hints:
             watching.live.note(watching.link.now_ms(), None, hint)
-        self._events = []  # events held back while paused
+        # These events are held back while the display is paused.
+        self._events = []
         self._paused = False
         self._filter = Filter("", FIELDS)
-        self._columns = None  # the table's layout: (node ids, keys, widths, hidden columns)
+        # This is the table's layout, as (node ids, keys, widths, hidden columns).
+        self._columns = None
         self._simulated = SimulationControl(watching.link)
         self._node_actions = NodeActions(watching.live, watching.link.client, self._simulated)
         # Keyboard shortcuts act on the simulated node with this id.

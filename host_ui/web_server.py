@@ -75,7 +75,8 @@ class Server:
         self._name = cluster.name
         self._watch = Watch(cluster)
         self._password = password
-        self._ticket = secrets.token_urlsafe()  # session cookie, issued after authentication
+        # A browser gets this session cookie once it has authenticated.
+        self._ticket = secrets.token_urlsafe()
         self._check = PasswordCheck(password)
         self._pages = 0
 

@@ -94,7 +94,8 @@ class Clock:
     def __init__(self) -> None:
         self.now_us = random.SystemRandom().choice(_STARTS_US)
         self.lock = threading.RLock()
-        self._thread_id = threading.get_ident()  # the thread whose turn it is
+        # This is the thread whose turn it is.
+        self._thread_id = threading.get_ident()
         self._waiting: list[Task | _Waiter] = []
         self._due: deque[Task | _Waiter] = deque()
 
@@ -236,7 +237,8 @@ class _ChildClock(Clock):
         self.now_us = int(now_us)
 
 
-_shared: Clock | None = None  # the clock that the standard library follows
+# This is the clock that the standard library follows.
+_shared: Clock | None = None
 _open_blocks = 0
 
 

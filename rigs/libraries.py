@@ -16,8 +16,8 @@ from raftnow.tools.build import DATA, ROOT
 
 FOLDER = DATA / "libraries"
 EXAMPLES = ("alarm", "weather")
-# {file or package: (requirement, SHA-256 of its archive)}. The drivers are packaged for
-# MicroPython, without a setup.py, so they cannot be in a lock file of requirements/.
+# This maps each file or package to its requirement and the SHA-256 of its archive. The drivers are
+# packaged for MicroPython, without a setup.py, so they cannot be in a lock file of requirements/.
 PINS = {
     "bme280.py": (
         "micropython-bme280==2.1.3",

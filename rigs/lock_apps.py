@@ -7,7 +7,8 @@ never on together. The fuzzer and the tests, on simulated nodes and virtual boar
 from textwrap import indent
 
 OUTPUT = 5
-LEFT_ON = "was still on"  # what an app prints if it finds its output on when it starts
+# An app prints this if its output is already on when the app starts.
+LEFT_ON = "was still on"
 # This call blocks the node, as a TLS handshake does. A call of time.sleep would not.
 BLOCK = "time.sleep_us(20_000_000)"
 
@@ -52,7 +53,7 @@ def _code_that_retries(work: str) -> str:
     return f"while True:\n    try:\n        {work}\n    except:\n        pass"
 
 
-# {name: the body of `hold`}
+# This maps the name of each app to the body of its function `hold`.
 BODIES = {
     "careful": _code_inside_lock("await forever()"),
     "short finally": _code_inside_lock("await forever()", "await asyncio.sleep(0.1)\npump.off()"),

@@ -110,16 +110,20 @@ class MemoryBroker(MemoryNetwork):
 
     def __init__(self, clock: "Callable[[], float]") -> None:
         super().__init__(clock)
-        self.disconnects = []  # reason code of each disconnect caused by a client error
+        # This lists the reason code of each disconnect that a client's error has caused.
+        self.disconnects = []
         self.reason = 0
         self.subscription_reason = 0
         self.serve_udp = lambda to, datagram: []
         self.udp_sockets = 0
         self.retained = {}
-        self.published = []  # (topic, payload) of each message from the client, in order
-        self.most_at_once = 0  # the most bytes that a node has sent between two pings
+        # This lists the client's messages in order, each as (topic, payload).
+        self.published = []
+        # This is the largest number of bytes that a node has sent between two pings.
+        self.most_at_once = 0
         self.connection = None
-        self._unacked = []  # unacknowledged (packet id, topic, payload)
+        # This lists the unacknowledged messages, each as (packet id, topic, payload).
+        self._unacked = []
         self._packet_id = 0
         # The session ends at this time, unless the client is connected.
         self._expires_ms = -1
@@ -271,7 +275,8 @@ class _Stream:
         self.is_stalled = False
         self._to_node = b""
         self._to_broker = b""
-        self._bytes_since_ping = 0  # bytes that the node has written since its last ping
+        # The node has written this many bytes since its last ping.
+        self._bytes_since_ping = 0
 
     def send_packet(self, kind: int, body: bytes) -> None:
         size = len(body)

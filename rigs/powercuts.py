@@ -42,7 +42,8 @@ _SYNCED = 3
 _CHECKPOINT = 4
 
 NO_SNAPSHOT = Snapshot(0, 0)
-FULL_CHUNK = SIZES[SNAPSHOT][1] - SIZES[SNAPSHOT][0]  # the most snapshot data in one record
+# One record holds at most this many bytes of a snapshot.
+FULL_CHUNK = SIZES[SNAPSHOT][1] - SIZES[SNAPSHOT][0]
 # A chunk is larger here than in a frame, so that a transfer ends within a run.
 _CHUNK = 1000
 _SECTORS = 8
@@ -52,7 +53,8 @@ _PAST_ACTIONS = 60
 _ACTIONS = 8
 # A node that has recovered from a torn operation loses power this many more times.
 _FURTHER_CUTS = 2
-_DAMAGES = 6  # corruptions that are tried at the end of a run, one at a time
+# At the end of a run, this many corruptions are tried, one at a time.
+_DAMAGES = 6
 
 # These offsets in a sector are those of firmware/flash/ring_storage.py.
 _OPENED_AT = 12
@@ -86,6 +88,7 @@ def damage(chip: MemoryFlash, rng: Rng) -> str:
     opened_bytes = chip.image[_OPENED_AT::SECTOR]
     used = [sector for sector, byte in enumerate(opened_bytes) if byte not in (0, 0xFF)]
     sector = rng.pick(used or [0])
+    # One time in six, the sector becomes unreadable. Equally often, it is filled with one byte.
     die_roll = rng.below(6)
     if die_roll == 0:
         chip.unreadable = {sector}
@@ -133,8 +136,10 @@ class JournalUser:
         self._report = report
         self._journal = Journal(storage)
         self._spool = storage.spool
-        self._in_transit = b""  # the snapshot that the spool is for
-        self._missing = []  # the offsets of the chunks that are not in the spool yet
+        # This snapshot is being written to the spool.
+        self._in_transit = b""
+        # The chunks at these offsets are not in the spool yet.
+        self._missing = []
 
         try:
             self.state = self._journal.recover()
@@ -172,6 +177,7 @@ class JournalUser:
             raise
 
     def _act(self) -> None:  # noqa: C901
+        """Perform one random action on the node's state and its journal."""
         rng = self._rng
         entries = self.state.entries
         action = rng.pick(_ACTION_CHOICES)
@@ -397,8 +403,10 @@ class PowerCutChecker:
         self._rng = Rng(seed)
         self._image = bytearray(ERASED * _SECTORS)  # the flash after the events so far
         self._states = []
-        self._trial = bytearray(len(self._image))  # the flash from which a node restarts
-        self._base = bytearray(len(self._image))  # `_trial` as it was before that restart
+        # A node restarts from this copy of the flash.
+        self._trial = bytearray(len(self._image))
+        # This keeps what `_trial` held before the restart.
+        self._base = bytearray(len(self._image))
         self._is_past_checkpoint = False
         self.operations = 0
         self.cuts = 0
@@ -462,6 +470,7 @@ class PowerCutChecker:
         """
         self.cuts += 1
         rng = self._rng
+        # Keep the flash as it is now, so that the new operations can be replayed on it below.
         self._base[:] = self._trial
         base_weak = dict(weak)
         chip = MemoryFlash(rng=rng, image=self._trial)

@@ -48,7 +48,8 @@ def request(link: Link, operation: int, target: int, timeout_s: float) -> None:
         link: The link to the cluster.
         operation: An operation of firmware.node.admin.
         target: The node id, channel or app number that the operation applies to.
-        timeout_s: How long to wait, and to repeat a request whose rejection is transient.
+        timeout_s: How long to wait for a leader, and for each answer. A request that is rejected
+            for a transient reason is repeated until this time has passed.
 
     Raises:
         LinkError: If the leader rejects the request or does not respond in time.
@@ -120,8 +121,8 @@ def repair(link: Link, node: int, timeout_s: float) -> None:
     The only voter of a cluster has no node to copy from, so it keeps its data and trusts it again.
 
     Raises:
-        LinkError: If the node is not a member, another node has diverged instead, the leader has
-            diverged too, or the node is not repaired within `timeout_s`.
+        LinkError: If `node` is not a member, if the leader from which it would copy has diverged,
+            if only other nodes have diverged, or if `node` is not repaired within `timeout_s`.
     """
     _check_member(link, node)
     leader = link.wait_leader(timeout_s)

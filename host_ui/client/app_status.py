@@ -67,15 +67,23 @@ class AppStatus:
     """A node's report on its apps. Apps are identified by number; 0 means no app."""
 
     running_app: int
-    desired_app: int  # the cluster's current app, as far as this node knows
-    before: int  # the rollback target; equal to `desired_app` if there is none
-    incoming_app: int  # the app that was last sent to the node
-    missing: frozenset[int]  # offsets of the chunks of `incoming_app` that the node still needs
-    free_kb: int  # free flash if an app did not fit, otherwise 0
+    # This is the cluster's current app, as far as this node knows.
+    desired_app: int
+    # A rollback returns to this app. If there is no such app, this equals `desired_app`.
+    before: int
+    # This is the app that was last sent to the node.
+    incoming_app: int
+    # The node still needs the chunks of `incoming_app` that start at these offsets.
+    missing: frozenset[int]
+    # If an app did not fit, this is the node's free flash. Otherwise it is 0.
+    free_kb: int
     since_s: int
-    name: str  # file name of the running app; empty if there is none
-    error: str = ""  # error of the running app; empty if there is none
-    failed: str = ""  # error of a newer app that caused a rollback to this one
+    # This is the file name of the running app. It is empty if no app runs.
+    name: str
+    # This is the error of the running app. It is empty if the app has no error.
+    error: str = ""
+    # If a newer app failed and was rolled back, this is the newer app's error.
+    failed: str = ""
 
     @property
     def app_error(self) -> str:

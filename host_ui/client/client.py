@@ -187,11 +187,14 @@ class Client:
         self.polls_in_background = True
 
         self.frames = 0  # number of frames that the collector has delivered
-        self.other_versions: dict[int, int] = {}  # {node: its protocol version, if that differs}
-        self.names = dict(names or {})  # {node: its name, or "" if it has none}
+        # For each node that speaks another version of the protocol, this holds that version.
+        self.other_versions: dict[int, int] = {}
+        # This maps each node id to the node's name, which is "" for an unnamed node.
+        self.names = dict(names or {})
         self.leader: tuple[int, int] | None = None  # (term, node) of the current leader
         self._last_appender: tuple | None = None  # (sender, epoch, term) of the last AppendEntries
-        self._leader_alive_ms = -REACHABLE_MS  # when a frame last showed that a leader exists
+        # At this time, a frame last showed that a leader exists.
+        self._leader_alive_ms = -REACHABLE_MS
 
         self._handshake = Handshake(self.codec, self._send, self._on_handshake)
         self._buf = bytearray(FRAME_MAX)
@@ -572,6 +575,7 @@ class Client:
             if message.type == STATUS:
                 received.store = self._reads.on_status(message, len(received.frame), now_ms)
             elif message.type == RESULT:
+                # Ignore a result that is addressed to the same id in another incarnation or epoch.
                 addressee = (message.dst_incarnation, message.dst_epoch)
                 is_ours = addressee == (self.codec.incarnation, self.codec.epoch)
                 # A result either rejects a read or answers a command.

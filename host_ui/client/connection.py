@@ -32,7 +32,8 @@ FAILOVER_MS = 1500
 # interval between those reads is the timeout divided by this number.
 _CONFIRMATIONS = 5
 _OWN_CLOCK = "use the host's own clock"
-# {an attribute of `cluster` that exists only in an app: advice for a script that uses it}
+# These attributes of `cluster` exist only in an app. Each maps to the advice that a script gets if
+# it uses the attribute.
 APP_ONLY = {
     "lock": "a lock belongs to a node; use cas() to claim a key instead",
     "node": "a host is not a node",
@@ -95,12 +96,17 @@ class Connection(StoreApi):
         self._client.polls_in_background = False
         self._timeout_ms = 1000 * timeout_s
         self._node = node
-        self._read_node = 0  # the node that answered the last read
+        # This is the node that answered the last read.
+        self._read_node = 0
         self._copy = store_of(b"")
-        self._copy_index = -1  # the applied index of `_copy`; -1 before the first read
-        self._confirmed_ms = 0  # when a quorum last confirmed `_copy`
-        self._failures = 0  # the number of failed reads since `_confirmed_ms`
-        self._warned_ms = 0  # when a watcher last raised Unavailable
+        # This is the applied index of `_copy`. It is -1 before the first read.
+        self._copy_index = -1
+        # At this time, a quorum last confirmed `_copy`.
+        self._confirmed_ms = 0
+        # This is the number of failed reads since `_confirmed_ms`.
+        self._failures = 0
+        # At this time, a watcher last raised Unavailable.
+        self._warned_ms = 0
         self._copy_task: asyncio.Task | None = None
 
     # Type checkers must not see `__getattr__`, or they would accept any attribute.
@@ -245,7 +251,8 @@ class Connection(StoreApi):
         A failed read is repeated, on another node if possible. Raises Unavailable at the timeout.
         """
         end_ms = self._link.now_ms() + self._timeout_ms
-        failed: dict[int, int] = {}  # {node: when its last read began}
+        # For each node on which a read has failed, this holds the time of the last such read.
+        failed: dict[int, int] = {}
         while self._link.now_ms() < end_ms:
             node = self._node or self._best_node(failed)
             # A node serves stale reads even if its store has diverged, so first ask a follower
@@ -349,7 +356,8 @@ class Connection(StoreApi):
         A node that is cut off from the leader keeps answering stale reads with old values. To
         detect this, some of the reads are linearizable.
         """
-        failed: dict[int, int] = {}  # {node: when its last failed read began}
+        # For each node on which a read has failed, this holds the start of the last such read.
+        failed: dict[int, int] = {}
         while True:
             level = LINEARIZABLE if self._is_confirmation_due() else STALE
             node = self._node or self._best_node(failed)

@@ -153,7 +153,8 @@ ABBREVIATIONS = {
 }
 # A gateway may set these options itself, unless an entry lists them in "omit".
 _GATEWAY_DEFAULTS = ("name", "dev", "stat_t", "cmd_t", "min", "max", "step", "mode", "val_tpl")
-# {device class: its state class, if that is not "measurement"}
+# This maps a device class to its state class. It lists only the device classes whose state class is
+# not "measurement".
 _STATE_CLASSES = {
     **dict.fromkeys(("date", "enum", "timestamp", "uptime"), None),
     **dict.fromkeys(("energy", "gas", "reactive_energy", "volume", "water"), "total_increasing"),

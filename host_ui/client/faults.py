@@ -38,7 +38,8 @@ LASTS_S = 60
 PAUSE_MS = 2000
 PAUSE_MAX_MS = 10_000  # A longer pause would trigger the node's watchdog.
 _TIME_OUT_MAX_MS = 0xFFFF
-# {kind: (description, firmware fault code)}. The code is None for admin requests and power faults.
+# This maps each kind of fault to its description and the firmware's code for it. The code is None
+# for admin requests and power faults.
 KINDS = {
     "mute": ("all frames from the node are lost", MUTE),
     "deafen": ("all frames to the node are lost", DEAFEN),

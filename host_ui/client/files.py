@@ -4,7 +4,8 @@ import os
 import pathlib
 from functools import partial
 
-TEXT_MAX = 16_000_000  # bytes; larger than any hand-edited file
+# This limit is in bytes. No hand-edited file is as large.
+TEXT_MAX = 16_000_000
 
 
 def read_text(path: str | os.PathLike, bytes_max: int = TEXT_MAX) -> str:

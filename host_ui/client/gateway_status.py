@@ -16,7 +16,8 @@ from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.printing import node_label
 
 _BAD_CREDENTIALS = (0x86, 0x87)  # MQTT reason codes for a wrong user name or password
-_SESSION_TAKEN_OVER = 0x8E  # MQTT reason code "session taken over": another client has the same id
+# This MQTT reason code means that another client has connected with the same id.
+_SESSION_TAKEN_OVER = 0x8E
 
 _CORRECT_AND_PUSH = "correct it in cluster.toml, then run 'raftnow config push'"
 
@@ -35,7 +36,7 @@ def describe(cluster: ClusterConfig, status: tuple | None) -> dict | None:
     """
     if status is None:
         return None
-    # `number` is the seconds for which the gateway has been active, or else an error code.
+    # If `kind` is ACTIVE, `number` says for how many seconds. Otherwise it is an error code.
     active, channel, kind, number = status
     label = node_label(active, cluster.names.get(active))
     settings = {"wifi": "?", "broker": "?", "user": ""} | cluster.gateway

@@ -42,7 +42,8 @@ _CUT_TIME = re.compile(b"^[0-9a-f]{0,8}\x1f")
 GAP = "[output is missing here]"
 EARLIER = "[earlier output is no longer kept]"
 RESTARTED = "[has restarted; its last output may be missing]"
-CUT = "…"  # the prefix of a line whose beginning is missing
+# This is the prefix of a line whose beginning is missing.
+CUT = "…"
 CRASH = "crash log: "  # the prefix of each line of a crash log
 
 
@@ -88,9 +89,12 @@ class _OutputReader(_Reader):
         super().__init__(node, _OUTPUT, now_ms)
         # This text is held back until its line is complete and its time is known.
         self._text = b""
-        self._gap_notice = ""  # GAP or EARLIER if output is missing before `_text`
-        self._had_gap = False  # True if output was missing before the last piece
-        self._backlog_bytes: int | None = None  # the number of bytes to read until `is_complete`
+        # If output is missing before `_text`, this is the notice to show: GAP or EARLIER.
+        self._gap_notice = ""
+        # This is True if output was missing before the last piece.
+        self._had_gap = False
+        # This many bytes remain to be read until `is_complete` becomes True.
+        self._backlog_bytes: int | None = None
         self._node_s = 0  # the node's clock in the last piece
         self._at_ms: int | None = None  # the time of the last line
 
@@ -271,7 +275,8 @@ class LogFollower:
         self._nodes = nodes
         self._with_old_crashes = with_old_crashes
         self._readers: dict[int, tuple[_OutputReader, _CrashLogReader]] = {}
-        self._starts: dict[int, int] = {}  # {node: the position at which its reader will start}
+        # This maps each node id to the position at which the node's reader will start.
+        self._starts: dict[int, int] = {}
         self._poll_ms = 0  # the earliest time for the next poll
 
     def tick(self, now_ms: int) -> list[Line]:

@@ -81,6 +81,7 @@ class Mirror:
         for key, record in records.items():
             # Move the cursor just past this key.
             self.cursor = max(self.cursor, key + b"\0")
+            # An empty record means that the key has been deleted.
             if record:
                 self._records[key] = record
             else:

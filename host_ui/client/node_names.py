@@ -6,7 +6,8 @@ from collections.abc import Iterable, Mapping
 from raftnow.host_ui.client.printing import node_label, printable
 from raftnow.host_ui.client.requests import check_node
 
-DEFAULT_NAME = "node[0-9]{1,9}"  # a regular expression for default names, like node3
+# This regular expression matches the default names, such as node3.
+DEFAULT_NAME = "node[0-9]{1,9}"
 
 
 def read_node(text: str | int, names: Mapping[int, str]) -> int:

@@ -12,11 +12,16 @@ from raftnow.host_ui.client.node_names import node_names
 from raftnow.host_ui.client.requests import Reading
 from raftnow.raft.message import STALE
 
-AIRTIME_SHARE = 0.1  # the share of the airtime that the chunks may take
-ASK_EVERY = 4  # chunks between two status reads, each from one node
-BACK_OFF_MS = 500  # back-off while another client is deploying an app
-ROUNDS_MAX = 200  # retransmission rounds; even a poor radio link needs far fewer
-TRIES = 3  # attempts to reach a majority: the radio may be busy for a while
+# The chunks may take this share of the airtime.
+AIRTIME_SHARE = 0.1
+# Each time that this many chunks have been sent, one node is asked for its status.
+ASK_EVERY = 4
+# A push waits this long if another client is deploying an app.
+BACK_OFF_MS = 500
+# This limits the rounds of retransmission. Even a poor radio link needs far fewer.
+ROUNDS_MAX = 200
+# A push tries this many times to reach a majority, because the radio may be busy for a while.
+TRIES = 3
 
 
 class Push:
@@ -114,6 +119,8 @@ class Push:
                 self.holds.append(node)
         self._readings = []
 
+        # If the nodes that answer have the whole app but are no majority, try the silent nodes
+        # again.
         has_majority = 2 * len(self.holds) > self._node_count
         if not needed_offsets and self.silent and not has_majority:
             return self._retry_silent_nodes()

@@ -57,8 +57,10 @@ CHUNK_MS = 150
 PAGES_MS = 500
 # Each node is polled at this interval, because its acks do not carry its role, vote and uptime.
 EVERY_MS = 2000
-AGAIN_MS = 300  # minimum poll interval for a node whose store has changed
-AIRTIME_SHARE = 0.02  # the share of the airtime that background polls may take
+# Even if a node's store has changed, two polls of the node are at least this far apart.
+AGAIN_MS = 300
+# Background polls may take this share of the airtime.
+AIRTIME_SHARE = 0.02
 REACHABLE_MS = 1000  # A node counts as reachable for this long after its last frame.
 # While the copy of a node's store is up to date, polls ask for these other parts of its state in
 # rotation.
@@ -92,15 +94,18 @@ class KnownNode:
 
     boot: tuple[int, int]  # incarnation, epoch
     last_seen_ms: int = 0
-    reported: tuple | None = None  # (applied index, digest or None) that the node last reported
+    # The node last reported this applied index and digest. The digest may be None.
+    reported: tuple | None = None
     known: tuple | None = None  # (applied index, digest) of `store`
     store: tuple | None = None  # (applied index, {key: value})
     # The mirror holds the records of `store`. The next read of all keys continues from it.
     mirror: Mirror | None = None
-    answer_length: int = FRAME_MAX  # the expected bytes of a response, for the airtime budget
+    # The airtime budget assumes that the node's next response has this many bytes.
+    answer_length: int = FRAME_MAX
     poll: Reading | None = None  # the most recent poll
     polled_ms: int = -EVERY_MS
-    turns: int = 0  # the number of periodic polls so far, which selects the next of TURNS
+    # This counts the periodic polls. The count selects the next item of TURNS.
+    turns: int = 0
 
     def urgency(self, now_ms: int, known_stores: set) -> int | None:
         """Return the node's poll priority; a lower number goes first.
@@ -277,6 +282,7 @@ class ClientReads:
         if not candidates:
             return
 
+        # Among equally urgent nodes, choose the one that was polled longest ago.
         urgency, _, node = min(candidates)
         peer = self.nodes[node]
         # Continue a partly finished read, or start a new one. A new read asks for the store, except

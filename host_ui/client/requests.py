@@ -60,15 +60,21 @@ class Command:
     # (firmware.services.fault_injection).
     fault: bytes | None = None
     code: int = 0  # code of the last RESULT
-    output: int = 0  # the output of a committed write, such as the sum of an `add`
-    session: int = 0  # 0 until the write is assigned to a session
+    # This is the output of a committed write, such as the sum of an `add`.
+    output: int = 0
+    # This is 0 until the write is assigned to a session.
+    session: int = 0
     sequence: int = 0  # the write's sequence number in its session
     copies: int = 0  # number of transmissions
-    after_index: int = 0  # the known commit index when the write got its sequence number
-    nodes_asked: int = 1  # nodes tried so far; a restarted node counts again
+    # When the write got its sequence number, this was the highest commit index known to the client.
+    after_index: int = 0
+    # This counts the nodes that have been tried. A node that has restarted counts again.
+    nodes_asked: int = 1
     result_timeout_ms: float = 5000  # timeout for the result
-    any_node: bool = False  # True if no node was named, so that the command may fail over
-    is_answered: bool = False  # True if `node` has responded since the last transmission
+    # This is True if the caller named no node. The command may then fail over to another node.
+    any_node: bool = False
+    # This is True if `node` has responded since the last transmission.
+    is_answered: bool = False
     names: Mapping[int, str] = field(default_factory=dict)  # the client's {node id: name}
 
     @property
@@ -102,6 +108,8 @@ class Command:
             return f"sent to {self.label}, waiting for its answer"
         if self.state == IN_LOG:
             return f"in the leader's log as entry {self.log_index} of term {self.log_term}"
+
+        # The command has finished, so describe its result.
         if self.fault is not None:
             result = "done" if self.state == DONE else self.reason
             return f"{self.label}: {result}"
@@ -174,18 +182,24 @@ class Reading:
     started_ms: int
     level: int = LINEARIZABLE
     part: int = STORE
-    is_poll: bool = False  # a background poll, limited by the airtime budget
-    query: bytes = b""  # the payload of the polls, unless `part` is STORE
+    # This is True for a background poll, to which the airtime budget applies.
+    is_poll: bool = False
+    # Each poll carries this payload. If `part` is STORE, `mirror` supplies the payload instead.
+    query: bytes = b""
     state: str = SENT
     # The type depends on `part`. For MEMBERS, each item is (id, incarnation, role, chip).
     values: object = None
     applied_index: int = 0
-    boot: tuple | None = None  # (incarnation, epoch) of the node that answered
+    # These are the incarnation and the epoch of the node that answered.
+    boot: tuple | None = None
     reason: str = ""
     due_ms: int = 0
     copies: int = 0  # transmissions of the current query
-    advanced_ms: int = 0  # when the read started, or last received a key beyond `farthest`
-    farthest: bytes = b""  # the highest `mirror.cursor` that this read has reached
+    # At this time, the read last received a key beyond `farthest`. At first it is the start of the
+    # read.
+    advanced_ms: int = 0
+    # This is the highest `mirror.cursor` that this read has reached.
+    farthest: bytes = b""
     # In a read of the store, `chunks` has the pages of the current reply, and `mirror` the records.
     chunks: Chunks = field(default_factory=Chunks)
     mirror: Mirror = field(default_factory=Mirror)

@@ -41,9 +41,10 @@ from raftnow.raft.message import (
 from raftnow.raft.sessions import commands_offset
 
 Key = str
-Value = int | float | bool | str | bytes | None  # None if the key does not exist
+# None stands for a key that does not exist.
+Value = int | float | bool | str | bytes | None
 
-# {operation: the function that encodes its command}
+# This maps each operation to the function that encodes its command.
 CHANGES = {"set": set_command, "add": add_command, "cas": cas_command, "delete": delete_command}
 # Descriptions of the log entries that carry no client command.
 OWN_ENTRIES = {
@@ -188,6 +189,7 @@ def command_text(command: bytes, names: Mapping[int, str] | None = None) -> str:
 
 def _describe_clauses(clauses: list[tuple[int, bytes, bytes]]) -> tuple[list[str], list[str]]:
     """Return a phrase for each change in `clauses`, and a phrase for each condition."""
+    # If the command sets one key and mentions no other, its conditions can call that key "it".
     last_op, _, _ = clauses[-1]
     is_one_key = len({key for _, key, _ in clauses}) == 1 and last_op == SET
     changes = []
@@ -274,7 +276,11 @@ def read_values(what: str, present: Value, *texts: str, needs_string: bool = Fal
 
 
 def _read_operand(what: str, present: Value, name: str, text: str, needs_string: bool) -> Value:
-    """Parse one operand for `read_values`. `name` is the operand's name in error messages."""
+    """Parse `text` as one operand of the operation `what`, for `read_values`.
+
+    `present` is the key's current value, whose type decides how the text is read. `name` is the
+    operand's name in error messages.
+    """
     if what == "add":
         # Text that cannot be parsed falls through to the clearer error below.
         with contextlib.suppress(ValueError):

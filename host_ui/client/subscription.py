@@ -5,7 +5,8 @@ from raftnow.firmware.auth import SecretRing
 from raftnow.host_ui.client import simulated
 
 EVERY_MS = 1000
-FIRST_EVERY_MS = 50  # retry interval until the first response: the collector may be starting
+# Until the first response, retries are only this far apart, because the collector may be starting.
+FIRST_EVERY_MS = 50
 
 
 class Subscription:
@@ -20,18 +21,25 @@ class Subscription:
         self.name = name
         self.last_seen_ms: int | None = None  # the collector's last response
         self.channel = None
-        self.lost = 0  # number of datagrams from the collector that were lost
-        self.dropped = 0  # number of overheard frames for which the USB link had no room
-        self.rejected = 0  # number of our datagrams that the collector rejected
+        # This counts the datagrams from the collector that were lost.
+        self.lost = 0
+        # This counts the overheard frames for which the USB link had no room.
+        self.dropped = 0
+        # This counts the datagrams of this host that the collector rejected.
+        self.rejected = 0
         self.rejection = None  # the message for the last rejection
-        self.state = None  # the latest SimulationState, if the nodes are simulated
-        self.denied = None  # the message for the user if the subscription itself is rejected
+        # If the nodes are simulated, this is the latest SimulationState.
+        self.state = None
+        # If the collector rejects the subscription itself, this is the message for the user.
+        self.denied = None
         self._nonce = bytes(protocol.NONCE_SIZE)
-        self._sent_number = 0  # sequence number of the last datagram that we signed
+        # This is the sequence number of the last datagram that this host signed.
+        self._sent_number = 0
         self._acked_number = 0  # highest sequence number that the collector has acknowledged
         self._due_ms = 0
         self._ticks_ms = 0
-        self._dropped_total: int | None = None  # the collector's own count, in its last WELCOME
+        # The collector reported this total of dropped frames in its last WELCOME.
+        self._dropped_total: int | None = None
         self._sequence = None
         self.use_secret(secret)
 

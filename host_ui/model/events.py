@@ -9,9 +9,11 @@ COMMIT = "commit"
 REBOOT = "reboot"
 SILENT = "silent"
 BACK = "back"
-FAILURE = "app"  # an error in a node's app, or a warning that its memory is low
+# Such an event reports an error in a node's app, or warns that memory is low.
+FAILURE = "app"
 ALARM = "alarm"
-NOTE = "note"  # a note from this host: a command's result, or an injected fault
+# Such an event comes from this host. It reports a command's result or an injected fault.
+NOTE = "note"
 
 FIELDS = ("type", "node")  # A user can filter events by these fields.
 
@@ -47,4 +49,5 @@ class Mark:
     # `is_notable` is False for routine frames: a heartbeat, an ack that reports no progress, a
     # RESULT that only says ACCEPTED, and the frames of a pre-vote.
     is_notable: bool
-    author: int | None = None  # for one hop of a relayed frame: the node that created the frame
+    # If this is one hop of a relayed frame, `author` is the node that created the frame.
+    author: int | None = None

@@ -198,12 +198,15 @@ class Search:
     """An incremental search for the newest `most` frames in `history` that match `filter`."""
 
     def __init__(self, history: History, filter: Filter, most: int = 500) -> None:
-        self.found = []  # (item number, ReceivedFrame), newest first
+        # This holds pairs of an item number and a ReceivedFrame, with the newest first.
+        self.found = []
         self._history = history
         self.filter = filter
         self._most = most
-        self._newest_searched = None  # the number of the newest item that has been searched
-        self._unsearched = iter(())  # the older items that are still to be searched
+        # This is the number of the newest item that has been searched.
+        self._newest_searched = None
+        # This yields the older items, which have not been searched yet.
+        self._unsearched = iter(())
 
     def go(self, number: int, has_time: Callable[[], bool]) -> None:
         """Update `found` with the matches up to item `number`, while `has_time()` is true."""

@@ -13,7 +13,8 @@ from raftnow.host_ui.model.model import Model
 from raftnow.raft.message import LINEARIZABLE
 
 BEHIND_MS = 5000
-ASK_MS = 1000  # the interval between reads while no leader is in range
+# While no leader is in range, reads are this far apart.
+ASK_MS = 1000
 WARNING = (
     f"the values may be out of date: no quorum has confirmed them for over {BEHIND_MS // 1000} s"
 )
@@ -30,7 +31,8 @@ class Freshness:
         self.is_behind = False
         # The store has every write that was committed by this time.
         self._current_ms: int | None = None
-        self._goal: tuple[int, int] | None = None  # (a time, the commit index at that time)
+        # The goal is a pair of a time and the commit index at that time.
+        self._goal: tuple[int, int] | None = None
         self._reading: Reading | None = None
 
     def tick(self, link: Link, model: Model, now_ms: int) -> None:

@@ -8,7 +8,8 @@ leader, then the entry to the followers, and then their acks travel back.
 from raftnow.host_ui.model.events import Mark
 from raftnow.raft.message import RESULT
 
-HOP_MS = 550  # how long a mark travels; a real transmission takes about a millisecond
+# A mark travels for this long, although a real transmission takes about a millisecond.
+HOP_MS = 550
 # A mark is not shown if it would have to wait longer than this. The limit is long enough for a
 # write through a follower: its result waits for four earlier marks, or more with a relay node.
 DELAY_MAX_MS = 5 * HOP_MS
@@ -18,7 +19,8 @@ class Journeys:
     """Decides when the marks of a view without details leave their senders."""
 
     def __init__(self) -> None:
-        # {(frame type, sender, addressee or None): when its last mark arrives, in ms}
+        # This maps (frame type, sender, addressee) to the time in ms at which the last such mark
+        # arrives. The addressee may be None.
         self._arrivals: dict[tuple[int, int, int | None], int] = {}
 
     def schedule(self, mark: Mark) -> int | None:

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from raftnow.host_ui.model.player import Player
 from raftnow.host_ui.model.recording import ANSWER, QUESTION, SHOWS, STEP, Note
 
-# {scenario name: title}, in order of difficulty.
+# This maps the name of each lesson's scenario to its title. The easiest lesson comes first.
 LESSONS = {
     "one_write": "One write: set 1 to 34",
     "leader_dies": "The leader dies, and the others elect",
@@ -28,8 +28,10 @@ TOPICS = {
     "timers": "each node's election timer",
 }
 
-FLIGHT_MS = 20  # how long a frame is shown in flight: the `latency` of the lessons' scenarios
-_SLOWLY = -4  # speed steps of the player: 20 times slower than real time
+# A frame is shown in flight for this long, which is the `latency` of the lessons' scenarios.
+FLIGHT_MS = 20
+# Changing the player's speed by this many steps makes it 20 times slower than real time.
+_SLOWLY = -4
 
 
 class Step(NamedTuple):
@@ -70,6 +72,7 @@ class Lesson:
                 if note.text.startswith(kind):
                     self.steps[number] = Step(kind, note.text.removeprefix(kind))
 
+        # Play slowly, pause at every step, and begin at the first step.
         player.stops = {number: notes[number].at_ms for number in self.steps}
         player.change_speed(_SLOWLY)
         if self.steps:

@@ -43,7 +43,8 @@ class NodeActions:
         self._injector = FaultInjector(client, simulated)
         self._simulated = simulated
         self._pending_faults: dict[Fault, list[Command]] = {}
-        self._heals: int | None = None  # the last `SimulationState.heals` that was seen
+        # This is the last `SimulationState.heals` that was seen.
+        self._heals: int | None = None
 
     def offers(self, node: int, is_gone: bool, now_ms: int) -> dict[str, tuple[str, str]]:
         """Return the actions to offer the user for `node`, as {name: (label, fault to inject)}."""

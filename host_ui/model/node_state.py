@@ -9,7 +9,7 @@ from raftnow.host_ui.client.store_text import Key, Value
 from raftnow.host_ui.model.logs import ObservedLog
 from raftnow.raft.message import FOLLOWER, LEADER
 
-# {NodeState.role_name: its symbol in tables}
+# This maps each `NodeState.role_name` to the symbol that tables show for it.
 ROLE_SIGNS = {
     "leader": "♛",
     "candidate": "▲",
@@ -39,7 +39,8 @@ class Store:
     values: dict[Key, Value]
     lock_holders: dict[str, int]  # lock: node id
     ephemeral_owners: dict[Key, int]  # key: node id
-    ttls: dict[Key, str]  # key: its TTL as text
+    # This maps a key to its TTL, formatted as text.
+    ttls: dict[Key, str]
 
     @classmethod
     def read(cls, index: int, snapshot: bytes) -> "Store":
@@ -63,15 +64,20 @@ class NodeState:
 
     node_id: int
     last_seen_ms: int
-    silent: bool = False  # True if the node's frames no longer reach the collector
-    is_distant: bool = False  # True if the node is silent, but its frames still reach the leader
-    is_off: bool | None = None  # True if the node has no power
+    # This is True if the node's frames no longer reach the collector.
+    silent: bool = False
+    # This is True if the node is silent, but its frames still reach the leader.
+    is_distant: bool = False
+    # This is True if the node has no power.
+    is_off: bool | None = None
     role: int | None = None
     votes: bool = True  # False for a learner
     is_member: bool = True
-    election_at_ms: int | None = None  # when the election timer expires
+    # The node's election timer expires at this time.
+    election_at_ms: int | None = None
     term: int | None = None
-    vote: int | None = None  # the node's vote in `term`, or NOBODY
+    # The node voted for this candidate in `term`. NOBODY means that it has not voted.
+    vote: int | None = None
     leader: int | None = None
     log: ObservedLog | None = None
     last_index: int | None = None
@@ -79,26 +85,37 @@ class NodeState:
     commit_index: int | None = None
     applied_index: int | None = None
     store: Store | None = None
-    changed_ms: dict[Key, int] = field(default_factory=dict)  # key: when its value changed
-    free_kb: int | None = None  # the heap that its app may still allocate; unknown if simulated
-    lowest_free_kb: int | None = None  # the lowest `free_kb` since the app was first started
+    # This maps each key to the time at which its value changed.
+    changed_ms: dict[Key, int] = field(default_factory=dict)
+    # The node's app may still allocate this much heap. The amount is unknown for a simulated node.
+    free_kb: int | None = None
+    # This is the lowest `free_kb` since the app was first started.
+    lowest_free_kb: int | None = None
     uptime_s: int | None = None
-    leader_rssi: int | None = None  # the strength of the leader's frames at this node, in dBm
+    # The node receives the leader's frames with this strength, in dBm.
+    leader_rssi: int | None = None
     # This node asks the relay node `via` to repeat its frames. None means that it needs no relay.
     via: int | None = None
     via_ms: int = 0  # the time of the node's last relay request
     incarnation: int | None = None
     epoch: int | None = None
     seq: int | None = None
-    count: int = 0  # the node's frame counter, modulo 256
+    # This is the node's frame counter, which wraps at 256.
+    count: int = 0
     frames: int = 0
-    missed: int = 0  # the number of the node's frames that this host did not receive
+    # This counts the node's frames that this host did not receive.
+    missed: int = 0
     wear: dict[str, int] | None = None  # flash wear counters (firmware.node.counts)
-    app: str | None = None  # file name of the running app; empty if there is none
-    app_error: str | None = None  # the app's error; empty if there is none
-    percent: int | None = None  # progress of an incoming app; None if there is no transfer
-    name: str = ""  # empty if the node has no name
-    settings: dict[str, int] | None = None  # the settings in which all nodes must agree
+    # This is the file name of the running app. It is empty if no app runs.
+    app: str | None = None
+    # This is the app's error. It is empty if the app has no error.
+    app_error: str | None = None
+    # The node has received this much of an incoming app. It is None if no app is being transferred.
+    percent: int | None = None
+    # This is empty if the node has no name.
+    name: str = ""
+    # These are the node's values of the settings in which all nodes must agree.
+    settings: dict[str, int] | None = None
 
     @property
     def label(self) -> str:

@@ -88,6 +88,7 @@ def apply_frame(model: Model, received: ReceivedFrame) -> None:
     if message.type == APP_CHUNK:
         model.app_size = message.total
         model.app_ms = received.at_ms
+    # A frame from a client gets a mark, but does not update any node's state.
     if received.ours or message.src >= FIRST_CLIENT_ID:
         if message.type == FORWARD:
             model.has_client = True
@@ -303,6 +304,7 @@ def _on_append(model: Model, node: NodeState, message: Message, now_ms: int) -> 
     """Record what an AppendEntries reveals: its sender leads the term, and has these entries."""
     term = message.term
     _record_role(model, node, LEADER, now_ms)
+    # The first AppendEntries of a term shows that the leaders of earlier terms have been replaced.
     if term not in model.leaders:
         model.leaders[term] = node.node_id
         for other in model.nodes.values():
@@ -550,6 +552,7 @@ def _record_app_status(model: Model, node: NodeState, status: AppStatus, now_ms:
 
 
 def _on_status(model: Model, node: NodeState, message: Message, received: ReceivedFrame) -> None:
+    """Record the state that a node reports about itself in a STATUS frame."""
     if message.role < len(ROLE_NAMES):
         _record_role(model, node, message.role, received.at_ms)
     node.leader = message.leader

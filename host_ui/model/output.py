@@ -9,7 +9,8 @@ from raftnow.host_ui.client.node_names import node_names
 from raftnow.host_ui.client.printing import printable
 
 LINES_MAX = 1000
-MERGE_MS = ROUND_MS + 200  # how long a line waits for the same line from other nodes
+# A line is held back for this long, in case other nodes print the same line.
+MERGE_MS = ROUND_MS + 200
 
 
 def with_time(text: str, at_ms: int, now_ms: int) -> str:
@@ -64,9 +65,10 @@ class NodeOutput:
         If several nodes print the same text, their lines are merged into one. A line therefore
         waits until all nodes have printed its text, but no longer than MERGE_MS.
         """
-        # The nodes in the cluster file count even if this host has not received them yet.
+        # The nodes in the cluster file count even if this host has not heard from them yet.
         node_count = len(link.listed_nodes | link.client.nodes.keys())
         while self._waiting:
+            # Take the line that is due first, and find all nodes whose next line has the same text.
             heads = [lines[0] for lines in self._waiting.values()]
             due_ms, first = min(heads)
             nodes = [line.node for _, line in heads if line.text == first.text]

@@ -30,7 +30,8 @@ class Player:
         self.stops: dict[int, int] = {}
         self._speed_index = REAL_TIME
         self._cursor = None if live else Cursor(history)  # None while live
-        self._at_ms = history.first_ms  # the playback position, unless live
+        # This is the playback position. It does not apply while the view is live.
+        self._at_ms = history.first_ms
         self._clock_ms = None
 
     @property
@@ -80,6 +81,8 @@ class Player:
                 return
 
         self._seek(to_ms)
+        # At the end of a recording, playback stops. At the end of a growing history, the view goes
+        # live, unless it plays in slow motion.
         if self._at_ms >= self.history.last_ms:
             if not self.is_history_growing:
                 self.playing = False

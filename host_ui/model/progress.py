@@ -23,6 +23,8 @@ def steps(command: requests.Command, model: Model) -> list[tuple[str, bool]]:
     nodes = model.nodes.values()
     voters = [node for node in nodes if node.votes]
 
+    # Count the voters that have saved the entry and the nodes that have applied it. The index is 0
+    # while the write is not known to be in the log.
     on_flash = 0
     applied = 0
     if index:

@@ -8,7 +8,8 @@ from raftnow.host_ui.model.model import SILENT_MS, Model
 from raftnow.host_ui.model.recording import Item
 from raftnow.host_ui.model.report import Report
 
-CHANGES_MAX = 4000  # role changes kept per node
+# At most this many role changes are kept for each node.
+CHANGES_MAX = 4000
 
 
 class Roles:

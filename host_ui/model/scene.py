@@ -102,7 +102,7 @@ def _hops_from(leader: int, targets: list[int], model: Model) -> list[tuple[int,
     return [(src, dst) for src, dst in sorted(hops) if src != dst]
 
 
-# {kind of part that the user can drag: (minimum, maximum)}
+# The user can drag these kinds of parts. Each maps to its minimum and maximum value.
 RANGES = {"slider": (0.0, 1.0), "thermometer": (-10.0, 50.0)}
 _AUDIBLE_HZ = range(20, 5000)  # PWM in this range drives a buzzer. A lamp's PWM is faster.
 
@@ -146,16 +146,23 @@ class SceneNode(NamedTuple):
 
     node_id: int
     style: str  # LEADS, FOLLOWS, CAMPAIGNS or GONE
-    colour: str  # the name of the colour for the sign, the first line and the outline
+    # This names the colour of the sign, the first line and the outline.
+    colour: str
     sign: str
     title: str
-    word: str  # the node's role, or why the role is unknown
+    # This names the node's role. If the role is unknown, it gives the reason instead.
+    word: str
     lines: list[str]
     parts: list[dict[str, Any]]
-    warning: str  # empty unless the node is reachable and its app has an error
-    is_on: bool | None  # the position of the power switch; None if there is no switch
-    timer: float | None  # the time left, as a fraction of the longest election timeout, if shown
-    place: tuple[int, float, float]  # (group number, x, y), with x and y from 0 to 1 in the group
+    # The warning is empty unless the node is reachable and its app has an error.
+    warning: str
+    # This is the position of the power switch. It is None if the card has no switch.
+    is_on: bool | None
+    # This is the time left on the election timer, as a fraction of the longest election timeout. It
+    # is None if the timer is not shown.
+    timer: float | None
+    # This is (group number, x, y). Both x and y run from 0 to 1 within the group.
+    place: tuple[int, float, float]
 
 
 class Scene(NamedTuple):
@@ -212,8 +219,10 @@ class SceneBuilder:
     def __init__(self) -> None:
         self.groups: list[list[int]] = []
         self._now_ms = 0.0
-        self._off_since_ms: dict[int, float] = {}  # {node: when it lost power, in ms}
-        self._undivided_ms = 0.0  # when all nodes last followed one leader
+        # This maps a node id to the time at which the node lost power.
+        self._off_since_ms: dict[int, float] = {}
+        # This is the last time at which all nodes followed one leader.
+        self._undivided_ms = 0.0
 
     def show(self, model: Model, now_ms: float, parts: dict | None = None) -> Scene:
         """Build the Scene of `model` at `now_ms`.
@@ -323,6 +332,7 @@ class SceneBuilder:
                 self._off_since_ms |= dict.fromkeys(fault.nodes, at_ms)
             elif fault.kind == "partition" and fault.amount == 100 and not sides:
                 sides = [list(group) for group in fault.groups]
+        # A simulation reports None as the parts of a node that is off.
         self._off_since_ms |= {node_id: now_ms for node_id in parts if parts[node_id] is None}
 
         # Without an injected partition, infer one if there are several leaders for over APART_MS.
@@ -384,6 +394,7 @@ class SceneBuilder:
         is_on = None  # A real board has no power switch.
         if node_id in simulated:
             is_on = simulated[node_id] is not None
+        # In a large cluster, a card has a short title and no lines of text.
         if len(model.nodes) > CROWD:
             title = node.label.removeprefix("node ")
             lines = []

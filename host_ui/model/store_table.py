@@ -9,10 +9,12 @@ from raftnow.host_ui.client.store_text import Key, key_text, shorten, value_text
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import NodeState, Store
 
-FRESH_MS = 1500  # how long a changed value is highlighted
+# A changed value is highlighted for this long.
+FRESH_MS = 1500
 WORDS_MAX = 6  # With more nodes, the columns are narrow and show symbols instead of words.
-UNKNOWN = "·"  # the symbol for a value that is not known
-NOTHING = "–"  # the symbol for a missing key or a free lock
+UNKNOWN = "·"  # the symbol for an unknown value
+# This symbol stands for a missing key or a free lock.
+NOTHING = "–"
 LETTERS_MAX = 9  # Longer strings are truncated. The tooltip shows them in full.
 
 

@@ -16,9 +16,11 @@ YELLOW = "#f0e442"
 BLUE = "#0072b2"
 VERMILION = "#d55e00"
 PURPLE = "#cc79a7"
-TERMS = (YELLOW, SKY, PURPLE, GREEN, VERMILION, ORANGE, BLUE)  # term 0, term 1, and so on
+# These are the colours of term 0, term 1, and so on.
+TERMS = (YELLOW, SKY, PURPLE, GREEN, VERMILION, ORANGE, BLUE)
 
-_PAIRS = {  # {name: (in the dark theme, in the light theme)}
+# Each name maps to two colours: the first for the dark theme, the second for the light theme.
+_PAIRS = {
     "window": ("#14171c", "#eef0f4"),
     "panel": ("#1c2027", "#ffffff"),
     "field": ("#262b34", "#f6f7f9"),
@@ -57,7 +59,8 @@ def _colours(column: int) -> dict[str, str]:
     return colours
 
 
-THEMES = {"dark": _colours(0), "light": _colours(1)}  # {theme: {name of a colour: #rrggbb}}
+# Each theme maps the names of the colours to values of the form #rrggbb.
+THEMES = {"dark": _colours(0), "light": _colours(1)}
 
 
 def term_colour(term: int) -> str:
@@ -84,7 +87,8 @@ FRAME_SIGNS = {
 # A moving Sign has an arrow through it. These two lists of points are the arrow's tail and head,
 # for a Sign that moves to the right.
 ARROW = (((-3.2, 0), (-1.5, 0)), ((1.5, -0.7), (2.3, 0), (1.5, 0.7)))
-EVENT_SIGNS = {  # {kind of event: (symbol, name of its colour)}
+# This maps each kind of event to its symbol and the name of its colour.
+EVENT_SIGNS = {
     events.BACK: ("●", "text"),
     events.COMMIT: ("✓", "text"),
     events.NOTE: ("✎", "text"),

@@ -41,7 +41,9 @@ KEEP_MS = 600_000
 NEIGHBOURS_MS = 2000
 # This limit bounds the memory, as each line takes about 200 bytes.
 LINES_MAX = 250_000
-CHECKPOINT_EVERY = 1000  # items per checkpoint; doubles when there are too many checkpoints
+# At first, checkpoints are this many items apart. The distance doubles whenever there are too many
+# checkpoints.
+CHECKPOINT_EVERY = 1000
 # This limit bounds the memory, as each checkpoint takes about 200 KB.
 CHECKPOINTS_MAX = 250
 EVENTS_MAX = 100_000
@@ -76,7 +78,8 @@ class History:
         self.events = deque(maxlen=EVENTS_MAX)
         self.roles = Roles()
         self.series = Series()
-        self.count = 0  # total items, including evicted ones
+        # This counts all items so far, including the evicted ones.
+        self.count = 0
         self._lines = []
         self._unpacker = Unpacker(cluster)
         self._checkpoint_every = CHECKPOINT_EVERY
@@ -164,10 +167,13 @@ class Live(History):
         self._writers = []
         self._keep_ms = keep_ms
         self._now_ms = now_ms
-        self._neighbours_ms = now_ms  # when the leader's neighbour table may be read again
+        # From this time on, the leader's neighbour table may be read again.
+        self._neighbours_ms = now_ms
         self._freshness = Freshness()
-        self._has_lost_contact = False  # True while no node is reachable
-        self._recovery_note = ""  # the note to add when nodes are reachable again
+        # This is True while no node is reachable.
+        self._has_lost_contact = False
+        # This note is added when nodes become reachable again.
+        self._recovery_note = ""
 
     @property
     def last_ms(self) -> int:

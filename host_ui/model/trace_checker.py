@@ -80,29 +80,34 @@ class Commit(NamedTuple):
 class TraceChecker:
     """The nodes' claims so far, each with the Source of its frame."""
 
-    # {term: the identity of its leader}
+    # This maps each term to the identity of its leader.
     leaders: dict[int, Fact[int]] = field(default_factory=dict)
-    # {(term, voter): the candidate that got the vote}
+    # This maps (term, voter) to the candidate that got the vote.
     votes: dict[tuple[int, int], Fact[int]] = field(default_factory=dict)
-    # {(index, term): (term of the preceding entry, kind, data)}
+    # This maps an entry's (index, term) to the term of the preceding entry, followed by the entry's
+    # own kind and data.
     entries: dict[tuple[int, int], Fact[tuple[int, int, bytes]]] = field(default_factory=dict)
-    # {(leader's term, index): term of the entry in the leader's log}
+    # This maps (a leader's term, an index) to the term of the entry that the leader holds at that
+    # index.
     held: dict[tuple[int, int], Fact[int]] = field(default_factory=dict)
-    # {leader's term: the highest commit index that the leader has reported}
+    # This maps a leader's term to the highest commit index that the leader has reported.
     commits: dict[int, Fact[int]] = field(default_factory=dict)
-    # {index: the earliest known commit of the entry}
+    # This maps an index to the earliest known commit of the entry at that index.
     committed: dict[int, Commit] = field(default_factory=dict)
-    # {applied index: the digest of the store}
+    # This maps an applied index to the digest that the store has at that index.
     states: dict[int, Fact[int]] = field(default_factory=dict)
-    # {(client, request): the highest index confirmed to any client when the read started}
+    # Each read is identified by (client, request). It maps to the highest index that had been
+    # confirmed to any client when the read started.
     reads: dict[tuple[int, int], Fact[int]] = field(default_factory=dict)
     confirmed: Fact[int] | None = None  # the highest index confirmed to a client
     terms: dict[int, Fact[int]] = field(default_factory=dict)  # {identity: its last term}
     now_ms: int = 0
     frames: int = 0
-    missed: int = 0  # frames that nodes sent and this host did not receive
+    # This counts the frames that nodes sent but this host did not receive.
+    missed: int = 0
     alarms: deque[Alarm] = field(default_factory=lambda: deque(maxlen=ALARMS_MAX))
-    broken: dict[str, str] = field(default_factory=dict)  # invariant: the text of its last alarm
+    # This maps each violated invariant to the text of its last alarm.
+    broken: dict[str, str] = field(default_factory=dict)
     alarm_count: int = 0  # total, including evicted alarms
 
     def take(self, received: ReceivedFrame) -> Sequence[Alarm]:
@@ -116,6 +121,7 @@ class TraceChecker:
         )
         self.now_ms = received.at_ms
         alarms_before = self.alarm_count
+        # Of a client's frames, only a request for a consistent read of the store matters.
         if message.src >= FIRST_CLIENT_ID:
             if message.type == POLL and message.level != STALE and message.part == STORE:
                 self._on_consistent_read(message, source)
@@ -423,7 +429,7 @@ class TraceChecker:
         self.alarm_count += 1
         self.alarms.append(Alarm(self.now_ms, name, text, earlier, later))
 
-    # {frame type: the method that checks what such a frame claims}
+    # This maps a frame type to the method that checks what such a frame claims.
     _HANDLERS = {
         APPEND: _on_append,
         ACK: _check_digest,

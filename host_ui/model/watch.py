@@ -8,7 +8,8 @@ from raftnow.host_ui.model.events import Event
 from raftnow.host_ui.model.recording import RecordingError
 from raftnow.host_ui.model.timeline import Live
 
-POLL_S = 0.05  # how often to call `Watch.poll`
+# Call `Watch.poll` at this interval.
+POLL_S = 0.05
 
 
 class Watch:

@@ -8,8 +8,10 @@ from raftnow.host_ui.client.push import Push
 from raftnow.host_ui.model.model import Model
 from raftnow.raft.message import STALE
 
-START_MS = 1000  # time allowed for the nodes to start the new app
-LEADER_MS = 3000  # how long an upload waits for an election
+# The nodes get this long to start the new app.
+START_MS = 1000
+# An upload waits this long for a leader to be elected.
+LEADER_MS = 3000
 
 
 class AppDrop:
@@ -29,8 +31,10 @@ class AppDrop:
         self._push = None
         self._name = ""
         self._number = 0
-        self._poll_ms = None  # when to poll the nodes for their app status
-        self._leader_seen_ms = 0  # when there was last a leader
+        # At this time, the nodes are polled for their app status.
+        self._poll_ms = None
+        # This is the last time at which there was a leader.
+        self._leader_seen_ms = 0
 
     def take(self, path: str, model: Model) -> None:
         """Start uploading the app at `path` to all reachable nodes.

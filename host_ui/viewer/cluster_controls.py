@@ -14,7 +14,8 @@ from raftnow.host_ui.viewer.keys import NODE, TIME, Row
 from raftnow.host_ui.viewer.qt import not_null
 from raftnow.host_ui.viewer.topology import TopologyView
 
-SLOW = 0.1  # slow motion: simulated seconds per real second
+# In slow motion, this many simulated seconds pass in each real second.
+SLOW = 0.1
 
 
 class ClusterControls:

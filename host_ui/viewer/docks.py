@@ -20,17 +20,21 @@ from raftnow.host_ui.viewer.keys import PANELS
 from raftnow.host_ui.viewer.preferences import Preferences
 from raftnow.host_ui.viewer.qt import not_null
 
-LAYOUT = 6  # version of the default layout: increment it when you change the layout
+# This is the version of the default layout. Increment it when you change the layout.
+LAYOUT = 6
 BOTTOM = Qt.DockWidgetArea.BottomDockWidgetArea
 RIGHT = Qt.DockWidgetArea.RightDockWidgetArea
 # These are the groups of panels on the right, from top to bottom. In each group, one panel is open
 # at a time.
 GROUPS = (("store",), ("logs", "nodes"), ("events", "plot", "frames"))
-AT_FIRST = ("store", "logs", "events")  # the panels that are open in the default layout
-WIDTH = 620  # the width of the panels on the right, in px
+# These panels are open in the default layout.
+AT_FIRST = ("store", "logs", "events")
+# The panels on the right are this many px wide.
+WIDTH = 620
 # In a lesson, the panels on the right have this width instead.
 LESSON_WIDTH = 740
-BELOW = {"timeline": 200, "output": 130}  # the panels below the nodes, and their heights in px
+# These panels lie below the nodes. Each maps to its height in px.
+BELOW = {"timeline": 200, "output": 130}
 HEIGHT_SHARE_MAX = 0.55  # A panel that has others below it takes at most this share of the height.
 
 
@@ -92,12 +96,16 @@ class Docks:
 
         self._titles: dict[str, QLabel] = {}
         self.docks = {}
-        self.actions = {}  # panel name -> the action that toggles it
+        # This maps the name of each panel to the action that toggles it.
+        self.actions = {}
         self.buttons = []  # the same actions as buttons
-        self._fitted = set()  # panels that have already been given their preferred width
-        # {a panel that `offer` has opened: True if it was closed before}
+        # These panels have already been given their preferred width.
+        self._fitted = set()
+        # The keys are the panels that `offer` has opened. The value is True if the panel was closed
+        # before.
         self._offered: dict[str, bool] = {}
-        self._heights = {}  # dock -> the height that it was last given
+        # This maps each dock to the height that it was last given.
+        self._heights = {}
 
         window.setCorner(Qt.Corner.BottomRightCorner, RIGHT)
         window.setTabPosition(RIGHT, QTabWidget.TabPosition.North)

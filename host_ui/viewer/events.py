@@ -29,8 +29,10 @@ from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.qt import follow_end, not_null
 
 SEARCH_S = 0.005  # time budget for the frame search in each refresh
-AT_ONCE_S = 0.2  # time budget after a click; the UI blocks meanwhile
-_Found = tuple[int, ReceivedFrame]  # an item number of the history, and its frame
+# After a click, the search may take this long. The UI is blocked meanwhile.
+AT_ONCE_S = 0.2
+# This pairs the number of an item in the history with the item's frame.
+_Found = tuple[int, ReceivedFrame]
 NO_PARENT = QModelIndex()
 
 
@@ -217,7 +219,8 @@ class Frames(QSplitter):
         self.fields = QTextEdit()
         self.fields.setReadOnly(True)
         self.fields.setAccessibleName("frame fields")
-        self.received = None  # the frame whose fields are shown
+        # This is the frame whose fields are shown.
+        self.received = None
 
         self.addWidget(self.list)
         self.addWidget(self.fields)

@@ -73,7 +73,8 @@ class FaultBanner(Banner):
         self._topology = topology
         self._show_error = show_error
         self._simulated = simulated
-        self._is_confirmed = False  # whether the user has confirmed fault injection on real boards
+        # This is True once the user has agreed to inject faults on real boards.
+        self._is_confirmed = False
         self._actions = None
         if link is not None and isinstance(player.history, Live):
             self._actions = NodeActions(player.history, link.client, simulated)

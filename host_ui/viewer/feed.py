@@ -10,7 +10,8 @@ from raftnow.host_ui.model.timeline import Live
 from raftnow.host_ui.viewer.recordings import save_alarm
 from raftnow.host_ui.viewer.status import StatusMonitor
 
-OPENING_MS = 1500  # grace period before connection errors are shown
+# At first, connection errors are not shown for this long.
+OPENING_MS = 1500
 
 
 class Feed:

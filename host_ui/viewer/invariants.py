@@ -25,7 +25,8 @@ class InvariantBanner(Banner):
     def __init__(self, player: Player, explain: Callable[[], None]) -> None:
         super().__init__("alarm", {"Show the moment": self._seek_to_alarm, "Close": self._dismiss})
         self._player = player
-        self._dismissed = 0  # number of alarms that the user has dismissed
+        # The user has dismissed this many alarms.
+        self._dismissed = 0
         self._alarm = None  # the alarm on display
         self.summary = QPushButton()
         self.summary.setToolTip("Show all safety invariants (F3)")

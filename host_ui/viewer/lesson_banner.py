@@ -31,7 +31,8 @@ class LessonBanner(Banner):
         for button in forward_buttons:
             button.setObjectName("main")
         self.label.setAlignment(Qt.AlignmentFlag.AlignTop)
-        self._step = None  # the step that was shown last
+        # This is the step that was shown last.
+        self._step = None
 
     def _open_next(self, teach: Callable[[str], None]) -> None:
         assert self.lesson.following is not None  # In the last lesson, the button is hidden.

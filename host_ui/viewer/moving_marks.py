@@ -21,8 +21,9 @@ from raftnow.raft.message import FIRST_CLIENT_ID
 MARKS_MAX = 600  # If there are more marks, the oldest are dropped.
 BROADCAST_SHARE = 0.85  # The mark of a broadcast travels only this share of the way.
 STANDS_AT = 0.5  # If animation is off, a mark stands still at this fraction of its path.
-REACH = 4.5  # px: radius of a mark
-FADING = 0.25  # final fraction of the path, over which a mark fades
+REACH = 4.5  # the radius of a mark in px
+# A mark fades out over this last fraction of its path.
+FADING = 0.25
 
 
 def paint_sign(painter: QPainter, name: str, at: QPointF, radius: float = REACH) -> None:
@@ -71,8 +72,10 @@ class MovingMarks:
         self._marks: deque[_Departure] = deque(maxlen=MARKS_MAX)
         self._journeys = Journeys()
         self._lasts_ms = lasts_ms
-        self.motion = True  # False if animation is off
-        self.beats = True  # False to hide heartbeats, and show writes and elections hop by hop
+        # This is False if animation is off.
+        self.motion = True
+        # If this is False, heartbeats are hidden, and writes and elections are shown hop by hop.
+        self.beats = True
 
     def clear(self) -> None:
         """Remove all marks."""

@@ -11,15 +11,17 @@ from raftnow.host_ui.client.store_text import shorten
 from raftnow.host_ui.model.scene import RANGES, SceneNode, caption_of, label_of, range_of
 from raftnow.host_ui.viewer.theme import look
 
-PART_HEIGHT = 28  # px: the height of every part but a display
+# Every part except a display is this many px high.
+PART_HEIGHT = 28
 GAP = 12
 LED_PITCH = 14  # px between adjacent LEDs of a strip
 LIGHTS_MAX = 12  # Further LEDs of a strip are not drawn.
-SLIDER_WIDTH = 64  # px: the width of a slider
+SLIDER_WIDTH = 64  # the width of a slider in px
 ROW_MAX = 8  # With more parts in one row, they would be too small to operate.
 DISPLAY_WIDTH = 128
 BEZEL = 3
-INPUT_KINDS = ("button", *RANGES)  # the kinds of parts that the user can operate
+# The user can operate these kinds of parts.
+INPUT_KINDS = ("button", *RANGES)
 TOOLTIPS = {
     "lamp": "an output",
     "lights": "coloured lights",
@@ -48,9 +50,13 @@ class Parts:
     def __init__(self, touch: Callable[[int, int, float], object]) -> None:
         self._touch = touch
         self._areas: list[_Area] = []
-        self._held: _Area | None = None  # the part that the mouse is holding
-        self._caption_px = 0.0  # the height of a caption, which is clickable like its part
-        self._is_latched = False  # whether the button stays latched after the click
+        # This is the part that the mouse is holding.
+        self._held: _Area | None = None
+        # This is the height of a part's caption. A click on the caption counts as a click on the
+        # part.
+        self._caption_px = 0.0
+        # This is True if the button stays latched after the click.
+        self._is_latched = False
 
     def begin(self) -> None:
         """Clear the hit areas before a repaint."""

@@ -17,11 +17,16 @@ LOSS_MAX = 0.2
 class _Counts(NamedTuple):
     """The counters that tell where frames are lost."""
 
-    sent: int = 0  # frames that the nodes have sent
-    missed: int = 0  # frames of the nodes that this host did not receive
-    rejected: int = 0  # datagrams of this host that the collector rejected
-    dropped: int = 0  # frames for which the USB link had no room
-    lost_datagrams: int = 0  # datagrams from the collector that did not arrive
+    # The nodes have sent this many frames.
+    sent: int = 0
+    # This host did not receive this many of the nodes' frames.
+    missed: int = 0
+    # The collector rejected this many datagrams of this host.
+    rejected: int = 0
+    # The USB link had no room for this many frames.
+    dropped: int = 0
+    # This many datagrams from the collector did not arrive.
+    lost_datagrams: int = 0
 
     def since(self, earlier: "_Counts") -> "_Counts":
         """Return how much each counter has grown since `earlier`."""

@@ -24,7 +24,8 @@ from raftnow.host_ui.viewer.theme import look
 from raftnow.raft.message import NOBODY
 
 ENTRIES_MAX = 60  # Only the newest log entries are shown.
-MARK = 10  # the side, in px, of the square that stands for an entry without a label
+# An entry without a label is drawn as a square that is this many px wide.
+MARK = 10
 
 
 class Table(QTableWidget):

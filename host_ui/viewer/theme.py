@@ -85,7 +85,8 @@ class Theme(SimpleNamespace):
 
 DARK = Theme(name="dark", **THEMES["dark"])
 LIGHT = Theme(name="light", **THEMES["light"])
-look = Theme(**vars(DARK))  # the active theme, shared by all windows
+# This is the active theme. All windows share it.
+look = Theme(**vars(DARK))
 
 
 def apply(theme: Theme) -> None:

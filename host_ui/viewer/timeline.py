@@ -19,7 +19,8 @@ from raftnow.raft.message import CANDIDATE, LEADER, PRE_CANDIDATE
 
 NEAR_PX = 5  # An event this close to the mouse appears in the tooltip.
 TIP_EVENTS_MAX = 8
-DOT_COLOURS = {REBOOT: "warn", NOTE: "text", ALARM: "bad"}  # event kind -> colour of its dot
+# This maps a kind of event to the colour of its dot.
+DOT_COLOURS = {REBOOT: "warn", NOTE: "text", ALARM: "bad"}
 
 
 class Lanes(TimeChart):

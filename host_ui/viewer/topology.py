@@ -39,7 +39,8 @@ from raftnow.raft.message import FIRST_CLIENT_ID
 
 # These sizes are in px, before the cards are magnified.
 PAD = 10  # the padding inside a card
-CARD_GAP = 24  # the space between two cards, and the margin of the view
+# This is both the space between two cards and the margin of the view.
+CARD_GAP = 24
 SWITCH = QSizeF(40, 18)
 TIMER_HEIGHT = 8
 WIDTH_STEP = 8
@@ -47,7 +48,8 @@ WIDTH_STEP = 8
 ZOOM_AT_PX = 560
 # This is the largest ratio of width to height for a ring of cards.
 STRETCH = 1.4
-GLIDE_SHARE = 0.25  # fraction of the remaining distance that a node moves in each repaint
+# In each repaint, a node moves by this fraction of the remaining distance.
+GLIDE_SHARE = 0.25
 AS_TEXT = "The Nodes and Events panels show the same information as text"
 LEFT = Qt.AlignmentFlag.AlignVCenter
 CENTRE = Qt.AlignmentFlag.AlignCenter
@@ -64,29 +66,35 @@ class TopologyView(QWidget):
     """
 
     picked = pyqtSignal(int)  # a node was clicked
-    menu_wanted = pyqtSignal(object)  # a node's context menu was requested at this screen position
+    # The user has asked for a node's context menu. The argument is the position on the screen.
+    menu_wanted = pyqtSignal(object)
     mark_picked = pyqtSignal(object)  # a Mark was clicked
-    touched = pyqtSignal(int, int, float)  # (node, pin, value): the user operated a peripheral
-    switched = pyqtSignal(int, bool)  # (node, on): the user clicked a power switch
+    # The user has operated a peripheral. The arguments are the node, the pin and the value.
+    touched = pyqtSignal(int, int, float)
+    # The user has clicked a power switch. The arguments are the node and whether to switch it on.
+    switched = pyqtSignal(int, bool)
 
     def __init__(self, model: Model, shows: Collection[str] = ()) -> None:
         super().__init__()
         self._model = model
         self.moving = MovingMarks(FLIGHT_MS if shows else HOP_MS)
         self._is_lesson = bool(shows)
-        self._started_marks = 0  # number of the model's marks that have been started
+        # This many of the model's marks have been started.
+        self._started_marks = 0
         self._now_ms = 0.0
         self._builder = LessonSceneBuilder(shows) if shows else SceneBuilder()
         self.scene: Scene = self._builder.show(model, 0)
         self._parts = Parts(self.touched.emit)
-        self._sizes: dict[int, QSizeF] = {}  # the sizes of the cards, before `_zoom`
+        # These are the sizes of the cards before `_zoom` is applied.
+        self._sizes: dict[int, QSizeF] = {}
         self._zoom = 1.0
         self.boxes: dict[int, QRectF] = {}
         self.switches: dict[int, QRectF] = {}
         self.selected = None  # id of the selected node
         # Marks are not clickable at full speed, where a user could only hit them by accident.
         self.are_marks_clickable = False
-        self.past: str | None = None  # the notice shown while the view is in the past
+        # This notice is shown while the view is in the past.
+        self.past: str | None = None
         self.painted = 0  # number of repaints
 
         self.setMinimumSize(320, 240)

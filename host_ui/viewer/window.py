@@ -58,8 +58,10 @@ from raftnow.host_ui.viewer.topology import TopologyView
 FRAME_MS = 25
 TEXT_MS = 100  # Texts and tables are updated less often than the topology view.
 READ_S = 0.008  # time budget for loading a recording in each repaint
-SIZE = 1366, 820  # the window's size in px, if the screen is large enough
-FRAME = 4, 48  # px allowed for borders and title bar, whose real size is only known later
+# The window has this size in px, if the screen is large enough.
+SIZE = 1366, 820
+# This many px are allowed for the borders and the title bar, whose real size is only known later.
+FRAME = 4, 48
 FOLDER = "recordings"
 # Each pair is (widget class, keys). While such a widget has the focus, it receives those keys, and
 # they trigger no shortcut.
@@ -115,7 +117,8 @@ class Window(QMainWindow):
         assert history is not None, "give either a link or a replay"
         self.history: History = history
         self.player = Player(history, live=link is not None)
-        self._is_loaded = replay is None  # whether the recording is fully loaded
+        # This is False while a recording is still being loaded.
+        self._is_loaded = replay is None
         self._drop = None
         if self._feed is not None and load is not None:
             self._drop = AppDrop(self._feed.link, load, self._feed.note)

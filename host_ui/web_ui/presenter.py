@@ -37,9 +37,11 @@ from raftnow.host_ui.model.style import ARROW, EVENT_SIGNS, FRAME_SIGNS, SUBTITL
 from raftnow.host_ui.model.timeline import History, Live
 from raftnow.raft.message import FIRST_CLIENT_ID
 
-EVENTS_MAX = 60  # the most events in one view state
+# One view state holds at most this many events.
+EVENTS_MAX = 60
 MARKS_MAX = 60
-ENTRIES_MAX = 16  # the most entries shown of each node's log
+# At most this many entries of each node's log are shown.
+ENTRIES_MAX = 16
 NUMBER_MAX = 1 << 53  # JavaScript's integers are exact up to this value.
 
 
@@ -61,10 +63,13 @@ class Presenter:
         self._run_scenario = run_scenario
         self._simulated = SimulationControl(link)
         self._actions = NodeActions(live, link.client, self._simulated)
-        self._commands: list[Command] = []  # commands whose result has not been reported yet
-        self._notices: list[tuple[str, str]] = []  # (kind, text) to show to the user
+        # The results of these commands have not been reported yet.
+        self._commands: list[Command] = []
+        # These notices are still to be shown to the user. Each is a pair of a kind and a text.
+        self._notices: list[tuple[str, str]] = []
         self._executed = 0  # number of commands from the page
-        self._sent_lines = 0  # number of lines of output already sent
+        # This many lines of output have been sent already.
+        self._sent_lines = 0
         self._clears = live.output.clears
         self._lesson: Lesson | None = None
         self._use_player(Player(live, live=True))
@@ -75,8 +80,10 @@ class Presenter:
         self._builder = LessonSceneBuilder(self._lesson.shows) if self._lesson else SceneBuilder()
         self._journeys = Journeys()
         self._model = None  # the Model of the last view state
-        self._sent_events = 0  # the number of that Model's events already sent
-        self._sent_marks = 0  # the number of that Model's marks already sent
+        # This many events of `_model` have been sent already.
+        self._sent_events = 0
+        # This many marks of `_model` have been sent already.
+        self._sent_marks = 0
 
     # View states.
 

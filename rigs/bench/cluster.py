@@ -79,9 +79,11 @@ class BenchCluster:
 
         self.mbits = MBITS[world.nodes[1].radio.rate]
         self._written = 0
-        self.last_us = {}  # node id -> when it last passed a frame to the radio
+        # This maps each node id to the time at which the node last passed a frame to the radio.
+        self.last_us = {}
         world.add_listener(self._on_overheard)
-        self.lengths = {}  # frame type -> longest length seen
+        # This maps each frame type to the length of the longest such frame so far.
+        self.lengths = {}
         self._power_up()
 
     def _power_up(self) -> None:

@@ -139,6 +139,7 @@ def _measure(name: str, seeds: range) -> dict:
         if cluster.world.relays() and topology.has_spare:
             recoveries_ms.append(cluster.kill_relay())
 
+    # For comparison, find the seeds with which all nodes are served even if relaying is off.
     unrelayed = [seed for seed in seeds if RowCluster(topology, seed, relay=False).serves_all()]
     return {
         "topology": name,

@@ -24,7 +24,8 @@ ALLOCATED_BLOCKS = 0x3FC9BC80  # mp_state_ctx.mem.gc_alloc_amount
 PRINT = 0x420499E8  # mp_hal_stdout_tx_strn_cooked
 WRITE = 0x42029C4A  # mp_hal_stdout_tx_strn
 DUPLICATE = 0x42045A7E  # mp_os_dupterm_tx_strn
-STDIN_RING = 0x3FC97268  # stdin_ringbuf, into which uart.py puts the console's input
+# This is the address of stdin_ringbuf, into which uart.py puts the console's input.
+STDIN_RING = 0x3FC97268
 
 # These functions need the chip, so interpreter.py replaces them.
 CLOCK = 0x403819CE  # esp_timer_get_time
@@ -38,6 +39,7 @@ HASH_FINISH = 0x420D543A
 LARGEST_FREE_BLOCK = 0x420082FE  # heap_caps_get_largest_free_block
 MALLOC = 0x4039492C
 FREE = 0x40394934
-CIPHER_START = 0x420D3FF0  # the function that prepares AES
+# This is the function that prepares AES.
+CIPHER_START = 0x420D3FF0
 CIPHER_BLOCKS = 0x420D40F6  # esp_aes_crypt_ecb
 CIPHER_CHAIN = 0x420D416A  # esp_aes_crypt_cbc

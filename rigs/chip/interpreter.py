@@ -354,6 +354,7 @@ class OfficialInterpreter:
             for register, (word,) in enumerate(result_words, riscv.UC_RISCV_REG_A0):
                 cpu.reg_write(register, word)
 
+        # The hook does the work, and the image's function then returns at once.
         self.put(address, _RET)
         self._cpu.hook_add(unicorn.UC_HOOK_CODE, on_call, begin=address, end=address)
 

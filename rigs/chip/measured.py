@@ -222,6 +222,7 @@ class MeasuredChip(OfficialInterpreter):
             now - before for now, before in zip(counted, self._counted, strict=True)
         )
         self._counted = counted
+        # A mark is part of the measurement, so its own instructions are not charged to the work.
         if is_mark and self._mark_instructions is not None:
             instructions -= self._mark_instructions
 

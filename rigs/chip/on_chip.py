@@ -40,7 +40,7 @@ _LEADER = const(2)
 # The offsets of the bytes in `shared`.
 _WAITING = const(0)  # the number of frames in the receive buffer
 _LENGTH = const(1)  # the length of the frame in `inbox`
-_WRITERS = const(2)  # how many concurrent writes the app makes
+_WRITERS = const(2)  # the number of the app's concurrent writes
 _IS_STEPPING = const(3)
 
 shared = uctypes.bytearray_at(SHARED_AT, 4)

@@ -15,15 +15,18 @@ from rigs.chip.interpreter import OfficialInterpreter
 FIFO_BYTES = 128
 # A byte takes ten bits on the line, with its start bit and stop bit.
 _BYTE_US = 10 * 1_000_000 / BAUD
-_RING = struct.Struct("<IHHH")  # MicroPython's ringbuf_t: (address, size, read index, write index)
+# This is the layout of MicroPython's ringbuf_t: address, size, read index and write index.
+_RING = struct.Struct("<IHHH")
 
 
 class _Wire:
     """One direction of the line."""
 
     def __init__(self) -> None:
-        self._bytes: deque[tuple[float, int]] = deque()  # (when it arrives, the byte)
-        self.idle_us = 0.0  # when the last queued byte arrives, which leaves the line idle
+        # Each item is a pair of an arrival time and the byte that arrives then.
+        self._bytes: deque[tuple[float, int]] = deque()
+        # At this time, the last queued byte arrives and the line becomes idle.
+        self.idle_us = 0.0
 
     def send(self, data: bytes, now_us: float) -> None:
         for byte in data:

@@ -147,7 +147,8 @@ class Everyday(Workload):
         policy: MeasuredChip.policy, with five nodes.
     """
 
-    heap_bytes = 128 * 1024  # an ESP32's heap, and room for the fake hardware
+    # This has room for both an ESP32's heap and the fake hardware.
+    heap_bytes = 128 * 1024
 
     def _play(self) -> Script:
         self.observed: dict[str, float] = {}

@@ -24,7 +24,8 @@ _DISABLED_FEATURES = ("quic", "background-networking", "component-update", "sync
 APP = ROOT / "examples" / "lamp.py"
 # A browser runs in real time. This timeout is generous, so that a slow host does not trigger it.
 WAIT_MS = 120_000
-# {file name: (width, height, part of the web UI)}
+# This maps the file name of each screenshot to its width, its height and the part of the web UI
+# that it shows.
 SHOTS = {
     "browser.png": (1100, 720, ""),
     "phone.png": (390, 720, ""),

@@ -50,8 +50,10 @@ BOARD_PACKAGES = (
     "tools/image/__init__.py",
     "tools/image/partitions.py",
 )
-PACKAGES = ("platformdirs", "tomlkit")  # Python packages that our modules import
-KINDS = (".py", ".txt", ".json")  # suffixes of the files that go into the archive
+# The project's modules import these Python packages.
+PACKAGES = ("platformdirs", "tomlkit")
+# Files with these suffixes go into the archive.
+KINDS = (".py", ".txt", ".json")
 
 
 @contextlib.contextmanager

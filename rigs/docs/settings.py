@@ -17,7 +17,8 @@ from raftnow.raft.settings import Settings
 from rigs.docs.markup import table
 
 _TYPE_NAMES = {str: "string", int: "integer", bool: "boolean", list: "list", dict: "table"}
-_Checks = dict[str, tuple[str, object]]  # {setting: (its valid values, its default or None)}
+# This maps each setting to its valid values and its default. None means that it has no default.
+_Checks = dict[str, tuple[str, object]]
 
 
 def parts() -> dict[str, str]:

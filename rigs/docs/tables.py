@@ -313,7 +313,7 @@ def _format_ranges(numbers: Sequence[int]) -> str:
     return ", ".join(texts) if texts else "none"
 
 
-# {document: the function that generates its parts}
+# This maps each document to the function that generates its parts.
 DOCUMENTS = {
     README: readme_parts,
     WIRE_PROTOCOL: wire_format.parts,

@@ -49,15 +49,20 @@ _ROUNDS = 4
 # A leader must bring a follower up to date within this many round trips.
 _EXCHANGES = 6
 _ALL = (1 << len(NODES)) - 1  # an ack mask with a bit for every node
-_LONG = 1_000_000  # a time in ms that is longer than any timeout
+# This time, in ms, is longer than any timeout.
+_LONG = 1_000_000
 
 # States consist of plain tuples, because `marshal` cannot serialize named ones.
-State = tuple  # (nodes, frames in flight, spent budget, leaders, committed entries)
+# A state is (nodes, frames in flight, spent budget, leaders, committed entries).
+State = tuple
 Packed = tuple  # the result of `pack`
 Durable = tuple  # (term, vote, entries)
 NodeState = tuple[Packed, Durable]
-Frame = tuple  # (type, source, term, the values of its _FIELDS, entries)
-Action = tuple  # (kind, node id), or (kind, (destination, Frame)) to deliver or duplicate a frame
+# A frame is (type, source, term, the values of its _FIELDS, entries).
+Frame = tuple
+# An action that delivers or duplicates a frame is (kind, (destination, Frame)). Any other action is
+# (kind, node id).
+Action = tuple
 
 # The fields that a core reads in each frame type, except for those about time.
 _FIELDS = {
@@ -111,8 +116,10 @@ class StateSpace:
             core.start(-_LONG)
         self._checker = _StepChecker(self.cores)
         self._message = Message()
-        self._seq = 1  # the sequence number of the AppendEntries that an ack answers
-        self._checked_pairs = set()  # hashes of (leader, follower) that check_progress() has tried
+        # An ack answers the AppendEntries with this sequence number.
+        self._seq = 1
+        # This holds a hash of each (leader, follower) pair that check_progress() has tried.
+        self._checked_pairs = set()
         # These attributes describe the current step: the frames sent, the flash, and the points at
         # which the power could be cut.
         self._sent = []

@@ -37,7 +37,8 @@ def explore(
     """
     began_s = time.perf_counter()
     root = StateSpace(budget).initial()
-    # key -> (key of the predecessor, index of the action, index of the successor)
+    # This maps the key of each state to how it was reached: (key of the predecessor, index of the
+    # action, index of the successor).
     predecessors: dict[int, tuple | None] = {_key(root): None}
     frontier = [root]
     visited = 0
@@ -111,9 +112,10 @@ def _expand(budget: tuple[tuple[str, int], ...], states: list[bytes]) -> list[tu
     Returns:
         For each state, a tuple of:
         - the state itself;
-        - whether it counts for `full_paths`;
+        - whether it counts for `full_paths`, which takes a leader, a crash and two proposals;
         - a list of ((index of the action, index of the successor), successor);
-        - its first failure as (index of the action or None, violation), or None.
+        - its first failure as (index of the action, violation), or None if nothing failed.
+          The index is None if the state itself has failed `check_progress`.
     """
     model = _model_for(budget)
     expansions = []

@@ -75,7 +75,8 @@ _CONTENTION_MS = 6000
 _JUMP_MS = 1000
 # The cluster clock gets this long to settle, because a correction may pause it for a second.
 _CLOCK_SETTLES_MS = 2000
-_CLOCK_ERROR_MS = 25  # the delay of a frame, and the drift during a few heartbeats
+# This allows for the delay of a frame and for the drift during a few heartbeats.
+_CLOCK_ERROR_MS = 25
 _SET_TIME_S = 5  # the mean time between two calls of `set_time` in the cluster
 _EPHEMERAL_S = 2
 # The docstrings of `has_quorum` and `online` promise these two times.
@@ -587,7 +588,8 @@ class ApiRun(Observer[ApiNode]):
         self.writes: list[Write] = []
         self.tickets: list[int] = []
         self.leaders: set[int] = set()
-        self.led_us: dict[int, int] = {}  # {a time base's term: when a leader last had it}
+        # This maps the term of each time base to the last time at which a leader had that base.
+        self.led_us: dict[int, int] = {}
         self._fenced = None  # the value of _FENCED at the last turn
         options["settings"] = options["settings"] | {"ephemeral_s": _EPHEMERAL_S}
         self.world = World(seed, kind=ApiNode, observers=[self], **options)

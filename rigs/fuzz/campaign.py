@@ -130,11 +130,13 @@ def fuzz(
     The other arguments are those of `plan_run`. Progress and errors go to standard error.
 
     Returns:
-        A JSON-serializable report with totals over all runs. `present` is the share of runs with
-        each kind of event, `expired` the number of runs in which each timer expired, and `actions`
-        how often each action of a household's owner succeeded. `ok` is False if there was a
-        `violation`, or if an event, a timer or an action occurred too rarely to count as tested.
-        `rare` then names it. Events and timers are checked only in a campaign with all profiles.
+        A JSON-serializable report with totals over all runs. Among its keys are:
+        - `present`: for each kind of event, the share of the runs in which it occurred.
+        - `expired`: for each timer, the number of runs in which it expired.
+        - `actions`: for each action of a household's owner, how often it succeeded.
+        - `rare`: the events, timers and actions that occurred too rarely to count as tested.
+          Events and timers are checked only in a campaign with all profiles.
+        - `ok`: True unless the report has the key `violation` or `rare`.
 
     Raises:
         ValueError: There is no such profile.

@@ -26,7 +26,8 @@ from raftnow.tools.sim.world import World
 
 SHORT_S = 20
 LONG_S = 680  # The longest timers last 600 s, and some start only after the first minute.
-_FAULTS = 4  # clock jumps and floods in a phase, on average
+# On average, a phase has this many clock jumps and floods.
+_FAULTS = 4
 _PAUSE_MAX_MS = 10_000  # the longest time between two rounds
 _RECOVERY_MS = 3000
 # Recovery takes longer for a node whose frames do not reach the leader. It may have to find a relay
@@ -62,7 +63,8 @@ class Endurance:
         self.expired: set[str] = set()
         self._seconds = seconds
         self._random = Random(f"{world.seed}/endurance")
-        self._cut_link = ()  # (source, destination) of the link that is cut
+        # These are the source and the destination of the link that is cut.
+        self._cut_link = ()
         self._voters = set()  # the voters at the last poll
 
     def play(self) -> None:
@@ -161,7 +163,8 @@ class Endurance:
     def _begin_lasting_fault(self) -> None:
         """Begin one of two faults that last for the whole phase.
 
-        Either a spare node joins and a voter crashes, or a voter's link to the leader is cut.
+        One fault crashes a voter, after a spare node has joined if there is room for it. The other
+        fault cuts a voter's link to the leader.
 
         With fewer than three voters, the fault is skipped, because no majority would remain.
         """

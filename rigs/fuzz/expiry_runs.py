@@ -29,7 +29,8 @@ _GUIDE = ROOT / "docs" / "how-to" / "count-events.md"
 _TTLS_S = {"t1": 1, "t2": 2.5, "t6": 6}  # the TTL of each key
 _LAST_TTL_S = 3
 _ELECTION_MS = 700  # the time between two leadership transfers
-_CALL_S = 3  # how long a call waits for a quorum
+# A call waits this long for a quorum.
+_CALL_S = 3
 _OUTAGE_MS = 1200 * _CALL_S  # An outage of this length makes a call time out.
 _LOCK = "tried"
 
@@ -48,9 +49,11 @@ class ExpiryRun(ApiRun):
     def __init__(self, seed: int, **options: Any) -> None:
         self._random = Random(f"{seed}/expiry")
         self._recipe = recipe()
-        # {node id: the boot in which this run's tasks were last added to its app}
+        # This maps each node id to the boot in which this run's tasks were last added to the node's
+        # app.
         self._boots: dict[int, int] = {}
-        # {key: when its latest successful write was called, as (`now_us`, `real_us`)}
+        # This maps each key to the time at which its latest successful write was called. The time
+        # is a pair of `now_us` and `real_us`.
         self._written: dict[str, tuple[int, int]] = {}
         super().__init__(seed, **options)
 

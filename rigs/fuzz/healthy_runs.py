@@ -24,7 +24,8 @@ class HealthyRun:
         self._world = world
         self._random = random
         self._end_us = int(1e6 * seconds)
-        self._term = 0  # the term in which the faults began; 0 until then
+        # The faults began in this term. It is 0 until they begin.
+        self._term = 0
         self._later(0, self._await_cluster)
 
     def _begin(self) -> None:

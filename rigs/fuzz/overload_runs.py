@@ -32,7 +32,8 @@ _KINDS = ("writers", "readers", "long_values", "excess", "outages", "wipes")
 _TASKS_MAX = 8
 _EXCESS_TASKS_MAX = 40
 _LONG_KEYS = 30  # This many keys with the longest values nearly fill the store.
-_LOAD_S = (2, 10)  # the range of the time between two changes of the load
+# The time between two changes of the load lies in this range.
+_LOAD_S = (2, 10)
 # The (shortest, longest) duration of an outage. The pause between outages has the same range.
 _OUTAGE_S = (1, 6)
 _CONTENDERS = 3
@@ -57,7 +58,8 @@ class Overload(HealthyRun):
         # replaced.
         self._load = 0
         self._writes = 0
-        self._away: set[int] = set()  # the nodes that are off, or have yet to catch up
+        # These nodes are off or have yet to catch up.
+        self._away: set[int] = set()
         self.kinds = [kind for kind in _KINDS if random.random() < 0.7]
         self._restrict(only, _KINDS)
         world.links.radio()

@@ -184,6 +184,7 @@ def plan_run(
     if profile not in PROFILES:
         raise ValueError("unknown profile; choose from: " + ", ".join(PROFILES))
 
+    # Choose one trait from each of the profile's groups, and apply it to the setup.
     words = only.split(",")
     random = Random(f"{seed}/traits")
     setup = PROFILES[profile].setup
@@ -201,5 +202,6 @@ def plan_run(
     replay = f"make sim SEED={seed} PROFILE={profile} NODES={nodes} SECONDS={seconds:g}"
     if only:
         replay += f" ONLY={only}"
+    # The words of `only` that did not select a trait are kinds of faults.
     faults = ",".join(word for word in words if word not in traits)
     return Plan(seed, profile, traits, setup, nodes, seconds, faults, replay)

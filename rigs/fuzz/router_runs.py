@@ -34,9 +34,12 @@ SIZES = (3, 5, 3, 4, 3, 7, 3, 12, 3, 5, 3, 4, 3, 5, 3, 20, 3)
 _LOADS = ("own_locks", "writes")
 _NODE_FAULTS = ("crashes", "isolation")
 _KINDS = _LOADS + _NODE_FAULTS
-_ROUTER_S = (2, 15)  # the range of the time between two changes of the router
-_FAULT_S = (1, 8)  # the range of the length of a node's fault, and of the pause after it
-_WRITE_MS = (50, 1000)  # the range of the mean time between two writes
+# The time between two changes of the router lies in this range.
+_ROUTER_S = (2, 15)
+# The length of a node's fault lies in this range, and so does the pause after the fault.
+_FAULT_S = (1, 8)
+# The mean time between two writes lies in this range.
+_WRITE_MS = (50, 1000)
 _CONTENDERS = 3
 # The shortest TTLs that docs/reference/locks.md advises.
 _TTL_PER_MEMBER_MS = 80  # A leader of 20 nodes can take 250 ms to answer.
@@ -62,8 +65,10 @@ class RouterFaults(HealthyRun, Observer):
         random = Random(f"{world.seed}/router")
         super().__init__(world, seconds, random)
         self._writes = 0
-        self._leader = NOBODY  # the node that must remain the leader
-        self._sensors: set[str] = set()  # the ephemeral keys that have been seen
+        # This is the node that must remain the leader.
+        self._leader = NOBODY
+        # This is the ephemeral keys that have been seen.
+        self._sensors: set[str] = set()
         self.kinds = [kind for kind in _LOADS if random.random() < 0.5]
         self.kinds += random.choice(([], [], ["crashes"], ["crashes", "isolation"]))
         self._restrict(only, _KINDS)
@@ -90,6 +95,7 @@ class RouterFaults(HealthyRun, Observer):
         if self._node_faults:
             self._later(1000 * random.uniform(*_FAULT_S), self._begin_node_fault)
         else:
+            # If no node has a fault, the leader must stay the same.
             self._leader = world.leader() or NOBODY
             self._check_housekeeping()
         self._later(1000, self._change_router)

@@ -16,7 +16,8 @@ from raftnow.tools.sim.workloads.liveness import settle
 from raftnow.tools.sim.world import World
 from rigs.fuzz import endurance
 
-_CAPACITIES = {"bytes_max": 300}, {}  # a small store, which is often full, or a normal one
+# The first choice is a small store, which is often full. The second is a normal store.
+_CAPACITIES = {"bytes_max": 300}, {}
 _CRYSTAL_PPM = 100
 
 

@@ -24,11 +24,13 @@ from rigs.fuzz.runs import FaultRun, Plan
 
 LIMIT_S = 600
 _SLACK_US = 1_000_000  # With fewer commands, the violation may occur this much later.
-_SEEDS = 4  # seeds that are tried for each attempt
+# Each attempt is tried with this many seeds.
+_SEEDS = 4
 _WIDTH = 96
 
 Options = dict[str, Any]  # the options of a World
-Actions = list[tuple[int, str]]  # (time in us, scenario line)
+# Each action is a pair of a time in us and a line of a scenario.
+Actions = list[tuple[int, str]]
 Progress = Callable[[str], object]
 
 
@@ -60,11 +62,10 @@ class _Failure:
     def adopt_if_failing(
         self, options: Options | None = None, actions: Actions | None = None, seeds: int = 1
     ) -> bool:
-        """Play a variant of the scenario. If it violates the same invariant, keep it and return
-        True.
+        """Play a variant of the scenario, and keep it if it violates the same invariant.
 
         `options` and `actions` default to the present ones. Up to `seeds` consecutive seeds are
-        tried.
+        tried. Returns True if the variant was kept.
         """
         options = self.options if options is None else options
         actions = self.actions if actions is None else actions
@@ -191,6 +192,8 @@ def _shrink_household(
         raise _no_violation(seed)
     violated = result["violation"]["property"]
 
+    # Each word names a feature or a step. Try to leave out one word at a time. Whenever that
+    # succeeds, try all remaining words again.
     kept = [*result["faults"], *map(str, result["steps"])]
     untried = list(kept)
     while untried and time.monotonic() < until_s:
@@ -230,6 +233,7 @@ def _transcribe(plan: Plan) -> _Failure:
         if violation is not None:
             return _Failure(options, before_settling, settles=True, violation=violation)
 
+    # These phases have passed. Play the whole run to find out whether a later phase fails.
     if not campaign.run(seed, plan.nodes, plan.seconds, profile=plan.profile)["ok"]:
         raise NotShrunk(
             f"seed {seed} fails in its last phase, which cannot be shrunk: use 'make sim'"

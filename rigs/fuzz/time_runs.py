@@ -19,10 +19,12 @@ from raftnow.tools.sim.world import World
 _DAY_S = 86_400
 _DAYS = 12_000
 # docs/how-to/time-of-day.md states the next three bounds.
-_HANDOVER_S = 0.3  # the time that may be lost whenever a node passes the time on
+# The clock may lose this much whenever one node passes the time on to another.
+_HANDOVER_S = 0.3
 # If the time is set twice within this interval, either value may win.
 _CLOSE_S = 1
-_AGREE_S = 1  # the largest difference between nodes that are in contact with the leader
+# The clocks of nodes that are in contact with the leader differ by at most this much.
+_AGREE_S = 1
 # This extra error is allowed, because in a burst of frames a node's `seq` runs ahead of its clock.
 _BURST_S = 0.05
 
@@ -57,7 +59,8 @@ class TimeChecker:
     def __init__(self, world: World) -> None:
         self.jumped_s = 0.0
         self._world = world
-        self._settings: dict[int, _Setting] = {}  # day since FIRST_S -> the setting of that day
+        # This maps a day, counted from FIRST_S, to the setting of that day.
+        self._settings: dict[int, _Setting] = {}
         # This maps (node id, boot) to the setting that the node has followed last.
         self._followed: dict[tuple[int, int], _Setting] = {}
         self._kept: _Setting | None = None
@@ -88,6 +91,7 @@ class TimeChecker:
                 raise self._world.violation("api time", f"node {node.id} has lost the time")
             return
 
+        # The day that the node shows identifies the setting that it follows.
         setting = self._settings.get((unix_s - FIRST_S) // _DAY_S)
         if setting is None:
             facts = f"node {node.id} has the time {unix_s}, which nobody has set"

@@ -110,6 +110,7 @@ def _run_trial(mutant: Mutant | None, killers: Sequence[str]) -> Trial:
     # SIGPROF ends the process when it has used up its CPU time.
     trial.hangs = process.returncode == -signal.SIGPROF
 
+    # The process prints one line of JSON for each killer that it has run.
     output = process.stdout.decode()
     errors = process.stderr.decode()
     answers = [json.loads(line) for line in output.splitlines() if line.startswith("{")]

@@ -11,7 +11,8 @@ from rigs.chip.measured import MeasuredChip
 
 # These sizes were observed on a completely emulated ESP32 with the official image.
 FIRST_AREA_BYTES = 56_000  # the first area of MicroPython's heap
-IDF_BYTES = 98_304  # what ESP-IDF has left when Wi-Fi has started
+# ESP-IDF has this much memory left once Wi-Fi has started.
+IDF_BYTES = 98_304
 
 # This size must match on_board.py.
 _FAKES_BYTES = 10_240

@@ -191,16 +191,19 @@ class _Life(Workload):
 
     def __init__(self, case: Case, on_progress: Callable[[str], object]) -> None:
         self._case = case
-        self._next_write_ms: float | None = None  # when the peers write next
+        self._next_write_ms: float | None = None  # the time of the peers' next write
         self._due_us = 0
-        self._next_poll_ms = 0.0  # when the board's logs are read next
+        # The board's logs are next read at this time.
+        self._next_poll_ms = 0.0
         self._polls = 0
         self._has_sent_output = False
         self._acked_index = 0  # the board's applied index
-        self._lowest_kb = 0  # the lowest free memory that the board has reported
+        # This is the lowest free memory that the board has reported.
+        self._lowest_kb = 0
         # This peer's frames reach the board only through a relay node.
         self._out_of_range = codes.NOBODY
-        self._sent_types = set()  # the types of the frames that the board has sent
+        # The board has sent frames of these types.
+        self._sent_types = set()
         super().__init__(MHZ, on_progress)
 
     def _new_world(self) -> World:
@@ -231,6 +234,7 @@ class _Life(Workload):
             self._fill_store()
 
         bundle, self._frozen = _build(case)
+        # The app's bundle and its use of Wi-Fi count towards `app_bytes`. The app holds the rest.
         wlan_bytes = _WLAN_BYTES if case.app_wifi else 0
         self._held_bytes = max(0, case.app_bytes - len(bundle) - wlan_bytes)
         world.admin.push(bundle)
@@ -517,6 +521,7 @@ class Overload(_Life):
             normal_value = self._store.get(key)
             output_start = len(self.chip.output())
             free_bytes = median_low(free for free, _ in self.chip.collections[-_SAMPLES:])
+            # Overload the app, and wait until the board reports that it is out of memory.
             yield from self._set(key, value if value >= 0 else free_bytes + value)
             yield (
                 lambda output_start=output_start: OUT_OF_MEMORY in self.chip.output()[output_start:]

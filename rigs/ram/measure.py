@@ -114,8 +114,10 @@ def measure(on_progress: Callable[[str], None] = print, names: Sequence[str] = N
     """Run the named measurements, and save their figures in RESULTS.
 
     Returns:
-        The JSON report: {name: its figures}, and `missed`, {figure: the distance to its limit, or
-            an error}. `ok` is true if `missed` is empty.
+        The JSON report. It holds the figures of each measurement under its name, including the
+        saved figures of measurements that were not run again. `missed` maps each figure that
+        misses its limit to the distance from the limit, or to an error. `ok` is true if `missed`
+        is empty.
 
     Raises:
         UserError: There is no such measurement.
@@ -158,8 +160,8 @@ def _missed_limits(name: str, figures: dict) -> dict:
     elif name == "sleep":
         distances = {"spare_stack_bytes": _SPARE_STACK_BYTES - figures["spare_stack_bytes"]}
     elif name in CASES:
-        # The largest free block must hold _LARGE_BLOCK. A node that may use a router has no such
-        # block under load, so its block only has to hold its own largest allocation.
+        # The largest free block must hold _LARGE_BLOCK. Under load, a node that may use a router
+        # cannot meet that limit, so there the block only has to hold the node's largest allocation.
         block = figures["largest_allocation_bytes"] if CASES[name].uses_router else _LARGE_BLOCK
         distances = {"largest_block_bytes": block - figures["largest_block_bytes"]}
         # Demand at least 1 KB to spare, because otherwise the timing decides whether the app fits.

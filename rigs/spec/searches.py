@@ -393,9 +393,10 @@ def search(bounds: Bounds, disabled: set[str], seed: int) -> dict:
     """Run TLC within `bounds`, with the `disabled` guards off. Only a simulation uses `seed`.
 
     Returns:
-        A JSON-serializable report. `violated` is an invariant or None, and `counterexample` is
-        then TLC's description of it. `seed` is None unless the search was a simulation, in which
-        `states` counts a state each time that it is reached.
+        A JSON-serializable report. If TLC found a violation, `violated` names the invariant and
+        `counterexample` is TLC's description of the violation. Otherwise both are None.
+        For an exhaustive search, `states` counts distinct states, and `seed` is None.
+        A simulation counts a state again each time that it reaches the state.
 
     Raises:
         RuntimeError: TLC failed, for example on a syntax error, or did not finish.

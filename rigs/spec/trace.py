@@ -76,11 +76,13 @@ class CoreTracer:
         """Start a new run."""
         self.events: list[dict] = []
         self.voters: list[int] = []
-        self._last: dict[int, _State] = {}  # identity -> its state after its last event
+        # This maps each node's identity to the node's state after its last event.
+        self._last: dict[int, _State] = {}
         # A core that is not in this set is still being restored from its journal.
         self._started: set = set()
         self._sent: set[str] = set()
-        self._matched: dict[int, int] = {}  # identity -> its `matched` in the specification
+        # This maps each node's identity to the node's value of `matched` in the specification.
+        self._matched: dict[int, int] = {}
 
     def _state(self, raft: "Raft") -> _State:
         role = self._roles.get(raft.role, "follower")

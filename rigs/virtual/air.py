@@ -30,7 +30,8 @@ class VirtualAir:
         self._clock = clock
         self._macs = macs
         self._air = Air(random.Random(seed))
-        self._addresses = {}  # MAC -> address of the board's socket
+        # This maps each board's MAC address to the address of its socket.
+        self._addresses = {}
         self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4 << 20)
         self._socket.bind(("127.0.0.1", 0))

@@ -66,9 +66,12 @@ class BoardClock:
         self._slice_us = slice_us
         self._random = _random.Random(seed)
         self._now_us = 0
-        self._reads = 0  # how often the clock was read since the last WAKE
-        self._is_signalled = False  # MicroPython may have a callback or Ctrl-C to handle
-        self._waiting = _thread.allocate_lock()  # held from a WAIT until its WAKE
+        # This counts the reads of the clock since the last WAKE.
+        self._reads = 0
+        # This is True if MicroPython may have a callback or a Ctrl-C to handle.
+        self._is_signalled = False
+        # This lock is held from a WAIT until its WAKE.
+        self._waiting = _thread.allocate_lock()
         # This list keeps the C callbacks from being garbage-collected.
         self._replacements = []
 
@@ -81,7 +84,8 @@ class BoardClock:
         self._replace(_libc.getrandom, self._getrandom, c_ssize_t, c_void_p, c_size_t, c_uint)
 
         self._await_turn()
-        self._slept_us = self._now_us  # when the board's last sleep ended
+        # The board's last sleep ended at this time.
+        self._slept_us = self._now_us
         # SIGPROF marks the end of a time slice. It is blocked, so that only the new thread's
         # `sigwait` receives it.
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGPROF])

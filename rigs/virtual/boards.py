@@ -33,7 +33,7 @@ from rigs.virtual.process import VirtualBoard
 
 # This prompt ends every REPL response. Code under test should not print it.
 PROMPT = process.PROMPT.decode()
-WAIT_S = 30  # how long to wait for console output
+WAIT_S = 30  # the timeout for console output
 OPTIONS = {
     "program_us",
     "erase_us",

@@ -68,6 +68,8 @@ class VirtualCluster:
         if gateway:
             router = {"ssid": gateway["wifi"], "key": gateway["wifi_password"], "channel": 1}
             options.setdefault("wifi", router)
+        # Create the boards of the collector and the nodes, record them in the cluster file, and
+        # start them.
         files = start_files(root)
         firmware = modules(root)
         try:

@@ -22,13 +22,14 @@ from rigs.virtual.air import VirtualAir
 from rigs.virtual.board_clock import WAIT, WAKE
 from rigs.virtual.port import SerialPort
 
-# machine.reset_cause() for each kind of reset.
+# This maps each kind of reset to what machine.reset_cause() returns after it.
 CAUSES = {"power": 1, "hard": 2, "panic": 2, "wdt": 3, "deepsleep": 4, "soft": 5}
 
 # The length of a time slice. A board that computes without sleeping advances simulated time once
 # per slice (board_clock.py). On a host, a step of the firmware is far shorter than a slice.
 SLICE_US = 20_000
-_REBOOT_US = 200_000  # the minimum time between two boots; a real board takes longer
+# Two boots are at least this far apart. A real board takes longer.
+_REBOOT_US = 200_000
 # Input and output that could not be delivered are tried again after this time.
 _RETRY_US = 1000
 # This heap has room for both the heap of a chip and the fake modules.
@@ -57,8 +58,10 @@ class _Timer(NamedTuple):
     """A running machine.Timer."""
 
     due_us: float
-    period_us: float  # NEVER if it rings only once
-    call: tuple[int, int]  # the address of a MicroPython function, and its argument
+    # The period is NEVER if the timer fires only once.
+    period_us: float
+    # These are the address of a MicroPython function and the argument to call it with.
+    call: tuple[int, int]
 
 
 class VirtualBoard:
@@ -84,33 +87,45 @@ class VirtualBoard:
         self.log = directory / "console.log"  # all console output
         self.mac = mac
         self.options = options
-        self.modules = ""  # the file with its frozen modules
+        self.modules = ""  # the file with the board's frozen modules
         self.state = "off"
         self.process = None
         self.boots = 0
-        self.pins = {}  # {output pin: level}; only deep sleep and a power cut release a pin
+        # This maps each output pin to its level. Only deep sleep and a power cut release a pin.
+        self.pins = {}
         self._directory = directory
         self._clock = clock
         self._air = air
         self._router = router
         self._messages = -1  # file descriptor of the pipe from the fake chip
         self._unread = b""  # the incomplete last message
-        self._terminal = -1  # file descriptor of the terminal that its MicroPython uses
-        self._channel = -1  # file descriptor of the socket to its clock (board_clock.py)
-        self._typed = b""  # input that has not reached the terminal yet
-        self._is_booting = False  # whether boot.py has yet to begin
+        # This is the file descriptor of the terminal that the board's MicroPython uses.
+        self._terminal = -1
+        # This is the file descriptor of the socket to the board's clock (board_clock.py).
+        self._channel = -1
+        # This input has not reached the terminal yet.
+        self._typed = b""
+        # This is True while the board is starting and boot.py has not begun yet.
+        self._is_booting = False
         # True if the board's current wait stands for computing time, and not for a sleep
         self._is_computing = False
         self._timers: dict[int, _Timer] = {}
-        self._can_interrupt = False  # whether Ctrl-C interrupts the running code
-        self._is_raw = False  # whether the REPL is in raw mode; survives a soft reset
-        self._wlan = None  # the Wi-Fi state; survives a soft reset
+        # This is True if Ctrl-C interrupts the running code.
+        self._can_interrupt = False
+        # This is True if the REPL is in raw mode. The mode survives a soft reset.
+        self._is_raw = False
+        # This is the Wi-Fi state, which survives a soft reset.
+        self._wlan = None
         self._cause = "power"
         self._watchdog_us = NEVER  # the watchdog's timeout
-        self._watchdog_due = NEVER  # when the watchdog resets the board
-        self._reboots_at = NEVER  # when the board starts again after a reset
-        self._wakes_at = NEVER  # when it is the process's turn
-        self._interrupts_at = NEVER  # when a pending Ctrl-C is raised at the latest
+        # The watchdog resets the board at this time.
+        self._watchdog_due = NEVER
+        # After a reset, the board starts again at this time.
+        self._reboots_at = NEVER
+        # The process gets its next turn at this time.
+        self._wakes_at = NEVER
+        # A pending Ctrl-C is raised no later than this time.
+        self._interrupts_at = NEVER
         self._started_at = 0
         self._stalled_until = 0
         self.on_reset = lambda cause: None
@@ -273,6 +288,7 @@ class VirtualBoard:
         with suppress(OSError):
             os.write(self._channel, wake)
 
+        # Handle the process's output and messages until it asks its clock to wait.
         request = None
         while request is None:
             ready = dict(self._output.poll())
@@ -289,6 +305,8 @@ class VirtualBoard:
             self.end(state="dead")
             return
 
+        # The next turn comes when the wait ends or a timer fires. It comes earlier if input is
+        # pending and the board is only sleeping.
         due_us, self._is_computing = WAIT.unpack(request)
         self._wakes_at = min([due_us, *(timer.due_us for timer in self._timers.values())])
         if self._has_pending_input() and not self._is_computing:
@@ -356,6 +374,7 @@ class VirtualBoard:
         if not chunk:
             self.end(state="dead")
             return
+        # Each message is one line of JSON. An incomplete last line is kept for the next call.
         *lines, self._unread = (self._unread + chunk).split(b"\n")
         for line in lines:
             message = json.loads(line)

@@ -11,7 +11,8 @@ from raftnow.host_ui.client.usb.line import SILENT_MS, Line, NodeState, Notice
 STEP_S = 0.005  # Ports are polled, because `select` cannot wait for them on Windows.
 _READ_BYTES = 4096
 _WRITE_S = 0.2
-_GOODBYE_MS = 300  # how long `close` waits for the node to close its tap
+# `close` waits this long for the node to close its tap.
+_GOODBYE_MS = 300
 # A board gets this long to identify itself. That is enough even if opening its port restarts it.
 _IDENTIFY_MS = 3000
 

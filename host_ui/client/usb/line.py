@@ -15,7 +15,8 @@ SILENT_MS = 800
 _KNOCK_MS = 100
 _UNACKNOWLEDGED_MS = 300  # After this long, the KNOCKs in flight count as lost.
 _SEGMENT_BYTES = 62  # At most this many bytes are sent before each KNOCK.
-_WINDOW = usb_tap.CONSOLE_BYTES // (_SEGMENT_BYTES + 1)  # the most KNOCKs in flight
+# At most this many KNOCKs may be unacknowledged at a time.
+_WINDOW = usb_tap.CONSOLE_BYTES // (_SEGMENT_BYTES + 1)
 _UNSENT_MAX = 1024  # With more bytes than this in the queue, further frames are rejected.
 _TEXT_MAX = 4096  # At most this many bytes of an incomplete line are kept.
 # This probe detects a board at the REPL, which echoes the "#". The backspace then erases the "#"
@@ -29,9 +30,11 @@ class NodeState(NamedTuple):
 
     cluster: int  # the hash of the network name
     id: int
-    leader: int  # the id of the node's leader, or NOBODY
+    # This is the id of the node's leader. It is NOBODY if the node has no leader.
+    leader: int
     channel: int
-    dropped: int  # the frames for which the line had no room, modulo 2**16
+    # This counts the frames for which the line had no room. It wraps at 2**16.
+    dropped: int
 
 
 class Notice(enum.Enum):
@@ -65,9 +68,10 @@ class Line:
         self._text = b""  # the incomplete last line
         self._partial = b""  # the incomplete last record
         self._unsent = b""
-        self._in_flight = 0  # KNOCKs that are not acknowledged yet
+        self._in_flight = 0  # the number of unacknowledged KNOCKs
         self._knocked_ms = now_ms - _KNOCK_MS
-        self._has_probed = False  # True if _ECHO_PROBE was sent during the present silence
+        # This is True if _ECHO_PROBE was sent during the present silence.
+        self._has_probed = False
 
     def send(self, frame: bytes) -> bool:
         """Queue `frame` to be written to the node. Return False if the queue is full."""
@@ -123,6 +127,7 @@ class Line:
             elif _BOOT_MESSAGE in line and now_ms - self._opened_ms < SILENT_MS:
                 self.was_reset = True  # Opening the port has restarted the board.
 
+        # If the board has echoed the probe, it is at the REPL.
         if self._has_probed and _ECHO_PROBE in self._text:
             self._lose_node(Notice.AT_REPL)
 

@@ -50,11 +50,13 @@ _MAKERS = {
 _MAKERS_PORTS = ("/dev/cu.wchusbserial", "/dev/cu.SLAB_USBtoUART")
 _SERIAL_NUMBER_MIN = 5  # A shorter serial number is not unique: every CP2102 has "0001".
 _MAC_DIGITS = 12
-_CLAIM_S = 3  # how long to wait for another command to release a port
+# A command waits this long for another command to release a port.
+_CLAIM_S = 3
 _RETRY_S = 0.02  # the interval between attempts to claim a port
 _RETURN_S = 10  # A port is back within this time after a reset.
 _LOOK_S = 0.1  # the interval between attempts to find and open a port
-_DRAIN_S = 0.05  # the time for unsent bytes to leave before a port is closed
+# Before a port is closed, unsent bytes get this long to leave.
+_DRAIN_S = 0.05
 
 
 class BoardError(UserError):

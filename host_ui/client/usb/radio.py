@@ -15,10 +15,12 @@ from raftnow.host_ui.client.usb.cable import Cable
 from raftnow.host_ui.client.usb.line import NodeState
 from raftnow.raft.message import NOBODY
 
-_CLAIMS_MS = 100  # the interval between checks whether another command wants a port
+# At this interval, the host checks whether another command wants a port.
+_CLAIMS_MS = 100
 # A running node answers within this time. Without an answer, the search opens the next port.
 _SEARCH_MS = 400
-_BOOT_MS = 3000  # the time to wait for a board that has restarted when its port was opened
+# If opening a port has restarted its board, the board gets this long to boot.
+_BOOT_MS = 3000
 # If a port was opened but its board could not serve as the link, it is tried again after this time.
 _RETRY_MS = 2000
 # These times apply while one node serves as the link, and a better node is sought.
@@ -43,10 +45,12 @@ class _Failure(NamedTuple):
     """The reason why a port was closed or did not open."""
 
     at_ms: int
-    text: str  # empty if the port was closed only because it was not needed
+    # The text is empty if the port did not fail, but was closed because it was not needed.
+    text: str
     # True if the port was opened. Each opening costs the board time, so the next one is delayed.
     was_open: bool
-    was_reset: bool = False  # True if opening the port has restarted its board
+    # This is True if opening the port has restarted its board.
+    was_reset: bool = False
 
 
 class UsbRadio:
@@ -69,10 +73,12 @@ class UsbRadio:
         self.ticks_ms = 0
         # Each cable's ExitStack closes the cable and releases the claim on its port.
         self._open_cables: dict[Cable, contextlib.ExitStack] = {}
-        self._failures: dict[str, _Failure] = {}  # {port name: its last failure}
+        # This maps the name of each port to its last failure.
+        self._failures: dict[str, _Failure] = {}
         self._rank = Rank.SILENT  # the rank of `cable`
         self._present_ports: list[str] = []  # the cluster's ports at the last search
-        self._unrecorded: list[str] = []  # the other ports that look like boards
+        # These ports look like boards, but are not among the cluster's ports.
+        self._unrecorded: list[str] = []
         self._search_ms = 0
         self._claims_ms = 0
 
@@ -123,6 +129,8 @@ class UsbRadio:
             self.channel = self.node.channel
             self._close_the_others(now_ms)
 
+        # From time to time, try another port. This goes on while a cable is in use, because the
+        # other port may lead to a better node.
         if now_ms >= self._search_ms and not self._is_search_paused(now_ms):
             self._search_ms = now_ms + (_BETTER_SEARCH_MS if self.cable else _SEARCH_MS)
             self._open_next(now_ms)
@@ -218,6 +226,7 @@ class UsbRadio:
 
         for port in self._present_ports:
             # A node that may sleep is worth trying only if it would outrank the node in use.
+            # A lower rank is better.
             may_sleep = present[port] not in awake
             is_needless = may_sleep and self._rank <= Rank.SLEEPER
             if is_needless or not self._may_open(port, now_ms):

@@ -56,7 +56,8 @@ class UsbServer:
     def __init__(self, cluster: ClusterConfig) -> None:
         self.report = UsbReport()
         self.cluster = cluster
-        self._content = b""  # the bytes of the cluster file when it was last loaded
+        # The cluster file held these bytes when it was last loaded.
+        self._content = b""
         self._reload_ms = 0
         self._is_closed = False
         self._thread = Thread(target=self._run, daemon=True, name="USB link")

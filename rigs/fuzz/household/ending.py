@@ -33,9 +33,11 @@ from rigs.fuzz.household.owner import Owner
 
 # When the nodes stand in a row, an election takes about 10 s, and may need several attempts.
 _LIMIT_MS = 40_000
-_PATIENT_MS = 200_000  # the limit for anything that depends on the firmware's long timers
+# Anything that depends on the firmware's long timers may take this long.
+_PATIENT_MS = 200_000
 _POLL_MS = 100
-_TURN_NODE_MASK = 0xFF  # the bits of metadata[TURN] that hold a node id
+# These bits of metadata[TURN] hold a node id.
+_TURN_NODE_MASK = 0xFF
 _CHORES_MAX = 12
 # `raftnow status` gets several tries, because on weak links it may happen to see an election.
 _STATUS_TRIES = 3

@@ -37,7 +37,8 @@ from raftnow.tools.sim.collector_radio import CollectorRadio
 from rigs.fuzz.household.house import Board, House
 
 _POLL_MS = 10  # the time between two steps of the collector
-_UPTIME_MS = 1_000_000  # the host's uptime when the run begins
+# When the run begins, the host has been up for this long.
+_UPTIME_MS = 1_000_000
 _USB_MS = 300  # A USB command stops a board for this long.
 _IS_FOLDER = 0x4000
 _CHANGE = link.Link.change

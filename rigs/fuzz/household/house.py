@@ -23,12 +23,14 @@ from raftnow.tools.sim.world import CLUSTER, SECRET_HEX, World
 from rigs.fuzz.household import apps
 from rigs.wifi import GATEWAY_SETTINGS, Wifi
 
-# {name: the share of the runs that have it}
+# This maps the name of each feature to the share of the runs that have it.
 FEATURES = {
     "row": 0.4,  # A board reaches only those in its own room and in the next.
     "weak_links": 0.3,  # Each link always loses some frames, and long ones more often.
-    "battery": 0.4,  # a further board, which sleeps
-    "spare": 0.2,  # a further board, which may become a voter
+    # The house has an extra board that sleeps.
+    "battery": 0.4,
+    # The house has an extra board that may become a voter.
+    "spare": 0.2,
     "gateway": 0.35,
     "locks": 0.6,
     "ephemeral": 0.4,
@@ -185,7 +187,8 @@ class House(Observer[HouseNode]):
         self._random = Random(f"{seed}/house")
         self._board_count = 0  # the number of boards so far
         self._length_max = FRAME_MAX  # Longer frames are lost.
-        self._calm_ms = 0.0  # when the last fault ends
+        # The last fault ends at this time.
+        self._calm_ms = 0.0
         self._nodes: dict[bytes, HouseNode] = {}  # MAC -> node
         self._link_losses: dict[frozenset[bytes], float] = {}
         self._readers: dict[tuple[int, int], Callable[[bytes], Message | None]] = {}

@@ -28,7 +28,8 @@ from raftnow.tools.sim.workloads.histories import check_linearizability, recordi
 from rigs.fuzz.household import apps
 from rigs.fuzz.household.house import House, HouseNode
 
-SERIAL = "serial"  # a key that is always 1, except in a store that the owner must repair
+# The value of this key is always 1, except in a damaged store, which the owner must repair.
+SERIAL = "serial"
 DAMAGED = 2  # the value of SERIAL in a damaged store
 _FIELDS = {ADMIN_RUN: APP, ADMIN_CONFIGURE: SETTINGS}
 
@@ -59,7 +60,8 @@ class _Generation(Checks):
         super().__init__(world, world.nodes[1].config)
         self._invariants = invariants
         self.generation = generation
-        self.boots: set[tuple[int, int]] = set()  # (node id, boot) in this generation
+        # This holds (node id, boot number) for each boot in this generation.
+        self.boots: set[tuple[int, int]] = set()
         self.counts = world.checks.counts
         for node in world.nodes.values():
             self.added(node)

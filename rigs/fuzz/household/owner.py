@@ -47,7 +47,8 @@ _REJECTED = re.compile(
 _SILENT_MS = 1000
 _MISTAKE_SHARE = 0.3  # A careless owner makes a mistake at this share of the opportunities.
 _UNKNOWN_NODE = 44
-_USER_FILE = "meter.csv"  # a file that is on each board when a command begins
+# This file is on each board when a command begins.
+_USER_FILE = "meter.csv"
 _DELETES_FILES = "all other files"
 _ELECTION_MS = 3000
 _STEP_DOWN_MS = 10_000
@@ -77,7 +78,8 @@ class Owner:
         self._old_file = folder / "old.toml"
         self._note = note
         house.first_file.save(self.file)
-        self._file_versions = [Path(self.file).read_bytes()]  # each content that the file has had
+        # This lists every version of the file so far.
+        self._file_versions = [Path(self.file).read_bytes()]
         self._backup = folder / "backup.json"
         self._app_version = 0
         self._bad_apps: set[int] = set()
@@ -138,6 +140,8 @@ class Owner:
         if error:
             self._note("  fails: " + error)
 
+        # The error claims that nothing was changed. So every board must still have its config, and
+        # none of the command's requests may have been committed.
         if _REJECTED.search(error):
             requested = set(invariants.requests[requests_before:])
             invariants.permitted -= requested
@@ -289,8 +293,8 @@ class Owner:
     def _choose_dispensable_nodes(self, count: int, only_voters: bool) -> list[HouseNode]:
         """Choose `count` nodes that the house can do without, or return [] if there are too few.
 
-        One node that has healthy data and may vote is always kept. With `only_voters`, only voters
-        are chosen.
+        One node that has healthy data and may vote is set aside first, so that the cluster can be
+        recovered from it. With `only_voters`, only voters are chosen.
         """
         members = self._world.checks.configuration
         cluster = ClusterConfig.load(self.file)
@@ -526,8 +530,8 @@ class Owner:
     def do_repair(self) -> bool:
         """Damage one node's store, and either repair it now or leave the repair for later.
 
-        Nothing is done unless the cluster could detect the damage. For that, all voters must be up
-        to date, and at least three nodes in total.
+        Nothing is done unless the cluster could detect the damage. Detection needs at least three
+        nodes that are up to date, and all voters must be among them.
         """
         self._house.await_calm()
         world = self._world

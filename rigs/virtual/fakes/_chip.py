@@ -22,30 +22,42 @@ _TIMERS = 4
 # and a chip keeps some names in flash. For example, a node with 60 log entries needs 55,248 bytes
 # in the official MicroPython for the ESP32-C3, and 159,040 here.
 _HEAP_RATIO = 3
-HEAP = 152 * 1024 * _HEAP_RATIO  # equivalent to MicroPython's heap on a chip
+# A heap of this size on the host is equivalent to MicroPython's heap on a chip.
+HEAP = 152 * 1024 * _HEAP_RATIO
 
 settings = {}
 flash = None
-partitions = []  # (type, subtype, address, bytes, label)
+# Each partition is (type, subtype, address, size in bytes, label).
+partitions = []
 rtc = None
 # This dict has the key "offset_us" once the RTC has been set. Unlike on a chip, a reset loses it.
 rtc_time = {}
 supervisor = None
-router = None  # a file with the router's channel, if it has moved
+# If the router has moved to another channel, this open file holds the new channel.
+router = None
 link = None
-heap_of_fakes = 0  # bytes in use before the firmware starts
-ballast = None  # objects that fill the part of the heap that a chip does not have
-in_frames = 0  # bytes of ESP-IDF memory held by frames in the transmit queue
+# This many bytes are in use before the firmware starts.
+heap_of_fakes = 0
+# These objects fill the part of the heap that a chip does not have.
+ballast = None
+# The frames in the transmit queue hold this many bytes of ESP-IDF's memory.
+in_frames = 0
 ticks_us = utime.ticks_us
-_timers = {}  # the number of a running timer -> (its activation, its callback, the machine.Timer)
-_starts = 0  # how often any timer has been started
-i2c = {}  # address -> a further I2C device
-pads = {}  # pin -> (the level that the chip drives or None, the level of its pull)
+# This maps the number of each running timer to its activation, its callback and its machine.Timer.
+_timers = {}
+# This counts the starts of all timers.
+_starts = 0
+# This holds any additional I2C devices by their address.
+i2c = {}
+# This maps each pin to two levels: the one that the chip drives, and the one of its pull resistor.
+# The first is None if the chip does not drive the pin.
+pads = {}
 # The wake sources are ignored: only the timer ends a virtual board's deep sleep.
 wake_sources = {}
 # The heap has to grow again when more than this many bytes are in use.
 _most_in_use = 0
-words = {}  # address -> an object with read() and write(word), for machine.mem32
+# machine.mem32 looks addresses up here. Each maps to an object with read() and write(word).
+words = {}
 
 
 def tell(message: dict) -> None:

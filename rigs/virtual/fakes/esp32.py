@@ -11,7 +11,8 @@ import nor
 
 HEAP_DATA = 4
 _NVS_BYTES = 500
-_NAME_MAX = 15  # the longest namespace or key in NVS
+# In NVS, the name of a namespace or a key has at most this many characters.
+_NAME_MAX = 15
 _ANY_SUBTYPE = 0xFF
 
 # The operations of a block device (extmod/vfs.h).

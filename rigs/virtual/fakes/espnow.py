@@ -52,7 +52,8 @@ RATE_LORA_250K = 41
 RATE_LORA_500K = 42
 
 _MAGIC = const(0x99)
-_LAYOUT = "<BHIb" if _V2 else "<BBIb"  # magic, length, time ms, RSSI
+# The header's fields are the magic byte, the length, the time in ms and the RSSI.
+_LAYOUT = "<BHIb" if _V2 else "<BBIb"
 _HEADER = struct.calcsize(_LAYOUT)
 _PACKET = _HEADER + ADDR_LEN
 _MAX_V2 = const(1470)
@@ -148,7 +149,8 @@ class _ESPNow(io.IOBase):
 
     def __init__(self) -> None:
         self.peers_table = _PeersTable()
-        self._buffer = None  # received bytes; None while inactive
+        # This holds the received bytes. It is None while ESP-NOW is inactive.
+        self._buffer = None
         self._buffer_bytes = 0
         self._reserved = None
         self._rxbuf = 2 * (_PACKET + MAX_DATA_LEN)
@@ -160,7 +162,8 @@ class _ESPNow(io.IOBase):
         self._arrived = 0
         self._partial_frame = None  # the remainder of a partially written frame
         self._sizes = deque((), _QUEUE_MAX)  # bytes held by each queued frame
-        self._memory = 0  # free bytes, as measured at _looked_ms
+        # This many bytes were free at `_looked_ms`.
+        self._memory = 0
         self._looked_ms = None
         self._broadcasts = 0
         self._serial = 0

@@ -41,7 +41,8 @@ class _Driver:
             in_range=_access_points,
             on_tune=lambda channel: self.publish(),
         )
-        self.rate = 0  # the transmit rate, set by espnow.py
+        # This is the transmit rate, which espnow.py sets.
+        self.rate = 0
 
     @property
     def channel(self) -> int:

@@ -23,9 +23,11 @@ from raftnow.tools.sim.checks.linearizability import Applied, OperationHistory, 
 
 KEYS = "012345abcdef"
 THINK_S = 0.15  # mean think time between a response and the next request
-TRIES = 5  # maximum attempts for a write with an indeterminate result
+# A write whose result is indeterminate is attempted at most this many times.
+TRIES = 5
 RETRY_PROBABILITY = 0.8  # the probability of each retry
-_ANY_NODE_PROBABILITY = 0.03  # the share of requests that may go to an unreachable node
+# This share of the requests may go to an unreachable node.
+_ANY_NODE_PROBABILITY = 0.03
 # The values that clients write are this far apart, so that `add` does not turn one into another.
 _VALUE_STEP = 1 << 10
 _DELTA_MAX = 100
@@ -41,7 +43,8 @@ class Notes:
 
     def __init__(self) -> None:
         self.history = OperationHistory()
-        self.seen = {}  # key -> the last value that any client has read
+        # This maps each key to the last value that any client has read.
+        self.seen = {}
         self._value = 0
 
     def new_value(self) -> int:

@@ -25,7 +25,8 @@ CLIENTS_A_LINK = 3
 HISTORY = DATA / "soak" / "history.txt"
 # After the last fault, the cluster has this long to recover: see `_Soak.settle`.
 SETTLE_S = 60
-DRAIN_S = 30  # time for pending requests to finish after the last fault
+# After the last fault, pending requests get this long to finish.
+DRAIN_S = 30
 STEP_S = 0.01
 # Flash operations must take some time, or no power cut could interrupt one. But these times are
 # shorter than a real chip's: if a bug allows two leaders for just a moment, only a write that
@@ -127,7 +128,8 @@ class _Soak:
         links: ExitStack,
     ) -> None:
         self.notes = Notes()
-        self.leaders = {}  # term -> nodes that sent Append in that term
+        # This maps each term to the nodes that sent Append in that term.
+        self.leaders = {}
         self._nodes = demo.cluster.nodes
         self._voters = len(demo.cluster.first_voters)
         self._open_link = lambda: links.enter_context(Link.to(demo.cluster, self._on_frame))
@@ -206,7 +208,8 @@ class _Soak:
     def settle(self) -> list[str]:
         """Check that the healed cluster recovers, and return a message for each failure.
 
-        All voters must be back, a write must commit, and all stores must be equal.
+        All voters must be back, a write must commit, and all stores must be equal. It is also a
+        failure if, during the run, a term had two leaders or a node crashed.
         """
         failures = [
             f"nodes {sorted(leaders)} all led in term {term}"
