@@ -117,8 +117,8 @@ class Bench(contextlib.ExitStack):
             kind: A class of usb_boards.
             holds_boot: Whether the person holds BOOT meanwhile.
             used: The first bytes of the firmware that the board has already, or b"" if it is blank.
-            **options: Passed to VirtualBoards.add. With any option, that earlier firmware behaves
-                as MicroPython. Without options, it is silent.
+            **options: Passed to VirtualBoards.add. If any option is given, the firmware in `used`
+                behaves as MicroPython. Otherwise that firmware prints nothing.
         """
         name = f"board{len(self.usb) + 1}"
         virtual = self.boards.add(name, **options)
@@ -189,7 +189,10 @@ class Bench(contextlib.ExitStack):
                     self.bus.after(self.random.uniform(1, 10), press)
 
     def _load(self, name: str, had_firmware: bool, had_micropython: bool, board: UsbBoard):
-        """Prepare a virtual board from its flash.
+        """Copy the firmware in the flash of `board` to the virtual board `name`, which runs it.
+
+        `had_firmware` says whether the board came with firmware, and `had_micropython` whether
+        that firmware is MicroPython.
 
         Returns:
             None if MicroPython starts, or else what the chip prints at each attempt to boot.

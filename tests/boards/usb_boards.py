@@ -20,7 +20,8 @@ _HOST_BUFFER_BYTES = 4096  # N_TTY_BUF_SIZE in Linux
 _USB_PACKET_BYTES = 64
 _COMMAND_HEADER_BYTES = 8  # in the bootloader's protocol
 _WATCHDOG_ENABLE = 1 << 31
-_BOOT_LOOP_S = 0.3  # the time between two starts of a chip that cannot boot
+# A chip that cannot boot restarts at this interval.
+_BOOT_LOOP_S = 0.3
 
 
 class Mode(enum.Enum):

@@ -30,7 +30,8 @@ class FakeNode:
     def __init__(self, node, secret=SECRET, incarnation=1):
         self.codec = Codec(cluster_hash(NAME), SecretRing(secret), node, incarnation, 1)
         self.batch = protocol.Batch()
-        self.ahead_ms = 0  # how far the node's clock is ahead of the client's
+        # The node's clock is this far ahead of the client's.
+        self.ahead_ms = 0
 
     def says(self, kind, dst, **fields):
         """Return the datagram in which the collector passes on a frame from this node to `dst`."""

@@ -40,7 +40,8 @@ class DeployTestbed(Testbed):
         # Without a collector, the client is cut off from the nodes.
         self.has_collector = True
         self.from_client = []
-        self.erase_end_ms = {}  # {node: when its flash sector erase ends}
+        # This maps each node to the time at which it finishes erasing a flash sector.
+        self.erase_end_ms = {}
         self.batch = protocol.Batch()
         self.client = Client("demo", SECRET, lambda size: bytes([7] * size))
         self.boot(*self.nodes)
@@ -250,7 +251,7 @@ def test_nodes_converge_on_one_app_after_any_power_loss(make_testbed):
         leader = testbed.leader().number
         follower = leader % 3 + 1
 
-        # The rounds take turns in what loses power.
+        # The part that loses power changes from round to round.
         victim = ("follower", "leader", "all nodes", "client", "collector")[moment % 5]
         nodes_by_victim = {"follower": [follower], "leader": [leader], "all nodes": [1, 2, 3]}
         powered_off = nodes_by_victim.get(victim, [])

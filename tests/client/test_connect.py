@@ -207,7 +207,7 @@ async def test_watcher_never_goes_back_when_it_fails_over_to_a_node_that_is_behi
     await cluster.set("count", 1)
     await cluster.sleep(1)
 
-    # Only node 3 is left, whose store is out of date.
+    # Only node 3 is left, and its store is out of date.
     demo.kill(1, 2)
     demo.revive(3)
     await cluster.sleep(4)

@@ -140,7 +140,7 @@ def test_viewers_warn_within_five_seconds_only_if_they_are_behind(demo, situatio
         events = []
 
         def warnings_after(seconds):
-            """Run for `seconds`. Return whether [the web page, the terminal] shows the warning."""
+            """Run for `seconds`. Return whether the web page and the terminal each warn."""
             for _ in range(round(seconds / 0.05)):
                 events.extend(event.text for event in watching.poll())
                 demo.sleep(0.05)

@@ -74,7 +74,8 @@ def test_differences_are_shown_and_applied_only_after_confirmation(garden, monke
     assert output.count(" restarts\n") == 3
     assert garden.values_of("txpower") == [20, 8, 20]
     assert garden.values_of("name") == ["barn", "", ""]
-    tokyo_rules = b"\0\0\x24"  # always 36 quarters of an hour ahead of UTC
+    # Tokyo is always 9 hours ahead of UTC, which is 36 (0x24) quarters of an hour.
+    tokyo_rules = b"\0\0\x24"
     assert garden.values_of("zone_rules") == [tokyo_rules] * 3
 
     # The status is healthy again, and a second push restarts no node.

@@ -27,7 +27,8 @@ NOT_RUN = (
 )
 # These commands read a file, and take no --cluster.
 CLUSTERLESS = {"replay", "check", "export", "play", "lesson"}
-DEGRADED = 3  # the exit code of `status` if a node is off
+# `raftnow status` exits with this code if a node is off.
+DEGRADED = 3
 
 
 def commands_in_blocks(page):

@@ -9,7 +9,8 @@ from raftnow.testing import Simulation, SimulationFailure
 
 APP = Path(__file__).parents[2] / "examples" / "irrigation.py"
 VALVE = 4
-CHECK_S = 5  # how often the app checks the time
+# The app checks the time at this interval.
+CHECK_S = 5
 
 
 @pytest.fixture

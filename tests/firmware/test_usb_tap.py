@@ -34,6 +34,7 @@ class Overloaded(WatchedLife):
         yield from self._attach_viewer()
         client = self.viewer.client
         client.polls_in_background = False
+        # After each write, record the term, and how long ago the client last heard each node.
         self.terms = set()
         self.silences_ms = []
         for value in range(85):

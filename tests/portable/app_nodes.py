@@ -6,7 +6,8 @@ import raftnow
 from raftnow.firmware.api.backend import Backend
 from tests.portable.testbed import running_testbed
 
-TURN_MS = 5  # interval at which the apps' tasks run
+# The apps' tasks run at this interval.
+TURN_MS = 5
 
 
 class Nodes:

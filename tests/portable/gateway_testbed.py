@@ -44,7 +44,7 @@ class GatewayTestbed(Testbed):
             self[number].configure(gateway=None)
         wlan = WifiDriver(
             clock=lambda: self.now_ms,
-            # No work takes time on this testbed.
+            # On this testbed, the driver's blocking calls take no time.
             block=lambda ms: None,
             in_range=lambda: self.broker.in_range_of(number),
             on_tune=lambda channel: None,

@@ -121,8 +121,10 @@ class RandomRun(Cluster):
         self.isolated = []
         self.leaders = {}  # {term: id}
         self.longest = []  # the longest history of any node
-        self.results = {}  # {command: its code, or None while it is pending}
-        self.pending = {}  # {token of a request: the node that owes its result}
+        # This maps each command to its result code. The code is None while the command is pending.
+        self.results = {}
+        # This maps the token of each pending request to the node that must report its result.
+        self.pending = {}
         self.events = set()
 
     def play(self, seconds):
@@ -249,7 +251,8 @@ class RandomRun(Cluster):
             if node_id not in self.nodes:
                 self.start(node_id)
         self.run(4000)
-        # A request may still be pending only if its node has crashed since.
+        # A request may still be pending only if its node has crashed since. A restarted node is a
+        # new object, so the crashed node is not in `self.nodes`.
         assert not any(node in self.nodes.values() for node in self.pending.values())
 
         status = self.leader().status()

@@ -212,7 +212,8 @@ class Testbed:
         else:
             self.voters = list(ids)
         self.nodes = {node_id: DriverNode(self, node_id, node_id, self.voters) for node_id in ids}
-        self.routers = {}  # {number: MemoryRouter} of nodes that may be gateways
+        # Each node that may be a gateway has a MemoryRouter here, under the node's number.
+        self.routers = {}
         self.cut = set()
         self.drop = None
         self.frames = []

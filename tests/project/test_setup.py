@@ -18,7 +18,7 @@ from rigs import interpreter
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 DECLARED = PROJECT["project"]["optional-dependencies"] | PROJECT["dependency-groups"]
 DECLARED["base"] = PROJECT["project"]["dependencies"] + DECLARED.pop("build")
-# {make target: the module that its command imports}
+# This maps each make target to the module that the target's command imports.
 IMPORTS = {
     "demo": "raftnow.tools.demo.demo",
     "flash": "raftnow.tools.boards.flash",

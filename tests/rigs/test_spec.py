@@ -21,7 +21,11 @@ def test_published_results_are_for_the_current_bounds_and_controls():
     saved = json.loads(campaign.RESULTS.read_text())
 
     def published_searches(part):
-        """Return {search: (its bounds, the guard that it switches off or None)}, as saved."""
+        """Return {name: (bounds, guard)} for the saved searches of `part`.
+
+        `guard` is the row's "without" field, which names a guard that the search switches off. It
+        is None if the row has no such field.
+        """
         return {name: (row["bounds"], row.get("without")) for name, row in saved[part].items()}
 
     # Each search has a control: the same bounds, with one guard switched off.

@@ -278,7 +278,8 @@ def test_leader_that_needed_relayed_votes_keeps_the_leadership():
 
     The other voter could not win that election, so the row was leaderless again and again.
     """
-    # With the middle node as a learner, the two voters reach each other only through it.
+    # The middle node becomes a learner. The two remaining voters can reach each other only through
+    # that node.
     world = world_in_a_row(leader=2, nodes=3)
     world.admin.change(LEARNER, 2)
     world.run(5000)

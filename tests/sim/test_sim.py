@@ -225,9 +225,9 @@ def test_unknown_kind_of_fault_is_rejected():
 def test_replayed_requests_do_not_starve_writes(kind, mhz, apart_ms):
     """An attacker replays frames from a leadership transfer or a channel scan.
 
-    Regression: this used to block a third or more of all writes. Where processing takes time, only
-    50 frames per second are replayed, because authenticating 250 would take all of a chip's time
-    (docs/design/security.md).
+    Regression: this used to block a third or more of all writes. The cases that simulate a chip's
+    processing time replay only 50 frames per second, because authenticating 250 would take all of
+    that time (docs/design/security.md).
     """
     cluster = BenchCluster(5, seed=3, mhz=mhz)
     world = cluster.world

@@ -68,7 +68,7 @@ async def block_with_helper():
 """
 TASKS = sorted("sleep event write outer inner gather gathered slow stubborn trigger main".split())
 _BLOCKED = "blocked this node for too long and was stopped: use await"
-# {name: (the statement that ends the app, what the node reports)}
+# Each value holds a statement that ends the app, and the text that the node then reports.
 ENDINGS = {
     "raises": ("raise ValueError('dark')", "app.py line 32: ValueError: dark"),
     "raises Ctrl-C": ("raise KeyboardInterrupt('dark')", "app.py line 32: KeyboardInterrupt: dark"),

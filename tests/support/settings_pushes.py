@@ -56,7 +56,8 @@ def revision_of(node: SimulatedNode) -> int:
 def demand_equal_settings(world: World) -> None:
     """Run until all nodes have the cluster's settings, and none is on trial. Raises Violation.
 
-    A node may keep other settings if it has given up the cluster's, and no rollback can follow.
+    There is one exception. A node may keep other settings if the cluster's settings have failed on
+    it, the cluster can no longer roll them back, and the node will not try them again.
     """
 
     def is_settled(node: SimulatedNode) -> bool:
@@ -76,6 +77,7 @@ def demand_equal_settings(world: World) -> None:
 
         has_settings = node.config.pushed == metadata[SETTINGS]
         is_on_trial = trial > 0
+        # The low byte holds the id of the node whose turn it is, or 0 if there is none.
         node_in_turn = metadata[TURN] & 0xFF
         return (has_settings or is_excused) and not is_on_trial and not node_in_turn
 
@@ -117,6 +119,7 @@ def demand_no_rollback(world: World, field: int) -> None:
         world.admin.touch(node.id, lambda raft, send=send: send(raft.leader, ADMIN_FAILS, current))
     world.run(500)
 
+    # A rollback would make the previous push the current push as well.
     rolled_back = previous, previous
     if rolled_back != proven and rolled_back in pushes():
         raise world.violation("trial rule", "the nodes have rolled back a push that was proven")

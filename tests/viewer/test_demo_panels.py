@@ -65,7 +65,7 @@ def test_first_screen_has_few_controls_and_its_hint_works(window, qtbot):
 
 @pytest.mark.costly
 def test_a_student_needs_three_clicks_at_most(window, qtbot):
-    """The tasks: write through a chosen node, partition and heal, and see heartbeats and terms."""
+    """The student writes a value, makes and heals a partition, and views heartbeats and terms."""
     # The student chooses "Five integers" from the menu "Examples".
     window.demo.choices[NO_APP].trigger()
     qtbot.waitUntil(lambda: column(window, 2) == dict.fromkeys("01234", "0"))

@@ -112,8 +112,8 @@ def test_shortcuts_work_while_their_menu_is_open(window, qtbot):
             if not keys:
                 continue
 
-            # Make the action only record its name. Each shortcut must trigger it and close the
-            # menu.
+            # Replace the action's handler with one that records its name. Each shortcut must
+            # trigger the action and close the menu.
             action.triggered.disconnect()
             action.triggered.connect(lambda _, action=action: pressed.append(action.text()))
             for key in keys:

@@ -123,8 +123,8 @@ def test_peers_table_is_locked_by_a_flag_bit(boards):
 def test_the_heap_takes_memory_from_wifi_in_large_steps(boards):
     """The figures were measured on the official image.
 
-    Wi-Fi is left with 100 KB while up to 46 KB of heap are in use, with 41 KB while 56 to 107 KB
-    are in use, and with 0.1 KB from 118 KB on.
+    While up to 46 KB of the heap are in use, Wi-Fi has 100 KB free. With 56 to 107 KB in use, it
+    has 41 KB. With 118 KB or more in use, it has 0.1 KB.
 
     A 250-byte frame takes 436 bytes. Without that much memory, send() raises after 2 s.
     """

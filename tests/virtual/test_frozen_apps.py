@@ -90,7 +90,7 @@ def test_no_node_ever_runs_a_mixture_of_apps(tmp_path):
             site.flash(node, random.choice(folders))
 
         pushed = random.sample(range(len(folders)), 3)
-        # The last step is a rollback.
+        # Push three apps, and then go back to the second of them.
         for chosen in [*pushed, pushed[-2]]:
             app = packing.load(folders[chosen])
             absent = random.choice(nodes)

@@ -30,6 +30,7 @@ def press_ctrl_c(running: VirtualCluster, until: str) -> str:
         """Press Ctrl-C unless a press is still pending. Return whether `until` has been printed."""
         nonlocal presses
         console = running.console(1)
+        # Each press that MicroPython has dropped leaves one KeyboardInterrupt on the console.
         were_all_presses_dropped = presses <= console.count("KeyboardInterrupt")
         if until not in console and were_all_presses_dropped:
             running.boards.type("node1", "\x03")

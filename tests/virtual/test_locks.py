@@ -47,7 +47,8 @@ class Pumps(VirtualCluster):
 
     def __init__(self):
         super().__init__("test-locks", nodes=3, app=APP.format(version="first", output=OUTPUT))
-        self.most_on = 0  # the most outputs that were ever on at once
+        # This is the highest number of outputs that have been on at the same time.
+        self.most_on = 0
         self._counting = Thread(target=self._watch_outputs)
         self._counting.start()
 

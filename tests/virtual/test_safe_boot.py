@@ -129,9 +129,9 @@ def test_broken_firmware_restarts_three_times_and_then_stays_at_the_prompt(board
 def test_three_crashes_discard_pushed_settings_instead_of_entering_safe_mode(
     boards, name, value_after_fallback, files
 ):
-    """At the first boot, the planted code records in NVS that pushed settings, number 7, are used.
+    """At the first boot, the planted code marks the pushed settings number 7 as in use, in NVS.
 
-    It then crashes at each boot, until the firmware has given those settings up.
+    That code then crashes at each boot, until the firmware has given those settings up.
     """
     text = (
         "import esp32\n"

@@ -207,7 +207,8 @@ def test_request_survives_a_lost_query_and_a_response_in_pieces(network, name, w
     # This DNS record gives the queried name the address 127.0.0.1 for 60 s.
     answer = b"\xc0\x0c\0\1\0\1\0\0\0\x3c\0\4\x7f\0\0\1"
     query_id = query[:2]
-    flags_and_counts = b"\x81\x80\0\1\0\1"  # a response, with one question and one answer
+    # These bytes mark the message as a response with one question and one answer.
+    flags_and_counts = b"\x81\x80\0\1\0\1"
     network.dns.sendto(query_id + flags_and_counts + query[8:] + answer, requester)
     peer = network.accept()
 

@@ -58,6 +58,8 @@ def exchanges(text):
 @pytest.mark.parametrize("path", TRANSCRIPTS, ids=lambda path: path.name)
 def test_virtual_board_matches_the_transcript(path, tmp_path):
     text = path.read_text()
+    # A transcript's comments can set the first MAC and the flash layout. Each "before" comment
+    # holds a line to type on every board before the transcript starts.
     directives = re.findall(r"^# (before|mac|layout): (.*)", text, re.M)
     options = {"mac": MAC, "layout": "raft"} | dict(directives)
     typed = list(exchanges(text))

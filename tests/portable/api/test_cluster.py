@@ -214,7 +214,7 @@ def test_watch_yields_the_current_values_and_then_only_changes():
 
 
 def test_watcher_converges_on_the_store_despite_snapshots_overflows_and_cancellations():
-    """Values only grow, which exposes a watcher that goes back or repeats a change."""
+    """Each write has a higher value, so the test notices an old or repeated change."""
     nodes = Nodes()
     store = nodes.testbed[1].driver.state_machine
     random = Rng(1)

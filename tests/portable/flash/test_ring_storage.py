@@ -16,7 +16,8 @@ COMPLETE_MARK_AT = 28
 CLOSED_MARK_AT = 29
 RECORDS_AT = 32
 
-RECORD_SIZE = 21  # bytes in each record that `write_terms` writes
+# `write_terms` writes records of this many bytes.
+RECORD_SIZE = 21
 IOCTL_ERASE = 6
 EIO = 5
 ENOSPC = 28
@@ -482,7 +483,7 @@ def make_weak(chip, at):
 
 
 def test_weak_bit_is_resolved_at_the_next_boot():
-    """Found by make powercuts: a record was torn at one start, and complete at the next."""
+    """`make powercuts` found a record that read as torn at one boot, and complete at the next."""
     for where in ("record", "header"):
         for is_programmed_first, is_programmed_later in ((True, False), (False, True)):
             chip, journal = blank_journal()
@@ -502,6 +503,8 @@ def test_weak_bit_is_resolved_at_the_next_boot():
                 chip.image[start + RECORDS_AT : start + SECTOR] = ERASED[RECORDS_AT:]
                 chip.image[first * SECTOR + CLOSED_MARK_AT] = 0xFF
             make_weak(chip, at)
+            # The weak bit reads one way at the first boot, and the other way at the second. A term
+            # that was saved between the two boots must survive.
             chip._rng = WeakBitReads(is_programmed_first)
             journal, state = open_journal(chip)
             write_terms(journal, (1000,))

@@ -49,14 +49,14 @@ def test_clock_wraps_around_at_2_to_the_30():
 
 
 def test_very_different_time_is_adopted_only_from_an_older_base_or_from_the_leader():
-    """A time's base is the term in which that count of cluster time began (0 for none)."""
+    """A clock's base is the term in which its cluster time began. 0 means that it has no base."""
     clock, _ = feed_heartbeats([0], begin=0, leader_ms=100)
     older_base = _BASE_TERM - 1
     newer_base = _BASE_TERM + 1
     assert not clock.on_heartbeat(9000, newer_base, now_ms=0)
 
-    # A Hello is ignored if it has no time base or a newer one, or if it has the same base but is
-    # not from the leader.
+    # Three kinds of Hello are ignored: one without a time base, one with a newer base, and one with
+    # the same base that is not from the leader.
     for base_term, is_from_leader in (0, True), (newer_base, True), (_BASE_TERM, False):
         clock.on_hello(9000, base_term, is_from_leader, now_ms=0)
         assert clock.at(0) == 100

@@ -266,8 +266,9 @@ def test_replayed_hello_removes_no_voter_under_the_next_leader():
 def test_uncommitted_identity_is_not_assigned_again():
     """Two nodes, with the chips 77 and 88, both have the id 4.
 
-    A leader assigns an identity to the first, but cannot commit it. The next leader assigns it to
-    the second. When the old leader is re-elected, it must not offer that identity to the first.
+    A leader assigns an identity to chip 77, but cannot commit the entry. The next leader assigns
+    the same identity to chip 88. When the old leader is re-elected, it must not offer that
+    identity to chip 77.
     """
     network = with_leader()
     raft = network[1]
@@ -317,9 +318,9 @@ def test_idle_learner_can_be_promoted_at_any_moment_while_a_voter_is_dead():
 def test_stale_leader_does_not_assign_an_identity_twice():
     """Node identity rule: a voter that has lost its votes must not get its identity back.
 
-    A leader admits node 4 as (4, 1), and then stalls. Another leader promotes (4, 1), which votes,
-    acks entries, and loses its flash. When the first leader resumes, it must not assign (4, 1)
-    again.
+    A leader admits node 4 with incarnation 1, and then stalls. Another leader promotes node 4,
+    which acks entries as a voter and then loses its flash. When the first leader resumes, it must
+    not give node 4 incarnation 1 again.
     """
     testbed = bootstrapped_testbed()
     stale = testbed.leader()
@@ -351,6 +352,7 @@ def test_stale_leader_does_not_assign_an_identity_twice():
     # The stalled leader resumes, and receives nothing but the Hellos of node 4.
     stale.radio.inbox = []
     stale.driver = stalled_driver
+    # Take the other nodes off the testbed, and step these two by hand.
     all_nodes = testbed.nodes
     testbed.nodes = {4: testbed[4], stale.number: stale}
     testbed[4].driver.step()

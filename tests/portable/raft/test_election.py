@@ -190,7 +190,8 @@ def test_votes_are_staggered_and_cancelled_once_a_leader_emerges():
     """Simultaneous votes would collide, and keep the candidate busy."""
     network = Network(5)
     campaign(network, 1)
-    waiting = {}  # {ms until a node's next deadline: that node}
+    # Each key is the time in ms until a node's next deadline, and its value is the node.
+    waiting = {}
 
     for _, dst, frame in network.frames:
         network[dst].step(network.read(frame), network.now_ms)

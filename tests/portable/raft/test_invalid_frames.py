@@ -131,7 +131,8 @@ def with_full_follower(**settings):
             APPEND, src=3, term=2, prev_index=index, prev_term=2 if index else 0, entries=[entry]
         )
         message.commit_index = 0
-        message.ack_mask = 0b010  # asks node 2 for an ack
+        # This mask asks node 2 for an ack.
+        message.ack_mask = 0b010
         assert raft.step(message, network.now_ms)
 
         answers = drain(raft, "type", "flags", "index")

@@ -389,6 +389,7 @@ def test_non_voter_candidate_does_not_count_itself():
     assert membership.may_campaign(network[1])
     assert identity_of(1) not in network[1].configuration.voters
 
+    # Node 1 campaigns while it can reach only node 2.
     network.cut = {(1, 3), (3, 1), (2, 3), (3, 2)}
     network.now_ms += LONG_MS
     network[1].election_at_ms = network.now_ms
@@ -530,6 +531,7 @@ def test_a_learner_that_lags_is_not_promoted():
     follower = network[1].followers[identity_of(3)]
 
     for _ in range(30):
+        # The learner keeps answering, but each of its acks is `lag` entries behind the leader.
         ack = make_message(ACK, src=3, term=1, flags=SUCCESS, index=follower.match_index)
         ack.dst_epoch = 1
         ack.acked_seq = network[1].append_seq

@@ -118,7 +118,11 @@ def test_command_is_numbered_only_once_its_session_is_applied():
 
 
 def test_a_first_command_whose_leader_is_replaced_is_applied_once():
-    """The new leader's log ends before the session's index, or opens another session there."""
+    """The old leader opens the command's session at index 3, but cannot replicate that entry.
+
+    In one case, the new leader's log ends before index 3. In the other, the new leader opens
+    another session at that index.
+    """
     for opens_other_session in (False, True):
         network = with_leader()
         network.isolate(1)
@@ -143,7 +147,10 @@ def test_a_first_command_whose_leader_is_replaced_is_applied_once():
 
 
 def test_command_never_uses_the_session_of_another_node():
-    """The proposer is re-elected before it notices that its opening entry was replaced."""
+    """Another leader replaces the entry that opens the session of node 1.
+
+    Node 1 is re-elected before it notices the replacement.
+    """
     network = with_leader(5)
     network.isolate(1)
     # This entry takes index 2, so that the entry that opens the session gets index 3.
@@ -152,7 +159,7 @@ def test_command_never_uses_the_session_of_another_node():
     answers = propose(network, 1, add_command(0, 1))
     network.win_election(2)
     network.isolate(1, 2)
-    # Leader 2 opens its own session at the same index, and replicates that only to node 1.
+    # Leader 2 opens its own session at the same index, and replicates that entry only to node 1.
     assert network[2].propose(client_name(2, 1, 1), OPEN_SESSION) == 3
 
     network.run_heartbeats(2)

@@ -171,7 +171,8 @@ def test_ack_reports_the_match_index_not_the_last_log_index():
     assert network[1].followers[identity_of(2)].match_index == network[1].log.last_index == 1
 
     heartbeat = make_message(APPEND, src=1, term=1, prev_index=1, prev_term=1, commit_index=1)
-    heartbeat.ack_mask = 0b010  # asks node 2 for an ack
+    # This mask asks node 2 for an ack.
+    heartbeat.ack_mask = 0b010
     on_append(follower, heartbeat)
     assert drain(follower, "flags", "index") == [(SUCCESS | LEASE_GRANTED, 1)]
 
@@ -306,7 +307,10 @@ def test_at_most_two_bursts_of_entries_are_uncommitted():
 
 
 def test_new_configuration_is_sent_even_if_two_bursts_are_uncommitted():
-    """Ack masks already refer to the new slots, so a voter needs the entry to read them."""
+    """The leader's ack masks use the slots of the new configuration as soon as it is appended.
+
+    A voter cannot find its own bit in those masks until it has received that configuration.
+    """
     # The voters are 5, 6 and 7, so that a lower id can join later.
     network = Network(0)
     network.initial_voters = [5, 6, 7]

@@ -100,10 +100,10 @@ def test_sole_voter_accepts_proposals_again_once_its_full_log_has_been_sent():
 
 
 def test_restarted_node_catches_up_under_sustained_large_writes():
-    """The logs are full of pending entries.
+    """The leader must not keep discarding the entries that the restarted node needs next.
 
-    Compacting after every few applied entries would keep discarding what the lagging node needs
-    next.
+    Pending entries keep the logs full here. A leader that reacted by compacting after every few
+    applied entries would never let the node catch up.
     """
     testbed = Testbed().start_all(ms=1200)
     leader = testbed.leader()
@@ -549,9 +549,10 @@ def test_chunks_are_the_same_however_the_data_is_split():
 
 
 def test_rejection_of_a_stale_frame_is_not_a_gap_report():
-    """A follower in the leader's new term rejects a late heartbeat of the old one with index 0.
+    """A follower rejects a late heartbeat from its leader's previous term.
 
-    The leader must not take that for an empty log, and send a snapshot to an up-to-date follower.
+    The rejection carries index 0. If the leader took that to mean an empty log, it would send a
+    snapshot to a follower that is up to date.
     """
     network = with_leader(3, Settings(snapshot_entries=4, keep_entries=0))
     for value in range(12):

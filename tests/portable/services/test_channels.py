@@ -17,7 +17,8 @@ class ChannelNode:
     def __init__(self):
         self.now = 0
         self.channel = 1
-        self.router_channel = None  # channel of the router that the app is connected to
+        # If the app is connected to a router, this is the router's channel.
+        self.router_channel = None
         self.saved_channels = []
         self.seq = 0
         first = Configuration([(1, 1, VOTER, 0), (2, 1, VOTER, 0), (3, 1, LEARNER, 0)])

@@ -211,7 +211,7 @@ def test_last_write_decides_whether_a_key_expires():
     other = nodes[2]
 
     async def main():
-        # Each key starts with a short TTL, and is named after the write that follows.
+        # Each key starts with a short TTL. The key's name describes the next write to that key.
         for key in ("set", "add", "cas", "update", "failed", "ephemeral", "renewed"):
             await one.set(key, 1, ttl=1)
         await other.set("set", 1)

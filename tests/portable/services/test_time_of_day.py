@@ -102,8 +102,8 @@ def test_time_survives_on_one_node_without_a_quorum_but_not_a_power_cut_of_all()
 def test_time_that_was_set_last_wins_after_a_partition_even_if_it_turns_the_clock_back():
     nodes = Clocks()
     alone = nodes.follower()
-    # A time that is set on a node without a time is only a fallback. Give the node a time first, so
-    # that its next `set_time` counts fully.
+    # If a node does not know the time yet, `set_time` gives it only a fallback time. Set the time
+    # once here, so that the next `set_time` is not a fallback.
     nodes.set_time(alone, NOON)
     nodes.isolate(alone)
     # Set the time repeatedly, so that the leader's side of the partition has the higher serial
@@ -121,7 +121,7 @@ def test_time_that_was_set_last_wins_after_a_partition_even_if_it_turns_the_cloc
 
 
 def test_fallback_time_does_not_override_the_time_of_other_nodes():
-    """A time that is set on a node without a time is only a fallback."""
+    """If a node does not know the time yet, `set_time` gives it only a fallback time."""
     for set_first in (
         # The leader has no time yet, so this time is a fallback too. Of two fallbacks, the one set
         # first wins.
@@ -312,7 +312,8 @@ class Internet(GatewayTestbed):
 
 
 def test_gateway_gets_the_time_by_sntp_and_allows_for_the_round_trip():
-    for unix_s in NOON, 2_100_000_000:  # NTP's seconds wrap in 2036
+    # The second of these times is after NTP's count of seconds wraps around in 2036.
+    for unix_s in NOON, 2_100_000_000:
         testbed = Internet(lambda request: [(400, ntp_reply(request, unix_s))])  # noqa: B023
 
         testbed.run(1000)
@@ -329,12 +330,14 @@ def test_forged_late_or_unsynchronised_sntp_response_leaves_the_time_unknown():
     for answer in (
         # A forger has not seen the request, and so cannot echo it.
         lambda request: [(0, ntp_reply(bytes(48), NOON))],
+        # This response arrives after 1100 ms, which is too late.
         lambda request: [(1100, ntp_reply(request, NOON))],
         lambda request: [(0, ntp_reply(request, NOON, b"\xe4\2"))],  # leap indicator 3
         lambda request: [(0, ntp_reply(request, NOON, b"\x24\0"))],  # kiss of death
         lambda request: [(0, ntp_reply(request, NOON, b"\x24\x10"))],  # stratum 16
         lambda request: [(0, ntp_reply(request, NOON, b"\x23\2"))],  # the mode of a client
-        lambda request: [(0, ntp_reply(request, 0))],  # a router that has just started
+        # A router that has just started does not know the time yet.
+        lambda request: [(0, ntp_reply(request, 0))],
         lambda request: [(0, ntp_reply(request, BOARD_EPOCH_S))],
         # This timestamp is 0, which could be mistaken for a time in 2036.
         lambda request: [(0, ntp_reply(request, -2_208_988_800))],

@@ -157,7 +157,8 @@ def expected_entity(home: Home, key: str, entities: dict) -> tuple | None:
         return None
 
     if value is None:
-        # A missing key has an entity only if the settings name that very key.
+        # A missing key has an entity only if the settings list it by its exact name, and give it a
+        # component.
         if not component or key not in entities:
             return None
         is_ephemeral = component in SENSORS
@@ -176,8 +177,8 @@ def check_broker(home: Home, entities: dict, must_stay: dict, may_stay: dict) ->
     Args:
         home: The store and the broker, after they have settled.
         entities: The settings.
-        must_stay: {key: the entity that must outlive it}.
-        may_stay: {key: how many entities may outlive it}.
+        must_stay: For each key, the entity that must remain after the key is gone.
+        may_stay: For each key, the number of entities that may remain after the key is gone.
     """
     announced = home.entities()
     expected = {}
@@ -253,6 +254,8 @@ def run_with_random_changes(seed: int) -> int:
     rng = Rng(seed)
     entities = {}
     home = Home(entities)
+    # An entity can remain after its ephemeral key is gone. These two dicts tell `check_broker`
+    # which entities must remain, and how many may.
     must_stay = {}
     may_stay = {}
     outlived = 0
@@ -262,7 +265,8 @@ def run_with_random_changes(seed: int) -> int:
         for _ in range(rng.pick((5, 50, 200))):
             key = rng.pick(KEYS)
             value = rng.pick(VALUES)
-            # Only keys before "k3" are ever ephemeral, in three writes out of four.
+            # A write to a key before "k3" is ephemeral three times out of four. The other keys are
+            # never ephemeral.
             header = AS_EPHEMERAL if key < "k3" and rng.below(4) else AS_OWNER
             home.set(key, value, header)
             if header == AS_EPHEMERAL:

@@ -192,6 +192,7 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
         started = len(run._tasks) if run else 0
         calls = run.backend.calls if run else 0
         free_bytes = 500 * (room - calls) - 260 * started
+        # The margin is what remains after setting aside the memory to cancel the tasks.
         bytes_to_cancel_tasks = 160 * max(0, started - 10)
         spare_bytes.append(free_bytes - bytes_to_cancel_tasks)
         return free_bytes

@@ -114,7 +114,8 @@ def test_violation_includes_a_command_that_reproduces_it(monkeypatch, capsys):
     assert fuzzed["violation"]["property"] == "liveness"
     assert fuzzed["violation"]["replay"] in capsys.readouterr().err
 
-    # Ask make which rig command the replay line stands for, and run that command.
+    # The violation's "replay" is a make command. With --dry-run, make prints the `python -m rigs`
+    # command that it would run. Running that rig must give the same violation.
     make, *arguments = fuzzed["violation"]["replay"].split()
     recipe = subprocess.check_output([make, "--dry-run", *arguments], cwd=ROOT, text=True)
     words = re.findall(r"-m rigs (.*)", recipe)[-1].split()

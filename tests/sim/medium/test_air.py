@@ -258,7 +258,8 @@ def test_signals_get_weaker_with_distance_and_each_rate_has_its_range():
     for rate, row in RATES.items():
         for mac in (A, B):
             air.station(mac, rate=rate)
-        # The signal starts at 20 dBm. It loses 40 dB in the first metre, then 30 dB per decade.
+        # Compute this rate's range. The signal starts at 20 dBm. It loses 40 dB in the first metre,
+        # and another 30 dB each time the distance grows tenfold.
         metres = 10 ** ((20 - 40 - row.dbm) / 30)
         # Place B just inside this rate's range, then just outside it.
         for share, receives in ((0.9, True), (1.1, False)):

@@ -20,7 +20,8 @@ from rigs.bench.router import LAYOUTS, Home, router_lock_failover, router_outage
 from rigs.fuzz import campaign
 from rigs.wifi import GATEWAY_SETTINGS, Wifi, keep_own_lock
 
-NO_ROUTER = 0  # the channel that switches the router off
+# Setting the router to this channel switches it off.
+NO_ROUTER = 0
 
 
 def world_with_gateway(nodes: int = 3, **settings) -> tuple[World, Wifi]:
