@@ -2,6 +2,10 @@
 
 Every datagram starts with 4 bytes: `RN`, the version and the kind. All integers are little-endian.
 
+A client identifies itself by a random name, and can search for a collector with FIND. The collector
+gives it a nonce in a PROVE, and the client includes that nonce in a signed SUBSCRIBE. The collector
+answers with WELCOME, and then sends the radio's traffic in FRAMES.
+
     kind       direction            payload
     FIND       client -> broadcast  cluster u16, name, 6 zero bytes; answered with PROVE
     PROVE      collector -> client  name, the nonce that the next signed datagram must contain

@@ -1,28 +1,19 @@
 """Client sessions, which give commands exactly-once semantics (thesis 6.3), and cluster metadata.
 
-    open       client name: src u8, incarnation u16, epoch u32, nonce u32
-    commands   session u32, sequence u32, waiting u8, [fence], then per command: length u8, bytes
-    fence      field u8, value u32; present if bit 0x80 of `waiting` is set
-    metadata   seven fields of u32 below 2**30, initially 0
-    snapshot   metadata, then per session, oldest first: count u8, session
-    session    client name, id u32, oldest u32, used u32, then `count` results from number
-               `oldest` on
-    result     code u8 (0: not applied yet), index u32, output i32
-
 A session lets a client repeat a command without the risk that it is applied twice. The client
-numbers its commands from 1, and has at most WINDOW of them outstanding. Commands with consecutive
-sequence numbers can share a log entry.
+numbers its commands from 1, and has at most 16 of them outstanding. Commands with consecutive
+sequence numbers can share a log entry, whose field `sequence` is the number of the first one.
 
-Each entry also says which results the client still awaits: those from number `sequence - waiting`
-on. Every node caches these results in its session table. If a command appears in the log again, the
-node returns the cached result instead of applying the command.
+The entry's field `waiting` says which results the client still awaits: those from number
+`sequence - waiting` on. Every node caches these results in its session table. If a command appears
+in the log again, the node returns the cached result instead of applying the command.
 
 A session's id is the index of the log entry that opened it. So ids are never reused, and a command
 of an old session cannot be mistaken for a command of a newer one.
 
 A fence makes the commands of its entry conditional. It names a field of the cluster metadata, and a
 value. The commands are applied only if the field has that value at this point of the log. Otherwise
-their result is FENCED. For example, a fence stops the writes of a gateway that has been replaced.
+they are rejected with result code 18. For example, a fence stops the writes of a replaced gateway.
 
 The session table is part of the replicated state, and of snapshots. When the table is full, a new
 session evicts the least recently used one.
@@ -35,6 +26,18 @@ command was therefore never applied.
 
 Both the table and the cluster metadata are determined by the log alone. The core does not interpret
 the metadata's fields.
+
+In the following formats, `open`, `commands` and `metadata` are the data of log entries, and
+`snapshot` is what a snapshot holds. The other lines define parts of those four.
+
+    open       client name: src u8, incarnation u16, epoch u32, nonce u32
+    commands   session u32, sequence u32, waiting u8, [fence], then per command: length u8, bytes
+    fence      field u8, value u32; present if bit 0x80 of `waiting` is set
+    metadata   seven fields of u32 below 2**30, initially 0
+    snapshot   metadata, then per session, oldest first: count u8, session
+    session    client name, id u32, oldest u32, used u32, then `count` results from number
+               `oldest` on
+    result     code u8 (0: not applied yet), index u32, output i32
 """
 
 from struct import pack, pack_into, unpack, unpack_from

@@ -162,7 +162,10 @@ class SimulationNode:
         self.set_sensor(pin, 0)
 
     def click(self, pin: int | str, seconds: float = CLICK_MS / 1000) -> None:
-        """Press the button at `pin`, run the simulation for `seconds`, and release the button."""
+        """Press the button at `pin`, run the simulation for `seconds`, and release the button.
+
+        The default, `CLICK_MS / 1000`, is 0.15 s.
+        """
         self.press(pin)
         self._simulation.run(seconds)
         self.release(pin)
@@ -288,7 +291,7 @@ class _Watcher(Observer[AppNode]):
 class Simulation:
     """A cluster of simulated nodes that all run one app.
 
-    Where a method takes a node, you can also pass the node's id or name.
+    Where a method takes a node (the type `_Which`), pass a `SimulationNode`, its id or its name.
 
     Simulated time passes only in `run`, `run_until`, `chaos`, `set`, `delete` and a node's `click`.
     These methods raise `SimulationFailure` in the following cases:

@@ -53,7 +53,7 @@ def throughput(
     nodes: int = 5,
     flash_mhz: int = FLASH_MHZ,
 ) -> list[dict]:
-    """How many writes a cluster commits when every node writes without a pause.
+    """How many writes a cluster of five commits when every node writes without a pause.
 
     - `tasks` is the number of writing tasks on each node. Eight such tasks fit into the heap of a
       node that is not the gateway.

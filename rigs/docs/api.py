@@ -25,7 +25,8 @@ def app_parts() -> dict[str, str]:
     # Sort the exceptions by their line number in the source.
     errors.sort(key=lambda kind: inspect.getsourcelines(kind)[1])
     return {
-        "keys and values": _format_docstring(StoreApi),
+        # The section's heading replaces the docstring's summary.
+        "keys and values": _format_docstring(StoreApi).partition("\n\n")[2],
         "classes": "\n".join(map(_format_class, (raftnow.Cluster, raftnow.Node, raftnow.Lock))),
         "exceptions": "\n".join(map(_format_exception, errors)),
     }

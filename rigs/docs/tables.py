@@ -162,7 +162,7 @@ def _heap_details() -> str:
     return (
         f"- A task takes {task_bytes} bytes, or {waiting_bytes} bytes while it waits in `set`.\n"
         f"- On a gateway, the worst case is measured with {chips.GATEWAY_TASKS} writing tasks"
-        " instead of eight.\n"
+        " instead of 8.\n"
         f"- In a cluster of 15 nodes, the worst case leaves the app {fewer_kb} KB less.\n"
         "- An open [USB link](../how-to/manage-a-cluster.md#the-usb-link) borrows up to"
         f" {usb_tap.TAP_BYTES / 1024:g} KB, which the node still reports as free."
@@ -234,7 +234,7 @@ def internals_tables() -> dict[str, str]:
         ),
         heap_row("large", "one of 15 nodes, whose tasks pause"),
         heap_row("weather", "the weather station, on an ordinary cluster's gateway"),
-        heap_row("web", "the station's two drivers and microdot, with `app_wifi`"),
+        heap_row("web", "two drivers and the web server microdot, with `app_wifi`"),
     ]
     head = "case", "node", "heap", "held by the app", "lowest free memory reported"
 

@@ -8,7 +8,7 @@ from raftnow.firmware import auth
 from raftnow.firmware.store import encoding, kvstore
 from raftnow.host_ui.client import admin_names, names
 from raftnow.raft import sessions, wire
-from raftnow.raft.message import APPEND, EVERYONE, FENCED, SESSION_COMMAND, Message
+from raftnow.raft.message import APPEND, EVERYONE, SESSION_COMMAND, Message
 from rigs.docs.markup import table
 
 _SECRET = bytes(range(32))
@@ -28,11 +28,6 @@ def parts() -> dict[str, str]:
     texts = admin_names.ADMIN_TEXTS
     arguments = admin_names.ADMIN_ARGUMENTS
     operations = [(code, text, arguments[code]) for code, text in texts.items()]
-    session_constants = f"\nWINDOW is {sessions.WINDOW}, and FENCED is result code {FENCED}.\n"
-    key_prefixes = (
-        f"\n`RESERVED` is 0x{ord(encoding.RESERVED):X}, `TTL_OF` is 0x{ord(encoding.TTL_OF):X},"
-        f" `LOCK` is 0x{ord(encoding.LOCK):X}, and `OWNER_OF` is 0x{ord(encoding.OWNER_OF):X}.\n"
-    )
     return frame_parts | {
         "operations": table(("operation", "request", "argument"), operations),
         "parts": table(("part", "content"), admin_names.PART_TEXTS.items()),
@@ -40,8 +35,8 @@ def parts() -> dict[str, str]:
         "rejections": table(("reason", "text"), sorted(protocol.REJECTION_TEXTS.items())),
         "datagram kinds": _datagram_kinds(),
         "datagrams": _specification(protocol),
-        "sessions": _specification(sessions) + session_constants,
-        "values": _specification(encoding) + key_prefixes,
+        "sessions": _specification(sessions),
+        "values": _specification(encoding),
         "commands": _specification(kvstore),
     }
 
