@@ -186,7 +186,8 @@ class Client:
         # Background polls keep `stores` and the nodes' status up to date.
         self.polls_in_background = True
 
-        self.frames = 0  # number of frames that the collector has delivered
+        # The collector has delivered this many frames.
+        self.frames = 0
         # For each node that speaks another version of the protocol, this holds that version.
         self.other_versions: dict[int, int] = {}
         # This maps each node id to the node's name, which is "" for an unnamed node.
@@ -310,9 +311,10 @@ class Client:
         """Send an admin request.
 
         Args:
-            node: The leader's id.
+            node: The node to send it to. Most operations must go to the leader.
             operation: One of ADMIN_TEXTS.
-            target: The node id, channel or app number that the operation applies to.
+            target: The node id, channel or app number that the operation applies to. For
+                ADMIN_RESTART, it is the node's current epoch.
             now_ms: The current time.
 
         Returns:

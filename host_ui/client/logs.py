@@ -169,6 +169,7 @@ class _OutputReader(_Reader):
             self.is_complete = True
             yield from self._pop_lines(len(self._text), now_ms)
 
+        # Two gaps in a row show that the node prints faster than its output is read.
         is_overrun = lost_bytes > 0 and self._had_gap
         self._had_gap = lost_bytes > 0
         self.due_ms = self._next_poll_ms(is_at_end, is_overrun, now_ms)

@@ -35,7 +35,8 @@ class Subscription:
         self._nonce = bytes(protocol.NONCE_SIZE)
         # This is the sequence number of the last datagram that this host signed.
         self._sent_number = 0
-        self._acked_number = 0  # highest sequence number that the collector has acknowledged
+        # This is the highest sequence number that the collector has acknowledged.
+        self._acked_number = 0
         self._due_ms = 0
         self._ticks_ms = 0
         # The collector reported this total of dropped frames in its last WELCOME.
@@ -112,6 +113,7 @@ class Subscription:
         self.last_seen_ms = now_ms
         self.denied = None
 
+        # The collector reports a running total. Count only its increase since the last WELCOME.
         if self._dropped_total is not None:
             self.dropped += max(0, dropped - self._dropped_total)
         self._dropped_total = dropped

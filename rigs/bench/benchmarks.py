@@ -31,6 +31,7 @@ def _measure_airtime(writes: int, nodes: int, loss: float) -> dict:
     # The result is not used. The write records the lengths of its frames, which `frame_airtime_us`
     # needs.
     cluster.measure_airtime_us(lambda: cluster.write(cluster.leader()))
+    # At the least, a write takes one AppendEntries and the acks that complete a majority.
     acks = cluster.world.nodes[cluster.leader()].raft.configuration.majority - 1
     floor_us = cluster.frame_airtime_us(APPEND) + acks * cluster.frame_airtime_us(ACK)
 

@@ -116,6 +116,7 @@ def full_store(minutes: float = 10, nodes: int = 5) -> list[dict]:
 
     leaders_before = len(world.checks.leaders)
     beats_us = cluster.record_heartbeats()
+    # The start and the end of the run count as heartbeats, so that a gap at either end is seen.
     beats_us.append(world.now_us)
     writers = [cluster.leader(), *cluster.followers()][:3]
     commits = cluster.keep_writing(writers, tasks=1, seconds=60 * minutes)

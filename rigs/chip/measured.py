@@ -120,10 +120,10 @@ class MeasuredChip(OfficialInterpreter):
         # Kinds of work can be nested, so they form a stack. Its first item is the work outside the
         # driver, and its last item is the innermost work.
         self._stack = [_Work(None)]
-        # The totals of (instructions, misses, allocated bytes) that have been accounted for.
+        # This many instructions, cache misses and allocated bytes have been accounted for.
         self._counted = (0, 0, 0)
-        # The totals of (collections, instructions, misses) of the garbage collector that have been
-        # accounted for.
+        # This many garbage collections have been accounted for, with this many instructions and
+        # cache misses.
         self._counted_collections = (0, 0, 0)
         # This counts the marks: the calls with which the chip reports that a kind of work begins or
         # ends.
@@ -434,6 +434,7 @@ def count_instructions(cpu: Uc) -> tuple[ctypes.CDLL, _Counter]:
         (unicorn.UC_HOOK_BLOCK, hooks.on_block, (1, 0)),
         (unicorn.UC_HOOK_MEM_READ, hooks.on_read, _FLASH_DATA),
     ):
+        # Register the hook through Unicorn's C API, so that it runs without calling into Python.
         handle = ctypes.byref(ctypes.c_size_t())
         limits = map(ctypes.c_uint64, addresses)
         error = uclib.uc_hook_add(cpu._uch, handle, kind, hook, None, *limits)

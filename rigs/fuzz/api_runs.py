@@ -123,9 +123,9 @@ class _ApiApp:
         self._boot = (node.id, node.boots)
         self._random = Random(f"{node.world.seed}/api {node.id} {node.boots}")
         self._loop = Loop(lambda: node.world.now_us / 1_000_000)
-        # The values that each waiting watcher has yielded so far, by the watcher's (key, prefix).
+        # This maps each waiting watcher's (key, prefix) to the values that it has yielded so far.
         self._waiting: dict[tuple, dict] = {}
-        # The store's revision at which each watcher was last checked, by (key, prefix).
+        # This maps each watcher's (key, prefix) to the store's revision at its last check.
         self._checked: dict[tuple, int] = {}
         self.backend = Backend(recording_replica(node.world, node))
         self.cluster = Cluster(self.backend)
@@ -545,8 +545,8 @@ class ApiNode(SimulatedNode):
 
         step_ms = difference(now_ms, before.cluster_ms)
         passed_ms = self.clock_ms() - before.local_ms
-        # A step back by _JUMP_MS or more is not counted here. It is a jump, which is sometimes
-        # allowed.
+        # A small step back is always a violation. A step back by _JUMP_MS or more counts as a jump,
+        # which `_may_jump` sometimes allows.
         steps_back = -_JUMP_MS < step_ms < 0
         has_jumped = abs(step_ms - passed_ms) >= _JUMP_MS
         if steps_back or (has_jumped and not self._may_jump(before.base_term, base_term)):

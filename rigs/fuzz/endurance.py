@@ -83,7 +83,7 @@ class Endurance:
         self._voters = set(self._configuration().voters)
 
         end_ms = world.now_ms + 1000 * self._seconds
-        # Each round makes one write. Some rounds also have a fault, so that the whole phase has
+        # The nodes write in each round. Some rounds also have a fault, so that the whole phase has
         # about _FAULTS faults.
         pause_ms = min(1000 * self._seconds / _FAULTS, _PAUSE_MAX_MS)
         fault_probability = _FAULTS * pause_ms / (1000 * self._seconds)
@@ -121,6 +121,7 @@ class Endurance:
         """Simulate a collector that announces itself briefly and then disappears."""
         world = self.world
         config = self.world.nodes[1].config
+        # The collector's real announcer runs on a fake radio and a fake Wi-Fi station.
         radio: Any = SimpleNamespace(
             channel=config.channel, send=lambda view: world.send_from_outside(bytes(view))
         )

@@ -233,6 +233,7 @@ class ExpiryRun(ApiRun):
                 "the end of " + key,
             )
 
+        # Give t1 and t2 a TTL each, but overwrite t1 without one. Then only t2 may expire.
         self._on_any_node(lambda cluster: cluster.set("t1", 1, ttl=1))
         # This write removes the TTL of t1 again, unless it fails because the store is full.
         error = self._on_any_node(lambda cluster: cluster.set("t1", 1))

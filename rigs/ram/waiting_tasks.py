@@ -49,6 +49,8 @@ async def main() -> None:
     replica.proposals._session = 1  # noqa: SLF001
     run = Run(replica, Platform())
     start = asyncio.Event()
+    # Measure the heap three times: without the tasks, while they await `start`, and while they
+    # await `set`.
     before = used()
     for _ in range(_TASKS):
         run.create_task(write(run.cluster, start))

@@ -107,7 +107,7 @@ class VirtualBoard:
         self._typed = b""
         # This is True while the board is starting and boot.py has not begun yet.
         self._is_booting = False
-        # True if the board's current wait stands for computing time, and not for a sleep
+        # This is True if the board's current wait stands for computing time, and not for a sleep.
         self._is_computing = False
         self._timers: dict[int, _Timer] = {}
         # This is True if Ctrl-C interrupts the running code.
