@@ -188,7 +188,9 @@ class SecretRing:
         self.secret_number = secret_number
         self._only_discovery = only_discovery
         self.secrets = {}
-        self.seals = {}  # secret number (+ _DISCOVERY) -> _Seal, created on first use
+        # This maps a secret's number to its _Seal, which is created on first use. For a discovery
+        # seal, _DISCOVERY is added to the number.
+        self.seals = {}
         self._scratch = memoryview(bytearray(FRAME_MAX))
         self.add(secret_number, secret)
 

@@ -29,7 +29,7 @@ if sys.implementation.name == "micropython":
     _require(_core._io_queue, "map")
     _require(_core._task_queue, "peek push remove")
     _require(_core.Task(None), "coro data ph_key")
-    _sleeper: "Any" = asyncio.sleep_ms(0)  # all sleeps share this object
+    _sleeper: "Any" = asyncio.sleep_ms(0)  # All sleeps share this object.
     _require(_sleeper, "state")
     _sleeper.state = None
     # Keep asyncio's original functions, because `replace_functions` overwrites them.

@@ -102,7 +102,9 @@ class LockState:
         # Once the lock is lost, the task must leave its `async with` block by this time.
         self._leave_ms: int | None = None
         self.is_cancelled = False
-        self._cancelling = 0  # the task's count of cancellations when it entered (CPython)
+        # On CPython, this holds the task's `cancelling()` count from the moment when the task
+        # entered the block.
+        self._cancelling = 0
 
     async def enter(self, task: "Any", lock: "Lock") -> "Lock":
         """Wait until `task` holds the lock, and return `lock` for its `async with`."""
@@ -187,6 +189,7 @@ class LockState:
             # positive timeout ends the wait now. A timeout of 0 means "try once", so that wait goes
             # on: the one attempt needs a quorum.
             return self._timeout > 0
+        # Give up if someone else holds the lock.
         return holder_of(self._leases, self._key, self._claim) != 0
 
     def is_lost(self, now_ms: int) -> bool:

@@ -36,7 +36,8 @@ class Watcher:
         self._prefix = prefix
         # The store's revision when the latest search for changed keys began.
         self._revision = 0
-        self._keys: Iterator[str] | None = None  # the keys that this search has yet to examine
+        # This iterator yields the keys that the search has yet to examine.
+        self._keys: Iterator[str] | None = None
         # The last value yielded for each key. Unlike a dict, one buffer needs no object per key.
         # Each entry is _KEY, the key, _VALUE, the value in Base64, and a newline. A watcher of a
         # single key must first yield that key even if it is absent, so it starts with a dummy entry

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.interfaces import Files
 
-_NEW = PREFIX + "new"  # the path of an app that is incomplete or not yet verified
+_NEW = PREFIX + "new"  # An app is stored at this path until it is complete and verified.
 _MISSING = const(0xFF)
 
 

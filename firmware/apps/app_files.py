@@ -36,8 +36,9 @@ if TYPE_CHECKING:
     from raftnow.firmware.interfaces import Files
 
 APP_CHUNKS_MAX = const(254)
-READ_ERRORS = OSError, ValueError, IndexError  # raised when reading a damaged file
-FLASHED = "raftnow-app.bundle"  # the file of the app flashed over USB, which has number 0
+READ_ERRORS = OSError, ValueError, IndexError  # Reading a damaged file raises these errors.
+# This file holds the app that was flashed over USB. That app has the number 0.
+FLASHED = "raftnow-app.bundle"
 # This package holds the app code that is frozen into the image. It has one folder per digest of
 # that code, and its DIGESTS lists those digests.
 FROZEN = "raftnow_app"
@@ -189,7 +190,8 @@ class AppFileSystem:
         self.names = words[::2]
         self.frozen = set()
         self.heap_bytes = 0
-        self._spans = {}  # {path of a module that is not frozen: (start offset, end offset)}
+        # For each module that is not frozen, this maps its path to its start and end offsets.
+        self._spans = {}
         at = len(head) + 1
         for i in range(0, len(words), 2):
             size, _, digest = words[i + 1].partition(":")

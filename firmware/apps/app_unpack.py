@@ -32,7 +32,7 @@ _CHANGED = "+"
 _TEMPORARY = "raftnow-new"
 # The size of a flash block. Whenever a file grows into a new block, that block must be erased.
 _BLOCK = const(4096)
-_LOOKUPS_PER_STEP = const(4)  # files that are looked up in one step
+_LOOKUPS_PER_STEP = const(4)  # One step looks up this many files.
 _READ_BYTES = const(256)
 _PUSHED_BYTES_MAX = const(0xFFFF)  # No bundle is larger.
 
@@ -40,11 +40,11 @@ _PUSHED_BYTES_MAX = const(0xFFFF)  # No bundle is larger.
 def unpack(files: "Files", number: int | None) -> "Iterator[None]":
     """Give this node the files of app `number`, in steps that erase at most one sector.
 
-    None stands for an app without files.
+    `number` is None if the app has no files. The job then only cleans up after earlier apps.
 
     Raises:
         OSError: The flash is full, or the app has put a file where a folder must be.
-        ValueError, IndexError: The app's file is damaged.
+        ValueError, IndexError: The stored app is damaged.
     """
     record = _read_record(files)
     leftovers = [path for path in record if not record[path].endswith(_CHANGED)]
@@ -104,7 +104,7 @@ def _delete_unchanged(files: "Files", paths: list[str], record: dict[str, str]) 
         return
     for path in paths:
         if _read(files, path, size=0) is None:
-            del record[path]
+            del record[path]  # The file no longer exists.
         elif (yield from _has_stamp(files, path, record[path])):
             files.remove(path)
             del record[path]

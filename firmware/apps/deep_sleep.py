@@ -16,7 +16,8 @@ if TYPE_CHECKING:
     from raftnow.firmware.apps.trial_and_rollback import AppManager
     from raftnow.firmware.node.replica import Replica
 
-_UPDATE_MS = const(30_000)  # how long a node waits for the next chunk of a newer app or settings
+# A node waits this long for the next chunk of a newer app or of newer settings.
+_UPDATE_MS = const(30_000)
 # A client that has polled the logs within this time counts as still following them.
 _FOLLOWED_MS = const(1000)
 
@@ -32,7 +33,8 @@ class DeepSleep:
         self.request = request
         self._replica = replica
         self._apps = apps
-        self._read_ms: int | None = None  # when the linearizable read, started below, ended
+        # A linearizable read is started below. This records when it ended.
+        self._read_ms: int | None = None
         # This is the highest number of chunks that a download has saved. Only a new maximum counts
         # as progress and keeps the node awake. Otherwise a download that keeps starting over would
         # drain the battery.
@@ -85,6 +87,6 @@ class DeepSleep:
         crashes.forget()
         try:
             platform.deepsleep(*self.request.args)
-        except Exception as error:  # invalid arguments or wake-up sources
+        except Exception as error:  # The arguments or the wake-up sources are invalid.
             return describe(error)
         return None

@@ -43,14 +43,15 @@ _FIRST_MISSING = b"\x01"
 # between two steps of the job `_save`.
 _WAITING_MAX = const(6)
 _CHECK_CHUNKS = const(16)  # chunks verified in one step
-_PAUSE_MS = const(25)  # pause after each chunk, to use only a tenth of the airtime
+# A node pauses for this long after each chunk, so that it uses only a tenth of the airtime.
+_PAUSE_MS = const(25)
 _ANSWER_MS = const(100)  # A request is repeated after this long without an answer.
-_RARELY_MS = const(5000)  # request interval when no peer answers
-_TRIES_PER_PEER = const(3)  # requests to one peer before trying the next
-_TRIES_MAX = const(60)  # unanswered requests before slowing down to _RARELY_MS
+_RARELY_MS = const(5000)  # Requests are this far apart when no peer answers.
+_TRIES_PER_PEER = const(3)  # After this many requests to one peer, the node tries the next peer.
+_TRIES_MAX = const(60)  # After this many unanswered requests, the interval grows to _RARELY_MS.
 _BACKOFF_MIN_MS = const(1000)
 _BACKOFF_MAX_MS = const(60_000)
-_PUSH_MS = const(3000)  # a client that is silent for this long has abandoned its push
+_PUSH_MS = const(3000)  # A client that is silent for this long has abandoned its push.
 # A prefetch is abandoned after this long, because it may be that no node has the app any more.
 _PREFETCH_MS = const(120_000)
 
@@ -82,9 +83,10 @@ class Deployment:
         self._write_files = write_files
         # Numbers of the complete apps, with the most recently wanted one last.
         self._complete_apps = []
-        self._wanted = 0  # number of the app whose chunks we accept
+        self._wanted = 0  # The node accepts the chunks of the app with this number.
         self._download = None  # the Download of that app
-        self._waiting: dict[int, bytes] = {}  # {offset: chunk} that the job `_save` will write
+        # These chunks wait for the job `_save` to write them. The keys are their offsets.
+        self._waiting: dict[int, bytes] = {}
         # This is True while `_save` is pending. Meanwhile, only that job may change `_wanted`.
         self._is_saving = False
         self._served_ms = -_PAUSE_MS  # when a request was last answered
@@ -96,8 +98,9 @@ class Deployment:
         # The pause after a damaged download, so that retries do not wear out the flash.
         self._backoff_ms = 0
         self._tries = 0  # requests since the last answer
-        self._peer_position = 0  # selects the peer to ask
-        self._prefetch_end_ms = 0  # 0 if there is no prefetch
+        self._peer_position = 0  # This position selects the peer to ask.
+        # The prefetch is abandoned at this time. The value is 0 if there is no prefetch.
+        self._prefetch_end_ms = 0
         write_files(self._find_apps())
 
     def _find_apps(self) -> "Iterator[None]":
@@ -207,7 +210,7 @@ class Deployment:
             print("raftnow: app %d cannot be saved: %s" % (self._wanted, error))
             self._want(0)
             self._due_ms = self._raft.now_ms + _RARELY_MS
-            if error.args[0] not in (FULL, EINVAL):  # EINVAL: the app is too large
+            if error.args[0] not in (FULL, EINVAL):  # EINVAL means that the app is too large.
                 raise
         finally:
             self._waiting.clear()
@@ -235,7 +238,7 @@ class Deployment:
             elif is_valid is not None:
                 self._backoff_ms = min(2 * self._backoff_ms + _BACKOFF_MIN_MS, _BACKOFF_MAX_MS)
                 self._due_ms = self._raft.now_ms + self._backoff_ms
-                self._peer_position += 1  # that peer's copy may be damaged, so ask another
+                self._peer_position += 1  # That peer's copy may be damaged, so ask another.
             elif count % _CHECK_CHUNKS == 0:
                 yield
         self._download = None
@@ -320,7 +323,7 @@ class Deployment:
                 data = app.read(message.offset)
             finally:
                 app.close()
-        except app_files.READ_ERRORS:  # also raised if there is no such chunk
+        except app_files.READ_ERRORS:  # The file is damaged, or has no such chunk.
             return
         self._served_ms = now_ms
         chunk = self._replica.send(frame_types.APP_CHUNK, codes.EVERYONE)

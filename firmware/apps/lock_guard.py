@@ -114,7 +114,8 @@ def _overdue_lock(run: "Run", now_ms: int) -> "LockState | None":
 def _end_interrupted(run: "Run", policy: "RestartPolicy") -> None:
     """Restart the node, whose app was interrupted while it held a lock.
 
-    The three cases differ in their message and their backoff. None of the restarts returns.
+    The message and the backoff depend on the reason for the interrupt. A call that restarts the
+    node never returns, so only the first matching case runs.
     """
     assert run.interrupted is not None
     lock, violation, _ = run.interrupted
@@ -126,6 +127,7 @@ def _end_interrupted(run: "Run", policy: "RestartPolicy") -> None:
             _end_by_force(run, policy, lock, frames)
         if violation == LOCK_OVERDUE:
             policy.force_restart("%s " + violation, policy.line_of(frames), lock.name)
+        # The app has broken another rule, and happened to be inside a lock at the time.
         policy.raise_backoff(violation)
         text = "%s %s inside the lock %r"
         policy.force_restart(text, policy.line_of(frames), violation, lock.name)

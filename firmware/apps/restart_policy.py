@@ -18,7 +18,8 @@ if TYPE_CHECKING:
 
 # These errors are not the app's fault. They are neither logged nor reported, and cause no backoff.
 OUTAGES = (Unavailable, Indeterminate, LockLost)
-_BACKOFF_MIN_MS = const(1000)  # delay before restarting the app, doubled after each failure
+# A failed app is restarted after this delay, which doubles with each further failure.
+_BACKOFF_MIN_MS = const(1000)
 _BACKOFF_MAX_MS = const(60_000)
 # A forced restart has no time to write to flash, so it leaves a note in RTC memory. The note has
 # four parts: this prefix, one of the actions below (1 byte), the backoff in seconds (1 byte), and
@@ -181,6 +182,8 @@ class RestartPolicy:
             text = str(memory[len(_NOTE) + 2 :], "utf8")
             self._platform.log_line("was restarted by force: " + text)
 
+        # _LOG only prints the text. The other actions restore the backoff and report the failure,
+        # and _RETRY also delays the app's start.
         if action == _LOG:
             self._platform.print_line(text)
         elif backoff_s:

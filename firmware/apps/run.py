@@ -40,12 +40,12 @@ NO_ESPNOW = const("ESP-NOW belongs to the node: share data through the store ins
 # The functions of `machine` that switch off the radio. A platform replaces them while an app runs.
 POWER_FUNCTIONS = ("deepsleep", "reset", "lightsleep", "sleep", "bootloader")
 
-_CALL_BYTES = const(512)  # the most heap that one new task or one pending call takes
+_CALL_BYTES = const(512)  # One new task or one pending call takes at most this much heap.
 # Cancelling one task takes this much heap. The heap that is reserved for the node is enough to
 # cancel _COVERED_TASKS tasks. `make ram` checks this.
 _CANCEL_BYTES = const(224)
 _COVERED_TASKS = const(10)
-_STOPPING_MS = const(800)  # the longest time slice of an app that is being stopped
+_STOPPING_MS = const(800)  # While an app is being stopped, a time slice may last this long.
 # This limits the ratio of the time for which an app blocks its node to the time in which the node
 # gets to run.
 _BLOCKED_RATIO = const(3)
@@ -54,7 +54,7 @@ _OVERDUE_MS = const(30)
 # A task that must be cancelled may stay in time.sleep for this long, because it may soon reach an
 # `await`. If it sleeps longer, the cancellation is raised inside the sleep.
 _PATIENCE_MS = const(50)
-_GRACE_MS = const(500)  # how long the `finally` blocks of a cancelled app may wait
+_GRACE_MS = const(500)  # The `finally` blocks of a cancelled app may wait for this long.
 # After the grace period, an app gets this many more time slices. Its tasks are cancelled again for
 # each slice, because a `finally` block may have reached another `await`.
 _FORCED_TURNS = const(8)
@@ -109,7 +109,8 @@ class Run:
         self._no_memory = _OutOfMemory()
         # When the number of tasks plus pending calls exceeds this, the free memory is measured.
         self._load_max = 1
-        self._deadline_ms: int | None = None  # end of the grace period; None: not cancelled yet
+        # The grace period ends at this time. The value is None until the app is cancelled.
+        self._deadline_ms: int | None = None
         self._forced_turns = 0
         self._was_interrupted = False
         # An app that blocks the node owes it running time. That debt is repaid at this time. See
@@ -272,6 +273,7 @@ class Run:
         lost_locks = self.backend.lost_locks(now_ms)
         own_locks = [lock for lock in lost_locks if awaits(lock.task, sleeper)]
         is_leaving = self._deadline_ms is not None or any([lock.is_cancelled for lock in own_locks])
+        # Let the sleep continue if the task is already cancelled, or has no reason to be cancelled.
         if is_leaving or not (must_stop or lost_locks):
             self.cancel_ms = None
             return
@@ -316,8 +318,10 @@ class Run:
 
         Tasks are first cancelled only once, so that their `finally` blocks can await. Those that
         outlive the grace period are cancelled in every time slice, and eventually dropped. A task
-        inside a lock is left to firmware.apps.lock_guard. The caller must cancel the task
-        `sleeper`.
+        inside a lock is left to firmware.apps.lock_guard.
+
+        If a task calls this from inside time.sleep, it is passed as `sleeper`. The caller must then
+        cancel that task itself.
         """
         if self._deadline_ms is None:
             if not self.backend.begin_stopping():
@@ -343,7 +347,7 @@ class Run:
 
     def close(self) -> None:
         """Drop what is left of the app."""
-        self._cancel()  # detach the tasks from events that the node's loop may still set
+        self._cancel()  # Detach the tasks from events that the node's loop may still set.
         self._tasks = []
         self.strays = None
         self.backend.end_leases()

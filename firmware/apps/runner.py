@@ -66,7 +66,7 @@ INTERRUPTS_MAX = const(2)
 # While no task of the app is due, the app is supervised at this interval.
 IDLE_APP_MS = const(250)
 
-_STABLE_MS = const(60_000)  # an app that has run for this long without a failure is stable
+_STABLE_MS = const(60_000)  # An app that has run for this long without a failure is stable.
 _PAUSE_MS = const(600_000)  # A disabled app is tried again after this long.
 _WARN_MS = const(10_000)  # minimum interval between warnings about blocking
 
@@ -115,10 +115,14 @@ class Runner:
         policy = RestartPolicy(apps, platform, crashes, self.is_replaced)
         self._policy = policy
         self._state = _WAITING
-        self._until_ms = replica.now_ms()  # when the state WAITING, RUNNING or DISABLED times out
-        self._sleep: DeepSleep | None = None  # the pending sleep, in the state BEFORE_SLEEP
-        self._free_bytes = 0  # the heap that was free for the app when its current run began
-        self._warned_ms: int | None = None  # time of the last warning about blocking, if recent
+        # In the states WAITING, RUNNING and DISABLED, the state times out at this time.
+        self._until_ms = replica.now_ms()
+        # In the state BEFORE_SLEEP, this holds the pending sleep.
+        self._sleep: DeepSleep | None = None
+        self._free_bytes = 0  # This much heap was free for the app when its current run began.
+        # The last warning about blocking was given at this time. None means that there was no
+        # recent warning.
+        self._warned_ms: int | None = None
         self._has_files = False
 
         problem = None
@@ -126,7 +130,7 @@ class Runner:
             policy.modules, self._has_files = platform.load(self._number)
         except MemoryError as error:
             problem = "the heap is too small: %s" % error
-        except Exception as error:  # whatever is in the file, the node keeps running
+        except Exception as error:  # Whatever is in the file, the node keeps running.
             problem = "the new app cannot be read: %r" % error
         apps.started(policy.modules[0])
 
@@ -136,7 +140,7 @@ class Runner:
                 text = "%s is disabled for %d minutes: this node has crashed repeatedly with it"
                 problem = text % (policy.file, _PAUSE_MS // 60_000)
         else:
-            crashes.forget()  # crashes with the previous app do not count against this one
+            crashes.forget()  # Crashes with the previous app do not count against this one.
         if problem:
             self._disable(problem)
 

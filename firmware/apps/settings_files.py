@@ -105,6 +105,8 @@ def load_pushed(
             # Crashes during the trial do not count against the app.
             numbers.set(nvs.CRASHES, 0)
             numbers.set(nvs.TRIAL, -trial)
+
+    # The trial is over once its settings are the confirmed settings.
     if trial == numbers.get(nvs.SETTINGS):
         numbers.set(nvs.TRIAL, 0)
     return config
@@ -128,8 +130,8 @@ def give_up(files: "Files", numbers: "Integers") -> bool:
         is_pushed = _merged(flashed, files, confirmed) is not flashed
     except (OSError, ValueError):
         return False
-    # Go back to the flashed settings. Mark the confirmed settings as failed, and allow no retry.
-    # Each `set` returns False if NVS is full.
+    # The three writes forbid a retry, mark the confirmed settings as failed, and select the flashed
+    # settings. Each `set` returns False if NVS is full.
     return (
         is_pushed
         and numbers.set(nvs.TRIAL_BOOTS, 0)

@@ -131,6 +131,7 @@ class Rollout:
             is_heard = True
             return status()
 
+        # Replace the poll handler during the wait, in order to notice a client's poll.
         replica.on_poll(admin.SETTINGS_STATUS, on_poll)
         # A new leader counts all nodes as active for one election timeout, so `is_recently_active`
         # proves contact only after that time.
@@ -150,6 +151,7 @@ class Rollout:
         holder = metadata[TURN] & ID_MASK
         waited_ms = now_ms - self._turn_ms
         has_failed = wanted > 0 and wanted == self._failed and wanted != self._number
+        # The node is settled if it has given up on the wanted settings, or already runs with them.
         is_settled = (has_failed and not self._may_retry) or wanted == self._number
         is_leader = raft.role == LEADER
 

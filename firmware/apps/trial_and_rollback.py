@@ -105,10 +105,12 @@ class AppManager:
             self.running_app = 0
         self.must_restart = False
         self._since_ms = replica.now_ms()
-        self._module = ""  # name of the running module, or empty
+        self._module = ""  # This is the name of the running module. It is empty if there is none.
         self._error = b""  # the running app's last error
-        self.rollback_error = b""  # the error of the newer app that was rolled back
-        self._report_ms: int | None = None  # when to report next that the app fails; None: never
+        self.rollback_error = b""  # If a newer app was rolled back, this holds its error.
+        # At this time, the node next reports that the app fails. None means that no report is
+        # planned.
+        self._report_ms: int | None = None
         # A voter prefetches the cluster's previous app. It records that app's number here once it
         # has the app, or has given up downloading it.
         self._previous_app = replica.metadata()[PREVIOUS_APP] % ON_TRIAL
@@ -121,7 +123,8 @@ class AppManager:
         self._failed_nodes = []
         # Until this time, the node does not take over from a leader, because its app has blocked.
         self._unfit_until_ms = 0
-        self._relief_position = 0  # selects the voter that was last asked to take over as leader
+        # This position selects the voter that was last asked to take over as leader.
+        self._relief_position = 0
         replica.route(frame_types.APP_CHUNK, FROM_NODES | FROM_CLIENTS, self.on_app_chunk)
         replica.route(frame_types.CHUNK_REQUEST, FROM_NODES, self._on_chunk_request)
         replica.on_poll(admin.APP_STATUS, self.status)
@@ -347,8 +350,8 @@ class AppManager:
         this node, the previous app remains the target of a rollback.
 
         Raises:
-            Busy: The change cannot be proposed now, or this node does not have the file. In that
-                case, it is possible that no node has it any more.
+            Busy: The change cannot be proposed now, or this node does not have the file. A file
+                that the leader lacks may no longer exist on any node.
         """
         if not self.deployment().holds(number):
             raise Busy()
@@ -417,6 +420,7 @@ class AppManager:
             self._trial_ms = now_ms
             self._failed_nodes = []
 
+        # An app's trial is shorter if the app has proved stable on the leader itself.
         is_stable = self._numbers.get(nvs.GOOD_APP) == metadata[APP]
         app_ms = _APP_TRIAL_MS if is_stable else _APP_TRIAL_MAX_MS
         for field, trial_ms in (APP, app_ms), (SETTINGS, _SETTINGS_TRIAL_MS):

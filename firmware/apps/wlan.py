@@ -104,6 +104,7 @@ class GuardedWlan:
             elif self._is_active:
                 self._wlan.active(False)
             else:
+                # Switch the access point on, with the cluster's channel and the deferred settings.
                 channel = self._require_station().channels.home
                 self._wlan.active(True)
                 try:

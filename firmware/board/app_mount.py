@@ -13,19 +13,27 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from raftnow.firmware.interfaces import Files
 
-_FOLDER = "/raftnow-modules"  # where the modules that are not frozen are mounted
+_FOLDER = "/raftnow-modules"  # The modules that are not frozen are mounted here.
 
 
 def mount(files: "Files", number: int, free_bytes: int) -> tuple[list[str], bool]:
-    """Make the modules of app `number` importable. Return their names, and whether it has files.
+    """Make the modules of app `number` importable.
+
+    An app is stored in flash as one bundle, which is read through the file system `files`. A module
+    is imported from that bundle unless the same code is frozen into the firmware image.
 
     Frozen code is in folders that are named after the code's digest. Only the folders that this app
     lists are added to `sys.path`, so it can never import a module of another app.
 
+    Returns:
+        The names of the modules, and a flag. The flag is True if the bundle also contains data
+        files, which must be unpacked before the app starts.
+
     Raises:
         MemoryError: The modules that are not frozen need more heap than `free_bytes`.
-        OSError, ValueError: The app's file is missing or damaged.
+        OSError, ValueError: The bundle is missing or damaged.
     """
+    # The package `index` lists the digests of the frozen code. An image may lack this package.
     try:
         index = __import__(app_files.FROZEN)
         del sys.modules[app_files.FROZEN]
@@ -34,12 +42,12 @@ def mount(files: "Files", number: int, free_bytes: int) -> tuple[list[str], bool
     app = app_files.load(files, number)
     folder = app_files.AppFileSystem(app, index.DIGESTS if index else ())
 
-    # Mount the app's file only if some of its modules are not frozen, and they fit into the heap.
+    # Mount the bundle only if some of its modules are not frozen, and they fit into the heap.
     if 0 < folder.heap_bytes <= free_bytes:
         vfs.mount(folder, _FOLDER)
         sys.path.insert(0, _FOLDER)
     else:
-        folder.umount()  # closes the file
+        folder.umount()  # This closes the bundle.
         if folder.heap_bytes:
             text = "%s.py needs USB ('raftnow flash --app'): %d KB are not frozen, %d KB are free"
             raise MemoryError(text % (folder.names[0], folder.heap_bytes >> 10, free_bytes >> 10))

@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
 
 _MEASURE_MS = const(1000)  # interval between measurements of the heap
-_MEASURE_LOW_MS = const(250)  # the interval while little heap is free
+_MEASURE_LOW_MS = const(250)  # This interval applies while little heap is free.
 _CTRL_C = const(3)
 _FIRMWARE_MODULES = ("asyncio", "raftnow")  # These stay loaded when an app is unloaded.
 
@@ -164,7 +164,7 @@ class BoardPlatform:
         main_task.close()
         asyncio_internals.requeue_current_task()
         if not (self._stopper.is_running or self._stopper.is_interrupting):
-            raise error  # an error in the node, a restart, or the user's Ctrl-C
+            raise error  # This is an error in the node, a restart, or the user's Ctrl-C.
         # The interrupt was meant for the app, but has arrived between two tasks.
         self._runner.run.fail(error, self.classify(error))
         self._stopper.end_slice()
@@ -186,6 +186,8 @@ class BoardPlatform:
                 self._check_memory(run)
             if not self._runner.supervise():
                 return
+
+            # Give the app a time slice. Its tasks run during the `await`.
             watch.begin_slice()
             seen_index = self._raft.applied_index
             run.backend.wake_tasks()
@@ -234,6 +236,8 @@ class BoardPlatform:
                 and not watch.is_interrupting
                 and micropython.stack_use() <= STACK_BYTES
             ):
+                # It is safe to step the node: the app is in its time slice, no interrupt is on its
+                # way, and the stack has enough space left.
                 self._runner.run.cancel_if_late(now_ms)
                 ms = self._serve_until(end_ms)
         time.sleep_ms(ms)
@@ -377,7 +381,8 @@ class BoardPlatform:
     def origin_of(self, coroutine: "Any") -> str:
         # Only the function's name is available. Finding the line would require throwing an
         # exception into the task, which would end the task.
-        words = repr(coroutine).split("'")  # as in <generator object 'heat' at 3ffe5a10>
+        # The repr looks like this: <generator object 'heat' at 3ffe5a10>
+        words = repr(coroutine).split("'")
         return words[1] + "()" if len(words) == 3 else words[0]
 
     def begin_import(self) -> "Callable[[str], Any]":
@@ -405,11 +410,11 @@ class BoardPlatform:
         try:
             sys.print_exception(error, text)  # type: ignore[unknown to the stubs]
         except Exception:
-            pass  # the app's __repr__ has raised; the frames were printed before that
+            pass  # The app's __repr__ has raised an exception, but the frames were already printed.
         frames = []
         for line in text.getvalue().split("\n")[1:]:  # type: ignore[unknown to the stubs]
             if not line.startswith('  File "'):
-                break  # the exception message follows, and may contain anything
+                break  # The exception message follows, and may contain anything.
             # The line looks like this: File "app.py", line 6, in main
             _, file, rest = line.split('"')
             line_number = int(rest.split(",")[1].split()[1])
@@ -486,7 +491,7 @@ def _patch_modules(
     """
     for name, function in power_functions.items():
         setattr(machine, name, function)
-    sys.modules["umachine"] = machine  # this legacy name would bypass the wrapper
+    sys.modules["umachine"] = machine  # This legacy name would bypass the wrapper.
     sys.modules["time"] = time_module
     sys.modules["utime"] = time_module
     sys.modules["network"] = network

@@ -6,7 +6,8 @@ import os
 import machine
 
 _CONFIG = "raftnow-config.json"
-_BUTTON = "button"  # the setting with the button's GPIO, or -1 for none
+# This setting holds the button's GPIO. The value -1 means that there is no button.
+_BUTTON = "button"
 # The BOOT button's GPIO (active low) by chip name. Other chips use GPIO 0.
 _BUTTONS = (("C2", 9), ("C3", 9), ("C6", 9), ("C5", 28))
 
@@ -19,7 +20,7 @@ def button() -> int:
         if isinstance(pin, int):
             return pin
     except Exception:
-        pass  # the config is missing or damaged, or has no button setting
+        pass  # The config is missing or damaged, or has no button setting.
     return default_button(os.uname().machine)
 
 

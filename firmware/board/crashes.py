@@ -18,9 +18,10 @@ FOLDER = "raftnow-logs"
 LOG = FOLDER + "/crash.log"
 OLD_LOG = FOLDER + "/crash.old"
 LOG_MAX = 4096  # bytes in each file
-ENTRY_MAX = 1500  # bytes; truncates the repetitive traceback of a deep recursion
+# An entry is cut to this many bytes, because a deep recursion has a long, repetitive traceback.
+ENTRY_MAX = 1500
 
-CRASHES_MAX = 3  # after this many consecutive crashes, the board enters safe mode
+CRASHES_MAX = 3  # After this many consecutive crashes, the board enters safe mode.
 
 CAUSES = ("unknown", "power on", "reset", "watchdog", "deep sleep", "soft reset")
 _POWER_ON = 1  # A brownout has this cause too.
@@ -36,7 +37,8 @@ class Crashes:
 
     def __init__(self, numbers: "Integers | None") -> None:
         self._numbers = numbers
-        self._was_reset = False  # this boot follows a reset, not a power cut or deep sleep
+        # This is True if the boot follows a reset, and False after a power cut or deep sleep.
+        self._was_reset = False
         self._can_count = True
 
     def starts(self) -> int:

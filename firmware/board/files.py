@@ -27,7 +27,7 @@ _RESERVE_BLOCKS = const(16)  # enough blocks for the largest app plus deploy.SPA
 _RESERVE = "raftnow-reserve"
 _BLOCK_KB = const(4)
 _LOOKUPS_PER_STEP = const(4)  # One step looks up the sizes of this many placeholder files.
-_CHUNKS = const(16)  # a block is written in this many chunks, to save memory
+_CHUNKS = const(16)  # A block is written in this many chunks, to save memory.
 
 
 class Files:
@@ -71,7 +71,7 @@ class Files:
     def keep_reserve(self) -> "Iterator[int]":
         """Refill the reserve while there is space. Each step yields the blocks it has added."""
         try:
-            for folder in (APP_FOLDER, crashes.FOLDER, _RESERVE):  # a folder needs space too
+            for folder in (APP_FOLDER, crashes.FOLDER, _RESERVE):  # A folder needs space too.
                 if self.make_folder(folder):
                     yield 0
             for number in range(_RESERVE_BLOCKS):

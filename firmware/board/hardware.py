@@ -92,6 +92,7 @@ def grow_heap(uses_router: bool) -> bytes:
     regions = esp32.idf_heap_info(esp32.HEAP_DATA)
     free_bytes = sum([region[_FREE_BYTES] for region in regions])
     largest_bytes = max([region[_LARGEST_FREE] for region in regions])
+    # Wi-Fi keeps a third of the free memory, and at least _ROUTER_BYTES if it uses a router.
     kept_bytes = max(free_bytes // 3, _ROUTER_BYTES if uses_router else 0)
     size = min(free_bytes - kept_bytes, largest_bytes, _AREA_MAX)
     # `read` allocates the requested size, which creates the area, and then shrinks its result to

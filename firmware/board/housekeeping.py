@@ -14,7 +14,7 @@ if TYPE_CHECKING:
         def restart_espnow(self) -> None: ...
 
 
-HEALTHY_MS = 60_000  # uptime after which the crash count is reset
+HEALTHY_MS = 60_000  # The crash count is reset after this much uptime.
 _DEAF_MS = 60_000
 # MicroPython collects garbage automatically after allocating this many bytes. It always allocates
 # at the lowest free address, so this limit keeps the top of the heap free in one block. `make ram`

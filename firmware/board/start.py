@@ -89,6 +89,7 @@ def start(collect: "Callable[[Config], object]") -> "Started":
     except JournalDamaged as error:
         return None, "the journal cannot be used, so this node does not take part: %s" % error
 
+    # The node is built, so free memory by unloading modules that were imported to build it.
     if config.gateway is not None:
         unload("config.gateway")
     if node.apps.station is not None:

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.apps.runner import Runner
 
-_CTRL_C_DELAY_MS = const(400)  # longest delay until a Ctrl-C is delivered
+_CTRL_C_DELAY_MS = const(400)  # A Ctrl-C is delivered within this time.
 # A violation may be found while the node's own code runs. If the node has not handled it after this
 # many timer checks, the node is restarted.
 _STUCK_CHECKS_MAX = const(7)
@@ -48,7 +48,8 @@ _COLLECTS_MS = const(2)
 _FILLS_MS = const(5)
 # The heap is measured often enough to stop an app that allocates up to this many bytes per ms.
 _GROWTH_PER_MS = const(300)
-_RESCUE_BYTES = const(512)  # memory set aside for stopping an app that has filled the heap
+# This much memory is set aside for stopping an app that has filled the heap.
+_RESCUE_BYTES = const(512)
 _FREE_BYTES = const(1)  # the position of the free bytes in a region of idf_heap_info
 
 # This list has an element while the probe of `is_in_handler` waits in the scheduler's queue.
@@ -77,7 +78,7 @@ def is_ctrl_c(error: BaseException) -> bool:
             time.sleep_ms(10)
     except KeyboardInterrupt as ctrl_c:
         return error is ctrl_c
-    return False  # the app has disabled Ctrl-C
+    return False  # The app has disabled Ctrl-C.
 
 
 class Stopper:
@@ -92,8 +93,11 @@ class Stopper:
         # The violation of an earlier time slice. If there is one, the app is already being stopped.
         self._earlier_violation = None
         self._interrupts = 0  # interrupts sent in this time slice
-        self.is_interrupting = False  # an interrupt was sent, and may not have arrived yet
-        self._stuck_checks = 0  # timer checks outside a time slice since `_violation` was set
+        # True means that an interrupt was sent, and may not have arrived yet.
+        self.is_interrupting = False
+        # This counts the timer checks that have run outside a time slice since `_violation` was
+        # set.
+        self._stuck_checks = 0
         self._runner = runner
         self._began_ms = 0
         # When `is_heap_full` was last called in this time slice, and when its next measurement is
@@ -210,6 +214,9 @@ class Stopper:
             # The hardware watchdog could fire before the app's time is up. So feed the watchdog,
             # and let `allowed_ms` limit the time slice.
             self._feed()
+
+        # The app is interrupted in two cases: it has used up its time slice, or it keeps running
+        # although it is overdue to leave a lock. A violation that was already found takes priority.
         if took_ms >= self._runner.run.allowed_ms(now_ms - took_ms):
             if self._violation is None:
                 self._violation = BLOCKED

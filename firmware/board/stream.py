@@ -21,7 +21,7 @@ socket = getattr(socket, "original", socket)
 class Stream:
     """A non-blocking connection to the IP address `host`. Methods raise OSError if it fails."""
 
-    _group: "Any" = None  # the destination address if it is a multicast group, else None
+    _group: "Any" = None  # If the destination is a multicast group, this holds its address.
 
     def __init__(self, host: str, port: int, is_udp: bool = False) -> None:
         kind = socket.SOCK_DGRAM if is_udp else socket.SOCK_STREAM

@@ -58,6 +58,7 @@ def needs_safe_mode() -> bool:
     if is_held():
         why = "the BOOT button is held"
     elif get_crashes().limit_reached():
+        # Pushed settings may have caused the crashes. If so, dropping them avoids safe mode.
         from raftnow.firmware.apps.settings_files import give_up
 
         unload("apps.settings_files")
@@ -171,7 +172,7 @@ def get_crashes() -> crashes.Crashes:
 
 def _crash(error: BaseException) -> None:
     """Log `error`, and restart after a pause. Returns only if Ctrl-C ends the pause."""
-    gc.collect()  # the log needs memory, which may have run out
+    gc.collect()  # The log needs memory, which may have run out.
     counted = False
     try:
         counted = get_crashes().crashed()

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 class SSLContext:
     """A proxy for the chip's class. Setting `verify_mode` on a subclass would have no effect."""
 
-    original: "Any" = None  # the chip's class, which firmware.board.app_tls sets
+    original: "Any" = None  # The module firmware.board.app_tls sets this to the chip's class.
 
     def __init__(self, protocol: int) -> None:
         object.__setattr__(self, "_context", self.original(protocol))

@@ -48,10 +48,10 @@ STATE = const(127)
 # the count of dropped frames.
 STATE_FORMAT = const("<bHBBBH")
 
-TAP_BYTES = const(2560)  # the most heap that an open tap takes; `make ram` checks it
+TAP_BYTES = const(2560)  # An open tap takes at most this much heap. `make ram` checks the number.
 NEEDS_BYTES = const(4096)  # The tap opens only if this much of the app's heap is free.
 CONSOLE_BYTES = const(259)  # the capacity of MicroPython's input buffer
-RECORD_MAX = const(512)  # enough for a frame in which every byte is escaped
+RECORD_MAX = const(512)  # This size is enough for a frame in which every byte is escaped.
 
 # These bytes are escaped in a record. Unescaped, a Ctrl-C would stop the firmware, and a Ctrl-D or
 # a line ending would make a REPL run its input.
@@ -84,7 +84,8 @@ _CREDIT_BYTES = const(2048)
 _BACKLOG_MAX = const(1500)
 # While the backlog has more bytes than this, only urgent frames are added to it.
 _OVERHEARD_MAX = const(320)
-_SENDER_BITS = const(30)  # the width of the mask `_senders`, which must stay a small integer
+# The mask `_senders` has this many bits, because it must stay a small integer.
+_SENDER_BITS = const(30)
 _KNOCKS_MAX = const(9)  # A line acknowledges KNOCKs with a single digit.
 
 _STATE_MS = const(250)
@@ -141,10 +142,10 @@ class Tap:
         self._radio = radio
         self._stdin = stdin
         self._partial = b""  # the beginning of the host's next record
-        self._backlog = bytearray(_BACKLOG_MAX)  # the encoded records that are not written yet
+        self._backlog = bytearray(_BACKLOG_MAX)  # Encoded records wait here until they are written.
         # Start with just an END. The bytearray keeps its capacity, so it never has to grow.
         self._backlog[:] = END
-        self._knocks = 0  # KNOCKs that are not acknowledged yet
+        self._knocks = 0  # This counts the KNOCKs that are not acknowledged yet.
         self._credit = _CREDIT_BYTES
         self._dropped = 0
         # The first frame from each sender after a STATE record counts as urgent. This bit mask

@@ -34,7 +34,7 @@ _FAILED = const(16)
 
 # With this flag, lwIP never asks DNS, even for an invalid address like "10.0.0.256".
 _AI_NUMERICHOST = const(4)
-_EAI_FAIL = const(-202)  # what an ESP32 raises for a name that it cannot resolve
+_EAI_FAIL = const(-202)  # An ESP32 raises this error code for a name that it cannot resolve.
 _ALL = const((1 << 30) - 1)  # As a size, the largest small integer means "no limit".
 
 # firmware.board.app_socket sets these: the chip's own module `socket`, and the app's Backend.
@@ -88,7 +88,7 @@ def _resolved(address: "Any") -> "Any":
     """Resolve the host name in `address`, because the chip's own lookup would block the node."""
     if not isinstance(address, (tuple, list)):
         return address
-    return getaddrinfo(*address)[0][-1] or address  # the chip returns None for IPv6
+    return getaddrinfo(*address)[0][-1] or address  # For an IPv6 address, the chip returns None.
 
 
 class socket(io.IOBase):
@@ -101,7 +101,7 @@ class socket(io.IOBase):
         self._poller = select.poll()
 
     def __getattr__(self, name: str) -> "Any":
-        return getattr(self._raw, name)  # the other methods never wait
+        return getattr(self._raw, name)  # The other methods never wait.
 
     def ioctl(self, request: int, events: int) -> int:
         """Handle the poll and close requests of MicroPython's stream protocol."""
@@ -136,7 +136,8 @@ class socket(io.IOBase):
                 raise
 
         # The connection attempt has begun. It has succeeded once the socket is writable.
-        events = _WRITABLE | _FAILED  # an ESP32 reports a failure only if it is asked for
+        # An ESP32 reports a failure only if the poll asks for failures.
+        events = _WRITABLE | _FAILED
         ready = self._wait(clock.now_ms(), events, lambda: self.ioctl(_POLL, events) or None)
         if ready != _WRITABLE:
             raise OSError(ECONNRESET)
@@ -230,7 +231,8 @@ class socket(io.IOBase):
         The first attempt comes before any poll, because lwIP signals the end of a stream only once.
 
         Args:
-            called_ms: When the app's call began, or None if it may last for ever inside a lock.
+            called_ms: When the app's call began. While the app holds a lock, a call without a
+                timeout fails SOCKET_WAIT_MS after this time. None switches that limit off.
             events: The events after which another attempt is worthwhile.
         """
         if self._timeout_s == 0:

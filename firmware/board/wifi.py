@@ -30,7 +30,7 @@ class Router:
         if network != self._network:
             # By default, the driver would scan for a lost router for ever.
             wlan.config(reconnects=0)
-            wlan.connect(*network)  # this is the only way to set the name and the password
+            wlan.connect(*network)  # This is the only way to set the name and the password.
             wlan.disconnect()
             self._network = network
         wlan.config(channel=channel)
@@ -73,6 +73,6 @@ class Router:
         return server
 
     def connect(self, host: str, port: int, is_udp: bool = False) -> "Stream":
-        from raftnow.firmware.board.stream import Stream  # only the active gateway loads it
+        from raftnow.firmware.board.stream import Stream  # Only the active gateway loads it.
 
         return Stream(host, port, is_udp)

@@ -79,7 +79,8 @@ class Config:
         self.pushed = pushed
         if not isinstance(values, dict):
             raise ConfigError("the config is not a JSON object")
-        values = dict(values)  # settings are popped as they are read, so any left are unknown
+        # Each setting is popped from this copy as it is read, so any that remain are unknown.
+        values = dict(values)
 
         self.role = pop_choice(values, "role", ROLES)
         self.channel = pop_int(values, "channel", 1, CHANNELS, 1)
@@ -120,7 +121,7 @@ class Config:
         self.bytes_max = pop_int(values, "bytes_max", 100, 16384, BYTES_MAX)
         self.ephemeral_s = pop_int(values, "ephemeral_s", 1, 3600, 5)
         self.zone_rules = _zone_rules(values.pop("zone_rules", ""))
-        values.pop("timezone", None)  # only hosts use the time zone's name
+        values.pop("timezone", None)  # Only hosts use the time zone's name.
         self.stamp = tuple([pop_int(values, name, 0, COUNTER_LIMIT - 1, 0) for name in _STAMP])
 
         self.gateway = None
@@ -133,10 +134,10 @@ class Config:
 
         # Choose the core's settings to suit the radio's rate and the node's heap.
         settings: dict = {}
-        if self.rate == FARTHEST:  # a frame takes 4 ms of airtime
+        if self.rate == FARTHEST:  # A frame takes 4 ms of airtime.
             settings = {"election_min_ms": 600, "election_max_ms": 1200, "heartbeat_ms": 200}
             settings["slot_ms"] = 8
-        elif self.rate == FAR:  # a frame takes 1 ms of airtime
+        elif self.rate == FAR:  # A frame takes 1 ms of airtime.
             settings["slot_ms"] = 3
         if self.gateway or self.app_wifi:
             # A node that uses Wi-Fi has less heap. Halving its log frees up to 3 KB, at the cost of
@@ -148,7 +149,7 @@ class Config:
         settings["retransmit_frames"] = 3
         settings["vote"] = pop_choice(values, "vote", (True, False))
 
-        defaults = Settings()  # the remaining settings must be attributes of Settings
+        defaults = Settings()  # The remaining settings must be attributes of Settings.
         for name in list(values):
             if not hasattr(defaults, name):
                 raise ConfigError("unknown setting %r" % name)

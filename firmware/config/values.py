@@ -11,11 +11,11 @@ if TYPE_CHECKING:
 
     T = TypeVar("T")
 
-CHANNELS = const(13)  # the radio's channels are numbered from 1
+CHANNELS = const(13)  # The radio's channels are numbered from 1.
 FAST = "fast"
 FAR = "far"
 FARTHEST = "farthest"
-RATES = FAST, FAR, FARTHEST  # the radio's data rates; a slower rate has a longer range
+RATES = FAST, FAR, FARTHEST  # These are the radio's data rates. A slower rate has a longer range.
 NAME_MAX_BYTES = 16
 
 

@@ -37,10 +37,11 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
     from raftnow.raft.message import Message
 
-_MOVE_MS = const(500)  # delay before switching, so that all nodes learn the new channel first
+# A node waits this long before it switches, so that all nodes learn the new channel first.
+_MOVE_MS = const(500)
 # Under load, one node may switch to the new channel this much later than another.
 _SKEW_MS = const(400)
-_LOST_MS = const(2000)  # start scanning after this long without a leader
+_LOST_MS = const(2000)  # Start scanning after this long without a leader.
 # A visit to another channel lasts this long, which is enough for a busy node to reply.
 _VISIT_MS = const(40)
 # The node that answers may delay its reply, so that others can reply first. To allow for that, a
@@ -48,10 +49,10 @@ _VISIT_MS = const(40)
 _VISIT_LONG_MS = const(100)
 _VISITS = const(3)  # consecutive visits in one scan
 _SCAN_MS = const(10_000)  # interval between a follower's visits
-_SCAN_OFTEN_MS = const(500)  # interval between visits while a collector is missing
+_SCAN_OFTEN_MS = const(500)  # Visits are this far apart while a collector is missing.
 # A collector, which announces itself every second, counts as missing after this long.
 _MISSED_MS = const(3000)
-FORGOTTEN_MS = const(600_000)  # stop looking for a missing collector after this long
+FORGOTTEN_MS = const(600_000)  # Stop looking for a missing collector after this long.
 _REPORT_EVERY_MS = const(200)
 # A node repeats its request to change the cluster's channel for at most this long.
 _REPORT_MS = const(5000)
@@ -95,9 +96,10 @@ class Channels:
         self._save_channel = keep
         self._peers = Peers(codec, _LATE_MS, raft.random_below)
         self._recall: Callable[[], object] | None = None  # see `lend_radio`
-        self.home = radio.channel  # the cluster's channel, as far as this node knows
-        self._home_index = 0  # commit index at which `home` was current
-        self._next_home = 0  # the channel to switch to at `_move_ms`, or 0
+        self.home = radio.channel  # This is the cluster's channel, as far as this node knows.
+        self._home_index = 0  # `home` was the cluster's channel at this commit index.
+        # The node switches to this channel at `_move_ms`. 0 means that no switch is planned.
+        self._next_home = 0
         self._move_ms = 0
         self._moved_ms = now_ms - _MOVE_GAP_MS
         # A node that may not vote is often on a battery, and no election needs it. So such a node
@@ -111,18 +113,24 @@ class Channels:
         # When a leader was last known. The initial value makes the first scan begin after
         # `first_ms`.
         self._leader_seen_ms = now_ms + first_ms - _LOST_MS
-        self._has_leader = False  # whether a leader was known at the last tick
-        self._visits_left = 0  # remaining visits, including this one; 0 on the home channel
+        self._has_leader = False  # This is True if a leader was known at the last tick.
+        # This counts the remaining visits, including the current visit. It is 0 on the home
+        # channel.
+        self._visits_left = 0
         # The first channel to visit depends on the id, so that nodes spread out. It also depends on
         # the epoch, so that a node that keeps restarting still visits all channels.
         self._scan_position = _VISITS * (raft.id + raft.epoch % CHANNELS)
-        self._extended_position = 0  # `_scan_position` of the last visit that was extended
-        self._visit_ms = now_ms + first_ms  # when the next visit begins, or this one ends
+        # When a visit is extended, its `_scan_position` is recorded here.
+        self._extended_position = 0
+        # During a visit, this is when the visit ends. Otherwise, it is when the next visit begins.
+        self._visit_ms = now_ms + first_ms
         self.collector_ms = None  # when a collector was last seen on our channel
         replica.hello_handlers.append(self.postpone_scan)
-        self._pending_echo = None  # echo of the DISCOVER to answer at `_answer_ms`
+        # If a DISCOVER is to be answered at `_answer_ms`, this holds its echo.
+        self._pending_echo = None
         self._answer_ms = 0
-        self._requested_channel = 0  # the channel to request from the leader, or 0
+        # The node asks the leader to move to this channel. 0 means that it has no request.
+        self._requested_channel = 0
         self._report_until_ms = 0
         self._report_ms = 0
         replica.route(frame_types.DISCOVER, FROM_NODES, self.on_frame)
@@ -158,6 +166,7 @@ class Channels:
         if now_ms >= self._visit_ms:
             self._next_visit(raft, now_ms)
 
+        # The next deadline is the earliest of the timers that are running.
         due_ms = self._visit_ms
         if self._next_home:
             due_ms = min(due_ms, self._move_ms, now_ms + raft.settings.heartbeat_ms)

@@ -74,12 +74,12 @@ class Expiry:
     def __init__(self, replica: "Replica") -> None:
         self._replica = replica
         self._serial = 0
-        self._deadlines = replica.state_machine.deadlines  # a snapshot replaces this list
+        self._deadlines = replica.state_machine.deadlines  # A snapshot replaces this list.
         self._restarted_ms = replica.started_ms  # when all timers were last restarted
         # Only the leader uses the following state.
         self._term = 0
         self._is_proposing = False
-        self._unvisited = 0  # the number of timers that are yet to be examined in this term
+        self._unvisited = 0  # This many timers are yet to be examined in this term.
 
     def expiring(self, command: bytes, ttl: float) -> bytes:
         """Return `command` with a header that makes its keys expire after `ttl` seconds."""
@@ -158,6 +158,7 @@ class Expiry:
         key, timer = replica.state_machine.timer(position)
         start = deadline - self._duration(timer)
         # Assume that this node's clock is fast, so that the elapsed time is never overestimated.
+        # The factor allows for half of `drift_percent`, which is the difference between two clocks.
         elapsed = (now_ms // _UNIT_MS - start) * 200 // (200 + replica.raft.settings.drift_percent)
         was_restarted = deadline and start * _UNIT_MS < self._restarted_ms + _RESTART_MS
         is_due = 0 < deadline <= now_ms // _UNIT_MS

@@ -25,12 +25,12 @@ if TYPE_CHECKING:
     from raftnow.raft.message import Message
 
 HEAL = const(0)  # clear all faults
-MUTE = const(1)  # drop `amount` percent of outgoing frames
-DEAFEN = const(2)  # drop `amount` percent of frames from the listed nodes, or from all if none
-PAUSE = const(3)  # stall for `amount` ms, while the clock keeps running
+MUTE = const(1)  # Drop `amount` percent of outgoing frames.
+DEAFEN = const(2)  # Drop `amount` percent of frames from the listed nodes, or from all if none.
+PAUSE = const(3)  # Stall for `amount` ms, while the clock keeps running.
 REBOOT = const(4)
-STEP_DOWN = const(5)  # a leader becomes a follower and lets the others campaign first
-TIME_OUT = const(6)  # make the election timer expire in `amount` ms
+STEP_DOWN = const(5)  # A leader becomes a follower and lets the others campaign first.
+TIME_OUT = const(6)  # Make the election timer expire in `amount` ms.
 
 LASTS_MAX_S = const(600)
 _HEAD = const(4)
@@ -66,9 +66,12 @@ class FaultyRadio:
         self.rate = radio.rate
         self.tune = radio.tune
         self._mute = (0, 0)  # (percent, until ms)
-        self._deaf = {}  # {sender's id, or NOBODY for all senders: (percent, until ms)}
-        self._deferred_action = None  # a pause or restart, deferred until the reply has been sent
-        self._answered = False  # the reply has been sent
+        # This maps a sender's id to the percentage of frames to drop and the time at which the
+        # fault ends. The key NOBODY stands for all senders.
+        self._deaf = {}
+        # A pause or a restart waits here until the reply has been sent.
+        self._deferred_action = None
+        self._answered = False  # This is True once the reply has been sent.
 
     def inject(self, message: "Message") -> int:
         """Start the fault that the FAULT `message` requests, and return the result code."""

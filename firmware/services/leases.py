@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 # A holder can be paused for this long, and still leave its lock before another node enters.
 MARGIN_MS = const(500)
-CHECK_MS = const(60)  # a holder that is not paused calls `is_valid` at least this often
+CHECK_MS = const(60)  # A holder that is not paused calls `is_valid` at least this often.
 _RENEWALS = const(8)  # renewals per TTL
 _TTL_UNIT_MS = const(100)
 # Each waiter delays its attempt by a random time of up to this long, so that the fastest node does
@@ -38,7 +38,7 @@ _SPREAD_MS = const(50)
 # Every renewal must wait until the pending expiries are applied. So the leader appends at most this
 # many expiries at a time.
 _EXPIRIES_MAX = const(4)
-_RETRY_MS = const(20)  # interval between ticks while something is overdue
+_RETRY_MS = const(20)  # Ticks are this far apart while something is overdue.
 
 
 def owner_of(lease: bytes) -> int:
@@ -63,9 +63,12 @@ class LockClaim:
     lease = b""
     token = 0
     is_full = False
-    index = 0  # the applied index of the last read that found `lease`; 0 if none has
+    # When a read finds `lease` in the store, the applied index is recorded here. Until then, it is
+    # 0.
+    index = 0
     renewed_ms = 0  # when that read began
-    try_ms: int | None = None  # when to try to acquire the lock; None while it is not free
+    # The node tries to acquire the lock at this time. The value is None while the lock is not free.
+    try_ms: int | None = None
 
     def __init__(self, key: bytes, ttl_ms: int, wake: "Callable[[], object]") -> None:
         self.key = key
@@ -94,25 +97,32 @@ class Leases:
         self._store: kvstore.KeyValueStore = replica.state_machine
         self._revision = 0
         self._records = b""  # the store's encoding of `held`
-        self._next_ms = 0  # when a lease or claim next needs attention, unless the store changes
+        # Unless the store changes, no lease or claim needs attention before this time.
+        self._next_ms = 0
 
         # The node's state as an owner of leases.
         self.claims: list[LockClaim] = []
-        self._app_lease = b""  # the one lease of all the app's ephemeral keys
+        self._app_lease = b""  # All of the app's ephemeral keys share this lease.
         self._serial = 0
-        self._acquiring: LockClaim | None = None  # the claim that the pending proposal is for
+        # The pending proposal tries to acquire the lock for this claim.
+        self._acquiring: LockClaim | None = None
         self._is_proposing = False
         # True from the start of a renewal until it fails, or `_count_renewal` accepts it.
         self._is_renewing = False
-        self._read_code = 0  # the result code of a renewal that has not been accepted, or 0
+        # This is the result code of the last renewal. It is reset to 0 when that renewal is
+        # accepted, or when the next renewal begins.
+        self._read_code = 0
         self._read_ms = 0  # when the last renewal began
         self._renewed_ms = 0  # when the last successful renewal began
 
-        # The node's state as the leader.
-        self._leader_term = 0  # the term of `_contact_ms` and `_expiry_index`; 0 on a follower
-        self._contact_ms: dict[bytes, int] = {}  # lease -> when it was last renewed, or first seen
-        self._expiry_index = 0  # index of the last entry that expires a lease
-        self._expiries_left = 0  # how many more leases this tick may expire
+        # Only the leader uses the following state.
+        # `_contact_ms` and `_expiry_index` are valid for this term. It is 0 on a follower.
+        self._leader_term = 0
+        # This maps each lease to the time of its last renewal. A new lease starts with the time at
+        # which the leader first saw it.
+        self._contact_ms: dict[bytes, int] = {}
+        self._expiry_index = 0  # The last log entry that expires a lease has this index.
+        self._expiries_left = 0  # The current tick may expire this many more leases.
         replica.admits_read = self.on_read
 
     def tick(self, now_ms: int) -> int:
@@ -350,7 +360,7 @@ class Leases:
         if self._raft.sent_index < self._expiry_index:
             return False
         if sender not in self._raft.followers:
-            return False  # a removed node would otherwise keep its leases for ever
+            return False  # A removed node would otherwise keep its leases for ever.
         for lease in self._contact_ms:
             if owner_of(lease) == sender:
                 self._contact_ms[lease] = self._raft.now_ms

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
 
 _ANSWER_MS = const(100)  # time to send the reply to the client
-STABLE_MS = const(900_000)  # a node that is up for this long forgets its crashes and power cuts
+STABLE_MS = const(900_000)  # A node that is up for this long forgets its crashes and power cuts.
 
 
 class Restarts:
@@ -34,7 +34,8 @@ class Restarts:
         self._replica = replica
         self._numbers = numbers
         self._restart = restart
-        self._restart_ms = 0  # when to restart; 0 if that is not requested
+        # The node restarts at this time. 0 means that no restart was requested.
+        self._restart_ms = 0
         replica.on_admin(admin.ADMIN_RESTART, self._on_request)
         replica.on_poll(admin.RESTARTS, self._report)
 

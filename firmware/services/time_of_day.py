@@ -40,8 +40,9 @@ if TYPE_CHECKING:
 # The range of valid Unix times. A board's time.time() counts from 2000, so until 2055 it is below
 # this range, and cannot be mistaken for a Unix time.
 FIRST_S = const(1_735_689_600)  # 2025-01-01
-END_S = const(2_808_604_800)  # 2059-01-01; an admin request has 30 bits for seconds since FIRST_S
-BOARD_EPOCH_S = const(946_684_800)  # 2000-01-01, from which MicroPython counts on an ESP32
+# The range ends on 2059-01-01, because an admin request has 30 bits for the seconds since FIRST_S.
+END_S = const(2_808_604_800)
+BOARD_EPOCH_S = const(946_684_800)  # On an ESP32, MicroPython counts time from 2000-01-01.
 
 # A setting's source is SNTP, the id of a client, or the id of the node whose app has set the time.
 SNTP = const(0)
@@ -54,7 +55,8 @@ QUARTER_S = const(900)
 _PERIOD_SIZE = const(3)
 _SIZE = const(21)
 _SERIAL_MAX = const(0x3FFFFFFF)
-_FALLBACK = b"\0\0\0\0"  # the first bytes of a fallback setting: the serial number 0
+# A fallback setting begins with these bytes, which encode the serial number 0.
+_FALLBACK = b"\0\0\0\0"
 # When another node may need our setting, we send it after this delay, which limits the frame rate.
 _SOON_MS = const(100)
 _LEADER_MS = const(2000)  # interval between the leader's broadcasts
@@ -94,8 +96,8 @@ class TimeOfDay:
         self._codec = codec
         self._zone = zone
         self._set_rtc = set_rtc
-        self._setting = b""  # empty while the time is unknown
-        self._set_at_ms = 0  # when the setting was made, on this node's clock
+        self._setting = b""  # The setting is empty while the time is unknown.
+        self._set_at_ms = 0  # The setting was made at this time on this node's clock.
         self._send_ms = 0
         replica.route(frame_types.STATUS, FROM_NODES, self._on_status)
         replica.on_poll(admin.TIME, self._encode)
@@ -184,14 +186,17 @@ class TimeOfDay:
         return self._setting + age if self._setting else b""
 
     def _on_status(self, message: "Message") -> None:
-        """Follow the sender's setting, unless ours has priority."""
+        """Follow the sender's time of day, unless ours has priority.
+
+        A "setting" is the record of one occasion on which the time of day was set.
+        """
         if message.part != admin.TIME or len(message.data) != _SIZE:
             return
         raft = self._replica.raft
         setting = bytes(message.data[:AGE_AT])
         age_ms, encoded_ms = unpack_from(AGE, message.data, AGE_AT)
         if message.seq < encoded_ms or not 0 <= age_ms < 1000 * END_S:
-            return  # the sender has begun a new epoch meanwhile, or is faulty
+            return  # The sender has begun a new epoch meanwhile, or is faulty.
 
         # Work out when the setting was made, on this node's clock: subtract its age, and the
         # frame's time in the sender's queue (`seq - encoded_ms`). The time in transit is unknown,
@@ -202,6 +207,7 @@ class TimeOfDay:
             # Keep our `_set_at_ms` if it lies within the possible range, and otherwise move it to
             # the nearer end. Always adopting `latest_ms` would let the transit times add up.
             at_ms = min(max(self._set_at_ms, latest_ms - late_ms), latest_ms)
+            # While there is a leader, only the leader's frames may cause such a correction.
             if at_ms != self._set_at_ms and raft.leader in (message.src, codes.NOBODY):
                 self._adopt(setting, at_ms)
         else:

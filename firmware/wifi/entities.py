@@ -69,31 +69,35 @@ _GONE_S = const(10)
 _LATE_MS = const(10_000)
 _RETRY_MS = const(100)
 _POLL_MS = const(1000)
-_ECHOED_MAX = const(40)  # characters of the requested value that are echoed in "result"
+# The topic "result" echoes at most this many characters of the requested value.
+_ECHOED_MAX = const(40)
 _STATE_MAX = const(255)  # Home Assistant's limit for the characters of a state
 # While the command queue is full, nothing is read from the broker, not even ping responses. The
 # broker should send at most RECEIVE_MAXIMUM unacknowledged commands, so one extra slot keeps the
 # queue from filling up.
 _QUEUE_MAX = RECEIVE_MAXIMUM + 1
-_MESSAGES_PER_POLL = const(4)  # bounds how long MQTT messages can delay the cluster's frames
-_LEVEL_MAX = 3 * KEY_MAX_BYTES  # characters of a key in a topic, if each byte is escaped
-_STALE_MAX = const(64)  # retained topics queued for correction; a resync finds any others
-_RESHAPED_MAX = const(32)  # the most keys in `_reshaped`; one more causes a resync
+# This limit bounds how long MQTT messages can delay the cluster's frames.
+_MESSAGES_PER_POLL = const(4)
+# A key takes this many characters in a topic if each of its bytes is escaped.
+_LEVEL_MAX = 3 * KEY_MAX_BYTES
+# At most this many retained topics are queued for correction. A resync finds any others.
+_STALE_MAX = const(64)
+_RESHAPED_MAX = const(32)  # `_reshaped` holds at most this many keys. One more key causes a resync.
 # Each call of `_publish_next` is a turn, and this many turns form a round. Changed values have
 # priority, except in the first two turns of a round.
 _TURNS = const(16)
 _BUSY_TURNS = const(4)  # While a write is in progress, a resync gets only every fourth turn.
 # A counter that jumps by more than this was probably set, not incremented, and causes no events.
 _EVENTS_MAX = const(100)
-_RESYNC_MS = const(30_000)  # minimum interval between resyncs that the broker causes
+_RESYNC_MS = const(30_000)  # Resyncs that the broker causes are at least this far apart.
 _ARRIVAL_MS = const(3)  # the position of the arrival time in an item of `_commands`
 RETRYABLE = (codes.NO_LEADER, codes.BUSY, codes.INDETERMINATE)
 _BIRTH = "homeassistant/status"
 # The topic level before a key is its "section". Ephemeral keys have a section of their own.
 _STORE = "store"
 _EPHEMERAL = "ephemeral"
-_TEXT_MAX = len(HEX) + 2 * VALUE_MAX_BYTES  # the longest value as text, in bytes
-# {type of a value: its default component}
+_TEXT_MAX = len(HEX) + 2 * VALUE_MAX_BYTES  # As text, a value takes at most this many bytes.
+# This maps the type of a value to its default Home Assistant component.
 _DEFAULT_COMPONENTS = {bool: "switch", int: "number", float: "number", str: "text", bytes: "text"}
 
 
@@ -120,18 +124,21 @@ class BrokerConnection:
         self._settings = settings
         self._base = "raftnow/%s/" % level(settings.cluster_name)
         self._id = "raftnow_" + identifier(settings.cluster_name)
-        self.is_online = False  # the broker has accepted the connection
+        self.is_online = False  # This is True once the broker has accepted the connection.
         # The store revision up to which all changes have been published or queued. It is 0 until
         # the first resync.
         self._revision = 0
-        self._dirty = []  # keys whose value may differ from what is published
+        self._dirty = []  # The values of these keys may differ from what is published.
         # A key is "reshaped" if its entity must change. This dict maps each such key to its old
         # section (_STORE or _EPHEMERAL), or to None if the key is new.
         self._reshaped = {}
-        self._cursor = None  # during a pass over the whole store: the last key that it visited
-        self._is_resync = False  # True if the current pass publishes entities as well as values
-        self._needs_pass = False  # changes were missed, so another pass must follow
-        self._counts = {}  # {key of an event entity: the count in its last event}
+        # During a pass over the whole store, this is the last key that the pass has visited.
+        self._cursor = None
+        # This is True if the current pass publishes entities as well as values.
+        self._is_resync = False
+        # True means that changes were missed, so another pass must follow.
+        self._needs_pass = False
+        self._counts = {}  # This maps the key of each event entity to the count in its last event.
         for key, entry in self._entities.items():
             if entry.get("component") == "event":
                 self._counts[key] = replica.state_machine.get(key)
@@ -140,11 +147,16 @@ class BrokerConnection:
         # (section, key, component) for a marker, or ("node", id, None) for a node.
         self._stale = []
         self._needs_resync = True
-        self._resync_ms = 0  # no resync before this time
-        self._health = {}  # {node id, or 0 for the leader: the last payload}
+        self._resync_ms = 0  # No resync starts before this time.
+        # This maps each node's id to the health payload that was last published for it. The entry 0
+        # holds the last payload of the topic "leader".
+        self._health = {}
         self._poll_ms = 0
-        self._commands = []  # queue of (key, text or None if invalid, packet id, arrival time)
-        self._is_proposed = False  # the first command in the queue has been proposed
+        # Each queued command is a tuple (key, text, packet id, arrival time). The text is None if
+        # it is invalid.
+        self._commands = []
+        # This is True once the first command in the queue has been proposed.
+        self._is_proposed = False
         self._retry_ms = 0  # when to retry that command
         will = self._base + "online", "offline"
         user = settings.user, settings.password
@@ -200,7 +212,10 @@ class BrokerConnection:
         return {entry["component"]} if "component" in entry else set(_DEFAULT_COMPONENTS.values())
 
     def _entity(self, key: str) -> tuple:
-        """Return (section, component or "", value) of `key`. All are None if it is not shown.
+        """Return how Home Assistant shows `key`, as a tuple (section, component, value).
+
+        The section is _STORE or _EPHEMERAL. The component is the kind of entity, such as "switch",
+        or "" if the key has no entity. All three are None if the key is not shown.
 
         If the settings list a key with a component, the key has an entity even while it is missing
         from the store. A sensor is then shown as unavailable, as for an ephemeral key that is gone.
@@ -209,6 +224,7 @@ class BrokerConnection:
         entry = entry_of(key, self._entities)
         value = store.get(key)
         component = entry.get("component", "")
+        # A key is "named" if the settings give it a component by its exact name, not by a pattern.
         is_named = component and key in self._entities and key[-1] != "*"
         if "exclude" in entry or (value is None and not is_named):
             return None, None, None
@@ -360,7 +376,10 @@ class BrokerConnection:
                 self._turn = -1
 
     def _publish_key(self, key: str, must_announce: bool) -> None:
-        """Publish the value of `key`. Publish its entity too if reshaped, or if `must_announce`."""
+        """Publish the value of `key`.
+
+        Its entity is published too if `must_announce` is True, or if the key is in `_reshaped`.
+        """
         section, component, value = self._entity(key)
         must_announce = must_announce or key in self._reshaped
 
@@ -461,7 +480,7 @@ class BrokerConnection:
         self._publish_state(0, "leader", replica.name_of(leader) or str(leader or "none"))
         for node in nodes:
             if not self._client.has_space():
-                return  # the remaining nodes are published at the next poll
+                return  # The remaining nodes are published at the next poll.
             health: dict = {"reachable": replica.is_online(node)}
             if health["reachable"]:
                 health["role"] = "leader" if node == leader else "follower"
@@ -588,6 +607,7 @@ class BrokerConnection:
             encode_key(key)
         except ValueError:
             return None
+        # A gateway escapes each key in only one way, so another spelling is not its topic.
         if level(key) != levels[-1]:
             return None
 
@@ -676,7 +696,7 @@ class BrokerConnection:
         echoed = "..." if text is None else text[:_ECHOED_MAX]
         result = "%s to %s: %s" % (name, echoed, result)
         self._client.publish(self._base + "result", result[:_STATE_MAX], retain=False)
-        if packet_id:  # the broker waits for an acknowledgement
+        if packet_id:  # The broker waits for an acknowledgement.
             self._client.acknowledge(packet_id)
 
 

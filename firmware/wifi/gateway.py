@@ -31,7 +31,8 @@ if TYPE_CHECKING:
 # The socket is polled at this interval, because data from the broker does not wake the node.
 _SOCKET_MS = const(10)
 _REPORT_MS = const(1000)
-_ACTIVE_MAX_S = const((1 << 22) - 1)  # a report has 30 bits, 8 of them for its kind
+# A report has 30 bits. Its kind takes 8, which leaves 22 for the seconds.
+_ACTIVE_MAX_S = const((1 << 22) - 1)
 # The gateway resigns if, for this long, it cannot confirm that its store is current. A normal
 # election takes less time, so it does not make the gateway resign.
 _CUT_OFF_MS = const(1500)
@@ -102,7 +103,7 @@ class Gateway(Appointer):
         self._review_ms = 0
         # State while this node is appointed.
         self._task = None  # the generator `run`
-        self._sntp = None  # the generator that sets the time of day
+        self._sntp = None  # This generator sets the time of day.
         self.retry_at_ms = 0  # when to retry after a failure
         self._since_ms = 0  # when the gateway became active
         self.own_report = None  # the gateway's report to the leader

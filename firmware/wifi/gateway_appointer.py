@@ -40,13 +40,14 @@ if TYPE_CHECKING:
 NO_MQTT_5 = (0x01, 0x84)
 
 # The kinds of report. ACTIVE, NO_ROUTER and REJECTED also carry a number.
-ACTIVE = const(0)  # number: seconds since the gateway became active, capped at 48 days
-NO_ROUTER = const(1)  # number: the Wi-Fi failure code (firmware.wifi.wifi_reports)
+ACTIVE = const(0)  # The number is the seconds since the gateway became active, capped at 48 days.
+NO_ROUTER = const(1)  # The number is the Wi-Fi failure code (firmware.wifi.wifi_reports).
 NO_BROKER = const(2)
-REJECTED = const(3)  # number: the MQTT reason code with which the broker rejected the gateway
+# The number is the MQTT reason code with which the broker rejected the gateway.
+REJECTED = const(3)
 FAILED = const(4)  # an unexpected error
-CONNECTING = const(5)  # no gateway is active yet
-NO_NODE = const(6)  # none of the candidates for gateway is reachable
+CONNECTING = const(5)  # No gateway is active yet.
+NO_NODE = const(6)  # None of the candidates for gateway is reachable.
 
 _STATUS = "<BBI"
 # Reports and appointments each pack two fields into an integer, as `low + high * NUMBER`. In a
@@ -56,7 +57,7 @@ NUMBER = const(256)
 # Appointment numbers wrap here, so that an appointment fits in 30 bits.
 _APPOINTMENTS = const(1 << 22)
 _REVIEW_MS = const(100)
-SILENT_MS = const(1000)  # replace a gateway that is unreachable for this long
+SILENT_MS = const(1000)  # Replace a gateway that is unreachable for this long.
 # A gateway that is reachable is replaced if it has not reported for this long.
 _NO_REPORT_MS = const(4000)
 # A gateway that reports FAILED is replaced, but no sooner than this long after its appointment.
@@ -66,7 +67,7 @@ _OTHERS_FIRST_MS = const(15_000)
 # A leader that has joined the Wi-Fi waits this long for a follower to join, before it appoints
 # itself.
 _FOLLOWERS_FIRST_MS = const(2500)
-_BROKER_MS = const(60_000)  # replace a gateway that cannot connect to the broker for this long
+_BROKER_MS = const(60_000)  # Replace a gateway that cannot connect to the broker for this long.
 
 
 class Appointer:
@@ -93,12 +94,16 @@ class Appointer:
         self._channels = channels
         self._reports = reports
         self._nodes = nodes
-        self.appointee = None  # id of the appointed node, or NOBODY; None if we are not the leader
+        # On the leader, this is the id of the appointed node, or NOBODY. On other nodes, it is
+        # None.
+        self.appointee = None
         self._appointed_ms = 0
         self._contact_ms = 0  # when the appointee was last reachable
         self._reported_ms = 0  # when the appointee last reported
-        self._active_ms = 0  # when the appointee was last active, or was appointed
-        self._report = CONNECTING  # the appointee's last report, or why there is no appointee
+        # The appointee was last active at this time. It starts as the time of the appointment.
+        self._active_ms = 0
+        # This holds the appointee's last report. If there is no appointee, it holds the reason.
+        self._report = CONNECTING
         # The last appointee, if it was dismissed although it was reachable and had Wi-Fi.
         self._failed_node = codes.NOBODY
         self._unjoined_ms = 0  # when this node was last seen outside the Wi-Fi
@@ -125,7 +130,7 @@ class Appointer:
     def _appoint(self, raft: "RaftView", now_ms: int) -> None:
         """As leader, replace the gateway unless it is healthy, or is the only candidate."""
         appointee = self.appointed_id()
-        if appointee != self.appointee:  # the appointment or the leader is new
+        if appointee != self.appointee:  # The appointment or the leader is new.
             self.appointee = appointee
             self._report = CONNECTING
             self._appointed_ms = now_ms

@@ -13,14 +13,18 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from raftnow.firmware.interfaces import Stream
 
-_BATCH_BYTES = const(1400)  # a batch ends once it has this many bytes
-_PACKET_MAX = const(1024)  # bytes; a longer packet from the broker ends the connection
-_LENGTH_SIZE_MAX = const(4)  # bytes of a variable-length integer (MQTT 5, 1.5.5)
-RECEIVE_MAXIMUM = const(8)  # most unacknowledged messages that the broker may send
-_IDLE_MS = const(1000)  # ping interval, regardless of incoming traffic
-_KEEP_ALIVE_MS = const(2500)  # ping interval while a ping is unanswered
-_GONE_MS = const(5000)  # timeout while a ping is unanswered and no packet arrives
-_BACKLOG_MS = const(60_000)  # how long a ping response may be queued behind other packets
+_BATCH_BYTES = const(1400)  # A batch ends once it has this many bytes.
+# A packet from the broker that has more bytes than this ends the connection.
+_PACKET_MAX = const(1024)
+# A variable-length integer has at most this many bytes (MQTT 5, 1.5.5).
+_LENGTH_SIZE_MAX = const(4)
+# The broker may have at most this many unacknowledged messages in flight.
+RECEIVE_MAXIMUM = const(8)
+_IDLE_MS = const(1000)  # The client pings at this interval, regardless of incoming traffic.
+_KEEP_ALIVE_MS = const(2500)  # While a ping is unanswered, the client pings at this interval.
+# The client gives up if a ping is unanswered and no packet arrives for this long.
+_GONE_MS = const(5000)
+_BACKLOG_MS = const(60_000)  # A ping response may be queued behind other packets for this long.
 # The broker disconnects if it receives no packet for 1.5 times this interval.
 _KEEP_ALIVE_S = const(5)
 
@@ -33,7 +37,7 @@ _SUBACK = const(0x90)
 _PINGREQ = const(0xC0)
 _PINGRESP = const(0xD0)
 _DISCONNECT = const(0xE0)
-_FAILURE = const(0x80)  # the lowest reason code that is an error
+_FAILURE = const(0x80)  # Reason codes from this value upwards are errors.
 
 # The first byte of a packet has its type, and for a PUBLISH these flags (MQTT 5, 3.3.1).
 _TYPE_MASK = const(0xF0)
@@ -86,17 +90,19 @@ class MqttClient:
     ) -> None:
         self._stream = stream
         self._in = b""
-        self._out = []  # packets to send; joining them would need a large contiguous allocation
+        # These packets wait to be sent. Joining them would need a large contiguous allocation.
+        self._out = []
         self._out_size = 0  # their total size in bytes
-        self._is_connected = False  # the broker has accepted the connection
-        self._unanswered = 1  # unanswered pings; the CONNECT counts as one
+        self._is_connected = False  # This is True once the broker has accepted the connection.
+        self._unanswered = 1  # This counts the unanswered pings. The CONNECT counts as a ping.
         self._waits_since_ms = now_ms  # when `_unanswered` was last 0
         self._pinged_ms = now_ms
         self._received_ms = now_ms
         self._batch_size = 0  # bytes queued after the last ping
-        self._is_growing = False  # something was published since the last poll
+        self._is_growing = False  # This is True if something was published since the last poll.
         self.has_session = False
 
+        # Build and queue the CONNECT packet (MQTT 5, 3.1).
         user_name, password = user
         will_topic, will_text = will
         flags = _RETAINED_WILL
@@ -152,7 +158,7 @@ class MqttClient:
 
     def subscribe(self, options: dict[str, int]) -> None:
         """Subscribe to `options`, which is {topic filter: STATE_OPTIONS or COMMAND_OPTIONS}."""
-        body = b"\0\1\0"  # the packet id 1, and no properties
+        body = b"\0\1\0"  # The packet has the id 1 and no properties.
         for topic in options:
             body += _encode_string(topic) + bytes([options[topic]])
         self._enqueue(_SUBSCRIBE, body)

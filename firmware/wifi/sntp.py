@@ -18,7 +18,8 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
 
 _NTP_PORT = const(123)
-_RETRY_MS = const(16_000)  # doubled after each failure. RFC 4330 §10 forbids less than 15 s
+# This delay doubles after each failure. RFC 4330 §10 forbids less than 15 s.
+_RETRY_MS = const(16_000)
 _EVERY_MS = const(3_600_000)
 _NTP_FIRST_S = const(3_944_678_400)  # FIRST_S, counted from 1900
 
@@ -29,7 +30,7 @@ _LEAP_ALARM = const(3)
 _MODE_MASK = const(7)
 _MODE_SERVER = const(4)
 _STRATUM_MAX = const(15)
-_ORIGINATE_AT = const(24)  # the offset of the timestamp that repeats the request's nonce
+_ORIGINATE_AT = const(24)  # The timestamp at this offset repeats the request's nonce.
 _TRANSMIT_AT = const(40)  # the offset of the server's time
 
 
@@ -62,7 +63,8 @@ def _ask_time(
 ) -> "Iterator[None]":
     """Ask the server at `address` once, and set `time_of_day` if its response is valid (§5)."""
     sent_ms = replica.now_ms()
-    request = b"\x23" + bytes(39) + nonce  # version 4, client; `nonce` is the transmit timestamp
+    # The first byte means version 4 and client mode. `nonce` is sent as the transmit timestamp.
+    request = b"\x23" + bytes(39) + nonce
     stream = router.connect(address, _NTP_PORT, is_udp=True)
     reply = yield from exchange(replica, stream, request, nonce, _ORIGINATE_AT, tries=1)
     took_ms = replica.now_ms() - sent_ms
@@ -72,9 +74,10 @@ def _ask_time(
         raise OSError("no answer in time")
 
     ntp_s, fraction, _ = unpack_from(">IHH", reply, _TRANSMIT_AT)
-    seconds = (ntp_s - _NTP_FIRST_S) % (1 << 32)  # NTP's seconds wrap in 2036
+    seconds = (ntp_s - _NTP_FIRST_S) % (1 << 32)  # NTP's seconds wrap in 2036.
     is_synchronised = reply[0] >> _LEAP_SHIFT != _LEAP_ALARM and 1 <= reply[1] <= _STRATUM_MAX
     is_from_server = reply[0] & _MODE_MASK == _MODE_SERVER
+    # The time must also be nonzero, and lie within the years that a node supports.
     if not (is_from_server and is_synchronised and ntp_s and seconds < END_S - FIRST_S):
         raise OSError("the server does not know the time")
     # `fraction` is in units of 2**-16 s. The response has taken about half of the round trip.

@@ -58,7 +58,7 @@ _REPORT_MS = const(1000)
 _HOME_PROBES = const(4)
 _SEARCH_PROBES = const(28)  # After this many probes, a follower has tried every channel.
 _PAUSE_MAX_MS = const(5000)  # the longest pause between two probes
-_ADDRESS_MS = const(30_000)  # how long a node waits for an address from DHCP
+_ADDRESS_MS = const(30_000)  # A node waits this long for an address from DHCP.
 # If the leader is the only node that searches for the router, it transfers its leadership after
 # this long.
 _TRANSFER_MS = const(15_000)
@@ -122,10 +122,12 @@ class Station:
         # The extra pause between probes. It grows while other nodes reach the router and this node
         # does not.
         self._pause_ms = 0
-        self._alone_ms = replica.now_ms()  # since when this node has looked for its cluster
-        self._transfer_ms = 0  # when a leader that searches alone transfers its leadership
+        # This node has been looking for its cluster since this time.
+        self._alone_ms = replica.now_ms()
+        self._transfer_ms = 0  # A leader that searches alone transfers its leadership at this time.
         self._reported = IDLE  # this node's last report
-        self._leader = codes.NOBODY  # the leader at the last tick outside a probe
+        # This records who the leader was at the last tick outside a probe.
+        self._leader = codes.NOBODY
         self._report_ms = 0
         replica.on_admin(admin.ADMIN_WIFI_FOUND, self._on_found)
 
@@ -169,7 +171,7 @@ class Station:
             self._wanted_ms = now_ms
         try:
             self._advance(now_ms)
-        except (OSError, RuntimeError) as error:  # the driver may reject the app's arguments
+        except (OSError, RuntimeError) as error:  # The driver may reject the app's arguments.
             print("raftnow: Wi-Fi:", repr(error))
             self.leave()
             self._schedule_probe(_PAUSE_MAX_MS)
@@ -252,7 +254,7 @@ class Station:
         if raft.role == codes.LEADER:
             return searches_alone and raft.configuration.majority == 1
 
-        # A follower leaves the channel only if it has just heard its leader, or has no leader.
+        # A follower leaves the channel only if it has no leader, or has just heard its leader.
         silence_ms = now_ms - raft.leader_contact_ms
         return raft.leader == codes.NOBODY or silence_ms < raft.settings.response_ms
 
@@ -266,8 +268,9 @@ class Station:
         home = self.channels.home
         channel = self.router.answering_channel()
         if channel or self._channel != home:
-            # The node may have missed heartbeats. Either it is on another channel, or a router has
-            # answered and the driver may have blocked the CPU to derive the Wi-Fi key.
+            # The node may miss heartbeats in both cases. If a router has answered, the driver may
+            # have blocked the CPU to derive the Wi-Fi key. Otherwise, the node is probing away from
+            # the cluster's channel.
             replica.postpone_election(replica.now_ms())
         if channel and self.failure in (LOST, NOT_FOUND):
             self.failure = 0

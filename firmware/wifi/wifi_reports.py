@@ -35,7 +35,7 @@ NOT_FOUND = const(201)
 NO_ADDRESS = const(1001)
 WRONG_PASSWORD = (15, 202, 204)
 
-FRESH_MS = const(5000)  # how long a report, or the leader's answer to it, stays valid
+FRESH_MS = const(5000)  # A report stays valid for this long, and so does the leader's answer to it.
 # While the router is off, all nodes search, and their reports could overload the leader. So a
 # SEARCHING report's interval and lifetime are multiplied by this factor.
 SEARCH_FACTOR = const(5)
@@ -46,7 +46,8 @@ class WifiReports:
 
     def __init__(self, replica: "Replica") -> None:
         self._replica = replica
-        self._reports: dict[int, tuple[int, int]] = {}  # node id -> (report, when it expires)
+        # This maps each node's id to its report and the time at which the report expires.
+        self._reports: dict[int, tuple[int, int]] = {}
         replica.on_admin(admin.ADMIN_WIFI_REPORT, self._on_report)
 
     def fresh(self) -> dict[int, int]:
