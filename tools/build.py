@@ -29,7 +29,8 @@ _LIBRARY = "/raftnow/raft/__init__.py"
 # This is the optimization level of mpy-cross. Any higher level removes assertions, which are the
 # core's safety checks: a node that finds an invariant broken must restart, not carry on.
 _LEVEL = "-O0"
-_LITERALS = (int, str, bytes, tuple)  # the types of the constants that are inlined
+# Constants of these types are inlined.
+_LITERALS = (int, str, bytes, tuple)
 # This statement replaces the docstring of a module or class, to save heap. It deletes the names
 # that MicroPython has defined by then: `__name__` and `__file__` in a module, or `__module__` and
 # `__qualname__` in a class. Only packages need these names; tracebacks and `type(x).__name__` work

@@ -6,7 +6,8 @@ from typing import NamedTuple
 
 from raftnow.firmware.config.values import FAR, FARTHEST, FAST
 
-MBITS = {FAST: 6, FAR: 1, FARTHEST: 0.25}  # Mbit/s, by the rate in a node's config
+# This maps each rate that a node's config can name to its speed in Mbit/s.
+MBITS = {FAST: 6, FAR: 1, FARTHEST: 0.25}
 
 
 class Rate(NamedTuple):

@@ -19,7 +19,8 @@ WARNING = "warning: "
 # Frozen code stays in flash, but its function objects, classes and global variables take heap. Each
 # function takes about this many bytes.
 _FUNCTION_BYTES = 37
-_TOP_LEVEL_FACTOR = 2  # bytes of heap for each byte of bytecode that an import runs
+# An import takes this many bytes of heap for each byte of bytecode that it runs.
+_TOP_LEVEL_FACTOR = 2
 # Importing a module that is not frozen adds about this many bytes to the pool of interned strings.
 _POOL_BYTES = 100
 _TLS = ("ssl", "ussl", "tls")

@@ -10,7 +10,7 @@ _START_FILE = r"'/?(main|boot)\.py'"
 _CHANGES_START_FILE = (
     rf"open\({_START_FILE}, (mode=)?'[^']*[wa+].*|u?os\.(remove|unlink|rename)\(.*{_START_FILE}.*"
 )
-# {pattern of a call: the warning}
+# A call that matches one of these patterns gets the warning next to that pattern.
 _CALLS = {
     r"([\w.]*\.)?WDT\(.*": "the chip has one watchdog, which the node feeds too. It does not"
     " guard this app, and a short timeout can restart the node: remove the WDT",

@@ -37,7 +37,7 @@ _ARCHITECTURES = {10: "xtensawin", 11: "rv32imc"}  # the processors of the ESP32
 _NEVER_TRUE = ("TYPE_CHECKING", "typing.TYPE_CHECKING", "__name__ == '__main__'")
 _FUNCTIONS = {ast.FunctionDef, ast.AsyncFunctionDef}
 _ADD_MODULE = "make the app a folder with that module in it or in its lib/, and name the folder"
-# {a module of the image: the module of the app that it imports}
+# Each key is a module of the image. It imports the module of the app that the value names.
 _IMPORTED_BY_THE_IMAGE = {"webrepl": "webrepl_cfg"}
 
 
@@ -68,7 +68,8 @@ class AppModule(NamedTuple):
 class _Import(NamedTuple):
     name: str  # absolute and dotted
     line: int = 0
-    is_required: bool = False  # whether the importing module fails without this import
+    # An import is required if the importing module fails without it.
+    is_required: bool = False
 
 
 def find(path: Path) -> list[AppModule]:

@@ -126,6 +126,7 @@ def _mistakes(tree: ast.Module) -> Iterator[tuple[ast.expr, str]]:
     parents = {child: node for node in ast.walk(tree) for child in ast.iter_child_nodes(node)}
     attributes = [node for node in ast.walk(tree) if isinstance(node, ast.Attribute)]
     assigned = {node.attr for node in attributes if isinstance(node.ctx, ast.Store)}
+    # The app may add its own attributes to `cluster`, so any attribute that it assigns is accepted.
     known = assigned | set(dir(Cluster))
     yield from _misplaced_awaits(tree, parents)
 

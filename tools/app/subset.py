@@ -41,7 +41,7 @@ REPLACEABLE = (
     "apa106",
 )
 
-# {a class of CPython: its counterpart in the table}, the most common ones first
+# This maps each class of CPython to its name in the table. The most common classes come first.
 HOST_TYPES: dict[type, str] = {
     **{kind: kind.__name__ for kind in (str, int, float, bytes, bytearray, memoryview, range)},
     **{kind: kind.__name__ for kind in (list, tuple, dict, set, frozenset, BaseException, OSError)},
@@ -71,7 +71,7 @@ _KEYWORDS = {
     "zip": (),
 }
 _FOR_HINTS = "import it under `if TYPE_CHECKING:`, after `TYPE_CHECKING = False`"
-# {modules or names that boards lack: what to write instead}
+# Boards lack these modules and names. Each value says what to write instead.
 REPLACEMENTS = {
     "asyncio.Queue": "use a `collections.deque((), size)` and an `asyncio.Event`, or from an"
     " interrupt an `asyncio.ThreadSafeFlag`",

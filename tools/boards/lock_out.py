@@ -52,6 +52,7 @@ def lock_out(
     if not any(board.role == NODE for board in cluster.boards):
         raise BoardError("no node would be left, so nothing was changed: plug in your nodes")
 
+    # Ask first. Then save the cluster file, and update the boards that are plugged in.
     if pending := _boards_with_old_secret(cluster):
         flasher.confirm_deletion(pending)
     cluster.save(path)
@@ -60,6 +61,7 @@ def lock_out(
             flasher.update(plugged[board.chip])
 
     cluster = ClusterConfig.load(path)
+    # The rotation is complete only when no board in the file has the old secret.
     if left := ", ".join(board.label for board in _boards_with_old_secret(cluster)):
         raise BoardError(
             f"these boards do not have the new secret yet: {left}. Plug them in, and run"

@@ -32,7 +32,7 @@ machine.WDT(timeout=86400000)
 from raftnow.firmware.board.loop import unused_heap
 gc.collect()
 """
-# {label: expression to evaluate after _START_NODE}
+# Each figure has a label and an expression, which is evaluated after _START_NODE has run.
 FIGURES = {
     "heap of the node without its app: in use, and free, bytes": "gc.mem_alloc(), unused_heap()",
     "memory left for Wi-Fi, bytes": "sum([r[1] for r in esp32.idf_heap_info(esp32.HEAP_DATA)])",

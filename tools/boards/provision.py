@@ -116,15 +116,19 @@ class BoardIdentity(NamedTuple):
     """A board's identity and state, as reported by MicroPython."""
 
     chip: str  # the Wi-Fi MAC in hex
-    machine: str  # the hardware that MicroPython was built for
+    # MicroPython was built for this hardware.
+    machine: str
     # Whether the board has the raftnow firmware and partition table, and a mounted file system.
     is_ours: bool = True
     # Whether the board has had a journal since its flash was erased.
     has_joined: bool = True
-    number: int | None = None  # the chip model (images.Kind.number); None for a virtual board
+    # This number identifies the chip model, as in images.Kind. A virtual board has None.
+    number: int | None = None
     has_psram: bool = False
-    frozen: str = ""  # the digests of the frozen modules of an app, separated by spaces
-    pushed_app: int = 0  # the number of the pushed app that the board runs
+    # This text lists the digests of the app's frozen modules, separated by spaces.
+    frozen: str = ""
+    # If the board runs a pushed app, this is that app's number.
+    pushed_app: int = 0
 
     @property
     def kind(self) -> images.Kind | None:

@@ -15,7 +15,7 @@ SYNONYMS = {
     **dict.fromkeys(("del", "rm"), "delete"),
     **dict.fromkeys(("deploy", "run", "upload"), "app push"),
 }
-# {option: what its value looks like}
+# Each pattern describes what the value of its option looks like.
 SHAPES = {
     "--cluster": r".*\.toml",
     "--port": r"/dev/.*|COM\d+",

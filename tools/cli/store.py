@@ -98,6 +98,7 @@ def get(
     if key:
         value = read(lambda store: store.get(key, stale=stale))
         if value is None:
+            # Fetch the existing keys only to suggest some of them. A stale read is enough for that.
             items = run(cluster, node, lambda store: store.items(stale=True))
             keys = [name for name, _ in items]
             fail(f"there is no key {value_text(key)}: {_suggest_keys(key, keys)}")

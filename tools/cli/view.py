@@ -38,7 +38,7 @@ DEMO_PORT = 5310
 # The tour accepts only these options of the demo.
 TOUR_OPTIONS = {"tour", "port", "seed", "bug"}
 SCREEN_S = 10  # timeout for connecting to the display
-# {example: a command to try}. For other apps, the demo suggests `status`.
+# The demo suggests one command to try for each of these examples, and `status` for other apps.
 SUGGESTIONS = {"lamp": "set lamp false", "thermostat": "set goal 25", NO_APP: "set 2 34"}
 Recording = Annotated[str, typer.Argument(help="A recording (a .raftlog file).")]
 Plain = Annotated[bool, typer.Option("--plain", help="Print one line for each event.")]

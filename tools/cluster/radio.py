@@ -31,7 +31,8 @@ SEPARATE_CHANNELS = (1, 6, 11)  # These Wi-Fi channels do not overlap.
 
 # The quality of a link is (sender, receiver, RSSI in dBm, loss rate).
 Quality = tuple[int, int, int, float | None]
-Neighbours = dict[int, tuple[int, int, int]]  # {sender: (RSSI in dBm, frames received, and missed)}
+# This type maps each sender to (RSSI in dBm, frames received, frames missed).
+Neighbours = dict[int, tuple[int, int, int]]
 Names = Iterable[tuple[int, str]]  # (node id, name)
 
 

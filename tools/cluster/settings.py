@@ -332,7 +332,8 @@ def _follow_rollout(
     # Wait for each voter that answered before the push, but not for learners, which may sleep.
     voters = {node for node in push_plan.reports if push_plan.members[node] == VOTER}
     reports: dict[int, SettingsStatus] = {}
-    announced: set[int] = set()  # the nodes whose restart has been reported
+    # The restart of these nodes has already been reported.
+    announced: set[int] = set()
     desired = number
     turn = NOBODY
     last_progress_ms = link.now_ms()

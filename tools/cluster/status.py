@@ -61,7 +61,8 @@ DEGRADED = "degraded"
 DOWN = "down"
 EXIT_CODES = {HEALTHY: 0, DOWN: 1, DEGRADED: 3}
 
-Problem = tuple[str, str]  # what is wrong, and what to do
+# The first text of a problem says what is wrong, and the second says what to do.
+Problem = tuple[str, str]
 
 
 class _Voters(NamedTuple):
@@ -93,7 +94,8 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
         LinkError: The cluster is unreachable from this host.
     """
     model = Model()
-    hellos: dict[tuple[int, int], int] = {}  # {(node id, chip id): its latest join state}
+    # This maps the (node id, chip id) of each board to its latest join state.
+    hellos: dict[tuple[int, int], int] = {}
 
     # The callback feeds each frame to the model, and notes the join state in each HELLO.
     def on_frame(received: ReceivedFrame) -> None:
@@ -764,7 +766,7 @@ def lines(status: dict) -> Iterator[str]:
         yield f"! {problem['what']}: {problem['do']}"
 
 
-# {column heading: (field of a node's status, formatter)}
+# Each column heading maps to a field of a node's status and the function that formats the field.
 _COLUMNS = {
     "node": ("id", str),
     "member": ("member", str),

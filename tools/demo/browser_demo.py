@@ -77,7 +77,8 @@ class BrowserDemo:
         )
         self._live = Live(network_name, self._link.now_ms())
         self._presenter = Presenter(self._link, self._live, run_scenario)
-        self._refresh_s = 0.0  # when the next view state is due
+        # The next view state is due at this time.
+        self._refresh_s = 0.0
 
     def about(self) -> str:
         """Return the web UI's static information (lessons and example apps) as JSON."""

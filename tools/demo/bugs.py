@@ -24,7 +24,8 @@ from raftnow.tools.sim.faults.mutants import MutatedSources, read_catalogue
 
 NODE = 3  # id of the buggy node
 CALM_S = 3  # fault-free time before each attempt
-BURST = 14  # writes that a client sends without waiting for results
+# A client sends this many writes without waiting for their results.
+BURST = 14
 KEY = 0  # All writes go to this key.
 WAIT_S = 10
 MUTANTS = Path(__file__).with_name("bugs.txt")

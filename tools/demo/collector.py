@@ -36,7 +36,8 @@ class SimulatedCollector(Collector):
         names = [cluster_hash(cluster.network_name)]
         super().__init__(live.radio, udp, cluster.discovery_key, names, os.urandom)
         self._live = live
-        self._sent_fields: tuple | None = None  # the SimulationState as last sent, without its time
+        # These are the fields of the last SimulationState that was sent, except for its time.
+        self._sent_fields: tuple | None = None
         self._send_at_s = 0.0
 
     def advance(self, now_s: float) -> None:

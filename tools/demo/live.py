@@ -135,7 +135,8 @@ class LiveCluster(Observer[DemoNode]):
         self.heals = 0
         self.app_start: dict[int, int] = {}
         self._advanced_s: float | None = None  # the caller's clock at the last call of advance()
-        self._example: tuple[str, dict[str, bytes]] = NO_APP, {}  # the last chosen (name, app)
+        # These are the name and the app of the example that was chosen last.
+        self._example: tuple[str, dict[str, bytes]] = NO_APP, {}
 
         world.at(0, self._write_first_values, NO_APP)
         # Set the time of day once all nodes have booted.

@@ -14,8 +14,8 @@ class DemoNode(AppNode):
         super().__init__(world, settings, timing, drift_ppm)
         # This message is printed at the next boot, because a sleeping node cannot send output.
         self._boot_message = ""
-        # {pin: a token that identifies its latest input}. A delayed button release is skipped if a
-        # newer input has replaced the token.
+        # Each pin has a token that identifies its latest input. A delayed button release is skipped
+        # if a newer input has replaced the token.
         self._input_tokens: dict[int, object] = {}
 
     def fail(self, error: BaseException) -> None:

@@ -21,7 +21,8 @@ from raftnow.tools.demo.running_demo import DemoError
 NODES = (1, 2, 3, 4, 5)
 # These times are simulated, so a busy host makes the tour slower but does not make it fail.
 WAIT_S = 10
-MINORITY_S = 3  # how long the client tries to write without a majority
+# The client tries for this long to write without a majority.
+MINORITY_S = 3
 PAUSE_S = 2  # A pause before each step gives the user time to read.
 POLL_S = 0.1
 

@@ -70,6 +70,7 @@ def freeze(application: bytes, modules: dict[str, bytes]) -> bytes:
     parsed = [Module(path, data) for path, data in modules.items()]
     tables = Tables(image.end, interpreter.strings, interpreter.types)
 
+    # Intern the strings that the modules contain, and the strings that importing them needs.
     texts = {text for module in parsed for text in module.texts}
     for path in [*modules, *interpreter.modules]:
         texts.update(_import_strings(path))
@@ -259,7 +260,8 @@ class Interpreter:
             is_aligned = region_start % _PAGE == 0 and size % _PAGE == 0
             is_region = is_aligned and region_end == region_start + size
             has_data = region_start <= (start & _REGION_ADDRESS_MASK) < region_end
-            is_flash = memories in (1, 3)  # flash alone, or flash and other memory
+            # The value 1 means only flash, and 3 means flash and other memory.
+            is_flash = memories in (1, 3)
             if is_region and has_data and is_flash:
                 matches.append(at)
         return _only(matches, "regions of memory")

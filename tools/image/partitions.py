@@ -49,8 +49,10 @@ APPLICATION = STOCK_APPLICATION._replace(size=STOCK_APPLICATION.size + 256 * 102
 # application, to leave the rest of the flash for files.
 JOURNAL = PartitionEntry(TYPE_DATA, _SUBTYPE_JOURNAL, APPLICATION.end, 256 * 1024, "raft")
 
-STOCK = (*_SYSTEM, STOCK_APPLICATION)  # the table of the official images, on all chips
-RAFTNOW = (*_SYSTEM, APPLICATION, JOURNAL)  # the table that we write
+# The official images have this table on all chips.
+STOCK = (*_SYSTEM, STOCK_APPLICATION)
+# A raftnow image has this table.
+RAFTNOW = (*_SYSTEM, APPLICATION, JOURNAL)
 
 
 def pack(partitions: Iterable[PartitionEntry]) -> bytes:

@@ -9,7 +9,8 @@ from raftnow.tools.sim.node import SimulatedNode, mac_of
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.world import World
 
-_RSSI = -50  # dBm: the nodes are close to the collector
+# The signal is strong (in dBm), because the nodes are close to the collector.
+_RSSI = -50
 _TICKS_MAX = 0x3FFFFFFF
 _WAITING_MAX = 1000  # frames buffered between two steps of the collector
 
@@ -26,7 +27,8 @@ class CollectorRadio(Observer[SimulatedNode]):
         self.frame = bytearray(FRAME_MAX)
         self.rssi = _RSSI
         self.mac = b""
-        self.ticks_ms = 0  # when the frame arrived, on the world's clock
+        # The frame arrived at this time on the world's clock.
+        self.ticks_ms = 0
         self.unheard: set[int] = set()
         self._world = world
         self._channel = world.nodes[1].config.channel

@@ -26,7 +26,8 @@ from raftnow.tools.sim.observer import Observer
 
 # This is the MAC address of the station that clients and the collector share. It is not a node.
 OUTSIDER = b"\x02client"[:6]
-_SENT_FRAMES_KEPT = 100_000  # frames kept for replay attacks: about an hour's worth
+# This many frames are kept for replay attacks. A cluster sends them in about an hour.
+_SENT_FRAMES_KEPT = 100_000
 _NEW_YEAR_S = 1_767_225_600  # 2026-01-01
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -113,7 +114,8 @@ class Environment:
         self.held: dict[bytes, Interception] = {}
         self._replay = replay
         self._listeners: list[Callable[[bytes], object]] = []
-        self._air_us: int | None = None  # when to call air.advance() next
+        # The next call of `air.advance` is due at this time.
+        self._air_us: int | None = None
         self._sequence = 0
         # The queue is a heap of (time in us, sequence number, function, arguments).
         self._queue: list[tuple[int, int, Callable[..., object], tuple]] = []

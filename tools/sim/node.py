@@ -130,7 +130,8 @@ class SimulatedNode:
         self._timing = timing
         self._partition: MemoryFlash | None = None
         self._printed_s = 0
-        self._wake_us = 0  # when the next step is due
+        # The next step is due at this time.
+        self._wake_us = 0
         self._timer_us: int | None = None  # the node's earliest timer in the world's queue
         # This is when a stall began, or None if there was no stall since the last step.
         self._paused_us: int | None = None

@@ -20,7 +20,8 @@ class Proposal:
     code: int | None = None
     index: int = 0
     term: int = 0
-    output: int | None = None  # the state machine's output, if the command was committed
+    # If the command was committed, this is the state machine's output.
+    output: int | None = None
     took_ms: float | None = None  # the time from the app's call until its return
 
 
@@ -32,7 +33,8 @@ class SimulatedRead:
     boot: int
     level: int
     at_us: int
-    known_index: int  # the newest entry that any client knew to be committed at that time
+    # This is the newest index that any client knew to be committed at the time `at_us`.
+    known_index: int
     answered_us: int | None = None
     code: int | None = None
     index: int = 0  # the node's applied index at the time of the read

@@ -6,7 +6,8 @@ from raftnow.tools.sim.actions.action import Actions, action
 from raftnow.tools.sim.environment import Interception
 from raftnow.tools.sim.node import mac_of
 
-_DELIVERED_DBM = -70  # the signal strength of a frame that bypasses the air
+# A frame that bypasses the air arrives with this signal strength.
+_DELIVERED_DBM = -70
 
 
 class LinkActions(Actions):

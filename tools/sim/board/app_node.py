@@ -57,9 +57,12 @@ class AppNode(SimulatedNode):
         self.is_asleep = False
         self.is_restarting = False
         self.random_range = 0.0, 1.0
-        self._reset_cause = PWRON_RESET  # the cause that the next `halt` reports to the chip
-        self._restart_at_us: int | None = None  # when the node starts again by itself
-        self._awake_us = 0  # the total time awake before `circuit.woke_us`
+        # The next `halt` reports this reset cause to the chip.
+        self._reset_cause = PWRON_RESET
+        # The node starts again by itself at this time.
+        self._restart_at_us: int | None = None
+        # This sums the node's completed periods of being awake. `awake_us` adds the current one.
+        self._awake_us = 0
         self._is_awake = False
         self._is_polled = False
 

@@ -27,7 +27,8 @@ from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.workloads.histories import recording_replica
 from raftnow.tools.sim.world import World
 
-STEP_MS = 10  # interval at which an app is scheduled, as in firmware.board.loop
+# An app is scheduled at this interval, as in firmware.board.loop.
+STEP_MS = 10
 _ITERATIONS_MAX = 8  # maximum number of asyncio loop iterations per step
 _Coroutine = Coroutine | Generator[Any, None, Any]
 _OUTPUT_KINDS = ("lamp", "lights", "display")
@@ -112,16 +113,18 @@ class SimulatedPlatform:
         # This was the node's built-in app when the runner was created.
         self._builtin_app: dict[str, bytes] = {}
         self._sources: dict[str, bytes] = {}
-        self._can_pause = False  # True if the app may sleep: its time slices then get a thread
+        # If the app may sleep, each of its time slices runs in a thread, which can be paused.
+        self._can_pause = False
         # This thread runs the current time slice. Between steps, it exists only if the app sleeps.
         self._app_thread: PausableCall | None = None
         # These pin and timer handlers are scheduled, and have not run yet.
         self._handlers: dict[Callable, asyncio.TimerHandle] = {}
-        self._seen_node_state: tuple = ()  # the `_node_state` that the app's tasks have seen
+        # The app's tasks have already seen this value of `_node_state`.
+        self._seen_node_state: tuple = ()
         self._idle_until_us = 0
         self._has_warned_of_stack = False  # Each run of an app gets one warning.
-        # {pin: its button} for the pins that wake the node. These buttons remain after the app has
-        # ended.
+        # This maps each pin that wakes the node to its button. These buttons remain after the app
+        # has ended.
         self._wake_buttons: dict[int, dict] = {}
         # open() sets these two for each run of an app.
         self._loop: Loop

@@ -14,7 +14,8 @@ from raftnow.tools.sim.board.fakes._models import (
 )
 
 _PIN_WAKES = {"ext0": EXT0_WAKE, "ext1": EXT1_WAKE, "gpio": 7}
-_UNUSED = None, 0  # the pad of an unused pin: not driven, and pulled low
+# The pad of an unused pin is not driven, and is pulled low.
+_UNUSED = None, 0
 RTC_BYTES = 2050
 
 

@@ -44,7 +44,8 @@ _LINE_US = 10  # A real chip executes about 100 lines per ms.
 # In each step, this much of the app's execution costs no simulated time, because it fits in the
 # interval between steps.
 _FREE_US = 10_000
-BOARD_PACKAGES = ("raftnow.raft.", "raftnow.firmware.")  # the parts of raftnow that a board has
+# A board has these parts of raftnow.
+BOARD_PACKAGES = ("raftnow.raft.", "raftnow.firmware.")
 _CHECKPOINT = "__checkpoint__"  # the name of FakeChip.checkpoint in an app
 
 
@@ -125,20 +126,31 @@ class FakeChip:
             "uptime_us": node.uptime_us,
             "high_pins": [pin for pin, out in circuit.outputs.items() if out.get("level") == 1],
         }
-        self.words: dict = {}  # the contents of machine.mem32, which only virtual boards fill
-        self.parts: dict[int, dict] = {}  # pin -> the peripheral (lamp, button, ...) at that pin
-        self.held_us = 0  # how long this step has blocked the node
-        self.interrupts = 0  # number of times that Blocked was raised during this step
+        # These are the contents of machine.mem32. Only virtual boards fill them in.
+        self.words: dict = {}
+        # This maps each pin to its peripheral, such as a lamp or a button.
+        self.parts: dict[int, dict] = {}
+        # The current step has blocked the node for this long.
+        self.held_us = 0
+        # Blocked has been raised this many times during the current step.
+        self.interrupts = 0
         self.is_in_handler = False  # True while a pin or timer handler runs
         self.is_sleeping_in_handler = False
-        self.halted: BaseException | None = None  # the error to raise if app code still runs
+        # Once the chip has halted, this error is raised in any app code that still runs.
+        self.halted: BaseException | None = None
         self._app_files: set[str] = set()
-        self._began_ms = 0  # when the step began, on the clock of the firmware
-        self.busy_us = 0  # what the step would have taken on a chip so far
-        self.busy_at: list[tuple[str, int]] = []  # the app's `frames` when it was last checked
-        self._slice_began_us = 0  # the value of `busy_us` when the time slice began
-        self._timers: dict[int, Callable] = {}  # the number of a running timer -> its handler
-        self._pending_handlers = 0  # the number of pin handlers that have not begun
+        # The step began at this time on the firmware's clock.
+        self._began_ms = 0
+        # On a real chip, the step would have taken this long so far.
+        self.busy_us = 0
+        # This is the app's call stack at the last check, as `frames` returned it.
+        self.busy_at: list[tuple[str, int]] = []
+        # `busy_us` had this value when the time slice began.
+        self._slice_began_us = 0
+        # This maps the number of each running timer to its handler.
+        self._timers: dict[int, Callable] = {}
+        # This many pin handlers are waiting to run.
+        self._pending_handlers = 0
 
     def tell(self, message: dict) -> None:
         """Record a fake's `message` that an output has changed. Other messages are ignored."""

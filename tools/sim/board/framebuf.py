@@ -17,7 +17,8 @@ GS8 = 6
 _BITS = {MONO_VLSB: 1, MONO_HLSB: 1, MONO_HMSB: 1, GS2_HMSB: 2, GS4_HMSB: 4, GS8: 8, RGB565: 16}
 _LEFT_IS_HIGH = (MONO_HLSB, GS4_HMSB)  # The leftmost pixel of a byte is in its high bits.
 _SIDE_MAX = 0xFFFF
-_QUADRANTS = ((1, -1), (-1, -1), (-1, 1), (1, 1))  # signs of x and y, by bit of an ellipse's mask
+# Each bit of an ellipse's mask selects a quadrant. These are the signs of x and y in each quadrant.
+_QUADRANTS = ((1, -1), (-1, -1), (-1, 1), (1, 1))
 _FONT_LINES = Path(__file__).with_name("font.txt").read_text("ascii").splitlines()
 _FONT = [bytes.fromhex(line) for line in _FONT_LINES if not line.startswith("#")]
 

@@ -268,7 +268,8 @@ class WLAN:
             "reconnects": 0,
             "txpower": 19.5,
         }
-        self._addresses: tuple[str, ...] = ()  # the addresses that the app has set
+        # The app has set these addresses.
+        self._addresses: tuple[str, ...] = ()
 
     def config(self, *names: str, **values: Any) -> Any:
         """Get one setting, as in `config("mac")`, or set several, as in `config(pm=0)`."""

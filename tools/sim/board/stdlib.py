@@ -45,7 +45,8 @@ _ASYNCIO_SAME_AS_CPYTHON = (
 _SLEEP_MAX_MS = (1 << 29) - 1  # half the period of the ticks
 # MicroPython cannot slice these types with a step.
 _WITHOUT_STEPS = (str, bytes, bytearray, memoryview, tuple, array.array)
-_32_BITS = str.maketrans("lLP", "iII")  # formats of `struct` that have 64 bits on a host
+# These formats of `struct` have 64 bits on a host, so they are replaced with 32-bit formats.
+_32_BITS = str.maketrans("lLP", "iII")
 # `Checks` inserts calls into an app's code. These are the names of the called functions.
 _ATTRIBUTE = "__attribute__"
 _SLICE = "__slice__"

@@ -12,12 +12,14 @@ from raftnow.tools.sim.environment import Environment
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
 
-_REPEATS_MAX = 40  # identical frames that a node may send per second: twice the heartbeat rate
+# A node may send this many identical frames per second, which is twice the heartbeat rate.
+_REPEATS_MAX = 40
 # A node must drop a frame that is older than the longest election timeout. The checker adds this
 # tolerance, because nodes round their times.
 _ROUNDING_US = 2000
 _CLIENT_AGE_US = 2_000_000 + _ROUNDING_US  # the greatest age of an accepted client frame
-_CLOCK_ESTIMATE_US = 600_000_000  # how long a node relies on its estimate of a peer's clock
+# A node relies on its estimate of a peer's clock for this long.
+_CLOCK_ESTIMATE_US = 600_000_000
 # A node may relay for this many heartbeats after a relay request. The request is valid for 60
 # heartbeats, and the other 10 give the node time to notice that it has expired.
 _RELAYS_BEATS = 70
@@ -53,16 +55,21 @@ class FrameChecks(Observer[SimulatedNode]):
         self._world = world
         self._checks = checks
         self._drift_ppm = drift_ppm
-        self._sent_at = {}  # frame -> (send time, {(node, boot) that accepted it})
+        # This maps each frame to its send time and the set of receivers that have accepted it. A
+        # receiver is a pair (node, boot).
+        self._sent_at = {}
         # This maps a node's id to the last frame that the node has accepted and not yet relayed.
         self._accepted = {}
         # This maps (node id, boot) to the node's clock when the node was last asked to relay.
         self._relay_requested_ms = {}
-        self._jumped_us = 0  # sum of all clock jumps: a frame may appear newer by this much
-        self._seq_lead_us = 0  # the most that a frame's `seq` was ahead of its sender's clock
+        # This is the sum of all clock jumps. A frame may appear newer than it is by this much.
+        self._jumped_us = 0
+        # So far, no frame's `seq` has been further ahead of its sender's clock than this.
+        self._seq_lead_us = 0
         self._second = 0
         self._reads = 0  # the number of reads since the first frame of this second
-        self._repeat_counts = Counter()  # (node, type, contents) of the frames sent in this second
+        # This counts the identical frames of the current second, by sender, type and contents.
+        self._repeat_counts = Counter()
 
     def clock_jumped(self, ms: float) -> None:
         self._jumped_us += round(1000 * abs(ms))

@@ -22,7 +22,8 @@ class History:
         self.environment = environment
         self.proposals: list[Proposal] = []
         self.readings: list[SimulatedRead] = []
-        self._known_index = 0  # the newest entry that any client knows to be committed
+        # This is the index of the newest entry that any client knows to be committed.
+        self._known_index = 0
 
     def begin_read(self, node: SimulatedNode, level: int) -> Callable[[int], None]:
         """Record the call of a read, and return the function that records its result code."""

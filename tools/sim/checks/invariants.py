@@ -100,7 +100,8 @@ class _SeenNode(Seen):
     base_index: int = 0
     # Each item is (the node's time in ms, its applied index then), for the last _RESTART_LOSS_MS.
     recent: deque = field(default_factory=deque)
-    restart_index: int = 0  # the applied index that a restart must preserve
+    # A restart must preserve this applied index.
+    restart_index: int = 0
 
 
 class Checks(SafetyChecks, Observer[SimulatedNode]):
@@ -109,19 +110,27 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
     def __init__(self, world: Environment, config: Config) -> None:
         super().__init__()
         self.world = world
-        self.votes = {}  # (term, identity) -> identity of the candidate
+        # This maps (term, the voter's identity) to the identity of the candidate that got the vote.
+        self.votes = {}
         self._nodes: list[SimulatedNode] = []
-        self._transfer_targets = {}  # term -> the leadership transfer target that campaigned in it
-        self._answers: list[Proposal] = []  # results to check after the current event
+        # If a leadership transfer made a node campaign, this maps the term to that node's id.
+        self._transfer_targets = {}
+        # These results are checked after the current event.
+        self._answers: list[Proposal] = []
         self.token = 0  # the highest fencing token so far
-        self.clocks_wrong_until_us = -inf  # when the last clock jump ended
+        # The last clock jump ended at this time.
+        self.clocks_wrong_until_us = -inf
         # A command is added to this list at the moment when it first takes effect.
         self.applied: list[Applied] = []
         self._seen: dict[int, _SeenNode] = {}
-        self._commands = []  # (index, command) that a state machine has applied in this step
-        self._fresh_snapshots = []  # (node, Snapshot) that are new in this step
-        self._index = 0  # index of the entry that self.store is applying
-        self._erased = []  # DurableViews of nodes whose flash was erased later
+        # This lists (index, command) for each command that was applied in the current step.
+        self._commands = []
+        # This lists (node, Snapshot) for each snapshot that is new in the current step.
+        self._fresh_snapshots = []
+        # `self.store` is applying the entry with this index.
+        self._index = 0
+        # When a node's flash is erased, its last DurableView is kept here.
+        self._erased = []
         # The reference store has applied all committed entries.
         self.store = config.new_state_machine()
         # Route the store's commands through `_execute`, which records them.
@@ -133,12 +142,18 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         self._digests = [self.store.digest()]
         self._session_digests = [snapshot_digest(self._sessions.snapshot_parts())]
         self._configurations = [config.initial_configuration]
-        self._committed_us = []  # when each entry was committed
-        self._apps = {0}  # apps that the cluster has committed
-        self._executions = {}  # index -> {applied command: its result code}
-        self.proposal_counts = Counter()  # command -> how often clients proposed it
-        self._rejected = {}  # command -> the Proposal that was definitely rejected
-        self._committed_at = {}  # command -> index at which it is committed
+        # This lists the commit time of each entry, in log order.
+        self._committed_us = []
+        # The cluster has committed the apps with these numbers.
+        self._apps = {0}
+        # For each log index, this maps the commands that were applied there to their result codes.
+        self._executions = {}
+        # This counts how often clients have proposed each command.
+        self.proposal_counts = Counter()
+        # This maps each command that was definitely rejected to its Proposal.
+        self._rejected = {}
+        # This maps each committed command to its log index.
+        self._committed_at = {}
 
     # The world's events.
 

@@ -284,7 +284,8 @@ def _match_writes(history: OperationHistory, codes: list[int]) -> list[Write]:
     NotLinearizable if a command has no matching write, or if a write that the store has answered
     was never applied.
     """
-    waiting = defaultdict(list)  # command -> the writes that have not been applied yet
+    # For each command, this lists the writes that have not been applied yet.
+    waiting = defaultdict(list)
     for write in sorted(history.writes, key=attrgetter("called_us")):
         waiting[write.command].append(write)
     causes = []

@@ -36,11 +36,16 @@ class SafetyChecks:
 
     def __init__(self) -> None:
         self.leaders = {}  # term -> leader id
-        self.committed = []  # all committed entries; the first node to commit one defines it
-        self.committed_in = []  # for each committed entry, the term in which it was committed
-        self.entries = {}  # (index, term) -> (entry, term of the entry before it)
-        self.counts = Counter()  # how often each kind of event has happened
-        self.known_changes = set()  # (index, term) of configurations that were checked
+        # This lists all committed entries. The first node to commit an index defines its entry.
+        self.committed = []
+        # This lists the term in which each of those entries was committed.
+        self.committed_in = []
+        # This maps the (index, term) of an entry to that entry and the term of its predecessor.
+        self.entries = {}
+        # This counts the events of each kind.
+        self.counts = Counter()
+        # This holds the (index, term) of each configuration that has been checked.
+        self.known_changes = set()
 
     def fail(self, name: str, template: str, *facts: object) -> None:
         """Raise an exception: property `name` is violated, as `template % facts` describes."""
@@ -82,6 +87,8 @@ class SafetyChecks:
         self._check_append_only(node_id, raft, seen, still_leads)
         self._check_log_matching(node_id, raft, seen, durable_term)
         if leads and not still_leads:
+            # The node has just become leader. It must have every entry committed in an earlier
+            # term.
             self.record_leader(raft.term, node_id)
             for index, term in enumerate(self.committed_in, 1):
                 if term < raft.term:

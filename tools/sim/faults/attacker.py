@@ -10,8 +10,10 @@ from raftnow.tools.sim.world import World
 
 _HOUR_MS = 3_600_000
 _HELD_MS = 100
-_RECENT_FRAMES = 200  # roughly the frames sent in a few seconds
-_LATE_FRAMES = 40  # the most consecutive frames that are delivered late
+# A cluster sends roughly this many frames in a few seconds.
+_RECENT_FRAMES = 200
+# At most this many consecutive frames are delivered late.
+_LATE_FRAMES = 40
 
 
 class Attacker:

@@ -20,7 +20,8 @@ from raftnow.tools.sim.world import World
 # Each clock drifts by at most this much, so that the rates of two clocks differ by less than the
 # default `drift_percent` of 2.
 DRIFT_MAX_PPM = 9000
-_KIND_PREFIX = "kind_"  # prefix of the methods that define a kind of fault
+# Each method whose name has this prefix defines a kind of fault.
+_KIND_PREFIX = "kind_"
 # A run includes each kind of fault with this probability, unless _SHARES gives a lower one.
 _SHARE = 0.5
 _SHARES = {
@@ -51,7 +52,8 @@ _SILENT_US = 400_000  # After this time, a leader knows that a node is silent.
 # An old leader is tested for stale reads for this long. The time covers its lease and the following
 # election.
 _PROBE_US = 500_000
-_DEPOSED_US = 1_000_000  # how long an unreachable leader may stay in its role
+# An unreachable leader may stay in its role for this long.
+_DEPOSED_US = 1_000_000
 _ELECTION_US = 600_000  # An election takes less time than this.
 # This is the longest time for which a lock holder is cut off. It can exceed the lock's TTL.
 _ISOLATION_US = 3_000_000
@@ -59,7 +61,8 @@ _POLL_US = 2000
 _LEASE_US = 150_000  # approximate duration of a leader lease
 # `_probe_old_leader` schedules this many reads, writes and late deliveries.
 _PROBES = 8
-_BURST_SIZES = (1, 1, 1, 2, 3, 20)  # burst sizes: writes that an app makes without waiting
+# In a burst, an app makes several writes without waiting. Their number is drawn from these sizes.
+_BURST_SIZES = (1, 1, 1, 2, 3, 20)
 
 
 class RandomFaults:
@@ -98,7 +101,8 @@ class RandomFaults:
         self._end_us = world.now_us + int(seconds * 1_000_000)
         self._value = 0
         self._heal_us = 0
-        self._quiet_until_us = 0  # no random writes until this time
+        # No random writes are made until this time.
+        self._quiet_until_us = 0
         self.kinds = []
         self._start_kinds(only)
 

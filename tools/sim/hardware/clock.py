@@ -24,7 +24,8 @@ class NodeClock:
         self._world = world
         self._rate = _MILLION + drift_ppm
         self._zero_us = 0
-        self._stopped_ms = 0  # lower bound of the clock, which keeps it monotonic
+        # The clock never reads less than this, so a jump back stops it instead of reversing it.
+        self._stopped_ms = 0
 
     def restart(self, zero_us: int) -> None:
         """Count from `zero_us`."""

@@ -96,7 +96,8 @@ class DurableView:
     def __init__(self) -> None:
         self.identity = 0
         self.writes = 0
-        self.fresh = []  # (index, entry) written in the last step
+        # This lists (index, entry) for each entry that was written in the last step.
+        self.fresh = []
         self.clear()
 
     def clear(self) -> None:

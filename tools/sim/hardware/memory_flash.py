@@ -14,7 +14,8 @@ if TYPE_CHECKING:
 
     from raftnow.raft.interfaces import Buffer
 
-    Operation = tuple[int, bytes | None]  # (address, the data to write or None for a sector erase)
+    # A write is (address, data). A sector erase is (address, None).
+    Operation = tuple[int, bytes | None]
 
     # A leading `__` makes a parameter positional-only: MicroPython cannot parse `/`.
     class OperationLog(Protocol):
@@ -31,7 +32,8 @@ if TYPE_CHECKING:
 
 
 SECTOR = 4096
-BURST = 64  # bytes that ESP-IDF writes at a time
+# ESP-IDF writes this many bytes at a time.
+BURST = 64
 ERASED = b"\xff" * SECTOR
 _EIO = 5  # the errno of an I/O error
 

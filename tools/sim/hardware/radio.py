@@ -12,8 +12,10 @@ from raftnow.tools.sim.hardware.clock import NodeClock
 from raftnow.tools.sim.medium.memory_router import MemoryRouter
 from raftnow.tools.sim.medium.wifi_driver import WifiDriver
 
-RXBUF_BYTES = 4096  # the size of ESP-NOW's receive buffer, as in firmware.board.espnow
-RXBUF_OVERHEAD = 13  # bytes per frame in that buffer, in addition to the payload
+# ESP-NOW's receive buffer has this size, as in firmware.board.espnow.
+RXBUF_BYTES = 4096
+# In that buffer, each frame takes this many bytes in addition to its payload.
+RXBUF_OVERHEAD = 13
 
 
 class SimulatedRadio:

@@ -28,14 +28,21 @@ from raftnow.tools.rates import RATES, airtime_us
 from raftnow.tools.sim.medium.frame_loss import Links, check_probability
 
 T = TypeVar("T")
-QUEUE_MAX = 32  # frames in a transmit queue; a full queue drops the newest
+# A transmit queue holds this many frames. A full queue drops the newest frame.
+QUEUE_MAX = 32
 SLOT_US = 9  # backoff slot time (802.11g)
-_NEAR_DBM = -40  # signal strength if the sender or the receiver has no position
+# A frame has this signal strength if its sender or its receiver has no position.
+_NEAR_DBM = -40
 _SENT_DBM = 20  # ESP-IDF's default maximum transmit power
-_FIRST_METRE_DB = 40  # path loss over the first metre: free space at 2.44 GHz
-_DECADE_DB = 30  # path loss per tenfold distance: 20 in free space, 40 with walls
-_SENSED_DBM = -82  # carrier sense threshold: 802.11 OFDM CCA
-_MARGIN_DB = 10  # capture threshold: a frame this much stronger survives a collision, as in ns-2
+# A signal loses this much over its first metre, as in free space at 2.44 GHz.
+_FIRST_METRE_DB = 40
+# A signal loses this much more at ten times the distance. The figure is 20 in free space, and 40
+# with walls.
+_DECADE_DB = 30
+# A station senses the channel as busy from this level on (the CCA threshold of 802.11 OFDM).
+_SENSED_DBM = -82
+# A frame survives a collision if it is stronger by this much, as in the simulator ns-2.
+_MARGIN_DB = 10
 
 
 class Profile(NamedTuple):
@@ -44,7 +51,8 @@ class Profile(NamedTuple):
     difs_us: int  # The channel must be idle for this long before the backoff begins.
     slots: int  # the longest backoff, in slots
     blind_us: int  # A transmission is not sensed until this long after its start.
-    frame_us: int  # minimum interval between a radio's frames, as measured at 54 Mbit/s
+    # A radio begins its frames at least this far apart. The value was measured at 54 Mbit/s.
+    frame_us: int
 
 
 PROFILES = {
@@ -61,8 +69,10 @@ class _Medium:
     """The state of one channel."""
 
     channel: int
-    active: list["Frame"] = field(default_factory=list)  # frames on the air, by start time
-    busy_us: int = 0  # total time during which any station was transmitting
+    # These frames are on the air. They are ordered by their start time.
+    active: list["Frame"] = field(default_factory=list)
+    # At least one station has been transmitting for this long in total.
+    busy_us: int = 0
     busy_until_us: int = 0
 
 
@@ -74,14 +84,17 @@ class Station:
     medium: _Medium  # the station's channel
     on: bool = False
     rate: float = 1  # Mbit/s
-    position: tuple[float, float] | None = None  # metres; None: in range of all stations
+    # The position is in metres. A station without a position is in range of all stations.
+    position: tuple[float, float] | None = None
     queue: deque["Frame"] = field(default_factory=deque)  # The head is contending or being sent.
     slots: int = 0  # remaining backoff slots
     # This is when the channel last became idle, as this station senses it. The station's backoff
     # begins `difs_us` later.
     idle_us: int = 0
-    start_us: int = 0  # when the head of the queue may be transmitted
-    ready_us: int = 0  # when the radio is ready for the next frame
+    # The first frame of the queue may be transmitted at this time.
+    start_us: int = 0
+    # The radio is ready for the next frame at this time.
+    ready_us: int = 0
     frames: int = 0  # frames sent
     airtime_us: int = 0  # total airtime of those frames
 
@@ -93,7 +106,8 @@ class Frame:
     sender: Station
     length: int
     token: Any
-    order: int  # tie-breaker for frames that may begin at the same time: lowest first
+    # Of the frames that may begin at the same time, the one with the lowest order goes first.
+    order: int
     medium: _Medium
     # The next three fields are set when the transmission begins.
     begin_us: int = 0
@@ -113,7 +127,8 @@ class Air(Links):
         # Optional filter: reach(frame, stations) returns the stations that the frame may reach.
         self.reach: Callable | None = None
         self._media = {}  # channel -> _Medium
-        self._contending = []  # stations that are contending for their channel
+        # These stations are contending for their channel.
+        self._contending = []
         self._due_us = None  # earliest start time among _contending
         self._events = []  # heap of (us, phase, serial, method, argument)
         self._serial = 0
@@ -121,7 +136,8 @@ class Air(Links):
         self._jammed_until_us = 0  # All stations sense noise until this time.
         self._delay_us = (0, 0)  # shortest and longest extra delay
         self._duplicate = 0.0
-        self._levels = {}  # (Station, Station) -> dBm, a cache
+        # This caches the signal strength in dBm for each pair (sender, receiver).
+        self._levels = {}
         self.use(profile)
 
     def use(self, profile: str) -> None:

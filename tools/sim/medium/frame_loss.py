@@ -3,7 +3,8 @@
 from collections import Counter
 from random import Random
 
-_IN_NONE = frozenset((-1,))  # the group of the stations that a partition does not list
+# The stations that a partition does not list form this group.
+_IN_NONE = frozenset((-1,))
 
 
 def check_probability(p: float) -> None:
@@ -20,14 +21,16 @@ class Links:
     def __init__(self, rng: Random) -> None:
         self.rng = rng
         self.lost = Counter()  # missed deliveries, by reason
-        # (src, dst) -> when that link last lost a frame to an injected fault. Collisions do not
-        # count.
+        # This maps each link (src, dst) to the time when it last lost a frame to an injected fault.
+        # Collisions do not count.
         self.faulty_us: dict[tuple[bytes, bytes], int] = {}
         self._now_us = 0
         self._loss_of_all = 0.0
-        self._loss = {}  # (src, dst) -> probability, overriding _loss_of_all
+        # A link (src, dst) may have its own loss probability, which overrides `_loss_of_all`.
+        self._loss = {}
         self._cuts = set()  # (src, dst)
-        self._groups = {}  # MAC -> frozenset of group numbers
+        # During a partition, this maps each listed MAC address to the numbers of its groups.
+        self._groups = {}
 
     def set_loss(self, p: float, src: bytes | None = None, dst: bytes | None = None) -> None:
         """Set the probability `p` that a frame from `src` to `dst` is lost.

@@ -95,16 +95,22 @@ class WifiDriver:
         self.scans = 0
         self.derived_ms: float | None = None
         self._key = ""
-        self._answered: tuple[str, str] | None = None  # the last network that has answered
-        self._derived: tuple[str, str] | None = None  # the network whose key is known
+        # This network was the last to answer.
+        self._answered: tuple[str, str] | None = None
+        # The driver has already derived the key of this network.
+        self._derived: tuple[str, str] | None = None
         self._reconnects = -1
         self._first_channel = 1
         self._state = _IDLE
         self._status = STAT_IDLE
-        self._since_ms: float = 0  # when the scan reached this channel, or the router answered
-        self._remaining: list[int] = []  # the channels that the scan has yet to visit
+        # During a scan, this is when the driver reached the current channel. Afterwards, it is when
+        # the router answered.
+        self._since_ms: float = 0
+        # The scan has yet to visit these channels.
+        self._remaining: list[int] = []
         self._answering: AccessPoint | None = None
-        self._silent_since_ms: float | None = None  # since when the router has been missing
+        # The router has been missing since this time.
+        self._silent_since_ms: float | None = None
 
     # The methods of `network.WLAN`.
 

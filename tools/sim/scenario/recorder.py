@@ -15,7 +15,7 @@ from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.world import World
 
-# {an action that the topology view shows: the viewer's name for that action}
+# The topology view shows these actions. Each value is the viewer's name for the action.
 _FAULT_NAMES = {"crash": "kill", "restart": "start", "partition": "partition", "heal": "heal"}
 # These actions are not listed as events, because the frames already show them or because they last
 # for the entire run.

@@ -38,7 +38,8 @@ from raftnow.tools.sim.world import World
 
 LIMIT_MS = 5000  # default timeout of `until`
 ELECTION_LIMIT_MS = 2000
-_WORLD_OPTIONS = ("seed", "boot_spread_ms", "drift_ppm")  # settings of the World, not of its nodes
+# These options configure the World itself rather than its nodes.
+_WORLD_OPTIONS = ("seed", "boot_spread_ms", "drift_ppm")
 _FLASH_SYNTAX = r"(?:term (\d+) )?(?:vote (\d+) )?log((?: \d+(?:x\d+)?)*)"
 _CHANGES = {"set": set_command, "add": add_command, "cas": cas_command}
 
@@ -73,7 +74,8 @@ class _Events(Observer[SimulatedNode]):
 
     def __init__(self) -> None:
         self._lines = []
-        self._before = {}  # node -> (role, term) after its last step
+        # This holds the (role, term) that each node had after its last step.
+        self._before = {}
 
     def take(self) -> list[str]:
         """Return the lines collected since the last call."""
@@ -115,7 +117,8 @@ class _Rule:
     It applies to the next `count` frames, or to all if `count` is None.
     """
 
-    keep: bool  # True: the frame can be released later; False: it is lost
+    # A frame that is kept can be released later. Otherwise it is lost.
+    keep: bool
     kind: str
     src: int | None
     dst: int | None
@@ -195,11 +198,14 @@ class ScenarioRunner(ScenarioOutput):
     """The nodes of one scenario, and its commands."""
 
     def __init__(self) -> None:
-        self.created_world = None  # the World; its nodes may not have started yet
+        # This is the World, once it has been created. Its nodes may not have started yet.
+        self.created_world = None
         self.events = _Events()
         self._frames = []
-        self._shown = 0  # how many of _frames the command `frames` has printed
-        self._held = []  # (SentFrame, receiver), the oldest first
+        # The command `frames` has already printed this many of `_frames`.
+        self._shown = 0
+        # This lists (SentFrame, receiver's id) for each held frame. The oldest comes first.
+        self._held = []
         self._rules = []
         # Each `propose` or `write` command adds (its label, the list of its Proposals).
         self.proposed = []
@@ -468,6 +474,7 @@ class ScenarioRunner(ScenarioOutput):
                 if station.mac in nodes and rule.intercepts(frame, nodes[station.mac].id)
             ]
             if intercepted:
+                # A frame counts once against the rule's limit, however many receivers it has.
                 if rule.count:
                     rule.count -= 1
                 stations = [station for station in stations if station not in intercepted]

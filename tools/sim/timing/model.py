@@ -29,13 +29,16 @@ MHZ = 240
 CYCLES_PER_INSTRUCTION = 1.7
 FLASH_MHZ = 40  # a plain ESP32's flash clock
 FAST_FLASH_MHZ = 80  # the flash clock with the setting `fast_flash`
-MISS_US = 4  # the time to fill a cache line of 32 bytes from flash, in DIO mode at FLASH_MHZ
+# Filling a cache line of 32 bytes from flash takes this long, in DIO mode at FLASH_MHZ.
+MISS_US = 4
 ERASE_US = 45_000  # the time to erase a flash sector
 PROGRAM_US = 300  # the fixed time of a flash write
 PROGRAM_BYTE_US = 2  # the additional time for each written byte
-READ_US = 23  # the time that the file system takes to read 32 bytes
+# The file system takes this long to read 32 bytes.
+READ_US = 23
 TICK_US = 10_000  # A sleeping loop notices frames and timeouts only at a tick of FreeRTOS.
-SECTORS = 64  # size of the `raft` partition that `make flash` creates: 256 KB
+# The `raft` partition has this many sectors, which make 256 KB.
+SECTORS = 64
 
 # The counts in the cost table were measured on an ESP32-C3 image with fake hardware. These factors
 # convert them to counts for a plain ESP32. See "Calibration" in docs/reference/benchmarks.md.

@@ -29,9 +29,11 @@ LEAVE = 1  # Nested work ends, and the enclosing work continues.
 SWITCH = 2  # The innermost work ends, and other work takes its place.
 LABEL = 3  # The innermost work continues; its kind and size are only known now.
 
-_TYPE = 0x1F  # the bits of a frame's second byte that hold its type
+# These bits of a frame's second byte hold the frame's type.
+_TYPE = 0x1F
 
-# {kind: (what it includes, what its size counts)}
+# Each kind of work has two texts. The first says what the work includes, and the second says what
+# its size counts.
 KINDS = {
     "step": ("a step of the driver without frames or work", ""),
     "skip": ("a frame that is read, until it is dropped or decoded", ""),

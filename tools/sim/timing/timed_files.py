@@ -103,7 +103,8 @@ class _TimedFile:
         self._name = name
         self._file = file
         self._needs_commit = mode != "rb"
-        self._has_block = False  # True once a write has erased a block for this open file
+        # This becomes True once a write has erased a block for this open file.
+        self._has_block = False
 
     def seek(self, *position: int) -> int:
         return self._file.seek(*position)

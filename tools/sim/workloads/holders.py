@@ -38,13 +38,14 @@ def start_holder(world: World, node_id: int) -> None:
 def require_lock_retention(world: World) -> None:
     """From now on, raise a Violation if a Holder loses its lock although no fault explains it.
 
-    Consider the holder, a majority of the voters, and all recent leaders. The lock must be kept if
-    these nodes have had power and lossless links to each other since shortly before the holder's
-    last renewal.
+    A holder must keep its lock if the nodes that it depends on have had power and lossless links
+    to each other since shortly before its last renewal. It depends on its own node and on any one
+    majority of the voters. The rest depends on the lock's TTL:
 
-    The default TTL, or a longer one, outlasts an election. Such a lock must therefore survive a
-    power cut of the leader. A lock with a shorter TTL may be lost in that case. It may also be lost
-    while a node blocks for 235 ms to derive its Wi-Fi key.
+    - The default TTL, or a longer one, outlasts an election. The holder also depends on the recent
+      leaders that kept their power, but a leader's power cut alone does not explain a lost lock.
+    - With a shorter TTL, the holder also depends on all recent leaders. A node that blocks for
+      235 ms to derive its Wi-Fi key then counts as being without power.
 
     Stalls, delays, jamming and clock jumps are not recognised as faults: do not inject them.
     """
@@ -57,9 +58,13 @@ class _Retention(Observer[SimulatedNode]):
     def __init__(self, world: World) -> None:
         self._world = world
         self._boots = {node.id: node.boots for node in world.nodes.values()}
-        self._last_off_us: dict[int, int] = {}  # node id -> when it was last seen off or restarted
-        self._last_leading_us: dict[int, int] = {}  # node id -> when it was last seen as a leader
-        self._returning: set[int] = set()  # ids of the nodes that have yet to find the channel
+        # For each node id, this is the last time that the node counted as off. A restart counts
+        # too.
+        self._last_off_us: dict[int, int] = {}
+        # For each node id, this is the last time that the node was seen as a leader.
+        self._last_leading_us: dict[int, int] = {}
+        # These nodes have been off, and have yet to find their cluster's channel.
+        self._returning: set[int] = set()
         self._sample_periodically()
 
     def _sample_periodically(self) -> None:
@@ -141,9 +146,12 @@ class Holder:
         self._ttls_ms = ttls_ms
         self._random = Random(f"{world.seed}/holder {node.id}")
         self._claim: LockClaim | None = None
-        self._boot = 0  # the boot in which `_claim` was made
-        self.valid_us = 0  # when the app last found its lease valid, on `real_us`
-        self._leave_us = 0  # when the app will leave the lock, on `real_us`
+        # `_claim` was made during this boot of the node.
+        self._boot = 0
+        # The app last found its lease valid at this time, on the clock `real_us`.
+        self.valid_us = 0
+        # The app will leave the lock at this time, on the same clock.
+        self._leave_us = 0
         self._is_lost = False
         world.at(world.now_us, lambda: self._poll(repeats=True))
 

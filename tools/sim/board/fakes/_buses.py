@@ -16,7 +16,8 @@ _SCANNED = range(0x08, 0x78)
 _I2C_BYTE_BITS = 9  # Each byte is followed by an ack bit.
 _UART_FIFO = 128  # bytes
 
-_displays = {}  # SDA pin -> the display on that bus
+# This maps the SDA pin of a bus to the display on that bus.
+_displays = {}
 
 
 def _pin_number(pin: Pin | int) -> int:
@@ -182,7 +183,8 @@ class UART:
             raise ValueError("UART(%d) does not exist" % id)
         self._timeout_ms = 0
         self._txbuf = 256
-        self._sent_at_us = 0  # when the last byte will have left
+        # The last byte will have been sent at this time.
+        self._sent_at_us = 0
         self.init(baudrate, **options)
 
     def init(

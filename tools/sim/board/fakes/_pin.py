@@ -150,6 +150,7 @@ class Pin:
         if wake is not None and trigger in (Pin.WAKE_LOW, Pin.WAKE_HIGH):
             if self._id not in MODEL.ext0:
                 raise pin_error("invalid pin for wake", self._id, "is no ext0 pin")
+            # Only one pin at a time can be the ext0 source.
             if ext0_pins and self._id not in ext0_pins:
                 raise ValueError("no resources")
             if wake & DEEPSLEEP:
@@ -157,6 +158,7 @@ class Pin:
                 _chip.wake_sources["ext0"] = ((self._id,), wakes_on_high)
             return
 
+        # A pin that gets an ordinary interrupt stops being the wake-up source.
         if self._id in ext0_pins:
             del _chip.wake_sources["ext0"]
         self._handler = handler

@@ -12,7 +12,7 @@ _HORIZONTAL, _VERTICAL, _BY_PAGE = range(3)
 # These are the bits of a control byte.
 _ONE_BYTE_FOLLOWS = 0x80
 _IS_DATA = 0x40
-# {command: the number of argument bytes that follow it}
+# This table says how many argument bytes follow each command.
 _ARGUMENTS = {0x21: 2, 0x22: 2, 0xA3: 2, 0x26: 6, 0x27: 6, 0x29: 5, 0x2A: 5}
 for _command in b"\x20\x81\x8d\xa8\xad\xd3\xd5\xd9\xda\xdb":
     _ARGUMENTS[_command] = 1
@@ -24,7 +24,8 @@ class SSD1306:
     def __init__(self, pin: int) -> None:
         self._pin = pin
         self._ram = bytearray(_WIDTH * _PAGES)
-        self._command = []  # a command whose arguments are still to come
+        # The bytes of a command collect here until all of its arguments have arrived.
+        self._command = []
         self._mode = _BY_PAGE
         self._columns = (0, _WIDTH - 1)
         self._pages = (0, _PAGES - 1)

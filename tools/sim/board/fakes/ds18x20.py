@@ -7,7 +7,8 @@ import _pin
 from onewire import OneWire
 
 _CONVERSION_MS = 750
-_AT_POWER_ON = 85.0  # degrees Celsius, until the first conversion completes
+# The sensor reports this temperature, in degrees Celsius, until its first conversion completes.
+_AT_POWER_ON = 85.0
 
 
 class DS18X20:
@@ -16,9 +17,11 @@ class DS18X20:
     def __init__(self, onewire: OneWire) -> None:
         self.ow = onewire
         self._celsius = _AT_POWER_ON
-        self._next_celsius = _AT_POWER_ON  # the result of the conversion that has begun
+        # The conversion in progress will have this result.
+        self._next_celsius = _AT_POWER_ON
         self._begun_ms = None
-        self._settings = b"\x4b\x46\x7f"  # two alarm limits, and the resolution: 12 bits
+        # The first two bytes are alarm limits. The third selects a resolution of 12 bits.
+        self._settings = b"\x4b\x46\x7f"
         # The first reading registers the sensor as a part of the board.
         self._ambient_celsius()
 
