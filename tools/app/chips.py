@@ -23,7 +23,7 @@ class Heap(NamedTuple):
         return f"{self.ordinary} KB ({self.worst} KB in the worst case)"
 
 
-# These figures are for a plain ESP32.
+# All of the following budgets are for a plain ESP32.
 APP_KB = Heap(24, 12)
 # This budget applies with the setting `app_wifi`.
 WIFI_APP_KB = Heap(17, 6)

@@ -93,6 +93,7 @@ class Module:
         if kind == _TUPLE:
             return tuple([self._read_constant() for _ in range(size)])
         data = self._file.read(size)
+        # An .mpy file stores these numbers as decimal text.
         if kind == _INT:
             return int(data)
         if kind == _FLOAT:

@@ -109,6 +109,7 @@ def stand_in(module: str, name: str) -> type | None:
     if not why:
         return None
 
+    # If boards have the name, the import must succeed. Otherwise it fails as it would on a board.
     if not subset.lacks(module, name):
         return _NotSimulated(name, (), {"_why": why})
     if subset.raises_attribute_error(module, name):

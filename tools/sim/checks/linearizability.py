@@ -188,6 +188,7 @@ def execute(store: Values, command: bytes, bytes_max: int) -> tuple[Values, int,
     elif kind == "cas":
         expect = {key: arguments[0]}
 
+    # The first of the following checks that fails decides the result code.
     if not _may_change(store, command, changes):
         return store, NOT_OWNER, None
     if kind == "add":

@@ -95,6 +95,7 @@ class MutatedSources(importlib.abc.Loader, importlib.abc.MetaPathFinder):
 
 def read_catalogue(path: Path) -> list[Mutant]:
     """Return the mutants in the file at `path`. Raises CatalogueError."""
+    # Each mutant begins with a line "== ...". The text before the first mutant is skipped.
     head, *parts = re.split(r"^== ", path.read_text("utf-8"), flags=re.MULTILINE)
     line_number = 1 + head.count("\n")
     mutants = {}

@@ -91,6 +91,8 @@ class Scenario:
             new_lines.append(line)
             if before is not None and line != _DIVIDER:
                 before(runner, line)
+            # A divider is followed by all output since the previous divider. An empty line ends
+            # that output.
             if line == _DIVIDER:
                 new_lines += output or ["ok"]
                 output = []
