@@ -245,7 +245,6 @@ def _find_mains(path: Path) -> dict[Path, ast.AsyncFunctionDef]:
                 mains[file] = node
 
     # If no `main` was found, it may be in a file that could not be parsed.
-    # If no `main` was found, it may be in a file that could not be parsed.
     if errors and not mains:
         raise errors[0]
     # Prefer a `main` that takes a parameter, as an app's does. A `main` without parameters may

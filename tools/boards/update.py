@@ -79,8 +79,6 @@ def update_one_by_one(
 
         # Record the state before the restart, to tell later when the node is back and has caught
         # up.
-        # Note the current boots and the leader's applied index. They show later whether the node
-        # has restarted and caught up.
         boots_before = {node: seen.boot for node, seen in link.client.nodes.items()}
         committed = link.read(link.wait_leader(LEADER_S), READ_S).applied_index
         node = board.install()

@@ -65,7 +65,6 @@ def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
         nodes = list(link.current_members())
         # Read each node's frame counters before and after listening. The differences give the loss
         # rates.
-        # The nodes' frame counts are running totals, so read them before and after the measurement.
         tables_before = {node: _read_neighbours(link, node) for node in nodes}
         used_us = 0
         since_ms = link.now_ms()

@@ -309,6 +309,7 @@ def _match_writes(history: OperationHistory, codes: list[int]) -> list[Write]:
         causes.append(cause)
         same_command.remove(cause)
 
+    # The remaining writes were never applied, so none of them may have a result from the store.
     for writes in waiting.values():
         for write in writes:
             if write.code in _STORE_CODES:

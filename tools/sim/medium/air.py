@@ -168,6 +168,7 @@ class Air(Links):
         old_medium = station.medium
         station.medium = medium
         station.on = on
+        # A station that was waiting to transmit starts its backoff again on the new channel.
         if old_medium is not station.medium and station in self._contending:
             self._begin_backoff(station)
         return station

@@ -251,6 +251,7 @@ class Holder:
         for other in world.holders:
             if not isinstance(other, Holder) or other is self or other.key != self.key:
                 continue
+            # Another holder counts only if it found its lease valid within the last _GRACE_US.
             if other.token and world.real_us < other.valid_us + _GRACE_US:
                 template = "node %d enters while node %d holds the lock"
                 checks.fail(MUTUAL_EXCLUSION, template, self.node.id, other.node.id)

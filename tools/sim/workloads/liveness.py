@@ -22,6 +22,7 @@ def settle(world: World) -> None:
     def has_converged() -> object:
         return world.leader() and world.checks.all_equal()
 
+    # Require that some holder gets the lock. Then stop all holders, so that the logs can converge.
     if any(holder.keeps_running for holder in world.holders):
         demand(world, lambda: any(holder.token for holder in world.holders), "a lock holder")
         for holder in world.holders:
