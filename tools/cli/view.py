@@ -324,6 +324,7 @@ def _probe_screen() -> None:
     if probe.returncode == 0:
         return
 
+    # Blame a missing library only if Qt names one and has not complained about the display.
     library = re.search(r"Cannot load library .*?: .*?(lib[\w+-]+\.so[.\d]*):", probe.stderr)
     if library and "could not connect to display" not in probe.stderr:
         raise NoWindow(_missing_library_text(library[1]))

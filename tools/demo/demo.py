@@ -86,6 +86,7 @@ class Demo:
         self.cluster = ClusterConfig.create(
             "demo", range(1, nodes + 1), port=port, faults=True, **settings
         )
+        # The voters get the first ids, and the learners get the ids after them.
         unnamed = [""] * (nodes - len(names))
         for node_id, name in enumerate([*names, *unnamed, *learners], 1):
             board = BoardEntry(

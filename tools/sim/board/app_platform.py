@@ -187,6 +187,7 @@ class SimulatedPlatform:
         if not is_running:
             return
 
+        # If a task is in time.sleep, its time slice is unfinished, and resumes without `supervise`.
         should_continue = self._app_thread or runner.supervise()
         if should_continue:
             self._run_time_slice(runner)

@@ -411,6 +411,8 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             self._fresh_snapshots.append((node, snapshot))
 
         commit_index = len(self.committed)
+        # If the log's base is a committed entry, it must have that entry's term. In any case, the
+        # base must not lie beyond both the committed entries and the node's earlier log.
         has_other_term = False
         if 0 < base <= commit_index:
             committed_term, _, _ = self.committed[base - 1]

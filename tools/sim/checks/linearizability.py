@@ -355,6 +355,7 @@ def _check_reads(history: OperationHistory, states: list[Values]) -> None:
         last_returned = bisect_right(boot_floors, (read.called_us, inf)) - 1
         _, oldest = boot_floors[last_returned]
         if read.level != STALE:
+            # Such a read must also see every write that was applied before its call.
             state_at_call = bisect_left(apply_times_us, read.called_us)
             oldest = max(oldest, state_at_call)
         state_at_return = bisect_right(apply_times_us, read.returned_us)

@@ -30,6 +30,8 @@ class Workload:
         new_value = random.choice(
             (value, value, value, f"text {value}", b"%d" % value, value % 4096 + 0.5)
         )
+        # The thresholds are cumulative: 40 % of the commands are plain sets, 10 % updates, and so
+        # on.
         draw = random.random()
         if draw < 0.4:
             return set_command(key, new_value)
