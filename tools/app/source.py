@@ -36,10 +36,11 @@ _NEVER_AWAITED = (
     ast.AugAssign,
 )
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
-# The groups of this pattern are an f-string's prefix, its quote and its contents.
+# The groups of this pattern are an f-string's prefix, its quote and its contents. The contents are
+# an atomic group, because Debian 12's Python 3.11.2 does not match the equivalent `++` here.
 _F_STRING = re.compile(
     rb"""(?ix) \b(f|fr|rf) (['"])
-    ( (?: \{\{ | \\. | \{ (?: [^{}] | \{[^{}]*\} )* \} | (?!\2)[^\\{] )++ ) \2"""
+    ( (?> (?: \{\{ | \\. | \{ (?: [^{}] | \{[^{}]*\} )* \} | (?!\2)[^\\{] )+ ) ) \2"""
 )
 
 
