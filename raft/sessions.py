@@ -1,7 +1,7 @@
 """Client sessions, which give commands exactly-once semantics (thesis 6.3), and cluster metadata.
 
 A session lets a client repeat a command without the risk that it is applied twice. The client
-numbers its commands from 1, and has at most 16 of them outstanding. Commands with consecutive
+numbers its commands from 1, and has at most `WINDOW` of them outstanding. Commands with consecutive
 sequence numbers can share a log entry, whose field `sequence` is the number of the first one.
 
 The entry's field `waiting` says which results the client still awaits: those from number
@@ -13,7 +13,7 @@ of an old session cannot be mistaken for a command of a newer one.
 
 A fence makes the commands of its entry conditional. It names a field of the cluster metadata, and a
 value. The commands are applied only if the field has that value at this point of the log. Otherwise
-they are rejected with result code 18. For example, a fence stops the writes of a replaced gateway.
+their result code is `FENCED`. For example, a fence stops the writes of a replaced gateway.
 
 The session table is part of the replicated state, and of snapshots. When the table is full, a new
 session evicts the least recently used one.

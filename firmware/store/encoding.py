@@ -1,13 +1,13 @@
 """Validation and encoding of the store's keys and values.
 
 A user's key is 1 to 32 bytes of UTF-8. The firmware keeps its own data in reserved keys. These
-begin with a byte from 0xF7 to 0xFE, which UTF-8 never uses. No key contains 0xFF.
+begin with a byte from `RESERVED` to 0xFE, which UTF-8 never uses. No key contains 0xFF.
 
 There are three kinds of reserved keys, told apart by that first byte. Each has a value of 12 bytes:
 
-- 0xF7 + key holds the timer of a key that expires (firmware/services/expiry.py).
-- 0xF8 + name holds the lease of a lock, which names its owner (firmware/services/leases.py).
-- 0xF9 + key holds the lease of an ephemeral key.
+- `TTL_OF` + key holds the timer of a key that expires (firmware/services/expiry.py).
+- `LOCK` + name holds the lease of a lock, which names its owner (firmware/services/leases.py).
+- `OWNER_OF` + key holds the lease of an ephemeral key.
 
 A value begins with a tag byte:
 

@@ -8,7 +8,7 @@ from raftnow.firmware import auth
 from raftnow.firmware.store import encoding, kvstore
 from raftnow.host_ui.client import admin_names, names
 from raftnow.raft import sessions, wire
-from raftnow.raft.message import APPEND, EVERYONE, SESSION_COMMAND, Message
+from raftnow.raft.message import APPEND, EVERYONE, FENCED, SESSION_COMMAND, Message
 from rigs.docs.markup import table
 
 _SECRET = bytes(range(32))
@@ -35,16 +35,27 @@ def parts() -> dict[str, str]:
         "rejections": table(("reason", "text"), sorted(protocol.REJECTION_TEXTS.items())),
         "datagram kinds": _datagram_kinds(),
         "datagrams": _specification(protocol),
-        "sessions": _specification(sessions),
-        "values": _specification(encoding),
+        "sessions": _specification(sessions, WINDOW=sessions.WINDOW, FENCED=FENCED),
+        "values": _specification(encoding, **_key_prefixes()),
         "commands": _specification(kvstore),
     }
 
 
-def _specification(module: ModuleType) -> str:
-    """Return the docstring of `module` without its summary. That text specifies a data format."""
+def _specification(module: ModuleType, **constants: object) -> str:
+    """Return the docstring of `module` without its summary. That text specifies a data format.
+
+    Where the docstring names one of `constants` in backquotes, the result has its value instead.
+    """
     _summary, _, body = (module.__doc__ or "").partition("\n\n")
+    for name, value in constants.items():
+        body = body.replace(f"`{name}`", str(value))
     return "\n" + body
+
+
+def _key_prefixes() -> dict[str, str]:
+    """Return {constant's name: hexadecimal value} for the first bytes of the reserved keys."""
+    names = ("RESERVED", "TTL_OF", "LOCK", "OWNER_OF")
+    return {name: f"0x{ord(getattr(encoding, name)):X}" for name in names}
 
 
 def _field_size(format_code: str) -> int:
