@@ -302,3 +302,22 @@ def test_wiped_node_rejoins_quickly():
     world.run(500)
     world.restart(node_id)
     assert world.run_until_true(lambda: world.nodes[node_id].driver.joining.is_participating, 500)
+
+
+def test_random_wipe_waits_until_a_slow_leader_has_noticed_the_silence():
+    """Until then, the leader could remove another voter, and leave the erased one in its quorum."""
+    slow_timers = {"election_min_ms": 600, "election_max_ms": 1200, "heartbeat_ms": 200}
+    world = World(1, 3, settings=slow_timers)
+    world.run(10_000)
+    leader = world.nodes[world.leader()]
+    follower = next(node for node in world.alive() if node is not leader)
+    identity = follower.durable.identity
+    faults = RandomFaults(world, seconds=5, only="duplicates")
+    # The follower must stay off, although the faults restart dead nodes.
+    world.restart = lambda node_id: None
+
+    faults._wipe(follower.id)
+    is_erased = world.run_until_true(lambda: follower.durable.identity != identity, 3000)
+
+    assert is_erased
+    assert not leader.raft.is_recently_active(identity)

@@ -10,7 +10,16 @@ from functools import partial
 from itertools import combinations
 from random import Random
 
-from raftnow.raft.message import CANDIDATE, LEARNER, LEASE, LINEARIZABLE, REMOVED, STALE, VOTER
+from raftnow.raft.message import (
+    CANDIDATE,
+    LEADER,
+    LEARNER,
+    LEASE,
+    LINEARIZABLE,
+    REMOVED,
+    STALE,
+    VOTER,
+)
 from raftnow.tools.sim.faults.attacker import Attacker, flood
 from raftnow.tools.sim.workloads.client import start_client
 from raftnow.tools.sim.workloads.holders import start_holder
@@ -48,7 +57,8 @@ _EDITS = (
     "drift_percent=10",
 )
 _JUMP_MAX_MS = 1500
-_SILENT_US = 400_000  # After this time, a leader knows that a node is silent.
+# After this time, a leader with the default timers knows that a voter is silent.
+_SILENT_US = 400_000
 # An old leader is tested for stale reads for this long. The time covers its lease and the following
 # election.
 _PROBE_US = 500_000
@@ -591,12 +601,26 @@ class RandomFaults:
         world = self.world
         if world.nodes[node_id].alive or world.nodes[node_id].boots != boots:
             return  # The node has restarted since `_wipe` crashed it.
+        if self._is_reachable_for_a_leader(node_id):
+            # A leader with longer timers has not noticed the silence yet.
+            self._later_unless_ended(_SILENT_US, self._wipe_if_dead, node_id, boots)
+            return
 
         intact = {node.durable.identity for node in world.nodes.values() if node.id != node_id}
         for configuration in world.checks.configurations():
             if len(intact.intersection(configuration.voters)) < configuration.majority:
                 return
         world.wipe(node_id)
+
+    def _is_reachable_for_a_leader(self, node_id: int) -> bool:
+        """Return True if a leader has had an ack from the node, and still considers it active."""
+        identity = self.world.nodes[node_id].durable.identity
+        leaders = [node.raft for node in self.world.alive() if node.raft.role == LEADER]
+        for raft in leaders:
+            has_acked = identity in raft.followers and raft.followers[identity].acked_seq
+            if has_acked and raft.is_recently_active(identity):
+                return True
+        return False
 
     def _pause(self) -> None:
         """Stall a node for a random time. If it is the leader, also probe it for stale reads."""
