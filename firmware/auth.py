@@ -36,8 +36,8 @@ _INNER_PAD = const(0x36)  # "ipad" in RFC 2104
 _OUTER_PAD = const(0x5C)  # "opad" in RFC 2104
 _CMAC_POLYNOMIAL = const(0x87)  # "const_Rb" in RFC 4493
 _ZEROS = bytes(_BLOCK)
-# Each secret has a second _Seal, for Discover and Announce frames. The `seals` dict holds it under
-# the secret's number plus this offset.
+# `_DISCOVERY` is added to a secret's number to give the key in `seals` of that secret's second
+# _Seal, which is for Discover and Announce frames.
 _DISCOVERY = const(16)
 
 

@@ -70,9 +70,9 @@ class Progress:
         # at most a quarter of `settings.window`.
         self.caught_up_ms: int | None = None
         # The leader retransmits again only after the follower has answered a frame with a higher
-        # `seq` than this.
+        # `seq` than `retransmit_seq`.
         self.retransmit_seq = 0
-        # The follower needs retransmissions until its `match_index` reaches this index.
+        # The follower needs retransmissions until its `match_index` reaches `catch_up_index`.
         self.catch_up_index = 0
 
     def is_behind(self) -> bool:

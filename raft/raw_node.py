@@ -192,9 +192,10 @@ class RawNode:
         self._proposals = Proposals(raft, int.from_bytes(nonce[_EPOCH_BYTES:], "little"))
         self._reads = ReadQueue(raft)
         self._codec = wire.Codec(0, _Checksum(), node_id, _INCARNATION, epoch)
-        # The core's clock is 0 at this time on the caller's clock.
+        # `_origin_ms` is the time on the caller's clock at which the core's clock is 0.
         self._origin_ms: int | None = None
-        # This is None until the first record is durable.
+        # `_saved_hard_state` is the hard state that was last persisted. It is None until the first
+        # record is durable.
         self._saved_hard_state = hard_state
         # This is True from the moment that a `Ready` is returned until `advance` is called.
         self._is_persisting = False

@@ -58,7 +58,7 @@ class _Read:
         self.key = key
         # This is the confirmed read index. It is None until the index is known.
         self.index: int | None = None
-        # A leader recorded the index in this term.
+        # `term` is the term in which a leader recorded the read index.
         self.term = 0
         # On the leader: `unconfirmed_index` becomes the read index once a majority has acked an
         # AppendEntries newer than `after_seq`.

@@ -99,7 +99,8 @@ class LockState:
         self._claim: LockClaim | None = None
         self._acquired = asyncio.Event()
         self.task: Any = None
-        # Once the lock is lost, the task must leave its `async with` block by this time.
+        # `_leave_ms` is the time by which the task must leave its `async with` block. It is None
+        # until the lock is lost.
         self._leave_ms: int | None = None
         self.is_cancelled = False
         # On CPython, this holds the task's `cancelling()` count from the moment when the task

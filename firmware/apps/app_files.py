@@ -37,10 +37,10 @@ if TYPE_CHECKING:
 
 APP_CHUNKS_MAX = const(254)
 READ_ERRORS = OSError, ValueError, IndexError  # Reading a damaged file raises these errors.
-# This file holds the app that was flashed over USB. That app has the number 0.
+# `FLASHED` names the file that holds the app that was flashed over USB. That app has the number 0.
 FLASHED = "raftnow-app.bundle"
-# This package holds the app code that is frozen into the image. It has one folder per digest of
-# that code, and its DIGESTS lists those digests.
+# `FROZEN` names the package that holds the app code frozen into the image. That package has one
+# folder per digest of the code, and its DIGESTS lists those digests.
 FROZEN = "raftnow_app"
 # The path of an app is this prefix, followed by the app's number.
 PREFIX = APP_FOLDER + "/"

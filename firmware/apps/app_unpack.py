@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.interfaces import Files
 
-# If an app has changed an unpacked file, the file is kept. The record of unpacked files then has
-# this mark after the file's stamp.
+# `_CHANGED` follows a file's stamp in the record of unpacked files if an app has changed that file.
+# Such a file is kept.
 _CHANGED = "+"
 # A file is first written under this temporary name. The temporary file is already in the
 # destination folder, because a move between folders is unsafe: if the power fails during the move,

@@ -33,7 +33,8 @@ class DeepSleep:
         self.request = request
         self._replica = replica
         self._apps = apps
-        # A linearizable read is started below. This records when it ended.
+        # `_read_ms` is the time at which the linearizable read, which is started below, ended. It
+        # is None while the read is pending.
         self._read_ms: int | None = None
         # This is the highest number of chunks that a download has saved. Only a new maximum counts
         # as progress and keeps the node awake. Otherwise a download that keeps starting over would

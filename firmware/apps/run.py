@@ -107,14 +107,15 @@ class Run:
         self._prune_at = 0  # When `_tasks` reaches this length, finished tasks are dropped.
         # The exception is created now, while there is memory for it.
         self._no_memory = _OutOfMemory()
-        # When the number of tasks plus pending calls exceeds this, the free memory is measured.
+        # When the number of tasks plus pending calls reaches `_load_max`, the free memory is
+        # measured.
         self._load_max = 1
         # The grace period ends at this time. The value is None until the app is cancelled.
         self._deadline_ms: int | None = None
         self._forced_turns = 0
         self._was_interrupted = False
-        # An app that blocks the node owes it running time. That debt is repaid at this time. See
-        # `charge`.
+        # `_repaid_ms` is the time by which the app will have repaid the running time that it owes
+        # for blocking the node. See `charge`.
         self._repaid_ms = 0
 
     async def main(self, module: str) -> None:

@@ -115,7 +115,7 @@ class Runner:
         policy = RestartPolicy(apps, platform, crashes, self.is_replaced)
         self._policy = policy
         self._state = _WAITING
-        # In the states WAITING, RUNNING and DISABLED, the state times out at this time.
+        # `_until_ms` is the time at which the state WAITING, RUNNING or DISABLED times out.
         self._until_ms = replica.now_ms()
         # In the state BEFORE_SLEEP, this holds the pending sleep.
         self._sleep: DeepSleep | None = None

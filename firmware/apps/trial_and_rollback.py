@@ -111,8 +111,8 @@ class AppManager:
         # At this time, the node next reports that the app fails. None means that no report is
         # planned.
         self._report_ms: int | None = None
-        # A voter prefetches the cluster's previous app. It records that app's number here once it
-        # has the app, or has given up downloading it.
+        # `_previous_app` is the number of the cluster's previous app, which voters prefetch. A
+        # voter sets it once it has that app, or has given up downloading it.
         self._previous_app = replica.metadata()[PREVIOUS_APP] % ON_TRIAL
         if not (self._previous_app and self._is_voter() and self._is_intact(self._previous_app)):
             self._previous_app = 0

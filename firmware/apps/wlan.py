@@ -75,8 +75,8 @@ class GuardedWlan:
         self._ap = ap
         self._station = station
         self._sleep_ms = sleep_ms
-        # While the station runs, the driver rejects settings for an access point that is off. So
-        # these settings wait here until the app switches the access point on.
+        # `_deferred` holds the access point's settings until the app switches the access point on.
+        # While the station runs, the driver rejects settings for an access point that is off.
         self._deferred: dict[str, Any] = {}
         # The interface starts inactive, as after a boot, because some apps connect only if they
         # find it inactive.

@@ -26,16 +26,16 @@ if TYPE_CHECKING:
     from raftnow.firmware.config import Config
     from raftnow.firmware.interfaces import Router
 
-# `grow_heap` normally leaves a third of ESP-IDF's free memory to Wi-Fi. On an ESP32 that is 32 KB,
-# and a full send queue needs 10 KB. On a node that uses a router, Wi-Fi gets at least this many
-# bytes. An active gateway was measured to use 19 KB.
+# `_ROUTER_BYTES` is the least memory that `grow_heap` leaves to Wi-Fi on a node that uses a router.
+# An active gateway was measured to use 19 KB. Normally Wi-Fi gets a third of ESP-IDF's free memory.
+# On an ESP32 that is 32 KB, and a full send queue needs 10 KB.
 _ROUTER_BYTES = const(40_500)
 # The most bytes that `grow_heap` adds. With PSRAM, the heap could otherwise have megabytes, and a
 # garbage collection would take long enough to disturb elections.
 _AREA_MAX = const(256_000)
-# MicroPython frees a heap area that is empty, so an object of this size is kept in the new area.
-# The object spans more than one block, because MicroPython 1.27 also frees an area in which only
-# the first block is in use.
+# `_ANCHOR_BYTES` is the size of an object that is kept in the new heap area, because MicroPython
+# frees an area that is empty. The object spans more than one block, because MicroPython 1.27 also
+# frees an area in which only the first block is in use.
 _ANCHOR_BYTES = const(32)
 
 # These are positions in a region of esp32.idf_heap_info.

@@ -20,9 +20,10 @@ _DEAF_MS = 60_000
 # at the lowest free address, so this limit keeps the top of the heap free in one block. `make ram`
 # measures that block.
 GARBAGE_MAX = 18_000
-# When little heap is free, `garbage_max` returns less than GARBAGE_MAX. It aims to keep a free
-# block of this size, or of half the free heap if that is smaller. The extra collections cost time.
-# Without them, long-lived objects would fragment the heap until no gap holds 500 bytes.
+# `_BLOCK_BYTES` is the size of the block that `garbage_max` aims to keep free, unless half the free
+# heap is smaller. So when little heap is free, `garbage_max` returns less than GARBAGE_MAX. The
+# extra collections cost time. Without them, long-lived objects would fragment the heap until no gap
+# holds 500 bytes.
 _BLOCK_BYTES = 10_000
 # An app must leave this much heap free: for gaps that are too small to use, and for what the node
 # allocates until the next measurement. With 4 KB, the heap of a busy gateway overflowed.

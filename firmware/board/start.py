@@ -25,8 +25,9 @@ _BOOT_MODULES = (
     "node.restore",
     "flash.journal_reader",
 )
-# The code of these modules stays in use, but nothing imports them again. Unloading them frees their
-# module objects. The app runner's modules then reuse their slots, so `sys.modules` need not grow.
+# The code of the modules in `_ASSEMBLED_MODULES` stays in use, but nothing imports them again.
+# Unloading them frees their module objects. The app runner's modules then reuse their slots, so
+# `sys.modules` need not grow.
 _ASSEMBLED_MODULES = (
     "board.identity",
     "node.airtime",

@@ -41,8 +41,8 @@ _AREA_MIN = const(50_000)
 _SIZE_ERROR = const(2048)
 # MicroPython's scheduler queues at most this many functions.
 _SCHEDULER_DEPTH = const(8)
-# The heap grows only after a garbage collection, and a collection takes longer than this. So a
-# shorter time slice needs no check for growth.
+# `_COLLECTS_MS` is a lower bound on the duration of a garbage collection. The heap grows only after
+# a collection, so a shorter time slice needs no check for growth.
 _COLLECTS_MS = const(2)
 # An app needs at least this long to fill the heap, because that triggers a garbage collection.
 _FILLS_MS = const(5)

@@ -28,8 +28,8 @@ if TYPE_CHECKING:
 
 # This pause slows down a crash loop, whose log entries would wear out the flash.
 _RESTART_AFTER_MS = 1000
-# If the crash count cannot be saved, the board never enters safe mode, so a crash loop goes on for
-# ever. This longer pause then applies.
+# `_UNCOUNTED_AFTER_MS` is the longer pause that applies if the crash count cannot be saved. The
+# board then never enters safe mode, so a crash loop goes on for ever.
 _UNCOUNTED_AFTER_MS = 60000
 _DAY_MS = 86_400_000
 _REPR_MAX = 200

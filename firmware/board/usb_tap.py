@@ -148,8 +148,8 @@ class Tap:
         self._knocks = 0  # This counts the KNOCKs that are not acknowledged yet.
         self._credit = _CREDIT_BYTES
         self._dropped = 0
-        # The first frame from each sender after a STATE record counts as urgent. This bit mask
-        # tells `_is_urgent` which senders have had that frame.
+        # `_senders` is a bit mask of the senders that `_is_urgent` has seen since the last STATE
+        # record. The first frame from each sender after that record counts as urgent.
         self._senders = 0
         now_ms = driver.replica.now_ms()
         self._knocked_ms = now_ms

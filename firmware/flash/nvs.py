@@ -16,6 +16,6 @@ TRIAL_BOOTS = "trial boots"
 RESTARTS = "restarts"
 # CRASHES counts consecutive crashes. Two of them disable the app.
 CRASHES = "crashes"
-# A node whose store has diverged saves its incarnation here. It negates the number once it has
-# decided to discard its journal.
+# `DIVERGED` is the name under which a node whose store has diverged saves its incarnation. The node
+# negates the number once it has decided to discard its journal.
 DIVERGED = "diverged"

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 # A full flash is reported with the errno ENOSPC. MicroPython has no name for that number.
 FULL = const(28)
-# This folder holds the apps that were deployed by radio.
+# `APP_FOLDER` names the folder that holds the apps that were deployed by radio.
 APP_FOLDER = "raftnow-pushed"
 # The file that lists which other files were unpacked from the deployed apps.
 UNPACKED_FILES = "raftnow-pushed/files"

@@ -68,9 +68,9 @@ _RESERVE = const(3)
 _GROWTH_MAX = const(6)
 # Up to this many bytes of records are programmed together.
 _RUN_MAX = const(512)
-# A sector that is unreadable at boot may have the highest serial number. So new sectors skip this
-# many numbers. The gap is larger than all the numbers that can have been used since the newest
-# readable sector was opened, even by incomplete chains.
+# `_NUMBER_SKIP` is how many serial numbers are skipped if a sector is unreadable at boot, because
+# that sector may have the highest number. The gap is larger than all the numbers that can have been
+# used since the newest readable sector was opened, even by incomplete chains.
 _NUMBER_SKIP = const(1000)
 _ENOSPC = const(28)
 _EIO = const(5)

@@ -31,7 +31,7 @@ _ADJUST_BEATS = const(4)
 _AWAKE_MS = const(3)
 _SLEEP_MAX_MS = const(5)  # the longest sleep within a step
 # A deferred job blocks the node, so a leader sends a heartbeat first. It skips that heartbeat if it
-# has sent one within this time.
+# has sent one within the last `_FRESH_MS`.
 _FRESH_MS = const(5)
 _RETRY_MS = const(25)  # Pending proposals and reads are ticked at least this often.
 

@@ -42,7 +42,8 @@ class Pacing:
         self._replica = replica
         self._raft = raft
         # The leader's state.
-        # As the leader, we demand this gap. It is 0 unless we are overloaded.
+        # `_demanded_ms` is the gap between requests that we demand of the followers. It is 0 unless
+        # we are overloaded.
         self._demanded_ms = 0
         # This many requests have waited too long in the current period.
         self._late_requests = 0

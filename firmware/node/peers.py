@@ -52,8 +52,8 @@ _ECHOES_MAX = const(20)
 _CAPACITY = NODES_MAX + 8
 # A client's frame may arrive this late, because the network between it and a node may be slow.
 _CLIENT_AGE_MAX_MS = const(2000)
-# Clocks drift apart, so a peer's verification expires after this time. At 100 ppm, the drift is
-# then 60 ms.
+# `VERIFIED_MS` is how long a peer's verification lasts. It must expire because clocks drift apart:
+# at 100 ppm, by 60 ms in that time.
 VERIFIED_MS = const(600_000)
 _JITTER_MS = const(30)
 _PAUSE_MS = const(50)  # minimum interval between HELLOs
@@ -156,8 +156,8 @@ class Peers:
         # This maps each verified peer's identity to its record. `_verify` limits it to _CAPACITY
         # entries.
         self._verified = {}
-        # To be verified, an unknown peer must echo a `seq` of ours above this one. An older echo
-        # may be a replay from a peer that we have forgotten.
+        # To be verified, an unknown peer must echo a `seq` of ours above `_forgotten_seq`. An older
+        # echo may be a replay from a peer that we have forgotten.
         self._forgotten_seq = -1
         # These are the echoes for our next HELLO, keyed by (id, epoch). `_add_echo` keeps at most
         # _ECHOES_MAX of them.
@@ -173,7 +173,7 @@ class Peers:
         self._next_ms = 0  # earliest time of our next HELLO
         # A HELLO that only challenges is not sent before this time.
         self._ask_ms = 0
-        # From this time on, the rate limit allows a full burst again.
+        # `_refilled_ms` is the time from which the rate limit allows a full burst again.
         self._refilled_ms = 0
 
     def drop_reason(self, message: "Message", now_ms: int, asks: bool = True) -> str | None:

@@ -234,12 +234,13 @@ class StuckElection:
         self._raft = raft
         self._joining = joining
         self._repeater = repeater
-        # From this time on, the election counts as stuck. The value is 0 while there is a leader.
+        # `_stuck_ms` is the time from which the election counts as stuck. The value is 0 while
+        # there is a leader.
         self._stuck_ms = 0
-        # At this time, the node decides again whether to relay.
+        # `_turn_ms` is the time at which the node decides again whether to relay.
         self._turn_ms = 0
         # If this node wins with relayed votes, it postpones stepping down for lack of acks until
-        # this time (see `review`).
+        # `_grace_until_ms` (see `review`).
         self._grace_until_ms = 0
 
     def is_stuck(self, now_ms: int) -> bool:

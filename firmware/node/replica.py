@@ -40,11 +40,12 @@ LEADER_CHANGE = const(4)  # The term or the known leader has changed.
 UNKNOWN_PEER = const(8)  # `raft.unknown_peer` has been set
 
 IDLE_MS = const(60_000)  # A service without work returns `now_ms + IDLE_MS`.
-# A failed leadership transfer can cost an election, so `yield_leadership` pauses between attempts.
-# This is the first pause.
+# `_YIELD_PAUSE_MS` is the first pause between the attempts of `yield_leadership`. It pauses because
+# a failed leadership transfer can cost an election.
 _YIELD_PAUSE_MS = const(6000)
 _YIELD_DOUBLINGS_MAX = const(9)  # The pause grows to 51 minutes.
-# The pause is reset to _YIELD_PAUSE_MS if no attempt is made for this long after a pause has ended.
+# The pause is reset to _YIELD_PAUSE_MS if no attempt is made for `_YIELD_FORGOTTEN_MS` after a
+# pause has ended.
 _YIELD_FORGOTTEN_MS = const(60_000)
 # The time of an event that never happened. The clock starts at 0, so 0 would look recent at boot.
 _NEVER_MS = const(-1_000_000)

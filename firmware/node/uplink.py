@@ -55,11 +55,11 @@ HOLD_BEATS = const(60)  # A request holds this long, so five in a row may be los
 NEED_BEATS = const(100)
 _ASK_BEATS = const(10)  # the interval between two requests
 # Each possible relay node has a rank (`Uplink._rank`), and each step of rank delays its choice by
-# this long. An idle voter acks every fourth heartbeat, so the delay is enough to overhear a better
-# relay node.
+# `_RANK_BEATS` heartbeats. An idle voter acks every fourth heartbeat, so the delay is enough to
+# overhear a better relay node.
 _RANK_BEATS = const(5)
 # A node asks for no relay while the leader seems busy with handshakes (`Uplink._is_crowded`). After
-# this long, it asks anyway.
+# `_PATIENCE_BEATS` heartbeats, it asks anyway.
 _PATIENCE_BEATS = const(200)
 
 # The leader must report this node as silent this many times in a row before the node asks for a
@@ -101,7 +101,7 @@ class Uplink:
         self._census = census
 
         # Choosing a relay node.
-        # At this time, the search has lasted long enough to choose a relay node.
+        # `_choose_ms` is the time from which the search has lasted long enough for a choice.
         self._choose_ms = 0
         # This becomes True when the leader is heard directly during the current search.
         self._is_leader_near = False
@@ -124,7 +124,8 @@ class Uplink:
         self._unheard = 0
         # `_term` is the term of the leader from which we expect an identity.
         self._term = 0
-        # That leader should have assigned the identity by this time.
+        # `_admit_by_ms` is the time by which the leader of `_term` should have assigned the
+        # identity.
         self._admit_by_ms = 0
 
         # The next fields tell whether the leader is in range, but too busy with handshakes to hear

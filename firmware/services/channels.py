@@ -44,13 +44,13 @@ _SKEW_MS = const(400)
 _LOST_MS = const(2000)  # Start scanning after this long without a leader.
 # A visit to another channel lasts this long, which is enough for a busy node to reply.
 _VISIT_MS = const(40)
-# The node that answers may delay its reply, so that others can reply first. To allow for that, a
-# visit can be extended to this length.
+# `_VISIT_LONG_MS` is the length to which a visit can be extended, because the node that answers may
+# delay its reply so that others can reply first.
 _VISIT_LONG_MS = const(100)
 _VISITS = const(3)  # consecutive visits in one scan
 _SCAN_MS = const(10_000)  # interval between a follower's visits
 _SCAN_OFTEN_MS = const(500)  # Visits are this far apart while a collector is missing.
-# A collector, which announces itself every second, counts as missing after this long.
+# A collector, which announces itself every second, counts as missing after `_MISSED_MS`.
 _MISSED_MS = const(3000)
 FORGOTTEN_MS = const(600_000)  # Stop looking for a missing collector after this long.
 _REPORT_EVERY_MS = const(200)
@@ -98,7 +98,8 @@ class Channels:
         self._recall: Callable[[], object] | None = None  # see `lend_radio`
         self.home = radio.channel  # This is the cluster's channel, as far as this node knows.
         self._home_index = 0  # `home` was the cluster's channel at this commit index.
-        # The node switches to this channel at `_move_ms`. 0 means that no switch is planned.
+        # `_next_home` is the channel to which the node switches at `_move_ms`. 0 means that no
+        # switch is planned.
         self._next_home = 0
         self._move_ms = 0
         self._moved_ms = now_ms - _MOVE_GAP_MS
@@ -129,7 +130,8 @@ class Channels:
         # If a DISCOVER is to be answered at `_answer_ms`, this holds its echo.
         self._pending_echo = None
         self._answer_ms = 0
-        # The node asks the leader to move to this channel. 0 means that it has no request.
+        # `_requested_channel` is the channel to which this node asks the leader to move the
+        # cluster. 0 means that there is no request.
         self._requested_channel = 0
         self._report_until_ms = 0
         self._report_ms = 0

@@ -31,11 +31,11 @@ _TTL_MAX_S = const(30 * 24 * 3600)
 UNITS_PER_S = const(4)
 _UNIT_MS = const(1000 // UNITS_PER_S)
 _CHECKPOINT = const(300 * UNITS_PER_S)  # the longest time between two checkpoints of a timer
-# All timers restart when the node boots or installs a snapshot. If a timer starts within this time
-# after such an event, it is assumed to be a restarted timer, not a new one.
+# All timers restart when the node boots or installs a snapshot. If a timer starts within
+# `_RESTART_MS` after such an event, it is assumed to be a restarted timer, not a new one.
 _RESTART_MS = const(10_000)
-# A checkpoint subtracts the elapsed time from a timer. So after the timers restart, the leader lets
-# this much time elapse before it visits them.
+# `_FIRST_VISIT_MS` is how long the leader waits after the timers restart before it visits them. The
+# wait gives a checkpoint some elapsed time to subtract from a timer.
 _FIRST_VISIT_MS = const(3000)
 # Installing a snapshot restarts all timers. One tick starts at most this many of them, so that it
 # stays short.

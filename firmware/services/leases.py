@@ -104,7 +104,7 @@ class Leases:
         self.claims: list[LockClaim] = []
         self._app_lease = b""  # All of the app's ephemeral keys share this lease.
         self._serial = 0
-        # The pending proposal tries to acquire the lock for this claim.
+        # `_acquiring` is the claim for which the pending proposal tries to acquire a lock.
         self._acquiring: LockClaim | None = None
         self._is_proposing = False
         # True from the start of a renewal until it fails, or `_count_renewal` accepts it.
@@ -116,7 +116,8 @@ class Leases:
         self._renewed_ms = 0  # when the last successful renewal began
 
         # Only the leader uses the following state.
-        # `_contact_ms` and `_expiry_index` are valid for this term. It is 0 on a follower.
+        # `_leader_term` is the term in which this node leads, or 0 if it does not lead.
+        # `_contact_ms` and `_expiry_index` are valid only for that term.
         self._leader_term = 0
         # This maps each lease to the time of its last renewal. A new lease starts with the time at
         # which the leader first saw it.

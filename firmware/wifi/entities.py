@@ -83,7 +83,7 @@ _LEVEL_MAX = 3 * KEY_MAX_BYTES
 # At most this many retained topics are queued for correction. A resync finds any others.
 _STALE_MAX = const(64)
 _RESHAPED_MAX = const(32)  # `_reshaped` holds at most this many keys. One more key causes a resync.
-# Each call of `_publish_next` is a turn, and this many turns form a round. Changed values have
+# Each call of `_publish_next` is a turn, and `_TURNS` turns form a round. Changed values have
 # priority, except in the first two turns of a round.
 _TURNS = const(16)
 _BUSY_TURNS = const(4)  # While a write is in progress, a resync gets only every fourth turn.

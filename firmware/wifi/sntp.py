@@ -18,7 +18,8 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
 
 _NTP_PORT = const(123)
-# This delay doubles after each failure. RFC 4330 §10 forbids less than 15 s.
+# `_RETRY_MS` is the first delay before a retry. The delay doubles after each failure. RFC 4330 §10
+# forbids less than 15 s.
 _RETRY_MS = const(16_000)
 _EVERY_MS = const(3_600_000)
 _NTP_FIRST_S = const(3_944_678_400)  # FIRST_S, counted from 1900

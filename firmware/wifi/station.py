@@ -47,12 +47,13 @@ _SLOT_MS = const(400)
 # A probe lasts this long. It must be shorter than 120 ms, because the Wi-Fi driver then moves on to
 # the next channel.
 _PROBE_MS = const(80)
-# From this channel on, the driver scans passively: it only listens for the router's beacon.
+# `_FIRST_PASSIVE` is the first of the channels that the driver scans passively: it only listens for
+# the router's beacon.
 _FIRST_PASSIVE = const(12)
 _BEACON_MS = const(105)  # A router sends a beacon every 102.4 ms.
 _PROBE_POLL_MS = const(20)
 _POLL_MS = const(100)
-# A report is repeated at a random interval between this time and twice this time.
+# A report is repeated at a random interval between `_REPORT_MS` and twice `_REPORT_MS`.
 _REPORT_MS = const(1000)
 # A router may miss a probe, so a search begins with this many probes on the cluster's channel.
 _HOME_PROBES = const(4)
