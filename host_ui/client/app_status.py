@@ -69,20 +69,20 @@ class AppStatus:
     running_app: int
     # This is the cluster's current app, as far as this node knows.
     desired_app: int
-    # A rollback returns to this app. If there is no such app, this equals `desired_app`.
+    # `before` is the app to which a rollback returns. If there is none, it equals `desired_app`.
     before: int
     # This is the app that was last sent to the node.
     incoming_app: int
     # The node still needs the chunks of `incoming_app` that start at these offsets.
     missing: frozenset[int]
-    # If an app did not fit, this is the node's free flash. Otherwise it is 0.
+    # `free_kb` is the node's free flash if an app did not fit, and 0 otherwise.
     free_kb: int
     since_s: int
     # This is the file name of the running app. It is empty if no app runs.
     name: str
     # This is the error of the running app. It is empty if the app has no error.
     error: str = ""
-    # If a newer app failed and was rolled back, this is the newer app's error.
+    # `failed` is the error of a newer app that failed and was rolled back, if there was one.
     failed: str = ""
 
     @property

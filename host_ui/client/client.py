@@ -70,8 +70,8 @@ COLLECTOR_SILENT_MS = 5000
 COMMAND_TIMEOUT_MS = 5000
 # A leader that is in radio range sends at least one frame within this time.
 LEADER_SILENCE_MAX_MS = 250
-# Request numbers count up from a random first number. That number is below this limit, so that at
-# least half of the range remains for counting.
+# `FIRST_REQUEST_MAX` is the upper bound of the random number from which request numbers count up.
+# It leaves at least half of the range for counting.
 FIRST_REQUEST_MAX = 1 << 29
 # The secret number is stored in the low 4 bits of a frame's first byte (raft.wire).
 _SECRET_NUMBERS = 16
@@ -188,13 +188,14 @@ class Client:
 
         # The collector has delivered this many frames.
         self.frames = 0
-        # For each node that speaks another version of the protocol, this holds that version.
+        # `other_versions` maps each node that speaks another version of the protocol to that
+        # version.
         self.other_versions: dict[int, int] = {}
         # This maps each node id to the node's name, which is "" for an unnamed node.
         self.names = dict(names or {})
         self.leader: tuple[int, int] | None = None  # (term, node) of the current leader
         self._last_appender: tuple | None = None  # (sender, epoch, term) of the last AppendEntries
-        # At this time, a frame last showed that a leader exists.
+        # `_leader_alive_ms` is the time at which a frame last showed that a leader exists.
         self._leader_alive_ms = -REACHABLE_MS
 
         self._handshake = Handshake(self.codec, self._send, self._on_handshake)
@@ -516,7 +517,7 @@ class Client:
         is_from_node = message.src < FIRST_CLIENT_ID
         if is_from_node:
             # A node drops a frame whose secret number it does not know. So the client sends with
-            # the number that this node has just used.
+            # the number that the sender of `frame` has just used.
             self.codec.secrets.secret_number = frame[0] % _SECRET_NUMBERS
 
         # An AppendEntries reveals the leader, so its sender is noted even if it is dropped below.

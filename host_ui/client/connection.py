@@ -28,8 +28,8 @@ TICK_S = 0.01
 RETRY_MS = 100
 # A read that does not advance for this long moves to another node.
 FAILOVER_MS = 1500
-# `watch` uses a local copy of the store, and regularly confirms it with a linearizable read. The
-# interval between those reads is the timeout divided by this number.
+# `_CONFIRMATIONS` is how many times per timeout period `watch` confirms its local copy of the store
+# with a linearizable read.
 _CONFIRMATIONS = 5
 _OWN_CLOCK = "use the host's own clock"
 # These attributes of `cluster` exist only in an app. Each maps to the advice that a script gets if
@@ -101,11 +101,11 @@ class Connection(StoreApi):
         self._copy = store_of(b"")
         # This is the applied index of `_copy`. It is -1 before the first read.
         self._copy_index = -1
-        # At this time, a quorum last confirmed `_copy`.
+        # `_confirmed_ms` is the time at which a quorum last confirmed `_copy`.
         self._confirmed_ms = 0
         # This is the number of failed reads since `_confirmed_ms`.
         self._failures = 0
-        # At this time, a watcher last raised Unavailable.
+        # `_warned_ms` is the time at which a watcher last raised Unavailable.
         self._warned_ms = 0
         self._copy_task: asyncio.Task | None = None
 
@@ -251,7 +251,7 @@ class Connection(StoreApi):
         A failed read is repeated, on another node if possible. Raises Unavailable at the timeout.
         """
         end_ms = self._link.now_ms() + self._timeout_ms
-        # For each node on which a read has failed, this holds the time of the last such read.
+        # `failed` maps each node on which a read has failed to the time of the last such read.
         failed: dict[int, int] = {}
         while self._link.now_ms() < end_ms:
             node = self._node or self._best_node(failed)
@@ -356,7 +356,7 @@ class Connection(StoreApi):
         A node that is cut off from the leader keeps answering stale reads with old values. To
         detect this, some of the reads are linearizable.
         """
-        # For each node on which a read has failed, this holds the start of the last such read.
+        # `failed` maps each node on which a read has failed to the start of the last such read.
         failed: dict[int, int] = {}
         while True:
             level = LINEARIZABLE if self._is_confirmation_due() else STALE

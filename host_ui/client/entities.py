@@ -68,7 +68,8 @@ _LIGHT = Role(False, options={"stat_val_tpl": _ON_OFF})
 _OPENS = _SWITCH | {"pl_open": "ON", "pl_cls": "OFF", "stat_open": "ON", "stat_clsd": "OFF"}
 _LOCKS = _SWITCH | {"pl_lock": "ON", "pl_unlk": "OFF", "stat_locked": "ON", "stat_unlocked": "OFF"}
 _SLIDES = {"pos_tpl": _OR_ZERO, "pl_open": "100", "pl_cls": "0", "pl_stop": None}
-# A climate entity applies this one template to all of its topics.
+# `_HEATS` holds options of a climate entity, which applies the one template "val_tpl" to all of its
+# topics.
 _HEATS = {"modes": ["off", "heat"], "val_tpl": _OR_UNKNOWN}
 _TEMPLATES = " command_template value_template optimistic"
 

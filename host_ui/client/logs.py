@@ -22,19 +22,20 @@ ROUND_MS = 600
 POLL_MS = 50
 # A node that has been silent for this long is not polled.
 SILENT_MS = 3000
-# A node soon overwrites its output, so polls for output have priority. To rank the polls, this
-# delay is added to the due time of each poll for a crash log.
+# `_CRASH_WAITS_MS` is added to the due time of each poll for a crash log when the polls are ranked.
+# That gives priority to polls for output, which a node soon overwrites.
 _CRASH_WAITS_MS = 500
 # A node is polled more often for this long after its boot.
 _YOUNG_S = 3
-# A node begins a new epoch at each restart, but also every 12 days. If the node has been up for
-# less than this time, a new epoch is taken as a restart.
+# `_EPOCH_S` is the uptime below which a node's new epoch is taken as a restart. A node that has
+# been up for longer may have kept running, because a new epoch also begins every 12 days.
 _EPOCH_S = 86_400
 # A QUERY selects a log by one of these numbers.
 _OUTPUT = 0
 _CRASH_LOG = 1
 _OLD_CRASH_LOG = 2
-# This marker gives the time of the output that precedes it (Console.note_time).
+# `_TIME` matches a time marker, which gives the time of the output that precedes it
+# (Console.note_time).
 _TIME = re.compile(b"\x1e([0-9a-f]{1,8})\x1f")
 # This matches the end of a time marker whose beginning was lost in a gap.
 _CUT_TIME = re.compile(b"^[0-9a-f]{0,8}\x1f")
@@ -87,9 +88,9 @@ class _OutputReader(_Reader):
 
     def __init__(self, node: int, now_ms: int) -> None:
         super().__init__(node, _OUTPUT, now_ms)
-        # This text is held back until its line is complete and its time is known.
+        # `_text` is the output that is held back until its line is complete and its time is known.
         self._text = b""
-        # If output is missing before `_text`, this is the notice to show: GAP or EARLIER.
+        # `_gap_notice` is the notice to show if output is missing before `_text`: GAP or EARLIER.
         self._gap_notice = ""
         # This is True if output was missing before the last piece.
         self._had_gap = False

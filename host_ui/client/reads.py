@@ -62,8 +62,8 @@ AGAIN_MS = 300
 # Background polls may take this share of the airtime.
 AIRTIME_SHARE = 0.02
 REACHABLE_MS = 1000  # A node counts as reachable for this long after its last frame.
-# While the copy of a node's store is up to date, polls ask for these other parts of its state in
-# rotation.
+# `TURNS` lists the parts of a node's state that polls ask for in rotation, while the copy of the
+# node's store is up to date.
 TURNS = (APP_STATUS, MEMBERS, WEAR)
 
 # These are the reasons to poll a node, the most urgent first.
@@ -94,7 +94,7 @@ class KnownNode:
 
     boot: tuple[int, int]  # incarnation, epoch
     last_seen_ms: int = 0
-    # The node last reported this applied index and digest. The digest may be None.
+    # `reported` is the (applied index, digest) that the node last reported. The digest may be None.
     reported: tuple | None = None
     known: tuple | None = None  # (applied index, digest) of `store`
     store: tuple | None = None  # (applied index, {key: value})

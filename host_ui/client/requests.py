@@ -66,7 +66,8 @@ class Command:
     session: int = 0
     sequence: int = 0  # the write's sequence number in its session
     copies: int = 0  # number of transmissions
-    # When the write got its sequence number, this was the highest commit index known to the client.
+    # `after_index` is the highest commit index that the client knew when the write got its sequence
+    # number.
     after_index: int = 0
     # This counts the nodes that have been tried. A node that has restarted counts again.
     nodes_asked: int = 1
@@ -184,7 +185,8 @@ class Reading:
     part: int = STORE
     # This is True for a background poll, to which the airtime budget applies.
     is_poll: bool = False
-    # Each poll carries this payload. If `part` is STORE, `mirror` supplies the payload instead.
+    # `query` is the payload of each poll. If `part` is STORE, `mirror` supplies the payload
+    # instead.
     query: bytes = b""
     state: str = SENT
     # The type depends on `part`. For MEMBERS, each item is (id, incarnation, role, chip).
@@ -195,8 +197,8 @@ class Reading:
     reason: str = ""
     due_ms: int = 0
     copies: int = 0  # transmissions of the current query
-    # At this time, the read last received a key beyond `farthest`. At first it is the start of the
-    # read.
+    # `advanced_ms` is the time at which the read last received a key beyond `farthest`. At first it
+    # is the start of the read.
     advanced_ms: int = 0
     # This is the highest `mirror.cursor` that this read has reached.
     farthest: bytes = b""

@@ -42,8 +42,8 @@ class Route:
         self._port = port
         self._cluster = cluster if cluster and cluster.has_usb else None
         self._server: UsbServer | None = None
-        # At this time, the USB link last had a node. At first it is the time when the link was
-        # started.
+        # `_usb_ms` is the time at which the USB link last had a node. At first it is the time when
+        # the link was started.
         self._usb_ms = 0
         self._find_at_ms = 0
 

@@ -28,9 +28,9 @@ class Subscription:
         # This counts the datagrams of this host that the collector rejected.
         self.rejected = 0
         self.rejection = None  # the message for the last rejection
-        # If the nodes are simulated, this is the latest SimulationState.
+        # `state` is the latest SimulationState, if the nodes are simulated.
         self.state = None
-        # If the collector rejects the subscription itself, this is the message for the user.
+        # `denied` is the message for the user if the collector rejects the subscription itself.
         self.denied = None
         self._nonce = bytes(protocol.NONCE_SIZE)
         # This is the sequence number of the last datagram that this host signed.
@@ -39,7 +39,7 @@ class Subscription:
         self._acked_number = 0
         self._due_ms = 0
         self._ticks_ms = 0
-        # The collector reported this total of dropped frames in its last WELCOME.
+        # `_dropped_total` is the total of dropped frames in the collector's last WELCOME.
         self._dropped_total: int | None = None
         self._sequence = None
         self.use_secret(secret)

@@ -26,8 +26,8 @@ _QUARTERS = (END_S - FIRST_S) // QUARTER_S
 # A day has this many quarters of an hour. No zone changes its offset twice in one day.
 _QUARTERS_PER_DAY = 96
 _PERIOD_MAX = 0xFFFF
-# Dates are computed as offsets from this date, because `fromtimestamp` fails for times after 2038
-# on a 32-bit host.
+# `_EPOCH` is the start of Unix time. Dates are computed as offsets from it, because `fromtimestamp`
+# fails for times after 2038 on a 32-bit host.
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 

@@ -12,7 +12,7 @@ BACK = "back"
 # Such an event reports an error in a node's app, or warns that memory is low.
 FAILURE = "app"
 ALARM = "alarm"
-# Such an event comes from this host. It reports a command's result or an injected fault.
+# A `NOTE` event comes from this host. It reports a command's result or an injected fault.
 NOTE = "note"
 
 FIELDS = ("type", "node")  # A user can filter events by these fields.
@@ -49,5 +49,5 @@ class Mark:
     # `is_notable` is False for routine frames: a heartbeat, an ack that reports no progress, a
     # RESULT that only says ACCEPTED, and the frames of a pre-vote.
     is_notable: bool
-    # If this is one hop of a relayed frame, `author` is the node that created the frame.
+    # `author` is the node that created the frame, if the mark shows one hop of a relayed frame.
     author: int | None = None

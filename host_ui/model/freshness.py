@@ -29,7 +29,7 @@ class Freshness:
 
     def __init__(self) -> None:
         self.is_behind = False
-        # The store has every write that was committed by this time.
+        # `_current_ms` is the time up to which the store is known to have every committed write.
         self._current_ms: int | None = None
         # The goal is a pair of a time and the commit index at that time.
         self._goal: tuple[int, int] | None = None

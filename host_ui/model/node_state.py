@@ -21,8 +21,8 @@ ROLE_SIGNS = {
 }
 DISTANT = "far from host"  # This text replaces the role of a node that `is_distant`.
 
-# A node with less free heap than this is low on memory. A burst of writes can take this much extra
-# heap, and the node would then stop its app.
+# `LOW_MEMORY_KB` is the free heap below which a node is low on memory. A burst of writes can take
+# that much extra heap, and the node would then stop its app.
 LOW_MEMORY_KB = 3
 LOW_MEMORY = "%s is low on memory: at times, only %d KB were free for its app"
 YEARS_LOW = 2  # Users are warned if the flash would wear out within this many years.
@@ -73,10 +73,10 @@ class NodeState:
     role: int | None = None
     votes: bool = True  # False for a learner
     is_member: bool = True
-    # The node's election timer expires at this time.
+    # `election_at_ms` is the time at which the node's election timer expires.
     election_at_ms: int | None = None
     term: int | None = None
-    # The node voted for this candidate in `term`. NOBODY means that it has not voted.
+    # `vote` is the candidate that the node voted for in `term`, or NOBODY if it has not voted.
     vote: int | None = None
     leader: int | None = None
     log: ObservedLog | None = None
@@ -110,7 +110,8 @@ class NodeState:
     app: str | None = None
     # This is the app's error. It is empty if the app has no error.
     app_error: str | None = None
-    # The node has received this much of an incoming app. It is None if no app is being transferred.
+    # `percent` is how much of an incoming app the node has received. It is None if no app is being
+    # transferred.
     percent: int | None = None
     # This is empty if the node has no name.
     name: str = ""

@@ -35,7 +35,8 @@ from raftnow.raft.message import Message
 SUFFIX = ".raftlog"
 VERSION = "recording 3"
 HEADER_MAX = 1000  # bytes
-# This is about 2,000 years. `datetime` cannot show much later times.
+# `MS_MAX` bounds the times in a recording to about 2,000 years, because `datetime` cannot show much
+# later times.
 MS_MAX = 1 << 46
 
 # Prefixes of special notes: an injected fault, what a lesson shows, and its three kinds of step.

@@ -39,12 +39,12 @@ from raftnow.raft.message import STALE
 KEEP_MS = 600_000
 # At this interval, the leader is asked whether it still gets frames from the silent nodes.
 NEIGHBOURS_MS = 2000
-# This limit bounds the memory, as each line takes about 200 bytes.
+# `LINES_MAX` limits the lines that are kept, because each takes about 200 bytes of memory.
 LINES_MAX = 250_000
 # At first, checkpoints are this many items apart. The distance doubles whenever there are too many
 # checkpoints.
 CHECKPOINT_EVERY = 1000
-# This limit bounds the memory, as each checkpoint takes about 200 KB.
+# `CHECKPOINTS_MAX` limits the checkpoints that are kept, because each takes about 200 KB of memory.
 CHECKPOINTS_MAX = 250
 EVENTS_MAX = 100_000
 
@@ -167,12 +167,13 @@ class Live(History):
         self._writers = []
         self._keep_ms = keep_ms
         self._now_ms = now_ms
-        # From this time on, the leader's neighbour table may be read again.
+        # `_neighbours_ms` is the earliest time at which the leader's neighbour table may be read
+        # again.
         self._neighbours_ms = now_ms
         self._freshness = Freshness()
         # This is True while no node is reachable.
         self._has_lost_contact = False
-        # This note is added when nodes become reachable again.
+        # `_recovery_note` is the text of the note to add when nodes become reachable again.
         self._recovery_note = ""
 
     @property

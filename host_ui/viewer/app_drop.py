@@ -31,7 +31,8 @@ class AppDrop:
         self._push = None
         self._name = ""
         self._number = 0
-        # At this time, the nodes are polled for their app status.
+        # `_poll_ms` is the time at which to poll the nodes for their app status, or None if no poll
+        # is planned.
         self._poll_ms = None
         # This is the last time at which there was a leader.
         self._leader_seen_ms = 0

@@ -31,7 +31,7 @@ GROUPS = (("store",), ("logs", "nodes"), ("events", "plot", "frames"))
 AT_FIRST = ("store", "logs", "events")
 # The panels on the right are this many px wide.
 WIDTH = 620
-# In a lesson, the panels on the right have this width instead.
+# `LESSON_WIDTH` replaces `WIDTH` in a lesson.
 LESSON_WIDTH = 740
 # These panels lie below the nodes. Each maps to its height in px.
 BELOW = {"timeline": 200, "output": 130}

@@ -22,7 +22,7 @@ MARKS_MAX = 600  # If there are more marks, the oldest are dropped.
 BROADCAST_SHARE = 0.85  # The mark of a broadcast travels only this share of the way.
 STANDS_AT = 0.5  # If animation is off, a mark stands still at this fraction of its path.
 REACH = 4.5  # the radius of a mark in px
-# A mark fades out over this last fraction of its path.
+# `FADING` is the fraction at the end of a mark's path over which the mark fades out.
 FADING = 0.25
 
 

@@ -93,7 +93,7 @@ class TopologyView(QWidget):
         self.selected = None  # id of the selected node
         # Marks are not clickable at full speed, where a user could only hit them by accident.
         self.are_marks_clickable = False
-        # This notice is shown while the view is in the past.
+        # `past` is the notice that is shown while the view is in the past.
         self.past: str | None = None
         self.painted = 0  # number of repaints
 

@@ -63,7 +63,7 @@ class Presenter:
         self._run_scenario = run_scenario
         self._simulated = SimulationControl(link)
         self._actions = NodeActions(live, link.client, self._simulated)
-        # The results of these commands have not been reported yet.
+        # `_commands` holds the commands whose results have not been reported yet.
         self._commands: list[Command] = []
         # These notices are still to be shown to the user. Each is a pair of a kind and a text.
         self._notices: list[tuple[str, str]] = []

@@ -18,8 +18,8 @@ pytestmark = pytest.mark.slow
 
 HEAP = json.loads(measure.RESULTS.read_text())
 HEAP_SLACK_BYTES = 256
-# A time may differ from the published time by this fraction. Merely moving code affects its speed,
-# because other functions then share a line of the emulated flash cache.
+# `TIME_SLACK` is the fraction by which a time may differ from the published time. Merely moving
+# code affects its speed, because other functions then share a line of the emulated flash cache.
 TIME_SLACK = 0.05
 # The load gets more slack, because it differed by over 5 % between five orderings of the same
 # modules.

@@ -116,7 +116,8 @@ def test_heal_ends_the_faults_of_other_clients_and_their_views_show_that(demo):
         SimulationControl(link).part([[1], [2, 3]])
         presenter.execute(["fault", "mute 2 1%"])
         wait(lambda: model.followers() == [2, 3] and active_faults(model, link.now_ms()))
-        # Ask for the faults at this fixed time, so that the mute cannot vanish by merely expiring.
+        # `began_ms` is the fixed time for which the last line asks for the active faults, so that
+        # the mute cannot vanish by merely expiring.
         began_ms = link.now_ms()
         # The command line is another client. Its `heal` must end both faults in this viewer too.
         output_of("fault", "heal", on=demo)

@@ -17,7 +17,8 @@ from rigs.docs import tables
 from tests.docs.documents import DOCUMENTS, python_files
 from tests.support.demo_cluster import DemoCluster
 
-# The code on this page needs a third-party driver, so test_real_project.py tests it.
+# `TESTED_ELSEWHERE` is the page that test_real_project.py tests, because its code needs a
+# third-party driver.
 TESTED_ELSEWHERE = "a-real-project.md"
 PAGES = [page for page in DOCUMENTS if python_files(page) and page.name != TESTED_ELSEWHERE]
 # Each documented app that has no test of its own sets one of these keys.

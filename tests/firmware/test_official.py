@@ -24,7 +24,8 @@ LEAD_MS = 1000
 # Some tests keep whole flash chips in memory.
 HEAP_BYTES = 4 << 20
 ARGUMENTS_AT = 0x20000000
-# These tests take 6 seconds or more each in the emulated processor, so they are left out.
+# `SLOW` names the portable tests that are left out because each takes 6 seconds or more in the
+# emulated processor.
 SLOW = {
     "acks",
     "cluster",
@@ -46,12 +47,13 @@ SLOW = {
     "settings",
     "snapshot",
 }
-# These tests need files or sockets, which the emulator lacks.
+# `FILES` names the portable tests that need files or sockets, which the emulator lacks.
 FILES = {"gateway", "gateway_entities", "gateway_faults", "crashes"}
-# These tests need floats, for which the emulator lacks the chip's ROM functions.
+# `FLOATS` names the portable tests that need floats, for which the emulator lacks the chip's ROM
+# functions.
 FLOATS = {"cluster_arguments"}
 
-# The modules of the simulator and the rigs that these tests import.
+# `STAND_INS` lists the modules of the simulator and the rigs that the portable tests import.
 STAND_INS = [
     "raftnow/tools/__init__.py",
     "raftnow/tools/sim/__init__.py",

@@ -30,7 +30,7 @@ class Home:
 
     poll_ms = 10
     round_trip_ms = 0
-    # A Home also acts as the connection's GatewayWriter, through this attribute and `write`.
+    # `result` and `write` let a Home also act as the connection's GatewayWriter.
     result = COMMITTED
 
     def __init__(self, entities: dict) -> None:

@@ -320,7 +320,8 @@ def test_collector_rate_limits_answers_to_a_replayed_discover():
         collector.on_frame(discovers[0])
         world.run(4)
 
-    # In this second, the collector may answer at once and then every 40 ms.
+    # `answers_max` is the most answers that the collector may send in the second simulated above:
+    # one at once, and then one every 40 ms.
     answers_max = 1 + 1000 // 40
     announcements = 1
     assert 1 <= len(sent) <= answers_max + announcements

@@ -22,8 +22,8 @@ from tests.support.cli import run_cli
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
-# A virtual board's heap is three times a chip's, so any app that the radio can carry would fit.
-# This patch makes apps seem far larger.
+# `HEAVY_CODE` is a patch that makes apps seem far larger. Without it, any app that the radio can
+# carry would fit, because a virtual board's heap is three times a chip's.
 HEAVY_CODE = """
 from raftnow.firmware.apps import app_files
 app_files.loaded_bytes = lambda size: 200 * size

@@ -7,11 +7,12 @@ from typing import NamedTuple
 
 from raftnow.firmware.board import usb_tap
 
-# The tap is the part of the firmware that forwards frames over USB. It counts as silent after this
-# long. A working tap sends its state three times in this period.
+# `SILENT_MS` is how long the tap may send nothing before it counts as silent. The tap is the part
+# of the firmware that forwards frames over USB. A working tap sends its state three times within
+# `SILENT_MS`.
 SILENT_MS = 800
-# A KNOCK is a byte that the tap acknowledges, for flow control. An idle host sends a KNOCK at this
-# interval.
+# `_KNOCK_MS` is the interval at which an idle host sends a KNOCK. A KNOCK is a byte that the tap
+# acknowledges, for flow control.
 _KNOCK_MS = 100
 _UNACKNOWLEDGED_MS = 300  # After this long, the KNOCKs in flight count as lost.
 _SEGMENT_BYTES = 62  # At most this many bytes are sent before each KNOCK.
@@ -85,7 +86,7 @@ class Line:
         """Return the bytes to write now. Their number is limited to fit the node's input buffer."""
         data = b""
         if now_ms - self.heard_ms >= SILENT_MS and not self._has_probed:
-            # The node has gone silent. If the board is at the REPL, it will echo this probe.
+            # The node has gone silent. If the board is at the REPL, it will echo _ECHO_PROBE.
             self.node = None
             self._has_probed = True
             data += _ECHO_PROBE

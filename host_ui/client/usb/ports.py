@@ -223,7 +223,7 @@ def _try_want(name: str) -> BinaryIO | None:
 
 def is_wanted(name: str) -> bool:
     """Return True if a command is waiting to claim the port `name`."""
-    # A waiting command holds this lock, so the attempt to take it fails.
+    # `lock` is None if a command is waiting, because that command holds the port's "wanted" lock.
     lock = _try_want(name)
     if lock is not None:
         lock.close()

@@ -21,9 +21,10 @@ _CLAIMS_MS = 100
 _SEARCH_MS = 400
 # If opening a port has restarted its board, the board gets this long to boot.
 _BOOT_MS = 3000
-# If a port was opened but its board could not serve as the link, it is tried again after this time.
+# `_RETRY_MS` is the wait before a port is tried again, if it was opened but its board could not
+# serve as the link.
 _RETRY_MS = 2000
-# These times apply while one node serves as the link, and a better node is sought.
+# The three `_BETTER_` times apply while one node serves as the link, and a better node is sought.
 _BETTER_SEARCH_MS = 1000  # This is longer than an election takes.
 _BETTER_SILENT_MS = 3000
 _BETTER_RETRY_MS = 60_000

@@ -11,7 +11,8 @@ from rigs.rng import Rng
 from tests.portable.app_nodes import TURN_MS, Nodes, together
 from tests.portable.network import raises
 
-# The documentation of `has_quorum` promises this bound.
+# `QUORUM_BOUND_MS` is the time within which `has_quorum` notices a lost quorum, as its
+# documentation promises.
 QUORUM_BOUND_MS = 2000
 
 

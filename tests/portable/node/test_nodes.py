@@ -12,7 +12,8 @@ from rigs.rng import Rng
 from tests.portable import testbed as testbeds
 from tests.portable.network import make_message, raises
 
-# The documentation of `Node.online` promises this bound.
+# `ONLINE_BOUND_MS` is the time within which `Node.online` reflects a change, as its documentation
+# promises.
 ONLINE_BOUND_MS = 4000
 NAMES = {1: "shed", 2: "K\u00fcche", 4: "x" * NAME_MAX_BYTES}
 

@@ -20,8 +20,8 @@ from tests.portable.testbed import Testbed
 
 LATE_MS = 300
 CLIENT_LATE_MS = 2000
-# This allows for the longest election timeout, one heartbeat interval for the pre-vote, and another
-# for the vote.
+# `ELECTED_MS` is the time allowed for an election: the longest election timeout, one heartbeat
+# interval for the pre-vote, and another for the vote.
 ELECTED_MS = 450
 BEAT_MS = 50
 OWN_EPOCH = 7  # the current epoch of node 1

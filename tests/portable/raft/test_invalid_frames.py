@@ -108,7 +108,7 @@ def test_entries_with_decreasing_or_future_terms_are_rejected():
 def test_implausibly_high_term_is_ignored():
     network = with_committed_write()
     raft = network[2]
-    # By this time, the lease grant has expired, and the leader counts as lost.
+    # `now_ms` is so late that the lease grant has expired, and the leader counts as lost.
     now_ms = network.now_ms + 10_000
 
     # The node is in term 1. It accepts a term that is at most 2**24 higher than its own.

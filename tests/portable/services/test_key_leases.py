@@ -249,7 +249,7 @@ def test_a_removed_node_cannot_keep_its_lock():
 
 
 def test_tokens_of_a_recovered_cluster_exceed_every_log_index():
-    # For comparison, this is a token of a cluster that was never recovered.
+    # For comparison, `held` has a token of a cluster that was never recovered.
     held = HeldLock()
     assert 0 < held.claim.token < codes.COUNTER_LIMIT
 

@@ -20,7 +20,7 @@ from rigs.bench.router import LAYOUTS, Home, router_lock_failover, router_outage
 from rigs.fuzz import campaign
 from rigs.wifi import GATEWAY_SETTINGS, Wifi, keep_own_lock
 
-# Setting the router to this channel switches it off.
+# `NO_ROUTER` is the channel number that switches the router off.
 NO_ROUTER = 0
 
 
