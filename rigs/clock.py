@@ -41,7 +41,7 @@ _JOIN_S = 0.005
 _IDLE_US = 10_000
 # If the real-time clock falls behind the host's clock, it catches up by at most this much.
 _LAG_US = 50_000
-# A clock starts at a random time between day 13 and day 51. This range covers every value of a
+# A clock starts at a random time between day 13 and day 51. `_STARTS_US` covers every value of a
 # 30-bit millisecond counter, which wraps every 12.4 days.
 _STARTS_US = range(1 << 40, 1 << 42)
 # At simulated time 0, `time.time_ns` returns the start of the year 2026.
@@ -94,7 +94,7 @@ class Clock:
     def __init__(self) -> None:
         self.now_us = random.SystemRandom().choice(_STARTS_US)
         self.lock = threading.RLock()
-        # This is the thread whose turn it is.
+        # `_thread_id` identifies the thread whose turn it is.
         self._thread_id = threading.get_ident()
         self._waiting: list[Task | _Waiter] = []
         self._due: deque[Task | _Waiter] = deque()

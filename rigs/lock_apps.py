@@ -9,7 +9,7 @@ from textwrap import indent
 OUTPUT = 5
 # An app prints this if its output is already on when the app starts.
 LEFT_ON = "was still on"
-# This call blocks the node, as a TLS handshake does. A call of time.sleep would not.
+# `BLOCK` is a call that blocks the node, as a TLS handshake does. A call of time.sleep would not.
 BLOCK = "time.sleep_us(20_000_000)"
 
 _APP = """\

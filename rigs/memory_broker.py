@@ -125,7 +125,7 @@ class MemoryBroker(MemoryNetwork):
         # This lists the unacknowledged messages, each as (packet id, topic, payload).
         self._unacked = []
         self._packet_id = 0
-        # The session ends at this time, unless the client is connected.
+        # `_expires_ms` is the time at which the session ends, unless the client is connected.
         self._expires_ms = -1
 
     def connect(self, router: object, host: str, port: int, is_udp: bool) -> "_Datagrams | _Stream":

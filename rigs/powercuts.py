@@ -136,7 +136,7 @@ class JournalUser:
         self._report = report
         self._journal = Journal(storage)
         self._spool = storage.spool
-        # This snapshot is being written to the spool.
+        # `_in_transit` holds the snapshot that is being written to the spool.
         self._in_transit = b""
         # The chunks at these offsets are not in the spool yet.
         self._missing = []

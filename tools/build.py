@@ -23,7 +23,8 @@ FOLDERS = ("raft", "firmware", "collector")  # folders with code for boards
 # Boards do not get these files. Only type checkers need the interfaces, and only programs that use
 # the Raft core as a library need RawNode.
 HOST_ONLY = ("interfaces.py", "raw_node.py")
-# This file only exports RawNode, which boards lack, so boards get an empty file instead.
+# `_LIBRARY` names a file that only exports RawNode, which boards lack, so boards get an empty file
+# instead.
 _LIBRARY = "/raftnow/raft/__init__.py"
 
 # This is the optimization level of mpy-cross. Any higher level removes assertions, which are the
@@ -31,12 +32,13 @@ _LIBRARY = "/raftnow/raft/__init__.py"
 _LEVEL = "-O0"
 # Constants of these types are inlined.
 _LITERALS = (int, str, bytes, tuple)
-# This statement replaces the docstring of a module or class, to save heap. It deletes the names
-# that MicroPython has defined by then: `__name__` and `__file__` in a module, or `__module__` and
-# `__qualname__` in a class. Only packages need these names; tracebacks and `type(x).__name__` work
-# without them.
+# `_FORGET_NAMES` is the statement that replaces the docstring of a module or class, to save heap.
+# It deletes the names that MicroPython has defined by then: `__name__` and `__file__` in a module,
+# or `__module__` and `__qualname__` in a class. Only packages need these names; tracebacks and
+# `type(x).__name__` work without them.
 _FORGET_NAMES = "locals().clear()"
-# `raftnow measure` runs this script on a board that has been flashed before.
+# `_MEASURE_SCRIPT` is the script that `raftnow measure` runs on a board that has been flashed
+# before.
 _MEASURE_SCRIPT = pathlib.Path(__file__).parent / "boards" / "measure_on_board.py"
 # If a module must keep at least this many constants by name, they are looked up by the
 # `__getattr__` in _TABLE. If there are fewer, they stay global variables, because a few variables
@@ -102,7 +104,7 @@ def inlined_sources(
         ValueError: An inlined name is also a variable, an argument or the like.
     """
     sources = {path: file.read_bytes() for path, file in firmware_files(root).items()}
-    # Boards lack the RawNode that this file exports, so they get an empty file.
+    # Boards lack the RawNode that `_LIBRARY` exports, so they get an empty file.
     sources[_LIBRARY] = b""
     text = b"\n".join([_MEASURE_SCRIPT.read_bytes(), *scripts]).decode()
     mentioned = frozenset(re.findall(r"\b[A-Z][A-Z0-9_]*\b", text))

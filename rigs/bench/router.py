@@ -18,7 +18,8 @@ from rigs.wifi import GATEWAY_SETTINGS, ROUTER_OFF, Wifi, keep_own_lock
 
 LAYOUTS = ("three", "two of three", "three in a row", "nine")
 _TTL_MS = default_ttl_ms(Settings())
-# Once the router is off, all nodes notice the loss and begin to search within this time.
+# `_NOTICED_MS` is the time within which all nodes notice that the router is off, and begin to
+# search.
 _NOTICED_MS = LOSS_MS + 4000
 _SETTLE_MS = 6000
 

@@ -128,7 +128,8 @@ class MeasuredChip(OfficialInterpreter):
         # This counts the marks: the calls with which the chip reports that a kind of work begins or
         # ends.
         self._marks = 0
-        # Each mark itself takes this many instructions, which are subtracted from the work.
+        # `_mark_instructions` is the number of instructions that a mark itself takes. They are
+        # subtracted from the work.
         self._mark_instructions: float | None = None
         self._writers = 0
         # This many writes have been answered, but have not yet returned to the app.

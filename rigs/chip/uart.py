@@ -25,7 +25,7 @@ class _Wire:
     def __init__(self) -> None:
         # Each item is a pair of an arrival time and the byte that arrives then.
         self._bytes: deque[tuple[float, int]] = deque()
-        # At this time, the last queued byte arrives and the line becomes idle.
+        # `idle_us` is the time at which the last queued byte arrives and the line becomes idle.
         self.idle_us = 0.0
 
     def send(self, data: bytes, now_us: float) -> None:

@@ -194,7 +194,7 @@ class Everyday(Workload):
 class Snapshots(Workload):
     """Packing, saving, sending and installing snapshots, while the store fills up."""
 
-    # This heap is larger, because a board's heap would grow for large objects.
+    # `heap_bytes` is larger in this workload, because a board's heap would grow for large objects.
     heap_bytes = 320 * 1024
 
     def _play(self) -> Script:

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 CHROMIUM = os.environ.get("CHROMIUM") or shutil.which("chromium") or shutil.which("google-chrome")
 _DISABLED_FEATURES = ("quic", "background-networking", "component-update", "sync", "gpu")
 APP = ROOT / "examples" / "lamp.py"
-# A browser runs in real time. This timeout is generous, so that a slow host does not trigger it.
+# `WAIT_MS` is a generous timeout, because a browser runs in real time and the host may be slow.
 WAIT_MS = 120_000
 # This maps the file name of each screenshot to its width, its height and the part of the web UI
 # that it shows.

@@ -49,7 +49,7 @@ _ROUNDS = 4
 # A leader must bring a follower up to date within this many round trips.
 _EXCHANGES = 6
 _ALL = (1 << len(NODES)) - 1  # an ack mask with a bit for every node
-# This time, in ms, is longer than any timeout.
+# `_LONG` is a time, in ms, that is longer than any timeout.
 _LONG = 1_000_000
 
 # States consist of plain tuples, because `marshal` cannot serialize named ones.
@@ -116,7 +116,7 @@ class StateSpace:
             core.start(-_LONG)
         self._checker = _StepChecker(self.cores)
         self._message = Message()
-        # An ack answers the AppendEntries with this sequence number.
+        # `_seq` is the sequence number of the AppendEntries that an ack answers.
         self._seq = 1
         # This holds a hash of each (leader, follower) pair that check_progress() has tried.
         self._checked_pairs = set()

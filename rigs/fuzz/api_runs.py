@@ -75,7 +75,8 @@ _CONTENTION_MS = 6000
 _JUMP_MS = 1000
 # The cluster clock gets this long to settle, because a correction may pause it for a second.
 _CLOCK_SETTLES_MS = 2000
-# This allows for the delay of a frame and for the drift during a few heartbeats.
+# `_CLOCK_ERROR_MS` is how far the cluster clocks of two nodes may differ. It allows for the delay
+# of a frame and for the drift during a few heartbeats.
 _CLOCK_ERROR_MS = 25
 _SET_TIME_S = 5  # the mean time between two calls of `set_time` in the cluster
 _EPHEMERAL_S = 2
@@ -83,8 +84,8 @@ _EPHEMERAL_S = 2
 _QUORUM_MS = 2000
 _ONLINE_MS = 4000
 _ELECTION_MS = 3000
-# A new time of day must reach all nodes within this limit. It travels from a follower to the
-# leader, and from there to the others, with a delay before each hop. The limit allows for two
+# A new time of day must reach all nodes within `_SPREAD_MS`. The time travels from a follower to
+# the leader, and from there to the others, with a delay before each hop. The limit allows for two
 # attempts, because frames can collide.
 _SPREAD_MS = 15_000
 

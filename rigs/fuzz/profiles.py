@@ -21,7 +21,8 @@ from rigs.fuzz.runs import FaultRun, Plan, Run, Setup
 
 FAULTS_S = 30
 _LARGE = (12, 16, 20)
-# These clusters are small, because the cost of a run is quadratic in the number of nodes.
+# `_CHEAP` lists cluster sizes. They are small, because the cost of a run is quadratic in the number
+# of nodes.
 _CHEAP = (3, 5, 3)
 
 

@@ -67,7 +67,7 @@ class RouterFaults(HealthyRun, Observer):
         self._writes = 0
         # This is the node that must remain the leader.
         self._leader = NOBODY
-        # This is the ephemeral keys that have been seen.
+        # `_sensors` holds the ephemeral keys that have been seen.
         self._sensors: set[str] = set()
         self.kinds = [kind for kind in _LOADS if random.random() < 0.5]
         self.kinds += random.choice(([], [], ["crashes"], ["crashes", "isolation"]))

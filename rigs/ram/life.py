@@ -124,7 +124,7 @@ def _build(case: Case) -> tuple[bytes, dict[str, bytes]]:
         (folder / "both.py").write_text(_BOTH)
         for module, path in ("load", APP), ("other", case.also_runs):
             source = path.read_text().replace("def main", "def run")
-            # The build has inlined this constant, so an app on the chip cannot import it.
+            # The build has inlined `STACK_BYTES`, so an app on the chip cannot import it.
             source = source.replace(
                 "from raftnow.firmware.apps.run import STACK_BYTES", f"STACK_BYTES = {STACK_BYTES}"
             )
@@ -193,14 +193,15 @@ class _Life(Workload):
         self._case = case
         self._next_write_ms: float | None = None  # the time of the peers' next write
         self._due_us = 0
-        # The board's logs are next read at this time.
+        # `_next_poll_ms` is the time at which the board's logs are next read.
         self._next_poll_ms = 0.0
         self._polls = 0
         self._has_sent_output = False
         self._acked_index = 0  # the board's applied index
         # This is the lowest free memory that the board has reported.
         self._lowest_kb = 0
-        # This peer's frames reach the board only through a relay node.
+        # `_out_of_range` is the id of the peer whose frames reach the board only through a relay
+        # node.
         self._out_of_range = codes.NOBODY
         # The board has sent frames of these types.
         self._sent_types = set()
@@ -363,7 +364,7 @@ class _Life(Workload):
         message = self._world.message_of(frame)
         if message is not None and message.type == codes.ACK:
             self._acked_index = message.applied_index
-            # The high byte of this field is one more than the lowest free memory in KB.
+            # The high byte of `message.heap` is one more than the lowest free memory in KB.
             self._lowest_kb = (message.heap >> 8) - 1
         if message is not None and message.type == frame_types.STATUS and message.part == LOGS:
             # The app prints lines of dashes, so this frame carries the app's output.

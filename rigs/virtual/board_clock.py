@@ -84,7 +84,7 @@ class BoardClock:
         self._replace(_libc.getrandom, self._getrandom, c_ssize_t, c_void_p, c_size_t, c_uint)
 
         self._await_turn()
-        # The board's last sleep ended at this time.
+        # `_slept_us` is the time at which the board's last sleep ended.
         self._slept_us = self._now_us
         # SIGPROF marks the end of a time slice. It is blocked, so that only the new thread's
         # `sigwait` receives it.

@@ -32,9 +32,10 @@ SLICE_US = 20_000
 _REBOOT_US = 200_000
 # Input and output that could not be delivered are tried again after this time.
 _RETRY_US = 1000
-# This heap has room for both the heap of a chip and the fake modules.
+# `_HEAP` sets a heap size that has room for both the heap of a chip and the fake modules.
 _HEAP = "heapsize=1M"
-# This command leaves the REPL with the globals of boot.py and main.py, and no others.
+# `_START` is the command that starts a board. It leaves the REPL with the globals of boot.py and
+# main.py, and no others.
 _START = "__import__('startup').main(globals())"
 # MicroPython's prompt in raw mode, and in normal mode.
 _IS_RAW = b"raw REPL"
@@ -103,7 +104,7 @@ class VirtualBoard:
         self._terminal = -1
         # This is the file descriptor of the socket to the board's clock (board_clock.py).
         self._channel = -1
-        # This input has not reached the terminal yet.
+        # `_typed` holds the input that has not reached the terminal yet.
         self._typed = b""
         # This is True while the board is starting and boot.py has not begun yet.
         self._is_booting = False
@@ -118,13 +119,13 @@ class VirtualBoard:
         self._wlan = None
         self._cause = "power"
         self._watchdog_us = NEVER  # the watchdog's timeout
-        # The watchdog resets the board at this time.
+        # `_watchdog_due` is the time at which the watchdog resets the board.
         self._watchdog_due = NEVER
-        # After a reset, the board starts again at this time.
+        # `_reboots_at` is the time at which the board starts again after a reset.
         self._reboots_at = NEVER
-        # The process gets its next turn at this time.
+        # `_wakes_at` is the time at which the process gets its next turn.
         self._wakes_at = NEVER
-        # A pending Ctrl-C is raised no later than this time.
+        # `_interrupts_at` is the latest time at which a pending Ctrl-C is raised.
         self._interrupts_at = NEVER
         self._started_at = 0
         self._stalled_until = 0

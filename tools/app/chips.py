@@ -30,7 +30,7 @@ WIFI_APP_KB = Heap(17, 6)
 # This budget applies on a node that may be the MQTT gateway.
 GATEWAY_APP_KB = Heap(9, 2)
 # The worst case normally has eight tasks that write at once. Eight do not fit into a gateway's
-# heap, so its worst case has only this many.
+# heap, so its worst case has only `GATEWAY_TASKS` tasks.
 GATEWAY_TASKS = 4
 # This is the worst-case budget in a cluster of 15 nodes instead of five.
 LARGE_APP_KB = 8
@@ -74,8 +74,9 @@ MODELS = {
     "ESP32-C5": Model(152),
     "ESP32-C6": Model(222, has_tls=True),
 }
-# PSRAM has megabytes, but a garbage collection of so large a heap is slow enough to disturb
-# elections. This model adds only 133 KB. On an emulated S3, an app gained at least that much.
+# `PSRAM` models a chip with PSRAM as an S3 with only 133 KB more heap. On an emulated S3, an app
+# gained at least that much. PSRAM has megabytes, but a garbage collection of so large a heap is
+# slow enough to disturb elections.
 PSRAM = Model(MODELS["ESP32-S3"].heap_kb + 133, has_tls=True)
 
 

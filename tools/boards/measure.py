@@ -21,9 +21,9 @@ from raftnow.tools.image import images
 from raftnow.tools.sim.timing import model, probes
 
 CODE = pathlib.Path(__file__).with_name("measure_on_board.py")
-# This script sets up the board's own node as a boot does, but does not run it. Memory is measured
-# in this state. Measuring it after the benchmarks would distort the figures, because the benchmarks
-# make the heap grow into memory that Wi-Fi could use.
+# `_START_NODE` is a script that sets up the board's own node as a boot does, but does not run it.
+# Memory is measured in this state. Measuring it after the benchmarks would distort the figures,
+# because the benchmarks make the heap grow into memory that Wi-Fi could use.
 _START_NODE = """
 import esp32, gc, machine
 from raftnow.firmware.board import start

@@ -33,7 +33,7 @@ _MARK = b"raftnow measure"
 # The receive buffer holds all frames of one `send`, so the receiver need not keep pace.
 _RXBUF_BYTES = 16_384
 _QUEUE_MAX = 16  # frames in the transmit queue
-# The board gives up on a stalled radio after this time, before the host gives up on the board.
+# The board gives up on a stalled radio after `_STALLED_MS`, before the host gives up on the board.
 _STALLED_MS = 8000
 _CONFIG = {"cluster": "measure", "secret": "00" * 16, "voters": [1, 2]}
 # The clock that the two nodes share advances in steps of this length.

@@ -207,7 +207,8 @@ def restore(link: Link, wanted: Values, on_progress: Callable[[], object]) -> No
         LinkError: The cluster is unreachable or has no leader.
         UserError: The store could not be read, or still differs after ROUNDS rounds.
     """
-    # The final error gives this reason, unless a failed write replaces it with another.
+    # `why` is the reason that the final error gives, unless a failed write replaces it with
+    # another.
     why = "another client is writing the same keys"
     for _ in range(ROUNDS):
         _, present = read(link)

@@ -77,7 +77,7 @@ class BrowserDemo:
         )
         self._live = Live(network_name, self._link.now_ms())
         self._presenter = Presenter(self._link, self._live, run_scenario)
-        # The next view state is due at this time.
+        # `_refresh_s` is the time at which the next view state is due.
         self._refresh_s = 0.0
 
     def about(self) -> str:

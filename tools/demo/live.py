@@ -35,7 +35,7 @@ SPEED_MAX = 10.0
 # simulated time therefore falls behind.
 STEP_MAX_MS = 50
 _RETRY_MS = 500
-# Within this time, an app stops and its last write is committed.
+# `_STOPS_MS` is the time within which an app stops and its last write is committed.
 _STOPS_MS = 100
 
 

@@ -27,7 +27,7 @@ class CollectorRadio(Observer[SimulatedNode]):
         self.frame = bytearray(FRAME_MAX)
         self.rssi = _RSSI
         self.mac = b""
-        # The frame arrived at this time on the world's clock.
+        # `ticks_ms` is the time at which the frame arrived, on the world's clock.
         self.ticks_ms = 0
         self.unheard: set[int] = set()
         self._world = world

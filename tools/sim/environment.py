@@ -114,7 +114,7 @@ class Environment:
         self.held: dict[bytes, Interception] = {}
         self._replay = replay
         self._listeners: list[Callable[[bytes], object]] = []
-        # The next call of `air.advance` is due at this time.
+        # `_air_us` is the time at which the next call of `air.advance` is due.
         self._air_us: int | None = None
         self._sequence = 0
         # The queue is a heap of (time in us, sequence number, function, arguments).

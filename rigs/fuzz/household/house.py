@@ -187,7 +187,7 @@ class House(Observer[HouseNode]):
         self._random = Random(f"{seed}/house")
         self._board_count = 0  # the number of boards so far
         self._length_max = FRAME_MAX  # Longer frames are lost.
-        # The last fault ends at this time.
+        # `_calm_ms` is the time at which the last fault ends.
         self._calm_ms = 0.0
         self._nodes: dict[bytes, HouseNode] = {}  # MAC -> node
         self._link_losses: dict[frozenset[bytes], float] = {}

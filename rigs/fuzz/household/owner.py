@@ -47,13 +47,13 @@ _REJECTED = re.compile(
 _SILENT_MS = 1000
 _MISTAKE_SHARE = 0.3  # A careless owner makes a mistake at this share of the opportunities.
 _UNKNOWN_NODE = 44
-# This file is on each board when a command begins.
+# `_USER_FILE` names a file that is put on each board before a command, to detect data loss.
 _USER_FILE = "meter.csv"
 _DELETES_FILES = "all other files"
 _ELECTION_MS = 3000
 _STEP_DOWN_MS = 10_000
-# A damaged store must be detected within this time. The nodes might compare their stores only every
-# CHECK_ENTRIES entries, so allow for two such intervals at one write per second.
+# A damaged store must be detected within `_DETECTION_MS`. The nodes might compare their stores only
+# every CHECK_ENTRIES entries, so allow for two such intervals at one write per second.
 _DETECTION_MS = 2 * CHECK_ENTRIES * 1000
 
 
@@ -78,7 +78,7 @@ class Owner:
         self._old_file = folder / "old.toml"
         self._note = note
         house.first_file.save(self.file)
-        # This lists every version of the file so far.
+        # `_file_versions` lists every version of the cluster file so far.
         self._file_versions = [Path(self.file).read_bytes()]
         self._backup = folder / "backup.json"
         self._app_version = 0

@@ -33,7 +33,7 @@ rtc = None
 # This dict has the key "offset_us" once the RTC has been set. Unlike on a chip, a reset loses it.
 rtc_time = {}
 supervisor = None
-# If the router has moved to another channel, this open file holds the new channel.
+# If the router has moved to another channel, `router` is an open file that holds the new channel.
 router = None
 link = None
 # This many bytes are in use before the firmware starts.

@@ -59,7 +59,7 @@ class AppNode(SimulatedNode):
         self.random_range = 0.0, 1.0
         # The next `halt` reports this reset cause to the chip.
         self._reset_cause = PWRON_RESET
-        # The node starts again by itself at this time.
+        # `_restart_at_us` is the time at which the node starts again by itself.
         self._restart_at_us: int | None = None
         # This sums the node's completed periods of being awake. `awake_us` adds the current one.
         self._awake_us = 0

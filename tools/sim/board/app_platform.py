@@ -115,7 +115,8 @@ class SimulatedPlatform:
         self._sources: dict[str, bytes] = {}
         # If the app may sleep, each of its time slices runs in a thread, which can be paused.
         self._can_pause = False
-        # This thread runs the current time slice. Between steps, it exists only if the app sleeps.
+        # `_app_thread` runs the current time slice. Between steps, it exists only if the app
+        # sleeps.
         self._app_thread: PausableCall | None = None
         # These pin and timer handlers are scheduled, and have not run yet.
         self._handlers: dict[Callable, asyncio.TimerHandle] = {}

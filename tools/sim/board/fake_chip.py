@@ -136,10 +136,11 @@ class FakeChip:
         self.interrupts = 0
         self.is_in_handler = False  # True while a pin or timer handler runs
         self.is_sleeping_in_handler = False
-        # Once the chip has halted, this error is raised in any app code that still runs.
+        # Once the chip has halted, `halted` holds the error that is raised in any app code that
+        # still runs.
         self.halted: BaseException | None = None
         self._app_files: set[str] = set()
-        # The step began at this time on the firmware's clock.
+        # `_began_ms` is the time at which the step began, on the firmware's clock.
         self._began_ms = 0
         # On a real chip, the step would have taken this long so far.
         self.busy_us = 0

@@ -14,8 +14,8 @@ from raftnow.tools.sim.observer import Observer
 
 # A node may send this many identical frames per second, which is twice the heartbeat rate.
 _REPEATS_MAX = 40
-# A node must drop a frame that is older than the longest election timeout. The checker adds this
-# tolerance, because nodes round their times.
+# A node must drop a frame that is older than the longest election timeout. The checker adds
+# `_ROUNDING_US` as a tolerance, because nodes round their times.
 _ROUNDING_US = 2000
 _CLIENT_AGE_US = 2_000_000 + _ROUNDING_US  # the greatest age of an accepted client frame
 # A node relies on its estimate of a peer's clock for this long.
@@ -64,7 +64,8 @@ class FrameChecks(Observer[SimulatedNode]):
         self._relay_requested_ms = {}
         # This is the sum of all clock jumps. A frame may appear newer than it is by this much.
         self._jumped_us = 0
-        # So far, no frame's `seq` has been further ahead of its sender's clock than this.
+        # `_seq_lead_us` is the furthest that any frame's `seq` has been ahead of its sender's
+        # clock.
         self._seq_lead_us = 0
         self._second = 0
         self._reads = 0  # the number of reads since the first frame of this second

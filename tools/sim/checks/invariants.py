@@ -100,7 +100,7 @@ class _SeenNode(Seen):
     base_index: int = 0
     # Each item is (the node's time in ms, its applied index then), for the last _RESTART_LOSS_MS.
     recent: deque = field(default_factory=deque)
-    # A restart must preserve this applied index.
+    # `restart_index` is the applied index that a restart must preserve.
     restart_index: int = 0
 
 
@@ -118,7 +118,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         # These results are checked after the current event.
         self._answers: list[Proposal] = []
         self.token = 0  # the highest fencing token so far
-        # The last clock jump ended at this time.
+        # `clocks_wrong_until_us` is the time at which the last clock jump ends.
         self.clocks_wrong_until_us = -inf
         # A command is added to this list at the moment when it first takes effect.
         self.applied: list[Applied] = []

@@ -57,7 +57,8 @@ _EDITS = (
     "drift_percent=10",
 )
 _JUMP_MAX_MS = 1500
-# After this time, a leader with the default timers knows that a voter is silent.
+# `_SILENT_US` is the time after which a leader with the default timers knows that a voter is
+# silent.
 _SILENT_US = 400_000
 # An old leader is tested for stale reads for this long. The time covers its lease and the following
 # election.
@@ -111,7 +112,7 @@ class RandomFaults:
         self._end_us = world.now_us + int(seconds * 1_000_000)
         self._value = 0
         self._heal_us = 0
-        # No random writes are made until this time.
+        # No random writes are made until the time `_quiet_until_us`.
         self._quiet_until_us = 0
         self.kinds = []
         self._start_kinds(only)

@@ -58,8 +58,8 @@ class SimulatedRadio:
         self._on_send = on_send
         self._rxbuf: deque[tuple[bytes, int]] = deque()
         self._rxbuf_bytes = 0
-        # A scheduled transmission or channel change remembers this count. If the count has changed
-        # by the time it is due, the power was cut in between, and it is dropped.
+        # `_power_cuts` counts the power cuts. A scheduled transmission or channel change remembers
+        # the count, and is dropped if the count has changed in the meantime.
         self._power_cuts = 0
         world.air.station(mac, on=False)
 

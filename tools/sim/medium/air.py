@@ -91,9 +91,9 @@ class Station:
     # This is when the channel last became idle, as this station senses it. The station's backoff
     # begins `difs_us` later.
     idle_us: int = 0
-    # The first frame of the queue may be transmitted at this time.
+    # `start_us` is the time at which the first frame of the queue may be transmitted.
     start_us: int = 0
-    # The radio is ready for the next frame at this time.
+    # `ready_us` is the time at which the radio is ready for the next frame.
     ready_us: int = 0
     frames: int = 0  # frames sent
     airtime_us: int = 0  # total airtime of those frames

@@ -22,15 +22,15 @@ CALL_MS = 3  # `connect`, `disconnect` and setting the channel take 2 to 5 ms.
 # When a router first answers, the driver derives the key from the password. That blocks the next
 # call for this long.
 KEY_MS = 235
-# `isconnected()` becomes true once this time has passed since the router's answer, if DHCP takes no
-# time.
+# `JOIN_MS` is the time from the router's answer until `isconnected()` becomes true, if DHCP takes
+# no time.
 JOIN_MS = 1100
 LOSS_MS = 8500  # The driver notices a lost router after this time.
 _ANSWER_MS = 17
 _REJECTION_MS = 4000
 _DWELL_MS = 120
 _LAST_CHANNEL = 14
-# From this channel on, the driver sends no probe, but waits for a beacon.
+# From channel `_FIRST_PASSIVE` on, the driver sends no probe, but waits for a beacon.
 _FIRST_PASSIVE = 12
 _PASSIVE_DWELL_MS = 360
 _BEACON_MS = 102
@@ -95,9 +95,9 @@ class WifiDriver:
         self.scans = 0
         self.derived_ms: float | None = None
         self._key = ""
-        # This network was the last to answer.
+        # `_answered` is the network that answered last.
         self._answered: tuple[str, str] | None = None
-        # The driver has already derived the key of this network.
+        # `_derived` is the network whose key the driver has already derived.
         self._derived: tuple[str, str] | None = None
         self._reconnects = -1
         self._first_channel = 1
@@ -109,7 +109,7 @@ class WifiDriver:
         # The scan has yet to visit these channels.
         self._remaining: list[int] = []
         self._answering: AccessPoint | None = None
-        # The router has been missing since this time.
+        # `_silent_since_ms` is the time since which the router has been missing.
         self._silent_since_ms: float | None = None
 
     # The methods of `network.WLAN`.

@@ -146,11 +146,11 @@ class Holder:
         self._ttls_ms = ttls_ms
         self._random = Random(f"{world.seed}/holder {node.id}")
         self._claim: LockClaim | None = None
-        # `_claim` was made during this boot of the node.
+        # `_boot` is the node's boot count at the time when `_claim` was made.
         self._boot = 0
-        # The app last found its lease valid at this time, on the clock `real_us`.
+        # `valid_us` is when the app last found its lease valid, on the clock `real_us`.
         self.valid_us = 0
-        # The app will leave the lock at this time, on the same clock.
+        # `_leave_us` is when the app will leave the lock, on the same clock.
         self._leave_us = 0
         self._is_lost = False
         world.at(world.now_us, lambda: self._poll(repeats=True))
