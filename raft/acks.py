@@ -200,9 +200,9 @@ def _slots_before(raft: "Raft", message: "Message") -> int:
         # We are not in the configuration, so we have no bit in the mask.
         return bit_count(selected) + _GUARD_SLOTS
 
-    # `slot` is our bit's position in the ack mask. Members reply in the order of their bits,
-    # starting at a bit that rotates with the frame's count. `earlier` has the bits from that start
-    # up to, but excluding, ours. If the start is above our bit, `% everyone` wraps the mask around.
+    # Members reply in the order of their bits in the ack mask, and ours is bit number `slot`. The
+    # first to reply is bit number `count % members`, which rotates with each frame.
+    # `earlier` selects the members before us. `% everyone` wraps that mask past the highest bit.
     earlier = ((1 << slot) - (1 << (message.count % len(configuration.members)))) % everyone
     if not selected & (1 << slot):
         # An unsolicited ack waits for all requested acks, and for the earlier unsolicited ones.

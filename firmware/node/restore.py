@@ -122,8 +122,8 @@ def _predates_recovery(config: "Config", stored: "Recovered", generation: int) -
     if stored.identity is None:
         return False
     _, incarnation, _ = stored.identity
-    # Incarnation 0 means that the node reset its journal when it heard the leader of a later
-    # generation.
+    # Each recovery begins a new generation, and `generation` is the journal's. Incarnation 0 also
+    # shows a missed recovery: a node sets it when it hears the leader of a later generation.
     return not incarnation or generation < config.generation
 
 

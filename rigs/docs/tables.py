@@ -180,8 +180,9 @@ def differences_parts() -> dict[str, str]:
     ]
     count = sum(map(len, snippets.load().values()))
     text = (
-        "Simulated nodes run your app on CPython, so a test compares them with the official"
-        f" MicroPython image, using {count} snippets of code."
+        "Simulated nodes run your app on CPython, which differs from MicroPython."
+        f" To find the differences, raftnow's own tests run {count} snippets of code on a simulated"
+        " node and on the official MicroPython image."
         " Each snippet must behave the same on both, or be rejected before it runs."
         "\nThe following differences remain:\n\n"
     )

@@ -211,12 +211,13 @@ def test_node_beyond_the_routers_range_delays_nobody_and_does_not_pull_the_clust
 
 
 @pytest.mark.costly
-def test_leader_keeps_the_cluster_with_a_joined_node_even_if_its_answers_are_lost():
+def test_far_node_stays_on_the_routers_channel_even_if_it_misses_the_leaders_answers():
     world = idle_world(3)
     far = next(node for node in world.alive() if node.id != world.leader())
     # This node reaches only a repeater on channel 6. The others reach the router on channel 1.
     world.network.out_of_range = {far.id}
     world.network.repeaters.append(AccessPoint(6))
+    # The leader's answers are ADMIN_REQUEST frames.
     far.radio.misses = lambda frame: frame[TYPE_AT] == ADMIN_REQUEST
 
     connect(world, set(world.nodes))

@@ -310,7 +310,7 @@ class SimulatedPlatform:
                 self._call_guarded(run, self._step_loop)
 
         self._resume_tasks()
-        if self._chip.interrupts:
+        if self._chip.times_blocked:
             # Fail the run here, because the app may have caught the Blocked exception.
             run.fail(Blocked(), BLOCKED)
         if self._app_thread is None:
@@ -356,7 +356,7 @@ class SimulatedPlatform:
         end_us = chip.ticks_us() + 1000 * operator.index(ms)
         thread = self._app_thread
         run = runner.run
-        may_pause = not (chip.is_in_handler or chip.interrupts or chip.halted)
+        may_pause = not (chip.is_in_handler or chip.times_blocked or chip.halted)
         node_must_run = must_serve(ms, chip.slice_ms())
 
         if thread and may_pause and node_must_run and self._has_stack_for(ms, library_calls):

@@ -133,7 +133,7 @@ class FakeChip:
         # The current step has blocked the node for this long.
         self.held_us = 0
         # Blocked has been raised this many times during the current step.
-        self.interrupts = 0
+        self.times_blocked = 0
         self.is_in_handler = False  # True while a pin or timer handler runs
         self.is_sleeping_in_handler = False
         # Once the chip has halted, `halted` holds the error that is raised in any app code that
@@ -258,7 +258,7 @@ class FakeChip:
         self._app_files = app_files
         self._began_ms = now_ms
         self.held_us = 0
-        self.interrupts = 0
+        self.times_blocked = 0
         self.busy_us = 0
         self._slice_began_us = 0
 
@@ -343,8 +343,8 @@ class FakeChip:
         assert self.runner is not None
         assert self.runner.run is not None
         self.begin_slice()
-        self.interrupts += 1
-        if self.interrupts > INTERRUPTS_MAX:
+        self.times_blocked += 1
+        if self.times_blocked > INTERRUPTS_MAX:
             self.runner.stop_by_force(violation)
         self.runner.run.on_interrupt(violation, self.now_ms())
         raise Blocked
