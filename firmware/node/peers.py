@@ -373,7 +373,9 @@ class Peers:
             slot = self._random_below(_ECHOES_MAX if is_exempt else self._offered)
             if slot >= _ECHOES_MAX:
                 return
-            del echoes[list(echoes)[slot]]
+            # Sorting makes the choice depend on `slot` alone. In MicroPython, the order of tuples
+            # in a dict depends on a memory address, so a run could not be repeated from its seed.
+            del echoes[sorted(echoes)[slot]]
         echoes[src, epoch] = [seq, asks]
 
     def _schedule(self, now_ms: int, is_exempt: bool, jitter_ms: int = 0) -> None:

@@ -286,6 +286,21 @@ def test_well_timed_replays_do_not_crowd_a_peer_out_of_our_hellos():
         assert echoed >= 10, "each of the 100 Hellos has space for 20 of the 101 senders"
 
 
+def test_choice_of_the_echo_to_drop_does_not_depend_on_dict_order():
+    """Two nodes hear the same 20 senders in opposite orders, and then one sender too many."""
+    echoed = []
+    for numbers in (range(20), reversed(range(20))):
+        pair = Pair()
+        for number in numbers:
+            pair.peers.drop_reason(client_message(number), now_ms=100)
+
+        pair.peers.drop_reason(client_message(20), now_ms=100)
+
+        echoed.append(sorted(pair.peers.fill(make_message(HELLO, src=1), now_ms=100)))
+    assert len(echoed[0]) == 20
+    assert echoed[0] == echoed[1]
+
+
 def test_replayed_hellos_evict_no_verified_peer():
     pair = Pair()
     # This Hello verifies the peer.
