@@ -307,7 +307,7 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
         raise MayNotVote("node %d has vote = false, or has not answered this leader" % member)
 
     # Check that the new voters will be able to commit entries.
-    reachable = [v for v in new.voters if v == raft.identity or _has_acked_recently(raft, v)]
+    reachable = [v for v in new.voters if v == raft.identity or has_acked_recently(raft, v)]
     if len(reachable) < new.majority:
         raise ValueError(
             "the change would leave %d voters, of which only %d are reachable"
@@ -329,7 +329,7 @@ def _may_vote(raft: "Raft", peer: int) -> bool | None:
     return raft.followers[peer].may_vote if peer in raft.followers else None
 
 
-def _has_acked_recently(raft: "Raft", peer: int) -> bool:
+def has_acked_recently(raft: "Raft", peer: int) -> bool:
     """Return True if identity `peer` has recently acked this leader in its current term."""
     follower = raft.followers.get(peer)
     if follower is None or not follower.acked_seq:
@@ -435,7 +435,7 @@ def _is_promotable(raft: "Raft", peer: int) -> bool:
     if not follower.may_vote or follower.caught_up_ms is None or follower.is_behind():
         return False
     has_kept_up = raft.now_ms - follower.caught_up_ms >= raft.settings.promote_ms
-    return has_kept_up and _has_acked_recently(raft, peer)
+    return has_kept_up and has_acked_recently(raft, peer)
 
 
 def _try_change_role(raft: "Raft", peer: int, role: int) -> None:

@@ -12,6 +12,7 @@ from typer.testing import CliRunner
 
 from raftnow.firmware.frame_types import ANNOUNCE, DISCOVER
 from raftnow.firmware.store.kvstore import set_command
+from raftnow.raft.membership import has_acked_recently
 from raftnow.raft.message import COMMITTED, FORWARD, INDETERMINATE, VOTE_REQUEST
 from raftnow.raft.wire import TYPE_AT
 from raftnow.tools.build import ROOT
@@ -304,20 +305,23 @@ def test_wiped_node_rejoins_quickly():
     assert world.run_until_true(lambda: world.nodes[node_id].driver.joining.is_participating, 500)
 
 
-def test_random_wipe_waits_until_a_slow_leader_has_noticed_the_silence():
-    """Until then, the leader could remove another voter, and leave the erased one in its quorum."""
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("group", ["voters", "learners"])
+def test_random_wipe_waits_until_a_slow_leader_has_noticed_the_silence(group, seed):
+    """Until then, the leader could change the voters so that its quorum needs that node."""
     slow_timers = {"election_min_ms": 600, "election_max_ms": 1200, "heartbeat_ms": 200}
-    world = World(1, 3, settings=slow_timers)
+    world = World(seed, 4, voters=3, settings=slow_timers)
     world.run(10_000)
     leader = world.nodes[world.leader()]
-    follower = next(node for node in world.alive() if node is not leader)
+    identities = set(getattr(leader.raft.configuration, group)) - {leader.durable.identity}
+    follower = next(node for node in world.alive() if node.durable.identity in identities)
     identity = follower.durable.identity
     faults = RandomFaults(world, seconds=5, only="duplicates")
     # The follower must stay off, although the faults restart dead nodes.
     world.restart = lambda node_id: None
 
     faults._wipe(follower.id)
-    is_erased = world.run_until_true(lambda: follower.durable.identity != identity, 3000)
+    is_erased = world.run_until_true(lambda: follower.durable.identity != identity, 4000)
 
     assert is_erased
-    assert not leader.raft.is_recently_active(identity)
+    assert not has_acked_recently(leader.raft, identity)

@@ -10,6 +10,7 @@ from functools import partial
 from itertools import combinations
 from random import Random
 
+from raftnow.raft.membership import has_acked_recently
 from raftnow.raft.message import (
     CANDIDATE,
     LEADER,
@@ -603,7 +604,7 @@ class RandomFaults:
         if world.nodes[node_id].alive or world.nodes[node_id].boots != boots:
             return  # The node has restarted since `_wipe` crashed it.
         if self._is_reachable_for_a_leader(node_id):
-            # A leader with longer timers has not noticed the silence yet.
+            # A leader notices the silence later if its timers are long, or the node is a learner.
             self._later_unless_ended(_SILENT_US, self._wipe_if_dead, node_id, boots)
             return
 
@@ -614,14 +615,10 @@ class RandomFaults:
         world.wipe(node_id)
 
     def _is_reachable_for_a_leader(self, node_id: int) -> bool:
-        """Return True if a leader has had an ack from the node, and still considers it active."""
+        """Return True if a leader would still rely on the node in a membership change."""
         identity = self.world.nodes[node_id].durable.identity
         leaders = [node.raft for node in self.world.alive() if node.raft.role == LEADER]
-        for raft in leaders:
-            has_acked = identity in raft.followers and raft.followers[identity].acked_seq
-            if has_acked and raft.is_recently_active(identity):
-                return True
-        return False
+        return any(has_acked_recently(raft, identity) for raft in leaders)
 
     def _pause(self) -> None:
         """Stall a node for a random time. If it is the leader, also probe it for stale reads."""
