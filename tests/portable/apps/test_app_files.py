@@ -183,7 +183,7 @@ def test_invalid_chunk_is_ignored():
 
 def test_app_that_does_not_fit_leaves_no_file():
     """Try several amounts of free space, all too small."""
-    bundle = bundle_of(b"a", 40 * APP_CHUNK_MAX)
+    bundle = bundle_of(b"a", 5 * _BLOCK)
     for free in range(0, 4 * _BLOCK, _BLOCK):
         with AppFolder("apps") as folder:
             # A board creates this folder before it starts any app.
@@ -192,16 +192,17 @@ def test_app_that_does_not_fit_leaves_no_file():
             if folder.disk:
                 fill(free)
             download = Download(FILES, number_of(bundle), len(bundle))
+            is_full = False
             # Download more bytes than are free, but not the whole app.
             try:
                 for offset in range(0, free + _BLOCK, APP_CHUNK_MAX):
                     download.take(offset, bundle[offset : offset + APP_CHUNK_MAX])
             except OSError:
-                # The flash is full. With or without this error, `close` must delete the file.
-                pass
+                is_full = True
 
             download.close()
 
+            assert is_full == bool(folder.disk), free
             assert FILES.names() == []
 
 

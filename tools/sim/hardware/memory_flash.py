@@ -6,6 +6,8 @@ Set `cut_at` to n to cut the power during the n-th write or erase from now. That
 done and raises FlashPowerCut, and nothing changes until `power_on` is called.
 """
 
+from errno import EIO
+
 TYPE_CHECKING = False  # MicroPython has no module `typing`
 if TYPE_CHECKING:
     import builtins
@@ -35,7 +37,6 @@ SECTOR = 4096
 # ESP-IDF writes this many bytes at a time.
 BURST = 64
 ERASED = b"\xff" * SECTOR
-_EIO = 5  # the errno of an I/O error
 
 # These are operations of a block device's `ioctl`.
 _BLOCK_COUNT = 4
@@ -92,7 +93,7 @@ class MemoryFlash:
         for bad_sector in self.unreadable:
             overlaps = begin < (bad_sector + 1) * SECTOR and end > bad_sector * SECTOR
             if overlaps:
-                raise OSError(_EIO)
+                raise OSError(EIO)
 
         buffer[:] = self.image[begin:end]
         # Each weak bit reads as 0 or 1 at random.
@@ -114,7 +115,7 @@ class MemoryFlash:
         if op != _ERASE_BLOCK:  # The other operations (mount, unmount and sync) need no action.
             return 0
         if arg in self.bad:
-            raise OSError(_EIO)
+            raise OSError(EIO)
         address = self._address_of(arg, 0, SECTOR)
         self._perform((address, None))  # An operation without data is an erase.
         return 0
