@@ -58,7 +58,7 @@ from raftnow.tools.sim.faults.random_faults import RandomFaults, isolate
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.workloads.histories import history_of, recording_replica
-from raftnow.tools.sim.workloads.holders import TTLS_MS, Holder
+from raftnow.tools.sim.workloads.holders import TTLS_MS, Holder, has_clock_jumped_recently
 from raftnow.tools.sim.workloads.liveness import LIVENESS_MS, demand, settle
 from raftnow.tools.sim.world import World
 from rigs.fuzz.time_runs import TimeChecker
@@ -418,9 +418,7 @@ class _ApiHolder:
         checks.counts["locks"] += 1
         previous_token = checks.token
         checks.token = max(checks.token, token)
-        longest_ttl_us = 1000 * max(TTLS_MS)
-        if world.now_us < checks.clocks_wrong_until_us + 2 * longest_ttl_us:
-            # Locks assume bounded drift, so skip the check for two TTLs after a clock jump.
+        if has_clock_jumped_recently(world):
             return
         if token <= previous_token:
             raise world.violation("api lock", f"token {token} follows token {previous_token}")

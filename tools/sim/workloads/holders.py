@@ -35,6 +35,15 @@ def start_holder(world: World, node_id: int) -> None:
     world.holders.append(Holder(world, world.nodes[node_id]))
 
 
+def has_clock_jumped_recently(world: World) -> bool:
+    """Return True during a clock jump, and for two TTLs after it.
+
+    Locks rely on bounded clock drift, so they guarantee nothing in that time.
+    """
+    longest_ttl_us = 1000 * max(TTLS_MS)
+    return world.now_us < world.checks.clocks_wrong_until_us + 2 * longest_ttl_us
+
+
 def require_lock_retention(world: World) -> None:
     """From now on, raise a Violation if a Holder loses its lock although no fault explains it.
 
@@ -240,9 +249,7 @@ class Holder:
         checks.counts["locks"] += 1
         previous_token = checks.token
         checks.token = max(checks.token, self.token)
-        # Leases rely on bounded clock drift, so they guarantee nothing shortly after a clock jump.
-        longest_ttl_us = 1000 * max(TTLS_MS)
-        if world.now_us < checks.clocks_wrong_until_us + 2 * longest_ttl_us:
+        if has_clock_jumped_recently(world):
             return
         if self.token <= previous_token:
             template = "node %d enters with token %d, after a holder with token %d"
