@@ -116,7 +116,9 @@ def _link_qualities(
             continue
 
         _, received_before, missed_before = (before or {}).get(sender, (0, 0, 0))
-        if received < received_before:  # The node has restarted, or its counter has wrapped.
+        if received < received_before:
+            # The node has restarted, or has halved its counters. So the two readings cannot be
+            # compared, and the loss is computed from the second reading alone.
             received_before = 0
             missed_before = 0
         received -= received_before
