@@ -63,6 +63,7 @@ class Authenticator:
     """HMAC-SHA256 with a fixed `mac_key` of at most 64 bytes."""
 
     def __init__(self, mac_key: bytes) -> None:
+        # HMAC extends the key to one block with zeros, and XORs it with each pad (RFC 2104).
         self._inner = bytearray(_HASH_BLOCK)
         self._outer = bytearray(_HASH_BLOCK)
         for i in range(_HASH_BLOCK):
@@ -110,6 +111,7 @@ class Cmac:
 
     def digest_in_place(self, blocks: memoryview) -> None:
         """Overwrite one or more 16-byte `blocks`, so that the last block is their CMAC."""
+        # CMAC XORs the subkey K1 into the last block, and then encrypts all blocks in CBC mode.
         k1 = self._k1
         last = len(blocks) - _BLOCK
         for i in range(_BLOCK):
@@ -203,6 +205,7 @@ class SecretRing:
         if not 16 <= len(secret) <= _HASH_BLOCK:
             raise ValueError("a cluster secret has 16 to 64 bytes, this one has %d" % len(secret))
         self.secrets[secret_number] = secret
+        # Discard the cached seals that were derived from the replaced secret.
         self.seals.pop(secret_number, None)
         self.seals.pop(secret_number + _DISCOVERY, None)
 

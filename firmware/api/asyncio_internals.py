@@ -54,9 +54,11 @@ def cancel(task: "Any", kind: type[asyncio.CancelledError]) -> None:
     CPython counts cancellations, but MicroPython keeps only the last one. So on MicroPython, the
     task gets an exception of class `kind`, and only if it has not been cancelled already.
     """
-    if hasattr(task, "uncancel"):
+    if hasattr(task, "uncancel"):  # Only CPython's tasks have this method.
         task.cancel()
         return
+
+    # MicroPython cancels the innermost awaited task, by storing the exception class in its `data`.
     task = _innermost(task)
     if task.data is not asyncio.CancelledError and task.cancel():
         task.data = kind

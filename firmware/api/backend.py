@@ -150,11 +150,13 @@ class Backend:
         """
         for lock in self.locks:
             lock.check()
-        revision = self._watched_revision
+
+        revision = self._watched_revision  # This is 0 if no watcher has to be woken.
         if revision and revision != self.replica.state_machine.revision:
             self._watched_revision = 0
             self._changed.set()
             self._changed.clear()
+
         while self._backlog:
             call, command, deadline_ms = self._backlog[0]
             if not call.begin(self.replica, command, deadline_ms):

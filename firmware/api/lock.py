@@ -181,8 +181,7 @@ class LockState:
             return False
 
         # The timeout has passed. But even a free lock takes time to acquire, so a short timeout
-        # would always fail. While the lock is free, the wait may therefore last up to
-        # `proposal_ms`.
+        # would always fail. The wait for a free lock is therefore extended to `proposal_ms` in all.
         if waited_ms >= replica.raft.settings.proposal_ms:
             return True
         if not replica.is_current():
@@ -206,9 +205,9 @@ class LockState:
             lost_ms = self._leases.valid_until_ms(self._claim)
             if now_ms < lost_ms:
                 return False
-            # If the node was paused, the deadline for leaving the lock may have passed already. The
-            # task still gets CHECK_MS to leave its `async with` block, which is faster than a
-            # forced restart.
+            # The task has LEAVE_MS from the loss to leave its `async with` block, plus CHECK_MS. If
+            # a pause of the node has used up LEAVE_MS, the task still gets CHECK_MS from now,
+            # because leaving is faster than a forced restart.
             self._leave_ms = max(lost_ms + LEAVE_MS, now_ms) + CHECK_MS
         return True
 

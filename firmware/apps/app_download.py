@@ -98,7 +98,7 @@ class Download:
         for is_valid in verify(self._files, _NEW, self._number):
             if is_valid:
                 self._files.rename(_NEW, PREFIX + str(self._number))
-            elif is_valid is not None:
+            elif is_valid is not None:  # The app is damaged.
                 self.close()
             yield is_valid
 
@@ -124,7 +124,6 @@ class Download:
             pass
         self._files.remove(_NEW)
         if self._uses_reserve:
+            # Run all steps of `keep_reserve` at once, or the running app could take the space.
             for _ in self._files.keep_reserve():
-                # Restore the whole flash reserve in this step, or the running app could take the
-                # space.
                 pass

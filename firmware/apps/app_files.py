@@ -74,6 +74,7 @@ def file_data(bundle: bytes) -> bytes:
     """Return the contents of the file that holds `bundle`, with its chunks in order."""
     count = count_chunks(len(bundle))
     padding = bytes(count * APP_CHUNK_MAX - len(bundle))
+    # The file ends with a table of the chunks' positions, here 0, 1, 2..., and the bundle's size.
     return bundle + padding + bytes(range(count)) + len(bundle).to_bytes(_TOTAL_SIZE, "little")
 
 
@@ -92,6 +93,7 @@ def is_intact(files: "Files", number: int) -> bool:
     """Return True if app `number` exists and is intact; delete it if damaged. Takes ~100 ms."""
     if number not in numbers(files):
         return False
+    # `in` runs the generator up to its result, which is the last value that it yields.
     if True in verify(files, PREFIX + str(number), number):
         return True
     remove(files, number)

@@ -47,13 +47,14 @@ def unpack(files: "Files", number: int | None) -> "Iterator[None]":
         ValueError, IndexError: The stored app is damaged.
     """
     record = _read_record(files)
+    # These files came with earlier apps and may be deleted. A file that an app has changed is kept.
     leftovers = [path for path in record if not record[path].endswith(_CHANGED)]
     if number is None:
         yield from _delete_unchanged(files, leftovers, record)
         return
     app = app_files.load(files, number)
     try:
-        # Delete the files that came with earlier apps, and that this app lacks.
+        # Spare the files that this app has too, and delete the other leftovers.
         for count, (path, _, _, _) in enumerate(_entries(app), 1):
             if path in leftovers:
                 leftovers.remove(path)
@@ -61,7 +62,7 @@ def unpack(files: "Files", number: int | None) -> "Iterator[None]":
                 yield
         yield from _delete_unchanged(files, leftovers, record)
 
-        # Write each file of this app, unless the same version is already in flash.
+        # Write each file of this app whose version (stamp) is new, or that is missing from flash.
         for count, (path, stamp, at, size) in enumerate(_entries(app), 1):
             if not record.get(path, "").startswith(stamp) or _read(files, path, size=0) is None:
                 record[path] = stamp
@@ -116,7 +117,7 @@ def _delete_unchanged(files: "Files", paths: list[str], record: dict[str, str]) 
         files.rename(PREFIX + _TEMPORARY, UNPACKED_FILES)
     except OSError as error:
         # Ignore a full flash, because the app that is about to start may free some space. The old
-        # record stays, and it still satisfies the invariant in the module docstring.
+        # record stays, which is harmless: a record may list files that no longer exist.
         if error.args[0] != FULL:
             raise
     yield

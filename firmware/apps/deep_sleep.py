@@ -56,15 +56,15 @@ class DeepSleep:
             return False
 
         if self._read_ms is None:
-            # The read is still pending. Give up and sleep if there is no leader after
-            # `proposal_ms`. That time counts from the boot, because the app may already have waited
-            # for a leader.
+            # The read that brings this node up to date is still pending. Give up and sleep if there
+            # is no leader after `proposal_ms`. That time counts from the boot, because the app may
+            # already have waited for a leader.
             raft = self._replica.raft
             has_waited = now_ms - self._replica.started_ms >= raft.settings.proposal_ms
             return has_waited and raft.leader == NOBODY
 
-        # Stay awake for a client that follows the logs, until it has fetched the last lines.
-        polled_ms = self._replica.logs_polled_ms
+        # If a client follows the logs, stay awake until it polls again and so gets the last lines.
+        polled_ms = self._replica.logs_polled_ms  # This is 0 if no client has ever polled.
         is_followed = polled_ms > max(0, now_ms - _FOLLOWED_MS)
         if is_followed and polled_ms < self._read_ms:
             return False

@@ -118,8 +118,8 @@ class Deployment:
         The node must keep it while a push is unfinished, while a lack of space has to be reported,
         and while a peer may request another chunk.
         """
-        # A new Deployment must first list the apps in flash, so it misses a peer's first request.
-        # The Deployment is therefore kept long enough to answer the peer's next request.
+        # A new Deployment misses a peer's first request, because it must first list the apps in
+        # flash. The peer may take _RARELY_MS to ask again, so wait for twice that time.
         is_used = now_ms - max(self._pushed_ms, self._asked_ms) < 2 * _RARELY_MS
         return self._wanted in (0, self._running()) and not (is_used or self._insufficient_kb)
 
@@ -138,7 +138,7 @@ class Deployment:
         return max(now_ms + _PAUSE_MS, self._due_ms)
 
     def prefetch(self, number: int, now_ms: int) -> bool:
-        """Advance the download of app `number`, which waits until no other download runs.
+        """Advance the download of app `number`, unless another app is being downloaded.
 
         Return True if this must be called again, or False once the app is complete or the prefetch
         has timed out.
@@ -160,7 +160,7 @@ class Deployment:
         return False
 
     def on_app_chunk(self, message: "Message") -> None:
-        """Handle an APP_CHUNK."""
+        """Queue the data of an APP_CHUNK for the job `_save`, if this node needs that chunk."""
         number = message.digest
         now_ms = self._raft.now_ms
         if number != self._wanted:
@@ -171,11 +171,13 @@ class Deployment:
                 return
             self._want(number)
             self._on_push()
+
+        # Ignore a chunk that this node already has. It may be a replay, so it is not progress.
         if self.holds(number) or message.offset in self._waiting:
             return
         if self._download is not None and not self._download.needs_chunk(message.offset):
-            # A duplicate chunk may be a replay, so it must not count as progress below.
             return
+
         self._tries = 0
         # Add jitter, so that nodes that lack the same chunk do not all request it at once.
         self._due_ms = now_ms + _PAUSE_MS + self._raft.random_below(_PAUSE_MS)
@@ -193,7 +195,7 @@ class Deployment:
             # The app may be in flash already, if its chunk arrived before `_find_apps` had listed
             # the apps. Then there is nothing to write.
             if self.holds(self._wanted):
-                self._want(self._wanted)
+                self._want(self._wanted)  # This protects the app from `remove_old`.
                 return
             download = self._download
             if download is None:
@@ -231,6 +233,7 @@ class Deployment:
 
     def _verify(self, download: Download) -> "Iterator[None]":
         """Verify a complete download in steps. If it is damaged, delay the next attempt."""
+        # `check` yields None after each chunk, and finally True (intact) or False (damaged).
         for count, is_valid in enumerate(download.check(), 1):
             if is_valid:
                 self._complete_apps.append(self._wanted)
@@ -264,6 +267,7 @@ class Deployment:
         while self._raft.is_current():
             metadata = self._replica.metadata()
             kept = self._complete_apps[-1:] + [self._running(), metadata[APP], metadata[SETTINGS]]
+            # The modulo strips the flag ON_TRIAL from the numbers.
             kept += [metadata[PREVIOUS_APP] % ON_TRIAL, metadata[PREVIOUS_SETTINGS] % ON_TRIAL]
             old = [number for number in self._complete_apps if number not in kept]
             if not old:
@@ -278,6 +282,7 @@ class Deployment:
         if number != self._wanted and not self._is_saving:
             self._want(number)
         offset = self._next_offset()
+        # Wait while another app is being saved, no chunk can be requested, or sending is throttled.
         if number != self._wanted or offset < 0 or now_ms < raft.throttled_until_ms:
             return
 
@@ -300,7 +305,10 @@ class Deployment:
     def _next_offset(self) -> int:
         """Return the offset of the next chunk to request, or a negative number to request none."""
         if self._download is None:
+            # Begin at offset 0, unless a chunk has arrived and `_save` has yet to open the file.
             return -1 if self._is_saving else 0
+
+        # Skip the chunks that are queued for writing. Request none if that queue is full.
         offset = self._download.wanted()
         while offset in self._waiting:
             offset = self._download.wanted(offset + app_files.APP_CHUNK_MAX)
@@ -340,15 +348,15 @@ class Deployment:
         """Return the progress of the current download.
 
         Returns:
-            (app number, bitmap of its missing chunks, free KB if that is not enough for it or else
-            0).
+            (app number, bitmap of its missing chunks, free flash in KB). The free flash is reported
+            only if the app did not fit, and is 0 otherwise.
         """
         missing = b"" if self.holds(self._wanted) else _ALL_MISSING
         if self._download is not None:
             missing = self._download.missing()
         if self._is_saving and (self._download is None or not any(missing)):
-            # The job `_save` has not finished. Report a chunk as missing, so that the client polls
-            # again.
+            # The job `_save` is still opening the file or verifying the app. Report one chunk as
+            # missing, so that the client polls again.
             missing = _FIRST_MISSING
         return self._wanted, missing, self._insufficient_kb
 

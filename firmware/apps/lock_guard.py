@@ -48,13 +48,16 @@ def check(run: "Run", policy: "RestartPolicy", now_ms: int) -> None:
 
 
 def check_in_sleep(run: "Run", policy: "RestartPolicy", now_ms: int) -> None:
-    """Do the work of `check` inside a task's time.sleep.
+    """Like `check`, but called from a task's time.sleep. A stuck app is first interrupted.
+
+    The traceback of the interrupt shows at which line the app was sleeping. The next check then
+    restarts the node and reports that line.
 
     Raises:
-        asyncio.CancelledError: The app is stuck in a lock. The node restarts only at the next
-            check, so that it can report the app's line from the traceback of this exception.
+        asyncio.CancelledError: The app is stuck in a lock. This exception is the interrupt.
     """
     lock = _stuck_lock(run, now_ms)
+    # Interrupt only once, and only while the lock's task is alive. `check` handles the other cases.
     if lock is not None and run.interrupted is None and not lock.task.done():
         run.on_interrupt(LOCK_OVERDUE, now_ms)
         run.interrupt = asyncio.CancelledError()
@@ -99,6 +102,7 @@ def _stuck_lock(run: "Run", now_ms: int) -> "LockState | None":
         if lock.task is not None and lock.task.done():
             return lock
     if run.is_late(now_ms):
+        # The app is being stopped and its grace period is over, so any held lock counts as stuck.
         return run.backend.held_lock()
     return _overdue_lock(run, now_ms)
 
@@ -139,7 +143,8 @@ def _end_by_force(
     run: "Run", policy: "RestartPolicy", lock: "LockState", frames: "Sequence[tuple[str, int]]"
 ) -> None:
     """Restart the node, because the app is still inside `lock`. `frames` shows at which line."""
-    # If the app itself has failed, it may fail again after each boot. So delay its next start.
+    # Delay the next start if the app has failed, because it may fail again after each boot. An
+    # outage of the cluster does not count, as it is not the app's fault.
     backoff = run.error is not None and not isinstance(run.error, OUTAGES)
     try:
         where = policy.line_of(frames)

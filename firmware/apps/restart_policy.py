@@ -111,6 +111,7 @@ class RestartPolicy:
     def _retry(self, text: str, is_outage: bool = False) -> int:
         """Report the failure `text`, and return the delay until the next run (ms)."""
         if is_outage:
+            # An outage of the cluster is not the app's fault, so the backoff does not grow.
             self._platform.print_line(text)
             delay_ms = _BACKOFF_MIN_MS
         else:
@@ -161,6 +162,7 @@ class RestartPolicy:
             action = _RETRY if backoff else _REPORT
             if self._is_replaced():
                 action = _LOG
+            # RTC memory survives the restart, so leave a note there for `on_boot`.
             head = _NOTE + bytes((action, self._backoff_ms // 1000))
             self._platform.rtc_memory(head + text.encode())
         finally:
@@ -168,7 +170,7 @@ class RestartPolicy:
 
     def on_boot(self) -> int:
         """If the app has caused this boot, report that. Return the delay until it starts (ms)."""
-        # If the app has called machine.reset, the saved backoff is above 0.
+        # First assume that the app has called machine.reset. If it has not, `backoff_s` is 0.
         action = _RETRY
         backoff_s = self._crashes.take_app_reset()
         text = "%s has called machine.reset" % self.file
@@ -183,7 +185,7 @@ class RestartPolicy:
             self._platform.log_line("was restarted by force: " + text)
 
         # _LOG only prints the text. The other actions restore the backoff and report the failure,
-        # and _RETRY also delays the app's start.
+        # and _RETRY also delays the app's start. After an ordinary boot, neither branch runs.
         if action == _LOG:
             self._platform.print_line(text)
         elif backoff_s:

@@ -114,8 +114,8 @@ class Run:
         self._deadline_ms: int | None = None
         self._forced_turns = 0
         self._was_interrupted = False
-        # `_repaid_ms` is the time by which the app will have repaid the running time that it owes
-        # for blocking the node. See `charge`.
+        # An app that has blocked the node owes it some running time. That debt is paid off at the
+        # moment `_repaid_ms`. See `charge`.
         self._repaid_ms = 0
 
     async def main(self, module: str) -> None:
@@ -171,6 +171,7 @@ class Run:
         """Fail the app if it has left the node too little memory. This collects the garbage."""
         if self.is_out_of_memory:
             return
+        # The result is negative if the app has taken part of the memory reserved for the node.
         free_bytes = self.platform.free_memory()
         if free_bytes >= 0 and len(self._tasks) > _COVERED_TASKS:
             # Cancelling a task takes memory, and the node's reserve is enough for only
@@ -241,13 +242,15 @@ class Run:
         """
         if self._was_interrupted or self._deadline_ms is not None:
             return _STOPPING_MS
+        # Each ms of running time that the app still owes the node stands for _BLOCKED_RATIO ms of
+        # recent blocking (see `charge`). Subtract that blocking from the full limit.
         owed_ms = max(0, self._repaid_ms - began_ms)
         return max(SLOW_MS, BLOCKED_MS - _BLOCKED_RATIO * owed_ms)
 
     def charge(self, began_ms: int, took_ms: int) -> None:
         """Record a time slice that has blocked the node, which shortens `allowed_ms` for a time."""
-        # The node is owed 1 ms for each _BLOCKED_RATIO ms of blocking. `took_ms` is added as well,
-        # because the node could not run during the slice itself.
+        # For each _BLOCKED_RATIO ms of blocking, the app owes the node 1 ms of running time. The
+        # moment at which all is repaid moves later by the slice itself, and by this new debt.
         self._repaid_ms = max(self._repaid_ms, began_ms) + took_ms + took_ms // _BLOCKED_RATIO
 
     def is_late(self, now_ms: int) -> bool:
@@ -326,7 +329,7 @@ class Run:
         """
         if self._deadline_ms is None:
             if not self.backend.begin_stopping():
-                return True
+                return True  # A task is still cleaning up after a lost lock, so try again later.
             # An app that is out of memory gets no grace period, because the node cannot send until
             # that app has freed its memory.
             self._deadline_ms = now_ms + (0 if self.is_out_of_memory else _GRACE_MS)

@@ -173,7 +173,10 @@ class Runner:
     # Between two runs.
 
     def start_if_due(self) -> Run | None:
-        """Start the app if it is due, and return its Run or None. Poll this between runs."""
+        """Make the change of state that is due, such as starting the app. Poll this between runs.
+
+        Return the app's Run if it has started, or else None.
+        """
         now_ms = self._replica.now_ms()
         if self._replica.is_diverged and self._state != _SUSPENDED:
             self._enter(_SUSPENDED)
@@ -285,6 +288,9 @@ class Runner:
         self.run.charge(began_ms, took_ms)
         if self._must_stop():
             return
+
+        # A single incident is only printed. Repeated blocking is also reported to clients, and then
+        # the warnings pause for _WARN_MS.
         is_repeated = self._apps.note_blocking()
         if self._warned_ms is None or began_ms - self._warned_ms >= _WARN_MS:
             text = "%s blocked this node for %d ms: look for a slow call, or a loop without await"

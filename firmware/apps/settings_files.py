@@ -122,9 +122,10 @@ def give_up(files: "Files", numbers: "Integers") -> bool:
     trial = numbers.get(nvs.TRIAL)
     confirmed = numbers.get(nvs.SETTINGS)
     if trial > 0 and trial != confirmed:
-        # A negated number marks settings as failed.
+        # The settings in use are on trial. Negating their number marks them as failed.
         return numbers.set(nvs.TRIAL, -trial)
 
+    # No trial is running, so find out whether confirmed settings override the flashed ones.
     try:
         flashed = _read(files, FLASHED)
         is_pushed = _merged(flashed, files, confirmed) is not flashed
@@ -166,7 +167,7 @@ def _extract(flashed: dict, files: "Files", number: int, confirmed: int) -> None
     head, sealed = b"".join(chunks).split(b"\n", 1)
 
     own = {}
-    # The bundle is read only if it is newer than the flashed config. A board that was flashed later
+    # Decrypt the bundle only if it is newer than the flashed config. A board that was flashed later
     # needs nothing from the bundle, and may have a newer secret.
     revision = int(head.split()[1])
     if revision > flashed.get("revision", 0):
@@ -192,6 +193,7 @@ def _merged(flashed: dict, files: "Files", number: int) -> dict:
     own = _read(files, SETTINGS_FILE % number) if number else {}
     if own.get("revision", 0) <= flashed.get("revision", 0):
         return flashed
+    # The settings that can be pushed come only from the bundle. All others stay as flashed.
     kept = {name: flashed[name] for name in flashed if name not in PUSHED}
     return kept | {name: own[name] for name in own if name in PUSHED}
 
@@ -227,7 +229,7 @@ def newest_secret(values: dict) -> bytes:
 def seal(secret: bytes, text: bytes) -> bytes:
     """Encrypt and authenticate the JSON `text`."""
     data = bytearray(text)
-    data.extend(b" " * (-len(data) % _BLOCK))
+    data.extend(b" " * (-len(data) % _BLOCK))  # Pad to whole blocks. JSON ignores the spaces.
     # The authentication tag doubles as the cipher's initialization vector.
     iv = tag(secret, data)
     _cipher(secret, iv).encrypt(data, data)

@@ -103,6 +103,7 @@ class Rollout:
         numbers = self._numbers
         end_ms = self._replica.started_ms + TRIAL_MS
         has_contact = yield from self._catch_up(end_ms)
+        # A cluster's only voter catches up without its radio, so it needs further proof.
         if has_contact and self._raft.configuration.voters == (self._raft.identity,):
             has_contact = yield from self._await_witness(end_ms)
         if has_contact and numbers.set(nvs.SETTINGS, self._number):
@@ -148,7 +149,7 @@ class Rollout:
         raft = self._raft
         now_ms = self._replica.now_ms()
         wanted = metadata[SETTINGS]
-        holder = metadata[TURN] & ID_MASK
+        holder = metadata[TURN] & ID_MASK  # the node whose turn it is to restart, or 0
         waited_ms = now_ms - self._turn_ms
         has_failed = wanted > 0 and wanted == self._failed and wanted != self._number
         # The node is settled if it has given up on the wanted settings, or already runs with them.
@@ -163,6 +164,7 @@ class Rollout:
             # try the same settings.
             self._request(admin.ADMIN_FAILS, wanted)
         elif is_settled and holder == raft.id:
+            # This node no longer needs its turn, so release it.
             self._pass_turn(metadata, NOBODY)
         elif is_settled:
             # This node needs no change, so it is done. The exception is a leader while another node
@@ -243,6 +245,7 @@ class Rollout:
 
     def _pass_turn(self, metadata: tuple, node_id: int) -> None:
         """Ask the leader to give the turn to `node_id`. NOBODY releases the turn."""
+        # TURN packs a serial number and a node id. The leader accepts only the next serial number.
         serial = ((metadata[TURN] >> SERIAL_SHIFT) + 1) & SERIAL_MASK
         self._request(admin.ADMIN_TURN, serial << SERIAL_SHIFT | node_id)
 

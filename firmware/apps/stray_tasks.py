@@ -42,11 +42,13 @@ class StrayTasks:
 
     def check(self, now_ms: int) -> None:
         """Forget the tasks that have ended, and warn of the first that has outlived its lock."""
+        # Walk the list backwards, because entries are deleted on the way.
         for position in range(len(self._watched) - 1, -1, -1):
             task, origin, lock, token, warn_ms = self._watched[position]
             if task.done() or self._has_warned:
                 del self._watched[position]
             elif warn_ms is None:
+                # Start the grace period once the lock has been left, even if it was entered again.
                 if lock.task is None or lock.token != token:
                     self._watched[position][_WARN_MS_AT] = now_ms + _GRACE_MS
             elif now_ms >= warn_ms:

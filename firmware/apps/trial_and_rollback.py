@@ -111,8 +111,8 @@ class AppManager:
         # At this time, the node next reports that the app fails. None means that no report is
         # planned.
         self._report_ms: int | None = None
-        # `_previous_app` is the number of the cluster's previous app, which voters prefetch. A
-        # voter sets it once it has that app, or has given up downloading it.
+        # Voters prefetch the cluster's previous app. `_previous_app` is the number of the app whose
+        # prefetch has ended, successfully or not. It starts as 0 unless that app is in flash.
         self._previous_app = replica.metadata()[PREVIOUS_APP] % ON_TRIAL
         if not (self._previous_app and self._is_voter() and self._is_intact(self._previous_app)):
             self._previous_app = 0
@@ -174,7 +174,7 @@ class AppManager:
         due_ms = min(self._watch_trials(now_ms), self._report_failure(now_ms))
 
         # Switch to the cluster's app as soon as this node has all of it.
-        missing = 0
+        missing = 0  # the number of the app to download, if any
         if app != self.running_app and raft.is_current():
             missing = app
             if self.deployment().holds(app):
@@ -344,10 +344,8 @@ class AppManager:
     def activate(self, number: int, field: int = APP) -> None:
         """As leader, propose that all nodes switch to the app or the settings `number`.
 
-        Normally this begins a trial, and a rollback would restore the current app or settings.
-        There are two exceptions. A return to the previous app or settings begins no trial, so that
-        no rollback can undo the user's decision. And if the current app is on trial and fails on
-        this node, the previous app remains the target of a rollback.
+        `field` is APP or SETTINGS. Normally this begins a trial, in which a rollback would restore
+        the current app or settings.
 
         Raises:
             Busy: The change cannot be proposed now, or this node does not have the file. A file
@@ -361,8 +359,11 @@ class AppManager:
         if number == current:
             return
 
+        # `previous` is the target of a rollback. Normally `current` takes its place, but not if the
+        # current app is failing its own trial on this node.
         is_current_failing = field == APP and previous & ON_TRIAL and self._error
         if number == previous % ON_TRIAL:
+            # The user is going back. Begin no trial, so that no rollback can undo that decision.
             previous = current
         elif not is_current_failing:
             previous = current | ON_TRIAL
@@ -382,7 +383,8 @@ class AppManager:
         configuration = replica.raft.configuration
         field = APP if number == metadata[APP] else SETTINGS
         if number != metadata[field] or not metadata[field + _PREVIOUS] & ON_TRIAL:
-            return
+            return  # The report is out of date: `number` is no longer in use, or not on trial.
+
         if field == APP:
             voters = configuration.voters
             learners = configuration.learners
@@ -395,7 +397,7 @@ class AppManager:
                 node for node in learners if node in failed or replica.is_online(codes.id_of(node))
             ]
             if 2 * len(failed) <= len(voters) + len(awake):
-                return
+                return  # The app has failed on at most half of the nodes.
 
         # Roll back, and end the trial.
         previous = metadata[field + _PREVIOUS] % ON_TRIAL
@@ -409,6 +411,7 @@ class AppManager:
         """
         raft = self._replica.raft
         metadata = self._replica.metadata()
+        # ON_TRIAL is the highest bit of both fields, so this tests whether either has that flag.
         has_trial = max(metadata[APP + _PREVIOUS], metadata[SETTINGS + _PREVIOUS]) >= ON_TRIAL
         if raft.role != codes.LEADER or not has_trial:
             self._trial = None
@@ -423,13 +426,13 @@ class AppManager:
         # An app's trial is shorter if the app has proved stable on the leader itself.
         is_stable = self._numbers.get(nvs.GOOD_APP) == metadata[APP]
         app_ms = _APP_TRIAL_MS if is_stable else _APP_TRIAL_MAX_MS
-        for field, trial_ms in (APP, app_ms), (SETTINGS, _SETTINGS_TRIAL_MS):
+        for field, duration_ms in (APP, app_ms), (SETTINGS, _SETTINGS_TRIAL_MS):
             # No trial ends while a node has the turn to try new settings.
-            is_due = now_ms - self._trial_ms >= trial_ms and not metadata[TURN] & ID_MASK
+            is_due = now_ms - self._trial_ms >= duration_ms and not metadata[TURN] & ID_MASK
             if is_due and metadata[field + _PREVIOUS] & ON_TRIAL:
                 without_flag = metadata[field + _PREVIOUS] % ON_TRIAL
                 try:
                     self._replica.set_metadata({field + _PREVIOUS: without_flag})
                 except Busy:
-                    pass
+                    pass  # The next call tries again.
         return now_ms + _REPORT_EVERY_MS

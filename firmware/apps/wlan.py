@@ -98,6 +98,7 @@ class GuardedWlan:
 
         The node needs the station interface, so switching that off only disconnects it.
         """
+        # `is_on` is a tuple that holds the optional argument. Act only if it asks for a change.
         if is_on and bool(is_on[0]) != self._is_active:
             if self is not self._ap:
                 self.disconnect()
@@ -152,6 +153,8 @@ class GuardedWlan:
         station = self._station
         if name or self is self._ap:
             return self._wlan.status(*name)
+
+        # Let the node run. Give it more time if the app is waiting in a busy loop.
         pause_ms = 0
         if station is not None and not station.is_connected():
             now_ms = station.replica.now_ms()
@@ -166,6 +169,7 @@ class GuardedWlan:
             return _STAT_IDLE
         if station.is_connected():
             return _STAT_GOT_IP
+        # Report a failure only once the attempt has lasted _ATTEMPT_MS.
         if station.failure and station.replica.now_ms() - self._attempt_ms >= _ATTEMPT_MS:
             return station.failure
         return _STAT_CONNECTING
@@ -191,6 +195,7 @@ class GuardedWlan:
             values.pop(name, None)
 
         if self is self._ap and not self._is_active:
+            # The access point is off. Keep its settings until `active` switches it on.
             self._deferred.update(values)
             return None
         if values and self is self._ap:

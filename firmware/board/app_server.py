@@ -31,6 +31,7 @@ def start_server(cb: "Callable", host: str, *arguments: "Any", **options: "Any")
 
     app_socket: Any = sys.modules["socket"]
     if host and not is_ip_address(host):
+        # Resolve the name, and take the IP address from the first result.
         host = app_socket.getaddrinfo(host, 0)[0][-1][0]
     starting = _start_server(handle, host, *arguments, **options)
     # A server's sockets never block, so they do not need our wrapper, which takes 1 KB of heap.
@@ -42,7 +43,8 @@ def start_server(cb: "Callable", host: str, *arguments: "Any", **options: "Any")
     finally:
         sys.modules["socket"] = app_socket
 
-    # `send` above ran into an `await`, which never reached the event loop. Yield to the loop now.
+    # `send` above ran into an `await`, which never reached the event loop. Yield to the loop now,
+    # and pass any cancellation on to `starting`.
     try:
         yield
     except BaseException as error:

@@ -215,6 +215,7 @@ class BoardPlatform:
         while True:
             self._node.step(wait_ms)
             wait_ms = _until_next_task_ms(end)
+            # The app may have work if a task is due, an entry was applied, or the leader changed.
             if wait_ms <= 0 or raft.applied_index != applied_index or raft.leader != leader:
                 return
 
@@ -263,7 +264,7 @@ class BoardPlatform:
         """
         run = self._runner.run
         folder = os.getcwd()
-        left_ms = 0
+        left_ms = 0  # With this value, the first step does not wait.
         assert run is not None
         try:
             while True:
@@ -339,6 +340,7 @@ class BoardPlatform:
             unload("board.app_mount")
             loaded = mount(self._files, number, max(0, self.free_memory()))
         # Let the app import from the current folder and from /lib, as on plain MicroPython.
+        # The current folder ("") goes after the app's bundle, but before the original path.
         sys.path.insert(-len(self._path), "")
         sys.path.append("/lib")
         return loaded
@@ -401,6 +403,7 @@ class BoardPlatform:
             return None
         asyncio_internals.reset_sleep()
         violation = self._stopper.acknowledge()
+        # A Ctrl-C that the stopper has not sent comes from the user, and ends the firmware.
         if violation is None and stopper.is_ctrl_c(error):
             self._fatal_error = error
         return violation

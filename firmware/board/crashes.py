@@ -88,7 +88,7 @@ class Crashes:
         """
         self._was_reset = cause in (_RESET, _WATCHDOG)
         if not self.get("running"):
-            return None
+            return None  # The firmware has itself recorded how its last run ended.
         if cause == _WATCHDOG:
             self.crashed()
             return "the watchdog has restarted the board: the firmware was blocked"
@@ -151,6 +151,7 @@ def write(
     Raises:
         OSError: The entry could not be written even after deleting the old ones.
     """
+    # Begin a new log if the entry might not fit into the current one.
     if files.size(LOG) > LOG_MAX - ENTRY_MAX:
         _ignore_os_error(files.rename, LOG, OLD_LOG)
         yield
@@ -174,7 +175,7 @@ def _append(
     file = files.open(LOG, "ab")
     try:
         yield
-        stream = _Bounded(file, ENTRY_MAX - 1)
+        stream = _Bounded(file, ENTRY_MAX - 1)  # One byte is left for the final newline.
         stream.write(head.encode())
         stream.write(b"\n")
         if write_details is not None:

@@ -64,9 +64,9 @@ class Files:
             return 0
 
     def free_kb(self) -> int:
-        """Return the KB available to a new app, including the reserve."""
-        block, _, _, free = os.statvfs("/")[:4]
-        return min(block * free // 1024 + self.reserve_kb(), 0xFFFF)
+        """Return the KB available to a new app, including the reserve, capped to fit 16 bits."""
+        block_bytes, _, _, free_blocks = os.statvfs("/")[:4]
+        return min(block_bytes * free_blocks // 1024 + self.reserve_kb(), 0xFFFF)
 
     def keep_reserve(self) -> "Iterator[int]":
         """Refill the reserve while there is space. Each step yields the blocks it has added."""
@@ -80,7 +80,7 @@ class Files:
                     self._write_placeholder(name)
                     yield 1
                 elif number % _LOOKUPS_PER_STEP == _LOOKUPS_PER_STEP - 1:
-                    yield 0
+                    yield 0  # Looking up files takes time too, so end the step after a few.
         except OSError as error:
             if error.errno != FULL:
                 raise

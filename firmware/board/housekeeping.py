@@ -66,6 +66,8 @@ class Watchdog:
             return
         self._due_ms = due_ms
         self.feed()
+
+        # Once the node has run for long enough, reset its count of crashes. This happens only once.
         if self._forget_crashes is not None and now_ms >= self._healthy_at_ms:
             self._forget_crashes()
             self._forget_crashes = None
@@ -86,8 +88,8 @@ class RadioCheck:
     def failure(self, now_ms: int, has_leader: bool = False) -> str | None:
         """Return why the board must restart, or None. Restart ESP-NOW if reception has stopped.
 
-        Silence is normal while the node `has_leader`: a node that has a leader without receiving
-        anything is itself the leader, and the only voter.
+        ESP-NOW is not restarted while the node `has_leader`. If such a node receives nothing, it
+        must be the only voter and its own leader, so the silence is normal.
         """
         radio = self._radio
         if radio.is_silent:
@@ -103,6 +105,8 @@ class RadioCheck:
 
 def garbage_max(free_bytes: int) -> int:
     """Return the threshold for automatic collection, given the free heap after a collection."""
+    # Garbage may fill all free heap except _BLOCK_BYTES, or half the free heap if that is more. The
+    # result is then clamped to the range from RESERVE_BYTES // 2 to GARBAGE_MAX.
     spare_bytes = max(free_bytes - _BLOCK_BYTES, free_bytes // 2)
     return min(GARBAGE_MAX, max(spare_bytes, RESERVE_BYTES // 2))
 
@@ -163,6 +167,7 @@ class IdleGc:
         self._collect_at = frames + _GARBAGE_FRAMES
         self._measure_at = frames + _MEASURE_FRAMES
         free_bytes = self._measure() + self.lent_bytes
+        # `_free` holds the latest measurement and the lowest one so far.
         lowest_bytes = min(free_bytes, self._free[1]) if self._free else free_bytes
         self._free = free_bytes, lowest_bytes
         return free_bytes

@@ -40,6 +40,7 @@ def pattern_of(raft: "RaftView", is_participating: bool) -> int:
 
 def is_on(pattern: int, now_ms: int) -> bool:
     """Return True if `pattern` lights the LED at `now_ms`."""
+    # A pattern has one bit for each step of its cycle, beginning with the lowest bit.
     step = now_ms // STEP_MS % STEPS
     return (pattern >> step) & 1 == 1
 

@@ -147,7 +147,8 @@ class Stopper:
         took_ms = self.slice_ms()
         self.is_running = False
         if self._violation is None and took_ms >= _COLLECTS_MS:
-            # Check the memory now, because the node is about to send, and sending needs memory.
+            # The slice was long enough for the heap to have grown. Check that now, because the node
+            # is about to send, and sending needs memory.
             self._check_memory()
             if self._violation is None and took_ms >= SLOW_MS:
                 # Pass no traceback. Getting one would require raising an exception in the app.
@@ -161,12 +162,12 @@ class Stopper:
                 pass
             self.is_interrupting = False
 
-        # Report a violation once, and free the memory that stopping the app needs.
+        # Report each violation only once.
         violation = self._violation
         if violation is not None:
             self._earlier_violation = violation
             self._violation = None
-            self._rescue_memory = None
+            self._rescue_memory = None  # Release this reserve, as stopping the app takes memory.
             self._interrupts = 0
             self._stuck_checks = 0
         elif self._earlier_violation is None and self.is_heap_full():
@@ -186,9 +187,9 @@ class Stopper:
         self._called_ticks = now
         if not may_have_filled and time.ticks_diff(now, self._measure_ticks) < 0:
             return False
-        # `unused_heap` counts garbage as used, but garbage alone cannot make `spare_bytes`
-        # negative. Automatic collection keeps at least the subtracted amount free (see
-        # `garbage_max`).
+
+        # The heap is full if less than a minimum is unused. Garbage counts as used, but causes no
+        # false alarm: it is collected before it takes that minimum (see `garbage_max`).
         spare_bytes = unused_heap() - min(RESERVE_BYTES, gc.threshold())
         # Measure again when an app that grows quickly could have used up the spare bytes.
         self._measure_ticks = time.ticks_add(now, spare_bytes // _GROWTH_PER_MS)
@@ -252,7 +253,7 @@ def is_in_handler() -> bool:
     """Return True if the caller runs inside a pin or timer handler.
 
     MicroPython runs no other scheduled function during a handler. So this function schedules a
-    probe, and checks whether the probe runs.
+    probe, and checks whether the probe runs. The probe is a call that empties the list `_probes`.
     """
     # At most one probe is queued, or a handler that sleeps often would fill the scheduler's queue.
     if not _probes:

@@ -171,7 +171,7 @@ class Tap:
         if data:
             self._handle_input(data, now_ms)
         if now_ms - self._knocked_ms >= _SILENT_MS:
-            return None
+            return None  # The host has stopped sending KNOCK, its sign of life.
 
         if now_ms >= self._state_ms:
             self._state_ms = now_ms + _STATE_MS
@@ -180,7 +180,7 @@ class Tap:
         if self._backlog or self._knocks:
             self._flush()
         if self.frames:
-            return 0
+            return 0  # The node has yet to receive these frames from the host.
         return _BUSY_WAIT_MS if self._backlog or self._partial else _IDLE_WAIT_MS
 
     def copy(self, frame: "Any", length: int, rssi: int) -> None:
@@ -208,6 +208,7 @@ class Tap:
             self._knocked_ms = now_ms
             self._credit = _CREDIT_BYTES
         records = (self._partial + data.replace(KNOCK, b"")).split(END)
+        # The bytes after the last END begin a record whose rest has yet to arrive.
         self._partial = records.pop()[:RECORD_MAX]
         for record in records:
             frame = decode(record) if len(record) > HEADER_SIZE else b""
@@ -255,6 +256,8 @@ class Tap:
         busy_ms = max(0, self._empty_ms - now_ms)
         # Estimate the FIFO's free space from the time that it still needs to drain.
         room = _WRITE_MAX - _FRAMING_BYTES - busy_ms * _BYTES_PER_MS
+        # Wait if only a tiny part of the backlog fits, or if the credit of bytes that the host's
+        # last KNOCK has granted is used up.
         if room < min(len(self._backlog), _CHUNK_MIN) or self._credit <= 0:
             return
 
@@ -263,6 +266,7 @@ class Tap:
         self._backlog[:room] = b""
         self._knocks = 0
         self._credit -= size
+        # The FIFO is empty again once it has sent this line too. The 1 rounds that time up.
         self._empty_ms = now_ms + busy_ms + size // _BYTES_PER_MS + 1
 
 

@@ -107,6 +107,7 @@ class socket(io.IOBase):
         """Handle the poll and close requests of MicroPython's stream protocol."""
         if request == _POLL:
             self._poller.register(self._raw, events)
+            # The poller has only this socket, so it yields one result at most.
             for _, ready in self._poller.ipoll(0):
                 return ready
         elif request == _CLOSE:
@@ -210,7 +211,7 @@ class socket(io.IOBase):
         count = 0
         while True:
             more = self._wait(called_ms, _WRITABLE, self._raw.write, data, at + count, size - count)
-            if not more:
+            if not more:  # A write of 0 bytes means that nothing is left to write.
                 return count
             count += more
 

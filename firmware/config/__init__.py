@@ -97,7 +97,7 @@ class Config:
             from raftnow.firmware.config import collector as collector_config
 
             self.collector = collector_config.CollectorSettings(values)
-            for name in values:
+            for name in values:  # Any setting that is left over is unknown.
                 raise ConfigError("unknown setting %r" % name)
             return
 

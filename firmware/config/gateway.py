@@ -68,6 +68,6 @@ def parse_gateway(values: dict, cluster_name: str) -> GatewaySettings:
     settings.ntp_server = pop_string(values, "ntp_server", 0, 63, "pool.ntp.org")
     settings.names = values.pop("names", {})
     settings.entities = values.pop("entities", {})
-    for name in values:
+    for name in values:  # All known settings have been popped by now.
         raise ConfigError("unknown setting %r of gateway" % name)
     return settings

@@ -50,7 +50,7 @@ def pop_string(values: dict, name: str, least: int, most: int, default: str | No
     if value is None:
         raise ConfigError("%s is missing" % name)
     if value == default:
-        return value
+        return value  # The default is exempt from the limits, so it can be an empty password.
     if not isinstance(value, str) or not least <= len(value.encode()) <= most:
         raise ConfigError("%s must be a string of %d to %d bytes" % (name, least, most))
     if not all([letter >= " " and letter != "\x7f" for letter in value]):

@@ -254,6 +254,7 @@ class Journal:
         self._sequence += 1
         pack_into("<BBBHI", buf, 0, MARK, head_check(length, kind), kind, length, self._sequence)
         end = HEAD + length
+        # The CRC omits byte 0, the mark, because the storage writes the mark separately.
         pack_into("<I", buf, end, crc32(self._view[1:end]))
         self.storage.append(self._view[: end + FOOT], self._sequence)
 

@@ -168,7 +168,7 @@ class Recovery:
         elif kind == ENTRIES:
             index, term, entry_kind, applied_index = self._unpack_checked("<IIBI", payload, at)
             base_index = 0 if recovered.snapshot is None else recovered.snapshot.index
-            position = index - base_index
+            position = index - base_index  # The first entry after the snapshot has position 1.
             if not 1 <= position <= len(recovered.entries) + 1:
                 raise JournalDamaged(
                     "entry %d at %s leaves a gap in the log" % (index, self.storage.location(at))
@@ -240,9 +240,9 @@ def _install_snapshot(recovered: "Recovered", snapshot: "Snapshot") -> None:
     Later entries stay only if the log has the snapshot's last entry (Figure 13, steps 6 and 7).
     """
     base_index = 0 if recovered.snapshot is None else recovered.snapshot.index
+    # The snapshot covers this many entries. The count is 0 if the same snapshot was written twice.
     position = snapshot.index - base_index
     entries = recovered.entries
-    # If the same snapshot was written twice, `position` is 0, and all entries are kept.
     if 0 < position <= len(entries):
         term, _, _ = entries[position - 1]
         if term != snapshot.term:

@@ -135,5 +135,6 @@ class WearCounters:
         erases = self.erases_incurred()
         if erases < _ERASES_MIN or not uptime_s:
             return None
+        # Divide the erases that all sectors can endure by the rate, which is `erases / uptime_s`.
         years = _ENDURANCE * self.sectors * uptime_s // erases // _YEAR_S
         return max(1, years) if years <= 1000 else None

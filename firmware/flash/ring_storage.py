@@ -186,6 +186,7 @@ class RingStorage(WearCounters):
         self._invalidate_torn(torn)
         self._write_header(self._newest, number, previous, before)
         self._mark(opened[chain[0]][_POSITION], _COMPLETE)
+        # Close the last sector of the replaced chain, and all of this chain except its newest.
         older = [n for n in opened if n < chain[0]]
         if older:
             self._mark(opened[max(older)][_POSITION], _CLOSED)
@@ -238,6 +239,7 @@ class RingStorage(WearCounters):
                 # The sector stays dirty. Its header was invalidated on purpose, or is damaged.
                 if head[:_COMPLETE] != _INVALID_HEADER:
                     torn.append(sector)
+                # A `complete` mark and records show that a valid chain began in this sector.
                 if (
                     was_erased
                     and is_marked(head[_COMPLETE])
@@ -333,8 +335,8 @@ class RingStorage(WearCounters):
 
         Call this before anything depends on the record.
         """
-        # A bit of the record itself may be half programmed, so program it again (see
-        # _invalidate_torn).
+        # A power cut may have left one of the record's bits half programmed. So first program the
+        # record again (see _invalidate_torn), except for its first byte, which is the mark.
         begin = _RECORDS + at
         sector = self._chain[self._part]
         self._program(sector, begin + 1, self._buffer[begin + 1 : self._read_at])
@@ -410,6 +412,7 @@ class RingStorage(WearCounters):
         """
         self.sync()
         self._program(self._chain[0], _COMPLETE, _MARK)
+        # The new chain is now valid. Close the old chain, if any, and release its sectors.
         if self._replaced >= 0 and self._replaced not in self._chain:
             self._mark(self._replaced, _CLOSED)
         self._rewriting = False
@@ -425,6 +428,7 @@ class RingStorage(WearCounters):
 
     def needs_compaction(self) -> bool:
         """Return True if the chain has grown enough since the last compaction to need another."""
+        # The chain may grow by a quarter of the usable sectors, but by at most _GROWTH_MAX.
         growth_max = min(_GROWTH_MAX, (self.sectors - self.bad) // 4)
         return len(self._chain) - self._length_at_rewrite >= growth_max
 
@@ -554,6 +558,7 @@ class RingStorage(WearCounters):
 
     def _set_state(self, sector: int, new_state: int) -> None:
         """Change the state of `sector` to `new_state`, and update the counters."""
+        # Subtract 1 from the old state's counter, and add 1 to the new state's.
         for state, change in ((self._states[sector], -1), (new_state, 1)):
             if state == _DIRTY:
                 self.dirty += change
@@ -638,8 +643,10 @@ class Spool:
 
     def _transfer(self, operation: "Any", offset: int, data: "Buffer") -> None:
         """Call `operation(sector, part of data, offset in the sector)` for each sector."""
+        # Ignore any part of `data` that lies beyond the end of the spool.
         rest = memoryview(data)[: max(0, self.size - offset)]
         while len(rest):
+            # Each sector holds data only after its headers, which end at offset _RECORDS.
             number, at = divmod(offset, SECTOR - _RECORDS)
             size = min(len(rest), SECTOR - _RECORDS - at)
             operation(self._sectors[number], rest[:size], _RECORDS + at)
@@ -653,7 +660,7 @@ def _has_valid_crc(head: "Buffer", begin: int, end: int) -> bool:
 
 
 def _chain_to(number: int, opened: dict) -> tuple[list[int], int]:
-    """Follow the chain back from the sector with `number`.
+    """Follow the chain back from the sector with `number`. `opened` comes from `_scan`.
 
     Returns:
         The chain's sector numbers, oldest first, and the number of a missing sector or else 0.

@@ -110,7 +110,7 @@ def encode_value(value: "Value | None") -> bytes:
         return data
 
     if type(value) is str:
-        tag = b""
+        tag = b""  # A string's length doubles as its tag.
         data = _encode_text(value)
     elif type(value) is bytes:
         tag = pack("B", _BYTES)
@@ -132,15 +132,15 @@ def decode_value(data: "Bytes", at: int = 0) -> "Value | None":
     has the same encoding, such as 0.1 instead of 0.10000000149.
     """
     tag = data[at]
-    if tag < _ZERO:
+    if tag < _ZERO:  # The tag is the length of a string.
         return str(data[at + 1 : at + 1 + tag], "utf-8")
-    if tag < _FALSE:
+    if tag < _FALSE:  # The tag holds a small integer.
         return tag - _ZERO
     if tag <= _TRUE:
         return tag == _TRUE
     if tag == _INTEGER:
         return unpack_from("<i", data, at + 1)[0]
-    if tag == _BYTES:
+    if tag == _BYTES:  # A length byte and the data follow the tag.
         return bytes(data[at + 2 : at + 2 + data[at + 1]])
     if tag == _ABSENT:
         return None
@@ -176,6 +176,7 @@ def value_end(data: "Bytes", at: int) -> int:
         elif tag <= _ZERO + _SMALL_MAX or _FALSE <= tag <= _TRUE or tag == _ABSENT:
             return at  # The tag is the whole value.
         elif tag == _BYTES:
+            # `data[at]` is the length, and that many bytes must follow it.
             if at < size and data[at] <= VALUE_MAX_BYTES and at + data[at] < size:
                 return at + 1 + data[at]
         elif at + 4 <= size:
@@ -191,8 +192,9 @@ def value_end(data: "Bytes", at: int) -> int:
 def key_end(data: "Bytes", at: int) -> int:
     """Return the offset after the key of the record at `at`. Raise ValueError if malformed."""
     if at + 1 < len(data):
+        # A record begins with the key's length. The key's UTF-8 name is `data[begin:end]`: it
+        # follows the length directly, or in a reserved key after one more byte.
         end = at + 1 + data[at]
-        # The first byte of a reserved key is not part of its UTF-8 name.
         begin = at + 2 if _RESERVED_BYTE <= data[at + 1] <= OWNER_OF[0] else at + 1
         if 1 <= end - begin <= KEY_MAX_BYTES and end <= len(data) and _is_utf8(data[begin:end]):
             return end
@@ -299,13 +301,15 @@ def _encode_float(value: float) -> bytes | None:
 
 def _is_finite(data: "Bytes", at: int) -> bool:
     """Return True unless all eight exponent bits of the f32 at offset `at` are set."""
+    # The exponent consists of the low seven bits of byte 3, and the top bit of byte 2.
     return data[at + 3] & 0x7F != 0x7F or data[at + 2] < 0x80
 
 
 def _encode_text(text: str) -> bytes:
-    """Encode `text` as strict UTF-8, or raise ValueError. ASCII needs no further check."""
+    """Encode `text` as strict UTF-8, or raise ValueError."""
     try:
         data = text.encode()
+        # Equal lengths mean that the text is ASCII, which needs no further check.
         if len(data) == len(text) or _is_utf8(data):
             return data
     except UnicodeError:

@@ -288,6 +288,7 @@ class KeyValueStore:
         self.buffer[:] = b""
         self._sizes = bytearray(size_max // BYTES_PER_KEY)
         self._sizes[:] = b""
+        # The index has a two-byte offset for each group of _GROUP records, in a full store.
         self._starts = array("H", bytes(2 * (size_max // BYTES_PER_KEY // _GROUP + 1)))
 
     def get(self, key: "Key") -> "Value | None":
@@ -318,6 +319,7 @@ class KeyValueStore:
         if at == len(self.buffer):
             return None
         key = key_at(self.buffer, at)
+        # RESERVED sorts above all UTF-8, so this tests for an ordinary key that has the prefix.
         return str(key, "utf-8") if key < first + RESERVED else None
 
     def records(self, first: bytes, end: bytes, size: int) -> tuple[bytes, bytes]:
@@ -330,6 +332,7 @@ class KeyValueStore:
         sizes = self._sizes
         position, begin = self._find(first)
         _, stop = self._find(end)
+        # Take whole records for as long as their total stays within `size`.
         at = begin
         while at < stop and at + sizes[position] - begin <= size:
             at += sizes[position]
@@ -362,7 +365,7 @@ class KeyValueStore:
         for size in self._sizes[position:]:
             key = key_at(self.buffer, at)
             at += size
-            # Only locks should follow here, but a faulty snapshot may have left the keys unsorted.
+            # Only leases should follow, but a faulty snapshot may have left the keys unsorted.
             if key >= LOCK:
                 leases[key] = bytes(self.buffer[at - LEASE_SIZE : at])
         return leases
@@ -374,8 +377,10 @@ class KeyValueStore:
 
     def timer(self, number: int) -> tuple[bytes, bytes]:
         """Return the encoded key and the value of the timer that `deadlines[number]` belongs to."""
+        # The timers are consecutive records, in the same order as `deadlines`.
         position = self._find(TTL_OF)[_POSITION] + number
         if position < len(self._sizes):
+            # A record's offset is that of its group, plus the sizes of the group's earlier records.
             group = position // _GROUP
             at = self._starts[group] + sum(self._sizes[group * _GROUP : position])
             end = at + self._sizes[position]
@@ -488,7 +493,7 @@ class KeyValueStore:
         """
         if not size or not record:
             return True
-        value_at = 1 + record[0]
+        value_at = 1 + record[0]  # Skip the key's length and the key.
         old = self.buffer[at + value_at : at + size]
         new = record[value_at:]
         if is_string(old):
@@ -583,13 +588,14 @@ class KeyValueStore:
         end = position + 1 if size else position
         sizes[position:end] = pack("B", len(record)) if record else b""
 
-        # Correct the offsets of all later groups.
+        # All later groups shift by `growth`. Each group has _GROUP records, so a deletion or an
+        # insertion also changes which record is a group's first.
         for group in range(position // _GROUP + 1, len(sizes) // _GROUP + 1):
-            if not record:  # A deletion has moved a record into the previous group.
+            if not record:  # After a deletion, the group begins one record later.
                 starts[group] += growth + sizes[group * _GROUP - 1]
-            elif size:
+            elif size:  # After a replacement, it begins with the same record.
                 starts[group] += growth
-            elif group * _GROUP < len(sizes):  # An insertion has moved a record into this group.
+            elif group * _GROUP < len(sizes):  # After an insertion, it begins one record earlier.
                 starts[group] += growth - sizes[group * _GROUP]
             else:
                 starts[group] = len(self.buffer)  # The group is new, and still empty.

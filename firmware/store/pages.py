@@ -74,6 +74,7 @@ def reply(store: "KeyValueStore", query: bytes) -> list[bytes]:
         # First update the keys that the client has already copied.
         while changes:
             changed_at, key = changes[0]
+            # This range contains only `key` itself.
             record, _ = store.records(key, key + b"\0", STATUS_DATA_MAX)
             if not record:  # the key was deleted
                 record = pack("B", len(key)) + key + ABSENT
@@ -92,5 +93,5 @@ def reply(store: "KeyValueStore", query: bytes) -> list[bytes]:
             if cursor == end:
                 flags |= COMPLETE
         pages.append(pack(PAGE_HEAD, revision, flags) + records)
-        flags &= ~RESTART
+        flags &= ~RESTART  # Only the first page tells the client to start over.
     return pages

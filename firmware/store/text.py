@@ -59,6 +59,7 @@ def parse_text(text: str, current: "Value | None" = None) -> "Value":
         if not fraction.strip("0") and _is_integer(digits):
             # Convert the digits, not the float: a board's float has only 24 bits of precision.
             return int(digits)
+        # A text such as 1e3 is a whole number too. Trust its float only below 2**24.
         is_exact_integer = abs(value) < 1 << 24 and value % 1 == 0
         return int(value) if is_exact_integer else value
     else:
@@ -88,6 +89,7 @@ def _literal(word: str) -> "int | float | bytes | None":
 
     # Check the syntax here: float() also accepts "nan" and "1_0", and differs between interpreters.
     mantissa, has_exponent, exponent = word.partition("e")
+    # Without its point, the mantissa must be an integer. That test alone would accept ".-5".
     if not _is_integer(mantissa.replace(".", "", 1)) or mantissa[:2] in (".-", ".+"):
         return None
     if has_exponent and not _is_integer(exponent):

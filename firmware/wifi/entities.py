@@ -192,8 +192,8 @@ class BrokerConnection:
             client.subscribe({self._base + "store/+/set": COMMAND_OPTIONS, _BIRTH: STATE_OPTIONS})
         elif self._needs_resync and now_ms >= self._resync_ms and self._is_background_idle():
             self._needs_resync = False
-            # Resyncs are normally _RESYNC_MS apart. But no pause follows the very first resync,
-            # because Home Assistant may start just after the gateway has connected.
+            # Resyncs are normally _RESYNC_MS apart. But no pause follows the first (`_revision` is
+            # still 0), because Home Assistant may start just after the gateway has connected.
             self._resync_ms = now_ms + _RESYNC_MS if self._revision else 0
             self._publish_everything()
         elif now_ms >= self._poll_ms:
@@ -329,10 +329,11 @@ class BrokerConnection:
             self._is_resync = False
             self._needs_pass = False
 
-        # Three kinds of work share the turns. Changed values have priority, except in turns 0 and 1
-        # of a round. Of the turns that they leave, reshaped keys get the odd ones, and background
-        # work gets the even ones. If nothing else is pending, a changed value or a reshaped key may
-        # use any turn.
+        # Each call is one turn in a round of _TURNS. If several kinds of work are pending:
+        # - Changed values (`_dirty`) get every turn except 0 and 1.
+        # - Changed entities (`_reshaped`) get the odd turns that remain.
+        # - Background work (`_stale`, then the pass over the store) gets the rest.
+        # If only values or only entities are pending, they get every turn.
         turn = (self._turn + 1) % _TURNS
         self._turn = turn
         is_idle = self._is_background_idle()
@@ -366,6 +367,7 @@ class BrokerConnection:
         changes = store.change_log.since(self._revision)
         self._revision = store.revision
         if changes is None:
+            # The change log does not reach back far enough, so all keys must be published again.
             self._needs_pass = True
             return
         for _, encoded_key in changes:
@@ -403,6 +405,7 @@ class BrokerConnection:
         """Publish an event for each new increment of a counter, as far as the batch has space."""
         published = self._counts[key] or 0
         self._counts[key] = count
+        # Any other change than a small increase, such as a reset, is adopted without events.
         if type(count) is int and type(published) is int and 0 < count - published <= _EVENTS_MAX:
             topic = "%sstore/%s/event" % (self._base, level(key))
             while published < count and self._client.has_space():
@@ -410,6 +413,7 @@ class BrokerConnection:
                 event = '{"event_type": "press", "count": %d}' % published
                 self._client.publish(topic, event, retain=False)
             self._counts[key] = published
+            # If the batch has filled up, queue the key again for the remaining events.
             if published < count and key not in self._dirty:
                 self._dirty.append(key)
 
@@ -419,6 +423,9 @@ class BrokerConnection:
             if key not in self._members():
                 self._withdraw_node(key)
             return
+
+        # Clear a value that is in the wrong section, and withdraw an entity of the wrong component.
+        # Then publish the key as it is now. `component` is None if only a value was stale.
         current_section, current_component, _ = self._entity(key)
         if section != current_section:
             self._publish_value(section, key, None)
@@ -575,6 +582,7 @@ class BrokerConnection:
         if len(levels) == 3 and levels[0] == "store" and levels[2] == "set":
             name = levels[1]
             if len(name) > _LEVEL_MAX:
+                # No key is that long. Keep only enough of the name to report the error.
                 name = name[:_ECHOED_MAX]
                 text = None
             self._commands.append((name, text, packet_id, now_ms))
@@ -634,8 +642,8 @@ class BrokerConnection:
             is_ahead = self._cursor is not None and key > self._cursor
             is_current = section == current_section and (is_ahead or text == _payload(value))
 
-        # Always queue the topic of a reshaped key, even if it is correct now. The key may change
-        # back before it is published, and nothing else would then clear this topic.
+        # A current topic needs no correction, unless its key is in `_reshaped`. Such a key may
+        # change back before it is published, and nothing else would then clear this topic.
         if section not in (_STORE, _EPHEMERAL) or (is_current and key not in self._reshaped):
             return None
         return section, key, component
@@ -649,8 +657,8 @@ class BrokerConnection:
         if not self._is_proposed:
             # If this gateway fails, the next one repeats every command whose ack has not reached
             # the broker. So wait until the broker has all earlier acks: then at most one command is
-            # repeated. Do not wait if the queue is full, because the broker's response is then not
-            # read.
+            # repeated. With a full queue, that wait would never end, because `poll` then receives
+            # nothing from the broker.
             is_acknowledged = self._client.is_flushed() or len(self._commands) == _QUEUE_MAX
             if is_acknowledged and now_ms >= self._retry_ms:
                 name, text, _, _ = self._commands[0]
@@ -701,7 +709,7 @@ class BrokerConnection:
 
 
 def entry_of(key: str, entities: dict[str, dict]) -> dict:
-    """Return the settings of `key`: its own entry, or else that of its longest prefix."""
+    """Return the settings of `key`: its own entry, or the longest match such as "shed/*"."""
     longest_prefix = ""
     for name in entities:
         if len(name) > len(longest_prefix) and name[-1] == "*" and key.startswith(name[:-1]):

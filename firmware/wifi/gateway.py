@@ -136,7 +136,8 @@ class Gateway(Appointer):
             self._current_ms = now_ms
         self._review_ms = super().tick(now_ms)
 
-        # Join the Wi-Fi if this node is the gateway, or if there is none and it might be chosen.
+        # Join the Wi-Fi if this node is the gateway, or if there is none and it might be chosen. A
+        # node that has been cut off from the cluster for _CUT_OFF_MS cannot be the gateway.
         station = self._station
         is_recent = now_ms - self._current_ms < _CUT_OFF_MS
         wants_router = is_recent and self.appointed_id() in (codes.NOBODY, raft.id)
@@ -161,7 +162,7 @@ class Gateway(Appointer):
         return is_recent and self.appointed_id() == self.replica.raft.id
 
     def _send_report(self, report: int, now_ms: int) -> None:
-        """Send `report` to the leader. An ACTIVE report also says for how many seconds."""
+        """Send `report` to the leader. An ACTIVE report also carries the connection's age (s)."""
         if report == ACTIVE:
             active_s = (self.replica.now_ms() - self._since_ms) // 1000
             report = ACTIVE + min(active_s, _ACTIVE_MAX_S) * NUMBER
@@ -170,6 +171,7 @@ class Gateway(Appointer):
 
     def set_report(self, kind: int, number: int = 0) -> None:
         """Set the report for the leader. If it has changed, print it and send it soon."""
+        # A report packs its kind and a detail, such as an error code, into one integer.
         report = kind + number * NUMBER
         if report != self.own_report:
             self.own_report = report
@@ -185,8 +187,8 @@ class Gateway(Appointer):
             if self._station.state == JOINED:
                 next(task)
                 return
-            task.close()
-        except StopIteration:
+            task.close()  # The Wi-Fi is lost.
+        except StopIteration:  # This node is no longer appointed.
             self.own_report = None
         except Exception as error:  # Bad data from the broker must not crash the node.
             print("raftnow: MQTT gateway:", repr(error))
@@ -216,6 +218,7 @@ class Gateway(Appointer):
 
     def _catch_up(self) -> "Iterator[None]":
         """Wait until all entries committed so far are applied, or this node's appointment ends."""
+        # Repeat a linearizable read until it succeeds. `answers` receives each read's result code.
         answers = []
         while answers != [codes.COMMITTED] and self.is_appointed():
             answers.clear()

@@ -114,7 +114,7 @@ class Appointer:
         """As leader, review the appointment. Return when to do that again (ms)."""
         raft = self.replica.raft
         if raft.role != codes.LEADER:
-            self.appointee = None
+            self.appointee = None  # If this node leads later, `_appoint` restarts its timers.
         elif raft.is_current():
             self._appoint(raft, now_ms)
         return now_ms + _REVIEW_MS
@@ -155,6 +155,8 @@ class Appointer:
         if appointee:
             if candidates == [appointee] or self.is_appointee_healthy(now_ms):
                 return
+            # `_choose` avoids `_failed_node` for a while. That is not needed for a node that is
+            # unreachable or has no Wi-Fi, because such a node is not chosen anyway.
             has_failed = appointee in candidates and kind_of(self._report) != NO_ROUTER
             self._failed_node = appointee if has_failed else codes.NOBODY
             chosen = codes.NOBODY
@@ -212,11 +214,13 @@ class Appointer:
         return joined[raft.random_below(len(joined))]
 
     def is_appointee_healthy(self, now_ms: int) -> bool:
-        """Return True if the appointee is active, or if another node would do no better."""
+        """Return True if the appointee is active, or still has time to become active."""
         if now_ms - self._contact_ms >= SILENT_MS or now_ms - self._reported_ms >= _NO_REPORT_MS:
-            return False
+            return False  # The node is unreachable, or has stopped reporting.
         if kind_of(self._report) == FAILED:
+            # Its task has crashed. Keep it until _FAILED_MS after its appointment.
             return now_ms - self._appointed_ms < _FAILED_MS
+        # A node without Wi-Fi is replaced at once. A node without a broker gets _BROKER_MS.
         return kind_of(self._report) != NO_ROUTER and now_ms - self._active_ms < _BROKER_MS
 
     def _on_report(self, sender: int, report: int) -> None:

@@ -138,6 +138,7 @@ class MqttClient:
         if rest:
             self._out.append(rest)
         self._out_size += len(head) + total
+        # A batch is what is queued between two pings. The CONNECT counts as a ping.
         if kind in (_PINGREQ, _CONNECT):
             self._batch_size = 0
         else:
@@ -147,9 +148,8 @@ class MqttClient:
         """Send `text + rest` to `topic`, without joining them. Raises OSError, like `poll`."""
         self._enqueue(
             (_PUBLISH | _RETAIN) if retain else _PUBLISH,
-            _encode_string(topic)
-            + b"\0"
-            + text.encode(),  # The zero byte above means "no properties".
+            # The zero byte means "no properties".
+            _encode_string(topic) + b"\0" + text.encode(),
             rest.encode(),
         )
         self._is_growing = True
@@ -233,10 +233,11 @@ class MqttClient:
         # wait for a full batch. Otherwise end the batch if it has any content.
         closing_size = _BATCH_BYTES if self._is_growing or self._out else 1
         if self._unanswered:
+            # While a ping is unanswered, send another only to keep the connection alive.
             if idle_ms < _KEEP_ALIVE_MS:
                 return
         elif self._batch_size >= closing_size or idle_ms >= _IDLE_MS:
-            self._waits_since_ms = now_ms
+            self._waits_since_ms = now_ms  # A ping is due, and the wait for its answer begins.
         else:
             return
         self._enqueue(_PINGREQ, b"")
@@ -285,6 +286,7 @@ class MqttClient:
         Raises ValueError if the packet is too long. So `_in` never exceeds _PACKET_MAX by more than
         one read from the stream.
         """
+        # The body's size follows the first byte. `begin` is 0 until that size has fully arrived.
         size, begin = read_length(self._in, 1)
         if size > _PACKET_MAX - begin:
             raise ValueError("packet too long")
@@ -312,6 +314,7 @@ def read_length(data: bytes, at: int) -> tuple[int, int]:
 
     Return (value, end offset), or (0, 0) if it is incomplete.
     """
+    # Each byte holds 7 bits of the value, lowest bits first, and the flag _MORE_FOLLOWS.
     length = 0
     shift = 0
     while at < len(data):

@@ -75,7 +75,8 @@ def _ask_time(
         raise OSError("no answer in time")
 
     ntp_s, fraction, _ = unpack_from(">IHH", reply, _TRANSMIT_AT)
-    seconds = (ntp_s - _NTP_FIRST_S) % (1 << 32)  # NTP's seconds wrap in 2036.
+    # Convert to seconds since FIRST_S. The modulo is needed because NTP's seconds wrap in 2036.
+    seconds = (ntp_s - _NTP_FIRST_S) % (1 << 32)
     is_synchronised = reply[0] >> _LEAP_SHIFT != _LEAP_ALARM and 1 <= reply[1] <= _STRATUM_MAX
     is_from_server = reply[0] & _MODE_MASK == _MODE_SERVER
     # The time must also be nonzero, and lie within the years that a node supports.

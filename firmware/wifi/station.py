@@ -151,9 +151,10 @@ class Station:
     def leave(self) -> None:
         """End any probe or connection, and return the radio to the cluster until the next probe."""
         if self.state < PROBING:
-            return
+            return  # In IDLE and SEARCHING, the cluster has the radio already.
         replica = self.replica
         if self.state != PROBING:
+            # A connection ends. If the node has no leader, its search for the cluster begins now.
             self._alone_ms = replica.now_ms()
         self.state = SEARCHING
         if self.router.leave(self.channels.home):
@@ -166,6 +167,7 @@ class Station:
 
     def tick(self, now_ms: int) -> int:
         """Advance the state, and report it to the leader. Return when to do that again (ms)."""
+        # The node is not alone if it has a leader now, or had one until this tick.
         if self.replica.raft.leader != codes.NOBODY or self._leader != codes.NOBODY:
             self._alone_ms = now_ms
         if self.wanted:
@@ -195,15 +197,16 @@ class Station:
             self._schedule_probe(0)
         elif self.state == PROBING:
             self._check_probe(now_ms)
-        elif self.state != SEARCHING:
+        elif self.state != SEARCHING:  # The state is JOINING or JOINED.
             self._check_connection(now_ms)
         elif now_ms >= self._until_ms:
-            self._schedule_probe(0)
+            self._schedule_probe(0)  # If the probe cannot begin now, try again in the next slot.
             self._begin_probe(now_ms)
 
     def _schedule_probe(self, pause_ms: int) -> None:
         """Let the next probe begin with the first slot after `pause_ms`."""
         from_ms = self.replica.now_ms() + pause_ms
+        # Add the rest of the slot that contains `from_ms`. Slots follow the cluster's clock.
         self._until_ms = from_ms + _SLOT_MS - self.replica.cluster_clock.at(from_ms) % _SLOT_MS
 
     def _begin_probe(self, now_ms: int) -> None:
@@ -221,7 +224,7 @@ class Station:
             self._misses = 0
 
         # In odd slots, probe another channel if that is allowed. These probes cycle through all
-        # channels except the cluster's.
+        # channels except the cluster's. (`channel % CHANNELS + 1` is the next one in that cycle.)
         slot = (replica.cluster_clock.at(now_ms) + _SLOT_MS // 2) // _SLOT_MS
         if self._may_leave_channel(now_ms) and slot % 2:
             if self._other_channel == channel:
@@ -269,9 +272,8 @@ class Station:
         home = self.channels.home
         channel = self.router.answering_channel()
         if channel or self._channel != home:
-            # The node may miss heartbeats in both cases. If a router has answered, the driver may
-            # have blocked the CPU to derive the Wi-Fi key. Otherwise, the node is probing away from
-            # the cluster's channel.
+            # The node may have missed heartbeats: either a router has answered, and the driver may
+            # have blocked the CPU to derive the Wi-Fi key, or the radio is on another channel.
             replica.postpone_election(replica.now_ms())
         if channel and self.failure in (LOST, NOT_FOUND):
             self.failure = 0
@@ -310,6 +312,7 @@ class Station:
         if router.answering_channel() != self._channel:
             self._fail(router.failure_reason() if self.state == JOINING else LOST)
         elif has_leader and self._channel != self.channels.home:
+            # The cluster is on another channel than the router, and the cluster comes first.
             self.leave()
         elif self.state == JOINING:
             if router.has_address():
@@ -329,7 +332,7 @@ class Station:
             self.leave()
 
     def _fail(self, failure: int) -> None:
-        """Search again, and print the `failure` unless it is the same as the last one."""
+        """Leave the network, and record `failure` as the reason. Print it if it has changed."""
         self.leave()
         if failure == self.failure:
             return
@@ -344,15 +347,17 @@ class Station:
             text = "rejects the password"
         else:
             text = "rejects this node, with status %d" % failure
+        # A network is a pair (name, password). The gateway's takes precedence over the app's.
         print("raftnow: the Wi-Fi", (self.gateway_network or self._network)[0], text)
 
     def _report(self, now_ms: int) -> None:
         """Send the state to the leader if it has changed, or if a repetition is due."""
         raft = self.replica.raft
-        report = self.state + STATES * self.failure
+        report = self.state + STATES * self.failure  # This packs both into one integer.
         is_due = raft.leader != self._leader or now_ms >= self._report_ms
         if report != self._reported or (is_due and self.state != IDLE):
             pause_ms = _REPORT_MS + raft.random_below(_REPORT_MS)
+            # While no node finds the router, repeat the report less often.
             if self.state == SEARCHING and now_ms - self._found_ms >= FRESH_MS:
                 pause_ms *= SEARCH_FACTOR
             self._report_ms = now_ms + pause_ms
@@ -363,4 +368,5 @@ class Station:
     def _on_found(self, sender: int, argument: int) -> None:
         """Handle the leader's notice that another node has reached the router."""
         self._found_ms = self.replica.now_ms()
+        # Reports were slowed down while no node found the router. Return to the normal interval.
         self._report_ms = min(self._report_ms, self._found_ms + 2 * _REPORT_MS)

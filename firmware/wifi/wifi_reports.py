@@ -60,15 +60,21 @@ class WifiReports:
         return reports
 
     def _on_report(self, sender: int, report: int) -> None:
-        """Record a node's report, and react as the diagram at the top of this module shows."""
+        """Record a node's report. If that node is looking for the router, try to help it."""
         replica = self._replica
+        # `report % STATES` is the node's state. A searching node reports less often, so its report
+        # stays valid for longer.
         fresh_ms = SEARCH_FACTOR * FRESH_MS if report % STATES == SEARCHING else FRESH_MS
         self._reports[codes.id_of(sender)] = report, replica.now_ms() + fresh_ms
         if report % STATES not in (SEARCHING, ELSEWHERE):
             return
+
+        # If another node has reached the router on the cluster's channel, tell the sender so.
         for fresh_report in self.fresh().values():
             if fresh_report % STATES in (JOINING, JOINED):
                 replica.send_admin(codes.id_of(sender), admin.ADMIN_WIFI_FOUND, 0)
                 return
+
+        # Otherwise, if the sender has found the router on another channel, move the cluster there.
         if report % STATES == ELSEWHERE:
             replica.send_admin(replica.raft.id, admin.ADMIN_MOVE, report // STATES)
