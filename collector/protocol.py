@@ -112,6 +112,7 @@ def kind_of(datagram: bytes) -> int | None:
 
 def find(cluster: int, name: bytes) -> bytes:
     """Encode a FIND from client `name`. `cluster` is the hash of the network name."""
+    # The 6 zero bytes make the request as long as its response, a PROVE.
     return head(FIND) + pack("<H", cluster) + name + bytes(6)
 
 
@@ -185,6 +186,7 @@ def read_welcome(
         return None
     if not signer.verify(memoryview(datagram), _WELCOME_SIZE - TAG_SIZE):
         return None
+    # The datagram ends with the nonce and then the tag.
     nonce = bytes(datagram[-TAG_SIZE - NONCE_SIZE : -TAG_SIZE])
     return unpack_from(_WELCOME, datagram, HEAD_SIZE + NAME_SIZE) + (nonce,)  # noqa: RUF005
 

@@ -67,22 +67,24 @@ class AckState:
         return self.leader_commit >= index or len(acked) >= raft.configuration.majority
 
     def cancel_reply(self) -> None:
-        """Cancel the pending ack or vote."""
-        # The reply is due at this time. None means that no reply is scheduled.
+        """Cancel the pending ack or vote, by resetting all fields that describe it."""
+        # A reply first waits for our write to storage, and then for its time slot.
+        # `due_ms` is the time of that slot, or None if the wait for it has not started.
         self.due_ms: int | None = None
-        # How long the reply must wait for its time slot. The wait starts when our write to storage
-        # has finished: `due_ms` is then set, and this field becomes None.
+        # `wait_ms` holds the length of that wait until the wait starts. Otherwise it is None.
         self.wait_ms: int | None = None
-        # True if the reply must be sent: the leader has requested it, or it reports a gap.
+
+        # `is_requested` is True for an ack that the leader has asked for, or that reports a gap.
         self.is_requested = False
-        # The index for which an unsolicited ack is scheduled. The ack is dropped if the leader
-        # evidently knows that this index is committed.
+        # Any other ack is sent only if the leader may need it to commit `pending_index`.
         self.pending_index = 0
-        # If our log has a gap, the highest index at which it may match the leader's log. Otherwise
-        # None.
+
+        # An ack that reports a gap names `gap_index`, the last index at which our log may match the
+        # leader's. Without a gap, `gap_index` is None.
         self.gap_index: int | None = None
         self.gap_term = 0  # the term of our entry at `gap_index`
-        # If the reply is a vote: (candidate id, candidate incarnation, flags).
+
+        # If the reply is a vote, `vote` holds (candidate id, candidate incarnation, flags).
         self.vote: tuple[int, int, int] | None = None
 
 
@@ -178,6 +180,7 @@ def _schedule_ack(raft: "Raft", message: "Message", is_requested: bool) -> None:
     if is_requested and not ack_state.is_requested:
         # The requested ack replaces any unsolicited ack that was scheduled.
         ack_state.due_ms = None
+    # One ack answers all frames so far, so keep the shortest wait.
     if ack_state.wait_ms is None or wait_ms < ack_state.wait_ms:
         ack_state.wait_ms = wait_ms
     if is_requested:
@@ -189,26 +192,28 @@ def _schedule_ack(raft: "Raft", message: "Message", is_requested: bool) -> None:
 def _slots_before(raft: "Raft", message: "Message") -> int:
     """Return the number of time slots before our ack of `message`.
 
-    Voters reply before learners, and the order rotates with each frame. A node outside the ack mask
-    waits until all selected nodes have replied.
+    The nodes that the ack mask selects reply first: voters, then learners. All other nodes follow
+    after a pause of _GUARD_SLOTS. Within each group, members reply in the order of their bits in
+    the mask, from a starting bit that rotates with each frame.
     """
     configuration = raft.configuration
     everyone = (1 << len(configuration.members)) - 1
     selected = message.ack_mask & everyone
-    slot = configuration.slot(raft.identity)
-    if slot is None:
+    own_bit = configuration.slot(raft.identity)
+    if own_bit is None:
         # We are not in the configuration, so we have no bit in the mask.
         return bit_count(selected) + _GUARD_SLOTS
 
-    # Members reply in the order of their bits in the ack mask, and ours is bit number `slot`. The
-    # first to reply is bit number `count % members`, which rotates with each frame.
-    # `earlier` selects the members before us. `% everyone` wraps that mask past the highest bit.
-    earlier = ((1 << slot) - (1 << (message.count % len(configuration.members)))) % everyone
-    if not selected & (1 << slot):
+    # `earlier` has the bits from the starting bit up to ours, without ours. With five members:
+    #   from bit 1 to bit 3:  (8 - 2) % 31 = 0b00110, which is bits 1 and 2
+    #   from bit 3 to bit 1:  (2 - 8) % 31 = 0b11001, which is bits 3, 4 and 0
+    earlier = ((1 << own_bit) - (1 << (message.count % len(configuration.members)))) % everyone
+
+    if not selected & (1 << own_bit):
         # An unsolicited ack waits for all requested acks, and for the earlier unsolicited ones.
         return bit_count(selected | earlier) + _GUARD_SLOTS
     voter_mask = configuration.voter_mask
-    if voter_mask & (1 << slot):
+    if voter_mask & (1 << own_bit):
         # A voter waits only for the earlier voters.
         return bit_count(selected & voter_mask & earlier)
     # A learner waits for all voters, and for the earlier learners.
@@ -218,7 +223,8 @@ def _slots_before(raft: "Raft", message: "Message") -> int:
 def reply_if_due(raft: "Raft") -> None:
     """Send the pending ack or vote if it is due. Suppress an unsolicited ack that is redundant."""
     ack_state = raft.ack_state
-    # The wait for our time slot starts only when our write to storage has finished.
+    # Start the wait for our time slot, by turning the duration `wait_ms` into the time `due_ms`.
+    # Unless the wait is 0, it starts only when our write to storage has finished.
     if ack_state.wait_ms is not None and (ack_state.wait_ms == 0 or not raft.unsaved):
         due_ms = raft.now_ms + ack_state.wait_ms
         if ack_state.due_ms is None or due_ms < ack_state.due_ms:
@@ -315,7 +321,7 @@ def advance_commit(raft: "Raft") -> None:
     limit = ack_state.matched_index
     if raft.role != FOLLOWER or limit <= raft.commit_index:
         return
-    # If our newest configuration lies beyond `limit`, the leader may not have that entry, and may
+    # If our newest configuration entry lies beyond `limit`, the leader may lack that entry and so
     # have other voters. Acks from a majority of our voters then prove nothing.
     if raft.configuration_index > limit:
         return

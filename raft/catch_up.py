@@ -46,7 +46,7 @@ def on_catch_up(raft: "Raft", message: "Message") -> None:
     """Handle a CatchUp frame: accept its entries if the sender's log is more up to date."""
     log = raft.log
     if message.dst != raft.id or message.term != raft.term or raft.leader != NOBODY:
-        return
+        return  # Only the addressee catches up, and only in this term while it knows no leader.
     if raft.role == CANDIDATE:
         # A candidate ignores the entries, because they may change the set of voters. Its votes
         # count only against the configuration that it campaigned with (thesis 4.1).

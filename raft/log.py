@@ -49,6 +49,7 @@ class Log:
             return self.base_term
         if not self.base_index < index <= self.last_index:
             return None
+        # Position 0 holds the entry after `base_index`.
         return self._terms[index - self.base_index - 1]
 
     def entry(self, index: int) -> "Entry":

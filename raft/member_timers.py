@@ -105,7 +105,11 @@ def _is_report_outdated(raft: "RaftState") -> bool:
 
 
 def send_report(raft: "Raft") -> None:
-    """Broadcast the running timers, and schedule the next report in `quorum_ms`. Leader only."""
+    """Broadcast the running timers, and schedule the next report in `quorum_ms`. Leader only.
+
+    A follower's timer says for how long it has been silent, heard only through a relay node, or a
+    learner that is caught up.
+    """
     report = raft.timer_report
     report.at_ms = raft.now_ms
     report.due_ms = raft.now_ms + raft.settings.quorum_ms

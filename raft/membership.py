@@ -110,6 +110,7 @@ class Configuration:
         same frame. `turn` is a count of frames or heartbeats, plus an offset that differs between
         learners.
         """
+        # Split the learners into groups of about _LEARNERS_AT_ONCE. Each turn belongs to one group.
         return turn % (1 + len(self.learners) // _LEARNERS_AT_ONCE) == 0
 
     def find(self, member: int) -> tuple[int, int, int]:
@@ -233,7 +234,7 @@ def may_campaign(raft: "Raft") -> bool:
     if raft.identity in raft.configuration.voters:
         return True
     if raft.commit_index >= raft.configuration_index:
-        return False
+        return False  # The configuration in which we are no voter is committed.
     _, previous = find_newest(raft, raft.configuration_index - 1)
     return raft.identity in previous.voters
 

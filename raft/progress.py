@@ -121,6 +121,9 @@ class Progress:
             self.caught_up_ms = None
         self.is_ack_pending = False
         self.acked_seq = message.acked_seq
+
+        # A lease runs from the sending of the acked frame. If we no longer know that time, the ack
+        # grants no lease.
         sent_ms = raft.sent_at_ms(message.acked_seq)
         self.grants_lease = message.flags & LEASE_GRANTED > 0 and sent_ms is not None
         if sent_ms is not None:
@@ -185,7 +188,7 @@ class AckSchedule:
         mask = 0
         if not has_new_entries and raft.commit_index < raft.sent_index and not self.lag_ms:
             # The acks that we requested have not sufficed to commit the entries. So ask every voter
-            # that has not acked them.
+            # that has not acked them. An overloaded leader (`lag_ms`) spares itself these acks.
             mask = self._voters_lacking(raft.sent_index)
 
         if now_ms >= self.beat_at_ms:
@@ -264,7 +267,7 @@ class AckSchedule:
         available = self.voter_mask & ~overdue
         needed = configuration.majority
         if raft.identity in configuration.voters:
-            needed -= 1
+            needed -= 1  # The leader needs no ack from itself.
         if bit_count(available) < needed:
             return mask | self.voter_mask
         while bit_count(mask & available) < needed:
@@ -280,6 +283,7 @@ def request_confirmation(raft: "Raft") -> None:
     That frame is sent as soon as `slot_ms` has passed since the previous AppendEntries. The short
     delay lets concurrent reads share one frame.
     """
+    # Only the acks of a frame after our latest one, `append_seq`, can confirm the leadership.
     raft.ack_schedule.confirm_seq = max(raft.ack_schedule.confirm_seq, raft.append_seq)
     # A sole voter is a majority by itself, and so needs no acks.
     if not is_confirmed(raft, raft.append_seq):

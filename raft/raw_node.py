@@ -232,6 +232,7 @@ class RawNode:
             # as a damaged snapshot. Raise the error again, so that the caller sees it.
             raise self._state_machine.error
 
+        # The core ignores proposals and reads. Handle those that are addressed to this node.
         if message.dst != raft.id:
             return
         if message.type == codes.FORWARD:
@@ -408,6 +409,7 @@ class RawNode:
         due_ms = raft.now_ms if has_work else raft.deadline_ms()
         if self._proposals.has_pending() or self._reads.has_pending():
             due_ms = min(due_ms, raft.now_ms + _RETRY_MS)
+        # Never return a past time. Adding the origin converts to the caller's clock.
         return (self._origin_ms or 0) + max(due_ms, raft.now_ms)
 
     def status(self) -> Status:

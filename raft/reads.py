@@ -216,17 +216,18 @@ class ReadQueue:
         Leader only.
         """
         raft = self.raft
-        if read.term != raft.term:
+        if read.term != raft.term:  # No index has been chosen in this term yet.
             read.term = raft.term
             # The read index is `sent_index`. On a new leader that is the end of the log, so the
             # read waits until an entry of this term is committed (thesis 6.4, step 1). `max` is for
             # a sole voter, which commits entries before it sends them.
             read.unconfirmed_index = max(raft.sent_index, raft.commit_index)
             if read.level == codes.RENEWAL:
-                # A renewal does not wait for clients' writes.
+                # A renewal waits only for the leader's own entries, not for later clients' writes.
                 read.unconfirmed_index = min(read.unconfirmed_index, raft.own_index)
             read.after_seq = raft.append_seq
             if read.level in _BY_LEASE and raft.has_lease():
+                # The lease proves our leadership, so no acks are needed.
                 read.index = read.unconfirmed_index
                 return
             # Request acks now. If the leader is throttled, it requests them only for a renewal. Any
@@ -244,19 +245,22 @@ class ReadQueue:
         raft = self.raft
         # Retry a lease read sooner, because the leader answers it in one round trip, not two.
         wait_ms = RESEND_MS // 2 if read.level in _BY_LEASE else RESEND_MS
-        if raft.now_ms < raft.throttled_until_ms:  # The airtime budget is exhausted.
+        if raft.now_ms < raft.throttled_until_ms:
+            # Sending is throttled. Only a renewal may go ahead, because a lock depends on it.
             if read.level != codes.RENEWAL:
                 return
             wait_ms = 2 * RESEND_MS
         if read.level == codes.RENEWAL:
+            # The more nodes renew, the less often each may retry, or the leader would be flooded.
             wait_ms = max(wait_ms, _RENEWAL_GAP_MS * self.renewing_nodes)
 
         if read.leader == raft.leader:
-            # A retry keeps its request number, because the response may be in flight.
+            # We have asked this leader before. A retry keeps its request number, because the
+            # response may be in flight.
             if raft.now_ms < read.resend_at_ms:
                 return
         elif not self._begin_request(read.level):
-            return
+            return  # An earlier request must be answered first.
 
         for pending in self._reads:
             if pending.request == read.request:

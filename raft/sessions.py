@@ -159,6 +159,7 @@ def _result_offset(session: bytearray, sequence: int) -> int:
 
     An offset below _RESULTS_AT means that the result has been discarded.
     """
+    # The results lie in order, beginning with the sequence number that is stored at _OLDEST_AT.
     return _RESULTS_AT + (sequence - unpack_from("<I", session, _OLDEST_AT)[0]) * _RESULT_SIZE
 
 
@@ -215,11 +216,12 @@ class Sessions:
         if kind != SESSION_COMMAND:
             return None
 
-        # Decode the head of the entry, and check its fence.
+        # Decode the head of the entry. It may have a fence: a value that a field of the metadata
+        # must have, or else the commands are rejected.
         size = len(data)
         at = commands_offset(data)
         if size <= at:
-            return BAD_COMMAND
+            return BAD_COMMAND  # The entry holds no command.
         session_id, sequence, waiting = unpack_from("<IIB", data)
         is_fenced = False
         if waiting & _HAS_FENCE:
@@ -240,6 +242,7 @@ class Sessions:
         # Apply each command within the session's window, and cache its result.
         window_end = sequence - waiting + WINDOW
         while at < size and sequence < window_end:
+            # A command is a length byte followed by its data.
             begin = at + 1
             at = begin + data[at]
             result_at = _result_offset(session, sequence)

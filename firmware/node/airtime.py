@@ -14,9 +14,9 @@ _DEPTH_MS = const(1000)
 
 def airtime_us(length: int, rate: str) -> int:
     """Return the airtime in microseconds of a frame of `length` bytes at `rate` (see RATES)."""
-    preamble_us, kbits = _TIMES[rate]
-    # 8000 is 8 bits per byte times 1000 us per ms. One kbit/s is one bit per ms.
-    return preamble_us + 8000 * (length + _FRAMING_BYTES) // kbits
+    preamble_us, bits_per_ms = _TIMES[rate]
+    # 8000 is 8 bits per byte times 1000 us per ms.
+    return preamble_us + 8000 * (length + _FRAMING_BYTES) // bits_per_ms
 
 
 class Airtime:
@@ -58,6 +58,8 @@ class Airtime:
         if credit_us >= 0:
             self._credit_us = min(credit_us, self._capacity_us)
             return 0
-        # Cap the debt too, so that the node may send again within a second.
+
+        # A negative credit is a debt, and the node waits until it has earned that much. The debt is
+        # capped, so that the node may send again within a second.
         self._credit_us = max(credit_us, -self._capacity_us)
         return -self._credit_us // self._us_per_ms + 1

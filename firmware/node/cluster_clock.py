@@ -21,6 +21,7 @@ _BEATS = const(4)
 
 def difference(a: int, b: int) -> int:
     """Return the signed difference `a - b` of two cluster times in ms, allowing for wraparound."""
+    # The mask alone would give 0 to 2**30 - 1. _HALF shifts that range to be centred on 0.
     return ((a - b + _HALF) & _MASK) - _HALF
 
 
@@ -56,17 +57,19 @@ class ClusterClock:
             False if the leader's time is too far from ours. The two nodes must then exchange
             HELLOs, which decide whose time base is kept.
         """
+        # By our clock, the heartbeat took `delay_ms` to arrive.
         delay_ms = difference(self.at(now_ms), leader_ms)
         if not self.base_term:
-            # This node has no time base yet. The leader's time base must have begun in this term,
-            # because this node would have learned an older one from the leader's HELLO.
+            # This node has no cluster time yet, so it adopts the leader's. That time base began in
+            # `term`, or else the leader's HELLO would already have brought it.
             self.base_term = term
             self._set_back(delay_ms)
         elif -_JUMP_MS < delay_ms < _JUMP_MS:
             self._least_delay_ms = min(self._least_delay_ms, delay_ms) if self._beats else delay_ms
             self._beats += 1
             # A heartbeat cannot arrive before it was sent. If it seems to, our clock is behind and
-            # is corrected at once. Otherwise the clock is corrected after _BEATS heartbeats.
+            # is corrected at once. Otherwise the clock follows the least delayed of _BEATS
+            # heartbeats.
             if delay_ms <= 0 or self._beats == _BEATS:
                 self._set_back(self._least_delay_ms)
         else:
@@ -76,7 +79,8 @@ class ClusterClock:
     def on_hello(self, time_ms: int, base_term: int, is_from_leader: bool, now_ms: int) -> None:
         """Adopt the time in a HELLO if we have no time base, or the HELLO's base is older.
 
-        If both have the same base, only the leader's time is adopted.
+        `base_term` is the term in which the sender's time base began. If ours began in the same
+        term, the time is adopted only from the leader.
         """
         has_no_base = not self.base_term
         if not base_term:

@@ -91,9 +91,12 @@ class CorruptionCheck:
     def tick(self, now_ms: int) -> int:
         """Take a checkpoint if writes have paused, and begin a repair that is due."""
         raft = self._raft
+        # `_repair_ms` is the time at which a repair is due, or 0 if none was requested.
         if 0 < self._repair_ms <= now_ms and membership.is_settled(raft):
             self._repair_if_safe()
+
         if raft.applied_index != self._applied_index:
+            # Entries were applied since the last tick, so writes have not paused.
             self._applied_index = raft.applied_index
             return now_ms + _PAUSE_MS
         self.checkpoint()
@@ -104,7 +107,7 @@ class CorruptionCheck:
         digests = self._digests
         if ack.check_index == self.index and ack.sender not in digests:
             digests[ack.sender] = ack.check_digest
-            if min(digests.values()) != max(digests.values()):
+            if min(digests.values()) != max(digests.values()):  # The digests are not all equal.
                 self._notify_outliers()
 
     def _notify_outliers(self) -> None:

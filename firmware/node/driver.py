@@ -102,6 +102,7 @@ class Driver:
             if self._storage.needs_erase():
                 self.persistence.erase_now()
         elif outcome == NO_FRAME and self._storage.dirty and self.is_quiet():
+            # The node is idle, so it has time to erase a used flash sector.
             self._storage.background_erase()
 
         if replica.jobs and now_ms >= self._job_ms:
@@ -119,9 +120,9 @@ class Driver:
             self._handle_ready()
             self._update_deadline()
             if self._has_stalled(now_ms):
-                break
+                break  # The round took so long that received frames must be read first.
             if not self._is_due(raft.now_ms) and not self._await_ack_slot():
-                break
+                break  # Neither a timer nor our ack needs another round.
 
     def _is_due(self, now_ms: int) -> bool:
         """Return True if `tick` has work: a timer has expired, or the core was changed."""
@@ -138,7 +139,7 @@ class Driver:
         if now_ms >= replica.due_ms:
             replica.tick_services(now_ms)
             if self._has_stalled(now_ms):
-                return
+                return  # The services took so long that received frames must be read first.
 
         if replica.is_dirty or now_ms >= self._due_ms:
             replica.is_dirty = False
@@ -154,11 +155,11 @@ class Driver:
                 raft.tick(raft.now_ms)
 
     def _has_stalled(self, since_ms: int) -> bool:
-        """Return True if this node is not the leader, and half a heartbeat period has passed.
+        """Return True if the work begun at `since_ms` took half a heartbeat period or longer.
 
-        The node has been busy since `since_ms`, so heartbeats may be waiting in its receive buffer.
-        It must read them before it runs its election timer, or it could campaign against a healthy
-        leader.
+        Heartbeats may then be waiting in the receive buffer. The node must read them before it runs
+        its election timer, or it could campaign against a healthy leader. A leader runs no such
+        risk, so it always gets False.
         """
         raft = self.raft
         if raft.role == codes.LEADER:
@@ -179,6 +180,7 @@ class Driver:
         if raft.commit_index > raft.applied_index:
             self._apply()
         self.replica.reads.tick()
+        # Applying entries and ticking the reads may have queued more messages.
         if raft.outbox.waiting:
             raft.send(self.transport.send)
         if raft.outgoing.waiting:
@@ -242,14 +244,15 @@ class Driver:
         if not ack_state.is_requested or ack_state.due_ms is None:
             return False
         now_ms = self._clock_ms()
-        # The time since this step polled the radio serves as an estimate of how long a step takes.
+        # Compare the time left until the slot with the duration of a step. That duration is
+        # estimated as the time since this step polled the radio.
         if ack_state.due_ms - now_ms >= min(now_ms - self.transport.polled_ms, _SLEEP_MAX_MS):
             return False  # There is time for another step before the slot.
         self.transport.radio.sleep_us(1000 * max(0, ack_state.due_ms - now_ms))
         return True
 
     def _update_deadline(self) -> None:
-        """Find out when the timers are next due, after the core may have changed."""
+        """Set `_due_ms` to the core's next deadline, or to an earlier retry of pending requests."""
         raft = self.raft
         self.replica.notice_events()
         if self.joining.is_participating:
@@ -265,6 +268,7 @@ class Driver:
 
     def idle_ms(self) -> int:
         """Return the ms until `step` has work, unless a frame arrives. 0 or less means now."""
+        # A dirty replica needs a tick. Dirty storage has sectors to erase in a quiet moment.
         if self.replica.is_dirty or (self._storage.dirty and self.is_quiet()):
             return 0
         return min(self._due_ms, self.replica.due_ms) - self._clock_ms()
@@ -286,7 +290,8 @@ class Driver:
     def is_quiet(self) -> bool:
         """Return True if the node can afford to miss frames during a sector erase.
 
-        That is the case if all entries are committed and no peer is waiting for this node.
+        That is the case if a leader is known, all entries are committed, and the core's next
+        deadline is at least half a heartbeat period away.
         """
         raft = self.raft
         if not self.joining.is_participating or raft.leader == codes.NOBODY:
@@ -301,13 +306,12 @@ class Driver:
         settings = raft.settings
         now_ms = self._clock_ms()
         silence_ms = now_ms - raft.leader_contact_ms
-        # The leader has fallen silent, so an election may begin.
         if 2 * settings.heartbeat_ms < silence_ms < 2 * settings.election_max_ms:
-            return True
+            return True  # The leader has recently fallen silent, so an election may begin.
         if raft.role != codes.FOLLOWER and raft.role != codes.LEADER:
-            return True
+            return True  # This node is campaigning.
         if raft.leader == codes.NOBODY:
-            return False
+            return False  # No write can proceed without a leader.
         if now_ms < self.transport.awake_until_ms:
-            return True
+            return True  # Another node has just forwarded a write to the leader.
         return raft.commit_index != raft.log.last_index or self.replica.proposals.has_pending()

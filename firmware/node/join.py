@@ -127,7 +127,7 @@ class Joining:
     # Incoming frames.
 
     def must_verify(self, message: "Message") -> bool:
-        """Return True if this node needs to verify the sender of `message`.
+        """Return True if this node should verify the sender of `message` by a handshake.
 
         If all nodes of a large cluster verified each other, their HELLOs would overload it. So a
         follower verifies the sender of a HELLO only in a few cases. Voters always verify each
@@ -138,6 +138,8 @@ class Joining:
         raft = self.raft
         if message.type != frame_types.HELLO or raft.role == codes.LEADER:
             return True
+
+        # The message is a HELLO, and this node is not the leader.
         if message.state == frame_types.LOST:
             return False  # Only the leader can admit the sender.
         voters = raft.configuration.voters
@@ -186,13 +188,13 @@ class Joining:
                 self._peers.answer(message, now_ms)  # Tell the sender that the cluster exists.
             if self.raft.role == codes.LEADER:
                 self._admit(message)
-        elif self.state != frame_types.LOST:
+        elif self.state != frame_types.LOST:  # This node is NEW or READY.
             self._on_bootstrap_hello(message, now_ms)
 
     def _on_welcome(self, message: "Message") -> None:
         """Handle a WELCOME, in which the leader assigns this node a new identity."""
         if message.chip != self.chip:
-            return
+            return  # The WELCOME is for another board.
         is_newer = message.dst_incarnation > codes.incarnation_of(self.raft.identity)
         if self.state == frame_types.LOST or is_newer:
             self.state = frame_types.JOINED
@@ -241,11 +243,14 @@ class Joining:
         self._peers.schedule_hello(now_ms)
         random_below = self.raft.random_below
         if self.state == frame_types.LOST:
-            # The leader admits one node at a time, so back off if others are waiting too.
+            # The leader admits one node at a time, so the more rivals are waiting, the longer the
+            # random back-off. The next HELLO is sent at `_retry_ms` if a leader is heard (see
+            # `on_leader`), and otherwise after `wait_ms`.
             self._retry_ms = now_ms + _HELLO_MIN_MS + random_below(1 + _HELLO_MIN_MS * self._rivals)
-            self._rivals //= 2
+            self._rivals //= 2  # Halving lets old HELLOs fade from the count.
             wait_ms = _HELLO_MAX_MS
         else:
+            # The wait doubles after every _TRIES_PER_DOUBLING HELLOs.
             wait_ms = min(_HELLO_MIN_MS << (self._tries // _TRIES_PER_DOUBLING), _HELLO_MAX_MS)
         self._tries = min(self._tries + 1, _TRIES_MAX)
         self._hello_at_ms = now_ms + wait_ms + random_below(_JITTER_MS)
@@ -264,7 +269,7 @@ class Joining:
     # Bootstrapping.
 
     def _on_bootstrap_hello(self, message: "Message", now_ms: int) -> None:
-        """Count the other new nodes while this node is bootstrapping."""
+        """While bootstrapping, record an initial voter's state or learn that the cluster exists."""
         if message.state == frame_types.JOINED:
             # The cluster already exists, and may rely on votes that we have forgotten. So a NEW
             # node must not bootstrap, and waits for a leader to admit it.
@@ -282,6 +287,7 @@ class Joining:
         """Advance from NEW to READY, and from READY to JOINED, as far as the conditions are met."""
         raft = self.raft
         initial = raft.configuration
+        # `_initial_states` holds the other new voters that were heard. The 1 counts this node.
         if self.state == frame_types.NEW and len(self._initial_states) + 1 >= initial.majority:
             self.state = frame_types.READY
             self._peers.schedule_hello(now_ms)
@@ -317,9 +323,10 @@ class Joining:
         is_outdated = message.incarnation < incarnation or may_be_dropped
         try:
             if message.state == frame_types.LOST or (has_joined and is_outdated):
-                if member != raft.id:
+                if member != raft.id:  # The leader never gives its own id away.
                     self._give_identity(message, incarnation, chip)
             elif has_joined and message.incarnation == incarnation and role == codes.REMOVED:
+                # A removed member has returned with its journal, so it keeps its identity.
                 change(raft, member, incarnation, codes.LEARNER, chip)
         except (ChangePending, ValueError):
             # The configuration cannot be changed now. The node's next HELLO causes another attempt,
@@ -327,7 +334,7 @@ class Joining:
             pass
 
     def _give_identity(self, message: "Message", incarnation: int, chip: int) -> None:
-        """Add the sender as a learner with a new incarnation, or welcome it if that is done.
+        """Add the sender as a learner with a new incarnation. Welcome it on a later HELLO.
 
         If the sender restarts before the WELCOME, it gets yet another incarnation. `incarnation`
         and `chip` are what the configuration now records for the sender's id.

@@ -65,6 +65,7 @@ class Neighbours:
             stats[_RSSI_SUM] = rssi * _RSSI_FRAMES
             stats[_RECEIVED] = 1
         else:
+            # This is a moving average: the new RSSI replaces one average value in the sum.
             stats[_RSSI_SUM] += rssi - stats[_RSSI_SUM] // _RSSI_FRAMES
             stats[_RECEIVED] += 1
 

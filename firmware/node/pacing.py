@@ -55,10 +55,11 @@ class Pacing:
     def note_late_request(self, now_ms: int, is_dropped: bool) -> None:
         """Record that a request has waited too long in the leader's receive buffer.
 
-        `is_dropped` means that the request was dropped for that reason. A single such request
-        counts as overload.
+        _LATE_MAX late requests in one period mean overload. So does a single request that was so
+        late that it `is_dropped`.
         """
         self._late_requests += _LATE_MAX if is_dropped else 1
+        # Pacing begins at once. After that, `tick` adjusts it once per period.
         is_first_overload = self._late_requests >= _LATE_MAX and not self._demanded_ms
         self._replica.schedule(self, now_ms if is_first_overload else now_ms + _PERIOD_MS)
 
@@ -89,9 +90,9 @@ class Pacing:
             self._until_ms = raft.now_ms + _VALID_MS
 
     def note_request(self, now_ms: int) -> None:
-        """Record that this follower has sent a Forward or a Read."""
+        """After sending a Forward or a Read, delay the next one if the leader demands a gap."""
         if now_ms < self._until_ms:
-            # The jitter keeps the followers from sending together.
+            # Draw 0.5 to 1.5 times the demanded gap, so that the followers do not send together.
             gap_ms = self._gap_ms // 2 + self._raft.random_below(self._gap_ms + 1)
             # If the previous request's gap has not ended, this gap begins after it, but at most
             # _GAP_MAX_MS from now.

@@ -111,11 +111,12 @@ def find_echo(hello: "Message", codec: "Codec") -> tuple[int, int] | None:
     """Find the echo in `hello` that is addressed to the id and current epoch of `codec`.
 
     Returns:
-        (seq, asks), or None if there is none. `seq` is 0 if it is only a challenge.
+        (seq, asks), or None if there is no such echo. `seq` identifies the echoed frame, and `asks`
+        is 1 if we must respond. A pure challenge asks without echoing a frame, so its `seq` is 0.
     """
     own_echo = None
     for src, epoch, asks, seq in _unpack(hello.data):
-        # A pure challenge, with epoch and `seq` 0, matches any epoch.
+        # A pure challenge with epoch 0 matches any epoch.
         if src == codec.src and (epoch == codec.epoch or epoch == seq == 0):
             if own_echo is not None:  # Merge this echo with the earlier one.
                 seq = max(seq, own_echo[_SEQ])
@@ -197,10 +198,13 @@ class Peers:
         peer = self._peer_of(message)
         if peer is not None and message.seq <= peer[_NEWEST_SEQ]:
             return "replay"
+
+        # After this step, `peer` is None unless the frame is accepted.
         if message.type == frame_types.HELLO or message.type == frame_types.ANNOUNCE:
             peer = self._accept_handshake(message, now_ms)
         elif not self._accept(message, peer, now_ms):
             peer = None
+
         if asks and not _is_recently_verified(peer, self.codec.clock(now_ms)):
             self._echo(message, now_ms, True, False)  # Challenge the sender, within the rate limit.
         return "unverified" if peer is None else None
@@ -215,6 +219,7 @@ class Peers:
         peer = self._verified.get(sender_of(frame))
         epoch, seq = epoch_and_seq_of(frame)
         if peer is None or peer[_EPOCH] != epoch:
+            # The sender is not a verified peer, but it may be this node itself.
             return frame[SRC_AT] == self.codec.src and epoch == self.codec.epoch
         return seq <= peer[_NEWEST_SEQ]
 
@@ -249,13 +254,14 @@ class Peers:
     def _accept(self, message: "Message", peer: "list | None", now_ms: int) -> bool:
         """Return True if `message` is fresh, and then record it as the newest frame of `peer`."""
         if peer is None:
-            return False
+            return False  # The sender is not verified.
+
         clock_ms = self.codec.clock(now_ms)
-        # `seq` is the sending time on the peer's clock. _AHEAD_MS converts it to our clock.
+        # `seq` is the sending time on the peer's clock, which is up to _AHEAD_MS ahead of ours.
         age_ms = clock_ms - message.seq + peer[_AHEAD_MS]
         age_max_ms = self._age_limit_ms(message)
         if age_ms > age_max_ms or clock_ms - peer[_VERIFIED_AT_MS] >= VERIFIED_MS:
-            return False
+            return False  # The frame is too old, or the verification has expired.
         if age_ms < -age_max_ms:  # One of the clocks has jumped.
             self._forget(message.sender, clock_ms)
             return False
@@ -267,11 +273,15 @@ class Peers:
         return True
 
     def _forget(self, sender: int, clock_ms: int) -> None:
-        """Forget a peer, ensuring that a replay of its accepted HELLOs cannot verify it again."""
-        # Find the highest `seq` of ours that this peer may have echoed in an accepted HELLO. Our
-        # `seq` normally equals our clock. It can be higher after a burst of frames, or while the
-        # clock is stopped.
+        """Forget a peer, ensuring that a replay of its accepted HELLOs cannot verify it again.
+
+        `_verify` ignores an unknown peer's echoes up to `_forgotten_seq`. So raise that limit to
+        the highest `seq` of ours that this peer may have echoed.
+        """
+        # Our `seq` normally equals our clock. It is higher after a burst, or if the clock stops.
         last_seq = max(clock_ms, self.codec.seq)
+        # The peer can have echoed only what we had sent before its newest frame. Our estimate of
+        # that frame's time may be early by up to _CLIENT_AGE_MAX_MS.
         echoed_seq = min(last_seq, _newest_sent_ms(self._verified.pop(sender)) + _CLIENT_AGE_MAX_MS)
         self._forgotten_seq = max(self._forgotten_seq, echoed_seq)
 
@@ -280,12 +290,16 @@ class Peers:
     def _verify(self, message: "Message", echoed_ms: int, clock_ms: int) -> None:
         """Record the sender of `message` as verified, unless the frame may be a replay.
 
-        `message` echoes the frame that we sent at `echoed_ms`. Our clock now reads `clock_ms`.
+        `message` echoes the frame that we sent at `echoed_ms`, and our clock now reads `clock_ms`.
+        The peer sent `message` in between, when its own clock read `message.seq`. For example, if
+        we sent at 500, it is now 520 and `seq` is 7130, the peer is 6610 to 6630 ms ahead of us.
+        Its record stores the upper bound, `ahead_ms`, to judge the age of its later frames.
         """
         age_max_ms = self._age_limit_ms(message)
         if clock_ms - echoed_ms > age_max_ms:
-            return  # The frame may be a replay.
+            return  # The echo is too old to prove that the frame is fresh.
 
+        # Rule out a replay if the peer, or its epoch, is new to us.
         verified = self._verified
         peer = verified.get(message.sender)
         ahead_ms = message.seq - echoed_ms
@@ -296,22 +310,21 @@ class Peers:
                 least_recent = min(verified, key=lambda sender: _newest_sent_ms(verified[sender]))
                 self._forget(least_recent, clock_ms)
         elif peer[_EPOCH] != message.epoch:
-            # A higher epoch proves a later boot, unless the sender has no identity: such a node
-            # draws its epoch at random.
+            # A higher epoch is a later one, unless the sender has no identity (incarnation 0): such
+            # a node draws its epoch at random when it boots.
             is_later_boot = message.epoch > peer[_EPOCH] and message.incarnation > 0
-            # Without that proof, accept the new epoch only if we sent the echoed frame well after
-            # the peer's last frame of the known epoch.
+            # The epoch is also later if the recorded epoch had fallen silent well before we sent
+            # the echoed frame.
             if not is_later_boot and echoed_ms <= _newest_sent_ms(peer) + age_max_ms:
                 return  # The frame may be from an earlier boot.
 
+        # Write a new record, unless the old one is recent and its bound lies in the range that this
+        # frame proves (6610 to 6630 in the example).
         peer = self._peer_of(message)
-        # The peer sent this frame between `echoed_ms` and now. So its clock is ahead of ours by at
-        # least `message.seq - clock_ms`, and by at most `ahead_ms`. If the recorded bound lies in
-        # that range and was proven recently, keep it. Otherwise replace it with `ahead_ms`.
-        is_known_tighter = (
+        is_bound_in_range = (
             peer is not None and message.seq - clock_ms <= peer[_AHEAD_MS] <= ahead_ms
         )
-        if not (is_known_tighter and _is_recently_verified(peer, clock_ms)):
+        if not (is_bound_in_range and _is_recently_verified(peer, clock_ms)):
             # Record `seq - 1` as the newest, because this frame has yet to be accepted.
             verified[message.sender] = [message.epoch, message.seq - 1, ahead_ms, echoed_ms]
             # This handshake was useful, so refund one HELLO to the rate limit.
@@ -321,6 +334,7 @@ class Peers:
         self._echoes.pop((message.src, message.epoch), None)
         self._echoes.pop((message.src, 0), None)
         if not self._echoes and not self._is_hello_forced:
+            # Our next HELLO has nothing left to say, so cancel that too.
             self.due_ms = None
             self._is_exempt = False
 
@@ -349,6 +363,7 @@ class Peers:
         self._add_echo(message.src, message.epoch, message.seq, asks, is_exempt)
         # Add jitter so that nodes do not all answer a broadcast at once. A unicast needs none.
         is_one_of_many = message.dst == codes.EVERYONE and self.codec.src < codes.FIRST_CLIENT_ID
+        # A challenge waits until peers have had time to answer our previous HELLO.
         at_ms = max(now_ms, self._ask_ms) if asks else now_ms
         self._schedule(at_ms, is_exempt, _JITTER_MS if is_one_of_many else 0)
 
@@ -362,7 +377,8 @@ class Peers:
         echoes = self._echoes
         echoed = echoes.get((src, epoch))
         if echoed is not None:
-            # A replayed old frame must not hide a newer one.
+            # Merge with the echo that is queued for this peer. Keep the higher `seq`, so that a
+            # replayed old frame cannot hide a newer one.
             echoed[_SEQ] = max(echoed[_SEQ], seq)
             if asks:
                 echoed[_ASKS] = True
@@ -388,8 +404,8 @@ class Peers:
         if is_exempt:
             self._is_exempt = True
         else:
-            # The rate limit regains one HELLO every _INTERVAL_MS. Wait until it allows at least
-            # one.
+            # The rate limit regains one HELLO every _INTERVAL_MS, and has all _BURST of them back
+            # at the time `_refilled_ms`. So the first is back _BURST - 1 intervals before that.
             at_ms = max(at_ms, self._refilled_ms - (_BURST - 1) * _INTERVAL_MS)
         if self.due_ms is None or at_ms + jitter_ms < self.due_ms:
             if jitter_ms:
@@ -405,9 +421,9 @@ class Peers:
         echoes = self._echoes
         self._echoes = {}
         if echoes and not self._is_exempt:
-            # Charge this HELLO to the rate limit. A caller may send before `due_ms`, so cap the
-            # total charge at one burst. Otherwise the delay of later HELLOs could grow without
-            # limit.
+            # Charge this HELLO to the rate limit: postpone `_refilled_ms`, the time at which a full
+            # burst is allowed again, by one interval. The total charge is capped at one burst,
+            # because a caller that sends before `due_ms` could otherwise raise it forever.
             spent_ms = max(0, self._refilled_ms - now_ms) + _INTERVAL_MS
             self._refilled_ms = now_ms + min(spent_ms, _BURST * _INTERVAL_MS)
         # A successful handshake refunds its charge, so a high charge means unanswered challenges.

@@ -58,7 +58,7 @@ class Persistence:
             journal.snapshot(ready.snapshot)
         for index in range(ready.first_index, raft.log.last_index + 1):
             journal.entry(index, raft.log.entry(index), raft.applied_index)
-            self._applied_due_ms = None
+            self._applied_due_ms = None  # The entry's record includes the applied index.
         journal.sync()
         raft.saved()
         self._note_save(began_ms)
@@ -113,8 +113,8 @@ class Persistence:
     def erase_now(self) -> None:
         """Erase one sector although the node is busy, so that no write waits for several erases.
 
-        A leader waits until it has just sent a heartbeat, so that the erase has most of an election
-        timeout to finish.
+        Erases are at least a heartbeat period apart, and none begins while no leader is known. A
+        leader erases only just after a heartbeat, which leaves it most of an election timeout.
         """
         raft = self._raft
         now_ms = self._replica.now_ms()

@@ -57,6 +57,7 @@ class Probe:
         shows_leader = message.type in (codes.APPEND, codes.ACK)
         if self._peers.drop_reason(message, now_ms) is None and shows_leader:
             return HAS_LEADER
+        # The frame may be a replay until its sender has answered our HELLO.
         if self._peers.due_ms is not None and now_ms >= self._peers.due_ms:
             self._send_hello(now_ms)
 

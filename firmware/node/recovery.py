@@ -68,6 +68,7 @@ class LaterGenerations:
                 journal has been reset.
         """
         cluster = cluster_of(self._radio.frame)
+        # `_hashes` lists the hashes of our cluster's later generations, beginning with the next.
         if cluster not in self._hashes:
             return
         from raftnow.firmware.node.probe import ASKED, HAS_LEADER, Probe

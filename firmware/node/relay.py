@@ -93,8 +93,9 @@ class Relay:
     def inspect(self, length: int, now_ms: int) -> bool:
         """Set `is_copy` and `is_needed` from the frame's header, and clear its COPY bit.
 
-        The header is not authenticated yet. At worst, a forged header makes this node verify a tag
-        needlessly, or delays its request for a relay.
+        A copy is a frame that a relay node has repeated. A needed frame must be verified even if
+        it is addressed to another node. The header is not authenticated yet. At worst, a forged
+        header makes this node verify a tag needlessly, or delays its request for a relay.
 
         Returns:
             False if the frame is a copy of one that this node has already sent or accepted.
@@ -105,7 +106,8 @@ class Relay:
         self.is_copy = False
         self.is_needed = False
         if length < HEADER_SIZE:
-            return True
+            return True  # There is no header to inspect.
+
         if frame[TYPE_AT] >= COPY:
             frame[TYPE_AT] -= COPY
             self.is_copy = True
@@ -115,6 +117,7 @@ class Relay:
         elif self.alert_ms > now_ms:
             return True  # The frame is an original, and no role needs to see it.
         elif now_ms < self.census.until_ms:
+            # A running census needs one frame from each voter in range.
             self.is_needed = self.census.uncounted_bit(sender_of(frame)) > 0
 
         # Ask every role whether it needs the frame, even after one has said yes. The calls to
@@ -132,7 +135,7 @@ class Relay:
         kind = message.type
         if kind == frame_types.RELAY_REQUEST:
             self.repeater.on_request(message.via, now_ms)
-            self.alert_ms = 0
+            self.alert_ms = 0  # Inspect every frame from now on.
         elif kind in _VOTES:
             self._election.on_vote_frame(message, self.is_copy, now_ms)
 
@@ -261,8 +264,10 @@ class StuckElection:
         raft = self._raft
         if message.type == codes.VOTE:
             if is_copy:
+                # If this node wins, its far voters need time to find relay nodes (see `review`).
                 self._grace_until_ms = now_ms + NEED_BEATS * raft.settings.heartbeat_ms
         elif self.is_stuck(now_ms) and now_ms >= self._turn_ms:
+            # The decision, whether yes or no, stands until `_turn_ms`.
             self._turn_ms = now_ms + HOLD_BEATS * raft.settings.heartbeat_ms
             if self._should_relay(message):
                 self._repeater.relays[raft.id] = self._turn_ms
@@ -287,6 +292,7 @@ class StuckElection:
             node_count = max(len(request.data), *self._joining.waiting_ids)
         if node_count <= _SMALL_CLUSTER:
             return True
+        # The chance is 1/2 with one node more than _SMALL_CLUSTER, 1/3 with two more, and so on.
         return self._raft.random_below(1 + node_count - _SMALL_CLUSTER) == 0
 
     def on_leaders_frame(self, now_ms: int) -> None:
@@ -365,6 +371,7 @@ class Census:
         if is_running and now_ms < self._round_end_ms:
             return
         self.ack_flags = 0
+        # This node would get its own vote, and one for each bit in `_in_range`.
         if is_running and 1 + bit_count(self._in_range) < self._raft.configuration.majority:
             self.ack_flags = codes.OUT_OF_RANGE
         self._in_range = 0

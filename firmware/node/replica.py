@@ -269,7 +269,7 @@ class Replica:
         """
         if dst == self.raft.id:
             if operation < FIRST_FOR_ANY_NODE and self.raft.role != LEADER:
-                return
+                return  # Only a leader may execute this operation.
             try:
                 self.operations[operation](self.raft.identity, argument)
             except (Busy, ValueError):
@@ -317,6 +317,7 @@ class Replica:
             return False
         if raft.role == LEADER:
             return progress.majority_has(raft, "last_contact_ms", now_ms - settings.quorum_ms)
+        # A follower must hear its leader, have kept up with its commits, and be heard by it.
         return (
             now_ms - raft.leader_contact_ms <= settings.election_max_ms
             and now_ms < self.in_sync_until_ms
@@ -425,7 +426,7 @@ class Replica:
         self.wake()
 
         if now_ms - next_ms > _YIELD_FORGOTTEN_MS:
-            attempts = 0
+            attempts = 0  # The last attempt was long ago, so begin again with the shortest pause.
         pause_ms = _YIELD_PAUSE_MS << min(attempts, _YIELD_DOUBLINGS_MAX)
         self._yields[reason] = (now_ms + pause_ms, attempts + 1)
 

@@ -93,6 +93,7 @@ def _why_lost(
     """
     initial = config.initial_configuration
     if stored.identity is None:
+        # With an empty journal, only an initial voter of a brand-new cluster may vote.
         _, role, chip = initial.find(config.id)
         if identity.has_joined():
             return "the journal is empty, but this node has joined before"
@@ -109,7 +110,8 @@ def _why_lost(
     if incarnation > 0 and incarnation == -identity.numbers.get(nvs.DIVERGED):
         return "its store is being repaired"
     if predates_recovery:
-        # The config of the node that continues the cluster lists that node as the only voter.
+        # The cluster was recovered after this journal was written. One node was chosen to continue
+        # the cluster, and its config lists it as the only voter.
         is_chosen = initial.members == ((node_id, incarnation, codes.VOTER, chip),)
         is_diverged = incarnation == identity.numbers.get(nvs.DIVERGED)
         if is_diverged or not (is_chosen and stored.holds_a_log()):

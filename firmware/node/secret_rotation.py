@@ -36,7 +36,7 @@ class RotatingSecretRing(SecretRing):
         assert config.next_secret is not None
         self._checksum = crc32(config.next_secret) & 0x3FFFFFFF
         self.add(self._next_number, config.next_secret)
-        # The node may have switched to the next secret before this boot.
+        # A switch saves the next secret's checksum, so a match means that an earlier boot switched.
         if numbers.get(_SWITCHED) == self._checksum:
             self._switch()
 

@@ -168,7 +168,8 @@ class Transport:
                 self.polled_ms = now_ms
                 break
             if now_ms - self.polled_ms >= self._stall_ms:
-                # A flash operation or the app stalled this node: do not count that as overload.
+                # Overload is measured as the time since `_caught_up_ms`. Leave out this long gap
+                # between polls, in which a flash operation or the app stalled the node.
                 self._caught_up_ms += now_ms - self.polled_ms
             self.polled_ms = now_ms
             if self._receive(length, now_ms):
@@ -184,11 +185,11 @@ class Transport:
         frame = self.radio.frame
         raft = self._raft
         if length < HEADER_SIZE:
-            return False
+            return False  # The codec will count the frame as too short.
         kind = frame[TYPE_AT]
         if kind in _LAG_MAX and self._must_shed(kind, now_ms):
             self.drops["late"] += 1
-            return True
+            return True  # This node is overloaded, and the sender will retry.
         if self._neighbours.is_listening or self.relay.is_needed or not self.airtime.has_headroom():
             return False  # Link statistics, relaying and a tight airtime budget need every frame.
 
@@ -198,7 +199,8 @@ class Transport:
         if self.codec.is_relevant(frame):
             return kind == codes.VOTE and raft.role == codes.LEADER  # A leader needs no more votes.
         if kind != codes.ACK or frame[DST_AT] != raft.leader:
-            return True
+            return True  # The frame concerns only other nodes.
+
         # The frame is another node's ack to our leader. Such an ack can commit an entry, or make
         # our own pending ack unnecessary. Skip it if neither is possible, or if its sender is not a
         # voter.
@@ -213,6 +215,7 @@ class Transport:
         frames become too old to be accepted. `kind` is a key of _LAG_MAX. On a leader, this method
         also reports late requests to flow control (firmware.node.pacing).
         """
+        # The lag is the time since the receive queue was last empty, in half heartbeat periods.
         lag = (now_ms - self._caught_up_ms) // self._stall_ms
         if lag and kind == frame_types.HELLO:
             # A HELLO that replication does not need is dropped at the first sign of lag.
@@ -238,12 +241,14 @@ class Transport:
     def _receive(self, length: int, now_ms: int) -> bool:
         """Decode, check and dispatch the radio's frame. Return True if a handler was called."""
         message = self._message
-        # The relay always inspects relayed copies. From `alert_ms` on, it inspects every frame.
+
+        # Step 1: look at the header only. The relay inspects each copy made by a relay node, and
+        # from `alert_ms` on the originals too.
         if now_ms >= self.relay.alert_ms or (
             length > TYPE_AT and self.radio.frame[TYPE_AT] >= COPY
         ):
             if not self.relay.inspect(length, now_ms):
-                return False
+                return False  # The frame is a copy of one that this node has already seen.
         if length > TYPE_AT and self.radio.frame[TYPE_AT] == codes.FORWARD:
             # The leader will soon broadcast the forwarded command as an entry, so stay awake. The
             # header is not authenticated yet, but a forged one only wastes power.
@@ -251,9 +256,11 @@ class Transport:
         if self.can_skip(length, now_ms):
             return False
 
+        # Step 2: authenticate and decode the frame. The codec counts the frames that fail.
         reason = self.codec.decode(self.radio.frame, length, message)
         if reason is not None:
             if reason == "cluster":
+                # The frame names another cluster, which may be ours after a recovery.
                 self._later_generations.on_frame(length, now_ms)
             return False
         if message.src == self.codec.src:
@@ -263,20 +270,21 @@ class Transport:
             self.drops["own"] += 1
             return False
 
-        # The frame is authentic. Handle it if its sender may send this type, and it is fresh.
+        # Step 3: handle the frame if its sender may send this type, and it is not a replay.
         handler = self._handler(message)
         if handler is None:
-            reason = "no node"
+            reason = "no node"  # For example, a client has sent a frame that only nodes may send.
         elif message.type in _DISCOVERY:
-            # These frames prove only that the sender has the discovery key. So they bypass `peers`,
-            # which would verify the sender for all frame types. Their handler has its own replay
-            # protection.
+            # These frames need no cluster secret, so `peers` must not mark their sender as trusted.
+            # Their handler has its own check for replays.
             handler(message)
             return True
         else:
             reason = self._drop_reason(message, now_ms)
             if reason is None:
                 return self._dispatch(handler, length, now_ms)
+
+        # Step 3 has rejected the frame.
         self.drops[reason] += 1
         self._joining.on_unverified(message)
         return False
@@ -311,6 +319,7 @@ class Transport:
         if self.on_accepted is not None:
             self.on_accepted(message)
         kind = message.type
+        # The relay always needs these two types. From `alert_ms` on, it needs every frame.
         if (
             now_ms >= self.relay.alert_ms
             or kind == frame_types.RELAY_REQUEST
@@ -338,7 +347,7 @@ class Transport:
                 self._replica.wake()
             return True
         if kind == codes.APPEND:
-            self._joining.on_leader()
+            self._joining.on_leader()  # A leader is in range, so ask it for admission.
         return False
 
     def _needs_tick(self, kind: int) -> bool:
@@ -373,7 +382,9 @@ class Transport:
             raft = self._raft
             clock = self._replica.cluster_clock
             if not clock.on_heartbeat(message.time_ms, message.term, raft.now_ms):
-                raft.note_unknown_peer(raft.leader)  # `Joining` will ask for the leader's HELLO.
+                # The two clocks are far apart. Make `Joining` ask for the leader's HELLO, which
+                # decides whose time is kept.
+                raft.note_unknown_peer(raft.leader)
             self._replica.note_leaders_index(message.durable_index, raft.now_ms)
             self._is_behind = raft.commit_index < message.commit_index
             if not self._is_behind:
@@ -414,7 +425,7 @@ class Transport:
             self._raft.note_append_sent(message.seq)
         self.airtime.used(length)
         if length != len(self._frame):
-            self._frame = self._out[:length]
+            self._frame = self._out[:length]  # Slicing allocates, so the slice is kept for reuse.
         self.radio.send(self._frame)
 
     def tick(self, now_ms: int) -> int:
@@ -425,6 +436,7 @@ class Transport:
         """
         raft = self._raft
         codec = self.codec
+        # The codec's clock counts the ms since the epoch began.
         if codec.clock(now_ms) < EPOCH_MS:
             return now_ms + min(IDLE_MS, EPOCH_MS - codec.clock(now_ms))
         self._replica.wake()
@@ -432,8 +444,7 @@ class Transport:
             if codec.clock(now_ms) < EPOCH_MS + _TRANSFER_MS:
                 self._replica.yield_leadership("epoch")
                 return now_ms + raft.settings.heartbeat_ms
-            # No successor has taken over in time. `withhold_votes` makes a leader step down, which
-            # is the purpose of this call.
+            # No successor has taken over in time, so step down. Withholding votes has that effect.
             raft.withhold_votes(now_ms)
 
         self._persistence.save_epoch(codec.epoch + 1)

@@ -49,7 +49,9 @@ _SEARCHING = const(1)
 _RELAYED = const(2)
 
 # Durations, in heartbeat periods.
-HOLD_BEATS = const(60)  # A request holds this long, so five in a row may be lost.
+# A relay node keeps relaying for this long after a far node's last request. Requests are repeated
+# every `_ASK_BEATS`, so a few lost requests do not interrupt the relaying.
+HOLD_BEATS = const(60)
 # A far node keeps asking for this long after a relay node last helped. In that time, the leader
 # sends three reports (raft.member_timers), which show whether the relay node is still needed.
 NEED_BEATS = const(100)
@@ -140,8 +142,8 @@ class Uplink:
     def wants(self, frame: "Buffer", is_copy: bool, now_ms: int) -> bool:
         """Update the search for a relay node from the unauthenticated header of `frame`.
 
-        Return True if the frame must be verified, because it is an ack whose sender may now be
-        chosen.
+        Return True if the frame is an ack whose sender may now be chosen as our relay node. The
+        transport must then verify the frame, although it is addressed to another node.
         """
         kind = frame[TYPE_AT]
         if kind == codes.ACK and frame[DST_AT] != self._raft.id and self._repeater.is_enabled:
@@ -152,8 +154,9 @@ class Uplink:
                 self._choose_ms = now_ms + self._raft.settings.election_max_ms
                 self._is_leader_near = False
             return now_ms >= self._choose_ms and now_ms >= self._retry_ms
+
         if kind == frame_types.HELLO and not is_copy:
-            self._hellos += 1
+            self._hellos += 1  # Many HELLOs mean that the leader is busy (see `_is_crowded`).
         elif kind == codes.APPEND and not is_copy:
             self._last_direct_ms = now_ms
             # The leader is in range, and our handshake with it is probably under way. So postpone
@@ -168,7 +171,8 @@ class Uplink:
         """Handle an AppendEntries: end the search, and note whether a relay node was needed."""
         # Without an identity, the incarnation is 0, so `identity` equals `id`.
         has_identity = self._raft.identity != self._raft.id
-        # The search ends unless there is a sign that the leader does not hear us.
+        # The search for a relay node goes on if the leader seems not to hear us: it keeps reporting
+        # us as silent (`_unheard`), or it fails to give us an identity.
         if self._unheard < _UNHEARD_LIMIT:
             if has_identity or not self._is_ignored(append, now_ms):
                 self._end_search()
@@ -203,6 +207,7 @@ class Uplink:
         if self.via in self._tried:
             self._tried = ()  # No untried candidate was overheard, so begin another pass.
         self._tried += (self.via,)
+        # If this relay node does not help, choose again after a pause that doubles with each try.
         self._tries = min(self._tries + 1, _BACKOFF_MAX)
         self._retry_ms = now_ms + (settings.election_max_ms << self._tries)
         self._need_until_ms = now_ms + HOLD_BEATS * settings.heartbeat_ms
@@ -211,7 +216,7 @@ class Uplink:
         self._ask(now_ms)
 
     def on_hello(self, hello: "Message", codec: "Codec") -> None:
-        """Reset `_unheard` if the leader echoes one of our frames, which shows that it hears us.
+        """Disregard the leader's reports that we are silent, if its HELLO echoes a frame of ours.
 
         An overloaded leader may read our acks too late, and then reports us as silent. But it also
         echoes those acks in a HELLO. We are then in range, and need no relay node.
@@ -238,8 +243,8 @@ class Uplink:
         if is_leader or now_ms - self._report_ms > 2 * raft.settings.quorum_ms:
             self._unheard = 0
 
-        # Give up the relay node if the leader is busy with handshakes, or relaying is no longer
-        # needed. Otherwise repeat the request when it is due.
+        # Give up the relay node, `via`, if the leader is busy with handshakes, or relaying is no
+        # longer needed. Otherwise repeat the request when it is due.
         if self._is_crowded(now_ms):
             self.via = codes.NOBODY
             self._retry_ms = max(self._retry_ms, now_ms + raft.settings.quorum_ms)
@@ -282,7 +287,7 @@ class Uplink:
         """Learn from the leader's report if our acks arrive directly, relayed, or not at all."""
         raft = self._raft
         self._report_ms = raft.timer_report.at_ms
-        unheard = 0
+        unheard = 0  # This becomes the number of reports in a row that call this node silent.
         for peer, kind, _ in member_timers.records(raft.timer_report):
             if kind == member_timers.RELAYED:
                 self._census.extend(NEED_BEATS, now_ms)
@@ -290,7 +295,8 @@ class Uplink:
                     self._need_until_ms = now_ms + NEED_BEATS * raft.settings.heartbeat_ms
                     if self.via == codes.NOBODY:
                         # Our acks are being relayed only because another node has asked for a
-                        # relay. That node may stop asking, so search for a relay node of our own.
+                        # relay. That node may stop asking. So count as unheard, which starts the
+                        # search for a relay node of our own.
                         unheard = _UNHEARD_LIMIT
             elif peer == raft.identity and kind != member_timers.CAUGHT_UP:
                 unheard = self._unheard + 1
@@ -320,5 +326,5 @@ class Uplink:
         self._hellos = self._hellos * 7 // 8  # The count decays with each review.
         if self._hellos < _HELLOS_MAX or now_ms - self._last_direct_ms > settings.election_max_ms:
             self._calm_ms = now_ms
-        crowded_ms = now_ms - self._calm_ms
+        crowded_ms = now_ms - self._calm_ms  # The result is 0 if it is calm now.
         return 0 < crowded_ms < _PATIENCE_BEATS * settings.heartbeat_ms

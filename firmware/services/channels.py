@@ -111,8 +111,8 @@ class Channels:
         else:
             self._scan_visits = CHANNELS - 1
             first_ms = min(_LOST_MS, 2 * raft.settings.election_max_ms)
-        # When a leader was last known. The initial value makes the first scan begin after
-        # `first_ms`.
+        # A scan begins _LOST_MS after a leader was last known. Backdate that time as needed for the
+        # first scan to begin `first_ms` from now.
         self._leader_seen_ms = now_ms + first_ms - _LOST_MS
         self._has_leader = False  # This is True if a leader was known at the last tick.
         # This counts the remaining visits, including the current visit. It is 0 on the home
@@ -179,9 +179,9 @@ class Channels:
         return due_ms
 
     def _read_home_channel(self, raft: "RaftView", now_ms: int) -> None:
-        """Schedule a move if the metadata name a new channel, unless they may be out of date."""
+        """Schedule a move if the cluster metadata name a new channel. If not, cancel any move."""
         if not raft.is_current():
-            return
+            return  # Our copy of the metadata may be out of date.
         self._home_index = raft.applied_index
         channel = self._replica.metadata()[metadata.CHANNEL]
         if not 1 <= channel <= CHANNELS or channel == self.home:
@@ -258,13 +258,14 @@ class Channels:
             self._visit_ms = self.collector_ms + _MISSED_MS
             return
         elif not self._can_leave(raft, now_ms):
+            # The follower is needed at home just now, so it tries again shortly.
             self._visit_ms = now_ms + settings.heartbeat_ms // 4
             return
         else:
             # A follower makes a single visit, to look for a collector.
             self._visits_left = 1
 
-        # Visit the next channel, skipping the home channel.
+        # Visit the next channel, skipping the home channel. Channels are numbered from 1.
         self._scan_position += 1
         if self._scan_position % CHANNELS + 1 == self.home:
             self._scan_position += 1
@@ -287,7 +288,10 @@ class Channels:
         return raft.election_at_ms - now_ms >= _VISIT_MS + 2 * raft.settings.heartbeat_ms
 
     def _visit_interval_ms(self, now_ms: int) -> int:
-        """Return the delay in ms until a follower's next visit."""
+        """Return the ms until a follower next visits another channel, with up to 25 % of jitter.
+
+        Visits are more frequent if a collector has recently disappeared from the home channel.
+        """
         since_ms = FORGOTTEN_MS if self.collector_ms is None else now_ms - self.collector_ms
         is_collector_missing = _MISSED_MS <= since_ms < FORGOTTEN_MS
         pause_ms = _SCAN_OFTEN_MS if is_collector_missing else _SCAN_MS
@@ -317,6 +321,7 @@ class Channels:
         if message.type == frame_types.DISCOVER:
             self._on_discover(message, now_ms)
         elif 1 <= message.channel <= CHANNELS:
+            # The frame is an ANNOUNCE, from a node or from a collector.
             is_from_node = message.src != codes.NOBODY
             is_reply = is_from_node and message.data == self._pending_echo
             if is_reply and message.index >= self._home_index:
@@ -356,9 +361,9 @@ class Channels:
     def _on_discover(self, message: "Message", now_ms: int) -> None:
         """Schedule a reply to a DISCOVER. The leader replies at once, other nodes after a delay."""
         if self._visits_left or self._pending_echo is not None:
-            return
+            return  # This node is away from its home channel, or already owes a reply.
         if now_ms < self._answer_ms + _ANSWER_GAP_MS:
-            return
+            return  # The last reply was too recent.
         raft = self._raft
         self._pending_echo = echo(message)
         self._answer_ms = now_ms
@@ -376,6 +381,7 @@ class Channels:
             if channel == self.home:
                 self.collector_ms = now_ms
                 if not self._visits_left:
+                    # Look for the collector on other channels as soon as it counts as missing.
                     self._visit_ms = min(self._visit_ms, now_ms + _MISSED_MS)
             else:
                 self._requested_channel = channel
@@ -386,7 +392,9 @@ class Channels:
                     self._visits_left = 1
                     self._visit_ms = now_ms
             return
-        # The higher log index wins. With equal indexes, the higher channel wins.
+
+        # The sender is a node. Its channel is newer than ours if it was read at a higher log index.
+        # With equal indexes, the higher channel wins.
         if (message.index, channel) > (self._home_index, self.home):
             self._home_index = message.index
             if channel != self.home:
@@ -398,11 +406,11 @@ class Channels:
         is_granted = self._requested_channel in (self.home, self._next_home)
         if is_granted or now_ms >= self._report_until_ms:
             self._requested_channel = 0
-        elif not self._visits_left:
+        elif not self._visits_left:  # The leader can hear us only on the home channel.
             self._replica.send_admin(raft.leader, admin.ADMIN_MOVE, self._requested_channel)
 
     def _on_move_request(self, sender: int, channel: int) -> None:
-        """As leader, move the cluster to `channel`. The requests of nodes have a rate limit.
+        """As leader, move the cluster to `channel`. Nodes are rate-limited, but clients are not.
 
         Raises:
             raft.core.Busy: A move is pending, the last one was less than _MOVE_GAP_MS ago, or the

@@ -52,7 +52,8 @@ def with_ttl(command: bytes, ttl: float, stamp: bytes) -> bytes:
     check_seconds("ttl", ttl)
     if not 1 <= ttl <= _TTL_MAX_S:
         raise ValueError("ttl must be 1 to %d seconds (30 days), not %r" % (_TTL_MAX_S, ttl))
-    units = -int(ttl * UNITS_PER_S // -1)  # rounded up
+    # Round up to whole units. For example, 4.2 // -1 is -5, which is then negated.
+    units = -int(ttl * UNITS_PER_S // -1)
     return kvstore.with_header(kvstore.WITH_TTL, stamp + pack(">I", units), command)
 
 
@@ -105,7 +106,7 @@ class Expiry:
             position = store.deadlines.index(0)
             _, timer = store.timer(position)
             # The clock is read again, because the write may have been committed after `now_ms`,
-            # later in this step.
+            # later in this step. Adding 1 rounds up, so that no timer ends early.
             start = self._replica.now_ms() // _UNIT_MS + 1
             store.deadlines[position] = start + self._duration(timer)
         else:
@@ -116,10 +117,13 @@ class Expiry:
         return due_ms
 
     def _duration(self, timer: bytes) -> int:
-        """Return the time from the start of `timer` to its deadline, with a margin for drift."""
+        """Return the time from the start of `timer` to its end, or to its next checkpoint.
+
+        The time is in quarters of a second, and includes a margin for a clock that runs fast.
+        """
         duration = min(ttl_of(timer), _CHECKPOINT)
-        # `drift_percent` is the difference between the fastest and the slowest clock. So a clock
-        # runs fast by at most half of that percentage, hence 200. Adding 199 rounds up.
+        # The margin is half of `drift_percent`, which spans from the slowest clock to the fastest.
+        # So divide by 200 instead of 100. Adding 199 rounds up.
         return duration + (duration * self._replica.raft.settings.drift_percent + 199) // 200
 
     def _tick_leader(self, now_ms: int) -> int:
@@ -129,6 +133,8 @@ class Expiry:
         if term != self._term:
             self._term = term
             self._unvisited = len(deadlines)
+
+        # The filter skips the deadline 0, which marks a timer that has not started.
         earliest = min(filter(None, deadlines), default=0)
         if not earliest:
             return now_ms + IDLE_MS
@@ -156,9 +162,12 @@ class Expiry:
         replica = self._replica
         deadline = self._deadlines[position]
         key, timer = replica.state_machine.timer(position)
+
+        # These times are in quarters of a second. A deadline of 0 means that the timer has not
+        # started.
         start = deadline - self._duration(timer)
-        # Assume that this node's clock is fast, so that the elapsed time is never overestimated.
-        # The factor allows for half of `drift_percent`, which is the difference between two clocks.
+        # This node's clock may be fast by half of `drift_percent`. Scale the elapsed time down by
+        # that much, so that it is never overestimated: by 100/101 if `drift_percent` is 2.
         elapsed = (now_ms // _UNIT_MS - start) * 200 // (200 + replica.raft.settings.drift_percent)
         was_restarted = deadline and start * _UNIT_MS < self._restarted_ms + _RESTART_MS
         is_due = 0 < deadline <= now_ms // _UNIT_MS

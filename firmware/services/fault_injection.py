@@ -86,6 +86,7 @@ class FaultyRadio:
         elif operation == MUTE:
             self._mute = (amount, until_ms)
         elif operation == DEAFEN:
+            # If no sender is listed, the key NOBODY makes the fault apply to all senders.
             for member in message.data[_HEAD:] or (codes.NOBODY,):
                 self._deaf[member] = (amount, until_ms)
         elif operation == PAUSE:
@@ -137,7 +138,7 @@ class FaultyRadio:
         # Never drop the frames that a client needs to heal this node.
         if src >= codes.FIRST_CLIENT_ID and kind in (frame_types.FAULT, frame_types.HELLO):
             return True
-        for member in (src, codes.NOBODY):
+        for member in (src, codes.NOBODY):  # The fault under NOBODY applies to all senders.
             if self._is_lost(self._deaf.get(member)):
                 return False
         return True
@@ -149,6 +150,7 @@ class FaultyRadio:
         is_for_client = codes.FIRST_CLIENT_ID <= dst < codes.EVERYONE
         # Never drop the replies that a client needs to heal this node.
         if is_for_client and kind in (frame_types.HELLO, codes.RESULT):
+            # A requested pause or restart may happen once its RESULT is sent (see `receive`).
             self._answered = self._deferred_action is not None and kind == codes.RESULT
         elif self._is_lost(self._mute):
             return True

@@ -139,8 +139,9 @@ class Leases:
             self._contact_ms.clear()
         if self._store.revision != self._revision:
             self._follow_store()
+
         if now_ms >= self._next_ms:
-            if self._read_code:
+            if self._read_code:  # A renewal has finished, but has not been accepted yet.
                 self._count_renewal()
             due_ms = now_ms + IDLE_MS
             # An expired lease stays in `held` until its expiry is applied. To avoid expiring it
@@ -169,9 +170,11 @@ class Leases:
     def _maintain(self, key: bytes, lease: bytes, now_ms: int) -> int:
         """Expire, release or renew `lease` if that is due. Return its next deadline (ms)."""
         if not self._is_ours(key, lease):
+            # Only the leader expires the leases of other nodes.
             return self._expire(key, lease, now_ms) if self._leader_term else now_ms + IDLE_MS
 
         due_ms = self._renewed_ms + ttl_ms_of(lease) // _RENEWALS
+        # The lease of the app's ephemeral keys is always kept. Any other needs a claim to a lock.
         if lease != self._app_lease:
             for claim in self.claims:
                 if claim.lease == lease:
@@ -232,13 +235,14 @@ class Leases:
     def valid_until_ms(self, claim: LockClaim) -> int:
         """Return when `is_valid` becomes False, unless the lease is renewed."""
         if self.replica.is_diverged:
-            return 0
+            return 0  # A store that is known to be wrong proves no ownership.
         until_ms = claim.renewed_ms
-        if claim.index:
+        if claim.index:  # A read has confirmed the lease.
             # The leader measures the TTL, and its clock may be faster than ours. So shorten the TTL
             # by the maximum drift, and by 1 ms for the clocks' resolution.
             drift_percent = self._raft.settings.drift_percent
             until_ms += (ttl_ms_of(claim.lease) - 1) * (100 - drift_percent) // 100
+        # Leave the holder time to notice the loss (CHECK_MS), even if it is paused (MARGIN_MS).
         return until_ms - MARGIN_MS - CHECK_MS
 
     def release(self, claim: LockClaim) -> None:
@@ -276,6 +280,7 @@ class Leases:
         self.replica.schedule(self)
 
     def _new_lease(self, ttl_ms: int) -> bytes:
+        """Encode a new lease: this node's identity and epoch, a serial number, and the TTL."""
         # Each lease is unique. Otherwise a delayed release could delete a later lease of the key.
         self._serial += 1
         # The identity and the epoch take three bytes each.
@@ -289,9 +294,11 @@ class Leases:
         if not self._raft.applied_index:
             return now_ms + MARGIN_MS
         if claim.token or claim.is_full or claim.key in self.held:
+            # The app has already entered the lock, the store has no space, or the lock is taken.
             claim.try_ms = None
             return now_ms + IDLE_MS
         if claim.try_ms is None:
+            # A random delay keeps the fastest node from always getting the lock.
             claim.try_ms = now_ms + self._raft.random_below(_SPREAD_MS)
         if now_ms >= claim.try_ms and not self._is_proposing:
             claim.lease = self._new_lease(claim.ttl_ms)
@@ -346,7 +353,7 @@ class Leases:
                 if self.held.get(claim.key) == claim.lease:
                     claim.renewed_ms = self._read_ms
                     claim.index = raft.applied_index
-                    if not claim.token:
+                    if not claim.token:  # The app is still waiting to enter the lock.
                         claim.wake()
 
     # The following methods are the leader's side of a lease.
@@ -355,10 +362,11 @@ class Leases:
         """Renew the leases of the node with the identity `sender`, which requests a read index.
 
         Returns:
-            False if the request must be dropped. A read waits only for entries that were sent (read
-            index rule), so it would miss an expiry that is still unsent.
+            False if the request must be dropped.
         """
         if self._raft.sent_index < self._expiry_index:
+            # An entry that expires a lease is still unsent. The read would miss that expiry,
+            # because it waits only for entries that were sent (read index rule).
             return False
         if sender not in self._raft.followers:
             return False  # A removed node would otherwise keep its leases for ever.
@@ -369,11 +377,12 @@ class Leases:
 
     def _expire(self, key: bytes, lease: bytes, now_ms: int) -> int:
         """Append the expiry of another node's `lease` if it is due. Return its due time (ms)."""
+        # The TTL runs from the last renewal, or from now if this leader has not seen the lease yet.
         due_ms = self._contact_ms.setdefault(lease, now_ms) + ttl_ms_of(lease) + 1
         if now_ms >= due_ms and self._expiries_left:
             self._expiries_left -= 1
             try:
                 self._expiry_index = self.replica.append(kvstore.swap_command(key, lease, None))
             except Busy:
-                pass
+                pass  # The lease stays overdue, so a later tick tries again.
         return due_ms

@@ -109,12 +109,14 @@ class TimeOfDay:
         if not self._setting:
             return None
         _, _, seconds = unpack_from(SETTING, self._setting)
+        # Take the time that was set, and add the ms that have passed since.
         unix_ms = 1000 * (FIRST_S + seconds) + self._replica.now_ms() - self._set_at_ms
         return unix_ms if 1000 * FIRST_S <= unix_ms < 1000 * END_S else None
 
     def localtime(self, unix_s: int) -> tuple[int, int, int, int, int, int, int, int]:
         """Convert a valid Unix time to the tuple of MicroPython's time.localtime."""
-        # Find the time zone's period that contains this time, and so the offset from UTC.
+        # The time zone is a series of periods, each with a length and an offset from UTC in
+        # quarters of an hour. Find the period that contains this time.
         seconds = unix_s - FIRST_S
         quarters = seconds // QUARTER_S
         offset = 0
@@ -128,6 +130,7 @@ class TimeOfDay:
         # `days` counts from 2025-01-01. Count from 2024-01-01 instead, which is a Monday and begins
         # a leap year.
         days += 366
+        # Divide by 365.25 days per year, in integers: both sides are multiplied by 4.
         year = 2024 + 4 * days // _FOUR_YEARS_DAYS
         yearday = (4 * days % _FOUR_YEARS_DAYS) // 4 + 1
 
@@ -146,10 +149,11 @@ class TimeOfDay:
         return year, month, day, hour, minute, seconds % 60, weekday, yearday
 
     def set(self, source: int, seconds: int, ago_ms: int = 0) -> None:
-        """Make a new setting: `source` says that `ago_ms` ago, the time was FIRST_S + `seconds`."""
+        """Set the time of day: `ago_ms` ago, it was FIRST_S + `seconds` according to `source`."""
         now_ms = self._replica.now_ms()
         source = codes.id_of(source)
         if self._setting:
+            # Take the next serial number. After _SERIAL_MAX comes 1.
             serial = unpack_from(SETTING, self._setting)[0] % _SERIAL_MAX + 1
         else:
             # A first setting from this node's own app is a fallback, with the serial number 0.
@@ -188,7 +192,8 @@ class TimeOfDay:
     def _on_status(self, message: "Message") -> None:
         """Follow the sender's time of day, unless ours has priority.
 
-        A "setting" is the record of one occasion on which the time of day was set.
+        A "setting" is the record of one occasion on which the time of day was set. A "fallback" is
+        a setting that an app made while its node knew no time.
         """
         if message.part != admin.TIME or len(message.data) != _SIZE:
             return
@@ -200,19 +205,19 @@ class TimeOfDay:
 
         # Work out when the setting was made, on this node's clock: subtract its age, and the
         # frame's time in the sender's queue (`seq - encoded_ms`). The time in transit is unknown,
-        # so the true time may be up to `late_ms` before `latest_ms`.
+        # so the true time may be up to `transit_ms` before `latest_ms`.
         latest_ms = raft.now_ms - age_ms - (message.seq - encoded_ms)
-        late_ms = raft.settings.election_max_ms
+        transit_ms = raft.settings.election_max_ms
         if setting == self._setting:
             # Keep our `_set_at_ms` if it lies within the possible range, and otherwise move it to
             # the nearer end. Always adopting `latest_ms` would let the transit times add up.
-            at_ms = min(max(self._set_at_ms, latest_ms - late_ms), latest_ms)
+            at_ms = min(max(self._set_at_ms, latest_ms - transit_ms), latest_ms)
             # While there is a leader, only the leader's frames may cause such a correction.
             if at_ms != self._set_at_ms and raft.leader in (message.src, codes.NOBODY):
                 self._adopt(setting, at_ms)
         else:
             # If the ages are too close to order the two settings, the higher serial number wins.
-            if not self._setting or abs(latest_ms - self._set_at_ms) < 3 * late_ms:
+            if not self._setting or abs(latest_ms - self._set_at_ms) < 3 * transit_ms:
                 wins = setting > self._setting
             elif setting.startswith(_FALLBACK):
                 # A fallback loses to every regular setting. Of two fallbacks, the earlier wins.
